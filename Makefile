@@ -3,7 +3,7 @@
 
 .DEFAULT_GOAL := help
 BENCHMARKS := bench-apply bench-exchange bench-federation bench-keys
-.PHONY: help demo test test-long check fix fuzz $(BENCHMARKS) cluster-campaign release test-release keep-release sim-campaign sim-mutants sim-scale drill drills interop
+.PHONY: help demo test test-long check fix fuzz $(BENCHMARKS) bench-setup cluster-campaign release test-release keep-release sim-campaign sim-mutants sim-scale drill drills interop
 
 help: ## this list
 	@grep -hE '^[a-z-]+: .*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+): .*## /\1\t/' | expand -t 18
@@ -88,3 +88,7 @@ bench-exchange: ## one node: exchanges, introspections, start, memory; BASE=COMM
 bench-apply: ## three machines on PostgreSQL under load: failed requests during 100 applies, and how long a change takes
 bench-federation: ## three regions: revocations a second, when others refuse, and the loss of the leader
 bench-keys: ## keys in SoftHSM2 and other modules: what the pool of sessions costs, and a key that ends under load
+
+bench-setup: ## the tutorial: commands, files and lines from one region to a drill, and the outage of a service behind nginx
+	EXEQUATUR_FIGURES=$(CURDIR)/target/bench-setup.json .ci/test.sh --long gateways::setup
+	@cat target/bench-setup.json

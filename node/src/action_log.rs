@@ -29,11 +29,6 @@ impl ActionLog<'_> {
         self.record(Action::ShareKey, &format!("{secrets} to {to}")).map_err(unrecorded(NO_KEY))
     }
 
-    /// Records that secrets of another region are about to enter the key store.
-    pub(super) fn record_take(&self, secrets: &str, from: &str) -> Result<(), CliError> {
-        self.record(Action::TakeKey, &format!("{secrets} from {from}")).map_err(unrecorded(NO_KEY))
-    }
-
     /// Records that the personal data of some records is about to be shown.
     pub(super) fn record_reading(&self, records: &str) -> Result<(), CliError> {
         self.record(Action::ReadPersonalData, records).map_err(unrecorded("nothing is shown"))
@@ -57,9 +52,7 @@ impl ActionLog<'_> {
         }
         let id = OperatorRequestId::draw(seams.entropy.as_ref())?;
         let recorded = connection.ask(async |node| {
-            if action == Action::TakeKey {
-                node.take_key(id, target).await
-            } else if action == Action::ReadPersonalData {
+            if action == Action::ReadPersonalData {
                 node.read_personal_data(id, target).await
             } else {
                 node.share_key(id, target).await

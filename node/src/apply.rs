@@ -11,21 +11,22 @@ use exequatur_policy::rollout::{BUCKETS, StopLimits};
 use serde_json::json;
 
 use super::{
-    CliError, Format, Output, connection::Connection, operator::confirm, output::count_with_noun,
-    plan::FilesPlan,
+    CliError, Format, Output, approve::write_open, connection::Connection, operator::confirm,
+    output::count_with_noun, plan::FilesPlan,
 };
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Shows the plan and asks. Then every running machine of the region checks the files, and all of them
 switch to the new revision within a second. No request fails. If one machine cannot apply the files,
-nothing changes. Machine settings and federation.toml are not part of a revision.
+nothing changes. Machine settings are not part of a revision, but a new `listen.peer` opens at once.
+The command proposes to other regions what needs their `exequatur approve`.
 
 With --shadow or --share, the files become a candidate, and `exequatur status` shows what it decides
 differently. A plain apply ends the trial, and `exequatur config rollback` withdraws the candidate.
 
 Exit codes: 0 in force, 1 error here, 2 the node cannot be reached or cannot do it now, 3 refused and
-nothing changed, 4 in force, but a machine or the ledger has not confirmed it.
+nothing changed, 4 in force, but a machine, a stand-in or the ledger has not confirmed it.
 
 Examples:
   exequatur apply
@@ -84,7 +85,11 @@ impl Apply {
             output.result(&(), |out| planned.write(out))?;
         }
         let trial = self.trial.share_and_limits();
-        if (planned.plan.has_changes || planned.plan.ends_trial) && !self.yes && self.plan.is_none()
+        if (planned.plan.has_changes
+            || planned.plan.ends_trial
+            || planned.plan.opens_peer_port.is_some())
+            && !self.yes
+            && self.plan.is_none()
         {
             confirm(if trial.is_some() { "Try this?" } else { "Apply this?" })?;
         }
@@ -143,6 +148,8 @@ pub(super) fn write_outcome(outcome: &ApplyOutcome, out: &mut dyn Write) -> io::
     let equals = equals.map(|earlier| format!(": it equals {earlier}")).unwrap_or_default();
     let machines = count_with_noun(*machines, "running machine");
     writeln!(out, "revision {revision} is in force on {confirmed} of {machines}{equals}")?;
+    outcome.copied_to.iter().try_for_each(|region| writeln!(out, "{region} has its copy"))?;
+    outcome.agreements.iter().try_for_each(|open| write_open(open, out))?;
     warnings.iter().try_for_each(|warning| writeln!(out, "warning: {warning}"))
 }
 

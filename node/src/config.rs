@@ -9,9 +9,7 @@ mod revisions;
 pub(super) mod try_token;
 
 use clap::{Args, Subcommand, ValueEnum};
-use exequatur_policy::config::{
-    ConfigFile, KeyDoc, explain, federation_schema, keys, region_schema,
-};
+use exequatur_policy::config::{KeyDoc, explain, keys, region_schema};
 use serde::Serialize;
 use serde_json::json;
 
@@ -24,14 +22,17 @@ use self::{
     revisions::{History, Rollback, Show},
     try_token::{Crossing, Try},
 };
-pub(super) use self::{check::check_on_node, new::open_invite};
+pub(super) use self::{
+    check::check_on_node,
+    new::{InvitedFile, open_invite},
+};
 use super::{CliError, Exit, Files, Output, review::Test};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Config {
     /// Add a client to the region file, and apply it.
     AddClient(AddClient),
-    /// Check both files, and show all errors and warnings.
+    /// Check the region file, and show all errors and warnings.
     #[command(after_help = "\
 This needs no node. The files that the configuration names, such as keys and certificates, are
 checked if they exist on this machine. On a node's machine, `exequatur plan` checks the rest.
@@ -55,7 +56,7 @@ The last one is `exequatur config try`, with the files of both regions: `eu-cent
     Export(Export),
     /// List the revisions, with their operators.
     History(History),
-    /// Write commented files for an identity provider, and try them with its token.
+    /// Write a commented region file for an identity provider, and try it with its token.
     New(Box<New>),
     /// Put an earlier revision in force again, or withdraw a candidate.
     Rollback(Rollback),
@@ -100,8 +101,6 @@ pub(super) struct Schema {
 enum File {
     /// A file with conditions. Its Cedar schema depends on the region file.
     Conditions,
-    /// The file that all regions share.
-    Federation,
     /// The file of one region.
     Region,
 }
@@ -109,7 +108,6 @@ enum File {
 #[derive(Serialize)]
 struct Key<'a> {
     key: &'a str,
-    file: &'static str,
     r#type: &'a str,
     required: bool,
     default: Option<&'a str>,
@@ -155,7 +153,6 @@ impl Explain {
                     writeln!(out)?;
                 }
                 writeln!(out, "{}", key.key)?;
-                writeln!(out, "  file     {}", key.file)?;
                 writeln!(out, "  type     {}", key.r#type)?;
                 writeln!(out, "  default  {}", key.default.unwrap_or("none: the key is required"))?;
                 writeln!(out, "  meaning  {}", key.meaning)?;
@@ -177,7 +174,6 @@ impl Schema {
     fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let schema = match self.file {
             File::Conditions => return self.conditions(output),
-            File::Federation => federation_schema(),
             File::Region => region_schema(),
         };
         // A schema is JSON in either format.
@@ -190,12 +186,9 @@ impl Schema {
 fn list(docs: &[KeyDoc], output: &mut Output<'_>) -> Result<(), CliError> {
     let keys: Vec<Key<'_>> = docs.iter().map(describe_key).collect();
     output.result(&keys, |out| {
-        for file in ["region", "federation"] {
-            writeln!(out, "{file} file")?;
-            for key in keys.iter().filter(|key| key.file == file) {
-                let first = key.meaning.split_inclusive(". ").next().unwrap_or_default();
-                writeln!(out, "  {:<42} {}", key.key, first.trim_end())?;
-            }
+        for key in &keys {
+            let first = key.meaning.split_inclusive(". ").next().unwrap_or_default();
+            writeln!(out, "{:<42} {}", key.key, first.trim_end())?;
         }
         Ok(())
     })
@@ -204,10 +197,6 @@ fn list(docs: &[KeyDoc], output: &mut Output<'_>) -> Result<(), CliError> {
 fn describe_key(doc: &KeyDoc) -> Key<'_> {
     Key {
         key: &doc.path,
-        file: match doc.file {
-            ConfigFile::Federation => "federation",
-            ConfigFile::Region => "region",
-        },
         r#type: &doc.kind,
         required: doc.absent.is_none(),
         default: doc.absent.as_deref(),

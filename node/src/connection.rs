@@ -151,11 +151,6 @@ impl Change {
         &self.connection
     }
 
-    /// Returns the region's files if the node is on this machine.
-    pub(crate) fn local_files(&self) -> Option<&Files> {
-        self.connection.is_local().then_some(&self.connection.files)
-    }
-
     /// Sends a request for a change, with an id that makes it safe to repeat.
     pub(crate) fn ask<T>(
         &self,

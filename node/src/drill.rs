@@ -10,6 +10,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_operator::{ManageRequest, manage::Overview};
 use exequatur_policy::{
+    config::CompiledConfig,
     drill::{Drill as Kind, DrillPlan, Interruption},
     region_policy::RegionPolicy,
 };
@@ -182,6 +183,7 @@ impl Start {
         let kind = plan.drill;
         let configured = self.change.connection().files().load_or_copy()?;
         if let Some(stand_in) = &plan.stand_in {
+            check_stand_in(&configured.compiled, stand_in)?;
             self.probe.prepare(&configured, stand_in)?;
         }
         let policy = configured.compiled.policy;
@@ -227,6 +229,7 @@ impl Start {
         if let Some(stand_in) = plan.stand_in.as_ref().filter(|_| is_text || self.probe.is_given())
         {
             let configured = node.files().load_or_copy()?;
+            check_stand_in(&configured.compiled, stand_in)?;
             probe = self.probe.prepare(&configured, stand_in)?;
             // This belongs before the drill, and programs get it from --dry-run.
             if is_text {
@@ -279,9 +282,21 @@ fn lost(policy: &RegionPolicy) -> Vec<LostFeature<'_>> {
     all.filter(|lost| !lost.affected.is_empty()).collect()
 }
 
+/// Refuses a region that the federation document does not name as a stand-in of this one.
+fn check_stand_in(compiled: &CompiledConfig, stand_in: &RegionId) -> Result<(), CliError> {
+    let home = &compiled.policy.region;
+    if compiled.federation.regions.get(home).is_some_and(|it| it.roles.stand_ins.contains(stand_in))
+    {
+        return Ok(());
+    }
+    let text =
+        format_args!("`{stand_in}` is no approved stand-in of `{home}`: see `exequatur status`");
+    Err(CliError::new(Exit::Refused, text))
+}
+
 fn write_lost(out: &mut dyn Write, all: &[LostFeature<'_>]) -> io::Result<()> {
     for LostFeature { what, affected } in all {
-        writeln!(out, "is lost    {what}: {}", affected.join(", "))?;
+        writeln!(out, "will fail  {what}: {}", affected.join(", "))?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The region file and the federation file, which most commands need.
+//! The region file, which most commands need, and the federation document that it is compiled with.
 
 use std::{
     fs, io,
@@ -13,9 +13,13 @@ use std::{
 use clap::Args;
 pub use exequatur_membership::Sources;
 use exequatur_membership::{
-    LoadedConfig, NextPolicy, StoredPolicies, admin_socket, read_text, resolve,
+    LoadedConfig, SavedDocumentError, admin_socket, read_text, resolve, saved_document,
 };
-use exequatur_policy::config::{Diagnostic, Severity, SourceFile, compile_federation};
+use exequatur_platform::private_file::PrivateFileError;
+use exequatur_policy::{
+    config::{Diagnostic, Severity, SourceFile, node_directory},
+    federation::FederationDocument,
+};
 use exequatur_server::node::{SavedRevision, check_file_access};
 
 use super::{CliError, Exit, operator::warn, output::count_with_noun};
@@ -23,15 +27,12 @@ use super::{CliError, Exit, operator::warn, output::count_with_noun};
 /// The region file in the current directory, which commands prefer.
 pub(super) const HERE: &str = "region.toml";
 /// The region file of a machine.
-const INSTALLED: &str = "/etc/exequatur/region.toml";
+pub(super) const INSTALLED: &str = "/etc/exequatur/region.toml";
 
 /// The state directory of a machine.
 const INSTALLED_STATE: &str = "/var/lib/exequatur";
 /// The state directory next to any other region file.
 const STATE: &str = "state";
-/// The sentence for a `federation.toml` that [`install`] could not replace.
-pub(super) const NOT_INSTALLED: &str = "federation.toml cannot be replaced here, so this node \
-                                        applies its copy, `policy.toml` in `cluster.directory`";
 
 /// Arguments that select the configuration files.
 #[derive(Clone, Debug, Args)]
@@ -39,43 +40,79 @@ pub struct Files {
     /// The region file. If the current directory has a `region.toml`, that is the default.
     #[arg(long, value_name = "FILE", default_value_os_t = default_config())]
     pub config: PathBuf,
-    /// The federation file. The default is `federation.toml` in the directory of the region file.
-    #[arg(long, value_name = "FILE")]
-    pub federation: Option<PathBuf>,
     /// The node's state directory, with its socket. The default is `state` next to `region.toml`,
     /// `NAME.state` next to `NAME.toml`, and /var/lib/exequatur for a file in /etc/exequatur.
     #[arg(long, value_name = "DIRECTORY")]
     pub state: Option<PathBuf>,
 }
 
+/// The same for commands that only check files, and need no node.
+#[derive(Clone, Debug, Args)]
+pub struct CheckedFiles {
+    /// The region's files.
+    #[command(flatten)]
+    pub files: Files,
+    /// The output of `exequatur config show --federation`. The default is the copy of the node on this
+    /// machine. Without either, the names of other regions are not checked.
+    #[arg(long, value_name = "FILE")]
+    pub federation: Option<PathBuf>,
+}
+
+impl CheckedFiles {
+    /// Reads the region file and the federation document.
+    pub fn read(&self) -> Result<Sources, CliError> {
+        let Some(path) = &self.federation else { return self.files.read() };
+        let document = FederationDocument::parse(&read(path)?.text).map_err(|error| {
+            let way_out = "write it with `exequatur config show --federation`";
+            CliError::new(
+                Exit::Local,
+                format_args!("`{}` cannot be used: {error}\n{way_out}", path.display()),
+            )
+        })?;
+        Ok(self.files.sources(read(&self.files.config)?, Some(document)))
+    }
+
+    /// Reads and compiles them.
+    pub fn load(&self) -> Result<LoadedConfig, CliError> {
+        compile(self.read()?)
+    }
+}
+
 impl Files {
     /// Selects a region file, with the defaults for the rest.
     #[must_use]
     pub const fn new(config: PathBuf) -> Self {
-        Self { config, federation: None, state: None }
+        Self { config, state: None }
     }
 
-    /// Reads both files.
+    /// Reads the region file, and the node's copy of the federation document if there is one.
     pub fn read(&self) -> Result<Sources, CliError> {
-        Ok(self.sources(read(&self.config)?, read(&self.federation_file())?))
+        self.with_saved_document(read(&self.config)?)
     }
 
-    /// Returns two texts in the place of the files.
+    fn with_saved_document(&self, region: SourceFile) -> Result<Sources, CliError> {
+        let directory = node_directory(&region).map(|it| resolve(&parent(&self.config), &it));
+        let document = match directory.as_deref().map(saved_document).transpose() {
+            // Commands that need the node's directory say whose it is.
+            Err(SavedDocumentError::Unread(PrivateFileError::Denied { .. })) => None,
+            found => found?.flatten(),
+        };
+        Ok(self.sources(region, document))
+    }
+
+    /// Returns a text and a document in the place of the files.
     #[must_use]
-    pub fn sources(&self, region: SourceFile, federation: SourceFile) -> Sources {
-        let (directory, federation_directory) =
-            (parent(&self.config), parent(&self.federation_file()));
+    pub fn sources(&self, region: SourceFile, federation: Option<FederationDocument>) -> Sources {
         Sources {
             region,
             federation,
-            directory,
-            federation_directory,
+            directory: parent(&self.config),
             state: self.state_directory(),
             files: None,
         }
     }
 
-    /// Reads and compiles both files. The result contains any warnings.
+    /// Reads and compiles the files. The result contains any warnings.
     ///
     /// # Errors
     /// Returns every finding if at least one of them is an error.
@@ -97,7 +134,7 @@ impl Files {
     }
 
     /// Loads the files with `load`. If that fails, loads the copy in the state directory in place of the
-    /// region file, and then in place of both files. Returns the error of the files with it.
+    /// region file. Returns the error of the files with it.
     pub(super) fn or_copy(
         &self,
         load: fn(Sources) -> Result<LoadedConfig, CliError>,
@@ -109,28 +146,11 @@ impl Files {
         let Some(saved) = SavedRevision::read(&self.state_directory()) else { return Err(fault) };
         let region =
             SourceFile { name: self.config.display().to_string(), text: saved.region_file()? };
-        let name = self.federation_file().display().to_string();
-        let federations =
-            [read(&self.federation_file()).ok(), Some(SourceFile { name, text: saved.federation })];
-        let copy = federations.into_iter().flatten().find_map(|federation| {
-            let files = Some(saved.content.files.clone());
-            load(Sources { files, ..self.sources(region.clone(), federation) }).ok()
-        });
-        match copy {
-            Some(configured) => Ok((configured, Some(fault))),
-            None => Err(fault),
+        let with_files = |sources| load(Sources { files: Some(saved.content.files), ..sources });
+        match self.with_saved_document(region).and_then(with_files) {
+            Ok(configured) => Ok((configured, Some(fault))),
+            Err(_) => Err(fault),
         }
-    }
-
-    /// Returns whether the federation file is the reason why [`Self::or_copy`] has used a copy.
-    pub(super) fn is_federation_copy(&self, copy: &LoadedConfig) -> bool {
-        let with_file = |federation| follow(Sources { federation, ..copy.sources() });
-        read(&self.federation_file()).and_then(with_file).is_err()
-    }
-
-    /// Returns the path of the federation file.
-    pub(super) fn federation_file(&self) -> PathBuf {
-        self.federation.clone().unwrap_or_else(|| parent(&self.config).join("federation.toml"))
     }
 
     /// Returns whether a node listens in the state directory.
@@ -161,64 +181,15 @@ pub fn compile(sources: Sources) -> Result<LoadedConfig, CliError> {
     sources.compile().map_err(|findings| CliError::new(Exit::Local, format_findings(&findings)))
 }
 
-/// Compiles the files for a node. If the rules of the federation file differ from those that
-/// the node last applied, the old rules stay in force until the regions activate the new ones.
-/// A node without `listen.peer` applies the new rules at once. If the regions have changed the
-/// rules since the file was written, the node applies its copy of the present ones.
+/// Compiles the files for a node.
 ///
 /// # Errors
 /// Returns every finding if at least one of them is an error. Also fails if files of the node
-/// belong to another user, or if the federation file cannot be the next policy.
-pub fn follow(mut sources: Sources) -> Result<LoadedConfig, CliError> {
-    let wanted = compile(sources.clone())?;
-    check_file_access(&wanted)?;
-    let directory = &wanted.compiled.settings.cluster.directory;
-    let kept = StoredPolicies::new(resolve(&wanted.directory, directory));
-    let Some(in_force) = kept.in_force()? else { return Ok(wanted) };
-    let policy = wanted.compiled.federation.policy;
-    if let Ok(before) = compile_federation(&in_force) {
-        let is_same = before.policy.digest == policy.digest;
-        if wanted.compiled.settings.listen.peer.is_none() {
-            // The region file may need the new rules, and no other node has to agree to them.
-            if !is_same {
-                kept.check(&sources.federation.name, policy, before.policy)?;
-            }
-            return Ok(wanted);
-        }
-        if is_same {
-            // Certificate authorities are not part of the rules. The region file may need those
-            // of the new file.
-            return Ok(LoadedConfig { next: kept.accepted(policy.version)?, ..wanted });
-        }
-    }
-    let file = std::mem::replace(&mut sources.federation, in_force).name;
-    // The region file is valid with the new federation file, but may need something of it.
-    let configured = compile(sources).map_err(|error| {
-        let text = format_args!(
-            "the region file needs the new `{file}`, which is not in force yet: restore the \
-                 previous region file, and start the node. Install the new one once `exequatur \
-                 status` shows the new version of the policy\n{error}"
-        );
-        CliError::new(Exit::Local, text)
-    })?;
-    let in_force = configured.compiled.federation.policy;
-    let accepted = kept.accepted(in_force.version.max(policy.version))?;
-    if policy.version < in_force.version {
-        let copy = kept.in_force_path();
-        tracing::warn!(
-            "the regions have changed the policy since `{file}` was written: this node applies \
-                 its copy, `{}`",
-            copy.display()
-        );
-        return Ok(LoadedConfig { next: accepted, ..configured });
-    }
-    kept.check(&file, policy, in_force)?;
-    let next = accepted.unwrap_or(NextPolicy {
-        settings: wanted.compiled.federation,
-        text: wanted.federation_text,
-        is_accepted: false,
-    });
-    Ok(LoadedConfig { next: Some(next), ..configured })
+/// belong to another user.
+pub fn compile_own(sources: Sources) -> Result<LoadedConfig, CliError> {
+    let configured = compile(sources)?;
+    check_file_access(&configured)?;
+    Ok(configured)
 }
 
 fn default_config() -> PathBuf {
@@ -266,7 +237,13 @@ pub fn read(path: &Path) -> Result<SourceFile, CliError> {
 
 /// Returns the error for a configuration file that cannot be read.
 pub(super) fn unreadable(path: &Path, error: &io::Error) -> CliError {
-    let way_out = "name it with --config or --federation, or write one with `exequatur config new`";
+    let here = if path == Path::new(INSTALLED) {
+        "this directory has no `region.toml` either: "
+    } else {
+        ""
+    };
+    let way_out =
+        format_args!("{here}name it with --config, or write one with `exequatur config new`");
     let text = format_args!("`{}` cannot be read: {error}\n{way_out}", path.display());
     CliError::new(Exit::Local, text)
 }

@@ -15,19 +15,20 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("Set up a region", &["config", "init", "run"]),
     ("Change it", &["plan", "apply", "keys"]),
     ("Keep it running", &["status", "revoke", "node"]),
-    ("Work with other regions", &["region", "drill"]),
+    ("Work with other regions", &["region", "approve", "drill"]),
     ("Look things up", &["audit", "help"]),
 ];
 
 /// Words that users try, each with the command that does the job. A word that is the name of a
 /// command elsewhere in the tree needs no entry.
-const GUESSES: [(&str, &str); 41] = [
+const GUESSES: [(&str, &str); 48] = [
     ("audit check", "exequatur audit verify STATEMENT"),
     ("audit keys", "exequatur audit export keys"),
     ("audit logs", "exequatur audit show --logs"),
     ("backup", "exequatur keys back-up"),
     ("client federation", "exequatur config export"),
     ("client", "exequatur config add-client"),
+    ("cluster activate-policy", "exequatur approve"),
     ("cluster set-region", "exequatur region evacuate, or exequatur region return"),
     ("cluster transfer-leader", "exequatur node drain --leadership-only"),
     ("cluster", "exequatur node"),
@@ -43,8 +44,14 @@ const GUESSES: [(&str, &str); 41] = [
     ("health", "exequatur status"),
     ("hsm", "exequatur keys doctor"),
     ("keys new", "exequatur keys rotate"),
+    ("keys offer", "exequatur approve"),
+    ("keys share", "exequatur approve"),
+    ("keys take", "exequatur approve"),
     ("keys show", "exequatur keys list KID"),
     ("logs", "exequatur audit show"),
+    ("region activate-policy", "exequatur approve"),
+    ("region admit", "exequatur approve REGION --fingerprint FINGERPRINT"),
+    ("region join", "exequatur init --invite FILE"),
     ("man", "exequatur help --man DIR"),
     ("policy compare", "exequatur apply --shadow"),
     ("policy revert", "exequatur config rollback"),

@@ -7,11 +7,10 @@ use std::{
 };
 
 use clap::Args;
-use exequatur_cluster::identity::read_document;
 use exequatur_keystore::Purpose;
-use exequatur_ledger::membership::{RegionInvite, RegionRequest, fingerprint};
+use exequatur_ledger::membership::JoinAnswer;
 use exequatur_membership::{
-    FoundingGuard, InitialisedIdentity, LoadedConfig, has_database, resolve,
+    FoundingGuard, InitialisedIdentity, Joining, LoadedConfig, has_database,
 };
 use exequatur_platform::seams::Seams;
 use exequatur_policy::config::KeyProvider;
@@ -22,26 +21,33 @@ use exequatur_verify::jose::Algorithm;
 use serde::Serialize;
 
 use super::{
-    CliError, Exit, Files, Output,
-    config::open_invite,
-    files::{NOT_INSTALLED, install, parent, unreadable},
+    CliError, Exit, Files, Format, Output,
+    config::{InvitedFile, open_invite},
+    files::{HERE, INSTALLED, unreadable},
+    joining::{printable, refused},
     keys::key_store,
     operator::person,
-    run::{runtime, system_seams},
+    run::{Runtime, runtime, system_seams},
 };
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Creates what is missing and keeps what exists, so you can run it again. `exequatur run` needs all
-of it. On a further machine of a region, copy the files and keys of the first one, and set
-`listen.peer` on both: the machine then joins the others. If another region has invited this one,
-the command writes the request for `exequatur region admit`.
+of it. On a further machine of a region, copy the region file and the keys of the first one, and set
+`listen.peer` on both: the machine then joins the others.
 
-Example:
-  exequatur init")]
+With --invite, the region joins the federation of another one. The command writes a region file if
+there is none, sends the request to join, and prints the fingerprint for `exequatur approve`.
+
+Examples:
+  exequatur init
+  exequatur init --invite us-east.invite")]
 pub(super) struct Init {
     #[command(flatten)]
     files: Files,
+    /// The invite of another region, whose federation this region joins.
+    #[arg(long, value_name = "FILE")]
+    invite: Option<PathBuf>,
     /// Create a new secret for pseudonyms, although the region has a database. Every user gets a
     /// new `sub`, so services no longer recognise them.
     #[arg(long)]
@@ -75,16 +81,22 @@ struct InitOutput {
     /// Present if another region has invited this one.
     #[serde(skip_serializing_if = "Option::is_none")]
     request: Option<Request>,
+    /// Present if the region file was written for an invite.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    file: Option<InvitedFile>,
     node: NodeReport,
 }
 
 /// The request of an invited region.
 #[derive(Serialize)]
 struct Request {
-    path: PathBuf,
     fingerprint: String,
-    /// False if federation.toml could not be replaced. The node then applies its own copy.
-    installed: bool,
+    /// The region that has written the invite, and its fingerprint.
+    host: String,
+    host_fingerprint: String,
+    /// The reason why that region does not have the request yet.
+    unsent: Option<String>,
+    is_admitted: bool,
 }
 
 #[derive(Serialize)]
@@ -103,20 +115,35 @@ struct NodeReport {
 impl Init {
     /// Creates everything that is missing, and keeps what exists.
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        // Another process may be replacing federation.toml.
-        let _lock = lock(&self.files.config)?;
-        let configured = self.files.load_or_copy()?;
+        let invite = self.invite.as_deref().map(open_invite).transpose()?;
+        let mut files = self.files.clone();
+        if invite.is_some() && files.config == Path::new(INSTALLED) && !files.config.exists() {
+            files.config = HERE.into();
+        }
+        let is_missing = !files.config.exists();
+        let file = invite
+            .as_ref()
+            .filter(|_| is_missing)
+            .map(|it| InvitedFile::write(it, &files.config, false))
+            .transpose()?;
+        // The secret in it is lost if a later step fails.
+        if output.format() == Format::Text {
+            file.iter().try_for_each(|file| output.text(|out| file.write_text(out)))?;
+        }
+        let _lock = lock(&files.config)?;
+        let configured = files.load_or_copy()?;
         let seams = system_seams();
         let (host, runtime) = (Host::new(seams.clone()), runtime()?);
         check_file_access(&configured)?;
-        if self.files.has_running_node() && !self.others_lost && !self.renames_every_subject {
+        let others_lost = self.others_lost || self.renames_every_subject;
+        if files.has_running_node() && !others_lost && invite.is_none() {
             return self.add_keys(&configured, &seams, output);
         }
-        let others_lost = self.others_lost || self.renames_every_subject;
         let mut beginning =
             runtime.block_on(FoundingGuard::new(&configured, &host, others_lost))?;
-        if let Some(invite) = invite(&configured)? {
-            beginning = beginning.invited(invite);
+        if let Some(invite) = invite {
+            beginning =
+                runtime.block_on(beginning.invited(&configured, invite, seams.clock.now()))?;
         }
         let database_exists = runtime.block_on(has_database(&configured, &host))?;
         let new_pairwise = if self.renames_every_subject {
@@ -132,8 +159,7 @@ impl Init {
         let store = key_store(&configured)?;
         let made =
             runtime.block_on(beginning.initialise_node(&configured, &host, store.as_ref()))?;
-        let request =
-            made.request.map(|(request, policy)| self.ask(&configured, &request, &policy));
+        let request = made.joining.map(|joining| Request::send(&joining, &host, &runtime));
         let made = InitOutput {
             region: configured.compiled.policy.region.to_string(),
             keys,
@@ -143,6 +169,7 @@ impl Init {
             joins: made.joins,
             moved: made.before,
             request: request.transpose()?,
+            file,
             node: NodeReport::new(&made.identity),
             directory: configured.directory,
         };
@@ -168,23 +195,6 @@ impl Init {
                 writeln!(out, "the node runs: `exequatur apply` puts the files in force")
             }
         })
-    }
-
-    /// Writes the request of an invited region next to the node's directory, and installs the
-    /// policy that it has once it is admitted.
-    fn ask(
-        &self,
-        configured: &LoadedConfig,
-        request: &RegionRequest,
-        policy: &str,
-    ) -> Result<Request, CliError> {
-        let node = resolve(&configured.directory, &configured.compiled.settings.cluster.directory);
-        let region = &configured.compiled.policy.region;
-        let path = parent(&node).join(format!("{region}.request"));
-        std::fs::write(&path, request.seal()).map_err(|error| CliError::unwritten(&path, error))?;
-        let fingerprint = fingerprint(&request.applicant.identity);
-        let installed = install(&self.files.federation_file(), policy).is_ok();
-        Ok(Request { path, fingerprint, installed })
     }
 
     /// Writes the record of the key ceremony if keys were created, a witness is named, or no record
@@ -222,17 +232,6 @@ impl Init {
     }
 }
 
-/// Reads the invite that `exequatur config new --invite` has put next to the region file.
-fn invite(configured: &LoadedConfig) -> Result<Option<RegionInvite>, CliError> {
-    let name = format!("{}.invite", configured.compiled.policy.region);
-    let path = configured.directory.join(name);
-    if !path.exists() {
-        return Ok(None);
-    }
-    let frame = read_document(&path)?;
-    open_invite(&path, &frame).map(Some)
-}
-
 impl InitOutput {
     fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
         write_keys(&self.keys, out)?;
@@ -253,7 +252,7 @@ impl InitOutput {
             )?;
         }
         let is_complete = self.keys.is_empty() && !self.database && !self.node.made;
-        // An invited region writes its request each time.
+        // An invited region sends its request each time.
         if is_complete && self.request.is_none() {
             writeln!(out, "nothing was missing")?;
         }
@@ -274,20 +273,40 @@ impl Ceremony {
 }
 
 impl Request {
+    fn send(joining: &Joining, machine: &Host, runtime: &Runtime) -> Result<Self, CliError> {
+        let (host, host_fingerprint) = joining.host();
+        let (unsent, is_admitted) = match runtime.block_on(joining.send())? {
+            JoinAnswer::Pending => (None, false),
+            JoinAnswer::Admitted { document, nodes } => {
+                runtime.block_on(joining.complete(machine, &document, &nodes))?;
+                (None, true)
+            }
+            JoinAnswer::Refused(reason) => return Err(refused(&host, &reason)),
+            JoinAnswer::Unavailable(cause) => (Some(printable(&cause)), false),
+        };
+        Ok(Self { fingerprint: joining.fingerprint(), host, host_fingerprint, unsent, is_admitted })
+    }
+
     fn write_text(&self, region: &str, out: &mut dyn Write) -> io::Result<()> {
-        let (path, fingerprint) = (self.path.display(), &self.fingerprint);
-        writeln!(out, "wrote {path}: copy it to a machine of the region that has sent the invite")?;
-        if !self.installed {
-            writeln!(out, "{NOT_INSTALLED}")?;
+        let Self { fingerprint, host, host_fingerprint, unsent, is_admitted } = self;
+        if *is_admitted {
+            return writeln!(out, "the other regions have approved {region}");
         }
+        writeln!(out, "fingerprint of {host}: {host_fingerprint}")?;
         writeln!(out, "fingerprint of {region}: {fingerprint}")?;
-        writeln!(out, "to admit {region}, run there:")?;
-        writeln!(out, "  exequatur region admit FILE --fingerprint {fingerprint}")
+        if let Some(cause) = unsent {
+            writeln!(
+                out,
+                "warning: {host} does not have the request yet, and `exequatur run` sends it again: {cause}"
+            )?;
+        }
+        writeln!(out, "compare both with an operator of {host}, who then runs:")?;
+        writeln!(out, "  exequatur approve {region} --fingerprint {fingerprint}")
     }
 }
 
-/// Locks the region file until the result is dropped. Two processes that create the same keys or
-/// replace the same `federation.toml` could leave files that do not fit together, so each takes the
+/// Locks the region file until the result is dropped. Two processes that create the same keys
+/// could leave files that do not fit together, so each takes the
 /// lock before it reads any file.
 pub(super) fn lock(region_file: &Path) -> Result<File, CliError> {
     let file = File::open(region_file).map_err(|error| unreadable(region_file, &error))?;

@@ -5,14 +5,17 @@
 
 mod action_log;
 mod apply;
+mod approve;
 mod audit;
 mod config;
 mod connection;
 mod drill;
+mod editor;
 mod fetcher;
 pub mod files;
 mod help;
 mod init;
+mod joining;
 mod keys;
 mod node;
 mod operations;
@@ -89,7 +92,9 @@ enum Command {
     Plan(plan::Plan),
     /// Put the files in force on all machines of the region.
     Apply(apply::Apply),
-    /// List, replace, revoke, share and back up keys, and check the key store.
+    /// Approve a border or a stand-in with another region.
+    Approve(approve::Approve),
+    /// List, replace, revoke and back up keys, and check the key store.
     #[command(subcommand)]
     Keys(keys::Keys),
     /// Show what works in the federation, what does not, and the next command.
@@ -211,6 +216,7 @@ pub fn main(out: &mut dyn Write, err: &mut dyn Write) -> ExitCode {
         Command::Node(command) => command.run(&mut output),
         Command::Config(command) => command.run(&mut output),
         Command::Drill(command) => command.run(&mut output),
+        Command::Approve(command) => command.run(&mut output),
         Command::Apply(command) => command.run(&mut output),
         Command::Init(command) => command.run(&mut output),
         Command::Keys(command) => command.run(&mut output),

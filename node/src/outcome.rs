@@ -2,19 +2,15 @@
 
 use exequatur_ledger::membership::NodeId;
 use exequatur_operator::{ActionReceipt, CallError, Cause, ConnectError, OperatorRequestId};
-use exequatur_policy::change::Difference;
 use serde::Serialize;
 
-use crate::{CliError, Exit, Output, review};
+use crate::{CliError, Exit, Output};
 
 #[derive(Serialize)]
 struct ChangeOutput<'a> {
     action: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     node: Option<&'a str>,
-    /// The effect of a policy that the region has accepted from another one.
-    #[serde(flatten)]
-    difference: Option<&'a Difference>,
     /// True if the node had already done this request.
     repeated: bool,
 }
@@ -29,27 +25,9 @@ pub(crate) fn done(
 ) -> Result<(), CliError> {
     let node = node.map(|node| node.to_string());
     let (node, repeated) = (node.as_deref(), done.repeated);
-    show(output, &ChangeOutput { action, node, difference: None, repeated }, text)
-}
-
-/// Reports a policy that is in force, and its effect if the region has accepted it from another.
-pub(crate) fn report_activation(
-    output: &mut Output<'_>,
-    difference: Option<&Difference>,
-    done: ActionReceipt,
-    text: &str,
-) -> Result<(), CliError> {
-    let (action, repeated) = ("activate_policy", done.repeated);
-    show(output, &ChangeOutput { action, node: None, difference, repeated }, text)
-}
-
-fn show(output: &mut Output<'_>, changed: &ChangeOutput<'_>, text: &str) -> Result<(), CliError> {
-    output.result(changed, |out| {
-        if let Some(difference) = changed.difference {
-            review::write_text(difference, out)?;
-        }
+    output.result(&ChangeOutput { action, node, repeated }, |out| {
         writeln!(out, "{text}")?;
-        if changed.repeated {
+        if repeated {
             writeln!(out, "(the node had already done this request)")?;
         }
         Ok(())

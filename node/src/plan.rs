@@ -11,10 +11,7 @@ use exequatur_operator::{
     ManageRequest,
     manage::{Plan as NodePlan, Source},
 };
-use exequatur_policy::{
-    change::Summary,
-    config::{ChangedValue, ConfigFile, ConfigValues, SourceFile, compile_federation},
-};
+use exequatur_policy::change::Summary;
 use exequatur_server::node::SavedRevision;
 use serde::Serialize;
 use serde_json::json;
@@ -23,7 +20,7 @@ use super::{
     CliError, Exit, Files, Output,
     config::check_on_node,
     connection::Connection,
-    files::{compile, follow, format_findings, read},
+    files::{CheckedFiles, compile, read},
     review::{self, write_keys, write_text},
 };
 
@@ -44,6 +41,9 @@ pub(super) struct Plan {
     /// Compare with this region file instead, without a node. Paths are relative to each file.
     #[arg(long, value_name = "FILE", conflicts_with = "address")]
     from: Option<PathBuf>,
+    /// With --from: the output of `exequatur config show --federation`.
+    #[arg(long, value_name = "FILE", requires = "from")]
+    federation: Option<PathBuf>,
     /// Exit with code 4 if there is a difference.
     #[arg(long)]
     exit_code: bool,
@@ -56,8 +56,6 @@ pub(super) struct Plan {
 pub(super) struct FilesPlan {
     #[serde(flatten)]
     pub(super) plan: NodePlan,
-    /// The keys of `federation.toml` that differ from those in force.
-    federation: Vec<ChangedValue>,
     #[serde(skip)]
     pub(super) source: Source,
 }
@@ -66,10 +64,12 @@ impl Plan {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let files = self.connection.files();
         let differs = if let Some(old) = &self.from {
+            let new = CheckedFiles { files: files.clone(), federation: self.federation.clone() }
+                .read()?;
+            let old = Files::new(old.clone()).sources(read(old)?, new.federation.clone());
             let summary =
-                |files: &Files| Ok::<_, CliError>(Summary::new(&files.load()?.compiled.policy));
-            let difference = summary(&Files { config: old.clone(), ..files.clone() })?
-                .difference(&summary(files)?);
+                |sources| Ok::<_, CliError>(Summary::new(&compile(sources)?.compiled.policy));
+            let difference = summary(old)?.difference(&summary(new)?);
             review::show(&difference, output)?;
             !difference.is_empty()
         } else if self.connection.is_stopped() {
@@ -92,7 +92,7 @@ impl Plan {
             })?;
             planned.plan.has_changes
                 || !planned.plan.needs_restart.is_empty()
-                || !planned.federation.is_empty()
+                || planned.plan.opens_peer_port.is_some()
         };
         if differs && self.exit_code {
             Err(CliError::new(Exit::Degraded, "there are differences"))
@@ -119,19 +119,10 @@ fn check_without_node(files: &Files, output: &mut Output<'_>) -> Result<(), CliE
     ))
 }
 
-/// Compiles the region file with the `federation.toml` that the node applies.
+/// Compiles the region file with the federation document that the node applies.
 pub(super) fn compile_for_node(connection: &Connection) -> Result<LoadedConfig, CliError> {
     let (files, region) = (connection.files(), read(&connection.files().config)?);
-    let text = connection.manage(&ManageRequest::Federation)?;
-    let federation = SourceFile { name: "federation.toml in force".to_owned(), text };
-    compile(files.sources(region, federation)).map_err(|error| {
-        if files.load().is_err() {
-            return error;
-        }
-        let text = "the region file needs the changes of federation.toml, which are not in force: restart \
-                    the node, and with several regions run `exequatur region activate-policy`";
-        CliError::new(Exit::Local, format_args!("{text}\n{error}"))
-    })
+    compile(files.sources(region, Some(connection.manage(&ManageRequest::Federation)?)))
 }
 
 /// Returns compiled files as the source of a revision.
@@ -140,36 +131,10 @@ pub(super) fn source(connection: &Connection, configured: &LoadedConfig) -> Sour
     Source::Files { content: configured.content.clone(), path }
 }
 
-/// Returns what the local `federation.toml` would change at the next start.
-fn federation_changes(
-    connection: &Connection,
-    configured: &LoadedConfig,
-) -> Result<Vec<ChangedValue>, CliError> {
-    let files = connection.files();
-    // An operator on another machine needs only the region file.
-    if !connection.is_local() && !files.federation_file().exists() {
-        return Ok(Vec::new());
-    }
-    let file = read(&files.federation_file())?;
-    let settings =
-        compile_federation(&file).map_err(|it| CliError::new(Exit::Local, format_findings(&it)))?;
-    // A node ignores a file that the regions have replaced since.
-    if settings.policy.version < configured.compiled.federation.policy.version {
-        return Ok(Vec::new());
-    }
-    let values = |text| ConfigValues::from_file(text, ConfigFile::Federation);
-    let changed = values(&configured.federation_text).compare(&values(&file.text));
-    if !changed.is_empty() && connection.is_local() {
-        follow(files.read()?)?;
-    }
-    Ok(changed)
-}
-
 impl FilesPlan {
     pub(super) fn new(connection: &Connection) -> Result<Self, CliError> {
         let configured = compile_for_node(connection)?;
-        let (federation, source) =
-            (federation_changes(connection, &configured)?, source(connection, &configured));
+        let source = source(connection, &configured);
         let mut plan: NodePlan = connection.manage(&ManageRequest::Plan(source.clone()))?;
         if !plan.needs_restart.is_empty() {
             check_on_node(&connection.files().read()?)?;
@@ -178,7 +143,7 @@ impl FilesPlan {
         let warnings: Vec<_> =
             warnings.map(|it| format!("{}, line {}: {}", it.file, it.line, it.message)).collect();
         plan.warnings.extend(warnings);
-        Ok(Self { plan, federation, source })
+        Ok(Self { plan, source })
     }
 
     pub(super) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
@@ -187,10 +152,7 @@ impl FilesPlan {
             "not applied, because these machine settings need a restart:",
             &self.plan.needs_restart,
             out,
-        )?;
-        let title =
-            "not applied, because federation.toml needs a restart, and the other regions' consent:";
-        write_keys(title, &self.federation, out)
+        )
     }
 }
 
@@ -203,6 +165,13 @@ pub(super) fn write_plan(plan: &NodePlan, out: &mut dyn Write) -> io::Result<()>
     }
     if plan.has_changes {
         write_text(&plan.difference, out)?;
+    }
+    if let Some(address) = plan.opens_peer_port {
+        writeln!(out, "this node begins to accept other nodes at {address}")?;
+    }
+    if !plan.proposes.is_empty() {
+        writeln!(out, "proposes to other regions:")?;
+        plan.proposes.iter().try_for_each(|line| writeln!(out, "  {line}"))?;
     }
     for client in &plan.removed_clients {
         writeln!(out, "the tokens of `{client}` end in every region")?;

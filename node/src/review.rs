@@ -5,17 +5,10 @@ use std::{io, path::PathBuf};
 
 use clap::Args;
 use exequatur_exchange::policy_tests::PolicyTests;
-use exequatur_policy::{
-    change::{Difference, Summary},
-    config::{ChangedValue, SourceFile},
-};
+use exequatur_policy::{change::Difference, config::ChangedValue};
 use serde::Serialize;
 
-use super::{
-    CliError, Exit, Files, Output,
-    files::{Sources, compile},
-    run::system_seams,
-};
+use super::{CliError, Exit, Output, files::CheckedFiles, run::system_seams};
 
 #[derive(Debug, Args)]
 pub(super) struct Test {
@@ -23,7 +16,7 @@ pub(super) struct Test {
     #[arg(required = true, value_name = "FILE")]
     cases: Vec<PathBuf>,
     #[command(flatten)]
-    files: Files,
+    files: CheckedFiles,
 }
 
 #[derive(Serialize)]
@@ -73,20 +66,6 @@ impl Test {
         }
         Err(CliError::new(Exit::Refused, "the rules do not give the results that the cases expect"))
     }
-}
-
-/// Returns the effect that another `federation.toml` has in this region. This also checks that the
-/// region file fits both.
-pub(super) fn difference(
-    sources: &Sources,
-    before: &SourceFile,
-    after: &SourceFile,
-) -> Result<Difference, CliError> {
-    let permissions = |federation: &SourceFile| {
-        let sources = Sources { federation: federation.clone(), ..sources.clone() };
-        Ok::<_, CliError>(Summary::new(&compile(sources)?.compiled.policy))
-    };
-    Ok(permissions(before)?.difference(&permissions(after)?))
 }
 
 /// Shows the effect of a change.

@@ -18,7 +18,10 @@ use tokio::{
 };
 use tracing_subscriber::filter::LevelFilter;
 
-use super::{CliError, Exit, Files, files::follow, keys::doctor::probe_command};
+use super::{
+    CliError, Exit, Files, files::compile_own, joining::wait_for_admission,
+    keys::doctor::probe_command,
+};
 
 /// Argument that delays the start of a restarted node.
 const WAIT: &str = "--after=";
@@ -29,7 +32,8 @@ const STUCK_MAX: Duration = Duration::from_millis(250);
 #[command(after_help = "\
 Run `exequatur init` first. If another node uses the region's PostgreSQL database, this node waits
 until that one has stopped, unless both have `listen.peer`. On SIGTERM or Ctrl-C the node completes
-open requests and exits. Health and metrics are at `listen.operations`.
+open requests and exits. Health and metrics are at `listen.operations`. The first node of an
+invited region waits until the other regions have approved it, and serves nothing before.
 
 The first start of a region makes the files revision 1. A later start applies nothing: the node
 serves the revision in force, with the machine settings of its file, or with the last ones that
@@ -72,21 +76,23 @@ impl Run {
         // Reading a large configuration takes time, and SIGHUP must not end the process meanwhile.
         let mut stop =
             runtime.block_on(async { stop_signal(Arc::clone(&reload)).map(Box::pin) })?;
-        let (mut configured, fault) = self.files.or_copy(follow)?;
-        let has_federation_copy = fault.is_some() && self.files.is_federation_copy(&configured);
+        let (mut configured, fault) = self.files.or_copy(compile_own)?;
         if let Some(fault) = fault {
             tracing::warn!("the node starts with its last working configuration, because {fault}");
         }
         let (path, is_watched) = (self.files.config.clone(), self.watch);
-        configured.source = Some(RegionSource { path, is_watched, reload, has_federation_copy });
-        if let Some(next) = &configured.next {
-            let version = next.settings.policy.version;
-            tracing::info!(version, "the next policy waits until the regions activate it");
-        }
+        configured.source = Some(RegionSource { path, is_watched, reload });
         for warning in &configured.compiled.warnings {
             tracing::warn!("{warning}");
         }
         let seams = system_seams();
+        let admitted = runtime.block_on(async {
+            tokio::select! {
+                admitted = Box::pin(wait_for_admission(configured, &seams)) => admitted.map(Some),
+                () = &mut stop => Ok(None),
+            }
+        });
+        let Some(configured) = admitted? else { return Ok(()) };
         let outcome = runtime.block_on(async {
             let after = Duration::from_secs(self.after.unwrap_or_default());
             // The sender is dropped if the process receives a signal to stop.
@@ -145,7 +151,7 @@ impl Run {
                 tracing::info!("stopped after a signal");
                 Ok(NextStep::End)
             }
-            Err(NodeFault::Restart(reason)) => {
+            Err(reason @ NodeFault::NextEpoch) => {
                 tracing::info!("{reason}: restarting");
                 Ok(NextStep::Restart(Duration::ZERO))
             }

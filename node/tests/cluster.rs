@@ -18,6 +18,7 @@ mod cluster {
     mod lab;
 
     mod anchors;
+    mod approve;
     mod clocks;
     mod killed;
     mod logout;
@@ -26,16 +27,18 @@ mod cluster {
     mod revocation;
     mod several;
     mod stand_in;
+    mod tutorial;
 
     /// What `make test-long` runs.
     mod long {
         pub(super) mod abroad;
         mod alerts;
-        mod borders;
+        pub(super) mod borders;
         mod certificates;
         mod database;
         mod disk_full;
         mod diverged;
+        mod document;
         mod drills;
         mod evacuated;
         mod formed;
@@ -49,7 +52,6 @@ mod cluster {
         mod moved;
         mod partitions;
         mod paused;
-        mod policy;
         mod recover;
         mod replaced;
         mod residency;

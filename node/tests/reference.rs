@@ -11,7 +11,7 @@ use clap::{
     builder::{PossibleValue, StyledStr},
 };
 use exequatur_cli::Cli;
-use exequatur_policy::config::{ConfigFile, KeyDoc, keys};
+use exequatur_policy::config::{KeyDoc, keys};
 
 /// Guides to commands: the command, and the address of the guide from `node/docs`.
 const GUIDES: [(&str, &str); 20] = [
@@ -27,7 +27,7 @@ const GUIDES: [(&str, &str); 20] = [
     ("exequatur config test", "../../region-configs/README.md#a-change-that-is-reviewed"),
     ("exequatur drill", "drills.md#drills-with-real-clients"),
     ("exequatur keys", "key-custody.md#custody-of-keys"),
-    ("exequatur region", "one-region.md#to-several-regions"),
+    ("exequatur region", "federation-setup.md#add-a-region"),
     ("exequatur config export resource", "resource-servers.md#how-clients-find-the-region"),
     ("exequatur revoke", "../../federation/docs/revocation.md#what-is-revoked-everywhere"),
     ("exequatur run", "one-region.md#one-region"),
@@ -182,16 +182,12 @@ fn configuration() -> String {
     page.push_str("\n`exequatur config explain KEY` prints the description of a key.\n");
     page.push_str("[Region configurations](README.md) explains the files with examples.\n");
     let docs = keys();
-    for (file, title) in
-        [(ConfigFile::Region, "The region file"), (ConfigFile::Federation, "`federation.toml`")]
-    {
-        let docs: Vec<&KeyDoc> = docs.iter().filter(|doc| doc.file == file).collect();
-        page.push_str(&format!("\n## {title}\n{}", keys_of("", &docs)));
-        for doc in &docs {
-            let keys = keys_of(&doc.path, &docs);
-            if !keys.is_empty() {
-                page.push_str(&format!("\n### {}\n\n{}\n{keys}", heading(doc), doc.meaning));
-            }
+    let docs: Vec<&KeyDoc> = docs.iter().collect();
+    page.push_str(&format!("\n## The region file\n{}", keys_of("", &docs)));
+    for doc in &docs {
+        let keys = keys_of(&doc.path, &docs);
+        if !keys.is_empty() {
+            page.push_str(&format!("\n### {}\n\n{}\n{keys}", heading(doc), doc.meaning));
         }
     }
     page
@@ -231,11 +227,7 @@ fn place(doc: &KeyDoc) -> (&str, &str) {
 /// The heading of a table, as it is written in the file.
 fn heading(doc: &KeyDoc) -> String {
     let name = doc.path.replace("[]", "");
-    let name = if doc.path.ends_with("[]") { format!("[[{name}]]") } else { format!("[{name}]") };
-    match doc.file {
-        ConfigFile::Region => format!("`{name}`"),
-        ConfigFile::Federation => format!("`{name}` in `federation.toml`"),
-    }
+    if doc.path.ends_with("[]") { format!("`[[{name}]]`") } else { format!("`[{name}]`") }
 }
 
 fn header(title: &str, source: &str) -> String {

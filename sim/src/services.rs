@@ -1,6 +1,7 @@
 //! The part of a region's file that benchmarks, drills and worlds share: the global provider, the claims
 //! that are kept of its tokens, the service and its client.
 
+use exequatur_dev::kit::AUDIENCE;
 use exequatur_policy::config::secret_hash_text;
 
 use crate::load::request::SecretClient;
@@ -41,12 +42,11 @@ calls         = [{{ to = "{next}", {scopes} }}, {{ to = "{}", {scopes} }}]
         )
     }
 
-    /// Returns the end of the client's table, and the transfer and import rules.
+    /// Returns the transfer and import rules.
     fn to_toml(self, client: &str) -> String {
         let Self { from, to } = self;
         format!(
-            r#"transfers    = ["{TRANSFER}"]
-
+            r#"
 [[transfer]]
 id          = "{TRANSFER}"
 to          = "{to}"
@@ -72,6 +72,7 @@ scopes   = ["{SCOPE}"]
 /// introspect this region's tokens.
 pub(crate) fn services(
     upstream: &str,
+    users: &str,
     client: &SecretClient,
     readers: &[&str],
     borders: Option<Borders<'_>>,
@@ -85,6 +86,8 @@ pub(crate) fn services(
 name         = "global"
 preset       = "keycloak"
 issuer       = "{upstream}"
+audience     = ["{AUDIENCE}"]
+home_region  = {{ from = "/region", values = ["{users}"] }}
 lifetime_max = "1h"
 {logouts}"#
     ) + &service_tables(client, readers, borders)
@@ -140,13 +143,17 @@ acts_as      = "subject"
     )
 }
 
+/// Returns the table with which a region consents to introspect the tokens of `home`.
+pub(crate) fn reader_table(home: &str) -> String {
+    format!("\n[[import]]\nfrom   = \"{home}\"\nscopes = [\"{SCOPE}\"]\n")
+}
+
 /// Returns the table with which a region stands in for `home`. All regions have the same services.
-pub(crate) fn stand_in_table(home: &str, file: &str) -> String {
+pub(crate) fn stand_in_table(home: &str) -> String {
     format!(
         r#"
 [[stand_in]]
 region           = "{home}"
-file             = "{file}"
 shared_resources = ["{RESOURCE}", "{BILLING}"]
 "#
     )

@@ -185,7 +185,7 @@ fn classify_event(event: &ExportedEvent) -> (Class, u32, u32, u32) {
 fn operator_activity(action: &str) -> u32 {
     match action {
         "remove" => DELETE,
-        "activate_policy" => ACTIVATE,
+        "approve" => ACTIVATE,
         "drain" => DEACTIVATE,
         _ => UPDATE,
     }

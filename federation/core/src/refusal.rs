@@ -187,10 +187,10 @@ catalogue! {
         "Exchange the token at its home region. `home_issuer` names it: compare it with your own configuration first. To use a service of this region, get a border grant there.";
     HOME_REGION_UNKNOWN = "home_region_unknown", 400 InvalidRequest,
         "The token does not name the home region of its subject.",
-        "Add the value to `home_region` of the upstream in federation.toml, or configure the provider to send the claim.";
+        "Add the value to `upstream.home_region.values` in the file of the user's region, or configure the provider to send the claim.";
     SERVICE_NOT_ALLOWED = "service_not_allowed", 400 InvalidRequest,
         "Tokens of services are not accepted from this provider.",
-        "Set `services` of the upstream's `home_region` in federation.toml. If the token is a person's, correct `service` in `upstream.profile`.";
+        "Set `upstream.home_region.services` in the file of the service's region. If the token is a person's, correct `service` in `upstream.profile`.";
     SUBJECT_AMBIGUOUS = "subject_ambiguous", 400 InvalidRequest,
         "The token may be a person's or a service's. The region's `upstream.profile.service` and `upstream.profile.person` do not decide it.",
         "`exequatur config try TOKEN` names the marks of the token. In the `[[upstream]]`, set `profile.service` to marks that only services have, or `profile.person` to marks that only people have.";
@@ -212,12 +212,9 @@ catalogue! {
     TARGET_TENANT = "target_tenant", 400 InvalidTarget,
         "The target belongs to another tenant.",
         "Name a service of the tenant that the subject and the client belong to.";
-    TRANSFER_NOT_OFFERED = "transfer_not_offered", 400 InvalidTarget,
-        "The target is a region, and this region has no federation with it.",
-        "Name a service of this region. To join regions, configure `listen.peer` and region numbers in federation.toml.";
     TRANSFER_NOT_ALLOWED = "transfer_not_allowed", 400 InvalidTarget,
-        "No transfer rule allows this client to get a border grant for that region.",
-        "Add a `[[transfer]]` that names the region and the client, and add its id to `transfers` of the client.";
+        "No approved transfer rule allows this client to get a border grant for that region.",
+        "Add a `[[transfer]]` that names the region and the client. Both regions must approve it: see `exequatur approve`.";
     SECOND_BORDER = "second_border", 400 InvalidTarget,
         "The user comes from another region, and cannot cross a second border.",
         "Get a border grant for that region at the user's home region, with the global token. The home region needs a `[[transfer]]` to that region.";
@@ -382,13 +379,13 @@ catalogue! {
         "Send the request to the home region. This region grants it only while it stands in for the home region.";
     STAND_IN_OUTDATED = "stand_in_outdated", 503 TemporarilyUnavailable,
         "This region's copy of the home region's configuration is out of date.",
-        "An operator must copy the home region's file, and the files that it names, to this region and restart the nodes.";
+        "The home region sends the next copy by itself, as soon as one of its nodes reaches this region.";
     CLOCK_APART = "clock_apart", 503 TemporarilyUnavailable,
         "The clock of this node disagrees with the region's database or with every other region, so the node issues nothing and cannot tell what has expired.",
         "Ask another node of the region. The operator sets the clock, and issuing resumes by itself.";
     POLICY_CHANGING = "policy_changing", 503 TemporarilyUnavailable,
-        "The federation's policy has changed, and this node does not apply it yet.",
-        "Repeat the request after `Retry-After`. An operator must install the newest `federation.toml`.";
+        "The federation document has changed, and this node does not have it yet.",
+        "Repeat the request after `Retry-After`. The node fetches the document from other regions. If the error stays, run `exequatur status`.";
     REVISION_MISSING = "revision_missing", 503 TemporarilyUnavailable,
         "This node cannot load the revision of the configuration that is in force in its region.",
         "Ask another node of the region. `exequatur status` tells the operator the cause and the next step.";
@@ -397,7 +394,7 @@ catalogue! {
         "Repeat the request after `Retry-After`. A region publishes a key before it signs with it.";
     SEAL_KEY_MISSING = "seal_key_missing", 503 TemporarilyUnavailable,
         "This node lacks the key that it needs to check whether the token is revoked.",
-        "Wait as `Retry-After` says; the operator copies the region's secrets to this node and restarts it. The key for tokens of another region comes from `exequatur keys share` there and `exequatur keys take` here.";
+        "Wait as `Retry-After` says; the operator copies the region's secrets to this node and restarts it. The key for tokens of another region arrives after `exequatur approve`.";
     INTERNAL_FAULT = "internal_fault", 503 TemporarilyUnavailable,
         "The node failed to process the request.",
         "Repeat the request. The operator finds the cause in the log by the request id.";

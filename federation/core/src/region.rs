@@ -10,19 +10,19 @@ use serde::{Deserialize, Serialize};
 pub const NAME_BYTES_MAX: usize = 32;
 
 /// The name of one region, for example `eu-central`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
-#[serde(transparent)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(try_from = "String")]
 pub struct RegionId(String);
 
-/// The number of a region in the ledger. Operators assign it in `federation.toml` and never reuse
-/// it for another region. Replicated data contains numbers instead of names.
+/// The number of a region in the ledger. An invite assigns it, and no other region ever
+/// gets it. Replicated data contains numbers instead of names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct RegionNumber(NonZeroU16);
 
 /// The name of a legal unit, for example `EU`. A jurisdiction can contain several regions.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
-#[serde(transparent)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(try_from = "String")]
 pub struct Jurisdiction(String);
 
 /// The error for an invalid name.
@@ -47,6 +47,22 @@ impl RegionId {
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
+    }
+}
+
+impl TryFrom<String> for RegionId {
+    type Error = NameError;
+
+    fn try_from(name: String) -> Result<Self, NameError> {
+        Self::new(&name)
+    }
+}
+
+impl TryFrom<String> for Jurisdiction {
+    type Error = NameError;
+
+    fn try_from(name: String) -> Result<Self, NameError> {
+        Self::new(&name)
     }
 }
 

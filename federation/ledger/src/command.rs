@@ -39,7 +39,7 @@ replicable! {
         pub epoch: u32,
         /// The feature level at which the ledger starts.
         pub level: u16,
-        /// Digest and version of `federation.toml`.
+        /// Digest and version of the federation document.
         pub policy: PolicyVersion,
         /// The regions of the federation.
         pub regions: List<RegionEntry, REGIONS_MAX>,
@@ -54,14 +54,14 @@ replicable! {
     pub struct PolicyVersion {
         /// The SHA-256 digest of the configuration.
         pub digest: Digest,
-        /// The version number. The author of `federation.toml` increments it. A region's own
+        /// The version number. Each change of the federation document increments it. A region's own
         /// configuration gets the time of its announcement.
         pub version: u64,
     }
 }
 
 replicable! {
-    /// A region as `federation.toml` defines it.
+    /// A region as the federation document defines it.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
     pub struct RegionEntry {
         /// The region's number.
@@ -297,7 +297,7 @@ replicable! {
     pub enum ConfigScope {
         /// The region's own file. It is in force at once, and the other regions see its version.
         Region,
-        /// `federation.toml`, with the regions that it names.
+        /// the federation document, with the regions that it names.
         Federation(List<RegionEntry, REGIONS_MAX>),
     }
 }

@@ -46,8 +46,8 @@ replicable! {
 }
 
 replicable! {
-    /// A node of a [`Membership`]. Its address is not replicated, because `federation.toml`
-    /// contains it.
+    /// A node of a [`Membership`]. Its address is not replicated, because the federation
+    /// document contains it.
     #[derive(
         Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
     )]

@@ -90,12 +90,8 @@ pub enum Kind {
     RegionInvite = 297,
     /// A [`crate::membership::RegionRequest`].
     RegionRequest = 298,
-    /// A `KeyOffer` of `exequatur_exchange::seal`.
-    KeyOffer = 304,
-    /// A `KeyShare` of `exequatur_exchange::seal`.
-    KeyShare = 305,
-    /// A `StandInShare` of `exequatur_exchange::seal`.
-    StandInShare = 306,
+    /// A [`crate::membership::JoinAnswer`].
+    JoinAnswer = 299,
 }
 
 /// The reason why bytes are not a valid frame.
@@ -130,9 +126,6 @@ fn kind_name(kind: u16) -> String {
         Some(Kind::Ballot) => "a ballot",
         Some(Kind::RegionInvite) => "a region's invite",
         Some(Kind::RegionRequest) => "a region's request",
-        Some(Kind::KeyOffer) => "a key offer",
-        Some(Kind::KeyShare) => "a key share",
-        Some(Kind::StandInShare) => "a stand-in share",
         _ => return format!("kind {kind}"),
     };
     name.to_owned()
@@ -149,7 +142,7 @@ pub struct Envelope<'a> {
 
 impl Kind {
     /// Every kind.
-    pub const ALL: [Self; 37] = [
+    pub const ALL: [Self; 35] = [
         Self::Genesis,
         Self::Revoke,
         Self::Tick,
@@ -184,9 +177,7 @@ impl Kind {
         Self::Registration,
         Self::RegionInvite,
         Self::RegionRequest,
-        Self::KeyOffer,
-        Self::KeyShare,
-        Self::StandInShare,
+        Self::JoinAnswer,
     ];
 
     /// Returns the number of the kind in a frame.

@@ -43,9 +43,7 @@ pub enum IssuanceBlock {
     #[error("a signing key of this region was retired or revoked: check the key store")]
     KeyEnded,
     /// The node does not apply the policy that is in force.
-    #[error(
-        "this node's `federation.toml` differs from policy {version}, which is in force in the federation"
-    )]
+    #[error("this node lacks version {version} of the federation document, which is in force")]
     OtherPolicy {
         /// The version of the policy in force.
         version: u64,

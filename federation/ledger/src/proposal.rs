@@ -249,8 +249,6 @@ fn read_command(kind: Kind, bytes: &[u8]) -> Result<(Command, &[u8]), EnvelopeEr
         | Kind::Registration
         | Kind::RegionInvite
         | Kind::RegionRequest
-        | Kind::KeyOffer
-        | Kind::KeyShare
-        | Kind::StandInShare => Err(EnvelopeError::Kind { got: kind.number() }),
+        | Kind::JoinAnswer => Err(EnvelopeError::Kind { got: kind.number() }),
     }
 }

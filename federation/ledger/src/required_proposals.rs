@@ -1,7 +1,6 @@
 //! The proposals that a node makes on its own: it publishes its region's keys before they sign,
 //! acknowledges other regions' keys once it verifies with them, retires replaced keys, announces
-//! its configuration, and cosigns the heads of other regions' audit logs. The only node of a ledger
-//! also activates its next policy.
+//! its configuration, and cosigns the heads of other regions' audit logs.
 //!
 //! The missing proposals are derived from the current ledger. A node can therefore derive them
 //! again after any failure, and does not repeat what another node of the region has proposed.
@@ -20,11 +19,11 @@ use exequatur_core::{
 use exequatur_verify::jose::{PublicKey, from_base64url};
 
 use super::{
-    AcknowledgeKey, ActivateConfig, ActivateKey, AnnounceConfig, Bearer, COSIGNATURES_MAX, Command,
-    ConfigScope, KeyPurpose, KeyThumbprint, Ledger, LedgerKey, LogName, PolicyVersion, PublishKey,
-    RetireKey, TreeHead,
+    AcknowledgeKey, ActivateKey, AnnounceConfig, Bearer, COSIGNATURES_MAX, Command, ConfigScope,
+    KeyPurpose, KeyThumbprint, Ledger, LedgerKey, LogName, PolicyVersion, PublishKey, RetireKey,
+    TreeHead,
     rules::may_sign,
-    state::{KeyRow, KeyState, LogRow, MemberRow, RegionRow, StagedPolicy},
+    state::{KeyRow, KeyState, LogRow, MemberRow, RegionRow},
 };
 use crate::{
     membership::{Build, LevelRange, NodeDescription, NodeId},
@@ -83,9 +82,6 @@ pub struct OwnState<'a> {
     /// The number of the revision that the node has in force, and the digest that stand-ins compare
     /// with their copy; `None` if there is nothing to announce.
     pub configuration: Option<PolicyVersion>,
-    /// The policy in the node's `federation.toml`, with its regions; `None` once the node has
-    /// announced it since it started.
-    pub policy: Option<&'a StagedPolicy>,
     /// The time of the node's clock.
     pub now: UnixTime,
 }
@@ -131,8 +127,7 @@ impl Ledger {
             .map(|((_, kid), _)| Command::ActivateKey(ActivateKey { kid: *kid }));
         let retire = self.replaced(own);
         let keys = publish.chain(acknowledge).chain(activate).chain(retire);
-        let policies = self.staging(own).into_iter().chain(self.activation(own));
-        keys.chain(self.announcement(own)).chain(policies).collect()
+        keys.chain(self.announcement(own)).collect()
     }
 
     /// Returns whether the key at this position must be published: the newest key of its purpose,
@@ -297,31 +292,6 @@ impl Ledger {
     #[must_use]
     pub fn serves(&self, region: RegionNumber) -> bool {
         self.region(region).is_some_and(RegionRow::serves)
-    }
-
-    /// Stages the policy of the node's file, or withdraws a staged policy if the file has the one
-    /// in force.
-    fn staging(&self, own: &OwnState<'_>) -> Option<Command> {
-        let StagedPolicy { policy, regions } = own.policy?;
-        let staged = self.config(own.bearer.region).and_then(|row| row.staged.as_ref());
-        let due = if *policy == self.policy() {
-            staged.is_some()
-        } else {
-            policy.version > self.policy().version
-                && staged.map(|staged| staged.policy) != Some(*policy)
-        };
-        let scope = ConfigScope::Federation(regions.clone());
-        due.then_some(Command::AnnounceConfig(AnnounceConfig { policy: *policy, scope }))
-    }
-
-    /// Activates the staged policy if the node is the only member. Otherwise operators do it,
-    /// because each region must have the file.
-    fn activation(&self, own: &OwnState<'_>) -> Option<Command> {
-        let staged = self.config(own.bearer.region)?.staged.as_ref()?.policy;
-        let is_wanted = own.policy.is_none_or(|wanted| wanted.policy == staged);
-        let is_only_member = self.members().all(|(node, _)| node == own.bearer.node);
-        (is_wanted && is_only_member)
-            .then_some(Command::ActivateConfig(ActivateConfig { policy: staged }))
     }
 }
 

@@ -3,6 +3,7 @@
 //! Nothing in this crate reads a clock, a file, a socket, the environment or a source of
 //! randomness. Decisions receive everything they need as arguments.
 
+pub mod agreement;
 pub mod calls;
 pub mod change;
 pub mod claims;
@@ -11,6 +12,7 @@ pub mod conditions;
 pub mod config;
 pub mod details;
 pub mod drill;
+pub mod federation;
 pub mod freshness;
 pub mod operator;
 pub mod region_policy;

@@ -46,8 +46,6 @@ pub enum Action {
     Entry,
     /// Revoke a token, session, person, client, list or region, or end a block.
     Revoke,
-    /// Activate a staged version of the federation's policy.
-    ActivatePolicy,
     /// Raise the federation's feature level.
     RaiseLevel,
     /// Start a new audit log in place of a halted one.
@@ -70,8 +68,8 @@ pub enum Action {
     ReadPersonalData,
     /// Record that secrets are about to leave the region's key store.
     ShareKey,
-    /// Record that secrets of another region are about to enter it.
-    TakeKey,
+    /// Approves or rejects a border or a stand-in.
+    Approve,
 }
 
 /// An authenticated operator with a role.
@@ -165,7 +163,6 @@ impl Role {
                 | Action::Snapshot
                 | Action::Entry
                 | Action::Revoke
-                | Action::ActivatePolicy
                 | Action::RaiseLevel
                 | Action::NewOrigin
                 | Action::SetRegion
@@ -176,7 +173,7 @@ impl Role {
                 | Action::Apply
                 | Action::ReadPersonalData
                 | Action::ShareKey
-                | Action::TakeKey,
+                | Action::Approve,
             ) => false,
         }
     }
@@ -184,7 +181,7 @@ impl Role {
 
 impl Action {
     /// All actions.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 19] = [
         Self::Status,
         Self::Remove,
         Self::TransferLeader,
@@ -192,7 +189,6 @@ impl Action {
         Self::Snapshot,
         Self::Entry,
         Self::Revoke,
-        Self::ActivatePolicy,
         Self::RaiseLevel,
         Self::NewOrigin,
         Self::SetRegion,
@@ -204,7 +200,7 @@ impl Action {
         Self::Apply,
         Self::ReadPersonalData,
         Self::ShareKey,
-        Self::TakeKey,
+        Self::Approve,
     ];
 
     /// Returns the name for audit records.
@@ -218,7 +214,6 @@ impl Action {
             Self::Snapshot => "snapshot",
             Self::Entry => "entry",
             Self::Revoke => "revoke",
-            Self::ActivatePolicy => "activate_policy",
             Self::RaiseLevel => "raise_level",
             Self::NewOrigin => "new_origin",
             Self::SetRegion => "set_region",
@@ -230,7 +225,7 @@ impl Action {
             Self::Apply => "apply",
             Self::ReadPersonalData => "read_personal_data",
             Self::ShareKey => "share_key",
-            Self::TakeKey => "take_key",
+            Self::Approve => "approve",
         }
     }
 }
@@ -374,7 +369,6 @@ mod tests {
             (Action::Snapshot, false, true),
             (Action::Entry, false, true),
             (Action::Revoke, false, true),
-            (Action::ActivatePolicy, false, true),
             (Action::RaiseLevel, false, true),
             (Action::NewOrigin, false, true),
             (Action::SetRegion, false, true),
@@ -386,7 +380,7 @@ mod tests {
             (Action::Apply, false, true),
             (Action::ReadPersonalData, false, true),
             (Action::ShareKey, false, true),
-            (Action::TakeKey, false, true),
+            (Action::Approve, false, true),
         ];
         assert_eq!(table.map(|(action, ..)| action), Action::ALL);
         for (action, viewer, operator) in table {

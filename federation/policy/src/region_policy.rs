@@ -39,8 +39,8 @@ pub struct RegionPolicy {
     pub region: RegionId,
     /// The region's jurisdiction.
     pub jurisdiction: Jurisdiction,
-    /// Other jurisdictions whose regions may serve the region's users while it is out of service.
-    pub served_under: Vec<Jurisdiction>,
+    /// The regions that may serve the region's users while it is out of service, once they approve it.
+    pub stand_ins: BTreeSet<RegionId>,
     /// The issuer URLs that the region's clients use while it is out of service.
     pub stand_in_issuers: Vec<String>,
     /// The exact `iss` of every token issued here.
@@ -83,7 +83,7 @@ pub struct RegionPolicy {
     /// identifies a version of what can be [rolled out](crate::rollout) to a share of the subjects.
     pub rules_digest: [u8; 32],
     /// The SHA-256 digest of the region's configuration without machine settings, and of
-    /// `federation.toml`. It identifies the policy in audit records.
+    /// the federation document. It identifies the policy in audit records.
     pub digest: [u8; 32],
     /// The values from which the policy and the node's settings were compiled.
     pub values: Arc<ConfigValues>,
@@ -167,6 +167,13 @@ pub struct Resource {
 }
 
 impl Resource {
+    /// Returns the algorithm of the tokens if it is an RSA one, given the region's default. Such
+    /// services may support no other.
+    pub(crate) fn rsa_algorithm(&self, default: Algorithm) -> Option<Algorithm> {
+        let algorithm = self.algorithm.unwrap_or(default);
+        [Algorithm::Ps256, Algorithm::Rs256].contains(&algorithm).then_some(algorithm)
+    }
+
     /// Checks whether a token for this resource may be issued, depending on whether it is bound to
     /// a key.
     ///
@@ -204,13 +211,6 @@ impl RegionPolicy {
             resource.freshness.on_stale = OnStale::Refuse;
         }
         self
-    }
-
-    /// Returns whether a region of this jurisdiction may serve the region's users, and so may have
-    /// the secrets that identify them.
-    #[must_use]
-    pub fn may_be_served_under(&self, jurisdiction: &Jurisdiction) -> bool {
-        self.jurisdiction == *jurisdiction || self.served_under.contains(jurisdiction)
     }
 
     /// Returns the issuer whose status lists cover the tokens: a stand-in has no lists of its own.
@@ -292,15 +292,6 @@ impl RegionPolicy {
     #[must_use]
     pub fn grants(&self, grant: Grant) -> bool {
         self.clients.values().any(|client| client.grants.contains(&grant))
-    }
-
-    /// Returns all other regions that receive sealed data: regions that may introspect tokens of
-    /// this region, and regions that users can be transferred to.
-    #[must_use]
-    pub fn foreign_readers(&self) -> BTreeMap<RegionNumber, RegionId> {
-        let named = self.resources.values().flat_map(|resource| &resource.introspect_in);
-        let named = named.chain(self.transfers.values().filter_map(|rule| rule.to.region()));
-        named.filter_map(|id| Some((*self.region_numbers.get(id)?, id.clone()))).collect()
     }
 
     /// Returns the shortest age at which the view is stale for any request. The probe interval is

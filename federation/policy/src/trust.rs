@@ -5,7 +5,11 @@
 //! the crate reads "the session" and never `sid` or `origin_jti`. The configuration creates
 //! profiles from presets. This module does not fetch keys.
 
-use std::{borrow::Cow, collections::BTreeMap, fmt};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use exequatur_core::{
     region::RegionId,
@@ -354,7 +358,7 @@ impl fmt::Display for Marker {
     }
 }
 
-/// The home regions of an upstream's users and services. They are the same in all regions.
+/// The home regions of an upstream's users and services.
 #[derive(Clone, Debug)]
 pub struct HomeRegion {
     /// The home region of users.
@@ -368,13 +372,29 @@ pub struct HomeRegion {
 pub enum UserHome {
     /// All users of the upstream have the same home region.
     Fixed(RegionId),
-    /// A claim determines the home region. A missing or unlisted value is refused.
+    /// A claim determines the home region. A value that is not listed is refused.
     Claim {
         /// The location of the claim.
         from: Pointer,
         /// Maps values of the claim to regions.
         map: BTreeMap<String, RegionId>,
+        /// The home region of users without the claim, or `None` if they are refused.
+        missing: Option<RegionId>,
     },
+    /// No region has users of the upstream.
+    Nowhere,
+}
+
+impl UserHome {
+    /// Returns the regions that have users.
+    #[must_use]
+    pub fn regions(&self) -> BTreeSet<RegionId> {
+        match self {
+            Self::Fixed(region) => BTreeSet::from([region.clone()]),
+            Self::Claim { map, missing, .. } => map.values().chain(missing).cloned().collect(),
+            Self::Nowhere => BTreeSet::new(),
+        }
+    }
 }
 
 /// The home region of services.

@@ -1,8 +1,9 @@
 //! Tests of the example configurations, and of the error messages for invalid ones.
 
 use exequatur_policy::config::{CompiledConfig, Diagnostic, Severity, SourceFile, compile};
+use exequatur_policy::federation::FederationDocument;
 
-const FEDERATION: &str = include_str!("../../../region-configs/federation.toml");
+const FEDERATION: &str = include_str!("../../../region-configs/federation.json");
 
 fn source(name: &str, text: &str) -> SourceFile {
     SourceFile { name: name.to_owned(), text: text.to_owned() }
@@ -30,8 +31,9 @@ fn read(path: &str) -> Result<Vec<u8>, String> {
     Ok(text.as_bytes().to_vec())
 }
 
+#[cfg(test)]
 fn compiled(name: &str, text: &str) -> Result<CompiledConfig, Vec<Diagnostic>> {
-    compile(&source(name, text), &source("federation.toml", FEDERATION), &read)
+    compile(&source(name, text), Some(&FederationDocument::parse(FEDERATION).unwrap()), &read)
 }
 
 fn rendered(findings: &[Diagnostic]) -> String {
@@ -54,9 +56,6 @@ fn every_example_compiles_without_a_warning() {
         assert_eq!(compiled.federation.name, "example");
         let peers = name != "ap-southeast.toml";
         assert_eq!(compiled.settings.listen.peer.is_some(), peers, "{name}");
-        // Other nodes accept a certificate from a file only if its region has a CA.
-        let region = compiled.federation.regions.get(&compiled.policy.region).unwrap();
-        assert_eq!(compiled.settings.cluster.tls.is_some(), region.ca.is_some(), "{name}");
     }
 }
 
@@ -71,12 +70,13 @@ fn an_upstream_with_tenants_becomes_exact_issuers() {
 }
 
 #[test]
-fn the_digest_of_the_policy_covers_both_files_and_the_keys_of_clients() {
+fn the_digest_of_the_policy_covers_file_document_and_the_keys_of_clients() {
     let text = include_str!("../../../region-configs/ap-southeast.toml");
     let digest = |region: &str, federation: &str, jwks: &'static str| {
         let read = move |_: &str| Ok(jwks.as_bytes().to_vec());
-        let (region, federation) = (source("r", region), source("f", federation));
-        compile(&region, &federation, &read).unwrap().policy.digest
+        let (region, federation) =
+            (source("r", region), FederationDocument::parse(federation).unwrap());
+        compile(&region, Some(&federation), &read).unwrap().policy.digest
     };
     let one = include_str!("../../../region-configs/clients/orders-api.jwks");
     let other = include_str!("../../../region-configs/clients/catalogue-api.jwks");
@@ -109,19 +109,6 @@ fn assert_said(name: &str, answer: Result<CompiledConfig, Vec<Diagnostic>>, expe
     };
     let found = rendered(&found);
     assert!(found.trim() == expected.trim(), "{name} now says:\n{found}");
-}
-
-#[test]
-fn broken_federations_are_answered_with_every_error_at_once() {
-    let cases = cases![
-        "federation.toml":
-        "regions_that_are_not_told_apart",
-    ];
-    for (name, text, expected) in cases {
-        let region = include_str!("../../../region-configs/ap-southeast.toml");
-        let region = source("ap-southeast.toml", region);
-        assert_said(name, compile(&region, &source("federation.toml", text), &read), expected);
-    }
 }
 
 #[test]

@@ -468,6 +468,32 @@ pub struct ServedClient {
     #[prost(uint64, tag = "8")]
     pub undecided: u64,
 }
+/// What one region tells a node of another one.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AgreeRequest {
+    /// The latest statement of the caller's region, signed by its identity key.
+    #[prost(string, tag = "1")]
+    pub statement: ::prost::alloc::string::String,
+    /// The secrets and the copy that the statement names, encrypted for the receiver's region.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub package: ::core::option::Option<::prost::bytes::Bytes>,
+}
+/// What that node has of it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AgreeResponse {
+    /// The reason why the node has not taken the request.
+    #[prost(string, optional, tag = "1")]
+    pub refusal: ::core::option::Option<::prost::alloc::string::String>,
+    /// The latest statement of the caller's region that the receiver has, if that is another one.
+    #[prost(string, optional, tag = "2")]
+    pub later: ::core::option::Option<::prost::alloc::string::String>,
+    /// The region's database lacks the package that the statement names.
+    #[prost(bool, tag = "3")]
+    pub needs_package: bool,
+    /// The node serves requests with that package, if there is one.
+    #[prost(bool, tag = "4")]
+    pub has_package: bool,
+}
 /// Generated client implementations.
 pub mod peer_client {
     #![allow(
@@ -835,6 +861,28 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("exequatur.peer.v1.Peer", "StandIn"));
             self.inner.unary(req, path, codec).await
         }
+        /// Tells another region what the caller's region proposes and approves. It can be repeated.
+        pub async fn agree(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AgreeRequest>,
+        ) -> std::result::Result<tonic::Response<super::AgreeResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/exequatur.peer.v1.Peer/Agree",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("exequatur.peer.v1.Peer", "Agree"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Exchanges what the ledger does not contain: addresses of nodes, and texts of policies.
         pub async fn gossip(
             &mut self,
@@ -958,6 +1006,11 @@ pub mod peer_server {
             &self,
             request: tonic::Request<super::StandInRequest>,
         ) -> std::result::Result<tonic::Response<super::StandInResponse>, tonic::Status>;
+        /// Tells another region what the caller's region proposes and approves. It can be repeated.
+        async fn agree(
+            &self,
+            request: tonic::Request<super::AgreeRequest>,
+        ) -> std::result::Result<tonic::Response<super::AgreeResponse>, tonic::Status>;
         /// Exchanges what the ledger does not contain: addresses of nodes, and texts of policies.
         async fn gossip(
             &self,
@@ -1549,6 +1602,49 @@ pub mod peer_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = StandInSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/exequatur.peer.v1.Peer/Agree" => {
+                    #[allow(non_camel_case_types)]
+                    struct AgreeSvc<T: Peer>(pub Arc<T>);
+                    impl<T: Peer> tonic::server::UnaryService<super::AgreeRequest>
+                    for AgreeSvc<T> {
+                        type Response = super::AgreeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AgreeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Peer>::agree(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AgreeSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -5,7 +5,7 @@ use std::{io::Write, process::ExitCode};
 use clap::{Parser, Subcommand};
 use exequatur_cli::{CliError, Format, Output};
 
-use crate::{demo, test_issuer, token};
+use crate::{demo, provider, test_issuer, token};
 
 /// Runs regions on loopback, to try Exequatur and to test other software with it.
 #[derive(Debug, Parser)]
@@ -29,6 +29,8 @@ pub struct Cli {
 enum Command {
     /// Start an identity provider and three regions on loopback, and show an exchange.
     Demo(demo::Arguments),
+    /// Run a global identity provider on loopback that gives a token to every caller.
+    Provider(provider::Arguments),
     /// Run a region on loopback that issues the same tokens in every test.
     TestIssuer(test_issuer::Arguments),
     /// Read and verify tokens.
@@ -50,6 +52,7 @@ impl Cli {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
         match &self.command {
             Command::Demo(arguments) => runtime.block_on(arguments.run(&mut output)),
+            Command::Provider(arguments) => runtime.block_on(arguments.run(&mut output)),
             Command::TestIssuer(arguments) => runtime.block_on(arguments.run(&mut output)),
             Command::Token(command) => command.run(&mut output),
         }

@@ -7,6 +7,7 @@ mod cli;
 mod demo;
 mod directory;
 pub mod kit;
+mod provider;
 mod signals;
 mod test_issuer;
 mod token;

@@ -271,9 +271,8 @@ fn propagation(times: &[Duration], svg: &mut String) {
     let _written = writeln!(
         svg,
         "<text x=\"0\" y=\"12\">{most} tokens</text><text x=\"{LEFT}\" y=\"{0:.0}\">0</text><text \
-         x=\"{1:.0}\" y=\"{0:.0}\">{last:.0} ms</text></svg></figure>",
-        HIGH + 15.0,
-        WIDE - 60.0
+         text-anchor=\"end\" x=\"{WIDE}\" y=\"{0:.0}\">{last:.0} ms</text></svg></figure>",
+        HIGH + 15.0
     );
 }
 

@@ -131,12 +131,12 @@ impl LiveReport {
         vec![
             Block::Heading("How to check the signature"),
             Block::Paragraph(format!(
-                "Keep `report.html`, `report.json` and `report.jwt` together, and run these commands at a node of \
-                 any region of the federation. The first must print \"signed by {signer}\". The second must print \
+                "Keep `report.html`, `report.json` and `report.jwt` together, and run these commands where the region \
+                 file of any node of the federation is. `REPORT` is the directory of the three files. The first must print \"signed by {signer}\". The second must print \
                  the value of `html_sha256` in `report.json`."
             )),
             Block::Code(
-                "exequatur audit verify report.jwt --file report.json\nsha256sum report.html",
+                "exequatur audit verify REPORT/report.jwt --file REPORT/report.json\nsha256sum REPORT/report.html",
             ),
             Block::Paragraph(format!(
                 "The signature shows that the files have not changed since {signer} recorded their digest in its \

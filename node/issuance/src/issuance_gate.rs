@@ -13,6 +13,7 @@ use exequatur_core::{
 use exequatur_ledger::{IssuanceBlock, KeyPurpose, NoStandIn};
 use exequatur_platform::{clock::Clock, failpoint, telemetry::health::Condition};
 use exequatur_policy::{drill::Interruption, region_policy::RegionPolicy};
+use tokio::sync::watch;
 
 use crate::{drills::Drills, keyring::KeyRing};
 
@@ -31,7 +32,8 @@ struct Member {
     shared: SharedLedger,
     region: RegionNumber,
     keys: Arc<KeyRing>,
-    policy: Digest,
+    /// The policy that the node applies, and the next one if it has prepared for that.
+    policies: watch::Sender<(Digest, Option<Digest>)>,
     clock: Arc<dyn Clock>,
     drills: Arc<Drills>,
     /// The region that this one stands in for, and the digest of that region's configuration.
@@ -49,8 +51,20 @@ impl IssuanceGate {
         clock: Arc<dyn Clock>,
         drills: Arc<Drills>,
     ) -> Self {
-        let instead_of = None;
-        Self(Some(Member { shared, region, keys, policy, clock, drills, instead_of }))
+        let (policies, instead_of) = (watch::Sender::new((policy, None)), None);
+        Self(Some(Member { shared, region, keys, policies, clock, drills, instead_of }))
+    }
+
+    /// Sets the policy that the node applies, for all clones. With `next`, requests that begin after
+    /// its activation are served under that one, and those that began before still end normally.
+    pub fn set_policies(&self, applied: Digest, next: Option<Digest>) {
+        self.0.iter().for_each(|member| _ = member.policies.send_replace((applied, next)));
+    }
+
+    /// Returns whether the ledger has this policy in force.
+    #[must_use]
+    pub fn is_in_force(&self, policy: &Digest) -> bool {
+        self.0.as_ref().is_some_and(|member| member.shared.load().ledger.policy().digest == *policy)
     }
 
     /// Creates the conditions for serving users of another region, under that region's policy.
@@ -90,14 +104,16 @@ impl IssuanceGate {
     /// The reason why the region may not sign.
     pub fn check(&self, purpose: KeyPurpose) -> Result<(), IssuanceBlock> {
         failpoint!("issuance-not-checked", Ok(()));
-        let Some(Member { shared, region, keys, policy, clock, drills, .. }) = &self.0 else {
+        let Some(Member { shared, region, keys, policies, clock, drills, .. }) = &self.0 else {
             return Ok(());
         };
         if purpose != KeyPurpose::Response && drills.is_evacuated() {
             return Err(IssuanceBlock::Drill);
         }
         let kid = keys.signing_thumbprint(purpose).ok_or(IssuanceBlock::KeyEnded)?;
-        let checked = shared.load().ledger.check_issuance(*region, kid, policy, clock.now());
+        let (view, (applied, next)) = (shared.load(), *policies.borrow());
+        let policy = next.filter(|next| *next == view.ledger.policy().digest).unwrap_or(applied);
+        let checked = view.ledger.check_issuance(*region, kid, &policy, clock.now());
         let is_apart = purpose != KeyPurpose::Response && !shared.agrees_with_database();
         if is_apart && checked != Err(IssuanceBlock::OutOfService) {
             return Err(IssuanceBlock::DatabaseClock);
@@ -143,9 +159,11 @@ impl IssuanceGate {
 
     /// Updates the condition in `/readyz` on every change.
     pub async fn report(self, condition: Condition) {
-        let Some(Member { shared, drills, .. }) = &self.0 else { return condition.ready() };
+        let Some(Member { shared, drills, policies, .. }) = &self.0 else {
+            return condition.ready();
+        };
         let (mut applied, mut drill) = (shared.applied(), drills.changes());
-        let mut has_started = false;
+        let (mut has_started, mut policies) = (false, policies.subscribe());
         loop {
             let checked = self.check_all();
             has_started |= checked.is_ok();
@@ -165,7 +183,8 @@ impl IssuanceGate {
             }
             tokio::select! {
                 () = SharedLedger::follow(&mut applied) => {}
-                // The sender lives as long as `self`.
+                // The senders live as long as `self`.
+                _ = policies.changed() => {}
                 _ = drill.changed() => {}
             }
         }

@@ -1,6 +1,5 @@
 //! The signing keys that a region needs, by purpose and algorithm.
 
-use exequatur_core::region::RegionId;
 use exequatur_keystore::{KeyStore, KeyStoreError, Purpose};
 use exequatur_policy::config::NodeSettings;
 use exequatur_verify::jose::Algorithm;
@@ -11,12 +10,6 @@ use crate::keyring::HeldKeys;
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum RegionKeysError {
-    #[error(
-        "`introspect_in` or `[[transfer]]` names `{reader}`, but the key store has no key to \
-         encrypt for that region: run `exequatur keys offer` there, `exequatur keys share` here \
-         with its output, and `exequatur keys take` there"
-    )]
-    BorderKeyMissing { reader: RegionId },
     #[error("the key store has no {algorithm} key for `{purpose}`: run `exequatur init`")]
     KeyMissing { purpose: Purpose, algorithm: &'static str },
     #[error(transparent)]
@@ -25,12 +18,6 @@ pub enum RegionKeysError {
     Pkcs11(#[from] exequatur_keystore::pkcs11::Pkcs11OpenError),
     #[error("the key store has no secret `{name}`: run `exequatur init`")]
     SecretMissing { name: &'static str },
-    #[error(
-        "`[[stand_in]]` names `{home}`, but the key store has no keys of that region: run \
-         `exequatur keys offer` here, `exequatur keys share --stand-in` there with its output, and \
-         `exequatur keys take` here"
-    )]
-    StandInKeysMissing { home: RegionId },
 }
 
 /// The algorithm of a region's identity key, which every HSM supports.

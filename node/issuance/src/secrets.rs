@@ -1,5 +1,5 @@
 //! The secrets that encrypt token trailers and key the digests. The key store names them `digest1`,
-//! `trailer1`, `border1_2_1`, `standin1_digest1`, each with its version at the end. The newest
+//! `trailer1`, each with its version at the end. The newest
 //! version encrypts and creates digests. All versions decrypt and compare.
 
 use std::collections::BTreeMap;
@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use exequatur_core::region::RegionNumber;
 use exequatur_exchange::seal::{DigestKey, KeyVersion, ReaderKey, SealKeys, Versions};
 use exequatur_keystore::{KeyStore, KeyStoreError, Secret32};
-use exequatur_policy::{region_policy::RegionPolicy, subject::PairwiseKey};
 use exequatur_store::RowKey;
 
 use crate::key_plan::RegionKeysError;
@@ -18,9 +17,6 @@ pub const PAIRWISE: &str = "pairwise";
 pub const DIGEST: &str = "digest";
 /// The name of the keys that encrypt the region's own data, without the version.
 pub const TRAILER: &str = "trailer";
-/// The name of the private key for which other regions encrypt the keys that they share.
-pub const OFFERED: &str = "hpke1";
-
 const FIRST_DIGEST: &str = "digest1";
 const FIRST_TRAILER: &str = "trailer1";
 /// The secrets that `init` creates and that a node needs to start.
@@ -29,69 +25,23 @@ pub const SECRETS: [&str; 3] = [PAIRWISE, FIRST_DIGEST, FIRST_TRAILER];
 /// The maximum version of a secret. Keys of this kind are replaced at most once a year.
 const VERSIONS_MAX: u16 = 32;
 
-/// Returns the name, without its version, of the key with which region `source` encrypts data for
-/// region `reader`.
-#[must_use]
-pub fn border(source: RegionNumber, reader: RegionNumber) -> String {
-    format!("border{source}_{reader}_")
-}
-
-/// Returns the name, without its version, of the key for pseudonyms of a region that this one
-/// stands in for.
-#[must_use]
-pub fn stand_in_pairwise(home: RegionNumber) -> String {
-    format!("standin{home}_pairwise")
-}
-
-/// Returns the name, without its version, of the key for digests of a region that this one stands
-/// in for.
-#[must_use]
-pub fn stand_in_digest(home: RegionNumber) -> String {
-    format!("standin{home}_digest")
-}
-
-/// Returns the keys to serve users of a region that this one stands in for. Pseudonyms and digests
-/// use that region's keys, and encryption uses this region's keys.
-pub fn stand_in_keys(
-    store: &dyn KeyStore,
-    here: &SealKeys,
-    home: &RegionPolicy,
-) -> Result<(PairwiseKey, SealKeys), RegionKeysError> {
-    let missing = || RegionKeysError::StandInKeysMissing { home: home.region.clone() };
-    let number = home.region_number;
-    let pairwise = newest_version(store, &stand_in_pairwise(number))?.ok_or_else(missing)?;
-    let digest = versions(store, &stand_in_digest(number), DigestKey::new)?.ok_or_else(missing)?;
-    let (to, from) = (BTreeMap::new(), BTreeMap::new());
-    let keys = SealKeys { region: here.region, digest, own: here.own.clone(), to, from };
-    Ok((PairwiseKey::new(pairwise.1.expose()), keys))
-}
-
-/// Reads all keys in the key store that encrypt and decrypt token data. Returns an error if a key
-/// that the policy requires is missing.
-pub fn seal_keys(store: &dyn KeyStore, policy: &RegionPolicy) -> Result<SealKeys, RegionKeysError> {
-    let missing = |name| RegionKeysError::SecretMissing { name };
-    let digest = versions(store, DIGEST, DigestKey::new)?.ok_or(missing(FIRST_DIGEST))?;
-    let own = own_keys(store)?;
-    let (here, to, from) = (policy.region_number, BTreeMap::new(), BTreeMap::new());
-    let mut keys = SealKeys { region: here, digest, own, to, from };
-    for other in policy.region_numbers.values().filter(|number| **number != here) {
-        if let Some(found) = versions(store, &border(here, *other), ReaderKey::new)? {
-            keys.to.insert(*other, found);
-        }
-        if let Some(found) = versions(store, &border(*other, here), ReaderKey::new)? {
-            keys.from.insert(*other, found);
-        }
-    }
-    match policy.foreign_readers().into_iter().find(|(number, _)| !keys.to.contains_key(number)) {
-        Some((_, reader)) => Err(RegionKeysError::BorderKeyMissing { reader }),
-        None => Ok(keys),
-    }
+/// Returns the keys of the region for token data, without those that it shares with others.
+pub fn seal_keys(store: &dyn KeyStore, region: RegionNumber) -> Result<SealKeys, RegionKeysError> {
+    let missing = RegionKeysError::SecretMissing { name: FIRST_DIGEST };
+    let digest = Versions::new(all_versions(store, DIGEST, DigestKey::new)?).ok_or(missing)?;
+    Ok(SealKeys {
+        region,
+        digest,
+        own: own_keys(store)?,
+        to: BTreeMap::new(),
+        from: BTreeMap::new(),
+    })
 }
 
 /// Returns the keys that encrypt the region's own data.
 pub fn own_keys(store: &dyn KeyStore) -> Result<Versions<ReaderKey>, RegionKeysError> {
     let missing = RegionKeysError::SecretMissing { name: FIRST_TRAILER };
-    versions(store, TRAILER, ReaderKey::new)?.ok_or(missing)
+    Versions::new(all_versions(store, TRAILER, ReaderKey::new)?).ok_or(missing)
 }
 
 /// Returns the key that authenticates rows of the database. It comes from the first version of its
@@ -111,7 +61,7 @@ pub fn revision_key(store: &dyn KeyStore) -> Result<Versions<ReaderKey>, RegionK
 }
 
 /// Returns the newest version of a secret, with its value.
-pub fn newest_version(
+fn newest_version(
     store: &dyn KeyStore,
     name: &str,
 ) -> Result<Option<(KeyVersion, Secret32)>, KeyStoreError> {
@@ -138,17 +88,17 @@ pub fn next_version(
     Ok((version, format!("{name}{version}")))
 }
 
-fn versions<K>(
+/// Returns all versions of a secret, each converted by `key`.
+pub fn all_versions<K>(
     store: &dyn KeyStore,
     name: &str,
     key: fn(&[u8; 32]) -> K,
-) -> Result<Option<Versions<K>>, KeyStoreError> {
+) -> Result<BTreeMap<KeyVersion, K>, KeyStoreError> {
     let mut found = BTreeMap::new();
     for version in (1..=VERSIONS_MAX).filter_map(KeyVersion::new) {
-        let secret: Option<Secret32> = store.secret(&format!("{name}{version}"))?;
-        if let Some(secret) = secret {
+        if let Some(secret) = store.secret(&format!("{name}{version}"))? {
             found.insert(version, key(secret.expose()));
         }
     }
-    Ok(Versions::new(found))
+    Ok(found)
 }

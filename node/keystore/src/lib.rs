@@ -81,7 +81,7 @@ impl Purpose {
     }
 
     /// Returns the purpose of the published key in the ledger, or `None` for the identity key,
-    /// which `federation.toml` contains.
+    /// which the federation document contains.
     #[must_use]
     pub const fn in_ledger(self) -> Option<KeyPurpose> {
         match self {

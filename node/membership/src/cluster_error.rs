@@ -1,6 +1,6 @@
 //! The reasons why a node cannot take part in its federation, or must stop doing so.
 
-use std::{fmt, io, net::SocketAddr};
+use std::{io, net::SocketAddr};
 
 use exequatur_cluster::{
     consensus::{OpenLogError, OutdatedProgram, RestoreError, StartRaftError},
@@ -65,24 +65,6 @@ pub enum ClusterError {
     BrokeOff,
     #[error("cannot set up TLS between nodes")]
     Tls(#[from] rustls::Error),
-}
-
-/// The reason why a node must be restarted, after it has stopped in an orderly way.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Restart {
-    /// The next policy is in force.
-    Policy,
-    /// The node follows into the next epoch.
-    Epoch,
-}
-
-impl fmt::Display for Restart {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Policy => "the federation's policy has changed",
-            Self::Epoch => "another node has founded the next epoch, and this node follows",
-        })
-    }
 }
 
 /// The reason why a running node must leave its federation.

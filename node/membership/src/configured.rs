@@ -12,9 +12,10 @@ use exequatur_core::region::RegionId;
 use exequatur_ledger::membership::NodeId;
 use exequatur_policy::{
     config::{
-        CompiledConfig, ConfigFile, Diagnostic, FILE_BYTES_MAX, FederationSettings, FileContent,
-        NamedFile, NodeSettings, Severity, SourceFile, StoreEngine, compile, with_machine_settings,
+        CompiledConfig, Diagnostic, FILE_BYTES_MAX, FileContent, NamedFile, NodeSettings, Severity,
+        SourceFile, StoreEngine, compile, with_machine_settings,
     },
+    federation::FederationDocument,
     revision::RevisionContent,
 };
 use exequatur_store::{Binding, Location, LogId, LoginFiles};
@@ -30,31 +31,13 @@ pub struct LoadedConfig {
     pub compiled: CompiledConfig,
     /// The directory of the region file.
     pub directory: PathBuf,
-    /// The directory of the federation file.
-    pub federation_directory: PathBuf,
     /// The state directory, which has the socket for operators and a copy of the revision in force.
     pub state: PathBuf,
     /// The text of the region file, and the public files that it names.
     pub content: RevisionContent,
-    /// The text of the federation file.
-    pub federation_text: String,
-    /// A policy that waits until the regions agree on it.
-    pub next: Option<NextPolicy>,
     /// The region file of a node that follows its region's revisions. A node that is part of another
     /// program has none, and serves this configuration for as long as it runs.
     pub source: Option<RegionSource>,
-}
-
-/// A policy that waits until the regions agree on it.
-#[derive(Clone, Debug)]
-pub struct NextPolicy {
-    /// The federation settings in the file.
-    pub settings: FederationSettings,
-    /// The text of the file.
-    pub text: String,
-    /// True if operators of this region have accepted the policy. The node then activates it as
-    /// soon as all regions have staged it.
-    pub is_accepted: bool,
 }
 
 /// The region file that a node was started with.
@@ -66,22 +49,17 @@ pub struct RegionSource {
     pub is_watched: bool,
     /// Makes the node apply the file once, as if it were watched.
     pub reload: Arc<Notify>,
-    /// True if the node has started with its copy of `federation.toml`, because the file could not be
-    /// used.
-    pub has_federation_copy: bool,
 }
 
-/// The contents of a region file and a federation file.
+/// The contents of a region file, and what it is compiled with.
 #[derive(Clone, Debug)]
 pub struct Sources {
     /// The region file.
     pub region: SourceFile,
-    /// The federation file.
-    pub federation: SourceFile,
+    /// The federation document, or `None` if the region has none yet.
+    pub federation: Option<FederationDocument>,
     /// The directory of the region file, which its relative paths refer to.
     pub directory: PathBuf,
-    /// The directory of the federation file, which its relative paths refer to.
-    pub federation_directory: PathBuf,
     /// The state directory.
     pub state: PathBuf,
     /// The public files that the region file names, or `None` to read them from `directory`.
@@ -89,7 +67,7 @@ pub struct Sources {
 }
 
 impl Sources {
-    /// Compiles both files. The result contains any warnings.
+    /// Compiles the file. The result contains any warnings.
     ///
     /// # Errors
     /// Returns every finding if at least one of them is an error.
@@ -100,7 +78,7 @@ impl Sources {
             named.borrow_mut().insert(path.to_owned(), text.clone());
             Ok(text.into_bytes())
         };
-        let mut compiled = compile(&self.region, &self.federation, &read)?;
+        let mut compiled = compile(&self.region, self.federation.as_ref(), &read)?;
         compiled.fingerprint_authorities(|file| {
             let is_carried = file.key == "ca_file" && file.content == FileContent::Authorities;
             // A revision has no secrets. Such a file stays on its machine.
@@ -110,17 +88,14 @@ impl Sources {
                 self.named_file(&file.path).ok().filter(is_public)?;
                 return read(&file.path).ok();
             }
-            read_file(&named_path(file, &self.directory, &self.federation_directory)).ok()
+            read_file(&resolve(&self.directory, &file.path)).ok()
         });
         let path = PathBuf::from(self.region.name);
         Ok(LoadedConfig {
             compiled,
             directory: self.directory,
-            federation_directory: self.federation_directory,
             state: self.state,
             content: RevisionContent { region: self.region.text, files: named.into_inner() },
-            federation_text: self.federation.text,
-            next: None,
             source: Some(RegionSource { path, ..RegionSource::default() }),
         })
     }
@@ -137,12 +112,13 @@ impl LoadedConfig {
     /// Returns what was compiled, to compile it again with a change.
     #[must_use]
     pub fn sources(&self) -> Sources {
-        let file = |name: &str, text: &str| SourceFile { name: name.into(), text: text.into() };
         Sources {
-            region: file("region.toml", &self.content.region),
-            federation: file("federation.toml", &self.federation_text),
+            region: SourceFile {
+                name: "region.toml".to_owned(),
+                text: self.content.region.clone(),
+            },
+            federation: Some(self.compiled.federation.clone()),
             directory: self.directory.clone(),
-            federation_directory: self.federation_directory.clone(),
             state: self.state.clone(),
             files: Some(self.content.files.clone()),
         }
@@ -157,19 +133,42 @@ impl LoadedConfig {
         let mut sources = Sources { files: Some(content.files.clone()), ..self.sources() };
         sources.region.text = with_machine_settings(&content.region, &self.content.region)
             .map_err(|error| error.to_string())?;
-        let mut merged = sources.compile().map_err(|findings| first_error(&findings))?;
+        let merged = sources.compile().map_err(|findings| first_error(&findings))?;
         let (ours, theirs) = (&self.compiled.policy.region, &merged.compiled.policy.region);
         if ours != theirs {
             return Err(format!("the files are for the region `{theirs}`, but this is `{ours}`"));
         }
-        merged.compiled.federation = self.compiled.federation.clone();
-        Ok(Self { next: self.next.clone(), source: self.source.clone(), ..merged })
+        Ok(Self { source: self.source.clone(), ..merged })
+    }
+
+    /// Returns this configuration with another document, from which [`Self::with_revision`] compiles.
+    #[must_use]
+    pub fn with_document(&self, document: &FederationDocument) -> Self {
+        let mut changed = self.clone();
+        changed.compiled.federation = document.clone();
+        changed
+    }
+
+    /// Compiles the same files with another document, or with none.
+    ///
+    /// # Errors
+    /// Returns the first error, as one line.
+    pub fn recompile(&self, federation: Option<FederationDocument>) -> Result<Self, String> {
+        let compiled =
+            Sources { federation, ..self.sources() }.compile().map_err(|it| first_error(&it))?;
+        Ok(Self { source: self.source.clone(), ..compiled })
+    }
+
+    /// Returns the node's directory.
+    #[must_use]
+    pub fn node_directory(&self) -> PathBuf {
+        resolve(&self.directory, &self.compiled.settings.cluster.directory)
     }
 
     /// Returns the path on this machine of a file that the configuration names.
     #[must_use]
     pub fn path(&self, file: &NamedFile) -> PathBuf {
-        named_path(file, &self.directory, &self.federation_directory)
+        resolve(&self.directory, &file.path)
     }
 }
 
@@ -187,13 +186,6 @@ pub fn first_error(findings: &[Diagnostic]) -> String {
 #[must_use]
 pub fn admin_socket(state: &Path) -> PathBuf {
     state.join(ADMIN_SOCKET)
-}
-
-fn named_path(file: &NamedFile, region: &Path, federation: &Path) -> PathBuf {
-    match file.named_in {
-        ConfigFile::Federation => resolve(federation, &file.path),
-        ConfigFile::Region => resolve(region, &file.path),
-    }
 }
 
 /// Returns a path of the configuration, resolved against the directory of the region file.

@@ -16,10 +16,9 @@ use exequatur_core::{
 };
 use exequatur_keystore::{KeyStore, KeyStoreError};
 use exequatur_ledger::{
-    EnvelopeError, LedgerId,
+    EnvelopeError, IdentityKey, LedgerId,
     membership::{
-        Arrival, Home, Place, PlacementError, RegionInvitation, RegionInvite, RegionRequest,
-        Registration,
+        Arrival, Home, Place, PlacementError, RegionInvitation, RegionInvite, Registration,
     },
 };
 use exequatur_platform::{
@@ -29,7 +28,7 @@ use exequatur_platform::{
     private_file::PrivateFileError,
     seams::Seams,
 };
-use exequatur_policy::config::CompiledConfig;
+use exequatur_policy::{config::CompiledConfig, federation::FederationDocument};
 use exequatur_store::{
     Binding, FoundingLock, Hold, Location, LogId, OpenError, RegionNodes, SharingMode, Store,
     StoreError, StoredRegistration,
@@ -39,13 +38,13 @@ use crate::{
     configured::{LoadedConfig, location, log_binding},
     identity::{
         IdentityError, InitialisedIdentity, Membership, initialise_identity, node_id,
-        open_identity_with, with_own_identity,
+        open_identity_with, own_identity, with_own_identity,
     },
     key_store::open_key_store,
     machine::MemberMachine,
-    new_region::{NewRegionFault, ask_to_join, with_invitation},
+    new_region::{Joining, NewRegionFault, saved_invite, with_invitation},
+    node_files::{self, INVITE_FILE, save_document},
     registry::{RegisterError, Registry},
-    stored_policies::StoredPolicies,
 };
 
 /// The maximum time that the founding waits for another node to release the database.
@@ -63,7 +62,7 @@ pub struct FoundingGuard {
 }
 
 /// The parts that [`initialise_node`] created or found.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct InitialisedNode {
     /// The node's identity.
     pub identity: InitialisedIdentity,
@@ -73,9 +72,8 @@ pub struct InitialisedNode {
     pub joins: bool,
     /// The new path of a previous node's directory, which belonged to another region key or number.
     pub before: Option<PathBuf>,
-    /// The request of an invited region, and the `federation.toml` of all regions once it is
-    /// admitted.
-    pub request: Option<(RegionRequest, String)>,
+    /// The request of a region that is not admitted yet.
+    pub joining: Option<Joining>,
 }
 
 /// The nodes that a region's database has, and whether one of them uses it now.
@@ -124,8 +122,8 @@ pub enum InitialiseError {
     NewRegion(#[from] NewRegionFault),
     #[error(transparent)]
     Place(#[from] PlacementError),
-    #[error("cannot save a copy of federation.toml in `cluster.directory`")]
-    Policy(#[from] PrivateFileError),
+    #[error("cannot save the federation document in `cluster.directory`")]
+    Document(#[from] PrivateFileError),
     #[error(transparent)]
     Register(#[from] RegisterError),
     #[error(
@@ -170,10 +168,21 @@ impl FoundingGuard {
     }
 
     /// Lets the region join the federation that has invited it, unless the region has joined
-    /// before.
-    #[must_use]
-    pub fn invited(self, invite: RegionInvite) -> Self {
-        Self { invite: Some(invite), ..self }
+    /// before. Call this before the keys are created, so that a wrong invite leaves nothing behind.
+    ///
+    /// # Errors
+    /// The machine has no node, and the invite has expired or does not fit the region file.
+    pub async fn invited(
+        self,
+        configured: &LoadedConfig,
+        invite: RegionInvite,
+        now: UnixTime,
+    ) -> Result<Self, InitialiseError> {
+        if !self.is_shared && !Membership::from_config(configured)?.has_files()? {
+            invite.check(now).map_err(NewRegionFault::from)?;
+            Box::pin(with_invitation(configured, &invite.invitation, None)).await?;
+        }
+        Ok(Self { invite: Some(invite), ..self })
     }
 
     /// Refuses to begin a region with an SQLite database if its keys exist, but nothing else. They
@@ -196,23 +205,24 @@ impl FoundingGuard {
     ) -> Result<InitialisedNode, InitialiseError> {
         let seams = machine.seams();
         let entropy = seams.entropy.as_ref();
-        let configured = with_own_identity(configured.clone(), keys)?;
-        let known = self.known(&configured, machine).await?;
-        let now = seams.clock.now();
-        let invite = self.invite_to_follow(&configured, keys, &known, now)?;
-        let (configured, invitation) = match invite {
-            Some(invite) => {
-                let invited = Box::pin(with_invitation(configured, &invite, keys, now)).await?;
-                (invited, Some(invite.invitation))
-            }
-            None => (configured, None),
-        };
+        let mut known = self.known(configured, machine).await?;
+        let (configured, invite) =
+            Box::pin(self.find_federation(configured, machine, keys, &known)).await?;
+        let invitation = invite.as_ref().map(|invite| &invite.invitation);
+        // Another machine cannot use an SQLite database, so the nodes of this region in it are gone.
+        known.nodes.retain(|it| {
+            self.is_shared || it.node.region() != configured.compiled.description.number
+        });
         let membership = Membership::from_config(&configured)?;
         // Decide before anything is created.
-        let ledger = invitation.as_ref().and_then(invited_ledger);
-        let step = self.decide(&membership, keys, known, invitation.as_ref())?;
+        let ledger = invitation.and_then(invited_ledger);
+        let step = self.decide(&membership, keys, known, invitation)?;
         let before = membership.set_aside(keys, ledger)?;
         let identity = initialise_identity(&membership, keys, entropy).await?;
+        if let Some(invite) = &invite {
+            node_files::write(&configured.node_directory(), INVITE_FILE, &invite.seal())?;
+        }
+        save_document(&configured.node_directory(), &configured.compiled.federation)?;
         let database_existed = has_database(&configured, machine).await?;
         // Create the node before its log, because the log's id is the node's id.
         let binding =
@@ -234,11 +244,8 @@ impl FoundingGuard {
             Step::Join(home) => join(&membership, keys, seams, home).await?,
             Step::Register | Step::Nothing => {}
         }
-        let request = match invitation {
-            Some(invitation) => {
-                let asked = ask_to_join(&membership, &configured, keys, machine, invitation);
-                Some((Box::pin(asked).await?, configured.federation_text.clone()))
-            }
+        let joining = match invitation {
+            Some(_) => Some(Box::pin(Joining::open(&configured, keys, machine)).await?),
             None => None,
         };
         if founds || registers {
@@ -247,48 +254,72 @@ impl FoundingGuard {
         if let Some(entrance) = self.entrance {
             entrance.release().await;
         }
-        Ok(InitialisedNode { identity, log, joins, before, request })
+        Ok(InitialisedNode { identity, log, joins, before, joining })
     }
 
-    /// Reads the nodes in the region's database. Another machine cannot use an SQLite database, so
-    /// such a database has only those of other regions.
+    /// Reads the nodes in the region's database.
     async fn known(
         &mut self,
         configured: &LoadedConfig,
         machine: &impl MemberMachine,
     ) -> Result<KnownNodes, InitialiseError> {
-        let CompiledConfig { policy, settings, federation, .. } = &configured.compiled;
+        let CompiledConfig { policy, settings, .. } = &configured.compiled;
         let place = location(settings, &configured.directory);
         let RegionNodes { registrations, in_use } =
             machine.region_nodes(&place, &policy.region, self.entrance.as_mut()).await?;
         let nodes = registrations.iter().map(|document| Registration::open(document));
-        let mut nodes: Vec<Registration> = nodes.collect::<Result<_, _>>()?;
-        let own = federation.regions.get(&policy.region).and_then(|region| region.number);
-        nodes.retain(|known| self.is_shared || Some(known.node.region()) != own);
-        Ok(KnownNodes { nodes, in_use })
+        Ok(KnownNodes { nodes: nodes.collect::<Result<_, _>>()?, in_use })
     }
 
-    /// Returns the region's invite if the region still joins with it. Another machine may have done
-    /// so, and a region that has asked to join needs the invite no more.
-    fn invite_to_follow(
+    /// Returns the configuration with the document that the node begins with, and the invite if the region
+    /// still joins with one. The document is that of the invite, the node's own copy, the one in the
+    /// region's database, or else a new one.
+    async fn find_federation(
         &mut self,
         configured: &LoadedConfig,
+        machine: &impl MemberMachine,
         keys: &dyn KeyStore,
         known: &KnownNodes,
-        now: UnixTime,
-    ) -> Result<Option<RegionInvite>, InitialiseError> {
-        let Some(invite) = self.invite.take() else { return Ok(None) };
-        let membership = Membership::from_config(configured)?;
-        let own = node_id(configured).ok();
-        let mut others = known.nodes.iter().map(|known| &known.node);
-        if membership.has_started()?
-            || others.any(|node| node.region() == membership.number && Some(node.id()) != own)
-        {
-            return Ok(None);
+    ) -> Result<(LoadedConfig, Option<RegionInvite>), InitialiseError> {
+        let (ours, own) = (own_identity(keys)?, &configured.compiled);
+        let is_ours = own.description.identity == ours;
+        let has_run = is_ours && Membership::from_config(configured)?.has_started()?;
+        let nodes = known.nodes.iter().filter(|it| ours.is_some_and(|key| it.verify(&key)));
+        let nodes: Vec<&Registration> = nodes.collect();
+        let invite =
+            self.invite.take().map_or_else(|| saved_invite(configured), |it| Ok(Some(it)))?;
+        if let Some(invite) = invite {
+            let (ledger, id) = (invited_ledger(&invite.invitation), node_id(configured).ok());
+            let mut joined = nodes.iter().filter(|it| Some(it.node.ledger()) == ledger);
+            if has_run && joined.clone().next().is_none() {
+                return Err(NewRegionFault::HasRun.into());
+            }
+            if !has_run && !joined.any(|it| self.is_shared && Some(it.node.id()) != id) {
+                let invited =
+                    Box::pin(with_invitation(configured, &invite.invitation, ours)).await?;
+                // The request may have been approved before the invite expired.
+                if !Membership::from_config(&invited)?.is_pinned(keys, ledger)? {
+                    invite.check(machine.seams().clock.now()).map_err(NewRegionFault::from)?;
+                }
+                return Ok((invited, Some(invite)));
+            }
         }
-        let is_expired = invite.invitation.expires_at <= now;
-        let has_asked = membership.is_pinned(keys, invited_ledger(&invite.invitation))?;
-        Ok((!is_expired || !has_asked).then_some(invite))
+        let stored =
+            if has_run { None } else { stored_document(configured, machine, &nodes, ours).await? };
+        let recompile =
+            |document| configured.recompile(document).map_err(NewRegionFault::RegionFile);
+        let configured = match stored.filter(|it| !is_ours || it.version > own.federation.version) {
+            Some(document) => recompile(Some(document))?,
+            // No other region knows the key that is lost.
+            None if !is_ours
+                && own.description.identity.is_some()
+                && own.federation.is_alone(&own.policy.region) =>
+            {
+                recompile(None)?
+            }
+            None => configured.clone(),
+        };
+        Ok((with_own_identity(configured, keys)?, None))
     }
 
     /// Decides what to do with the region's ledger.
@@ -305,7 +336,9 @@ impl FoundingGuard {
             let is_registered = !self.is_shared || in_use || !nodes.is_empty();
             return Ok(if is_registered { Step::Nothing } else { Step::Register });
         }
-        nodes.extend(invitation.into_iter().flat_map(|invitation| invitation.nodes.clone()));
+        // The invite of a region that has lost its keys may still name its old nodes.
+        let invited = invitation.into_iter().flat_map(|invitation| invitation.nodes.clone());
+        nodes.extend(invited.filter(|it| it.node.region() != membership.number));
         let CompiledConfig { federation, .. } = &membership.configured().compiled;
         let arrival = Arrival {
             region: membership.number,
@@ -314,13 +347,44 @@ impl FoundingGuard {
             in_use,
             has_peers: membership.has_peers(),
             others_lost: self.others_lost,
-            policy: federation.policy.digest,
         };
         Ok(match arrival.place()? {
             Place::Founds => Step::Found,
             Place::Joins(home) => Step::Join(home),
         })
     }
+}
+
+/// Returns the latest document that one of the region's own nodes has registered with.
+async fn stored_document(
+    configured: &LoadedConfig,
+    machine: &impl MemberMachine,
+    nodes: &[&Registration],
+    identity: Option<IdentityKey>,
+) -> Result<Option<FederationDocument>, InitialiseError> {
+    let (place, region) = (
+        location(&configured.compiled.settings, &configured.directory),
+        &configured.compiled.policy.region,
+    );
+    let mut found = Vec::new();
+    for Registration { node, .. } in nodes {
+        let text =
+            machine.read_object(&place, &log_binding(region, node.id()), node.policy.0).await?;
+        let document =
+            text.and_then(|text| FederationDocument::parse(&String::from_utf8_lossy(&text)).ok());
+        let is_own = |it: &FederationDocument| {
+            it.regions.get(region).is_some_and(|own| own.identity == identity)
+        };
+        found.extend(
+            document
+                .filter(|it| it.policy().digest == node.policy && is_own(it))
+                .map(|it| (node.epoch, node.registered_at, it)),
+        );
+    }
+    Ok(found
+        .into_iter()
+        .max_by_key(|(epoch, at, it)| (*epoch, it.version, *at))
+        .map(|(_, _, it)| it))
 }
 
 /// Returns the ledger that a region is invited to.
@@ -377,9 +441,6 @@ async fn found_alone(
     let (settings, now) = (membership.federation(), seams.clock.now());
     let genesis =
         make_genesis(open.region.as_ref(), settings, open.node.ticket, ledger, now).await?;
-    // Every later change of the file is compared with this copy.
-    let policies = StoredPolicies::new(open.directory.path().to_owned());
-    policies.keep(&configured.federation_text)?;
     open.pin_federation(|directory| directory.pin_genesis(&genesis.seal()))?;
     Ok(())
 }

@@ -26,7 +26,10 @@ use exequatur_platform::{
     entropy::{Entropy, EntropyError},
     seams::Seams,
 };
-use exequatur_policy::config::{ClusterSettings, CompiledConfig, FederationSettings};
+use exequatur_policy::{
+    config::{ClusterSettings, CompiledConfig},
+    federation::FederationDocument,
+};
 use exequatur_verify::jose::Algorithm;
 
 use crate::{
@@ -78,11 +81,12 @@ pub enum IdentityError {
     #[error(transparent)]
     Entropy(#[from] EntropyError),
     #[error(
-        "federation.toml has the identity {pinned} for `{region}`, but the key store has {ours}: \
-         restore the key store, or change federation.toml in every region"
+        "the federation has the identity {pinned} for `{region}`, but the key store has {ours}: \
+         restore the key store. If it is lost, let another region run `exequatur region invite \
+         {region}`, and run `exequatur init --invite FILE --others-lost` here"
     )]
     OtherRegionKey { region: RegionId, pinned: IdentityKey, ours: IdentityKey },
-    #[error("`{0}` has no `number` in federation.toml: write one in its [[region]]")]
+    #[error("the federation document has no region `{0}`")]
     NoNumber(RegionId),
     #[error(transparent)]
     KeyStore(Box<RegionKeysError>),
@@ -109,7 +113,7 @@ impl<'c> Membership<'c> {
     /// Returns the membership in this configuration.
     pub fn from_config(configured: &'c LoadedConfig) -> Result<Self, IdentityError> {
         let CompiledConfig { policy, settings, federation, .. } = &configured.compiled;
-        let known = federation.regions.get(&policy.region).and_then(|region| region.number);
+        let known = federation.regions.get(&policy.region).map(|region| region.number);
         let number = known.ok_or_else(|| IdentityError::NoNumber(policy.region.clone()))?;
         Ok(Self { configured, cluster: &settings.cluster, number })
     }
@@ -168,9 +172,9 @@ impl<'c> Membership<'c> {
         Ok(ticket.verify(&ours) && (self.has_started()? || !joins_other()?))
     }
 
-    /// Returns the settings that all regions share.
+    /// Returns the federation document.
     #[must_use]
-    pub const fn federation(&self) -> &'c FederationSettings {
+    pub const fn federation(&self) -> &'c FederationDocument {
         &self.configured.compiled.federation
     }
 
@@ -230,7 +234,7 @@ impl<'c> Membership<'c> {
         })
     }
 
-    /// Returns the region's identity key. If `federation.toml` pins a key, it must be the same.
+    /// Returns the region's identity key. If the document has a key, it must be the same.
     pub(crate) fn region_key(
         &self,
         keys: &dyn KeyStore,
@@ -310,20 +314,24 @@ pub async fn initialise_identity(
     Ok(InitialisedIdentity { ticket: node.ticket, region, made })
 }
 
-/// Adds the region's identity key to the settings of the federation, if federation.toml has none
-/// for it. Without a key in the key store, nothing changes.
+/// Returns the region's identity key, if the key store has one.
+pub(crate) fn own_identity(keys: &dyn KeyStore) -> Result<Option<IdentityKey>, KeyStoreError> {
+    let signer = keys.find(Purpose::Identity, IDENTITY_ALGORITHM)?;
+    Ok(signer.and_then(|signer| IdentityKey::from_public(signer.public_key())))
+}
+
+/// Adds the region's identity key to a document that has none for it. Without a key in the key store,
+/// nothing changes.
 pub fn with_own_identity(
     mut configured: LoadedConfig,
     keys: &dyn KeyStore,
 ) -> Result<LoadedConfig, KeyStoreError> {
-    let signer = keys.find(Purpose::Identity, IDENTITY_ALGORITHM)?;
-    let ours = signer.and_then(|signer| IdentityKey::from_public(signer.public_key()));
-    let CompiledConfig { policy, federation, .. } = &mut configured.compiled;
-    let next = configured.next.as_mut().map(|next| &mut next.settings);
-    for settings in std::iter::once(federation).chain(next) {
-        if let Some(region) = settings.regions.get_mut(&policy.region) {
-            region.identity = region.identity.or(ours);
-        }
+    let CompiledConfig { policy, federation, description, .. } = &mut configured.compiled;
+    if let Some(region) =
+        federation.regions.get_mut(&policy.region).filter(|it| it.identity.is_none())
+    {
+        region.identity = own_identity(keys)?;
+        description.identity = region.identity;
     }
     Ok(configured)
 }

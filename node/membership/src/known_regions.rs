@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 
 use exequatur_core::region::{RegionId, RegionNumber};
 use exequatur_ledger::{IdentityKey, membership::Registration};
-use exequatur_policy::config::FederationSettings;
+use exequatur_policy::federation::FederationDocument;
 use exequatur_store::{Store, StoreError, StoredRegistration};
 
-/// The regions that have a number and an identity key.
+/// The regions that have an identity key.
 pub(crate) struct KnownRegions(pub(crate) BTreeMap<RegionNumber, (RegionId, IdentityKey)>);
 
 impl KnownRegions {
-    pub(crate) fn new(federation: &FederationSettings) -> Self {
+    pub(crate) fn new(federation: &FederationDocument) -> Self {
         let known = federation.regions.iter();
         let known =
-            known.filter_map(|(id, region)| Some((region.number?, (id.clone(), region.identity?))));
+            known.filter_map(|(id, region)| Some((region.number, (id.clone(), region.identity?))));
         Self(known.collect())
     }
 

@@ -1,5 +1,5 @@
 //! A node's membership in its federation: its identity, the founding of a ledger, the joining of
-//! machines and regions, the activation of the federation's policy, and recovery in a new epoch.
+//! machines and regions, changes of the federation document, and recovery in a new epoch.
 //!
 //! The rules are in `exequatur_ledger`, and Raft is in `exequatur_cluster`. This crate applies them to
 //! a node's configuration, directory, database and key store.
@@ -7,26 +7,27 @@
 mod cluster;
 mod cluster_error;
 mod configured;
+mod document_follower;
 mod founding;
 mod identity;
 mod key_store;
 mod known_regions;
 mod machine;
 mod new_region;
-mod policy_activation;
+mod node_files;
 mod proposals;
 mod registry;
-mod stored_policies;
 
 pub use cluster::{
-    CONSENSUS_MAX, ClusterPart, HAND_OVER_MAX, NextEpoch, RecoverError, Survivor,
-    check_peer_certificate, follow_epoch, hand_over,
+    CONSENSUS_MAX, ClusterPart, HAND_OVER_MAX, NextEpoch, PeerPort, RecoverError, Survivor,
+    ViewParts, check_peer_certificate, follow_epoch, hand_over,
 };
-pub use cluster_error::{ClusterError, ClusterFault, Restart};
+pub use cluster_error::{ClusterError, ClusterFault};
 pub use configured::{
-    LoadedConfig, NextPolicy, RegionSource, Sources, admin_socket, first_error, location,
-    log_binding, read_file, read_text, resolve,
+    LoadedConfig, RegionSource, Sources, admin_socket, first_error, location, log_binding,
+    read_file, read_text, resolve,
 };
+pub use document_follower::{DocumentFollower, KnownDocument, KnownDocuments};
 pub use founding::{
     FoundingGuard, InitialiseError, InitialisedNode, has_database, initialise_node,
 };
@@ -36,8 +37,7 @@ pub use identity::{
 };
 pub use key_store::{KeyStoreConfig, open_key_store};
 pub use machine::{MemberMachine, PeerLinks};
-pub use new_region::{Admission, InvitedRegion, NewRegionFault, examine_request, invite_region};
-pub use policy_activation::PolicyActivation;
+pub use new_region::{Joining, NewRegionFault};
+pub use node_files::{LISTS_FILE, SavedDocumentError, saved_document};
 pub use proposals::{OwnConfiguration, RequiredProposals};
 pub use registry::{RegisterError, Registry, addresses, own_address, registrations};
-pub use stored_policies::{LISTS_FILE, NextPolicyError, StoredPolicies};

@@ -19,7 +19,7 @@ use exequatur_store::{
 };
 use tokio::runtime::Runtime;
 
-use crate::{cluster_error::ClusterError, configured::LoadedConfig};
+use crate::{cluster_error::ClusterError, configured::LoadedConfig, founding::InitialiseError};
 
 /// The machine that consensus runs on. A simulator provides its own.
 pub trait MemberMachine: Send + Sync + 'static {
@@ -59,6 +59,14 @@ pub trait MemberMachine: Send + Sync + 'static {
         region: &RegionId,
         entrance: Option<&mut FoundingLock>,
     ) -> impl Future<Output = Result<RegionNodes, OpenError>>;
+
+    /// Returns an object in the region's database, without using it as a node. `binding` names any log in it.
+    fn read_object(
+        &self,
+        location: &Location,
+        binding: &Binding,
+        digest: [u8; 32],
+    ) -> impl Future<Output = Result<Option<Vec<u8>>, InitialiseError>>;
 
     /// Returns true if the region's database exists, with any logs and of any version.
     ///

@@ -13,7 +13,7 @@ use exequatur_core::fixed::Digest;
 use exequatur_issuance::{audit::AuditLog, drills::Drills, key_rotation::KeyRotator};
 use exequatur_ledger::{
     AcknowledgeKey, ActivateKey, Command, DrillWitness, Join, KeyThumbprint, Kind, Ledger, Outcome,
-    OwnState, PolicyVersion, PublishKey, RetireKey, ReturnDelay, StagedPolicy,
+    OwnState, PolicyVersion, PublishKey, RetireKey, ReturnDelay,
     membership::{LEVELS, NodeTicket},
 };
 use exequatur_platform::{
@@ -109,8 +109,6 @@ pub struct RequiredProposals {
     pub rotator: Arc<KeyRotator>,
     /// The configuration to announce; `None` while the node has none in force.
     pub configuration: watch::Receiver<Option<OwnConfiguration>>,
-    /// The policy in `federation.toml`.
-    pub policy: StagedPolicy,
     /// The drill that runs on this node.
     pub drills: Arc<Drills>,
     /// The audit log. The region returns to service only while it can be written.
@@ -134,8 +132,6 @@ impl RequiredProposals {
             // Two machines without revisions would overwrite each other again and again.
             let configuration = configuration.filter(|it| it.revision.is_some() || !announced);
             let ledger = self.consensus.ledger();
-            // Only one machine may have a new file, so the policy in force withdraws no other one.
-            let is_news = self.policy.policy != ledger.policy();
             let own = OwnState {
                 bearer: self.consensus.own(),
                 keys: &keys,
@@ -143,7 +139,6 @@ impl RequiredProposals {
                 overlap,
                 configuration: configuration
                     .map(|it| it.version(ledger.config(region).and_then(|row| row.own))),
-                policy: (is_news && !announced).then_some(&self.policy),
                 now: self.clock.now(),
             };
             let hold = witness.poll(ledger.drill(region).is_some(), self.drills.is_region_lost());

@@ -15,6 +15,7 @@ use exequatur_cluster::{
     peer::{NodeEntry, RegisteredNodes},
 };
 use exequatur_core::{
+    fixed::Digest,
     region::RegionNumber,
     time::{Ttl, UnixTime},
 };
@@ -28,7 +29,7 @@ use exequatur_platform::{
     failpoint,
     sync::lock,
 };
-use exequatur_policy::config::{CompiledConfig, FederationSettings};
+use exequatur_policy::{config::CompiledConfig, federation::FederationDocument};
 use exequatur_revocation::ViewAge;
 use exequatur_store::{OpenError, Store, StoreError, StoredRegistration, local_address};
 use tokio::sync::watch;
@@ -71,9 +72,10 @@ pub enum RegisterError {
 pub struct Registry {
     /// The registration of this node, without its address and its time.
     own: RegisteredNode,
-    regions: KnownRegions,
+    /// The digest of the document that the node applies, its regions and its text.
+    policy: Mutex<(Digest, Arc<KnownRegions>, Arc<str>)>,
     /// True if the node accepts connections from others.
-    has_peers: bool,
+    pub(crate) has_peers: watch::Sender<bool>,
     signer: Arc<dyn Signer>,
     clock: Arc<dyn Clock>,
     nodes: RegisteredNodes,
@@ -99,13 +101,13 @@ impl Registry {
             epoch: pin.ledger.epoch,
             genesis: pin.genesis,
             address: String::new(),
-            policy: federation.policy.digest,
+            policy: federation.policy().digest,
             registered_at: clock.now(),
         };
         Self {
             own,
-            regions: KnownRegions::new(federation),
-            has_peers: settings.listen.peer.is_some(),
+            policy: Mutex::new(applied(federation)),
+            has_peers: watch::Sender::new(settings.listen.peer.is_some()),
             signer: Arc::clone(&open.region),
             clock: Arc::clone(clock),
             nodes: RegisteredNodes::default(),
@@ -114,6 +116,34 @@ impl Registry {
             confirmed: watch::Sender::new(Duration::ZERO),
             removed: watch::Sender::new(false),
         }
+    }
+
+    /// Uses the regions of another document, and registers this node again with it.
+    pub(crate) fn follow(&self, federation: &FederationDocument) {
+        *lock(&self.policy) = applied(federation);
+    }
+
+    fn regions(&self) -> Arc<KnownRegions> {
+        Arc::clone(&lock(&self.policy).1)
+    }
+
+    /// Returns whether the node accepts connections from others, which may begin while it runs.
+    pub fn has_peers(&self) -> watch::Receiver<bool> {
+        self.has_peers.subscribe()
+    }
+
+    /// Returns the registrations of this ledger's nodes that have an address.
+    pub fn reachable(&self) -> Vec<Registration> {
+        let mut known = self.gossip.known();
+        known.retain(|known| {
+            known.node.ledger() == self.own.ledger() && !known.node.address.is_empty()
+        });
+        known
+    }
+
+    /// Returns the SHA-256 of the ledger's genesis frame.
+    pub const fn genesis(&self) -> Digest {
+        self.own.genesis
     }
 
     /// Returns the other nodes with their addresses, which change while the node runs.
@@ -143,9 +173,10 @@ impl Registry {
         store: &dyn Store,
         address: &str,
     ) -> Result<Registration, RegisterError> {
-        let node = RegisteredNode { address: address.to_owned(), ..self.own.clone() };
+        let (policy, _, text) = lock(&self.policy).clone();
+        let node = RegisteredNode { address: address.to_owned(), policy, ..self.own.clone() };
         let id = node.id().bits();
-        let stored = self.regions.read(store, &[]).await?;
+        let stored = self.regions().read(store, &[]).await?;
         if !self.belongs(&stored, self.successor(&stored)) {
             return Err(RegisterError::Removed);
         }
@@ -158,6 +189,8 @@ impl Registry {
             *lock(&self.registered) = (node.address, known.seal());
             return Ok(known);
         }
+        // A new machine of the region finds the document by the registration.
+        store.keep_object(policy.0, text.as_bytes().to_vec()).await?;
         let node = RegisteredNode { registered_at: next_time(self.clock.now(), last), ..node };
         let signature = sign_for_ledger(self.signer.as_ref(), &node.signing_bytes()).await?;
         let registration = Registration { node, signature };
@@ -178,7 +211,8 @@ impl Registry {
 
     /// Returns the latest ledger of the region's other nodes, if it is later than this node's.
     fn successor(&self, stored: &[StoredRegistration]) -> Option<LedgerId> {
-        let (_, identity) = self.regions.0.get(&self.own.region())?;
+        let regions = self.regions();
+        let (_, identity) = regions.0.get(&self.own.region())?;
         let known = stored.iter().filter_map(|stored| Registration::open(&stored.document).ok());
         self.own.successor(&known.collect::<Vec<_>>(), identity)
     }
@@ -203,7 +237,7 @@ impl Registry {
 
     /// Returns whether there can be other nodes.
     fn may_have_other_nodes(&self, store: &dyn Store) -> bool {
-        self.has_peers || store.is_shared()
+        *self.has_peers.borrow() || store.is_shared()
     }
 
     /// Reads the registrations until the node stops.
@@ -213,8 +247,9 @@ impl Registry {
         consensus: Arc<Consensus>,
         age: Arc<ViewAge>,
     ) {
-        if !self.may_have_other_nodes(store.as_ref()) {
-            return std::future::pending().await;
+        if !store.is_shared() {
+            // The sender is part of `self`.
+            let _gone = self.has_peers().wait_for(|has_peers| *has_peers).await.is_err();
         }
         let mut look = every(LOOK_INTERVAL);
         let mut seen = Vec::new();
@@ -243,14 +278,16 @@ impl Registry {
         seen: &mut Vec<StoredRegistration>,
     ) -> Result<bool, RegisterError> {
         let (asked, moment) = (self.clock.monotonic(), age.map(ViewAge::now));
-        let mut stored = self.regions.read(store, seen).await?;
+        let mut stored = self.regions().read(store, seen).await?;
         let successor = self.successor(&stored);
         if !self.belongs(&stored, successor) {
             return Ok(false);
         }
         let (address, document) = lock(&self.registered).clone();
-        if !stored.iter().any(|stored| stored.document == document) {
-            // The database was restored from a backup, or a failover has lost the last change.
+        let policy = lock(&self.policy).0;
+        let is_outdated = Registration::open(&document).is_ok_and(|it| it.node.policy != policy);
+        // The database may have been restored from a backup, or a failover has lost the last change.
+        if is_outdated || !stored.iter().any(|stored| stored.document == document) {
             self.register(store, &address).await?;
         }
         // This node does not receive the revocations of a later epoch before it follows.
@@ -281,9 +318,10 @@ impl Registry {
                 stored.push(news);
             }
         }
-        if *seen != stored {
+        // Another document may have another region, whose rows were not checked before.
+        if *seen != stored || is_outdated {
             let documents = stored.iter().map(|stored| stored.document.as_slice());
-            self.update(self.regions.verified(documents));
+            self.update(self.regions().verified(documents));
             *seen = stored;
         }
         Ok(true)
@@ -298,7 +336,7 @@ impl Registry {
     ) -> bool {
         is_plausible(&received.node, &self.own, self.clock.now())
             && is_accepted(&received.node, stored, region_of)
-            && self.regions.verify(received)
+            && self.regions().verify(received)
     }
 
     /// Uses the present addresses.
@@ -308,12 +346,16 @@ impl Registry {
         let others = others.filter(|node| node.id() != self.own.id());
         let reachable = others.filter(|node| !node.address.is_empty());
         let entry = |node: &RegisteredNode| {
-            let region = self.regions.name(node.region())?.clone();
+            let region = self.regions().name(node.region())?.clone();
             Some((node.id(), NodeEntry { region, address: node.address.clone() }))
         };
         self.nodes.replace(reachable.filter_map(entry).collect());
         self.gossip.know(registrations);
     }
+}
+
+fn applied(document: &FederationDocument) -> (Digest, Arc<KnownRegions>, Arc<str>) {
+    (document.policy().digest, Arc::new(KnownRegions::new(document)), document.canonical().into())
 }
 
 /// Returns the time of a node's next registration. It is later than the last one, even if the clock
@@ -403,7 +445,7 @@ pub async fn registrations(
 /// stopped.
 #[must_use]
 pub fn addresses(
-    federation: &FederationSettings,
+    federation: &FederationDocument,
     registrations: &[Registration],
 ) -> BTreeMap<NodeId, NodeEntry> {
     let entry = |Registration { node, .. }: &Registration| {

@@ -20,7 +20,7 @@ pub struct ActRequest {
     pub request_id: ::prost::bytes::Bytes,
     #[prost(
         oneof = "act_request::Action",
-        tags = "5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 19, 20, 21"
+        tags = "5, 6, 7, 8, 10, 11, 12, 13, 14, 15, 16, 19, 21"
     )]
     pub action: ::core::option::Option<act_request::Action>,
 }
@@ -40,9 +40,6 @@ pub mod act_request {
         /// Writes a snapshot now.
         #[prost(message, tag = "8")]
         Snapshot(super::Empty),
-        /// Puts a staged version of the federation's policy in force.
-        #[prost(uint64, tag = "9")]
-        ActivatePolicy(u64),
         /// Raises the federation's feature level by one, to this one.
         #[prost(uint32, tag = "10")]
         RaiseLevel(u32),
@@ -67,9 +64,6 @@ pub mod act_request {
         /// Records which secrets are about to leave the key store, and for whom. Does nothing else.
         #[prost(string, tag = "19")]
         ShareKey(::prost::alloc::string::String),
-        /// Records which secrets of another region are about to enter it. Does nothing else.
-        #[prost(string, tag = "20")]
-        TakeKey(::prost::alloc::string::String),
         /// Records which personal data of the audit log is about to be read. Does nothing else.
         #[prost(string, tag = "21")]
         ReadPersonalData(::prost::alloc::string::String),
@@ -352,7 +346,7 @@ pub struct KeyStatus {
     pub at: u64,
     #[prost(uint64, tag = "5")]
     pub published_at: u64,
-    /// The key as `federation.toml` would write it, if it signs heads of audit logs. Absent otherwise.
+    /// The key as the federation document would write it, if it signs heads of audit logs. Absent otherwise.
     #[prost(string, optional, tag = "6")]
     pub public_key: ::core::option::Option<::prost::alloc::string::String>,
 }

@@ -27,7 +27,6 @@ pub(super) enum Order {
     TransferLeader(Option<NodeId>),
     Drain,
     Snapshot,
-    ActivatePolicy(u64),
     RaiseLevel(u16),
     NewOrigin,
     SetRegion(RegionChange),
@@ -58,7 +57,6 @@ impl Order {
             Self::TransferLeader(_) => Action::TransferLeader,
             Self::Drain => Action::Drain,
             Self::Snapshot => Action::Snapshot,
-            Self::ActivatePolicy(_) => Action::ActivatePolicy,
             Self::RaiseLevel(_) => Action::RaiseLevel,
             Self::NewOrigin => Action::NewOrigin,
             Self::SetRegion(_) => Action::SetRegion,
@@ -75,7 +73,6 @@ impl Order {
         match self {
             Self::TransferLeader(node) => node.map(|node| node.to_string()),
             Self::Remove(node) | Self::AcknowledgeLoss(node) => Some(node.to_string()),
-            Self::ActivatePolicy(version) => Some(version.to_string()),
             Self::RaiseLevel(level) => Some(level.to_string()),
             Self::SetRegion(RegionChange { region, state, stand_in }) => {
                 let state = state.as_str();
@@ -112,7 +109,6 @@ impl Order {
             Self::TransferLeader(to) => cluster.transfer_leader(to).await,
             Self::Drain => cluster.drain().await,
             Self::Snapshot => cluster.snapshot().await,
-            Self::ActivatePolicy(version) => cluster.activate_policy(version).await,
             Self::RaiseLevel(level) => cluster.raise_level(level).await,
             Self::NewOrigin => cluster.new_origin().await,
             Self::BeginDrill(plan) => cluster.begin_drill(plan, operator).await,
@@ -135,9 +131,6 @@ pub(super) fn read(message: Message) -> (Action, Result<Order, ActionFailure>) {
         }
         Message::Drain(_) => (Action::Drain, Ok(Order::Drain)),
         Message::Snapshot(_) => (Action::Snapshot, Ok(Order::Snapshot)),
-        Message::ActivatePolicy(version) => {
-            (Action::ActivatePolicy, Ok(Order::ActivatePolicy(version)))
-        }
         Message::RaiseLevel(level) => {
             let level = u16::try_from(level).map(Order::RaiseLevel);
             (Action::RaiseLevel, level.map_err(|_| malformed("a feature level has 16 bits")))
@@ -152,7 +145,6 @@ pub(super) fn read(message: Message) -> (Action, Result<Order, ActionFailure>) {
         }
         Message::ReadPersonalData(records) => record(Action::ReadPersonalData, records),
         Message::ShareKey(keys) => record(Action::ShareKey, keys),
-        Message::TakeKey(keys) => record(Action::TakeKey, keys),
     }
 }
 

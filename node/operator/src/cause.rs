@@ -134,9 +134,6 @@ impl From<ControlError> for ActionFailure {
             | ControlError::NoStandIn { .. }
             | ControlError::InDrill(_)
             | ControlError::NotHalted
-            | ControlError::NotStaged { .. }
-            | ControlError::OtherPolicy { .. }
-            | ControlError::UsedNumber
             | ControlError::NotNextLevel { .. }
             | ControlError::LevelUnsupported { .. }
             | ControlError::Obstacle(_)

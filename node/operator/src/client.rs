@@ -117,15 +117,6 @@ impl AdminClient {
         self.done(id, Action::Snapshot(wire::Empty {})).await
     }
 
-    /// Activates a staged version of the federation's policy.
-    pub async fn activate_policy(
-        &mut self,
-        id: OperatorRequestId,
-        version: u64,
-    ) -> Result<ActionReceipt, CallError> {
-        self.done(id, Action::ActivatePolicy(version)).await
-    }
-
     /// Raises the federation's feature level by one.
     pub async fn raise_level(
         &mut self,
@@ -228,16 +219,6 @@ impl AdminClient {
         keys: &str,
     ) -> Result<ActionReceipt, CallError> {
         self.done(id, Action::ShareKey(keys.to_owned())).await
-    }
-
-    /// Records that secrets are about to enter the key store. `keys` names them and their region,
-    /// in one line.
-    pub async fn take_key(
-        &mut self,
-        id: OperatorRequestId,
-        keys: &str,
-    ) -> Result<ActionReceipt, CallError> {
-        self.done(id, Action::TakeKey(keys.to_owned())).await
     }
 
     /// Revokes an object, or ends a block.

@@ -1,18 +1,23 @@
 //! Requests about a region's configuration and about the state of its federation, with their
 //! answers. They travel as JSON.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    path::PathBuf,
+};
 
 use exequatur_cluster::consensus::control::ActionFuture;
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_exchange::comparison::Comparison;
 use exequatur_platform::telemetry::health::Fault;
 use exequatur_policy::{
+    agreement::{Awaited, InvitedRegion, Proposal},
     change::Difference,
     config::ChangedValue,
     drill::ProbeCall,
     operator::{Action, Operator},
-    revision::{RevisionContent, RevisionHeader},
+    revision::{Fingerprint, RevisionContent, RevisionHeader},
     rollout::StopLimits,
 };
 use serde::{Deserialize, Serialize};
@@ -32,23 +37,33 @@ pub trait Manager: Send + Sync {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ManageRequest {
+    /// Lists what is not settled with other regions: `Vec<OpenAgreement>`.
+    Agreements,
     /// Puts a revision in force, or tries it: [`ApplyOutcome`].
     Apply(Box<ApplyRequest>),
     /// Lists blocks and suspensions: [`Blocks`].
     Blocks,
+    /// Approves or rejects a proposal: `()`.
+    Decide(Decision),
     /// Adds a call of the operator's service to the figures of the drill: `bool`, which is false once the
     /// drill has been recorded.
     DrillCall(ProbeCall),
-    /// Returns the text of the `federation.toml` that the node applies: `String`.
+    /// Returns the federation document that the node applies: `FederationDocument`.
     Federation,
     /// Lists the revisions, the oldest first: [`RevisionList`].
     History,
+    /// Invites a region: the frame of the invite in base64url, as a `String`.
+    Invite(InvitedRegion),
     /// Asks every node what works: [`Overview`].
     Overview,
     /// Compares a source with the revision in force, and checks it: [`Plan`].
     Plan(Source),
     /// Returns what `/readyz` and `/livez` say: [`Probe`].
     Probe,
+    /// Returns the proposal that a region leaves the federation, for a decision: [`Proposal`].
+    Removal(RegionId),
+    /// Returns the request of a region that has this fingerprint, for a decision: [`Proposal`].
+    Request(RegionId, String),
     /// Returns when the secrets of a client were last used: [`SecretUses`].
     SecretUses(String),
     /// Returns a revision, by default the one in force: [`ShownRevision`].
@@ -56,6 +71,56 @@ pub enum ManageRequest {
     /// Withdraws the candidate that is being tried, for this reason: `Option<ApplyOutcome>`, which is
     /// `None` if there is none.
     Withdraw(Option<String>),
+    /// Ends the invite for a region, with its requests: `()`.
+    WithdrawInvite(RegionId),
+}
+
+/// An operator's decision about a proposal.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Decision {
+    /// The region that the proposal is about.
+    pub region: RegionId,
+    /// The [id of the proposal](Proposal::id) that the operator has seen. Another one is refused.
+    pub id: Fingerprint,
+    /// False if the operator rejects it.
+    pub approves: bool,
+}
+
+/// Something that is not in force, because an approval is missing or on its way.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenAgreement {
+    /// The region that it is about, by whose name operators approve it.
+    pub region: RegionId,
+    /// What it is about.
+    pub subject: Subject,
+    /// What operators of this region can decide about.
+    pub proposal: Option<Proposal>,
+    /// What this region waits for.
+    pub awaited: Option<Awaited>,
+    /// The regions whose approval is missing, or that have rejected it.
+    pub waits_for: BTreeSet<RegionId>,
+    /// The reason why it does not go on.
+    pub fault: Option<String>,
+}
+
+/// The subject of an agreement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Subject {
+    /// A border or a stand-in between this region and the other one.
+    Border,
+    /// A change of the federation document.
+    Document,
+    /// Requests to join with an invite of this region. An operator selects one by its fingerprint.
+    Request,
+}
+
+impl OpenAgreement {
+    /// Returns the proposal, unless operators of this region have approved it.
+    #[must_use]
+    pub fn unapproved(&self) -> Option<&Proposal> {
+        self.proposal.as_ref().filter(|proposal| !proposal.is_approved)
+    }
 }
 
 /// What a revision is made from.
@@ -105,12 +170,16 @@ pub struct Plan {
     pub difference: Difference,
     /// The machine settings that differ from those that the node has started with.
     pub needs_restart: Vec<ChangedValue>,
+    /// The address at which the node begins to accept other nodes.
+    pub opens_peer_port: Option<SocketAddr>,
     /// The clients that are removed. Their tokens end.
     pub removed_clients: Vec<String>,
     /// The credentials that come back, each with the revision that has removed it.
     pub restores: Vec<(String, u64)>,
     /// The revisions that were made from other files since these ones last matched.
     pub overwrites: Vec<u64>,
+    /// All that would go to each region to which more goes than now, in the words that its operators see.
+    pub proposes: Vec<String>,
     /// True if a candidate is being tried, which a plain apply ends.
     pub ends_trial: bool,
     /// Findings that prevent nothing.
@@ -128,6 +197,10 @@ pub struct ApplyOutcome {
     pub confirmed: usize,
     /// The number of running machines.
     pub machines: usize,
+    /// The stand-ins that have their copy.
+    pub copied_to: Vec<RegionId>,
+    /// What is not settled with other regions.
+    pub agreements: Vec<OpenAgreement>,
     /// What has not happened yet, and goes on by itself.
     pub pending: Vec<String>,
     /// Findings that have prevented nothing.
@@ -180,6 +253,8 @@ pub struct Overview {
     pub faults: Vec<Fault>,
     /// All regions.
     pub regions: Vec<RegionOverview>,
+    /// What is not settled between that node's region and others.
+    pub agreements: Vec<OpenAgreement>,
     /// The configuration of that node's region, if the node follows revisions.
     pub configuration: Option<ConfigurationOverview>,
 }
@@ -273,7 +348,12 @@ impl ManageRequest {
     pub const fn action(&self) -> Action {
         match self {
             Self::Apply(_) | Self::Withdraw(_) => Action::Apply,
-            Self::Blocks | Self::Overview | Self::Probe => Action::Status,
+            Self::Decide(_)
+            | Self::Invite(_)
+            | Self::Removal(_)
+            | Self::Request(..)
+            | Self::WithdrawInvite(_) => Action::Approve,
+            Self::Agreements | Self::Blocks | Self::Overview | Self::Probe => Action::Status,
             Self::DrillCall(_) => Action::BeginDrill,
             Self::Federation
             | Self::History

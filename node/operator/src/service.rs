@@ -330,7 +330,7 @@ impl wire::admin_server::Admin for AdminService {
         match answered.await {
             Ok(reply) => Ok(Response::new(wire::ManageReply { reply: reply.to_string().into() })),
             Err(unmet @ ActionFailure { cause: Cause::NotPermitted | Cause::Refused, .. })
-                if action == Action::Apply =>
+                if matches!(action, Action::Apply | Action::Approve) =>
             {
                 Err(self.refuse(&operator, action, None, unmet).await.into())
             }

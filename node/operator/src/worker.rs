@@ -101,7 +101,7 @@ impl AdminWorker {
             }
             return Ok(CompletedAction { returned: known.returned.clone(), repeated: true });
         }
-        let attests = matches!(order.action(), Action::Attest | Action::ShareKey | Action::TakeKey);
+        let attests = matches!(order.action(), Action::Attest | Action::ShareKey);
         if attests && self.audit.halted().is_some() {
             let text = "the audit log does not match the one anchored in the ledger, so it cannot \
                         attest anything";

@@ -12,7 +12,6 @@ configMapGenerator:
     options: { disableNameSuffixHash: true }
     files:
       - region.toml
-      - federation.toml
 images:
   - name: exequatur
     newName: registry.example/exequatur # CHANGE

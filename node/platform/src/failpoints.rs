@@ -122,6 +122,8 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("overlay-forgotten", "a start forgets revocations that are not known to be committed"),
     ("past-by-common-time", "data is deleted by the time that the leader claims"),
     ("past-by-own-clock", "revocations expire by the clock of one machine"),
+    ("border-not-approved", "a region sends users across a border that is not approved"),
+    ("change-not-approved", "a region stages a change of the federation document unasked"),
     ("place-not-checked", "a node continues after its region has removed it"),
     ("place-twice", "all tokens share one index of the status list"),
     ("probe-without-place", "the only voter confirms views without the region's database"),

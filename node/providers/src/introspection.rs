@@ -206,11 +206,18 @@ impl Introspector {
     /// Checks the endpoint with a made-up token until it answers, so that wrong credentials are
     /// noticed before the first client needs them. Never returns.
     pub async fn keep_checked(&self) -> Infallible {
+        // The task begins again whenever the node builds its state again. Refused credentials wait.
+        if matches!(
+            *lock(&self.endpoint_state),
+            EndpointState::Unknown | EndpointState::Fails { .. }
+        ) {
+            self.check().await;
+        }
         loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
             if *lock(&self.endpoint_state) != EndpointState::Answers {
                 self.check().await;
             }
-            tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
 

@@ -20,6 +20,7 @@ const UPSTREAM: &str = r#"
 [[upstream]]
 name          = "global"
 issuer        = "https://legacy.example"
+audience    = ["https://exequatur.example"]
 introspection = { endpoint = "https://legacy.example/introspect", client_id = "eu central", secret_file = "-", post = POST }
 "#;
 

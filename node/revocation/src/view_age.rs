@@ -67,7 +67,7 @@ pub struct ViewAge {
     marks_dated: Notify,
     clock: Arc<dyn Clock>,
     /// True if the view is complete because the node holds its database.
-    holds: bool,
+    holds: AtomicBool,
 }
 
 impl ViewAge {
@@ -107,7 +107,21 @@ impl ViewAge {
             view_dated: Notify::new(),
             marks_dated: Notify::new(),
             clock,
-            holds,
+            holds: AtomicBool::new(holds),
+        }
+    }
+
+    fn holds(&self) -> bool {
+        self.holds.load(Ordering::Relaxed)
+    }
+
+    /// Lets probes date the view from now on, because the only node of a ledger may get others. Until
+    /// now, its view was as complete as [`Self::facts`] says.
+    pub fn become_member(&self) {
+        self.holds.store(false, Ordering::Relaxed);
+        let now = ViewCompleteness::Probe(self.now());
+        for age in [&self.as_of, &self.marked] {
+            age.rcu(|known| if matches!(**known, ViewCompleteness::Alone) { now } else { **known });
         }
     }
 
@@ -122,7 +136,7 @@ impl ViewAge {
         let is_behind = self.pauses.observe(now).is_some_and(|waking| waking.is_behind(now));
         let as_of = match known {
             ViewCompleteness::Probe(_) if is_behind => ViewCompleteness::Unheld,
-            ViewCompleteness::Probe(at) if self.holds => {
+            ViewCompleteness::Probe(at) if self.holds() => {
                 let held = now.boottime.checked_sub(at.boottime).is_some_and(|age| age < HELD_MAX);
                 if held { ViewCompleteness::Alone } else { ViewCompleteness::Unheld }
             }
@@ -158,7 +172,7 @@ impl ViewAge {
 
     /// Records that the view contains the rows that the outbox had at this moment.
     pub(crate) fn followed(&self, asked: Moment) {
-        if !self.holds {
+        if !self.holds() {
             self.followed.store(Some(Arc::new(asked)));
             self.pauses.note_read(Source::Outbox, asked);
         }
@@ -264,7 +278,7 @@ impl ViewAge {
     /// Records that the node held its database at this moment. This has no effect for a member of a
     /// federation.
     pub fn held(&self, asked: Moment) {
-        if self.holds {
+        if self.holds() {
             self.confirmed(asked);
             // No other node has written to the outbox.
             self.pauses.note_read(Source::Outbox, asked);
@@ -274,7 +288,7 @@ impl ViewAge {
     /// Records that the node does not hold its database now. This has no effect for a member of a
     /// federation.
     pub fn lost(&self) {
-        if self.holds {
+        if self.holds() {
             self.as_of.store(Arc::new(ViewCompleteness::Unheld));
         }
     }

@@ -34,7 +34,7 @@ impl Checkpoint {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let CompiledConfig { policy, federation, .. } = self.log.files().load_or_copy()?.compiled;
         let mut others = federation.regions.iter().filter(|(name, _)| **name != policy.region);
-        if !others.any(|(_, region)| region.witness && region.identity.is_some()) {
+        if !others.any(|(_, region)| region.roles.witness && region.identity.is_some()) {
             let text = "the region has no checkpoints, because no other region is its witness";
             return Err(CliError::new(Exit::Local, text));
         }

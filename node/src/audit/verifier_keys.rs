@@ -5,7 +5,7 @@ use exequatur_cluster::consensus::control::{AuditLogStatus, ClusterStatus, KeySt
 use exequatur_ledger::{
     KeyPurpose, KeyState, LogName, log_verifier_key, membership::ClusterId, witness_verifier_key,
 };
-use exequatur_policy::config::{FederationRegion, FederationSettings};
+use exequatur_policy::federation::{FederationDocument, RegionDescription};
 use exequatur_store::LogId;
 use serde::Serialize;
 
@@ -68,21 +68,20 @@ impl VerifierKeys {
 /// Returns the verifier keys of a region's key: one for each log that it signs, or one for a witness.
 fn rows(
     cluster: &ClusterId,
-    federation: &FederationSettings,
+    federation: &FederationDocument,
     status: &ClusterStatus,
     key: &KeyStatus,
 ) -> Vec<Row> {
     let mut regions = federation.regions.iter();
     let region = regions.find(|(name, _)| name.as_str() == key.region).map(|(_, region)| region);
-    let (Some(FederationRegion { number: Some(number), witness, .. }), Some(public)) =
-        (region, &key.public_key)
+    let (Some(RegionDescription { number, roles, .. }), Some(public)) = (region, &key.public_key)
     else {
         return Vec::new();
     };
     if key.purpose == KeyPurpose::Witness {
         let verifier = witness_verifier_key(cluster, *number, public);
         let row = Row { region: key.region.clone(), log: None, key: verifier };
-        return witness.then_some(row).into_iter().collect();
+        return roles.witness.then_some(row).into_iter().collect();
     }
     let of_log = |log: &AuditLogStatus| Row {
         region: key.region.clone(),

@@ -4,9 +4,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 use exequatur_membership::LoadedConfig;
-use exequatur_policy::config::{
-    CompiledConfig, ConfigFile, Diagnostic, RegionsTableError, Severity, ValueFinding, locate,
-};
+use exequatur_policy::agreement::Terms;
+use exequatur_policy::config::{CompiledConfig, Diagnostic, Severity, ValueFinding, locate};
 use exequatur_server::node::{
     FileFault, FileFaultKind, check_file_access, check_files, check_machine,
 };
@@ -15,7 +14,7 @@ use serde::Serialize;
 
 use super::super::{
     CliError, Exit, Files, Output,
-    files::{Sources, compile, follow, format_findings},
+    files::{CheckedFiles, Sources, compile, format_findings, read},
     output::count_with_noun,
     run::{runtime, system_seams},
 };
@@ -23,8 +22,8 @@ use super::super::{
 #[derive(Debug, Args)]
 pub(in super::super) struct Check {
     #[command(flatten)]
-    files: Files,
-    /// The file of another region with the same federation file. No client id may be in both files.
+    files: CheckedFiles,
+    /// The file of another region of the federation. No client id may be in both files.
     /// Can be repeated.
     #[arg(long, value_name = "FILE")]
     other_region: Vec<PathBuf>,
@@ -39,8 +38,8 @@ struct CheckOutput<'a> {
     missing_files: Vec<String>,
     /// The digest of the policy, as in audit records. Null if there are errors.
     policy_sha256: Option<String>,
-    /// Digest of federation.toml that nodes compare. Null if there are errors.
-    federation_policy_sha256: Option<String>,
+    /// The digest of the federation document that nodes compare. Null if there is none.
+    federation_sha256: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -73,9 +72,7 @@ impl Check {
             warnings: of(Severity::Warning).map(finding).collect(),
             missing_files,
             policy_sha256: usable.as_ref().map(|c| base64url(&c.policy.digest)),
-            federation_policy_sha256: usable
-                .as_ref()
-                .map(|c| c.federation.policy.digest.to_string()),
+            federation_sha256: sources.federation.as_ref().map(|it| it.policy().digest.to_string()),
         };
         output.result(&checked, |out| {
             for finding in &findings {
@@ -87,6 +84,13 @@ impl Check {
                 writeln!(out, "on the machine of the node, use `exequatur plan`\n")?;
             }
             match &usable {
+                Some(compiled) if sources.federation.is_none() && names_regions(compiled) => {
+                    writeln!(
+                        out,
+                        "other regions were not checked: add --federation\n{}",
+                        summary(compiled)
+                    )
+                }
                 Some(compiled) => writeln!(out, "{}", summary(compiled)),
                 None => Ok(()),
             }
@@ -111,12 +115,8 @@ impl Check {
         findings: &mut Vec<Diagnostic>,
     ) -> Result<(), CliError> {
         for file in &self.other_region {
-            let files = Files {
-                config: file.clone(),
-                federation: Some(self.files.federation_file()),
-                state: None,
-            };
-            let other = files.load()?.compiled.policy;
+            let other = Files::new(file.clone()).sources(read(file)?, sources.federation.clone());
+            let other = compile(other)?.compiled.policy;
             let file = file.display();
             if other.region == compiled.policy.region {
                 let text = format_args!("`{file}` is also a file of the region `{}`", other.region);
@@ -138,7 +138,6 @@ impl Check {
 /// Checks on the machine of a node what its start would: files, keys, secrets, and the database. This
 /// changes nothing, but logs in to the HSM. Returns the warnings.
 pub(crate) fn check_on_node(sources: &Sources) -> Result<Vec<Diagnostic>, CliError> {
-    follow(sources.clone())?;
     let configured = compile(sources.clone())?;
     let mut findings = configured.compiled.warnings.clone();
     check_named_files(sources, &configured, true, &mut findings)?;
@@ -158,7 +157,6 @@ fn check_named_files(
 ) -> Result<Vec<String>, CliError> {
     if on_node {
         check_file_access(configured)?;
-        findings.extend(regions_fault(sources, &configured.compiled));
     }
     let seams = system_seams();
     let runtime = runtime()?;
@@ -169,29 +167,10 @@ fn check_named_files(
     }
     let is_error = |fault: &FileFault| on_node || fault.kind == FileFaultKind::Unusable;
     let (errors, missing): (Vec<_>, Vec<_>) = faults.into_iter().partition(is_error);
-    for (file, source) in
-        [(ConfigFile::Federation, &sources.federation), (ConfigFile::Region, &sources.region)]
-    {
-        let of_file = errors.iter().filter(|fault| fault.named_in == file);
-        let found = of_file.map(|fault| error(fault.key, &fault.value, fault.message.clone()));
-        findings.extend(locate(source, found.collect()));
-    }
+    let found = errors.iter().map(|fault| error(fault.key, &fault.value, fault.message.clone()));
+    findings.extend(locate(&sources.region, found.collect()));
     let absent = missing.into_iter().filter(|fault| fault.kind == FileFaultKind::Absent);
     Ok(absent.map(|fault| fault.value).collect())
-}
-
-/// Finds a region that cannot be part of the ledger, if this region has connections with others.
-fn regions_fault(sources: &Sources, compiled: &CompiledConfig) -> Vec<Diagnostic> {
-    let fault =
-        compiled.settings.listen.peer.and_then(|_| compiled.federation.regions_table().err());
-    let Some(fault) = fault else {
-        return Vec::new();
-    };
-    let region = match &fault {
-        RegionsTableError::StandInMissing { region, .. } => region.as_str(),
-        RegionsTableError::TooMany(_) => "",
-    };
-    locate(&sources.federation, vec![error("name", region, fault.to_string())])
 }
 
 const fn error<'v>(key: &'v str, value: &'v str, message: String) -> ValueFinding<'v> {
@@ -207,6 +186,10 @@ fn finding(diagnostic: &Diagnostic) -> Finding<'_> {
         message: &diagnostic.message,
         hint: diagnostic.hint.as_deref(),
     }
+}
+
+fn names_regions(CompiledConfig { policy, homes, .. }: &CompiledConfig) -> bool {
+    !Terms::receivers(policy).is_empty() || !policy.imports.is_empty() || !homes.is_empty()
 }
 
 fn summary(compiled: &CompiledConfig) -> String {

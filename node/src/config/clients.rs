@@ -1,22 +1,19 @@
 //! `exequatur config add-client` and `config rotate-secret`: edit a client in the region's files, and
 //! apply the change. The files keep their comments.
 
-use std::{fs, path::PathBuf};
-
 use clap::Args;
 use exequatur_core::time::Ttl;
 use exequatur_exchange::authenticate::SECRET_CHARS;
-use exequatur_membership::{LoadedConfig, Sources, resolve};
+use exequatur_membership::LoadedConfig;
 use exequatur_operator::{
     ManageRequest,
-    manage::{ApplyOutcome, ApplyRequest, Plan, SecretUses},
+    manage::{ApplyOutcome, SecretUses},
 };
 use exequatur_platform::entropy::{Entropy, EntropyError, draw};
 use exequatur_policy::{
     client::{ClientAuth, ClientId, SecretHash},
     config::secret_hash_text,
 };
-use exequatur_server::node::SavedRevision;
 use serde::Serialize;
 use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, value};
 use zeroize::Zeroizing;
@@ -25,11 +22,9 @@ use crate::{
     CliError, Exit, Output,
     apply::{check_complete, write_outcome},
     connection::Connection,
-    files::{compile, install},
-    init::lock,
+    editor::{Edit, Edited, Editor},
     operator::confirm,
     output::format_duration,
-    plan::{compile_for_node, source},
     run::system_seams,
 };
 
@@ -101,15 +96,6 @@ pub(crate) struct RotateSecret {
     connection: Connection,
 }
 
-/// A change of one file.
-struct Edit {
-    /// The file, as the region file names it; `None` for the region file itself.
-    file: Option<String>,
-    text: String,
-    /// What an operator must write into a file that is read-only.
-    lines: String,
-}
-
 #[derive(Default, Serialize)]
 struct EditOutput<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -128,14 +114,6 @@ struct EditOutput<'a> {
 
 /// A new secret, and the text of its hash.
 struct NewSecret(Zeroizing<String>, String);
-
-/// The region's files, locked against other commands, and equal to the revision in force.
-struct Editor<'a> {
-    connection: &'a Connection,
-    configured: LoadedConfig,
-    is_stopped: bool,
-    _lock: fs::File,
-}
 
 impl AddClient {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
@@ -161,7 +139,7 @@ impl AddClient {
             resources.map(|name| policy.resource(name).map_or(name, |it| &it.id).as_str());
         let lines = self.table(resources, secret.as_ref());
         let text = format!("{}\n\n{lines}", text.trim_end());
-        editor.apply(&Edit { file: None, text, lines }, shown, output)
+        apply(&editor, &Edit { file: None, text, lines }, shown, output)
     }
 
     /// Returns the client's table.
@@ -212,7 +190,8 @@ impl RotateSecret {
                 let edit = set_hashes(&editor.configured, id, &[old, &secret.1])?;
                 let next =
                     format!("once the client has it: exequatur config rotate-secret {id} --finish");
-                editor.apply(
+                apply(
+                    &editor,
                     &edit,
                     EditOutput { remark: Some(next), ..EditOutput::new(Some(&secret)) },
                     output,
@@ -221,7 +200,7 @@ impl RotateSecret {
             ([_, new], true) => {
                 let remark = Some(self.confirm_unused(&editor.configured)?);
                 let edit = set_hashes(&editor.configured, id, &[new])?;
-                editor.apply(&edit, EditOutput { remark, ..EditOutput::default() }, output)
+                apply(&editor, &edit, EditOutput { remark, ..EditOutput::default() }, output)
             }
             (_, true) => {
                 local(format!("`{id}` has only one secret: run the command without --finish first"))
@@ -294,82 +273,26 @@ fn set_hashes(configured: &LoadedConfig, id: &str, hashes: &[&String]) -> Result
     Ok(Edit { file: None, text: document.to_string(), lines })
 }
 
-impl<'a> Editor<'a> {
-    fn open(connection: &'a Connection) -> Result<Self, CliError> {
-        let (_lock, is_stopped) = (lock(&connection.files().config)?, connection.is_stopped());
-        if is_stopped {
-            return Ok(Self {
-                connection,
-                configured: connection.files().load()?,
-                is_stopped,
-                _lock,
-            });
+/// Applies a change, and shows the result.
+fn apply<'o>(
+    editor: &Editor<'_>,
+    edit: &'o Edit,
+    shown: EditOutput<'o>,
+    output: &mut Output<'_>,
+) -> Result<(), CliError> {
+    match editor.apply(edit)? {
+        Edited::Unwritten(remark) => {
+            EditOutput { lines: Some(&edit.lines), remark: Some(remark), ..shown }.write(output)
         }
-        let configured = compile_for_node(connection)?;
-        let plan: Plan =
-            connection.manage(&ManageRequest::Plan(source(connection, &configured)))?;
-        let text = if plan.ends_trial {
-            "a candidate is being tried: end that with `exequatur apply` or `exequatur config rollback`"
-        } else if plan.has_changes {
-            "the files differ from the revision in force, as `exequatur plan` shows: apply them, or \
-             replace them with `exequatur config export revision`"
-        } else {
-            return Ok(Self { connection, configured, is_stopped, _lock });
-        };
-        Err(CliError::new(Exit::Refused, format_args!("nothing was changed, because {text}")))
-    }
-
-    /// Checks a change, writes it, and applies it. If the node refuses it, the file is restored.
-    fn apply<'o>(
-        &self,
-        edit: &'o Edit,
-        mut shown: EditOutput<'o>,
-        output: &mut Output<'_>,
-    ) -> Result<(), CliError> {
-        let (files, content) = (self.connection.files(), &self.configured.content);
-        let mut sources = self.configured.sources();
-        sources.region.name = files.config.display().to_string();
-        let (path, before): (PathBuf, _) = if let Some(file) = &edit.file {
-            let before =
-                sources.files.get_or_insert_default().insert(file.clone(), edit.text.clone());
-            (resolve(&sources.directory, file), before.unwrap_or_default())
-        } else {
-            sources = Sources { files: None, ..sources };
-            sources.region.text.clone_from(&edit.text);
-            (files.config.clone(), content.region.clone())
-        };
-        let edited = compile(sources)?;
-        let name = path.display();
-        if let Err(error) = install(&path, &edit.text) {
-            let remark = format!("nothing was applied: write these lines into `{name}` ({error})");
-            return EditOutput { lines: Some(&edit.lines), remark: Some(remark), ..shown }
-                .write(output);
+        Edited::Written(remark) => EditOutput { remark: Some(remark), ..shown }.write(output),
+        // The change may be in force, so its secret must not get lost.
+        Edited::Unconfirmed(remark, error) => {
+            EditOutput { remark: Some(remark), ..shown }.write(output).and(Err(error))
         }
-        if self.is_stopped {
-            let next = match SavedRevision::path(&files.state_directory()).exists() {
-                true => "start it, and run `exequatur apply`",
-                false => "the first start of a region applies the file",
-            };
-            shown.remark = Some(format!("changed `{name}`. The node does not run: {next}"));
-            return shown.write(output);
-        }
-        let request = ApplyRequest::new(source(self.connection, &edited));
-        match self.connection.manage(&ManageRequest::Apply(Box::new(request))) {
-            Ok(outcome) => {
-                shown.outcome = Some(outcome);
-                shown.write(output)?;
-                shown.outcome.iter().try_for_each(check_complete)
-            }
-            Err(error) if error.exit == Exit::Refused => {
-                install(&path, &before).map_err(|cause| CliError::unwritten(&path, cause))?;
-                Err(error)
-            }
-            // The change may be in force, so its secret must not get lost.
-            Err(error) => {
-                shown.remark =
-                    Some(format!("changed `{name}`. `exequatur apply` completes the change"));
-                shown.write(output).and(Err(error))
-            }
+        Edited::Applied(outcome) => {
+            let shown = EditOutput { outcome: Some(outcome), ..shown };
+            shown.write(output)?;
+            shown.outcome.iter().try_for_each(check_complete)
         }
     }
 }

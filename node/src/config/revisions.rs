@@ -33,12 +33,16 @@ pub(crate) struct History {
 Prints the region file of a revision, with the machine settings of the node that is asked. With
 --output json, the result also has the public files that it names.
 
-Example:
-  exequatur config show 4 > old.toml")]
+Examples:
+  exequatur config show 4 > old.toml
+  exequatur config show --federation > federation.json")]
 pub(crate) struct Show {
     /// The number of the revision. The default is the one in force.
     #[arg(value_name = "REVISION")]
     revision: Option<u64>,
+    /// Print the federation document instead: what all regions have approved of each other, as JSON.
+    #[arg(long, conflicts_with = "revision")]
+    federation: bool,
     #[command(flatten)]
     connection: Connection,
 }
@@ -89,6 +93,10 @@ impl History {
 
 impl Show {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+        if self.federation {
+            let document: serde_json::Value = self.connection.manage(&ManageRequest::Federation)?;
+            return output.text(|out| writeln!(out, "{document:#}"));
+        }
         let shown: ShownRevision = self.connection.manage(&ManageRequest::Show(self.revision))?;
         output.result(&shown, |out| write!(out, "{}", shown.content.region))
     }

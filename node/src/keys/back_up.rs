@@ -17,7 +17,7 @@ use super::{
 #[command(after_help = "\
 The backup is encrypted with a key that is split into two shares. Restoring needs both. Give them
 to two people who store them offline, apart from each other and from the backup, and delete the
-files here. Make a new backup after `exequatur keys rotate`, `share` and `take`. A backup contains no
+files here. Make a new backup after `exequatur keys rotate`. A backup contains no
 signing keys: these never leave the key store. The audit log records the backup first (`share_key`).
 
 Example:

@@ -48,7 +48,6 @@ pub(super) fn probe(files: &Files, output: &mut Output<'_>) -> Result<(), CliErr
 pub(crate) fn probe_command(files: &Files) -> Command {
     let mut command = Command::new("/proc/self/exe");
     command.arg0("exequatur").args(["keys", "probe", "--config"]).arg(&files.config);
-    command.arg("--federation").arg(files.federation_file());
     command
 }
 

@@ -47,7 +47,7 @@ pub(in super::super) struct Export {
     #[arg(long)]
     prune: bool,
     /// The region's JWK set, as fetched from its `jwks_uri`.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["config", "federation"])]
+    #[arg(long, value_name = "FILE", conflicts_with = "config")]
     jwks: Option<PathBuf>,
     #[command(flatten)]
     files: Files,

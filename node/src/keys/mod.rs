@@ -1,26 +1,21 @@
-//! `exequatur keys`: shows and replaces a region's keys and secrets, and shares keys between
-//! regions. Secrets are never written to standard output, or unencrypted to a file.
+//! `exequatur keys`: shows and replaces a region's keys and secrets. Secrets are never written to standard output, or unencrypted to a file.
 
 mod back_up;
 pub(super) mod doctor;
 mod effect;
 mod export;
 mod list;
-mod offer;
 mod renew_secret;
 mod restore;
 mod revoke;
 mod rotate;
-mod share;
 mod show;
-mod take;
 
 use std::{fs::OpenOptions, io::Write as _, path::Path, sync::Arc};
 
 use clap::Subcommand;
 use exequatur_core::fixed::FixedBytes;
-use exequatur_issuance::key_plan::{IDENTITY_ALGORITHM, RegionKeysError};
-use exequatur_keystore::{KeyStore, Purpose, Signer};
+use exequatur_keystore::KeyStore;
 use exequatur_ledger::KeyThumbprint;
 use exequatur_membership::{LoadedConfig, open_key_store};
 use exequatur_verify::jose::from_base64url;
@@ -38,12 +33,6 @@ pub(super) enum Keys {
     Rotate(rotate::Rotate),
     /// Revoke a key that may have been stolen. A region replaces its own key first.
     Revoke(revoke::Revoke),
-    /// Write a public key with which another region can share keys with this one.
-    Offer(offer::Offer),
-    /// Share a key with another region.
-    Share(share::Share),
-    /// Import a key that another region shares.
-    Take(take::Take),
     /// Write the region's public keys to files, one for each key.
     Export(export::Export),
     /// Back up the region's secrets.
@@ -65,9 +54,6 @@ impl Keys {
             Self::Revoke(revoke) => revoke.run(output),
             Self::Doctor(doctor) => doctor.run(output),
             Self::Probe(files) => doctor::probe(files, output),
-            Self::Offer(offer) => offer.run(output),
-            Self::Share(share) => share.run(output),
-            Self::Take(take) => take.run(output),
             Self::Export(export) => export.run(output),
             Self::BackUp(back_up) => back_up.run(output),
             Self::Restore(restore) => restore.run(output),
@@ -85,13 +71,6 @@ pub(super) fn thumbprint(text: &str) -> Result<KeyThumbprint, String> {
 
 pub(super) fn key_store(configured: &LoadedConfig) -> Result<Arc<dyn KeyStore>, CliError> {
     open_key_store(configured, &system_seams()).map_err(|e| CliError::local(&e))
-}
-
-fn identity(store: &dyn KeyStore) -> Result<Arc<dyn Signer>, CliError> {
-    let (purpose, algorithm) = (Purpose::Identity, IDENTITY_ALGORITHM);
-    let missing = RegionKeysError::KeyMissing { purpose, algorithm: algorithm.as_str() };
-    let found = store.find(purpose, algorithm)?;
-    found.ok_or_else(|| CliError::local(&missing))
 }
 
 /// Creates the error for a key that is not in the key store.
@@ -121,8 +100,4 @@ fn unwritten(path: &Path, why: &dyn std::fmt::Display) -> CliError {
 pub(super) fn with_to(mut error: CliError) -> CliError {
     error.message.push_str(" with --to");
     error
-}
-
-fn file_refused_error(path: &Path, why: &dyn std::fmt::Display) -> CliError {
-    CliError::new(Exit::Local, format_args!("`{}` is refused: {why}", path.display()))
 }

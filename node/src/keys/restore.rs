@@ -10,10 +10,7 @@ use exequatur_platform::private_file::{self, PrivateFileError};
 use exequatur_server::node::open_or_create_key_store;
 use serde::Serialize;
 
-use super::{
-    super::{CliError, Exit, Files, Output, run::system_seams},
-    file_refused_error,
-};
+use crate::{CliError, Exit, Files, Output, run::system_seams};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -43,6 +40,10 @@ struct RestoreOutput {
 }
 
 impl Restore {
+    fn refused(&self, why: &RecoveryError) -> CliError {
+        CliError::new(Exit::Local, format_args!("`{}` is refused: {why}", self.copy.display()))
+    }
+
     pub(in super::super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let configured = self.files.load()?;
         let read = |path: &PathBuf| {
@@ -57,12 +58,12 @@ impl Restore {
         let copy = read(&self.copy)?;
         let shares = self.shares.iter().map(read).collect::<Result<Vec<_>, _>>()?;
         let [first, second] = shares.as_slice() else {
-            return Err(file_refused_error(&self.copy, &RecoveryError::OtherShares));
+            return Err(self.refused(&RecoveryError::OtherShares));
         };
         let region = &configured.compiled.policy.region;
         // Decrypt the backup before any file is moved.
         let opened = OpenCopy::new(region, &copy, [first, second]);
-        let opened = opened.map_err(|error| file_refused_error(&self.copy, &error))?;
+        let opened = opened.map_err(|error| self.refused(&error))?;
         let store = open_or_create_key_store(&configured, &system_seams())?;
         let put_aside = store.put_lost_secrets_aside()?;
         let restored = restore(store.as_ref(), opened).map_err(|error| match &put_aside {

@@ -14,7 +14,7 @@ use exequatur_ledger::{
     membership::{BallotFile, LogEnd, NodeId, RecoveryFacts, RecoveryRefusal, Registration},
 };
 use exequatur_membership::{Survivor, addresses, open_key_store, registrations, with_own_identity};
-use exequatur_policy::config::FederationSettings;
+use exequatur_policy::federation::FederationDocument;
 use exequatur_server::node::Host;
 use serde::Serialize;
 
@@ -176,7 +176,7 @@ impl Recover {
 /// Returns the registered machines of a region without others, with their keys: any of them may have
 /// got a vote. Of several regions, only some machines vote, and the ledger has the voters.
 fn machines(
-    federation: &FederationSettings,
+    federation: &FederationDocument,
     registrations: &[Registration],
 ) -> BTreeMap<NodeId, IdentityKey> {
     if federation.identities().len() > 1 {

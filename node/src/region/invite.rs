@@ -3,28 +3,32 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use exequatur_core::region::{Jurisdiction, RegionId, RegionNumber};
-use exequatur_ledger::membership::fingerprint;
-use exequatur_membership::{InvitedRegion, invite_region};
-use exequatur_policy::config::{SourceFile, assigns_users};
-use exequatur_server::node::Host;
+use exequatur_core::region::{Jurisdiction, RegionId};
+use exequatur_ledger::membership::{RegionInvite, fingerprint};
+use exequatur_operator::ManageRequest;
+use exequatur_policy::{
+    agreement::InvitedRegion,
+    federation::{FederationDocument, Users},
+};
+use exequatur_verify::jose::from_base64url;
 use serde_json::json;
 
-use super::super::{
-    CliError, Files, Output,
-    files::follow,
-    keys::{key_store, refuse_existing, with_to, write},
-    run::{runtime, system_seams},
+use crate::{
+    CliError, Output,
+    connection::Connection,
+    keys::{refuse_existing, with_to, write},
 };
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The invite contains the policy with the new region, the global identity providers and claim rules
-of this region, and the addresses of the nodes. It expires after 24 hours. Nothing changes here
-until `exequatur region admit`.
+The invite contains the federation document, the identity providers and claim rules of this region,
+and the addresses of the nodes. It expires after 24 hours, and replaces an earlier one for the same
+region. It admits no one: `exequatur approve` does, with the fingerprint of the new region.
+
+A region that has lost its identity key returns by an invite with its old name.
 
 Example:
-  exequatur region invite us-east --jurisdiction US --issuer https://us-east.id.example.com")]
+  exequatur region invite us-east --jurisdiction US --issuer https://us-east.id.example.com --users us")]
 pub(crate) struct Invite {
     /// Name of the new region.
     #[arg(value_name = "REGION", value_parser = RegionId::new)]
@@ -39,14 +43,11 @@ pub(crate) struct Invite {
     /// name of the region.
     #[arg(long, value_name = "VALUE")]
     users: Option<String>,
-    /// Number of the region in the ledger. The default is the next one.
-    #[arg(long, value_name = "NUMBER", value_parser = number)]
-    number: Option<RegionNumber>,
     /// File to write the invite to. The default is `REGION.invite`.
     #[arg(long, value_name = "FILE")]
     to: Option<PathBuf>,
     #[command(flatten)]
-    files: Files,
+    connection: Connection,
 }
 
 impl Invite {
@@ -54,23 +55,22 @@ impl Invite {
         let name = self.region.to_string();
         let to = self.to.clone().unwrap_or_else(|| PathBuf::from(format!("{name}.invite")));
         refuse_existing(&to).map_err(with_to)?;
-        let configured = follow(self.files.read()?)?;
-        let (keys, host) = (key_store(&configured)?, Host::new(system_seams()));
-        let region = InvitedRegion {
-            users: self.users.clone().unwrap_or_else(|| name.clone()),
-            name: name.clone(),
-            number: self.number,
-            jurisdiction: self.jurisdiction.to_string(),
+        let invited = InvitedRegion {
+            name: self.region.clone(),
+            jurisdiction: self.jurisdiction.clone(),
             issuer: self.issuer.clone(),
+            users: self.users.clone().unwrap_or_else(|| name.clone()),
         };
-        let invite = invite_region(&configured, keys.as_ref(), &host, region);
-        let invite = runtime()?.block_on(invite)?;
-        write(&to, &invite.seal()).map_err(with_to)?;
-        let invitation = invite.invitation;
-        let federation =
-            SourceFile { name: "federation.toml".to_owned(), text: invitation.federation };
-        let (to, has_users) = (to.display().to_string(), assigns_users(&federation, &name));
-        let fingerprint = fingerprint(&invitation.identity);
+        let frame: String = self.connection.manage(&ManageRequest::Invite(invited))?;
+        let frame = from_base64url(&frame).unwrap_or_default();
+        let invitation = RegionInvite::open(&frame)?.invitation;
+        write(&to, &frame).map_err(with_to)?;
+        let document = FederationDocument::parse(&invitation.federation)?;
+        let own = document.regions.iter().find(|(_, it)| it.identity == Some(invitation.identity));
+        let here = own.map(|(name, _)| name.as_str()).unwrap_or_default();
+        let has_users =
+            own.is_some_and(|(_, it)| it.profile.users.values().any(|users| *users != Users::All));
+        let (to, fingerprint) = (to.display().to_string(), fingerprint(&invitation.identity));
         let written = json!({
             "region": name,
             "number": invitation.region.number.number(),
@@ -80,23 +80,13 @@ impl Invite {
             "has_users": has_users,
         });
         output.result(&written, |out| {
-            let here = &configured.compiled.policy.region;
             writeln!(out, "wrote {to}, which expires in 24 hours")?;
             writeln!(out, "fingerprint of {here}: {fingerprint}")?;
             if !has_users {
-                writeln!(
-                    out,
-                    "no user belongs to {name}: `home_region` in federation.toml is fixed, and not \
-                     taken from a claim"
-                )?;
+                writeln!(out, "no user belongs to {name}, because `home_region` in the file of {here} names no claim.\nto give it users: add the claim, run `exequatur apply`, delete {to}, and invite again")?;
             }
             writeln!(out, "copy the file to {name}, and run there:")?;
-            writeln!(out, "  exequatur config new --invite FILE")
+            writeln!(out, "  exequatur init --invite FILE")
         })
     }
-}
-
-fn number(text: &str) -> Result<RegionNumber, &'static str> {
-    let number = text.parse().ok().and_then(RegionNumber::new);
-    number.ok_or("a region number is between 1 and 65535")
 }

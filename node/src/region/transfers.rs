@@ -7,7 +7,7 @@ use exequatur_core::region::RegionId;
 use exequatur_policy::config::CompiledConfig;
 use serde::Serialize;
 
-use crate::{CliError, Files, Output, output::count_with_noun};
+use crate::{CliError, Output, files::CheckedFiles, output::count_with_noun};
 
 const DAY_SECONDS: u32 = 86_400;
 
@@ -20,7 +20,7 @@ Example:
   exequatur region transfers --config region.toml > transfers.md")]
 pub(crate) struct Transfers {
     #[command(flatten)]
-    files: Files,
+    files: CheckedFiles,
 }
 
 /// The register of a region's border rules.
@@ -29,7 +29,7 @@ struct Borders<'a> {
     region: &'a str,
     transfers: Vec<Entry<'a>>,
     imports: Vec<Import<'a>>,
-    /// The version of federation.toml that names the stand-ins.
+    /// The version of the federation document that names the stand-ins.
     federation_version: u64,
     stand_ins: Vec<StandInEntry<'a>>,
     /// The regions that get logout tokens, which identify users.
@@ -120,7 +120,7 @@ impl<'a> Borders<'a> {
             region: policy.region.as_str(),
             transfers: transfers.collect(),
             imports: imports.collect(),
-            federation_version: compiled.federation.policy.version,
+            federation_version: compiled.federation.version,
             stand_ins: stand_ins(compiled),
             logouts_to: logouts.map(RegionId::as_str).collect(),
             introspected_in: readers.map(RegionId::as_str).collect(),
@@ -148,11 +148,11 @@ impl<'a> Borders<'a> {
         let version = self.federation_version;
         writeln!(out, "\n## Stand-ins\n")?;
         if self.stand_ins.is_empty() {
-            return writeln!(out, "None in version {version} of federation.toml.");
+            return writeln!(out, "None in version {version} of the federation document.");
         }
         writeln!(
             out,
-            "By version {version} of federation.toml. A stand-in has the secrets for pseudonyms and \
+            "By version {version} of the federation document. A stand-in has the secrets for pseudonyms and \
              revocations at all times. During an outage or a drill, it gets the global tokens of \
              users, with all claims. Its audit log keeps their ids at the provider and their \
              pseudonyms.\n\n| users of | stand-in | personal data is kept for |\n|---|---|---|"
@@ -176,7 +176,12 @@ impl<'a> Borders<'a> {
     }
 
     fn write_rules(&self, out: &mut dyn std::io::Write) -> std::io::Result<()> {
-        writeln!(out, "# Borders of {}\n\n## Out\n", self.region)?;
+        writeln!(out, "# Borders of {}\n", self.region)?;
+        writeln!(
+            out,
+            "These are the rules in the region's file. `exequatur approve` lists those that are not in force."
+        )?;
+        writeln!(out, "\n## Out\n")?;
         if self.transfers.is_empty() {
             writeln!(out, "None: the region file has no `[[transfer]]`.")?;
         } else {
@@ -224,7 +229,9 @@ fn stand_ins(compiled: &CompiledConfig) -> Vec<StandInEntry<'_>> {
         |region| policy.region_jurisdictions.get(region).map_or("", |it| it.as_str());
     let mut entries = Vec::new();
     for (home, region) in &federation.regions {
-        for stand_in in region.stand_ins.iter().filter(|it| [home, it].contains(&&policy.region)) {
+        for stand_in in
+            region.roles.stand_ins.iter().filter(|it| [home, it].contains(&&policy.region))
+        {
             entries.push(StandInEntry {
                 home: home.as_str(),
                 home_jurisdiction: jurisdiction(home),

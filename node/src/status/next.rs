@@ -1,7 +1,7 @@
 //! Chooses the command that an operator should run next.
 
 use exequatur_cluster::consensus::control::ClusterStatus;
-use exequatur_operator::manage::{Overview, RegionOverview};
+use exequatur_operator::manage::{OpenAgreement, Overview, RegionOverview, Subject};
 
 /// Returns the next step for the most urgent problem that has one.
 pub(super) fn command(status: &ClusterStatus, overview: &Overview) -> Option<String> {
@@ -11,6 +11,16 @@ pub(super) fn command(status: &ClusterStatus, overview: &Overview) -> Option<Str
     }
     if overview.faults.iter().any(|fault| fault.name == "configuration" && !fault.is_met) {
         return Some("exequatur plan".to_owned());
+    }
+    let waits = |open: &&OpenAgreement| open.unapproved().is_some_and(|it| !it.is_rejected);
+    if let Some(open) = overview.agreements.iter().find(waits) {
+        if open.subject == Subject::Document && open.fault.is_some() {
+            return Some("exequatur config check".to_owned());
+        }
+        return Some(format!("exequatur approve {}", open.region));
+    }
+    if let Some(open) = overview.agreements.iter().find(|open| open.subject == Subject::Request) {
+        return Some(format!("exequatur approve {} --fingerprint FINGERPRINT", open.region));
     }
     let serving = regions.iter().filter(|region| region.serves);
     let mut nodes = serving
@@ -37,10 +47,7 @@ pub(super) fn command(status: &ClusterStatus, overview: &Overview) -> Option<Str
             .iter()
             .find(|it| overview.is_ready_to_stand_in(it, &home.region) == Some(false))
         {
-            return Some(format!(
-                "exequatur plan  (in {other}, with the newest files of {})",
-                home.region
-            ));
+            return Some(format!("exequatur status  (in {other})"));
         }
     }
     let configuration = overview.configuration.as_ref()?;

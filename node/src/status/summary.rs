@@ -37,6 +37,7 @@ pub(super) fn write(
     }
     writeln!(out, "\nthis is node {} of {}", status.node, printable(&status.region))?;
     write_faults(out, &overview.faults)?;
+    overview.agreements.iter().try_for_each(|open| crate::approve::write_open(open, out))?;
     overview.configuration.iter().try_for_each(|it| write_configuration(out, it))?;
     if let Some(DrillStatus { drill, left, failed }) = status.drill {
         let failed = count_with_noun(failed, "request");

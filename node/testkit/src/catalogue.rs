@@ -40,7 +40,7 @@ const PROMISES: &[(u16, &str, &str)] = &[
         "invalid_target",
         "call_not_allowed condition_not_met sender_constraint_required target_ambiguous \
          target_missing target_tenant target_unknown transfer_expired transfer_not_allowed \
-         transfer_not_offered transfer_of_service",
+         transfer_of_service",
     ),
     (400, "unauthorized_client", "client_blocked feed_not_allowed grant_not_allowed"),
     (400, "unsupported_grant_type", "grant_type_unsupported"),

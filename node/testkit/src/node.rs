@@ -3,9 +3,12 @@
 
 use std::{net::SocketAddr, path::Path, sync::mpsc, thread::JoinHandle};
 
-use exequatur_membership::{LoadedConfig, Sources, initialise_node, location};
+use exequatur_membership::{LoadedConfig, Sources, initialise_node, location, saved_document};
 use exequatur_platform::seams::Seams;
-use exequatur_policy::config::SourceFile;
+use exequatur_policy::{
+    config::{SourceFile, node_directory},
+    federation::FederationDocument,
+};
 use exequatur_server::node::{Host, NewPairwise, Node, StartError, initialise_key_store};
 use exequatur_store::Location;
 use tokio::{runtime::Runtime, sync::oneshot};
@@ -29,15 +32,15 @@ pub fn runtime() -> Runtime {
 
 /// Reads the configuration of a directory.
 pub fn configuration(directory: &Path) -> LoadedConfig {
-    let source = |name: &str| {
-        let text = std::fs::read_to_string(directory.join(name)).unwrap();
-        SourceFile { name: name.to_owned(), text }
+    let read = |name: &str| std::fs::read_to_string(directory.join(name));
+    let region = SourceFile { name: "region.toml".to_owned(), text: read("region.toml").unwrap() };
+    // A fixture names other regions that never run.
+    let federation = match read("federation.json") {
+        Ok(text) => Some(FederationDocument::parse(&text).unwrap()),
+        Err(_) => saved_document(&directory.join(node_directory(&region).unwrap())).unwrap(),
     };
-    let (region, federation) = (source("region.toml"), source("federation.toml"));
     let (directory, state) = (directory.to_owned(), directory.join("state"));
-    let federation_directory = directory.clone();
-    let sources =
-        Sources { region, federation, directory, federation_directory, state, files: None };
+    let sources = Sources { region, federation, directory, state, files: None };
     LoadedConfig { source: None, ..sources.compile().unwrap_or_else(|e| panic!("{e:#?}")) }
 }
 

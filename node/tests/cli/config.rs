@@ -59,29 +59,25 @@ fn the_changes_for_several_pods_pass_the_check() {
         region = region.replace(place, &format!("{table}\n{added}"));
     }
     let several = Region::with(&region);
-    fs::copy(directory.join("federation.toml"), several.path("federation.toml")).unwrap();
     let text = several.run(&["config", "check"]).done();
     assert!(text.contains("\nok: region `eu-central` of federation `example`"), "{text}");
 }
 
 #[test]
-fn every_error_of_both_files_is_shown_with_its_place_and_a_hint() {
+fn every_error_is_shown_with_its_place_and_a_hint() {
     let broken = REGION
         .replace("plain_http = true", "plain_htpt = true")
         .replace("provider = \"software\"", "provider = \"softwear\"")
         .replace("grants       = [\"token-exchange\"]", "grants       = \"all\"");
     let region = Region::with(&broken);
-    let federation = fs::read_to_string(region.path("federation.toml")).unwrap();
-    region.file("federation.toml", &federation.replace("name = \"test\"", "name = 7"));
 
     let answer = region.run(&["config", "check"]);
-    assert_eq!(answer.failed(1), "error: the configuration cannot be used: 5 errors\n");
+    assert_eq!(answer.failed(1), "error: the configuration cannot be used: 4 errors\n");
     let shown = region.without_directory(&answer.out);
     for part in [
-        "--> DIR/federation.toml:2:8 (federation.name)",
-        "--> DIR/region.toml:9:1 (listen.plain_htpt)",
+        "--> DIR/region.toml:10:1 (listen.plain_htpt)",
         "= hint: did you mean `plain_http`?",
-        "--> DIR/region.toml:12:12 (keys.provider)",
+        "--> DIR/region.toml:13:12 (keys.provider)",
         "= hint: did you mean `software`?",
         "(client[0].grants)",
     ] {
@@ -89,9 +85,9 @@ fn every_error_of_both_files_is_shown_with_its_place_and_a_hint() {
     }
 
     let json = region.run(&["config", "check", "--output", "json"]).json();
-    assert_eq!(json["errors"].as_array().unwrap().len(), 5, "{json}");
-    assert_eq!(json["errors"][2]["line"], 9);
-    assert_eq!(json["errors"][2]["key"], "listen.plain_htpt");
+    assert_eq!(json["errors"].as_array().unwrap().len(), 4, "{json}");
+    assert_eq!(json["errors"][1]["line"], 10);
+    assert_eq!(json["errors"][1]["key"], "listen.plain_htpt");
     assert_eq!(json["policy_sha256"], serde_json::Value::Null);
 }
 
@@ -117,7 +113,7 @@ fn files_that_the_configuration_names_are_checked_if_they_are_here() {
     let shown = region.without_directory(answer.failed(1));
     assert!(shown.starts_with("error: the configuration has 5 errors\n"), "{shown}");
     for part in [
-        "--> DIR/region.toml:9:23 (listen.tls.certificate)",
+        "--> DIR/region.toml:10:23 (listen.tls.certificate)",
         "error: `DIR/tls.key` does not exist\n",
         "error: `DIR/keys.sealed` does not exist: run `exequatur init`\n",
         "(keys.software.passphrase_file)",
@@ -221,7 +217,7 @@ fn missing_file_error_names_the_remedy() {
     assert_eq!(
         answer.failed(1),
         "error: `/nowhere/region.toml` cannot be read: No such file or directory (os error 2)\n\
-         name it with --config or --federation, or write one with `exequatur config new`\n"
+         name it with --config, or write one with `exequatur config new`\n"
     );
 }
 
@@ -239,12 +235,9 @@ fn the_examples_pass_and_their_borders_are_counted() {
 
 #[test]
 fn the_schema_is_the_committed_one() {
-    for file in ["region", "federation"] {
-        let committed = root().join(format!("region-configs/{file}.schema.json"));
-        let printed = exequatur(["config", "schema", file]).done();
-        let is_current = fs::read_to_string(committed).unwrap() == printed;
-        assert!(is_current, "write it again with `exequatur config schema {file}`:\n{printed}");
-    }
+    let committed = fs::read_to_string(root().join("region-configs/region.schema.json")).unwrap();
+    let printed = exequatur(["config", "schema"]).done();
+    assert!(committed == printed, "write it again with `exequatur config schema`:\n{printed}");
 }
 
 #[test]
@@ -278,7 +271,6 @@ fn a_key_is_explained() {
     assert_eq!(
         exequatur(["config", "explain", "listen.public"]).done(),
         "listen.public\n  \
-           file     region\n  \
            type     a text\n  \
            default  127.0.0.1:8443\n  \
            meaning  Address and port of the public OAuth endpoints.\n"
@@ -292,9 +284,8 @@ fn a_key_is_explained() {
 #[test]
 fn without_a_key_every_key_is_listed() {
     let text = exequatur(["config", "explain"]).done();
-    assert!(text.starts_with("region file\n"), "{text}");
-    for key in ["  client[].auth.post ", "federation file\n", "  upstream[].home_region.services "]
-    {
+    assert!(text.starts_with("region "), "{text}");
+    for key in ["\nclient[].auth.post ", "\nupstream[].home_region.services "] {
         assert!(text.contains(key), "{key}\n{text}");
     }
 }

@@ -74,7 +74,7 @@ fn generated_file_names_the_preset_and_passes_check() {
                    0 claim rules, 1 resource, 1 client\n";
     assert!(checked.ends_with(summary), "{checked}");
     let placeholders = checked.matches("warning: this value is a placeholder\n").count();
-    assert_eq!(placeholders, written.matches("# CHANGE").count() + 2, "{checked}");
+    assert_eq!(placeholders, written.matches("# CHANGE").count(), "{checked}");
     assert_eq!(checked.matches("warning: ").count(), placeholders, "{checked}");
     exequatur(["init", "--config", &config]).done();
 }
@@ -251,7 +251,7 @@ fn an_assertion_for_a_service_behind_a_server_can_be_tried() {
     let desk = Desk::new(&example("keycloak", "access_person"), &json!({}));
     let written = desk.require_accepted(&desk.generate_offline(), "keycloak");
     let (config, token) = (desk.path("eu/region.toml"), desk.path("token"));
-    let transfer = "transfers = ['p']\n[[transfer]]\nid = 'p'\nto = 'https://login.partner.example'\n\
+    let transfer = "[[transfer]]\nid = 'p'\nto = 'https://login.partner.example'\n\
                     clients = { gateway = 'g' }\npurposes = ['travel']\nowner = 'office'\n\
                     legal_basis = { code = 'contract' }\nlimits = { expires = 2027-12-31 }\n\
                     resources = ['https://a.example', 'https://b.example']\n";
@@ -283,15 +283,15 @@ fn the_next_commands_find_the_files_in_the_current_directory() {
 fn existing_files_are_not_overwritten() {
     let directory = tempfile::tempdir().unwrap();
     let to = directory.path().to_str().unwrap();
-    fs::write(directory.path().join("federation.toml"), "mine").unwrap();
+    fs::write(directory.path().join("region.toml"), "mine").unwrap();
     let answer = init("http://127.0.0.1:1", to, &[]);
     let message = answer.failed(1).replace(to, "DIR");
     assert_eq!(
         message,
-        "error: `DIR/federation.toml` exists and is not overwritten: name another directory with \
+        "error: `DIR/region.toml` exists and is not overwritten: name another directory with \
          --to\n"
     );
-    assert!(!directory.path().join("region.toml").exists());
+    assert_eq!(fs::read_to_string(directory.path().join("region.toml")).unwrap(), "mine");
 }
 
 #[test]

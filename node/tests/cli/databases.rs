@@ -83,7 +83,7 @@ fn a_region_begins_only_while_its_database_answers() {
     relay.close();
     let said = region.run(&["init"]).failed(1).to_owned();
     assert!(said.starts_with(AWAY), "{said}");
-    assert_eq!(fs::read_dir(region.path("")).unwrap().count(), 2, "the two configuration files");
+    assert_eq!(fs::read_dir(region.path("")).unwrap().count(), 1, "the region file");
     relay.open().unwrap();
     region.run(&["init"]).done();
 

@@ -6,7 +6,7 @@ use exequatur_testkit::certificate::Authority;
 
 use crate::{
     exequatur,
-    region::{FEDERATION, REGION, Region, SECOND_CLIENT},
+    region::{REGION, Region, SECOND_CLIENT},
 };
 
 const EQUAL: &str = "no change\n";
@@ -44,17 +44,17 @@ fn a_changed_key_of_the_region_is_named_with_both_values() {
 }
 
 #[test]
-fn a_change_of_the_federation_is_named() {
-    let region =
-        "\n[[region]]\nname = \"ap\"\njurisdiction = \"SG\"\nissuer = \"https://ap.example\"\n";
+fn a_change_of_what_other_regions_approve_is_named() {
     let (old, new) = (Region::new(), Region::new());
     for (text, expected) in [
-        (format!("{FEDERATION}{region}"), "ap (SG) is a region of the federation"),
-        (FEDERATION.replace("eu = \"eu-central\"", "eu = \"us-east\""), "home_region.map.eu: "),
-        (FEDERATION.replace("us-east.id.example", "other.example"), "region[\"us-east\"].issuer"),
-        (FEDERATION.replace("\"EU\"", "\"EU\"\nstand_ins = [\"us-east\"]"), "may serve the users"),
+        (REGION.replace("[\"eu\"]", "[\"eu\", \"uk\"]"), "whose /region is \"eu\" or \"uk\""),
+        (REGION.replace("127.0.0.1:8443", "127.0.0.1:8444"), "region.issuer"),
+        (
+            REGION.replace("\"EU\"", "\"EU\"\nstand_ins.us-east = \"US\""),
+            "region.stand_ins.us-east",
+        ),
     ] {
-        new.file("federation.toml", &text);
+        new.file("region.toml", &text);
         for said in [diff(&old, &new), diff(&new, &old)] {
             assert!(said.contains(expected) && !said.contains(EQUAL), "{expected}\n{said}");
         }
@@ -114,12 +114,10 @@ fn no_control_character_of_a_file_reaches_the_terminal() {
     for (escape, raw) in
         [("\\u001b[2K", "\u{1b}"), ("\\r", "\r"), ("\\u202e", "\u{202e}"), ("\\n", "\nx")]
     {
-        let valid =
-            FEDERATION.replace("map = {", &format!("map = {{ \"{escape}x\" = \"us-east\","));
-        let invalid =
-            FEDERATION.replace("[federation]", &format!("[federation]\n\"{escape}y\" = 1"));
+        let valid = REGION.replace("[\"eu\"]", &format!("[\"{escape}x\"]"));
+        let invalid = REGION.replace("[region]", &format!("[region]\n\"{escape}y\" = 1"));
         for text in [valid, invalid] {
-            new.file("federation.toml", &text);
+            new.file("region.toml", &text);
             let answer = exequatur(["plan", "--from", &old.config(), "--config", &new.config()]);
             let said = format!("{}{}", answer.out, answer.err);
             assert!(!said.contains(raw) && !said.contains(EQUAL), "{said:?}");

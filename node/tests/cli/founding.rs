@@ -10,10 +10,7 @@ use crate::harness::{
     files::{NO_ISSUER, REGIONS, loopback_host, region_file},
     site::{self, Site},
 };
-use crate::{
-    Answer, exequatur,
-    region::{FEDERATION, REGION, Region},
-};
+use crate::{Answer, exequatur, region::Region};
 
 /// Regions, each with a directory of its own. No node runs.
 pub(crate) struct Federation {
@@ -58,14 +55,13 @@ impl Federation {
 }
 
 #[test]
-fn invited_regions_share_one_policy_and_are_complete() {
+fn invited_regions_share_one_document_and_are_complete() {
     let federation = Federation::form(3);
-    let policy = federation.site(0).federation();
+    let document = federation.site(0).document();
     for region in 0..3 {
         let checked = federation.run(region, &["config", "check", "--output", "json"]).json();
         assert_eq!(checked["errors"].as_array().unwrap().len(), 0, "{checked}");
-        let copy = fs::read_to_string(federation.path(region, "cluster/policy.toml")).unwrap();
-        assert_eq!((&copy, &federation.site(region).federation()), (&policy, &policy));
+        assert_eq!(federation.site(region).document(), document);
         let again = federation.run(region, &["init"]).done();
         assert!(again.starts_with("nothing was missing\n"), "{again}");
     }
@@ -131,26 +127,12 @@ fn a_node_does_not_run_with_the_directory_of_another_region() {
 }
 
 #[test]
-fn the_only_node_applies_both_new_files_at_once() {
-    let region = Region::new();
-    region.run(&["init"]).done();
-    let renamed = |text: &str| text.replace("\"global\"", "\"staff\"");
-    region.file("region.toml", &renamed(REGION));
-    // The version must increase, because other nodes would know the policy by it.
-    region.file("federation.toml", &renamed(FEDERATION));
-    assert!(region.run(&["run"]).failed(1).contains("version"));
-    let next = FEDERATION.replacen("name = \"test\"", "name = \"test\"\nversion = 2", 1);
-    region.file("federation.toml", &renamed(&next));
-    region.start().wait_for_line("operations=");
-}
-
-#[test]
-fn key_store_without_the_identity_in_federation_toml_is_refused() {
+fn key_store_without_the_identity_in_the_document_is_refused() {
     let federation = Federation::form(2);
     let strange = Federation::form(1);
     copy_keys(&strange.site(0).node, &federation.site(0).node).unwrap();
     let message = federation.run(0, &["init"]).failed(1).to_owned();
-    assert!(message.starts_with("error: federation.toml has the identity p256:"), "{message}");
+    assert!(message.starts_with("error: the federation has the identity p256:"), "{message}");
 }
 
 /// A full disk at the first start leaves an empty file.

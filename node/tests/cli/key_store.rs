@@ -1,6 +1,6 @@
 //! `init`, `run`, `keys doctor`: keys and database are made by `init` alone.
 
-use crate::region::{FEDERATION, REGION, Region};
+use crate::region::{REGION, Region};
 
 #[test]
 fn init_creates_missing_parts_and_is_idempotent() {
@@ -22,13 +22,10 @@ fn two_processes_do_not_initialise_a_region_at_the_same_time() {
     let region = Region::new();
     let other = std::fs::File::open(region.path("region.toml")).unwrap();
     other.try_lock().unwrap();
-    // The other process may be replacing this file, so it is read under the lock.
-    region.file("federation.toml", "half a file");
     let message = region.run(&["init"]).failed(1).to_owned();
     assert!(message.contains("another command of `exequatur` works with"), "{message}");
     assert!(!region.path("passphrase").exists(), "nothing was made");
     drop(other);
-    region.file("federation.toml", FEDERATION);
     region.run(&["init"]).done();
 }
 
@@ -67,17 +64,11 @@ fn run_does_not_create_missing_state() {
 }
 
 #[test]
-fn the_only_node_of_a_federation_applies_a_change_of_both_files() {
+fn the_only_node_of_a_federation_starts_with_another_issuer() {
     let region = Region::new();
     region.run(&["init"]).done();
     let moved = |text: &str| text.replace("http://127.0.0.1:8443", "http://127.0.0.1:8444");
     region.file("region.toml", &moved(REGION));
-    region.file("federation.toml", &moved(FEDERATION));
-    let message = region.run(&["run", "--log-level", "off"]).failed(1).to_owned();
-    assert!(message.contains("give it a version above"), "{message}");
-    let next = moved(FEDERATION).replace("name = \"test\"", "name = \"test\"\nversion = 2");
-    region.file("federation.toml", &next);
-    // The node is ready when the ledger has the new policy.
     let _node = region.serve();
 }
 

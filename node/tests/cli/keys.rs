@@ -1,4 +1,4 @@
-//! `keys`: a region replaces its secrets and hands a key to another; what is not for it is refused.
+//! `keys`: a region replaces its secrets, and shows and exports its keys.
 
 use std::{fs, os::unix::fs::PermissionsExt as _};
 
@@ -9,72 +9,8 @@ use serde_json::{Value, json};
 use crate::{
     exequatur,
     founding::Federation,
-    harness::process::Process,
     region::{REGION, Region},
 };
-
-/// `eu-central` (0) has taken a key to `us-east` (1), which has made an offer.
-fn shared(federation: &Federation) -> (String, String) {
-    let offer = federation.file(1, "us.offer");
-    federation.run(1, &["keys", "offer", "--out", &offer]).done();
-    let key = federation.file(0, "eu-us.key");
-    let message = federation.run(0, &["keys", "share", &offer, "--out", &key]).done();
-    assert!(message.starts_with("made secret border1_2_1\n"), "{message}");
-    assert!(
-        message.contains("encrypted for `us-east`: copy the file there, and run\n"),
-        "{message}"
-    );
-    (offer, key)
-}
-
-#[test]
-fn a_key_is_shared_taken_over_and_renewed() {
-    let federation = Federation::form(2);
-    let (offer, key) = shared(&federation);
-    let message = federation.run(1, &["keys", "take", &key]).done();
-    assert_eq!(message, "imported secret border1_2_1 of `eu-central`\n");
-    let again = federation.run(1, &["keys", "take", &key]).done();
-    assert_eq!(again, "already had secret border1_2_1 of `eu-central`\n");
-    // Sharing again hands over the same key, unless a new one is asked for.
-    let second = federation.file(0, "again.key");
-    let message = federation.run(0, &["keys", "share", &offer, "--out", &second]).done();
-    assert!(message.starts_with("it is in `"), "{message}");
-    assert_eq!(federation.run(1, &["keys", "take", &second]).done(), again);
-    let third = federation.file(0, "renewed.key");
-    let renew = ["keys", "share", &offer, "--renew", "--out", &third, "--output", "json"];
-    let json = federation.run(0, &renew).json();
-    assert_eq!((&json["secret"], &json["made"]), (&"border1_2_2".into(), &true.into()));
-    let json = federation.run(1, &["keys", "take", &third, "--output", "json"]).json();
-    assert_eq!((&json["secret"], &json["taken"]), (&"border1_2_2".into(), &true.into()));
-}
-
-#[test]
-fn share_for_another_region_is_refused() {
-    let federation = Federation::form(3);
-    let (offer, key) = shared(&federation);
-    for (region, arguments, message) in [
-        (2, ["keys", "take", &key].as_slice(), "the key is for region 2, but this is region 3"),
-        (0, &["keys", "share", &offer, "--out", &key], "it already exists"),
-        (1, &["keys", "take", "nowhere"], "cannot be read"),
-    ] {
-        let answer = federation.run(region, arguments);
-        assert!(answer.failed(1).contains(message), "{arguments:?}: {}", answer.err);
-    }
-}
-
-#[test]
-fn a_region_without_an_offer_takes_nothing() {
-    let federation = Federation::form(2);
-    let (_, key) = shared(&federation);
-    let secrets = federation.path(1, "keys.sealed");
-    let with_offer = fs::read(&secrets).unwrap();
-    let fresh = Federation::form(2);
-    fs::copy(fresh.path(1, "keys.sealed"), &secrets).unwrap();
-    fs::copy(fresh.path(1, "passphrase"), federation.path(1, "passphrase")).unwrap();
-    let message = federation.run(1, &["keys", "take", &key]).failed(1).to_owned();
-    assert!(message.contains("create an offer with `exequatur keys offer`"), "{message}");
-    assert_ne!(fs::read(&secrets).unwrap(), with_offer);
-}
 
 #[test]
 fn new_secret_version_keeps_the_first() {
@@ -86,24 +22,6 @@ fn new_secret_version_keeps_the_first() {
         assert_eq!(message.contains("repeat the revocations"), name == "digest", "{message}");
     }
     assert!(federation.run(0, &["keys", "doctor"]).done().contains("ok    secret trailer1"));
-}
-
-#[test]
-fn a_region_cannot_seal_for_another_without_the_key() {
-    let federation = Federation::form(2);
-    let path = federation.path(0, "region.toml");
-    let text = fs::read_to_string(&path).unwrap();
-    let resource = "\n[[resource]]\nid = \"urn:example:orders\"\nintrospect_in = [\"us-east\"]\n";
-    fs::write(&path, text + resource).unwrap();
-    let message = federation.run(0, &["plan"]).failed(1).to_owned();
-    assert!(message.contains("names `us-east`, but the key store has no key"), "{message}");
-    assert!(message.contains("run `exequatur keys offer` there"), "{message}");
-    let check = || federation.run(0, &["plan"]).err;
-    assert!(check().contains("but the key store has no key"), "{}", check());
-    shared(&federation);
-    assert!(!check().contains("but the key store has no key"), "{}", check());
-    let site = federation.site(0);
-    Process::start(&mut site.command(&["run"]), &site.path("run.log")).wait_for_line(" serving ");
 }
 
 #[test]

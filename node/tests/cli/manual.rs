@@ -43,7 +43,10 @@ fn a_man_page_is_written_for_each_command() {
 fn an_old_or_guessed_name_suggests_the_command() {
     for (typed, suggested) in [
         ("cluster status", "`exequatur status`"),
-        ("cluster remove 0123456789abcdef", "`exequatur node remove`"),
+        (
+            "cluster remove 0123456789abcdef",
+            "`exequatur node remove`, or `exequatur region remove`",
+        ),
         ("--output json cluster entry", "`exequatur node debug entry`"),
         ("cluster set-region eu", "`exequatur region evacuate`, or `exequatur region return`"),
         ("cluster", "`exequatur node`"),

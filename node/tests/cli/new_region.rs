@@ -1,251 +1,189 @@
 //! A region joins a federation by an invite and a request. What does not fit is refused.
 
-use std::{ffi::OsStr, fs, path::Path};
+use std::{fs, path::Path};
 
-use exequatur_ledger::membership::{RegionInvite, RegionRequest};
+use exequatur_ledger::membership::RegionInvite;
 use exequatur_platform::net::loopback::free_port;
 use exequatur_testkit::wait::{wait_for, wait_until};
+use serde_json::Value;
 
 use crate::{
-    Answer, exequatur,
+    Answer,
     harness::{postgres::relayed_database, process::Process},
-    region::{FEDERATION, REGION, Region},
+    region::{REGION, Region, answers},
 };
 
-const CHANGED: &str = "was changed after its region had signed it";
+const ISSUER: &str = "http://127.0.0.1:18443";
 
-/// A region that another one has invited.
-struct InvitedSite {
-    directory: tempfile::TempDir,
-}
-
-/// Its request, and what `init` says of it.
-struct Request {
-    path: String,
-    fingerprint: String,
-}
-
-/// Starts a region without others, which they can reach.
-fn first() -> (Region, Process) {
-    first_with("sqlite:region.db")
-}
-
-/// Does the same with the database at `url`.
-fn first_with(url: &str) -> (Region, Process) {
-    let peer = format!("[listen]\npeer       = \"{}\"", free_port().unwrap());
-    let text = REGION.replace("[listen]", &peer).replace("sqlite:region.db", url);
+/// Starts a region without a peer port, and gives it one while it runs.
+fn first(url: &str) -> (Region, Process) {
+    let text = REGION.replace("sqlite:region.db", url);
     let region = Region::with(&text);
-    region.file("federation.toml", &alone());
     region.run(&["init"]).done();
     let node = region.serve();
+    assert!(invite(&region, "us-east", ISSUER, &[]).failed(3).contains("set `listen.peer`"));
+    let peer = free_port().unwrap();
+    region.file("region.toml", &text.replace("[listen]", &format!("[listen]\npeer = \"{peer}\"")));
+    let said = region.run(&["apply", "--yes"]).done();
+    assert!(
+        said.contains(&format!("accept other nodes at {peer}")) && !said.contains("need a restart"),
+        "{said}"
+    );
     (region, node)
-}
-
-/// `federation.toml` of a region without others.
-fn alone() -> String {
-    let (start, rest) = FEDERATION.split_once("\n[[region]]\nname         = \"us-east\"").unwrap();
-    let (_, upstream) = rest.split_once("\n[[upstream]]").unwrap();
-    format!("{start}\n[[upstream]]{upstream}").replace(", us = \"us-east\"", "")
 }
 
 /// Invites a region with these arguments.
 fn invite(from: &Region, name: &str, issuer: &str, more: &[&str]) -> Answer {
-    let to = from.path(&format!("{name}.invite")).display().to_string();
+    let to = from.path(&format!("{name}.invite"));
+    fs::remove_file(&to).ok();
     let region = ["region", "invite", name, "--jurisdiction", "US", "--issuer", issuer];
-    from.run(&[&region[..], &["--to", &to], more].concat())
+    from.run(&[&region[..], &["--to", to.to_str().unwrap()], more].concat())
 }
 
-fn admit(region: &Region, request: &Request) -> Answer {
-    region.run(&["region", "admit", &request.path, "--fingerprint", &request.fingerprint])
+/// Writes the file of an invited region, with free ports and this change.
+fn invited(invite: &Path, change: impl Fn(String) -> String) -> Region {
+    let region = Region::new();
+    fs::remove_file(region.path("region.toml")).unwrap();
+    let (invite, to) = (invite.to_str().unwrap(), region.path(""));
+    crate::exequatur(["config", "new", "--invite", invite, "--to", to.to_str().unwrap()]).done();
+    let is_port =
+        |line: &&str| ["public", "operations", "peer"].iter().any(|it| line.starts_with(it));
+    let draft = fs::read_to_string(region.path("region.toml")).unwrap();
+    let draft = draft.lines().filter(|line| !is_port(line)).collect::<Vec<_>>().join("\n");
+    let ports = format!(
+        "public = '127.0.0.1:0'\noperations = '127.0.0.1:0'\npeer = '{}'\nplain_http",
+        free_port().unwrap()
+    );
+    region.file("region.toml", &change(draft.replace("plain_http", &ports)));
+    region
 }
 
-/// Waits until the node has a policy with this region, and returns its text.
-fn policy_with(region: &Region, name: &str) -> String {
-    wait_for("the next policy", || {
-        let text = fs::read_to_string(region.path("cluster/policy.toml")).ok()?;
-        text.contains(&format!("name         = \"{name}\"")).then_some(text)
+/// Runs `init --invite` until the other region has answered.
+fn ask(region: &Region, invite: &Path) -> Answer {
+    wait_for("an answer to the request", || {
+        let answer =
+            region.run(&["init", "--invite", invite.to_str().unwrap(), "--output", "json"]);
+        (answer.code != Some(0) || answer.json()["request"]["unsent"].is_null()).then_some(answer)
     })
 }
 
-impl InvitedSite {
-    /// Accepts an invite. The drafted files pass the check, and only the ports are changed.
-    fn new(invite: &Path) -> Self {
-        let invited = Self { directory: tempfile::tempdir().unwrap() };
-        invited.accept(invite).done();
-        let draft = fs::read_to_string(invited.path("region.toml")).unwrap();
-        invited.run(&["config", "check"]).done();
-        let peer = format!("\"{}\"\noperations = \"127.0.0.1:0\"", free_port().unwrap());
-        let region = draft.replace("\"127.0.0.1:8445\"", &peer);
-        assert_ne!(region, draft);
-        fs::write(invited.path("region.toml"), region).unwrap();
-        invited
-    }
+fn fingerprint(region: &Region, invite: &Path) -> String {
+    ask(region, invite).json()["request"]["fingerprint"].as_str().unwrap().to_owned()
+}
 
-    fn accept(&self, invite: &Path) -> Answer {
-        let to = self.directory.path().as_os_str();
-        let [init, region, from, at] = ["config", "new", "--invite", "--to"].map(OsStr::new);
-        exequatur([init, region, from, invite.as_os_str(), at, to])
-    }
+fn approve(host: &Region, name: &str, fingerprint: &str) -> Answer {
+    host.run(&["approve", name, "--fingerprint", fingerprint, "--yes"])
+}
 
-    fn path(&self, name: &str) -> String {
-        self.directory.path().join(name).display().to_string()
-    }
-
-    fn run(&self, arguments: &[&str]) -> Answer {
-        let config = self.path("region.toml");
-        exequatur(arguments.iter().copied().chain(["--config", &config]))
-    }
-
-    /// Runs `init`, which writes the request.
-    fn request(&self) -> Request {
-        let made = self.run(&["init", "--output", "json"]).json();
-        let text = |member: &str| made["request"][member].as_str().unwrap().to_owned();
-        Request { path: text("path"), fingerprint: text("fingerprint") }
-    }
+fn document(region: &Region) -> Value {
+    serde_json::from_str(&region.run(&["config", "show", "--federation"]).done()).unwrap()
 }
 
 #[test]
-fn both_regions_compute_the_same_policy_and_repeating_a_step_changes_nothing() {
-    let (region, _node) = first();
-    invite(&region, "us-east", "http://127.0.0.1:18443", &["--users", "us"]).done();
-    let file = region.path("us-east.invite");
-    let invited = InvitedSite::new(&file);
-    let again = invited.accept(&file);
-    assert!(again.failed(1).contains("exists and is not overwritten"), "{}", again.err);
-    let request = invited.request();
-    assert_eq!(invited.request().fingerprint, request.fingerprint);
-    let said = invited.run(&["init"]).done();
-    assert!(said.starts_with(&format!("wrote {}: ", request.path)), "{said}");
+fn the_fingerprint_selects_one_of_the_regions_that_have_an_invite() {
+    let (host, node) = first("sqlite:region.db");
+    invite(&host, "us-east", ISSUER, &["--users", "us"]).done();
+    let file = host.path("us-east.invite");
+    let [thief, region] = [(); 2].map(|()| invited(&file, |text| text));
+    let [stolen, genuine] = [&thief, &region].map(|it| fingerprint(it, &file));
+    assert_eq!(fingerprint(&region, &file), genuine);
+    let mut waiting = region.start();
+    waiting.wait_for_line("waits until all regions have approved");
 
-    let federation = region.path("federation.toml");
-    let before = fs::read_to_string(&federation).unwrap();
-    let other = fs::File::open(region.path("region.toml")).unwrap();
-    other.try_lock().unwrap();
-    // The other process may be replacing this file, so it is read under the lock.
-    fs::write(&federation, "half a file").unwrap();
-    let refused = admit(&region, &request);
-    assert!(refused.failed(1).contains("another command of `exequatur`"), "{}", refused.err);
-    drop(other);
-    fs::write(&federation, &before).unwrap();
-    let shown = region.run(&["region", "admit", &request.path]).done();
-    assert!(shown.contains(&format!("fingerprint: {}\n", request.fingerprint)), "{shown}");
-    assert!(shown.contains("nothing was changed yet"), "{shown}");
-    for named in ["its users have the value \"us\"", "us-east (US) is a region", "map.us: not set"]
+    let said =
+        [&["approve"][..], &["status"], &["approve", "us-east", "--yes"]].map(|it| host.run(it));
+    let said: Vec<String> = said.iter().map(|it| format!("{}{}", it.out, it.err)).collect();
+    assert!(
+        said.iter().all(|it| it.contains("--fingerprint") && !it.contains(&stolen)),
+        "{said:?}"
+    );
+    assert!(approve(&host, "us-east", "0000-0000").failed(3).contains("no request of `us-east`"));
+    assert_eq!(document(&host)["version"], 1);
+
+    let said = approve(&host, "us-east", &genuine).done();
+    for words in
+        ["us-east (US) joins", "whose /region is \"us\"", "the first one decides", "in force"]
     {
-        assert!(shown.contains(named) && !shown.contains("neither permits"), "{shown}");
+        assert!(said.contains(words), "{said}");
     }
-    let draft = fs::read_to_string(invited.path("region.toml")).unwrap();
-    assert!(draft.contains("id           = \"us-east-gateway\""), "{draft}");
-    assert!(shown.contains("of two regions, the first one decides"), "{shown}");
-    assert_eq!(fs::read_to_string(region.path("federation.toml")).unwrap(), before);
-    let other = Request { fingerprint: "0000-0000".to_owned(), path: request.path.clone() };
-    let refused = admit(&region, &other);
-    assert!(refused.failed(3).contains("not 0000-0000"), "{}", refused.err);
-
-    // An attempt was interrupted after it had saved the policy for the node.
-    let saved = region.path("cluster/policy.next");
-    fs::copy(region.path("cluster/policy.toml"), &saved).unwrap();
-    fs::write(&saved, fs::read(invited.path("federation.toml")).unwrap()).unwrap();
-    admit(&region, &request).done();
-    let absent = wait_for("the warning about the new region", || {
-        Some(region.run(&["status"]).out).filter(|out| out.contains("has no node yet"))
-    });
-    assert!(absent.contains("us-east has no node yet"), "{absent}");
-    let policy = policy_with(&region, "us-east");
-    assert!(policy.contains("version = 2"), "{policy}");
-    assert!(policy.contains("\"us\" = \"us-east\""), "{policy}");
-    assert_eq!(fs::read_to_string(region.path("federation.toml")).unwrap(), policy);
-    assert_eq!(fs::read_to_string(invited.path("federation.toml")).unwrap(), policy);
-    admit(&region, &request).done();
-    assert_eq!(fs::read_to_string(region.path("federation.toml")).unwrap(), policy);
-
-    // Another machine has used the same invite, with other keys.
-    let second = InvitedSite::new(&file);
-    let refused = admit(&region, &second.request());
-    assert!(refused.failed(1).contains("has a region `us-east` already"), "{}", refused.err);
+    answers(&mut waiting);
+    assert_eq!(document(&region), document(&host));
+    assert!(ask(&thief, &file).failed(3).contains("was used, replaced or withdrawn"));
+    assert!(approve(&host, "us-east", &stolen).failed(3).contains("no request"));
+    assert_eq!(node.log().matches(" serving ").count(), 1);
 }
 
 #[test]
 fn an_invite_or_a_request_that_does_not_fit_is_refused() {
-    let (region, _node) = first();
-    let [issuer, other] = ["http://127.0.0.1:18443", "http://127.0.0.1:18444"];
-    let refusals: [(&str, &str, &[&str], &str); 5] = [
-        ("eu-central", issuer, &[], "has a region `eu-central` already"),
+    let (host, _node) = first("sqlite:region.db");
+    let refusals: [(&str, &str, &[&str], &str); 4] = [
+        ("eu-central", ISSUER, &[], "`eu-central` is a region in service"),
         ("us-east", "http://127.0.0.1:8443", &[], "the issuer `http://127.0.0.1:8443` belongs to"),
-        ("us-east", "us-east", &[], "cannot change federation.toml"),
-        ("us-east", issuer, &["--number", "1"], "the number 1 belongs to `eu-central`"),
-        ("us-east", issuer, &["--users", "eu"], "users with the value `eu` belong to"),
+        ("us-east", "us-east", &[], "is not a valid issuer"),
+        ("us-east", ISSUER, &["--users", "eu"], "users with the value \"eu\" belong to"),
     ];
     for (name, issuer, more, why) in refusals {
-        let refused = invite(&region, name, issuer, more);
-        assert!(refused.failed(1).contains(why), "{}", refused.err);
-        assert!(!region.path(&format!("{name}.invite")).exists());
+        let refused = invite(&host, name, issuer, more);
+        assert!(refused.failed(3).contains(why), "{}", refused.err);
+        assert!(!host.path(&format!("{name}.invite")).exists());
     }
-    invite(&region, "us-east", issuer, &[]).done();
-    invite(&region, "ap-southeast", other, &[]).done();
-
-    let file = region.path("us-east.invite");
+    invite(&host, "us-east", ISSUER, &[]).done();
+    let (file, forged) = (host.path("us-east.invite"), host.path("forged.invite"));
     let mut changed = RegionInvite::open(&fs::read(&file).unwrap()).unwrap();
-    changed.invitation.region.users = "eu".to_owned();
-    let forged = region.path("forged.invite");
+    changed.invitation.expires_at =
+        changed.invitation.expires_at.plus(exequatur_core::time::Ttl::from_seconds(1));
     fs::write(&forged, changed.seal()).unwrap();
-    let empty = InvitedSite { directory: tempfile::tempdir().unwrap() };
-    let refused = empty.accept(&forged);
-    assert!(refused.failed(1).contains(CHANGED), "{}", refused.err);
-    assert!(fs::read_dir(empty.directory.path()).unwrap().next().is_none(), "nothing is written");
+    let region = invited(&file, |text| text);
+    assert!(ask(&region, &forged).failed(1).contains("was changed after its region had signed it"));
 
-    let invited = ["us-east", "ap-southeast"]
-        .map(|name| InvitedSite::new(&region.path(&format!("{name}.invite"))));
-    let [us, ap] = invited.each_ref().map(InvitedSite::request);
-    let mut changed = RegionRequest::open(&fs::read(&us.path).unwrap()).unwrap();
-    changed.applicant.region.issuer = "https://other.example".to_owned();
-    let forged = region.path("forged.request").display().to_string();
-    fs::write(&forged, changed.seal()).unwrap();
-    let refused = admit(&region, &Request { path: forged, fingerprint: us.fingerprint.clone() });
-    assert!(refused.failed(1).contains(CHANGED), "{}", refused.err);
+    for (from, to, why) in [
+        ("values = [\"us-east\"]", "values = [\"eu\"]", "could have the same users"),
+        ("jurisdiction = \"US\"", "jurisdiction = \"EU\"", "must have the jurisdiction US"),
+    ] {
+        let refused = ask(&invited(&file, |text| text.replace(from, to)), &file);
+        assert!(refused.failed(3).contains(why), "{}", refused.err);
+    }
+    let asked = fingerprint(&region, &file);
+    host.run(&["approve", "us-east", "--reject"]).done();
+    assert!(approve(&host, "us-east", &asked).failed(3).contains("no request"));
+    assert!(region.run(&["run"]).failed(3).contains("was used, replaced or withdrawn"));
+}
 
-    // Another admission was interrupted after it had saved the policy for the node.
-    let saved = region.path("cluster/policy.next");
-    fs::copy(region.path("cluster/policy.toml"), &saved).unwrap();
-    fs::write(&saved, fs::read(invited[0].path("federation.toml")).unwrap()).unwrap();
-    let refused = admit(&region, &ap);
-    let withdraw = "withdraw the other change with `exequatur region activate-policy 1`";
-    assert!(refused.failed(1).contains(withdraw), "{}", refused.err);
-    region.run(&["region", "activate-policy", "1"]).done();
-
-    // Each invite has the policy of before, without the other region.
-    admit(&region, &ap).done();
-    let policy = policy_with(&region, "ap-southeast");
-    let refused = admit(&region, &us);
-    let why = "the policy of the federation has changed since `us-east` was invited";
-    assert!(refused.failed(1).contains(why), "{}", refused.err);
-    assert_eq!(fs::read_to_string(region.path("federation.toml")).unwrap(), policy);
+#[test]
+fn two_regions_that_are_invited_at_once_join_in_any_order() {
+    let (host, _node) = first("sqlite:region.db");
+    let regions =
+        [("us-east", ISSUER), ("ap-southeast", "http://127.0.0.1:18543")].map(|(name, issuer)| {
+            invite(&host, name, issuer, &[]).done();
+            let file = host.path(&format!("{name}.invite"));
+            let region = invited(&file, |text| text);
+            (name, fingerprint(&region, &file), region)
+        });
+    for (name, fingerprint, _) in regions.iter().rev() {
+        approve(&host, name, fingerprint).done();
+    }
+    let _nodes = regions.each_ref().map(|(_, _, region)| region.serve());
+    assert!(regions.iter().all(|(_, _, region)| document(region) == document(&host)));
 }
 
 #[test]
 fn no_region_is_invited_or_admitted_while_the_database_is_away() {
-    const AWAY: &str = "error: nothing listens at `127.0.0.1:";
     let (url, mut relay) = relayed_database("closed");
-    let (region, _node) = first_with(&url);
-    let issuer = "http://127.0.0.1:18443";
-    let file = region.path("us-east.invite");
+    let (host, _node) = first(&url);
+    let file = host.path("us-east.invite");
     relay.close();
-    let refused = invite(&region, "us-east", issuer, &[]);
-    assert!(refused.failed(1).starts_with(AWAY), "{}", refused.err);
+    invite(&host, "us-east", ISSUER, &[]).failed(2);
     assert!(!file.exists());
     relay.open().unwrap();
-    invite(&region, "us-east", issuer, &[]).done();
-
-    let invited = InvitedSite::new(&file);
-    let request = invited.request();
-    let [federation, next] = ["federation.toml", "cluster/policy.next"].map(|it| region.path(it));
-    let before = fs::read_to_string(&federation).unwrap();
-    relay.close();
-    let refused = admit(&region, &request);
-    assert!(refused.failed(1).starts_with(AWAY), "{}", refused.err);
-    assert_eq!((fs::read_to_string(&federation).unwrap(), next.exists()), (before, false));
-    relay.open().unwrap();
     // The node needs a moment to connect again.
-    wait_until("an admission", || admit(&region, &request).code == Some(0));
-    policy_with(&region, "us-east");
+    wait_until("an invite", || invite(&host, "us-east", ISSUER, &[]).code == Some(0));
+
+    let region = invited(&file, |text| text);
+    let asked = fingerprint(&region, &file);
+    relay.close();
+    approve(&host, "us-east", &asked).failed(2);
+    assert!(document(&host)["regions"].get("us-east").is_none());
+    relay.open().unwrap();
+    wait_until("an approval", || matches!(approve(&host, "us-east", &asked).code, Some(0 | 4)));
+    let _other = region.serve();
 }

@@ -9,7 +9,13 @@ use exequatur_testkit::{http::HttpRequest, wait::wait_until};
 use crate::harness::process::Process;
 use crate::{Answer, exequatur};
 
-pub(crate) use crate::harness::region::{FEDERATION, REGION};
+pub(crate) use crate::harness::region::REGION;
+
+/// The document of a federation of [`REGION`] with `us-east`, for `--federation`.
+pub(crate) fn document() -> String {
+    let examples = include_str!("../../../region-configs/federation.json");
+    examples.replace("\"example\"", "\"test\"").replace("/home_region", "/region")
+}
 
 /// A client besides the first, so that one must be chosen.
 pub(crate) const SECOND_CLIENT: &str = r#"
@@ -33,7 +39,6 @@ impl Region {
     pub(crate) fn with(region: &str) -> Self {
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join("region.toml"), region).unwrap();
-        fs::write(directory.path().join("federation.toml"), FEDERATION).unwrap();
         Self { directory }
     }
 

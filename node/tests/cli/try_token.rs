@@ -4,7 +4,7 @@ use exequatur_testkit::keys::Key;
 use serde_json::{Value, json};
 
 use crate::harness::tokens::{NOW, global, global_with};
-use crate::region::{REGION, Region, SECOND_CLIENT};
+use crate::region::{REGION, Region, SECOND_CLIENT, document};
 use crate::{exequatur, exequatur_reading};
 
 fn rehearsed(region: &Region, claims: &Value, more: &[&str]) -> crate::Answer {
@@ -26,9 +26,9 @@ fn output_explains_every_claim() {
          token      of a person, from `global`\n\
          \n\
          what the rules do\n  \
-           line 23   /email                   coarsen to email-domain  email_domain = \"example.com\"\n  \
-           line 29   /realm_access/roles      map                      roles = [\"reader\"]\n  \
-           line 35   /department              keep                     dropped: the token does not have it\n  \
+           line 26   /email                   coarsen to email-domain  email_domain = \"example.com\"\n  \
+           line 32   /realm_access/roles      map                      roles = [\"reader\"]\n  \
+           line 38   /department              keep                     dropped: the token does not have it\n  \
            no rule   /email_verified          none                     dropped: no rule names it\n  \
            no rule   /name                    none                     dropped: no rule names it\n  \
            no rule   /region                  none                     dropped: no rule names it\n  \
@@ -60,7 +60,7 @@ fn json_output_has_the_same_facts() {
     let first = &json["rules"][0];
     assert_eq!(
         *first,
-        json!({"claim": "/email", "action": "coarsen to email-domain", "rule": 0, "line": 23,
+        json!({"claim": "/email", "action": "coarsen to email-domain", "rule": 0, "line": 26,
                "released": true, "to": "email_domain", "value": "example.com", "given": true,
                "cause": null,
                "unreadable": null})
@@ -194,10 +194,10 @@ fn the_rule_that_refuses_is_named() {
         Region::with(&REGION.replace("action = \"keep\"", "action = \"keep\"\nrequired = true"));
     let answer = rehearsed(&region, &global(), &[]);
     answer.failed(3);
-    let cause = "cause  the rule in line 35 (`/department`): a required claim is missing or has no \
+    let cause = "cause  the rule in line 38 (`/department`): a required claim is missing or has no \
                  acceptable value\n";
     assert!(answer.out.contains(cause), "{}", answer.out);
-    assert!(answer.out.contains("line 29   /realm_access/roles"), "{}", answer.out);
+    assert!(answer.out.contains("line 32   /realm_access/roles"), "{}", answer.out);
 }
 
 #[test]
@@ -214,7 +214,9 @@ fn the_condition_of_the_provider_that_refuses_is_named() {
 #[test]
 fn foreign_user_claims_are_not_shown() {
     let region = Region::new();
-    let answer = rehearsed(&region, &global_with("region", json!("us")), &["--output", "json"]);
+    let options =
+        ["--output", "json", "--federation", &region.file("federation.json", &document())];
+    let answer = rehearsed(&region, &global_with("region", json!("us")), &options);
     answer.failed(3);
     let json = answer.json();
     assert_eq!(json["rules"], json!([]));
@@ -281,7 +283,9 @@ fn output_shows_exported_and_imported_claims() {
     let file = |name: &str| format!("{}/../region-configs/{name}.toml", env!("CARGO_MANIFEST_DIR"));
     let (here, there) = (file("eu-central"), file("us-east"));
     let try_to = |more: &[&str]| {
-        let words = ["config", "try", &token, "--at", NOW, "--config", &here];
+        let document = here.replace("eu-central.toml", "federation.json");
+        let words =
+            ["config", "try", &token, "--at", NOW, "--config", &here, "--federation", &document];
         exequatur(words.into_iter().chain(more.iter().copied()))
     };
 

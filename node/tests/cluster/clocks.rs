@@ -54,7 +54,12 @@ pub(super) fn set_own_clock(lab: &mut Lab, node: usize, offset: &str) {
 
 /// A federation in which one node has a wall clock of its own.
 fn form(wrong: usize, offset: &str) -> (Lab, Vec<Addresses>) {
-    Lab::form_serving(REFUSE, |lab| set_own_clock(lab, wrong, offset))
+    Lab::form_serving(REFUSE, |lab| {
+        // A node with a wrong clock cannot join.
+        lab.start_all();
+        lab.running().into_iter().for_each(|node| lab.stop(node));
+        set_own_clock(lab, wrong, offset);
+    })
 }
 
 /// A clock that is behind lets expired logins in, one that is ahead makes tokens that live too long;

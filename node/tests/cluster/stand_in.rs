@@ -22,27 +22,14 @@ const OTHER: usize = 1;
 const THIRD: usize = 2;
 const PATH: &str = "/for/eu-central";
 
-/// Gives a region what it takes to stand in for another: its file, and the keys that its people are known by.
+/// Lets the stand-in serve the region's users. The lab's operators approve that.
 pub(super) fn prepare(lab: &Lab) {
-    lab.edit(HOME, |text| text.replacen("\n[listen]", "served_under = [\"US\"]\n\n[listen]", 1));
-    std::fs::copy(lab.sites[HOME].path("region.toml"), lab.sites[OTHER].path("home.toml")).unwrap();
-    let file = |node: usize, name: &str| lab.sites[node].path(name).display().to_string();
-    let (offer, people) = (file(OTHER, "stand-in.offer"), file(HOME, "people"));
-    lab.sites[OTHER].exequatur(&["keys", "offer", "--out", &offer]).done();
-    let share = ["keys", "share", &offer, "--stand-in", "--out", &people];
-    lab.sites[HOME].exequatur(&share).done();
-    let taken = lab.sites[OTHER].exequatur(&["keys", "take", &people]).done();
-    assert!(taken.contains("imported the secrets for standing in for `eu-central`"), "{taken}");
-    let again = lab.sites[OTHER].exequatur(&["keys", "take", &people]).done();
-    assert!(again.starts_with("already had"), "{again}");
-    lab.edit(OTHER, |text| {
-        format!("{text}\n[[stand_in]]\nregion = \"eu-central\"\nfile = \"home.toml\"\n")
-    });
+    lab.edit(HOME, |text| text.replacen("\n[listen]", "stand_ins.us-east = \"US\"\n\n[listen]", 1));
 }
 
 impl World {
     /// A person of the lost region asks where another one stands in for it.
-    fn ask_stand_in(&self, person: &str, region: &str) -> Answer {
+    pub(super) fn ask_stand_in(&self, person: &str, region: &str) -> Answer {
         let subject = self.sign(&self.claims(person, region, 60));
         self.ask_until(OTHER, &format!("{PATH}/token"), &exchange_of(&subject), |reply| {
             let later = ["view_stale", "signing_key_waits", "issuer_keys_unavailable"];
@@ -114,27 +101,33 @@ impl World {
 
 #[test]
 fn a_stand_in_with_an_outdated_copy_serves_no_user() {
-    let world = World::form_after(|lab| {
-        prepare(lab);
-        lab.edit(HOME, |text| text.replace("\"orders:read\"", "\"orders:read\", \"orders:write\""));
-    });
+    let mut world = World::form_after(prepare);
     let home = REGIONS[HOME].name;
-    assert_eq!(world.ask_stand_in("ada", home).error_id(), "stand_in_outdated");
-    assert_eq!(world.in_service(OTHER, PATH), (503, "stand_in_outdated".to_owned()));
-    world.wait_for_status("copy the newest ones, and run `exequatur apply`");
-    wait_until("the reason why no drill may begin", || {
-        let plan = ["drill", "start", "--dry-run", "region-loss", "--stand-in", "us-east"];
-        let said = world.lab.sites[HOME].exequatur(&plan);
-        said.err.contains("the stand-in's copy of this region's files is out of date")
-            && said.out.contains("remains    in us-east: audit records that identify the users")
+    world.lab.stop(OTHER);
+    world
+        .lab
+        .edit(HOME, |text| text.replace("\"orders:read\"", "\"orders:read\", \"orders:write\""));
+    let said = world.lab.sites[HOME].exequatur(&["apply", "--yes"]).refused(4);
+    assert!(said.contains("us-east has not confirmed its copy"), "{said}");
+    wait_until("the announcement", || {
+        !world.lab.sites[HOME].exequatur(&["apply"]).err.contains("the ledger")
     });
-    std::fs::copy(
-        world.lab.sites[HOME].path("region.toml"),
-        world.lab.sites[OTHER].path("home.toml"),
-    )
-    .unwrap();
-    world.lab.apply(OTHER);
-    assert_eq!(world.ask_stand_in("ada", home).error_id(), "stand_in_not_asked");
+
+    // The region is lost before the copy has left it.
+    world.lab.kill(HOME);
+    world.lab.start(OTHER);
+    wait_until("a refusal", || {
+        world
+            .get_public(OTHER, &format!("{PATH}/in-service"))
+            .is_ok_and(|it| it.error_id() == "stand_in_outdated")
+    });
+    assert_eq!(world.ask_stand_in("ada", home).error_id(), "stand_in_outdated");
+    world.wait_for_status("the copy of its files is out of date");
+
+    world.lab.start(HOME);
+    wait_until("the next copy", || {
+        world.ask_stand_in("ada", home).error_id() == "stand_in_not_asked"
+    });
     world.lab.finish();
 }
 
@@ -171,6 +164,14 @@ mod long {
         assert_eq!(world.in_service(HOME, ""), (204, String::new()));
         assert_eq!(world.ask_stand_in("ada", "us-east").error_id(), "home_region_elsewhere");
         world.wait_for_status("us-east is ready to stand in");
+        let register =
+            |region: usize| world.lab.sites[region].exequatur(&["region", "transfers"]).done();
+        let row = "| eu-central (EU) | us-east (US) |";
+        assert!(register(HOME).contains(&format!("{row} `audit.keep` of us-east |")));
+        assert!(
+            register(OTHER).contains(&format!("{row} 400 days |"))
+                && !register(THIRD).contains(row)
+        );
     }
 
     #[test]
@@ -365,7 +366,7 @@ mod long {
             .unwrap();
         let said = wait_for("the next signature", || {
             let said = drill(&confirm);
-            (!said.err.contains("a region signs one report of another in")).then(|| said.done())
+            (!said.err.contains("signs at most one report in")).then(|| said.done())
         });
         assert!(said.starts_with("region-loss: fail\nthe drill began at 2"), "{said}");
         let report = std::fs::read(folder.join("confirmed/report.json")).unwrap();
@@ -396,7 +397,7 @@ mod long {
         for verb in [&["start", "--dry-run"][..], &["start"]] {
             let said =
                 drill(&world, &[verb, &["region-loss", "--stand-in", "ap-southeast"]].concat());
-            assert!(said.refused(3).contains("has no `[[stand_in]]`"), "{verb:?}");
+            assert!(said.refused(3).contains("is no approved stand-in"), "{verb:?}");
         }
         assert!(is_back(&world), "a drill that cannot begin has no effect");
         begin(&world);

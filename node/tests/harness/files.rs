@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use exequatur_dev::kit::{FederationFile, Region, RegionFile};
+use exequatur_dev::kit::{Region, RegionFile};
 use exequatur_policy::{client::SecretHash, config::secret_hash_text};
 
 use super::process::require;
@@ -22,16 +22,6 @@ pub(crate) const AUDIENCE: &str = "https://exequatur.example";
 const PUBLIC_PORT: u16 = 8443;
 const PEER_PORT: u16 = 8445;
 
-/// Returns a federation in which all regions are witnesses, and the second may stand in for the first.
-pub(crate) fn federation() -> FederationFile {
-    FederationFile {
-        audience: AUDIENCE.to_owned(),
-        witnesses: true,
-        stand_ins: vec![(REGIONS[0], REGIONS[1])],
-        ..FederationFile::default()
-    }
-}
-
 /// Returns a loopback address that only this node of this test uses. The system never assigns its ports
 /// to an outgoing connection, so that no other program gets them while the node is down.
 pub(crate) fn loopback_host(node: usize) -> Ipv4Addr {
@@ -46,6 +36,7 @@ pub(crate) fn region_file(region: Region, host: Ipv4Addr, upstream: &str) -> Reg
         public: if host.is_loopback() { (host, PUBLIC_PORT).into() } else { any_port },
         operations: any_port,
         peer: Some((host, PEER_PORT).into()),
+        audience: AUDIENCE.to_owned(),
         logout_audience: Some(region.name.to_owned()),
         tables: tables(region),
         ..require(RegionFile::new(region, upstream))

@@ -1,6 +1,7 @@
 //! What tests of the program have in common: its files, other programs, and regions.
 
 pub(crate) mod files;
+pub(crate) mod markdown;
 pub(crate) mod postgres;
 pub(crate) mod process;
 pub(crate) mod programs;

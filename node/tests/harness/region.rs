@@ -5,35 +5,18 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use exequatur_dev::kit::{REGIONS, RegionFile};
+use exequatur_dev::kit::RegionFile;
 use exequatur_testkit::certificate;
 
+use super::files::AUDIENCE;
 use super::process::{Process, require};
 use super::site::Site;
-
-pub(crate) const FEDERATION: &str = r#"[federation]
-name = "test"
-
-[[region]]
-name         = "eu-central"
-jurisdiction = "EU"
-issuer       = "http://127.0.0.1:8443"
-
-[[region]]
-name         = "us-east"
-jurisdiction = "US"
-issuer       = "https://us-east.id.example"
-
-[[upstream]]
-name        = "global"
-audience    = ["https://exequatur.example"]
-home_region = { from = "/region", map = { eu = "eu-central", us = "us-east" }, services = "here" }
-"#;
 
 pub(crate) const REGION: &str = r#"[region]
 name         = "eu-central"
 jurisdiction = "EU"
 issuer       = "http://127.0.0.1:8443"
+federation   = "test"
 
 [listen]
 public     = "127.0.0.1:0"
@@ -51,6 +34,8 @@ url = "sqlite:region.db"
 name   = "global"
 preset = "keycloak"
 issuer = "https://login.example.com/realms/global"
+audience    = ["https://exequatur.example"]
+home_region = { from = "/region", values = ["eu"], services = "here" }
 
 [[claim]]
 from   = "/email"
@@ -138,14 +123,21 @@ pub(crate) struct Region {
 impl Region {
     /// Writes the files, runs `init` and `run`, and returns when the region says that it is ready.
     pub(crate) fn start(directory: &Path, upstream: &str) -> Self {
-        let file = require(RegionFile::new(REGIONS[0], upstream));
+        let file = require(RegionFile::new(super::files::REGIONS[0], upstream));
         // A path puts RFC 8414's insertion of the well-known part to the test.
         let issuer = format!("https://localhost:{}/eu-central", file.public.port());
         let rules: Vec<&str> = REGION.split("\n[[claim]]").skip(1).take(2).collect();
         let tables = format!("\n[[claim]]{}\n{END}", rules.join("\n[[claim]]"));
-        let file = RegionFile { issuer: issuer.clone(), peer: None, tls: true, tables, ..file };
+        let file = RegionFile {
+            issuer: issuer.clone(),
+            peer: None,
+            tls: true,
+            tables,
+            users: "eu",
+            audience: AUDIENCE.to_owned(),
+            ..file
+        };
         let mut site = Site::new(directory, file);
-        site.write_federation(&FEDERATION.replace("http://127.0.0.1:8443", &issuer));
         let ca_file = certificate::write(directory);
         site.init();
         let process =
@@ -155,9 +147,8 @@ impl Region {
 }
 
 /// The arguments that name the files of a region in a directory.
-pub(crate) fn arguments(directory: &Path) -> [String; 4] {
-    let file = |name: &str| directory.join(name).display().to_string();
-    ["--config".to_owned(), file("region.toml"), "--federation".to_owned(), file("federation.toml")]
+pub(crate) fn arguments(directory: &Path) -> [String; 2] {
+    ["--config".to_owned(), directory.join("region.toml").display().to_string()]
 }
 
 /// Starts a node and returns when `/readyz` answers 200.

@@ -7,11 +7,11 @@ use std::{
     process::{Command, Stdio},
 };
 
-use exequatur_dev::kit::{self, FEDERATION_FILE, Node, Output, Region, RegionFile};
+use exequatur_dev::kit::{self, Node, Output, Region, RegionFile};
 use exequatur_testkit::certificate::Authority;
 use rcgen::SanType;
 
-use super::{files, process::require};
+use super::process::require;
 
 /// A node of the kit with its id. An error of the kit fails the test.
 pub(crate) struct Site {
@@ -56,10 +56,10 @@ impl CommandOutput {
     }
 }
 
-/// Makes the sites, one of each region, the federation of [`files::federation`].
+/// Makes the sites, one of each region, a federation.
 pub(crate) fn form(sites: &mut [Site]) {
     let nodes: Vec<Node> = sites.iter().map(|site| site.node.clone()).collect();
-    for (site, id) in sites.iter_mut().zip(require(kit::form(&nodes, &files::federation()))) {
+    for (site, id) in sites.iter_mut().zip(require(kit::form(&nodes))) {
         site.id = Some(id);
     }
 }
@@ -142,18 +142,13 @@ impl Site {
 
     /// What a certificate calls the node, once `init` has run.
     pub(crate) fn uri(&self) -> String {
-        let (federation, id) = (files::federation().name, self.id().unwrap());
+        let (federation, id) = (&self.node.file.federation, self.id().unwrap());
         format!("spiffe://{federation}/region/{}/node/{id}", self.region().name)
     }
 
-    /// Reads this site's copy of `federation.toml`.
-    pub(crate) fn federation(&self) -> String {
-        require(self.node.read(FEDERATION_FILE))
-    }
-
-    /// Replaces this site's copy of `federation.toml`.
-    pub(crate) fn write_federation(&self, text: &str) {
-        require(self.node.write(FEDERATION_FILE, text));
+    /// Returns the node's copy of the federation document.
+    pub(crate) fn document(&self) -> serde_json::Value {
+        serde_json::from_str(&require(self.node.read("cluster/federation.json"))).unwrap()
     }
 
     /// The program with this site's files.

@@ -24,20 +24,6 @@ ASSERTION_TYPE = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer"
 # `status` exits with this code if a check fails.
 DEGRADED = 4
 
-FEDERATION = """[federation]
-name = "interop"
-
-[[region]]
-name         = "eu"
-jurisdiction = "EU"
-issuer       = "https://eu.id.example"
-
-[[upstream]]
-name        = "global"
-audience    = ["{audience}"]
-home_region = {{ fixed = "eu" }}
-"""
-
 REGION = """[region]
 name         = "eu"
 jurisdiction = "EU"
@@ -54,7 +40,8 @@ tls    = {{ certificate = "tls.pem", private_key = "tls.key" }}
 url = "sqlite:region.db"
 
 [[upstream]]
-name   = "global"
+name     = "global"
+audience = ["{audience}"]
 {upstream}
 
 [[claim]]
@@ -104,8 +91,7 @@ class Region:
             self.provider = Imitation()
             tables["upstream"] = self.provider.upstream
         self.tables = TABLES
-        self.write(**tables)
-        (directory / "federation.toml").write_text(FEDERATION.format(audience=audience))
+        self.write(audience=audience, **tables)
 
     def write(self, **tables):
         """Writes the region's file, with other tables than before."""

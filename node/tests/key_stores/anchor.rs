@@ -157,20 +157,6 @@ softhsm_test!(an_anchor_is_written_while_others_look_for_keys_in_the_slot, |lab|
     assert_eq!(slot(lab, 7).read().unwrap().unwrap().starts, 300);
 });
 
-const FEDERATION: &str = r#"
-[federation]
-name = "test"
-[[region]]
-number       = 1
-name         = "eu-central"
-jurisdiction = "EU"
-issuer       = "https://eu-central.id.example"
-[[upstream]]
-name        = "global"
-audience    = ["a"]
-home_region = { fixed = "eu-central" }
-"#;
-
 fn configured(lab: &Lab) -> LoadedConfig {
     let config = lab.config();
     let region = format!(
@@ -185,7 +171,6 @@ fn configured(lab: &Lab) -> LoadedConfig {
         [cluster]
         directory = "cluster"
         anchor    = "anchor"
-        tls       = {{ certificate = "peer.pem", private_key = "peer.key" }}
         [keys]
         provider = "pkcs11"
         pkcs11   = {{ module = "{}", slot = "{}", pin_file = "pin" }}
@@ -195,18 +180,14 @@ fn configured(lab: &Lab) -> LoadedConfig {
         config.module.display(),
         config.slot
     );
-    let source =
-        |name: &str, text: &str| SourceFile { name: name.to_owned(), text: text.to_owned() };
     let nothing = |_: &str| Err("no such file".to_owned());
-    let compiled = compile(&source("r", &region), &source("f", FEDERATION), &nothing).unwrap();
+    let compiled =
+        compile(&SourceFile { name: "r".to_owned(), text: region }, None, &nothing).unwrap();
     LoadedConfig {
         compiled,
         directory: lab.path(""),
-        federation_directory: lab.path(""),
         state: lab.path("state"),
         content: Default::default(),
-        federation_text: String::new(),
-        next: None,
         source: None,
     }
 }

@@ -27,7 +27,9 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use super::harness::{
-    self, process, region,
+    self,
+    markdown::{blocks, matches},
+    process, region,
     repository::{paths, root},
     site::copy_directory,
     tokens::global_with,
@@ -44,13 +46,6 @@ const SHELL: [char; 12] = ['|', '<', '>', '&', ';', '"', '\'', '`', '\\', '*', '
 
 /// Addresses of the documentation's region; ports that are free stand in for theirs.
 const ADDRESSES: [&str; 2] = ["127.0.0.1:8443", "127.0.0.1:9090"];
-
-/// A fenced block: its language, the line of its fence counted from 1, and its lines.
-struct Block<'a> {
-    language: &'a str,
-    line: usize,
-    lines: Vec<&'a str>,
-}
 
 /// A command that is shown: where, what, how it must end, and some lines that it must write.
 #[derive(Debug, PartialEq, Eq)]
@@ -103,10 +98,9 @@ fn check_detects_failing_commands() {
 
 #[test]
 fn named_toml_blocks_are_written_as_files() {
-    let text = "```toml\n# federation.toml\n[federation]\nname = 7\n```\n\
-                ```toml\n# region.toml\n[region]\n```\n```console\n\
+    let text = "```toml\n# region.toml\n[region]\nname = 7\n```\n```console\n\
                 $ exequatur config check --config region.toml  # exit 1\n\
-                …federation.toml:3:…\n```\n";
+                …region.toml:3:…\n```\n";
     let found = check(text);
     assert!(found.is_empty(), "{found:?}");
 }
@@ -214,12 +208,9 @@ struct Region {
 impl Region {
     fn start(directory: &Path) -> Self {
         let real = ADDRESSES.map(|_| free_port().unwrap());
-        for name in ["region.toml", "federation.toml"] {
-            let path = directory.join(name);
-            let text = fs::read_to_string(&path)
-                .unwrap_or_else(|_| panic!("a file that asks with curl has no `# {name}`"));
-            fs::write(path, replaced(&text, ADDRESSES, &real.map(|a| a.to_string()))).unwrap();
-        }
+        let path = directory.join("region.toml");
+        let text = fs::read_to_string(&path).unwrap();
+        fs::write(path, replaced(&text, ADDRESSES, &real.map(|a| a.to_string()))).unwrap();
         let command = |verb: &str| {
             let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur"));
             command.args([verb, "--config", "region.toml"]).current_dir(directory);
@@ -246,19 +237,6 @@ fn replaced(text: &str, from: [&str; 2], to: &[String; 2]) -> String {
     from.iter().zip(to).fold(text.to_owned(), |text, (from, to)| text.replace(from, to))
 }
 
-/// Whether a line is as shown: `…` stands for anything.
-fn matches(pattern: &str, line: &str) -> bool {
-    let Some((head, rest)) = pattern.split_once('…') else { return pattern == line.trim_end() };
-    let Some(mut left) = line.strip_prefix(head) else { return false };
-    let mut parts: Vec<&str> = rest.split('…').collect();
-    let tail = parts.pop().unwrap_or_default();
-    for part in parts {
-        let Some((_, after)) = left.split_once(part) else { return false };
-        left = after;
-    }
-    left.ends_with(tail)
-}
-
 fn shown(text: &str) -> Vec<DocumentedCommand<'_>> {
     let mut found: Vec<DocumentedCommand<'_>> = Vec::new();
     for block in blocks(text).into_iter().filter(|block| block.language == "console") {
@@ -277,25 +255,6 @@ fn shown(text: &str) -> Vec<DocumentedCommand<'_>> {
             {
                 last.output.push(line.trim_end());
             }
-        }
-    }
-    found
-}
-
-fn blocks(text: &str) -> Vec<Block<'_>> {
-    let mut found = Vec::new();
-    let mut open: Option<Block<'_>> = None;
-    for (at, line) in text.lines().enumerate() {
-        match (line.strip_prefix("```"), open.take()) {
-            (Some(language), None) => {
-                open = Some(Block { language: language.trim(), line: at + 1, lines: Vec::new() });
-            }
-            (Some(_), Some(block)) => found.push(block),
-            (None, Some(mut block)) => {
-                block.lines.push(line);
-                open = Some(block);
-            }
-            (None, None) => {}
         }
     }
     found

@@ -1,25 +1,20 @@
-//! Fuzzes the compiler of configuration files. An input with a line `%%` contains a region's file
-//! and a federation's file. Any other input is one of the two, depending on its contents, and is
-//! compiled with an example of the other.
+//! Fuzzes the compiler of region files and the parser of federation documents. An input that begins
+//! with a brace is a document, and is compiled with an example of a region's file.
 
 #![no_main]
 
 use exequatur_policy::config::{CompiledConfig, Diagnostic, Severity, SourceFile, compile};
+use exequatur_policy::federation::FederationDocument;
 use libfuzzer_sys::fuzz_target;
 
-/// The separator between a region's file and a federation's file.
-const BETWEEN: &str = "\n%%\n";
-const FEDERATION: &str = include_str!("../../../region-configs/federation.toml");
+const FEDERATION: &str = include_str!("../../../region-configs/federation.json");
 const REGION: &str = include_str!("../../../region-configs/ap-southeast.toml");
 const JWKS: &[u8] = include_bytes!("../../../region-configs/clients/orders-api.jwks");
 
 const REGION_NAME: &str = "region.toml";
-const FEDERATION_NAME: &str = "federation.toml";
 
 fuzz_target!(|text: &str| {
-    if let Some((region, federation)) = text.split_once(BETWEEN) {
-        check(region, federation);
-    } else if text.contains("[federation]") {
+    if text.starts_with('{') {
         check(REGION, text);
     } else {
         check(text, FEDERATION);
@@ -27,23 +22,22 @@ fuzz_target!(|text: &str| {
 });
 
 fn check(region: &str, federation: &str) {
-    let source =
-        |name: &str, text: &str| SourceFile { name: name.to_owned(), text: text.to_owned() };
-    let region = source(REGION_NAME, region);
-    let federation = source(FEDERATION_NAME, federation);
-    let outcome = compile(&region, &federation, &read);
+    let Ok(federation) = FederationDocument::parse(federation) else { return };
+    assert_eq!(FederationDocument::parse(&federation.canonical()).as_ref(), Ok(&federation));
+    let region = SourceFile { name: REGION_NAME.to_owned(), text: region.to_owned() };
+    let outcome = compile(&region, Some(&federation), &read);
     match &outcome {
         Ok(compiled) => {
             check_policy(compiled);
             assert!(compiled.warnings.iter().all(|found| found.severity == Severity::Warning));
-            check_findings(&compiled.warnings, &region, &federation);
+            check_findings(&compiled.warnings, &region);
         }
         Err(findings) => {
             assert!(!findings.is_empty(), "refused without a word");
-            check_findings(findings, &region, &federation);
+            check_findings(findings, &region);
         }
     }
-    let again = compile(&region, &federation, &read);
+    let again = compile(&region, Some(&federation), &read);
     assert_eq!(format!("{outcome:?}"), format!("{again:?}"), "two runs differ");
 }
 
@@ -64,11 +58,10 @@ fn check_policy(compiled: &CompiledConfig) {
 }
 
 /// Checks that findings point into their file and can be displayed.
-fn check_findings(findings: &[Diagnostic], region: &SourceFile, federation: &SourceFile) {
+fn check_findings(findings: &[Diagnostic], region: &SourceFile) {
     for found in findings {
         let text = match found.file.as_str() {
             REGION_NAME => &region.text,
-            FEDERATION_NAME => &federation.text,
             other => panic!("no file is called `{other}`"),
         };
         let line = found.line.checked_sub(1).and_then(|index| text.split('\n').nth(index));

@@ -120,6 +120,7 @@ fn kind_for(mutant: &str) -> Kind {
         | "values-not-restored" => Kind::DatabaseFailovers,
         "ballot-forgotten" => Kind::MajorityLost,
         "build-not-announced" => Kind::OneRegion,
+        "border-not-approved" | "change-not-approved" => Kind::NewRegion,
         "epoch-not-counted" | "place-not-checked" | "probe-without-place" => Kind::MachineReplaced,
         "heads-not-cosigned" | "past-by-common-time" => Kind::LyingLeader,
         "issuance-not-checked" => Kind::NewRegion,
@@ -162,7 +163,7 @@ mod tests {
     #[test]
     fn special_world_kinds_name_existing_mutants() {
         let own = MUTANTS.iter().filter(|(name, _)| kind_for(name) != Kind::Faults);
-        assert_eq!(own.count(), 19);
+        assert_eq!(own.count(), 21);
     }
 
     #[test]

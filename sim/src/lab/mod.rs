@@ -14,9 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use exequatur_dev::kit::{
-    self, FederationFile, Node, PATIENCE, Process, REGIONS, RegionFile, Slot,
-};
+use exequatur_dev::kit::{self, Node, PATIENCE, Process, REGIONS, RegionFile, Slot};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -149,17 +147,7 @@ impl Lab {
         let networks = (0..setup.regions).map(network).collect::<Result<Vec<_>, _>>()?;
         let directory = create_directory(setup.keep_files)?;
         let nodes = create_nodes(directory.path(), program, setup, parties)?;
-        let (home, other) = STAND_IN;
-        let stand_ins = setup.stand_in.then_some((REGIONS[home], REGIONS[other]));
-        let stand_ins = stand_ins.into_iter().collect();
-        let file = FederationFile { max_rtt_ms: MAX_RTT_MS, stand_ins, ..Default::default() };
-        kit::form(&nodes, &file)?;
-        for reader in &nodes[1..] {
-            kit::share_key(&nodes[0], reader)?;
-        }
-        if setup.stand_in {
-            kit::share_stand_in_secrets(&nodes[home], &nodes[other])?;
-        }
+        kit::form(&nodes)?;
         let machines = nodes.into_iter().zip(networks);
         let machines = machines.map(|(node, network)| Machine::new(node, network, setup.core));
         let machines: Vec<Machine> = machines.collect();
@@ -177,7 +165,8 @@ impl Lab {
             self.ready(node).await?;
         }
         self.wait_for_votes()?;
-        Ok(kit::apply_all(&self.nodes())?)
+        kit::apply_all(&self.nodes())?;
+        Ok(kit::approve_all(&self.nodes())?)
     }
 
     /// Grows the only region, which runs, to three machines with a vote each.
@@ -336,14 +325,14 @@ fn create_nodes(
     for (number, region) in regions.iter().enumerate() {
         let mut file = RegionFile::new(*region, parties.provider.issuer())?;
         let readers = if number == 0 { others.as_slice() } else { &[] };
+        file.max_rtt_ms = MAX_RTT_MS;
         let usual = || service_tables(&parties.client, readers, None);
         file.tables = setup.tables.clone().unwrap_or_else(usual);
         if setup.stand_in && number == STAND_IN.0 {
-            file.served_under = vec![stand_in.jurisdiction];
+            file.stand_ins = vec![*stand_in];
         }
         if setup.stand_in && number == STAND_IN.1 {
-            let copy = directory.join(home.name).join("region.toml");
-            file.tables += &stand_in_table(home.name, &copy.display().to_string());
+            file.tables += &stand_in_table(home.name);
         }
         if let Some(url) = &setup.database {
             file.store.clone_from(url);

@@ -98,6 +98,10 @@ impl Database {
         !logs.contains_key(&log) && logs.insert(log, Log::default()).is_none()
     }
 
+    pub(crate) fn object(&self, digest: [u8; 32]) -> Option<Vec<u8>> {
+        self.tables().objects.get(&digest).cloned()
+    }
+
     /// Returns the registrations, and whether a node reaches the server now.
     pub(crate) fn region_nodes(&self) -> RegionNodes {
         let mut registrations: Vec<Vec<u8>> =

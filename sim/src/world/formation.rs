@@ -1,6 +1,6 @@
 //! Forms the federation of a world by the steps that operators take. The first region founds its
-//! ledger alone, invites and admits the others, and gives each a stand-in. Then the other regions
-//! and its further machines start, join, and get their votes from the leader.
+//! ledger alone, and invites and admits the others. Then these and its further machines start,
+//! join, and get their votes from the leader, and operators approve borders and stand-ins.
 //!
 //! This is a simulation of its own, without faults and distances, which ends with a power failure
 //! shortly before the world begins.
@@ -8,7 +8,6 @@
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
-    convert::Infallible,
     error::Error,
     path::Path,
     rc::Rc,
@@ -16,25 +15,28 @@ use std::{
     time::Duration,
 };
 
-use exequatur_cluster::consensus::{Consensus, SeededRuntime, control::NodeStatus};
+use exequatur_cluster::consensus::{
+    AgreeResponder as _, Consensus, SeededRuntime, control::NodeStatus,
+};
+use exequatur_core::region::{Jurisdiction, RegionId};
 use exequatur_ledger::membership::{
-    RegionInvite,
+    JoinAnswer, RegionInvite,
     voters::{VOTER_REGIONS_MIN, all_voters},
 };
-use exequatur_membership::{
-    FoundingGuard, InitialisedNode, InvitedRegion, PolicyActivation, examine_request, invite_region,
-};
-use exequatur_server::node::{Node, NodeFault};
+use exequatur_membership::{FoundingGuard, InitialisedNode, Joining, MemberMachine};
+use exequatur_operator::manage::Decision;
+use exequatur_policy::agreement::InvitedRegion;
+use exequatur_server::node::{AgreementKeeper, Node};
 use rand::{SeedableRng as _, rngs::SmallRng};
 
 use super::{
     LOOK_EVERY, WorldError,
+    approvals::{APPROVES_EVERY, approve},
     machine::SimulatedHost,
     network::Wire,
     provider::Provider,
-    region::{Layout, OnStale, Region, first_policy, machines},
+    region::{Layout, OnStale, Region, machines},
     setup::simulation_with_tick,
-    sites::neighbour,
     steps,
 };
 use crate::load::request::SecretClient;
@@ -56,16 +58,16 @@ struct Formation {
     wire: Arc<Wire>,
     /// The seed of the next process.
     seed: Cell<u64>,
-    /// The nodes that run with their last files, by machine.
+    /// The nodes that run, by machine. The first one appears when it has admitted all regions.
     nodes: RefCell<BTreeMap<usize, Member>>,
-    /// The machines whose node has asked for a restart.
-    restarts: RefCell<Vec<&'static str>>,
 }
 
 /// A running node.
 struct Member {
     consensus: Arc<Consensus>,
     may_issue: Box<dyn Fn() -> bool>,
+    /// True if no border and no stand-in waits.
+    is_settled: Rc<Cell<bool>>,
 }
 
 /// Creates regions in `directory`, which must outlive them, and forms their federation. Returns
@@ -90,7 +92,6 @@ pub(super) fn form(
         // No process of the world has one of these seeds.
         seed: Cell::new(seed ^ (1 << 63)),
         nodes: RefCell::default(),
-        restarts: RefCell::default(),
     });
     formation.run(seed, limit)?;
     steps::set_earlier_build(false)?;
@@ -109,7 +110,9 @@ pub(super) async fn initialise(
     let beginning = FoundingGuard::new(&configured, machine, others_lost).await;
     let mut beginning = beginning.map_err(WorldError::prepared)?;
     if let Some(invite) = invite {
-        beginning = beginning.invited(invite);
+        let invited =
+            beginning.invited(&configured, invite, MemberMachine::seams(machine).clock.now());
+        beginning = Box::pin(invited).await.map_err(WorldError::prepared)?;
     }
     let made = Box::pin(beginning.initialise_node(&configured, machine, region.keys.as_ref()));
     made.await.map_err(WorldError::prepared)
@@ -135,7 +138,6 @@ impl Formation {
                 return Err(WorldError::Prepared(message));
             }
             simulation.step().map_err(|error| WorldError::Simulation(error.to_string()))?;
-            self.restarts.take().into_iter().for_each(|host| simulation.bounce(host));
         }
         self.nodes.take();
         let mut draws = SmallRng::seed_from_u64(self.next_seed());
@@ -154,11 +156,11 @@ impl Formation {
     fn lack(&self, count: usize) -> Option<&'static str> {
         let (nodes, joined) = (self.nodes.borrow(), self.layout.joined);
         if nodes.len() < count {
-            return Some("a node lacks the last policy");
+            return Some("a node does not run");
         }
         let able = if joined >= VOTER_REGIONS_MIN { joined } else { count + 1 - joined };
         let voters = (able.min(VOTERS_MAX) - 1) | 1;
-        nodes.values().find_map(|Member { consensus, may_issue }| {
+        nodes.values().find_map(|Member { consensus, may_issue, is_settled }| {
             let (own, membership) = (consensus.own().node, &consensus.view().membership);
             let is_unknown = |node: &NodeStatus| node.node != own && node.address.is_none();
             if membership.nodes.items().len() != count {
@@ -169,6 +171,8 @@ impl Formation {
                 Some("the leader has not chosen the voters")
             } else if self.layout.waits_for_keys && !may_issue() {
                 Some("a node may not issue tokens")
+            } else if !is_settled.get() {
+                Some("a border or a stand-in is not approved")
             } else {
                 consensus.status().nodes.iter().any(is_unknown).then_some("a node lacks an address")
             }
@@ -183,132 +187,94 @@ impl Formation {
         SimulatedHost::new(region, &self.provider, &self.wire, self.next_seed())
     }
 
-    /// Initialises a machine if it needs that, and runs its node until it must be restarted.
+    /// Initialises a machine if it needs that, and runs its node.
     async fn operate(&self, place: usize, region: &Arc<Region>) -> turmoil::Result {
         while place > 0 && !self.nodes.borrow().contains_key(&0) {
             tokio::time::sleep(LOOK_EVERY).await;
         }
         if !region.directory.join("cluster").exists() {
-            if self.layout.regions == 1 {
-                region.last_policy.get_or_init(|| first_policy(&region.site));
-            }
-            match region.last_policy.get() {
-                Some(_) => region.write_last_files()?,
-                None => region.write_first_files(None)?,
-            }
             initialise(region, &self.machine(region), None, false).await?;
         }
-        region.update_files()?;
-        let machine = Arc::new(self.machine(region));
-        let node = Box::pin(Node::start_on(region.configured()?, machine)).await?;
-        let (consensus, activation) = (node.consensus(), node.policy_activation());
-        if region.has_last_files() {
-            let may_issue = Box::new(node.may_issue());
-            let member = Member { consensus: Arc::clone(&consensus), may_issue };
-            self.nodes.borrow_mut().insert(place, member);
-        }
-        let changes_policy = place == 0 && !region.has_last_files();
-        tokio::select! {
-            ended = Box::pin(node.serve_on(std::future::pending())) => match ended {
-                Ok(()) | Err(NodeFault::Restart(_)) => self.restarts.borrow_mut().push(region.host),
-                Err(fault) => return Err(fault.into()),
-            },
-            Err(error) = Box::pin(self.change_policy(region, &consensus, &activation)), if changes_policy => {
-                return Err(error);
-            }
-        }
-        std::future::pending().await
-    }
-
-    /// Activates the next policy in the first region, whose node then restarts. No other region has
-    /// to agree, because none has a node yet.
-    async fn change_policy(
-        &self,
-        first: &Arc<Region>,
-        consensus: &Consensus,
-        activation: &PolicyActivation,
-    ) -> Result<Infallible, Box<dyn Error>> {
-        let configured = first.configured()?;
-        let federation = &configured.compiled.federation;
-        while consensus.present_leader().is_none()
-            || consensus.ledger().policy() != federation.policy
-        {
-            tokio::time::sleep(LOOK_EVERY).await;
-        }
-        let (version, admitted) = (federation.policy.version, federation.regions.len());
-        let text = match self.regions.get(admitted).filter(|_| admitted < self.layout.regions) {
-            Some(next) => Box::pin(self.admit(first, next)).await?,
-            None => self.with_stand_ins(&configured.federation_text, version),
+        let node =
+            Box::pin(Node::start_on(region.configured()?, Arc::new(self.machine(region)))).await?;
+        let (agreements, is_settled) = (node.agreements(), Rc::<Cell<bool>>::default());
+        let member = Member {
+            consensus: node.consensus(),
+            may_issue: Box::new(node.may_issue()),
+            is_settled: Rc::clone(&is_settled),
         };
-        if admitted + usize::from(self.layout.ends_with_admission) == self.layout.regions {
-            first.last_policy.get_or_init(|| text.clone());
+        let late: Vec<&str> = self
+            .regions
+            .iter()
+            .filter(|it| it.home >= self.layout.joined)
+            .map(|it| it.site.name)
+            .collect();
+        let operator = async {
+            if place == 0 {
+                Box::pin(self.admit_all(&agreements)).await?;
+            }
+            self.nodes.borrow_mut().insert(place, member);
+            loop {
+                tokio::time::sleep(APPROVES_EVERY).await;
+                let open = agreements.open_agreements().await;
+                is_settled.set(
+                    open.iter()
+                        .all(|it| late.contains(&it.region.as_str()) && it.unapproved().is_none()),
+                );
+                for open in &open {
+                    approve(&agreements, open).await;
+                }
+            }
+        };
+        tokio::select! {
+            ended = Box::pin(node.serve_on(std::future::pending())) => Ok(ended?),
+            failed = operator => failed,
         }
-        first.policies().accept(&text)?;
-        activation.activate(version + 1).await?;
-        first.write_policy(&text)?;
-        std::future::pending().await
     }
 
-    /// Invites a region, initialises it, and examines its request. Returns the policy that admits it.
-    async fn admit(
+    /// Admits the other regions one by one. No other region has to agree, because none has a node yet.
+    async fn admit_all(&self, host: &AgreementKeeper) -> Result<(), Box<dyn Error>> {
+        let mut applicants = Vec::new();
+        for next in self.regions.iter().take(self.layout.regions).skip(1) {
+            let joining = Box::pin(self.invite(host, next)).await?;
+            let region = RegionId::new(next.site.name)?;
+            while host.answer_applicant(joining.request().clone()).await != JoinAnswer::Pending {
+                tokio::time::sleep(LOOK_EVERY).await;
+            }
+            let id = host.request(&region, &joining.fingerprint()).await?.id;
+            Box::pin(host.decide("operator", &Decision { region, id, approves: true })).await?;
+            while !matches!(
+                host.answer_applicant(joining.request().clone()).await,
+                JoinAnswer::Admitted { .. }
+            ) {
+                tokio::time::sleep(LOOK_EVERY).await;
+            }
+            applicants.push((next, joining));
+        }
+        for (region, joining) in applicants {
+            let JoinAnswer::Admitted { document, nodes } =
+                host.answer_applicant(joining.request().clone()).await
+            else {
+                return Err("a region is no longer admitted".into());
+            };
+            Box::pin(joining.complete(&self.machine(region), &document, &nodes)).await?;
+        }
+        Ok(())
+    }
+
+    async fn invite(
         &self,
-        first: &Arc<Region>,
+        host: &AgreementKeeper,
         next: &Arc<Region>,
-    ) -> Result<String, Box<dyn Error>> {
-        let (configured, keys, machine) =
-            (first.configured()?, first.keys.as_ref(), self.machine(first));
+    ) -> Result<Joining, Box<dyn Error>> {
         let invited = InvitedRegion {
-            name: next.site.name.to_owned(),
-            number: None,
-            jurisdiction: next.site.jurisdiction.to_owned(),
+            name: RegionId::new(next.site.name)?,
+            jurisdiction: Jurisdiction::new(next.site.jurisdiction)?,
             issuer: next.site.issuer(),
             users: next.site.name.to_owned(),
         };
-        let invite = invite_region(&configured, keys, &machine, invited).await?;
-        next.write_first_files(Some(&invite.invitation.federation))?;
+        let invite = Box::pin(host.invite("operator", &invited)).await?;
         let made = initialise(next, &self.machine(next), Some(invite), false).await?;
-        let (request, policy) = made.request.ok_or("an invited region wrote no request")?;
-        next.write_policy(&policy)?;
-        Ok(examine_request(&configured, keys, &machine, request).await?.after.text)
-    }
-
-    /// Returns the next version of a policy, in which each region may stand in for the one before it.
-    fn with_stand_ins(&self, policy: &str, version: u64) -> String {
-        let [present, next] = [version, version + 1].map(|it| format!("version    = {it}\n"));
-        let mut policy = policy.replace(&present, &next);
-        for region in self.regions.iter().take(self.layout.regions) {
-            let Some(other) = self.regions.get(neighbour(region.home, self.layout.regions)) else {
-                continue;
-            };
-            let issuer = format!("\"{}\"\n", region.site.issuer());
-            let stand_ins = format!("{issuer}stand_ins    = [\"{}\"]\n", other.site.name);
-            policy = policy.replace(&issuer, &stand_ins);
-        }
-        policy
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use exequatur_issuance::secrets::{stand_in_digest, stand_in_pairwise};
-    use exequatur_keystore::KeyStore as _;
-
-    use super::*;
-
-    #[test]
-    fn each_region_can_serve_the_users_of_the_one_before_it() {
-        let client = SecretClient::generate("gateway").unwrap();
-        let directory = super::super::directory().unwrap();
-        let layout = Layout { stand_ins: true, ..Layout::new(3, 3) };
-        let regions = form(directory.path(), 1, layout, &client, OnStale::Refuse).unwrap();
-        for (place, region) in regions.iter().enumerate() {
-            let home = &regions[(place + 2) % 3];
-            let compiled = region.configured().unwrap().compiled;
-            let served: Vec<_> = compiled.stand_ins.iter().map(|it| it.region.as_str()).collect();
-            assert_eq!(served, [home.site.name]);
-            for name in [stand_in_pairwise(home.number), stand_in_digest(home.number)] {
-                assert!(region.keys.secret(&format!("{name}1")).unwrap().is_some(), "{name}");
-            }
-        }
+        Ok(made.joining.ok_or("an invited region has no request")?)
     }
 }

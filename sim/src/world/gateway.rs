@@ -268,6 +268,7 @@ impl Gateway {
             other => return self.report_unserved("grant", &other),
         };
         tokens.was_due(machine, person, login, asked, trace);
+        self.shared.check_crossing(self.region, abroad);
         wire.keep(grant.as_bytes());
         // Redeem the grant twice, like clients that did not receive the first response. A grant
         // yields at most one token.
@@ -308,7 +309,7 @@ impl Gateway {
         if elsewhere || !may_judge(self.region, home, self.shared.regions) {
             return Some(false);
         }
-        let asked = elapsed();
+        let (asked, is_sealed) = (elapsed(), self.shared.is_sealed_for(home, self.region, token));
         let request = to_issuer(&text, client.introspect(&self.host(), &text));
         let answer = self.send(&request).await;
         trace.count("introspection");
@@ -320,16 +321,19 @@ impl Gateway {
             {
                 trace.violated(&keys_known::IS, elapsed(), seen);
             }
-            return None;
+            return (!is_sealed).then_some(false);
         };
         let body: Value = serde_json::from_slice(&body).unwrap_or_default();
         let active = body.get("active").and_then(Value::as_bool) == Some(true);
+        if active {
+            self.shared.check_crossing(home, self.region);
+        }
         let word = if active { "active" } else { "dead" };
         trace.note(format_args!("{} says: token {token} is {word}", self.shared.host(machine)));
         let clock = self.shared.clocks.get(machine);
         // With a wrong clock, a token can seem expired or not yet valid, and become active again
         // later.
-        if active || clock.is_some_and(|clock| clock.is_correct_since(asked)) {
+        if active || is_sealed && clock.is_some_and(|clock| clock.is_correct_since(asked)) {
             tokens.judged(token, machine, active, asked, elapsed(), trace);
         }
         Some(active)

@@ -15,9 +15,7 @@ use aws_lc_rs::{
     signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _},
 };
 use exequatur_core::{region::RegionNumber, time::UnixTime};
-use exequatur_issuance::secrets::{
-    DIGEST, PAIRWISE, TRAILER, border, stand_in_digest, stand_in_pairwise,
-};
+use exequatur_issuance::secrets::{DIGEST, PAIRWISE, TRAILER};
 use exequatur_keystore::{
     Custody, Defect, HeldKey, KeyStore, KeyStoreError, KeyStoreHealth, Outage, Purpose, Records,
     Secret32, SignError, SignFuture, Signer, pkcs11::DEADLINE_DEFAULT,
@@ -38,7 +36,6 @@ const KEY_AGE: Duration = Duration::from_secs(600);
 pub(crate) struct Keys {
     seed: u64,
     region: RegionNumber,
-    regions: Vec<RegionNumber>,
     device: Arc<Device>,
     /// `true` if the device is an HSM that also stores records.
     is_hsm: bool,
@@ -126,13 +123,8 @@ impl Records for Device {
 }
 
 impl Keys {
-    pub(crate) fn new(
-        seed: u64,
-        region: RegionNumber,
-        regions: Vec<RegionNumber>,
-        is_hsm: bool,
-    ) -> Self {
-        Self { seed, region, regions, device: Arc::default(), is_hsm }
+    pub(crate) fn new(seed: u64, region: RegionNumber, is_hsm: bool) -> Self {
+        Self { seed, region, device: Arc::default(), is_hsm }
     }
 
     pub(crate) fn device(&self) -> &Device {
@@ -141,17 +133,6 @@ impl Keys {
 
     fn bytes(&self, label: &str) -> [u8; 32] {
         sha256(format!("{} {label}", self.seed).as_bytes())
-    }
-
-    /// Returns the label of the secret of another region that a stand-in has under this name.
-    fn stand_in_label(&self, name: &str) -> Option<String> {
-        let name = name.strip_suffix('1')?;
-        self.regions.iter().find_map(|home| {
-            let pairwise = (stand_in_pairwise(*home), PAIRWISE.to_owned());
-            let digest = (stand_in_digest(*home), format!("{DIGEST}1"));
-            let (_, theirs) = [pairwise, digest].into_iter().find(|(here, _)| here == name)?;
-            Some(format!("{theirs} of region {home}"))
-        })
     }
 
     fn signer(&self, made: &CreatedKey) -> Result<Arc<dyn Signer>, KeyStoreError> {
@@ -202,19 +183,8 @@ impl KeyStore for Keys {
 
     fn secret(&self, name: &str) -> Result<Option<Secret32>, KeyStoreError> {
         let own = [PAIRWISE.to_owned(), format!("{DIGEST}1"), format!("{TRAILER}1")];
-        if own.iter().any(|own| own == name) {
-            let label = format!("{name} of region {}", self.region);
-            return Ok(Some(Secret32::from_bytes(self.bytes(&label))));
-        }
-        if let Some(label) = self.stand_in_label(name) {
-            return Ok(Some(Secret32::from_bytes(self.bytes(&label))));
-        }
-        // Two regions share the keys with which one of them seals data for the other.
-        let others = self.regions.iter().filter(|other| **other != self.region);
-        let shared = others
-            .flat_map(|other| [border(self.region, *other), border(*other, self.region)])
-            .any(|shared| format!("{shared}1") == name);
-        Ok(shared.then(|| Secret32::from_bytes(self.bytes(name))))
+        let label = format!("{name} of region {}", self.region);
+        Ok(own.iter().any(|own| own == name).then(|| Secret32::from_bytes(self.bytes(&label))))
     }
 
     fn create_secret(&self, name: &str) -> Result<Secret32, KeyStoreError> {

@@ -57,7 +57,7 @@ pub(super) struct Traits {
     pub(super) logs_out: bool,
     /// `true` if operators also take regions out of service.
     pub(super) evacuates: bool,
-    /// `true` if each region has a stand-in, and operators often begin drills.
+    /// `true` if clients use the stand-ins, and operators often begin drills.
     pub(super) has_stand_ins: bool,
     /// `true` if there are no clients, and operators only follow orders.
     pub(super) is_quiet: bool,
@@ -71,6 +71,8 @@ pub(super) struct Traits {
     pub(super) replaces: bool,
     /// `true` if databases lose commits, and clients present single-use values again.
     pub(super) fails_over: bool,
+    /// `true` if the first region claims further users.
+    pub(super) claims_users: bool,
 }
 
 impl Kind {
@@ -89,6 +91,7 @@ impl Kind {
             has_witnesses: matches!(self, Self::LyingLeader),
             locks_out: matches!(self, Self::LyingLeader),
             replaces: matches!(self, Self::MachineReplaced),
+            claims_users: matches!(self, Self::NewRegion),
             fails_over: matches!(self, Self::DatabaseFailovers),
         }
     }
@@ -104,7 +107,7 @@ impl Kind {
                 };
                 // The other regions join later.
                 let joined = if regions > 3 && draws.random() { regions - 2 } else { regions };
-                Layout::new(regions, joined)
+                Layout { stand_ins: true, ..Layout::new(regions, joined) }
             }
             Self::Drills => Layout { stand_ins: true, ..Layout::new(3, 3) },
             Self::OneMachine => Layout::new(1, 1),
@@ -115,7 +118,7 @@ impl Kind {
                 let joined = draws.random_range(1..=2);
                 Layout { machines, updated: true, ..Layout::new(2, joined) }
             }
-            Self::NewRegion => Layout { ends_with_admission: true, ..Layout::new(3, 2) },
+            Self::NewRegion => Layout::new(3, 2),
             Self::DatabaseFailovers => {
                 let layout = match draws.random_range(0..6_u32) {
                     0 => Layout::new(1, 1),

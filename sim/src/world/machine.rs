@@ -16,7 +16,7 @@ use exequatur_core::region::RegionId;
 use exequatur_issuance::key_plan::RegionKeysError;
 use exequatur_keystore::KeyStore;
 use exequatur_ledger::membership::CertifiedNode;
-use exequatur_membership::{ClusterError, LoadedConfig, MemberMachine, PeerLinks};
+use exequatur_membership::{ClusterError, InitialiseError, LoadedConfig, MemberMachine, PeerLinks};
 use exequatur_operator::{AdminEndpoint, AdminListenError, AdminListener};
 use exequatur_platform::{clock::Clock, seams::Seams, telemetry::metrics::Metrics};
 use exequatur_providers::{DocumentFetcher, Egress, EgressError};
@@ -92,6 +92,15 @@ impl MemberMachine for SimulatedHost {
 
     async fn enter_database(&self, _: &Location) -> Result<Option<FoundingLock>, OpenError> {
         Ok(None)
+    }
+
+    async fn read_object(
+        &self,
+        _: &Location,
+        _: &Binding,
+        digest: [u8; 32],
+    ) -> Result<Option<Vec<u8>>, InitialiseError> {
+        Ok(self.region.database.object(digest))
     }
 
     async fn region_nodes(

@@ -4,6 +4,7 @@
 //! A process runs only one world, because libraries keep state in the process that would change a
 //! second world.
 
+mod approvals;
 mod database;
 mod disk;
 mod failovers;
@@ -176,6 +177,7 @@ struct WorldState {
     steps: Arc<Steps>,
     /// The time at which each region starts that has not joined before the world begins.
     joins_at: BTreeMap<usize, Duration>,
+    approvals: approvals::Approvals,
     /// The load in a world without clients.
     load: Option<scale::LoadState>,
     /// The pending operator commands, by region.
@@ -231,6 +233,7 @@ impl WorldState {
             traits: Traits::default(),
             steps: Arc::default(),
             joins_at: BTreeMap::new(),
+            approvals: approvals::Approvals::default(),
             load,
             orders: Mutex::default(),
             lost,
@@ -313,6 +316,9 @@ pub(crate) fn run(plan: &Plan) -> Result<Outcome, WorldError> {
     let shared = WorldState::new(client, &regions, None, faults::lost(&faults))?;
     let (traits, failovers) = (plan.kind.traits(), Failovers::new(&regions, &faults));
     let tokens = Tokens::new(traits.fails_over);
+    if let Some(first) = regions.first().filter(|_| traits.claims_users) {
+        first.claim_users(approvals::CLAIMED_USERS)?;
+    }
     let late = layout.joined..layout.regions;
     let joins_at = late.map(|region| (region, plan.kind.joins_at(&mut draws))).collect();
     let shared = Arc::new(WorldState { tokens, failovers, traits, joins_at, ..shared });

@@ -12,7 +12,7 @@ use std::{
 
 use exequatur_cluster::peer::{
     Directory,
-    transport::{PeerAcceptor, PeerConnectError, PeerConnector, SecuredConnection},
+    transport::{Accepted, PeerAcceptor, PeerConnectError, PeerConnector, SecuredConnection},
 };
 use exequatur_core::{fixed::FixedBytes, region::RegionNumber};
 use exequatur_ledger::membership::{CertifiedNode, NodeId};
@@ -115,8 +115,8 @@ impl PeerConnector for PlainConnector {
         node: NodeId,
     ) -> Result<SecuredConnection<TappedConnection>, PeerConnectError> {
         let entry = self.directory.entry(node).ok_or(PeerConnectError::Unknown { node })?;
-        let region = self.directory.regions.get(&entry.region);
-        let region = *region.ok_or(PeerConnectError::Unknown { node })?;
+        let region = self.directory.regions.number(&entry.region);
+        let region = region.ok_or(PeerConnectError::Unknown { node })?;
         let failed = |source| PeerConnectError::Io { node, address: entry.address.clone(), source };
         let channel = draw(self.entropy.as_ref()).map_err(|e| failed(io::Error::other(e)))?;
         let mut io = TcpStream::connect(entry.address.as_str()).await.map_err(failed)?;
@@ -141,10 +141,7 @@ pub(crate) struct PlainAcceptor {
 impl PeerAcceptor<TcpStream> for PlainAcceptor {
     type Io = TappedConnection;
 
-    async fn secure(
-        &self,
-        mut io: TcpStream,
-    ) -> Result<SecuredConnection<TappedConnection>, io::Error> {
+    async fn secure(&self, mut io: TcpStream) -> Result<Accepted<TappedConnection>, io::Error> {
         let (region, node) = (io.read_u16().await?, io.read_u64().await?);
         let mut channel = [0; 32];
         io.read_exact(&mut channel).await?;
@@ -152,10 +149,10 @@ impl PeerAcceptor<TcpStream> for PlainAcceptor {
         let region = RegionNumber::new(region).ok_or_else(invalid)?;
         let node = NodeId::new(node).ok_or_else(invalid)?;
         let io = TappedConnection { io, wire: Arc::clone(&self.wire) };
-        Ok(SecuredConnection {
+        Ok(Accepted::Node(SecuredConnection {
             io,
             certified: CertifiedNode { region, node },
             channel: FixedBytes(channel),
-        })
+        }))
     }
 }

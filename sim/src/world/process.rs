@@ -4,10 +4,10 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use exequatur_cluster::consensus::Consensus;
 use exequatur_server::node::Node;
-use futures_util::future::{OptionFuture, try_join};
+use futures_util::future::try_join;
 
 use super::{
-    LISTED, LOOK_EVERY, RECOVERY, WorldError, WorldState,
+    LISTED, LOOK_EVERY, RECOVERY, WorldError, WorldState, approvals,
     disk::OriginalImage,
     failovers::SAVED_AGAIN_WITHIN,
     gateway::Gateway,
@@ -39,7 +39,6 @@ pub(super) async fn node(
     if shared.traits.replaces {
         Box::pin(replacement::take_over(&regions, &shared, place, seed)).await?;
     }
-    region.update_files()?;
     let ended = match region.configured() {
         Err(error) => error.to_string(),
         Ok(configured) => {
@@ -68,18 +67,15 @@ pub(super) async fn node(
                         shared.trace.violated(&old_disk::IS, time::elapsed(), seen);
                     }
                     shared.serves(place, &node);
-                    // A region that has not joined yet has no users, and needs no operator.
-                    let operating = region.has_last_files().then(|| {
-                        MachineOperator::new(
-                            &node,
-                            place,
-                            regions.clone(),
-                            Arc::clone(&shared),
-                            seed,
-                            until,
-                        )
-                    });
-                    Box::pin(serve(node, &shared, place, operating)).await?
+                    let operator = MachineOperator::new(
+                        &node,
+                        place,
+                        regions.clone(),
+                        Arc::clone(&shared),
+                        seed,
+                        until,
+                    );
+                    Box::pin(serve(node, &shared, (place, &region), operator)).await?
                 }
             }
         }
@@ -95,18 +91,18 @@ pub(super) async fn node(
 async fn serve(
     node: Node<SimulatedHost>,
     shared: &WorldState,
-    place: usize,
-    operating: Option<MachineOperator>,
+    (place, region): (usize, &Region),
+    operator: MachineOperator,
 ) -> Result<String, WorldError> {
-    let consensus = node.consensus();
-    let operator = OptionFuture::from(operating.map(MachineOperator::run));
+    let (consensus, agreements) = (node.consensus(), node.agreements());
     tokio::select! {
         ended = Box::pin(node.serve_on(std::future::pending())) => Ok(match ended {
             Ok(()) => "it was told to stop".to_owned(),
             Err(fault) => fault.to_string(),
         }),
-        Some(Err(error)) = operator => Err(error),
+        Err(error) = operator.run() => Err(error),
         never = observe(shared, place, &consensus) => match never {},
+        never = approvals::operate(&agreements, shared, region) => match never {},
     }
 }
 

@@ -4,15 +4,14 @@ use std::{
     fs, io,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, OnceLock,
+        Arc, Mutex,
         atomic::{AtomicBool, AtomicU64},
     },
 };
 
 use exequatur_cli::Files;
 use exequatur_core::region::RegionNumber;
-use exequatur_dev::kit::AUDIENCE;
-use exequatur_membership::{LoadedConfig, StoredPolicies};
+use exequatur_membership::LoadedConfig;
 use rand::rngs::SmallRng;
 
 use super::{
@@ -27,7 +26,7 @@ use super::{
 };
 use crate::{
     load::request::SecretClient,
-    services::{Borders, services, stand_in_table},
+    services::{Borders, reader_table, services, stand_in_table},
 };
 
 /// The federation's `max_rtt_ms`, which is longer than the longest round trip.
@@ -50,11 +49,8 @@ pub(crate) struct Layout {
     pub(crate) hsms: bool,
     /// `true` if the nodes have been updated since they formed the federation.
     pub(crate) updated: bool,
-    /// `true` if each region can serve the users of the one before it. Each has one machine then.
+    /// `true` if each region can serve the users of the one before it.
     pub(crate) stand_ins: bool,
-    /// `true` if the policy that admits the last region stays in force. It names no stand-ins, and that
-    /// region needs no restart when it joins.
-    pub(crate) ends_with_admission: bool,
     /// `true` if the world begins only when every node issues tokens. A world that only revokes needs
     /// no active keys, and their acknowledgements grow with the square of the regions.
     pub(crate) waits_for_keys: bool,
@@ -83,11 +79,6 @@ pub(crate) struct Region {
     /// The disks with the directories of later epochs.
     later_disks: Mutex<Vec<SimulatedDisk>>,
     pub(crate) clock: Arc<ClockOffsets>,
-    /// The region file with the borders and the clients of the world, and that of the region for
-    /// which this one stands in. They name other regions, so they need the last policy.
-    files: (String, Option<String>),
-    /// The last policy, which has all regions. All machines share it.
-    pub(crate) last_policy: Arc<OnceLock<String>>,
     /// The additional duration of each durable write, in milliseconds.
     pub(crate) disk_lag: AtomicU64,
     /// An earlier copy of the disk, and the index of the last log entry at that time.
@@ -114,7 +105,6 @@ impl Layout {
             hsms: false,
             updated: false,
             stand_ins: false,
-            ends_with_admission: false,
             waits_for_keys: true,
             spares: false,
             standbys: false,
@@ -137,7 +127,7 @@ impl Region {
     /// Reads the configuration from the region's files, as at a start.
     pub(crate) fn configured(&self) -> Result<LoadedConfig, WorldError> {
         let files = Files::new(self.directory.join("region.toml"));
-        let configured = files.read().and_then(exequatur_cli::files::follow);
+        let configured = files.load();
         // No world applies a revision, and following the files would only cost time.
         let configured = configured.map(|configured| LoadedConfig { source: None, ..configured });
         configured.map_err(WorldError::prepared)
@@ -161,47 +151,13 @@ impl Region {
         disk
     }
 
-    /// Writes the files with which a region begins: it has no clients, and names no other region.
-    /// `policy` is that of its invite. Without one, the region is the first one.
-    pub(crate) fn write_first_files(&self, policy: Option<&str>) -> io::Result<()> {
-        let (file, _) = &self.files;
-        let tables = file.split("\n[[claim]]").next().unwrap_or(file);
-        fs::write(self.directory.join("region.toml"), tables)?;
-        self.write_policy(policy.unwrap_or(&first_policy(&self.site)))
-    }
-
-    /// Replaces `federation.toml`.
-    pub(crate) fn write_policy(&self, policy: &str) -> io::Result<()> {
-        fs::write(self.directory.join("federation.toml"), policy)
-    }
-
-    /// Writes the last policy, and the files that need it.
-    pub(crate) fn write_last_files(&self) -> io::Result<()> {
-        let (file, home) = &self.files;
-        self.last_policy.get().map_or(Ok(()), |policy| self.write_policy(policy))?;
-        home.as_ref().map_or(Ok(()), |home| fs::write(self.directory.join("home.toml"), home))?;
-        fs::write(self.directory.join("region.toml"), file)
-    }
-
-    /// Returns whether the machine has the region file of the world.
-    pub(crate) fn has_last_files(&self) -> bool {
-        let file = fs::read_to_string(self.directory.join("region.toml"));
-        file.is_ok_and(|file| file == self.files.0)
-    }
-
-    /// Returns the node's saved copies of policies.
-    pub(crate) fn policies(&self) -> StoredPolicies {
-        StoredPolicies::new(self.directory.join("cluster"))
-    }
-
-    /// Writes the last files if the node has received their policy.
-    pub(crate) fn update_files(&self) -> Result<(), WorldError> {
-        let in_force = self.policies().in_force().map_err(WorldError::prepared)?;
-        let is_last = in_force.is_some_and(|file| self.last_policy.get() == Some(&file.text));
-        if is_last && !self.has_last_files() {
-            self.write_last_files()?;
-        }
-        Ok(())
+    /// Lets the region file claim further users, from the next start on.
+    pub(crate) fn claim_users(&self, value: &str) -> io::Result<()> {
+        let path = self.directory.join("region.toml");
+        fs::write(
+            &path,
+            fs::read_to_string(&path)?.replace("values = [", &format!("values = [\"{value}\", ")),
+        )
     }
 
     /// Cuts the power: the writes of the process that `end` stops are lost, and so are some of those
@@ -218,7 +174,7 @@ impl Region {
     }
 }
 
-/// Creates the machines in `directory`, without any file. Returns first one of each region.
+/// Creates the machines in `directory`, each with its region file. Returns first one of each region.
 pub(crate) fn machines(
     directory: &Path,
     seed: u64,
@@ -231,7 +187,7 @@ pub(crate) fn machines(
         number.ok_or_else(|| WorldError::Prepared("a region has no number".to_owned()))
     };
     let numbers = (0..layout.regions).map(number).collect::<Result<Vec<_>, _>>()?;
-    let (mut regions, last_policy) = (Vec::<Region>::new(), Arc::default());
+    let mut regions = Vec::<Region>::new();
     for home in layout.homes() {
         let (Some(site), Some(number)) = (SITES.get(home), numbers.get(home)) else { break };
         let mut earlier = regions.iter().filter(|region| region.home == home);
@@ -239,19 +195,23 @@ pub(crate) fn machines(
         let (keys, database) = match earlier.next() {
             Some(first) => (Arc::clone(&first.keys), Arc::clone(&first.database)),
             None => (
-                Arc::new(Keys::new(seed, *number, numbers.clone(), layout.hsms)),
+                Arc::new(Keys::new(seed, *number, layout.hsms)),
                 Arc::new(Database::new(layout.has_server(home))),
             ),
         };
-        let file =
-            |site: &Site, home, host| region_file(site, home, host, client, on_stale, layout);
-        let mut files = (file(site, home, host), None);
+        let mut file = region_file(site, home, host, client, on_stale, layout);
         let before = (home + layout.regions - 1) % layout.regions;
         if let Some(other) = SITES.get(before).filter(|_| layout.stand_ins) {
-            files.0 += &stand_in_table(other.name, "home.toml");
-            files.1 = Some(file(other, before, other.name));
+            file += &stand_in_table(other.name);
         }
+        // The region before this one has a table already.
+        let is_read = |other: &usize| {
+            ![home, before].contains(other) && may_judge(home, *other, layout.regions)
+        };
+        let others = (0..layout.regions).filter(is_read).filter_map(|other| SITES.get(other));
+        file.extend(others.map(|other| reader_table(other.name)));
         fs::create_dir_all(directory.join(host).join("anchor"))?;
+        fs::write(directory.join(host).join("region.toml"), file)?;
         regions.push(Region {
             site: *site,
             home,
@@ -264,37 +224,12 @@ pub(crate) fn machines(
             disk: SimulatedDisk::default(),
             later_disks: Mutex::default(),
             clock: Arc::default(),
-            files,
-            last_policy: Arc::clone(&last_policy),
             disk_lag: AtomicU64::new(0),
             backup: Mutex::default(),
             aside: Mutex::default(),
         });
     }
     Ok(regions.into_iter().map(Arc::new).collect())
-}
-
-/// Returns the `federation.toml` of a region without others.
-pub(crate) fn first_policy(site: &Site) -> String {
-    let Site { name, jurisdiction, .. } = site;
-    format!(
-        r#"[federation]
-name       = "world"
-version    = 1
-max_rtt_ms = {MAX_RTT_MS}
-
-[[region]]
-name         = "{name}"
-jurisdiction = "{jurisdiction}"
-issuer       = "{issuer}"
-
-[[upstream]]
-name        = "global"
-audience    = ["{AUDIENCE}"]
-home_region = {{ from = "/region", map = {{ {name} = "{name}" }}, services = "refuse" }}
-"#,
-        issuer = site.issuer()
-    )
 }
 
 fn region_file(
@@ -315,8 +250,9 @@ fn region_file(
         to: named(neighbour(home, count)),
     });
     let stand_in = SITES.get(neighbour(home, count)).filter(|_| layout.stand_ins);
-    let served_under = stand_in
-        .map_or_else(String::new, |other| format!("served_under = [\"{}\"]\n", other.jurisdiction));
+    let stand_in = stand_in
+        .map(|it| format!("stand_ins    = {{ {} = \"{}\" }}\n", it.name, it.jurisdiction))
+        .unwrap_or_default();
     let on_stale = match on_stale {
         OnStale::Local => "local",
         OnStale::Refuse => "refuse",
@@ -334,7 +270,8 @@ fn region_file(
 name         = "{name}"
 jurisdiction = "{jurisdiction}"
 issuer       = "{issuer}"
-{served_under}
+max_rtt_ms   = {MAX_RTT_MS}
+{stand_in}
 [listen]
 public     = "127.0.0.1:{PUBLIC_PORT}"
 plain_http = true
@@ -358,5 +295,5 @@ software = {{ file = "none", passphrase_file = "none" }}
 [store]
 url = "{url}"
 "#
-    ) + &services(ISSUER, client, &others, borders)
+    ) + &services(ISSUER, name, client, &others, borders)
 }

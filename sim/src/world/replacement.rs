@@ -58,7 +58,6 @@ pub(super) async fn take_over(
     }
     let mut draws = SmallRng::seed_from_u64(seed);
     tokio::time::sleep(Duration::from_millis(draws.random_range(DECIDES_MS.0..DECIDES_MS.1))).await;
-    next.write_last_files()?;
     let machine = SimulatedHost::new(next, &shared.provider, &shared.wire, draws.random());
     initialise(next, &machine, None, true).await?;
     lock(&shared.replacement).at = Some(elapsed());

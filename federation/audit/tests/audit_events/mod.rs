@@ -138,7 +138,7 @@ fn operator_events() -> Vec<Event> {
     let (operator, node) = ("unix:0".to_owned(), Some("2316b439ae664495".to_owned()));
     let acted = |outcome| Event::OperatorActed {
         operator: operator.clone(),
-        action: "activate_policy",
+        action: "approve",
         target: node.clone(),
         outcome,
     };

@@ -48,7 +48,7 @@ pub(crate) fn find_crossing<'policy>(
     let region = policy.region_issuers.iter().find(|(_, known)| *known == issuer);
     let there = match region {
         Some((region, _)) => {
-            Some(*policy.region_numbers.get(region).ok_or(refusal::TRANSFER_NOT_OFFERED)?)
+            Some(*policy.region_numbers.get(region).ok_or(refusal::TRANSFER_NOT_ALLOWED)?)
         }
         None => None,
     };

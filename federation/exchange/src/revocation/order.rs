@@ -112,7 +112,7 @@ pub enum OrderError {
     NoSessions,
     #[error("the revocation of a token or a list is permanent: it cannot be blocked or lifted")]
     NotBlockable,
-    #[error("the federation has no such region: see `federation.toml`")]
+    #[error("the federation has no such region: `exequatur status` lists them")]
     UnknownRegion,
     #[error("the region has no such rule: `[[transfer]]` of the region file lists them")]
     UnknownRule,

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use exequatur_core::region::RegionId;
 use exequatur_policy::{
     region_policy::RegionPolicy,
-    trust::{ServicesHome, Upstream, UserHome},
+    trust::{ServicesHome, Upstream},
 };
 
 use super::{RevocationMode, RevocationTarget, order::upstream};
@@ -26,10 +26,7 @@ pub fn homes(policy: &RegionPolicy, named: &RevocationTarget<'_>) -> BTreeSet<Re
             ServicesHome::Refuse => BTreeSet::new(),
         }
     } else {
-        match &home.people {
-            UserHome::Fixed(region) => BTreeSet::from([region.clone()]),
-            UserHome::Claim { map, .. } => map.values().cloned().collect(),
-        }
+        home.people.regions()
     }
 }
 

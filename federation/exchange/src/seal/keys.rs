@@ -45,9 +45,7 @@ pub struct SealKeys {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SealError {
     /// There is no key for a reader.
-    #[error(
-        "there is no key to seal trailers for region {reader}: create it with `exequatur keys share`"
-    )]
+    #[error("there is no key to seal trailers for region {reader}: see `exequatur approve`")]
     KeyMissing {
         /// The reader.
         reader: RegionNumber,

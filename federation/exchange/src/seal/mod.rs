@@ -6,7 +6,6 @@
 
 mod block;
 mod digest;
-mod handover;
 mod keys;
 mod open_error;
 mod stored;
@@ -15,9 +14,5 @@ mod tests;
 
 pub use block::{BLOCK_BYTES, KeyVersion, ReaderKey, TokenName};
 pub use digest::DigestKey;
-pub use handover::{
-    Handover, KeyOffer, KeyShare, OfferContent, Point, Route, STAND_IN_PIECES_MAX, StandInHandover,
-    StandInShare,
-};
 pub use keys::{SEALED_CLAIM, SEALED_READER_BYTES, SealError, SealKeys, Versions};
 pub use open_error::UnsealError;

@@ -12,7 +12,6 @@ use exequatur_policy::{
     region_policy::RegionPolicy,
     trust::{Marker, ServicesHome, Upstream, UserHome},
 };
-use serde_json::Value;
 
 use super::check_kind;
 use crate::cause;
@@ -51,15 +50,26 @@ pub(super) fn at_home(
             return Err(refusal::SERVICE_NOT_ALLOWED.because(RefusalCause::from(text).at(members)));
         }
         (true, ServicesHome::Region(region), _) | (false, _, UserHome::Fixed(region)) => region,
-        (false, _, UserHome::Claim { from, map }) => claims
-            .at(from)
-            .and_then(Value::as_str)
-            .and_then(|value| map.get(value))
-            .ok_or_else(|| {
-                let text =
-                    format!("`{from}` is missing, or `map` in `home_region` lacks its value");
+        (false, _, UserHome::Claim { from, map, missing }) => {
+            let home = match claims.at(from) {
+                None => missing.as_ref(),
+                Some(value) => value.as_str().and_then(|value| map.get(value)),
+            };
+            home.ok_or_else(|| {
+                let text = format!(
+                    "`{from}` is missing, or no region has its value in `home_region` with the \
+                     approval of the others"
+                );
                 refusal::HOME_REGION_UNKNOWN.because(RefusalCause::from(text).at([from.as_str()]))
-            })?,
+            })?
+        }
+        (false, _, UserHome::Nowhere) => {
+            let text = format!(
+                "no region has users of `{}` with the approval of the others",
+                upstream.name
+            );
+            return Err(refusal::HOME_REGION_UNKNOWN.because(text));
+        }
     };
     if *home == policy.region {
         let unmet = cause::for_required_claims(upstream, claims.members());

@@ -19,11 +19,9 @@ use exequatur_policy::client::ClientId;
 use exequatur_verify::jose::Algorithm;
 use serde_json::{Value, json};
 
-use super::{
-    sealed::numbered_federation,
-    world::{
-        ISSUER, NOW, ORDERS, REGION, US_ISSUER, World, ada, public_key, seal_keys, signed_by, with,
-    },
+use super::world::{
+    FEDERATION, ISSUER, NOW, ORDERS, REGION, US_ISSUER, World, ada, public_key, seal_keys,
+    signed_by, with,
 };
 
 const WALLET: &str = r#"
@@ -37,7 +35,7 @@ upstream_ids = ["gateway"]
 const FAILED: &str = "client_authentication_failed";
 
 fn world() -> World {
-    let mut world = World::from_files(&format!("{REGION}\n{WALLET}"), &numbered_federation());
+    let mut world = World::from_files(&format!("{REGION}\n{WALLET}"), FEDERATION);
     let wallet = world.policy.clients.get_mut(&ClientId::new("wallet")).unwrap();
     wallet.refresh_for = Some(Ttl::from_seconds(8 * 3_600));
     world

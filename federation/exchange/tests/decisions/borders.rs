@@ -33,10 +33,9 @@ use serde_json::{Map, Value, json};
 
 use super::{
     ledger::{self, region, revoke},
-    sealed::numbered_federation,
     world::{
-        GLOBAL, ISSUER, REGION, TestRequest, US_ISSUER, World, ada, batch, jwks, read, seal_keys,
-        signed_as_issued, signed_by, with,
+        FEDERATION, GLOBAL, ISSUER, REGION, TestRequest, US_ISSUER, World, ada, batch, jwks, read,
+        seal_keys, signed_as_issued, signed_by, with,
     },
 };
 
@@ -73,6 +72,8 @@ url = "sqlite:region.db"
 name   = "global"
 preset = "keycloak"
 issuer = "https://login.example.com/realms/global"
+audience    = ["https://exequatur.example", "gateway"]
+home_region = { from = "/home_region", values = ["us"], services = "here" }
 acr    = { order = ["urn:example:pwd", "urn:example:mfa"] }
 
 [[import]]
@@ -119,7 +120,7 @@ impl Regions {
 
     fn with(transfer: &str, us: &str) -> Self {
         let eu = home(transfer);
-        let federation = numbered_federation();
+        let federation = FEDERATION.to_owned();
         let mut ledger = ledger::World::new(3, 1);
         ledger.activate(1, ISSUER, KeyPurpose::BorderGrant);
         let [mut eu, mut us] =
@@ -188,9 +189,7 @@ impl Regions {
 
 /// Returns the file of `eu-central` with a transfer rule that its gateway may use.
 pub(super) fn home(transfer: &str) -> String {
-    let id = "id           = \"gateway-eu\"\n";
-    let transfers = "transfers    = [\"eu-us-support\"]\n";
-    REGION.replacen(id, &format!("{id}{transfers}"), 1) + transfer
+    format!("{REGION}{transfer}")
 }
 
 /// Updates a region's view of the ledger.
@@ -381,7 +380,7 @@ fn suspending_a_rule_stops_transfers_and_revokes_its_tokens() {
 fn a_subject_can_be_revoked_after_its_transfer_rule_is_removed() {
     let mut regions = Regions::new();
     let token = regions.token();
-    let policy = World::from_files(REGION, &numbered_federation()).policy;
+    let policy = World::from_files(REGION, FEDERATION).policy;
     let party = RevokedParty { upstream: "global", tenant: None, value: "ada", service: false };
     let (named, mode) = (RevocationTarget::Subject(party), RevocationMode::Cutoff);
     for made in order(&policy, &seal_keys(&policy), named, mode, regions.eu.now).unwrap() {

@@ -100,12 +100,9 @@ fn cached_token_is_rechecked_against_current_policy() {
     let strict =
         World::edited("preset = \"keycloak\"", "preset = \"keycloak\"\nlifetime_max = \"10m\"");
     assert_eq!(both(&strict, &token), "subject_token_lifetime");
-    let federation = super::world::FEDERATION.replace("eu = \"eu-central\"", "eu = \"us-east\"");
-    let moved = World::from_files(super::world::REGION, &federation);
-    assert_eq!(both(&moved, &token), "home_region_elsewhere");
-    let federation = super::world::FEDERATION
-        .replace("\"https://exequatur.example\", \"gateway\"", "\"another\"");
-    let other = World::from_files(super::world::REGION, &federation);
+    let moved = World::edited("values = [\"eu\"]", "values = [\"uk\"]");
+    assert_eq!(both(&moved, &token), "home_region_unknown");
+    let other = World::edited("\"https://exequatur.example\", \"gateway\"", "\"another\"");
     assert_eq!(both(&other, &token), "subject_token_audience");
 }
 

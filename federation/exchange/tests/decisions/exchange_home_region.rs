@@ -14,7 +14,7 @@ fn foreign_user_is_redirected_to_the_home_issuer() {
 }
 
 #[test]
-fn federation_file_sets_the_home_of_services() {
+fn region_file_sets_the_home_of_services() {
     let here = World::new();
     assert_eq!(here.ask(&batch()).refusal(), "");
     let partner = with(
@@ -26,8 +26,8 @@ fn federation_file_sets_the_home_of_services() {
     );
     let refusal = here.ask(&partner).decide().unwrap_err();
     assert_eq!(refusal.hint, Some(Hint::HomeIssuer(US_ISSUER.to_owned())));
-    let federation = FEDERATION.replacen("services = \"here\"", "services = \"refuse\"", 1);
-    let refusing = World::from_files(REGION, &federation);
+    let region = REGION.replacen("services = \"here\"", "services = \"refuse\"", 1);
+    let refusing = World::from_files(&region, FEDERATION);
     assert_eq!(refusing.ask(&batch()).refusal(), "service_not_allowed");
     assert_eq!(refusing.ask(&ada()).refusal(), "");
 }
@@ -42,4 +42,17 @@ fn services_and_people_have_separate_namespaces() {
     assert_eq!(person["sub"].as_str().unwrap().len(), 43);
     let named = with(&ada(), &json!({"preferred_username": "service-account-batch"}));
     assert_eq!(world.ask(&named).payload()["sub"], world.ask(&ada()).payload()["sub"]);
+}
+
+#[test]
+fn only_a_missing_claim_falls_to_the_region_that_takes_such_users() {
+    let world = World::edited("values = [\"eu\"]", "values = [\"eu\"], missing = \"here\"");
+    let refusal =
+        |world: &World, value| world.ask(&with(&ada(), &json!({ "home_region": value }))).refusal();
+    assert_eq!(refusal(&World::new(), json!(null)), "home_region_unknown");
+    assert_eq!(refusal(&world, json!(null)), "");
+    assert_eq!(refusal(&world, json!("us")), "home_region_elsewhere");
+    for unknown in [json!("moon"), json!(""), json!(["eu"])] {
+        assert_eq!(refusal(&world, unknown), "home_region_unknown");
+    }
 }

@@ -16,8 +16,11 @@ use serde_json::{Value, json};
 use super::{
     borders::{US, person, show},
     ledger,
-    sealed::{numbered, numbered_federation},
-    world::{BANK, ISSUER, NOW, World, ada, jwks, seal_keys, signed_as_issued, signed_by, with},
+    sealed::numbered,
+    world::{
+        BANK, FEDERATION, ISSUER, NOW, World, ada, jwks, seal_keys, signed_as_issued, signed_by,
+        with,
+    },
 };
 
 fn answer(world: &World, caller: &str, token: Option<&RegionalToken>) -> Introspection {
@@ -154,7 +157,7 @@ introspect_as = ["tickets"]
 #[test]
 fn a_token_of_another_region_has_the_scopes_that_the_import_rule_accepts() {
     let (mut home, mut abroad) =
-        (numbered(), World::from_files(&format!("{US}{ORDERS_ABROAD}"), &numbered_federation()));
+        (numbered(), World::from_files(&format!("{US}{ORDERS_ABROAD}"), FEDERATION));
     let mut ledger = ledger::World::new(3, 1);
     ledger.activate(1, ISSUER, KeyPurpose::AccessToken);
     for (number, world) in (1..).zip([&mut home, &mut abroad]) {
@@ -180,7 +183,7 @@ fn a_token_of_another_region_has_the_scopes_that_the_import_rule_accepts() {
 
 #[test]
 fn a_token_with_an_unknown_key_is_invalid_unless_the_key_may_be_new() {
-    let world = World::from_files(&format!("{US}{ORDERS_ABROAD}"), &numbered_federation());
+    let world = World::from_files(&format!("{US}{ORDERS_ABROAD}"), FEDERATION);
     let ledger = ledger::World::new(3, 1);
     let found = |issued: u64| {
         let claims = json!({"iss": ISSUER, "iat": issued, "exp": issued + 3_600});

@@ -18,8 +18,10 @@ use serde_json::{Value, json};
 
 use super::{
     ledger::region,
-    sealed::numbered_federation,
-    world::{GLOBAL, NOW, PARTNER, REGION, World, ada, batch, jwks, seal_keys, signed_by, with},
+    world::{
+        FEDERATION, GLOBAL, NOW, PARTNER, REGION, World, ada, batch, jwks, seal_keys, signed_by,
+        with,
+    },
 };
 
 const EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
@@ -36,7 +38,7 @@ fn world_with(keys: &str) -> World {
     let region = REGION.replacen(preset, &takes, 1);
     let named = "introspect_as = [\"orders-api\"]\n";
     let region = region.replacen(named, &format!("{named}introspect_in = [\"us-east\"]\n"), 1);
-    World::from_files(&region, &numbered_federation())
+    World::from_files(&region, FEDERATION)
 }
 
 fn logout() -> Value {
@@ -283,7 +285,7 @@ fn signed_invalid_logout_token_reports_its_fault() {
         assert_eq!(refused, ("logout_token_unacceptable", Some(fault)), "{change}");
         assert!(fault.is_refused());
     }
-    let silent = World::from_files(REGION, &numbered_federation());
+    let silent = World::from_files(REGION, FEDERATION);
     let refused = refused(&silent, GLOBAL, &typ, &logout());
     assert_eq!(refused, ("logout_token_unacceptable", Some(LogoutFault::Audience)), "no audience");
 }

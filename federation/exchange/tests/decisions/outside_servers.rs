@@ -35,9 +35,7 @@ owner       = "privacy-office"
 
 /// Returns a region whose gateway may get these assertions.
 fn world() -> World {
-    let id = "id           = \"gateway-eu\"\n";
-    let region = REGION.replacen(id, &format!("{id}transfers    = [\"payroll\"]\n"), 1);
-    World::from_files(&(region + TRANSFER), FEDERATION)
+    World::from_files(&format!("{REGION}{TRANSFER}"), FEDERATION)
 }
 
 fn asked<'w>(world: &'w World, claims: &Value) -> TestRequest<'w> {

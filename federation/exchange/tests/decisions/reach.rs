@@ -14,8 +14,8 @@ use exequatur_verify::status_list::ListId;
 use serde_json::{Value, json};
 
 use super::{
-    sealed::{numbered, numbered_federation},
-    world::{NOW, REGION, World, ada, seal_keys, with},
+    sealed::numbered,
+    world::{FEDERATION, NOW, REGION, World, ada, seal_keys, with},
 };
 
 fn party(upstream: &'static str, service: bool) -> RevokedParty<'static> {
@@ -41,9 +41,11 @@ fn agreed(
 #[test]
 fn possible_homes_are_those_that_the_federation_names() {
     let here = numbered();
-    let elsewhere =
-        numbered_federation().replacen("fixed = \"eu-central\"", "fixed = \"us-east\"", 1);
-    let partner_abroad = World::from_files(REGION, &elsewhere);
+    let mut elsewhere: Value = serde_json::from_str(FEDERATION).unwrap();
+    elsewhere["regions"]["us-east"]["profile"]["users"]["https://id.partner.example"] =
+        "all".into();
+    let none_here = REGION.replacen("{ services = \"us-east\" }", "{ values = [] }", 1);
+    let partner_abroad = World::from_files(&none_here, &elsewhere.to_string());
     let staff = RevokedParty { tenant: Some("one"), ..party("staff", false) };
     let (eu, us, all) = (["eu-central"], ["us-east"], ["eu-central", "us-east"]);
     let of = |upstream, service| RevocationTarget::Subject(party(upstream, service));
@@ -72,7 +74,7 @@ fn timed() -> World {
     let preset = "preset = \"keycloak\"\n";
     let required =
         format!("{preset}required_claims = [{{ at = \"/auth_time\", present = true }}]\n");
-    World::from_files(&REGION.replacen(preset, &required, 1), &numbered_federation())
+    World::from_files(&REGION.replacen(preset, &required, 1), FEDERATION)
 }
 
 /// The provider renews the token of an old login. The result must match that of an exchange.
@@ -117,7 +119,7 @@ fn only_subjects_may_return_and_only_after_a_cutoff() {
 fn session_revocation_needs_a_provider_with_sessions() {
     let profile = "algorithms = [\"EdDSA\"]\n\n[[upstream]]\nname       = \"staff\"";
     let without = profile.replacen("\n\n", "\nprofile = { session = [] }\n\n", 1);
-    let world = World::from_files(&REGION.replacen(profile, &without, 1), &numbered_federation());
+    let world = World::from_files(&REGION.replacen(profile, &without, 1), FEDERATION);
     let made = |upstream| {
         let (session, keys) = (party(upstream, false), seal_keys(&world.policy));
         let named = RevocationTarget::Session(session);

@@ -26,10 +26,9 @@ use serde_json::{Map, Value, json};
 
 use super::{
     bound::key,
-    sealed::numbered_federation,
     world::{
-        BANK, NOW, ORDERS, REGION, TestRequest, US_ISSUER, World, ada, batch, exchanged, seal_keys,
-        with,
+        BANK, FEDERATION, NOW, ORDERS, REGION, TestRequest, US_ISSUER, World, ada, batch,
+        exchanged, seal_keys, with,
     },
 };
 
@@ -52,7 +51,7 @@ fn world() -> World {
 }
 
 fn world_of(region: &str) -> World {
-    let mut world = World::from_files(&format!("{region}\n{KEEPER}"), &numbered_federation());
+    let mut world = World::from_files(&format!("{region}\n{KEEPER}"), FEDERATION);
     let keeper = world.policy.clients.get_mut(&ClientId::new("keeper")).unwrap();
     keeper.refresh_for = Some(Ttl::from_seconds(8 * 3_600));
     world

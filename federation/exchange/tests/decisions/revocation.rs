@@ -10,8 +10,7 @@ use serde_json::json;
 
 use super::{
     ledger::region,
-    sealed::numbered_federation,
-    world::{ISSUER, NOW, REGION, US_ISSUER, World, ada, signed, signed_by, with},
+    world::{FEDERATION, ISSUER, NOW, REGION, US_ISSUER, World, ada, signed, signed_by, with},
 };
 
 fn decided(world: &World, caller: &str, token: Option<&RegionalToken>) -> RevokeDecision {
@@ -88,7 +87,7 @@ fn revoking_a_global_token_is_refused() {
 
 #[test]
 fn foreign_and_unknown_opaque_tokens_are_distinguished() {
-    let world = World::from_files(REGION, &numbered_federation());
+    let world = World::from_files(REGION, FEDERATION);
     let origin = |issuing, home| OpaqueOrigin { region: region(issuing), home: region(home) };
     let elsewhere = Some(NotRevocableError::Elsewhere);
     for (issuer, expected) in [

@@ -30,21 +30,11 @@ fn region(number: u16) -> RegionNumber {
     RegionNumber::new(number).unwrap()
 }
 
-/// Returns a federation in which `eu-central` has the number 1 and `us-east` 2.
-pub(crate) fn numbered_federation() -> String {
-    let number = |text: &str, name: &str, number: u16| {
-        let line = format!("name         = \"{name}\"\n");
-        assert_eq!(text.matches(&line).count(), 1);
-        text.replace(&line, &format!("{line}number       = {number}\n"))
-    };
-    number(&number(FEDERATION, "eu-central", 1), "us-east", 2)
-}
-
 /// Returns a region of this federation whose tokens for orders may be introspected in `us-east`.
 pub(crate) fn numbered() -> World {
     let named = "introspect_as = [\"orders-api\"]\n";
     let region = REGION.replacen(named, &format!("{named}introspect_in = [\"us-east\"]\n"), 1);
-    World::from_files(&region, &numbered_federation())
+    World::from_files(&region, FEDERATION)
 }
 
 /// Returns the claims of Ada's token, with a session.
@@ -275,17 +265,18 @@ fn a_token_whose_trailer_does_not_open_is_not_active() {
 #[test]
 fn maximum_readers_leave_room_for_claims() {
     let issued = |readers: &[&str]| {
-        let mut federation = numbered_federation();
+        let mut federation: Value = serde_json::from_str(FEDERATION).unwrap();
         for (number, name) in (3..).zip(["ap-southeast", "sa-east", "ap-northeast"]) {
-            federation.push_str(&format!(
-                "\n[[region]]\nname = \"{name}\"\nnumber = {number}\njurisdiction = \"XX\"\nissuer = \
-                 \"https://{name}.id.example\"\n"
-            ));
+            let mut region = federation["regions"]["us-east"].clone();
+            region["number"] = number.into();
+            region["profile"]["issuer"] = format!("https://{name}.id.example").into();
+            region["profile"]["users"] = serde_json::json!({});
+            federation["regions"][name] = region;
         }
         let named = "introspect_as = [\"orders-api\"]\n";
         let readers = readers.iter().map(|reader| format!("\"{reader}\"")).collect::<Vec<_>>();
         let text = format!("{named}introspect_in = [{}]\n", readers.join(", "));
-        let world = World::from_files(&REGION.replacen(named, &text, 1), &federation);
+        let world = World::from_files(&REGION.replacen(named, &text, 1), &federation.to_string());
         let ask = world.ask(&in_session("s-1"));
         let authorization = ask.decide();
         let authorization = authorization.unwrap_or_else(|r| panic!("{readers:?}: {r:?}"));

@@ -24,18 +24,11 @@ use serde_json::{Value, json};
 use super::{
     borders::{TRANSFER, US, home, payload, person, refused, show},
     ledger::{self, region},
-    sealed::numbered_federation,
     world::{ISSUER, US_ISSUER, World, seal_keys, signed_as_issued, signed_by, with},
 };
 
 const AP_ISSUER: &str = "https://ap-southeast.id.example";
-const AP_REGION: &str = r#"
-[[region]]
-name         = "ap-southeast"
-number       = 3
-jurisdiction = "SG"
-issuer       = "https://ap-southeast.id.example"
-"#;
+const FEDERATION: &str = include_str!("../../../../region-configs/federation.json");
 /// The rule by which the users of `us-east` go to `ap-southeast`.
 const US_TO_AP: &str = r#"
 [[transfer]]
@@ -60,19 +53,16 @@ struct Regions {
 impl Regions {
     /// Creates the regions. `eu-central` has one transfer rule, which leads to `destination`.
     fn new(destination: &str) -> Self {
-        let federation = numbered_federation() + AP_REGION;
         let mut ledger = ledger::World::new(3, 1);
         ledger.activate(1, ISSUER, KeyPurpose::BorderGrant);
-        let client = "id        = \"support\"\n";
-        let us = US.replacen(client, &format!("{client}transfers = [\"us-ap\"]\n"), 1).replacen(
-            "[\"jwt-bearer\"]",
-            "[\"jwt-bearer\", \"token-exchange\"]",
-            1,
-        );
-        let ap = US.replace("us-east", "ap-southeast").replace("\"US\"", "\"SG\"");
+        let us = US.replacen("[\"jwt-bearer\"]", "[\"jwt-bearer\", \"token-exchange\"]", 1);
+        let ap = US
+            .replace("us-east", "ap-southeast")
+            .replace("\"US\"", "\"SG\"")
+            .replace("[\"us\"]", "[\"apac\"]");
         let eu = home(&TRANSFER.replace("us-east", destination));
         let [eu, us, ap] = [(1, eu), (2, us + US_TO_AP), (3, ap)].map(|(number, file)| {
-            let mut world = World::from_files(&file, &federation);
+            let mut world = World::from_files(&file, FEDERATION);
             show(&ledger, number, &mut world);
             world.now = UnixTime::from_seconds(ledger::NOW);
             world

@@ -57,7 +57,7 @@ pub(crate) const BANK: &str = "https://api.eu.example/bank";
 /// The position of the ledger.
 pub(crate) const POSITION: LedgerPosition = LedgerPosition { epoch: 2, index: 77 };
 
-pub(crate) const FEDERATION: &str = include_str!("federation.toml");
+pub(crate) const FEDERATION: &str = include_str!("federation.json");
 pub(crate) const REGION: &str = include_str!("region.toml");
 
 pub(crate) struct World {

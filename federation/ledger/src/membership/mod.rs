@@ -21,8 +21,8 @@ pub use judgement::{
 };
 pub use loss::{Loss, Losses};
 pub use new_region::{
-    Applicant, HostFederation, NewRegion, RegionInvitation, RegionInvite, RegionInviteError,
-    RegionRequest, RegionRequestError, fingerprint,
+    Applicant, HostFederation, JoinAnswer, NewRegion, RegionInvitation, RegionInvite,
+    RegionInviteError, RegionRequest, RegionRequestError, fingerprint,
 };
 pub use node::{Build, ClusterId, LEVELS, LevelRange, NodeId};
 pub use recovery::{

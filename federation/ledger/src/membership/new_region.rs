@@ -1,5 +1,6 @@
 //! The documents by which a region joins a federation: the invite of a region that belongs to it,
-//! and the request of the new one. Operators carry both by hand, and neither contains a secret.
+//! and the request of the new one. An operator carries the invite, and the new region sends its request
+//! to the peer port of the other one.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +24,7 @@ const FINGERPRINT_DIGITS: usize = 32;
 /// The number of digits between two hyphens of a fingerprint.
 const GROUP_DIGITS: usize = 4;
 
-/// A region that joins a federation, as `federation.toml` describes it.
+/// A region that joins a federation, as its invite describes it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewRegion {
     /// The name of the region.
@@ -49,7 +50,7 @@ pub struct RegionInvitation {
     pub approval: Signature,
     /// The identity key of the region that invites.
     pub identity: IdentityKey,
-    /// The text of `federation.toml`, which has the invited region without its identity key.
+    /// The federation document at the time of the invite.
     pub federation: String,
     /// The providers and claim rules in the region file of the region that invites.
     pub rules: String,
@@ -79,7 +80,9 @@ pub struct Applicant {
     pub expires_at: UnixTime,
     /// The identity key of the region.
     pub identity: IdentityKey,
-    /// The first node of the region, and the ledger and the policy that it has pinned.
+    /// The region's entry for the federation document, as JSON.
+    pub description: String,
+    /// The first node of the region, and the ledger that it has pinned.
     pub node: Registration,
 }
 
@@ -92,7 +95,25 @@ pub struct RegionRequest {
     pub signature: Signature,
 }
 
-framed!(RegionInvite, RegionRequest);
+/// The answer to a region's request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum JoinAnswer {
+    /// The request waits for approvals.
+    Pending,
+    /// The region belongs to the federation.
+    Admitted {
+        /// The federation document in force.
+        document: String,
+        /// The nodes of the federation with their addresses.
+        nodes: Vec<Registration>,
+    },
+    /// The request cannot be approved, for this reason.
+    Refused(String),
+    /// The node cannot answer now, for this reason.
+    Unavailable(String),
+}
+
+framed!(RegionInvite, RegionRequest, JoinAnswer);
 
 /// The reason why a region's invite is not accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -112,7 +133,7 @@ pub enum RegionInviteError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
 pub enum RegionRequestError {
-    #[error("the request was changed after its region had signed it: copy the file again")]
+    #[error("the request was changed after its region had signed it")]
     Changed,
     #[error(
         "no region of this federation has invited `{region}` as the request describes it: write an \
@@ -130,13 +151,12 @@ pub enum RegionRequestError {
     NoAddress { region: String },
     #[error(
         "`{region}` has the address {address}, which belongs to node {node}: set `cluster.address` \
-         in its region file, run `exequatur init` there, and copy the new request"
+         in its region file, and run `exequatur init --invite FILE` again"
     )]
     Address { region: String, address: String, node: NodeId },
     #[error(
         "the invite of `{region}` expired {seconds} s ago. Write another invite with `exequatur \
-         region invite`. In `{region}`, remove federation.toml, and run `exequatur config new \
-         --invite FILE` and `exequatur init` again"
+         region invite`. Then run `exequatur init --invite FILE` in `{region}` again"
     )]
     Expired { region: String, seconds: u64 },
 }
@@ -213,10 +233,9 @@ impl Applicant {
 }
 
 impl RegionRequest {
-    /// Checks whether the request is unchanged, fits the federation and, last, has not expired. The
-    /// names in it are compared with `federation.toml` when the region is added there.
+    /// Checks whether the request is unchanged, fits the federation and, last, has not expired.
     pub fn check(&self, host: &HostFederation<'_>) -> Result<(), RegionRequestError> {
-        let Applicant { region, approval, expires_at, identity, node: registration } =
+        let Applicant { region, approval, expires_at, identity, node: registration, .. } =
             &self.applicant;
         let RegisteredNode { ticket, address, .. } = &registration.node;
         let is_signed = identity.verify(&self.applicant.signing_bytes(), &self.signature)
@@ -334,6 +353,7 @@ mod tests {
             approval: approval(&host, &new_region(2)),
             expires_at: END,
             identity: region.identity(),
+            description: String::new(),
             node,
         };
         let right = request(&region, applicant.clone());

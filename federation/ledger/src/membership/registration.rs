@@ -32,7 +32,7 @@ pub struct RegisteredNode {
     pub genesis: Digest,
     /// The host and port for other nodes. Empty if the node accepts no connections.
     pub address: String,
-    /// The digest of the policy in the node's `federation.toml`.
+    /// The digest of the federation document that the node applies. The region's database has it.
     pub policy: Digest,
     /// The time of the signature. Of two registrations of a node, the later one is valid.
     pub registered_at: UnixTime,
@@ -129,8 +129,6 @@ pub struct Arrival<'a> {
     pub has_peers: bool,
     /// True if the operator says that all other machines of the region are permanently lost.
     pub others_lost: bool,
-    /// The digest of the policy in this machine's `federation.toml`.
-    pub policy: Digest,
 }
 
 /// What a new machine does.
@@ -177,9 +175,8 @@ pub enum PlacementError {
     )]
     NoPeerPort { nodes: usize },
     #[error(
-        "federation.toml has other regions, and this machine knows no node of them: put the invite \
-         `REGION.invite` next to the region file, and run the command again. `exequatur region \
-         invite` writes one in a region of the federation"
+        "the region belongs to a federation, and this machine knows no node of it: let another region \
+         run `exequatur region invite`, and run `exequatur init --invite FILE` here"
     )]
     NotInvited,
     #[error(
@@ -199,11 +196,6 @@ pub enum PlacementError {
          it, and run the command again"
     )]
     NoAddress { node: NodeId },
-    #[error(
-        "federation.toml has another policy than on node {node}: copy `policy.toml` from the \
-         `cluster.directory` of that node in its place, and run the command again"
-    )]
-    OtherPolicy { node: NodeId },
 }
 
 fn at(address: &str) -> String {
@@ -250,9 +242,16 @@ impl Arrival<'_> {
             _ if self.in_use => Err(PlacementError::InUse),
             Some(_) if !self.has_peers => Err(PlacementError::NoPeerPort { nodes: others.len() }),
             Some(latest) => Ok(Place::Joins(self.home(latest, others))),
-            None if self.identities.len() > 1 => Err(PlacementError::NotInvited),
+            None if self.identities.len() > 1 || self.has_other_regions() => {
+                Err(PlacementError::NotInvited)
+            }
             None => Ok(Place::Founds),
         }
+    }
+
+    /// Returns whether the database has nodes of other regions, even if their signatures cannot be checked.
+    fn has_other_regions(&self) -> bool {
+        self.registrations.iter().any(|known| known.node.region() != self.region)
     }
 
     /// Joins the other machines of the region.
@@ -266,11 +265,8 @@ impl Arrival<'_> {
         if !self.in_use {
             return Err(PlacementError::NotRunning { node, address: first.address.clone() });
         }
-        let reachable = || nodes.iter().filter(|node| !node.address.is_empty());
-        if reachable().next().is_none() {
+        if nodes.iter().all(|node| node.address.is_empty()) {
             Err(PlacementError::NoAddress { node })
-        } else if reachable().all(|node| node.policy != self.policy) {
-            Err(PlacementError::OtherPolicy { node })
         } else {
             Ok(Place::Joins(self.home(first, &[nodes, others].concat())))
         }
@@ -363,8 +359,6 @@ pub(super) mod testing {
 
 #[cfg(test)]
 mod tests {
-    use exequatur_core::fixed::FixedBytes;
-
     use super::{testing::Region, *};
 
     type Identities = BTreeMap<RegionNumber, IdentityKey>;
@@ -387,7 +381,6 @@ mod tests {
             in_use: true,
             has_peers: true,
             others_lost: false,
-            policy: FixedBytes([4; 32]),
         }
     }
 
@@ -441,8 +434,6 @@ mod tests {
         let strange = Arrival { identities: &theirs, ..stopped };
         assert_eq!(place(strange), Err(PlacementError::OtherIdentity { node }));
         assert_eq!(place(Arrival { others_lost: true, ..strange }), founds);
-        let policy = Arrival { policy: FixedBytes([9; 32]), ..lone };
-        assert_eq!(place(policy), Err(PlacementError::OtherPolicy { node }));
     }
 
     #[test]

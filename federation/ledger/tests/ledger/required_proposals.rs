@@ -6,9 +6,9 @@ use exequatur_core::{
     time::Ttl,
 };
 use exequatur_ledger::{
-    ActivateConfig, AnnounceConfig, Bearer, COSIGNATURES_MAX, Command, ConfigScope, Drift,
-    HeadToCosign, KeyPurpose, KeyState, Ledger, LedgerKey, LogName, Outcome, OwnKey, OwnState,
-    PolicyVersion, RevokeKey, StagedPolicy,
+    AnnounceConfig, Bearer, COSIGNATURES_MAX, Command, ConfigScope, Drift, HeadToCosign,
+    KeyPurpose, KeyState, Ledger, LedgerKey, LogName, Outcome, OwnKey, OwnState, PolicyVersion,
+    RevokeKey,
     rotation::{PUBLISHED_AFTER_REVOCATION, PUBLISHED_BEFORE},
 };
 
@@ -37,12 +37,12 @@ fn due_with(
     configuration: Option<Digest>,
 ) -> Vec<Command> {
     let bearer = Bearer { region: region(number), node: node(number, 0) };
-    let (policy, overlap, now) = (None, OVERLAP, at(NOW));
+    let (overlap, now) = (OVERLAP, at(NOW));
     let rotate_every = ROTATE_EVERY;
     // Each digest is that of another revision.
     let revision = |digest: Digest| PolicyVersion { digest, version: digest.0[0].into() };
     let configuration = configuration.map(revision);
-    world.ledger.due(&OwnState { bearer, keys, rotate_every, overlap, configuration, policy, now })
+    world.ledger.due(&OwnState { bearer, keys, rotate_every, overlap, configuration, now })
 }
 
 fn due(world: &World, number: u16, configuration: Option<Digest>) -> Vec<Command> {
@@ -143,36 +143,6 @@ fn only_a_later_revision_is_announced() {
     assert_eq!(outcome, Outcome::Applied);
     assert_eq!(own(&world).digest, digest(9));
     assert_eq!(due(&world, 1, Some(digest(5))), [], "a machine that is behind");
-}
-
-#[test]
-fn the_only_node_of_a_ledger_activates_its_next_policy() {
-    let wants = |world: &World, version: u64| {
-        let regions = List::new(entries(1)).unwrap();
-        world.ledger.due(&OwnState {
-            bearer: Bearer { region: region(1), node: node(1, 0) },
-            keys: &[],
-            rotate_every: ROTATE_EVERY,
-            overlap: OVERLAP,
-            configuration: None,
-            policy: Some(&StagedPolicy { policy: policy(version), regions }),
-            now: at(NOW),
-        })
-    };
-    let activate = Command::ActivateConfig(ActivateConfig { policy: policy(2) });
-    for nodes in [1, 2] {
-        let mut world = World::new(1, nodes);
-        let [stage] = &wants(&world, 2)[..] else { panic!("{:?}", wants(&world, 2)) };
-        assert_eq!(world.propose(1, stage.clone()), Outcome::Applied);
-        if nodes == 2 {
-            assert_eq!(wants(&world, 2), [], "the other node may not have the file yet");
-            continue;
-        }
-        assert_eq!(wants(&world, 2), std::slice::from_ref(&activate));
-        assert!(!wants(&world, 1).contains(&activate), "the file has the policy in force again");
-        assert_eq!(world.propose(1, activate.clone()), Outcome::Applied);
-        assert_eq!(wants(&world, 2), []);
-    }
 }
 
 fn activated(world: &mut World, name: &str, purpose: KeyPurpose) -> OwnKey {

@@ -12,14 +12,12 @@ use crate::{
         ActorMode, BoundSubject, CertificateName, Client, ClientAuth, ClientKeys, Grant,
         KnownCertificate, UpstreamIds,
     },
-    config::{
-        Admin, CompiledConfig, FederationRegion, KeyLocation, UpstreamFetch, UpstreamIntrospection,
-    },
+    config::{Admin, CompiledConfig, KeyLocation, UpstreamFetch, UpstreamIntrospection},
     freshness::{Bounds, OnStale},
     operator::Role,
     region_policy::{RegionPolicy, Resource, TokenForm},
     residency::{ClaimAction, ClaimRule, Coarsening, TransferRule},
-    trust::{AssertionRules, Marker, ScopeRule, Upstream, UserHome},
+    trust::{AssertionRules, Marker, ScopeRule, Upstream},
 };
 
 /// Returns the requests that conditions restrict. A sentence contains a digest of the policy's
@@ -63,10 +61,13 @@ pub(crate) fn node_permits(compiled: &CompiledConfig) -> BTreeSet<Permit> {
             ));
         }
     }
-    for (name, FederationRegion { identity, ca, .. }) in &compiled.federation.regions {
-        let mut say = |text: String| sentences.push((Topic::Border, text));
-        identity.iter().for_each(|key| say(format!("the holder of the key {key} acts as {name}")));
-        ca.iter().for_each(|ca| say(format!("the CAs in {ca:?} certify nodes of {name}")));
+    if let Some(ca) = &compiled.description.roles.ca {
+        let text = format!("the CAs {} certify nodes of this region", short_digest(ca.as_bytes()));
+        sentences.push((Topic::Border, text));
+    }
+    for (provider, users) in &compiled.description.profile.users {
+        sentences
+            .push((Topic::Provider, format!("this region serves {}", users.describe(provider))));
     }
     if let Some(Admin { client_ca, roles, .. }) = &compiled.settings.admin {
         for (uri, role) in roles.iter() {
@@ -78,10 +79,8 @@ pub(crate) fn node_permits(compiled: &CompiledConfig) -> BTreeSet<Permit> {
             sentences.push((Topic::Operator, text));
         }
     }
-    for copy in &compiled.stand_ins {
-        for Permit { about, text } in permits(copy) {
-            sentences.push((about, format!("as stand-in for {}: {text}", copy.region)));
-        }
+    for home in compiled.homes.keys() {
+        sentences.push((Topic::Border, format!("this region may stand in for {home}")));
     }
     sentences.into_iter().map(|(about, text)| Permit { about, text }).collect()
 }
@@ -89,16 +88,8 @@ pub(crate) fn node_permits(compiled: &CompiledConfig) -> BTreeSet<Permit> {
 /// Returns what a policy permits. This does not include request rates.
 pub(crate) fn permits(policy: &RegionPolicy) -> BTreeSet<Permit> {
     let mut sentences = Vec::new();
-    for (region, jurisdiction) in &policy.region_jurisdictions {
-        let text = format!("{region} ({jurisdiction}) is a region of the federation");
-        sentences.push((Topic::Border, text));
-    }
-    for jurisdiction in &policy.served_under {
-        let text = format!("regions under the jurisdiction {jurisdiction} may be stand-ins");
-        sentences.push((Topic::Border, text));
-    }
-    for issuer in &policy.stand_in_issuers {
-        let text = format!("{issuer} may serve the users of {}", policy.region);
+    for region in &policy.stand_ins {
+        let text = format!("{region} may serve the users of {}", policy.region);
         sentences.push((Topic::Border, text + ", and keeps records of them"));
     }
     for rule in policy.transfers.values() {
@@ -162,15 +153,6 @@ fn provider(policy: &RegionPolicy, upstream: &Upstream, sentences: &mut Vec<(Top
         ScopeRule::FromToken(map) => {
             for (theirs, ours) in map {
                 ours.iter().for_each(|our| say(format!("`{theirs}` of {issuer} gives `{our}`")));
-            }
-        }
-    }
-    match &upstream.home.people {
-        UserHome::Fixed(region) => say(format!("{region} serves all users of {issuer}")),
-        UserHome::Claim { from, map } => {
-            for (value, region) in map {
-                let from = from.as_str();
-                say(format!("{region} serves the users of {issuer} whose `{from}` is {value:?}"));
             }
         }
     }

@@ -1,14 +1,15 @@
 use super::*;
 use crate::config::{SourceFile, compile};
 
-const FEDERATION: &str = include_str!("../../../../region-configs/federation.toml");
 const REGION: &str = include_str!("../../../../region-configs/eu-central.toml");
 const JWKS: &str = include_str!("../../../../region-configs/clients/orders-api.jwks");
 
 fn permits_of(region: &str) -> BTreeSet<Permit> {
     let source = |text: &str| SourceFile { name: "x.toml".to_owned(), text: text.to_owned() };
     let read = |_: &str| Ok(JWKS.as_bytes().to_vec());
-    permits(&compile(&source(region), &source(FEDERATION), &read).unwrap().policy)
+    permits(
+        &compile(&source(region), Some(&crate::config::tests::federation()), &read).unwrap().policy,
+    )
 }
 
 #[test]
@@ -47,7 +48,7 @@ fn a_changed_rule_changes_the_permissions() {
 
 #[test]
 fn conditions_are_listed_in_permissions() {
-    let issuer = "issuer = \"https://login.example.com/realms/global\"";
+    let issuer = "issuer      = \"https://login.example.com/realms/global\"";
     let owner = "required_claims = [{ at = \"/org\", one_of = [\"a\", \"b\"] }]";
     let batch = "[[client]]\nid = \"batch\"\ngrants = []\nauth = { upstream = \"global\", \
                  subject = \"batch\", required_claims = [{ at = \"/azp\", equals = \"batch\" }] }";
@@ -109,7 +110,11 @@ fn adding_and_removing_a_condition_are_inverse() {
     let policy = |region: &str| {
         let source = |text: &str| SourceFile { name: "x.toml".to_owned(), text: text.to_owned() };
         let read = |_: &str| Ok(JWKS.as_bytes().to_vec());
-        Summary::new(&compile(&source(region), &source(FEDERATION), &read).unwrap().policy)
+        Summary::new(
+            &compile(&source(region), Some(&crate::config::tests::federation()), &read)
+                .unwrap()
+                .policy,
+        )
     };
     let (free, bound) = (policy(REGION), policy(&format!("{REGION}\n{condition}\n")));
     let Difference { permits, forbids, .. } = free.difference(&bound);
@@ -132,9 +137,13 @@ fn keys_that_widen_access_have_a_sentence() {
     let summary = |region: &str| {
         let source = |text: &str| SourceFile { name: "x.toml".to_owned(), text: text.to_owned() };
         let read = |_: &str| Ok(JWKS.as_bytes().to_vec());
-        Summary::new(&compile(&source(region), &source(FEDERATION), &read).unwrap().policy)
+        Summary::new(
+            &compile(&source(region), Some(&crate::config::tests::federation()), &read)
+                .unwrap()
+                .policy,
+        )
     };
-    let (service, provider) = ("introspect_as = [\"orders-api\"]", "preset = \"keycloak\"");
+    let (service, provider) = ("introspect_as = [\"orders-api\"]", "preset      = \"keycloak\"");
     let client = "upstream_ids = [\"gateway\"]";
     for (table, narrow, wide, sentence) in [
         (service, "token = 'opaque'", "", "can read its personal claims"),
@@ -157,7 +166,12 @@ fn keys_that_widen_access_have_a_sentence() {
         (provider, "", "client_assertion.audience = ['a']", "for a can authenticate clients"),
         (provider, "", "profile.subject = ['/email']", "`/email` in tokens of"),
         (provider, "", "profile.access_markers = []", "can be an access token"),
-        ("jurisdiction = \"EU\"", "", "served_under = ['US']", "under the jurisdiction US"),
+        (
+            "jurisdiction = \"EU\"",
+            "",
+            "stand_ins = { us-east = 'US' }",
+            "us-east may serve the users",
+        ),
     ] {
         assert!(REGION.contains(table), "{table}");
         let [old, new] = [narrow, wide]
@@ -170,10 +184,14 @@ fn keys_that_widen_access_have_a_sentence() {
 
 #[test]
 fn new_credentials_and_stronger_logins_have_a_sentence() {
-    let summary = |region: &str, federation: &str| {
+    let summary = |region: &str| {
         let source = |text: &str| SourceFile { name: "x.toml".to_owned(), text: text.to_owned() };
         let read = |_: &str| Ok(JWKS.as_bytes().to_vec());
-        Summary::new(&compile(&source(region), &source(federation), &read).unwrap().policy)
+        Summary::new(
+            &compile(&source(region), Some(&crate::config::tests::federation()), &read)
+                .unwrap()
+                .policy,
+        )
     };
     let hash = |letter: &str| format!("'sha256:{}:{}A'", "A".repeat(22), letter.repeat(42));
     let region = format!(
@@ -182,17 +200,16 @@ fn new_credentials_and_stronger_logins_have_a_sentence() {
          roles = {{ 'spiffe://a' = 'viewer' }}\n",
         hash("A")
     );
-    let old = summary(&region, FEDERATION);
+    let old = summary(&region);
     let order = "[\"urn:example:pwd\", \"urn:example:mfa\"]";
-    let issuer = "issuer       = \"https://us-east.id.example\"";
     for (from, to, sentence) in [
         (order, "['urn:example:mfa', 'urn:example:pwd']", "also counts as urn:example:mfa"),
         (order, &format!("{order}, from_amr.pwd = 'urn:example:mfa'"), "`pwd` counts as"),
         ("'viewer'", "'operator'", "`spiffe://a` may read the node's state and make changes"),
         (&hash("A"), &format!("{}, {}", hash("A"), hash("B")), "`batch` authenticates with a"),
-        (issuer, &format!("{issuer}\nca = 'us.pem'"), "certify nodes of us-east"),
+        ("[\"eu\"]", "['eu', 'uk']", "whose /home_region is \"eu\" or \"uk\""),
     ] {
-        let new = summary(&region.replace(from, to), &FEDERATION.replace(from, to));
+        let new = summary(&region.replace(from, to));
         let permits = old.difference(&new).permits;
         assert!(permits.iter().any(|it| it.text.contains(sentence)), "{sentence}: {permits:#?}");
     }

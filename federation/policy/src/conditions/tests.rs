@@ -11,7 +11,6 @@ use crate::{
     region_policy::RegionPolicy,
 };
 
-const FEDERATION: &str = include_str!("../../../../region-configs/federation.toml");
 const REGION: &str = include_str!("../../../../region-configs/eu-central.toml");
 const JWKS: &str = include_str!("../../../../region-configs/clients/orders-api.jwks");
 const ORDERS: &str = "https://api.eu.example/orders";
@@ -26,10 +25,11 @@ fn compiled(policies: &str) -> (Option<RegionPolicy>, Vec<(Severity, String)>) {
         let text = if path == "test.cedar" { policies } else { JWKS };
         Ok(text.as_bytes().to_vec())
     };
-    let (policy, found) = match compile(&source(&region), &source(FEDERATION), &read) {
-        Ok(compiled) => (Some(compiled.policy), compiled.warnings),
-        Err(found) => (None, found),
-    };
+    let (policy, found) =
+        match compile(&source(&region), Some(&crate::config::tests::federation()), &read) {
+            Ok(compiled) => (Some(compiled.policy), compiled.warnings),
+            Err(found) => (None, found),
+        };
     (policy, found.into_iter().map(|found| (found.severity, found.message)).collect())
 }
 

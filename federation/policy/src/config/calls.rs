@@ -35,15 +35,14 @@ pub(super) struct CallTable {
 }
 
 /// Reads the calls of one `[[resource]]` table. The function [`check`] reports errors.
-pub(super) fn compile(table: &At<ResourceTable>, federation: &Federation) -> Vec<Call> {
-    table.calls.items().iter().filter_map(|call| read(call, federation)).collect()
+pub(super) fn compile(table: &At<ResourceTable>) -> Vec<Call> {
+    table.calls.items().iter().filter_map(read).collect()
 }
 
-fn read(table: &At<CallTable>, federation: &Federation) -> Option<Call> {
+fn read(table: &At<CallTable>) -> Option<Call> {
     let to = table.to.string()?;
     // The id of a resource is a URI, so it is never the name of a region.
-    let region = federation.regions.keys().find(|region| region.as_str() == to);
-    let to = region.map_or(Callee::Resource(to), |region| Callee::Region(region.clone()));
+    let to = RegionId::new(&to).map_or(Callee::Resource(to), Callee::Region);
     let scopes = table.scopes.entries().map(|(name, gives)| (name.clone(), strings(gives)));
     Some(Call { to, scopes: scopes.collect() })
 }
@@ -66,7 +65,7 @@ pub(super) fn check(
         );
         let mut seen = BTreeSet::new();
         for of in table.calls.items() {
-            let Some(call) = read(of, federation) else { continue };
+            let Some(call) = read(of) else { continue };
             if !seen.insert(call.to.clone()) {
                 report.error(&of.to.location, "two calls have the same target", None);
             }
@@ -108,6 +107,7 @@ fn check_call(
             return;
         }
         Callee::Region(region) => {
+            table.to.text().and_then(|to| federation.region(&to, report));
             let rules = tables.transfers.iter().filter(|(_, t)| t.to.region() == Some(region));
             rules.flat_map(|(_, rule)| &rule.scopes).map(String::as_str).collect()
         }

@@ -1,4 +1,4 @@
-//! The canonical form of the policy in `federation.toml`, and its digest, which nodes compare.
+//! The canonical form of a region's file, and its digest, which stand-ins compare.
 //!
 //! The canonical form is JSON without white space. Tables become objects with their keys sorted by
 //! bytes. Arrays of tables are sorted by the text of their elements, because their order has no

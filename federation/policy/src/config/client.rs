@@ -35,8 +35,6 @@ pub(super) struct ClientTable {
     pub(super) resources: Key<List<String>>,
     /// Scopes of its resources that it may request with "client-credentials". None by default.
     pub(super) scopes: Key<List<String>>,
-    /// Transfer rules that it may use. None by default.
-    pub(super) transfers: Key<List<String>>,
     /// The client's ids at the global provider. A global token must name one of them as audience or
     /// authorized party. By default its `id`; "*" accepts every token. With several providers,
     /// write a table from the `name` of each `[[upstream]]` to the ids there.
@@ -74,7 +72,8 @@ pub(super) fn compile(
         grants: table.grants.values(),
         resources: table.resources.strings(),
         scopes: table.scopes.strings(),
-        transfers: table.transfers.strings(),
+        // The caller sets these from the transfer rules.
+        transfers: Vec::new(),
         upstream_ids,
         acts_as: table.acts_as.cloned()?,
         bound_subject: table.bound_subject.cloned()?,

@@ -1,23 +1,21 @@
-//! Reads `[cluster]` and `[admin]`, and checks `[listen]` and `federation.toml` against them.
+//! Reads `[cluster]` and `[admin]`, and checks `[listen]` against them.
 
 use std::{
     collections::BTreeMap,
     path::{Component, Path, PathBuf},
 };
 
-use exequatur_core::region::RegionId;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{
     diagnostic::Report,
-    federation::Federation,
     key::{At, Key, Map, Required},
     listen::TlsTable,
     region::RegionFile,
     scalar::AuthoritiesFile,
     schema::Mark,
-    settings::{Admin, ClusterSettings, Listen, NodeSettings, StoreEngine},
+    settings::{Admin, ClusterSettings, Listen, StoreEngine, StoreSettings},
 };
 use crate::operator::{Role, Roles};
 
@@ -43,8 +41,8 @@ pub(super) struct ClusterTable {
     /// `listen.peer`, or for `0.0.0.0` the address from which the machine reaches the database.
     pub(super) address: Key<String>,
     /// This node's certificate for other nodes, with the SAN URI
-    /// `spiffe://FEDERATION/region/REGION/node/ID`. Needed if the region has a CA of its own (`ca`
-    /// in federation.toml). Otherwise the region's identity key signs the certificate.
+    /// `spiffe://FEDERATION/region/REGION/node/ID`. A CA in `region.ca` must have signed it.
+    /// Without it, the region's identity key signs the certificate.
     pub(super) tls: Key<TlsTable>,
 }
 
@@ -78,8 +76,11 @@ pub(super) fn cluster(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<
 
 /// Puts files of the node next to an SQLite database if the region file does not place them. The
 /// node may write there, but possibly not next to the region file.
-pub(super) fn place_beside_database(root: &At<RegionFile>, settings: &mut NodeSettings) {
-    let NodeSettings { store, cluster, .. } = settings;
+pub(super) fn place_beside_database(
+    root: &At<RegionFile>,
+    store: &StoreSettings,
+    cluster: &mut ClusterSettings,
+) {
     let StoreEngine::Sqlite(database) = &store.engine else { return };
     let Some((location, _)) = database.rsplit_once('/') else { return };
     let Some(table) = root.cluster.get() else { return };
@@ -165,42 +166,13 @@ pub(super) fn check_listeners(root: &At<RegionFile>, listen: &Listen, report: &m
     }
 }
 
-/// Checks the region's file against the region's entry in `federation.toml`.
-pub(super) fn check_federation(
-    root: &At<RegionFile>,
-    here: &RegionId,
-    federation: &Federation,
-    report: &mut Report<'_>,
-) {
-    let Some(settings) = &federation.settings else { return };
-    let Some(region) = settings.regions.get(here) else { return };
-    let store = root.store.at().and_then(|store| store.url.text());
-    if let Some(url) = store.filter(|url| url.value.starts_with("sqlite:"))
-        && has_peers(root)
-        && settings.is_alone(here)
-    {
-        let message = "no other machine can use this database, so `listen.peer` has no effect yet";
-        let hint =
-            "use PostgreSQL to run the region on several machines, or invite another region \
-                    with `exequatur region invite`"
-                .to_owned();
-        report.warning(&url.location, message, Some(hint));
-    }
-    // Before `exequatur init`, the region has no identity key, and possibly no CA either.
-    if has_peers(root) && has_certificate(root) && region.identity.is_some() && region.ca.is_none()
-    {
-        let message = format!(
-            "other nodes would refuse the certificate in `cluster.tls`: `{here}` has no `ca` in \
-             federation.toml"
-        );
-        let hint = "write ca = \"FILE\" in its [[region]], or remove `cluster.tls`".to_owned();
+/// Checks that other nodes can verify the certificate in `cluster.tls`.
+pub(super) fn check_authority(root: &At<RegionFile>, report: &mut Report<'_>) {
+    if has_certificate(root) && root.region.get().is_some_and(|region| !region.ca.is_set) {
+        let message =
+            "other nodes would refuse the certificate in `cluster.tls`: `region.ca` is missing";
+        let hint = "write ca = \"FILE\" under [region], or remove `cluster.tls`".to_owned();
         report.error(&root.cluster.location, message, Some(hint));
-    }
-    if region.number.is_none() && settings.regions.values().any(|other| other.number.is_some()) {
-        let message = format!("`{here}` has no `number` in federation.toml");
-        let hint = "write number = … in its [[region]]. If the region was on a single machine, the \
-                    number is 1";
-        report.error(&root.region.location, message, Some(hint.to_owned()));
     }
 }
 

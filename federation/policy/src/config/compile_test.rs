@@ -21,9 +21,9 @@ use crate::{
     trust::{Marker, ScopeRule, ServicesHome, UserHome},
 };
 
-pub(super) const FEDERATION: &str = include_str!("../../../../region-configs/federation.toml");
-pub(super) const JWKS: &str = include_str!("../../../../region-configs/clients/orders-api.jwks");
-pub(super) const EXAMPLES: [&str; 3] = [
+const FEDERATION: &str = include_str!("../../../../region-configs/federation.json");
+pub(crate) const JWKS: &str = include_str!("../../../../region-configs/clients/orders-api.jwks");
+pub(crate) const EXAMPLES: [&str; 3] = [
     include_str!("../../../../region-configs/ap-southeast.toml"),
     include_str!("../../../../region-configs/eu-central.toml"),
     include_str!("../../../../region-configs/us-east.toml"),
@@ -49,6 +49,8 @@ const UPSTREAM: &str = r#"
 name   = "global"
 preset = "keycloak"
 issuer = "https://login.example.com/realms/global"
+audience = ["https://exequatur.example"]
+home_region = { from = "/home_region", values = ["eu"], services = "here" }
 "#;
 
 /// A self-signed certificate for `a.example`.
@@ -79,7 +81,12 @@ fn compiled_with(region: &str, federation: &str) -> Result<CompiledConfig, Vec<D
         "empty" => Ok(br#"{"keys":[]}"#.to_vec()),
         _ => Ok(JWKS.as_bytes().to_vec()),
     };
-    compile(&source(region), &source(federation), &read)
+    compile(&source(region), Some(&FederationDocument::parse(federation).unwrap()), &read)
+}
+
+/// Returns the document of the examples.
+pub(crate) fn federation() -> FederationDocument {
+    FederationDocument::parse(FEDERATION).unwrap()
 }
 
 fn compiled(tables: &str) -> CompiledConfig {
@@ -185,7 +192,7 @@ fn a_short_file_gets_sensible_defaults() {
     assert!(settings.limits.connections > 0 && settings.limits.requests_in_flight > 0);
     let upstream = &policy.upstreams["https://login.example.com/realms/global"];
     assert_eq!(upstream.clock_slack, Ttl::from_seconds(5));
-    assert_eq!(upstream.scopes, ScopeRule::FromToken(std::collections::BTreeMap::new()));
+    assert_eq!(upstream.scopes, ScopeRule::FromToken(BTreeMap::new()));
 }
 
 #[test]
@@ -329,7 +336,7 @@ fn a_rule_reads_its_selector_bounds_and_condition() {
     assert_eq!((rule.bounds.bytes_max, rule.bounds.items_max), (32, 8));
     assert!(rule.required && rule.upstream.is_none());
     assert_eq!(rule.when.as_ref().unwrap().equals, "staff");
-    assert_eq!(rule.line, 19);
+    assert_eq!(rule.line, 21);
 }
 
 #[test]
@@ -372,7 +379,8 @@ fn a_profile_overrides_the_preset_member_by_member() {
 #[test]
 fn issuer_must_be_secure_and_not_a_region() {
     let with = |issuer: &str| {
-        let upstream = format!("[[upstream]]\nname = \"global\"\nissuer = \"{issuer}\"\n");
+        let upstream =
+            format!("[[upstream]]\naudience = [\"a\"]\nname = \"global\"\nissuer = \"{issuer}\"\n");
         compiled_with(&format!("{REGION_FILE}{upstream}"), FEDERATION)
     };
     let settings = with("http://127.0.0.1:9000/realms/x").unwrap().settings;
@@ -457,7 +465,9 @@ fn each_mistake_gives_one_finding() {
 
 /// Returns the messages about a region whose only provider is a platform of workloads.
 fn complaints_about_workloads(upstream: &str, clients: &str) -> Vec<String> {
-    let text = format!("{REGION_FILE}[[upstream]]\nname = \"global\"\n{upstream}\n{clients}");
+    let text = format!(
+        "{REGION_FILE}[[upstream]]\naudience = [\"a\"]\nname = \"global\"\n{upstream}\n{clients}"
+    );
     let found = compiled_with(&text, FEDERATION).err().unwrap_or_default();
     found.into_iter().map(|finding| finding.message).collect()
 }
@@ -546,17 +556,16 @@ fn a_token_of_a_provider_authenticates_one_client() {
 #[test]
 fn a_token_for_an_exchange_should_not_authenticate_a_client() {
     let text = format!(
-        "{REGION_FILE}[[upstream]]\nname = \"global\"\npreset = \"kubernetes\"\n\
+        "{REGION_FILE}[[upstream]]\naudience = [\"a\"]\nname = \"global\"\npreset = \"kubernetes\"\n\
          issuer = \"https://kubernetes.default.svc\"\n[[client]]\nid = \"orders\"\ngrants = []\n\
          auth = {{ upstream = \"global\", subject = \"system:serviceaccount:shop:orders\" }}\n"
     );
-    let warns = |federation: &str| {
-        let warnings = compiled_with(&text, federation).unwrap().warnings;
+    let warns = |text: &str| {
+        let warnings = compiled_with(text, FEDERATION).unwrap().warnings;
         warnings.iter().any(|found| found.message.contains("could authenticate as `orders`"))
     };
-    assert!(!warns(FEDERATION));
-    let issuer = "https://eu-central.id.example";
-    assert!(warns(&FEDERATION.replace("https://exequatur.example", issuer)));
+    assert!(!warns(&text));
+    assert!(warns(&text.replace("[\"a\"]", "['https://eu-central.id.example']")));
 }
 
 #[test]
@@ -575,7 +584,7 @@ fn refresh_for_has_a_range_and_needs_an_exchange() {
 
 #[test]
 fn a_client_has_other_ids_at_each_provider() {
-    let staff = "[[upstream]]\nname = \"us-staff\"\nissuer = \"https://staff.example\"\n";
+    let staff = "[[upstream]]\naudience = [\"a\"]\nname = \"us-staff\"\nissuer = \"https://staff.example\"\n";
     let client = |ids: &str| {
         format!(
             "[[resource]]\nid = \"urn:a:b\"\n[[client]]\nid = \"a\"\ngrants = [\"token-exchange\"]\n\
@@ -779,17 +788,13 @@ fn opaque_tokens_need_a_client_that_can_introspect() {
 }
 
 #[test]
-fn readers_of_sealed_trailers_are_other_regions_with_numbers() {
+fn readers_of_sealed_trailers_are_other_regions() {
     let resource =
         |readers: &str| format!("[[resource]]\nid = \"urn:a:b\"\nintrospect_in = [{readers}]\n");
     let CompiledConfig { policy, .. } = compiled(&resource("\"us-east\", \"ap-southeast\""));
-    let readers: Vec<_> =
-        policy.foreign_readers().into_iter().map(|(n, id)| (n.number(), id)).collect();
-    let names: Vec<_> = readers.iter().map(|(number, id)| (*number, id.as_str())).collect();
-    assert_eq!(names, [(2, "us-east"), (3, "ap-southeast")]);
     assert_eq!(policy.region_number.number(), 1);
     for (readers, expected) in [
-        ("\"us-eats\"", "`us-eats` is not a region in federation.toml"),
+        ("\"us-eats\"", "`us-eats` is not a region of the federation, so this has no effect"),
         ("\"eu-central\"", "`eu-central` is this region, which can always introspect its tokens"),
         ("\"us-east\", \"us-east\"", "`us-east` is listed twice"),
     ] {
@@ -797,17 +802,6 @@ fn readers_of_sealed_trailers_are_other_regions_with_numbers() {
     }
     let many = complaints(&resource(&["\"us-east\""; 5].join(",")));
     assert!(many.contains(&"`introspect_in` can list at most 4 regions".to_owned()), "{many:?}");
-    // In a federation without nodes, neither this region nor the others need a number.
-    let text = format!("{REGION_FILE}{UPSTREAM}{}", resource("\"us-east\""));
-    for (number, region) in [("1", "eu-central"), ("2", "us-east")] {
-        let line = format!("number       = {number} ");
-        let line = if number == "1" { line } else { format!("number       = {number}\n") };
-        assert_eq!(FEDERATION.matches(&line).count(), 1, "{line}");
-        let found = compiled_with(&text, &FEDERATION.replacen(&line, &format!("#{line}"), 1));
-        let found = found.unwrap_err();
-        let expected = format!("`{region}` has no `number` in federation.toml");
-        assert!(found.iter().any(|finding| finding.message == expected), "{}", rendered(&found));
-    }
 }
 
 /// Returns two services of which the first calls the second, and the client of the first. `calls`
@@ -912,29 +906,21 @@ fn clients_that_would_be_revoked_together_are_refused() {
 }
 
 #[test]
-fn a_federation_that_contradicts_itself_is_refused() {
-    let base = FEDERATION;
-    let cases = [
-        (base.replace("\"us-east.id", "\"eu-central.id"), None),
-        (base.replace("https://us-east.id", "https://eu-central.id"), Some("two regions have")),
-        (base.replace("name         = \"us-east\"", "name = \"eu-central\""), Some("are named")),
-        (base.replace("eu = \"eu-central\"", "eu = \"moon\""), Some("is not a region")),
-        (base.replace("services = \"here\"", "services = \"moon\""), Some("is not a region")),
-        (base.replace("from     = \"/home_region\"", ""), Some("exactly one of `from`")),
-        (base.replace("{ fixed = \"us-east\"", "{ map = {}, fixed = \"us-east\""), Some("`map`")),
-        (base.replace("[\"api://exequatur-us\"]", "[]"), Some("`audience` is empty")),
-        (base.replace("name       = \"example\"", ""), Some("`name` is missing")),
-        ("x = ".to_owned(), Some("")),
-    ];
-    for (federation, expected) in cases {
-        let result = compiled_with(EXAMPLES[2], &federation);
-        match (expected, result) {
-            (None, result) => assert!(result.is_ok(), "{federation}"),
-            (Some(expected), Err(found)) => {
-                assert!(found.iter().any(|d| d.message.contains(expected)), "{}", rendered(&found));
-            }
-            (Some(expected), Ok(_)) => panic!("accepted, but expected: {expected}"),
-        }
+fn a_file_that_contradicts_itself_or_the_document_is_refused() {
+    let issuer = "issuer       = \"https://us-east.id.example\"";
+    for (from, to, expected) in [
+        ("https://us-east.id", "https://eu-central.id", "`eu-central` has this issuer"),
+        ("\"us-east\"", "'moon'", "the federation has no region `moon`"),
+        (issuer, &format!("{issuer}\nfederation = 'other'"), "is named `example`"),
+        (issuer, &format!("{issuer}\nstand_ins.us-east = 'US'"), "cannot stand in for itself"),
+        (issuer, &format!("{issuer}\nca = 'private'"), "expected PEM blocks"),
+        ("from = \"/home_region\", ", "", "`values` and `missing` need `from`"),
+        ("values = [\"us\"], ", "", "`from` needs `values`"),
+        ("[\"api://exequatur-us\"]", "[]", "`audience` is empty"),
+    ] {
+        let found =
+            rendered(&compiled_with(&EXAMPLES[2].replacen(from, to, 1), FEDERATION).unwrap_err());
+        assert!(found.contains(expected), "{expected}: {found}");
     }
 }
 
@@ -964,7 +950,7 @@ proptest! {
     #[test]
     fn arbitrary_text_never_panics(text in "[\\[\\]{}=.,\"a-z0-9\n #é]{0,200}") {
         prop_assert!(compiled_with(&text, FEDERATION).is_err());
-        prop_assert!(compiled_with(EXAMPLES[0], &text).is_err());
+        prop_assert!(FederationDocument::parse(&text).is_err());
     }
 
     /// Removes a line, repeats a line, or removes a character. Findings must then point into the
@@ -1002,23 +988,18 @@ fn an_import_into_a_region_without_a_peer_port_is_reported() {
             "this rule has no effect: without `listen.peer`, the region has no connection with others"
         ]
     );
-    let nowhere = import.replace("[\"support\"]", "[]");
-    assert_eq!(complaints(&nowhere), ["an import needs at least one purpose"]);
 }
 
 #[test]
-fn the_only_region_of_a_federation_needs_neither_cluster_nor_number() {
-    let federation: String = FEDERATION
-        .lines()
-        .filter(|line| !line.starts_with("number"))
-        .flat_map(|line| [line, "\n"])
-        .collect();
+fn the_only_region_of_a_federation_needs_neither_cluster_nor_document() {
     let text = format!("{REGION_FILE}{UPSTREAM}logout_audience = [\"exequatur-eu\"]\n");
     // The node's files are next to the database.
     for (database, location) in
         [("region.db", ""), ("/var/lib/exequatur/r.db", "/var/lib/exequatur/")]
     {
-        let found = compiled_with(&text.replace("region.db", database), &federation);
+        let file =
+            SourceFile { name: "x.toml".to_owned(), text: text.replace("region.db", database) };
+        let found = compile(&file, None, &|_| Err(String::new()));
         let CompiledConfig { policy, settings, warnings, .. } =
             found.unwrap_or_else(|found| panic!("{}", rendered(&found)));
         assert_eq!(warnings, []);
@@ -1027,6 +1008,7 @@ fn the_only_region_of_a_federation_needs_neither_cluster_nor_number() {
         assert_eq!(numbers, [("eu-central", 1)]);
         let beside = |file: &str| format!("{location}{file}");
         let ClusterSettings { directory, anchor, address, tls } = settings.cluster;
+        assert_eq!(node_directory(&file), Some(beside("cluster")));
         assert_eq!((directory, anchor), (beside("cluster"), beside("cluster.anchor")));
         assert_eq!((address, tls, settings.listen.peer), (None, None, None));
         assert_eq!(settings.listen.admin, None);
@@ -1035,37 +1017,27 @@ fn the_only_region_of_a_federation_needs_neither_cluster_nor_number() {
 
 #[test]
 fn a_region_without_others_grows_with_a_peer_port_alone() {
-    let others = ["number       = 2\n", "number       = 3\n"];
-    let federation = others.iter().fold(FEDERATION.to_owned(), |text, line| {
-        assert_eq!(text.matches(line).count(), 1, "{line}");
-        text.replace(line, "")
-    });
     let region = |url: &str, cluster: &str| {
         let region = REGION_FILE.replace("[listen]", "[listen]\npeer = \"0.0.0.0:8445\"");
         let region = region.replace("sqlite:region.db", url);
         format!("{region}[cluster]\n{cluster}{UPSTREAM}logout_audience = [\"exequatur-eu\"]\n")
     };
     let address = "address = \"eu1.example:8445\"\n";
-    let found = compiled_with(&region("postgres://localhost/eu", address), &federation);
+    let found = compiled_with(&region("postgres://localhost/eu", address), FEDERATION);
     let compiled = found.unwrap_or_else(|found| panic!("{}", rendered(&found)));
     assert_eq!(compiled.warnings, []);
     let here = &compiled.policy.region;
     assert!(compiled.federation.is_alone(here));
     assert_eq!(compiled.settings.cluster.address.as_deref(), Some("eu1.example:8445"));
-    let warnings = compiled_with(&region("sqlite:region.db", ""), &federation).unwrap().warnings;
-    assert!(warnings[0].message.starts_with("no other machine can use"), "{warnings:?}");
     for (address, fault) in [
         ("eu1", "the port is missing"),
         ("eu 1:8445", "the host is neither a name nor an address"),
         ("eu1:0", "the port is not a number from 1 to 65535"),
     ] {
         let address = format!("address = \"{address}\"");
-        let found = compiled_with(&region("sqlite:region.db", &address), &federation).unwrap_err();
+        let found = compiled_with(&region("sqlite:region.db", &address), FEDERATION).unwrap_err();
         assert!(found.iter().any(|it| it.message.contains(fault)), "{found:?}");
     }
-    let several = compiled_with(&region("postgres://localhost/eu", ""), FEDERATION).unwrap();
-    let (federation, here) = (several.federation, &several.policy.region);
-    assert!(!federation.is_alone(here));
 }
 
 #[test]
@@ -1073,7 +1045,10 @@ fn logouts_are_forwarded_to_known_regions_over_secure_connections() {
     let audience = "logout_audience = [\"exequatur-eu\"]\n";
     let to = |regions: &str| format!("forward_logouts = {{ {regions} }}\n");
     for (regions, expected) in [
-        ("us-eats = \"https://us.example/logout\"", "`us-eats` is not a region in federation.toml"),
+        (
+            "us-eats = \"https://us.example/logout\"",
+            "`us-eats` is not a region of the federation, so this has no effect",
+        ),
         (
             "us-east = \"http://us.example/logout\"",
             "`http://us.example/logout` is not acceptable: it is neither an https URL nor an http URL on loopback",
@@ -1130,122 +1105,11 @@ fn replaced_key_outlives_the_tokens_it_signed() {
     }
 }
 
-/// Compiles a stand-in configuration after changes to `federation.toml`, to the other region's file
-/// and to this region's file.
-fn stood_in(
-    declared: &str,
-    theirs: (&str, &str),
-    ours: &str,
-) -> Result<CompiledConfig, Vec<Diagnostic>> {
-    stood_in_by(declared, &EXAMPLES[1].replace(theirs.0, theirs.1), ours)
-}
-
-fn stood_in_by(declared: &str, other: &str, ours: &str) -> Result<CompiledConfig, Vec<Diagnostic>> {
-    let source = |text: &str| SourceFile { name: "x.toml".to_owned(), text: text.to_owned() };
-    let issuer = "issuer       = \"https://eu-central.id.example\"   #";
-    let federation = FEDERATION.replace(issuer, &format!("stand_ins = [{declared}]\n{issuer}"));
-    let read = |path: &str| match path {
-        "eu/region.toml" => Ok(other.as_bytes().to_vec()),
-        _ if path.starts_with("eu/clients/") || path.starts_with("clients/") => {
-            Ok(JWKS.as_bytes().to_vec())
-        }
-        other => Err(format!("there is no {other}")),
-    };
-    compile(&source(&format!("{}\n{ours}", EXAMPLES[2])), &source(&federation), &read)
-}
-
-pub(super) const STAND_IN: &str = r#"[[stand_in]]
-region = "eu-central"
-file   = "eu/region.toml"
-files."clients/orders-api.jwks"         = "eu/clients/1"
-files."clients/orders-gateway.jwks"     = "eu/clients/2"
-files."clients/support-gateway-us.jwks" = "eu/clients/3"
-"#;
-pub(super) const UNDER_US: (&str, &str) = ("[listen]", "served_under = [\"US\"]\n[listen]");
-
-#[test]
-fn a_stand_in_uses_the_policy_of_the_other_region() {
-    let compiled = stood_in("\"us-east\"", UNDER_US, STAND_IN);
-    let compiled = compiled.unwrap_or_else(|found| panic!("{}", rendered(&found)));
-    let [policy] = compiled.stand_ins.as_slice() else { panic!("{:?}", compiled.stand_ins.len()) };
-    assert_eq!(policy.issuer, "https://us-east.id.example/for/eu-central");
-    assert_eq!(policy.home_elsewhere(), Some(&policy.region));
-    assert_eq!(compiled.policy.home_elsewhere(), None);
-    assert!(policy.clients.contains_key(&ClientId::new("orders-gateway")));
-    // A changed address, database or comment does not change the digest, but a changed client does.
-    let digest = |text: &str| {
-        let text = text.replace("[listen]", "served_under = [\"US\"]\n[listen]");
-        compiled_with(&text, FEDERATION).unwrap().policy.own_digest
-    };
-    assert_eq!(digest(EXAMPLES[1]), policy.own_digest);
-    let moved = EXAMPLES[1].replace("0.0.0.0:8443", "0.0.0.0:443");
-    assert_eq!(digest(&format!("# moved\n{moved}")), policy.own_digest);
-    let other = EXAMPLES[1].replace("\"gateway\"", "\"gateway-2\"");
-    assert_ne!(digest(&other), policy.own_digest);
-}
-
-#[test]
-fn stand_in_signs_with_the_home_algorithm() {
-    let file = EXAMPLES[1].replace(UNDER_US.0, UNDER_US.1);
-    let file = file.replace("algorithm = \"ES256\", rotate", "algorithm = \"RS256\", rotate");
-    let compiled = stood_in_by("\"us-east\"", &file, STAND_IN);
-    let compiled = compiled.unwrap_or_else(|found| panic!("{}", rendered(&found)));
-    let [policy] = compiled.stand_ins.as_slice() else { panic!("{:?}", compiled.stand_ins.len()) };
-    assert!(policy.resources.values().all(|service| service.algorithm == Some(Algorithm::Rs256)));
-    assert!(compiled.policy.resources.values().all(|service| service.algorithm.is_none()));
-    assert_eq!(compiled.settings.keys.of_resources, [Algorithm::Rs256].into());
-}
-
-#[test]
-fn a_stand_in_keeps_the_providers_of_each_region_apart() {
-    let issuer = "https://login.example.com/realms/global";
-    let line = format!("issuer = \"{issuer}\"");
-    let settings = "jwks_uri = \"https://keys.example\"\nca_file = \"/etc/ca.pem\"";
-    let file = EXAMPLES[1].replace(UNDER_US.0, UNDER_US.1);
-    let file = file.replacen(&line, &format!("{line}\n{settings}"), 1);
-    let ours = format!("{STAND_IN}files.\"/etc/ca.pem\" = \"eu/ca.pem\"\n");
-    let compiled = stood_in_by("\"us-east\"", &file, &ours);
-    let settings = compiled.unwrap_or_else(|found| panic!("{}", rendered(&found))).settings;
-    let alone = compiled_with(EXAMPLES[2], FEDERATION).unwrap().settings;
-    assert_eq!(settings.upstreams, alone.upstreams);
-    let theirs = &settings.stand_in_upstreams.values().next().unwrap()[issuer];
-    assert_eq!(theirs.keys.url(), Some("https://keys.example"));
-    assert_eq!(theirs.ca_file.as_deref(), Some("eu/ca.pem"));
-}
-
-#[test]
-fn an_invalid_stand_in_is_reported_with_its_reason() {
-    let twice = STAND_IN.repeat(2);
-    let missing = STAND_IN.replace("eu/region", "us/region");
-    let misnamed = STAND_IN.replace("\"eu-central\"", "\"ap-southeast\"");
-    let own = "\"us-east\"";
-    for (declared, theirs, ours, expected) in [
-        ("", UNDER_US, STAND_IN, "`us-east` is not a stand-in of `eu-central`"),
-        (
-            own,
-            ("[listen]", "[listen]"),
-            STAND_IN,
-            "users of `eu-central` are under the jurisdiction EU, not US",
-        ),
-        (own, UNDER_US, &twice, "`eu-central` is listed twice"),
-        (own, UNDER_US, &missing, "`us/region.toml` cannot be read: there is no us/region.toml"),
-        (own, UNDER_US, &misnamed, "the file is for the region `eu-central`"),
-        (own, ("name         =", "#"), STAND_IN, "`eu/region.toml` has errors: `name` is missing"),
-    ] {
-        let found = stood_in(declared, theirs, ours).unwrap_err();
-        assert!(
-            found.iter().any(|finding| finding.message == expected),
-            "{expected}: {}",
-            rendered(&found)
-        );
-    }
-}
-
 #[test]
 fn provider_needs_keys_or_introspection() {
     let asked = |name: &str, rest: &str| {
         format!(
-            "[[upstream]]\nname = \"{name}\"\nissuer = \"https://{name}.example\"\n{rest}introspection = {{ \
+            "[[upstream]]\naudience = [\"a\"]\nname = \"{name}\"\nissuer = \"https://{name}.example\"\n{rest}introspection = {{ \
              endpoint = \"https://{name}.example/introspect\", client_id = \"eu\", secret_file = \"s\" }}\n"
         )
     };
@@ -1292,7 +1156,7 @@ fn an_empty_list_of_countries_is_an_error() {
 
 /// Returns the place of the keys of each `iss` of an upstream with these lines.
 fn key_locations(lines: &str) -> Result<Vec<(String, KeyLocation)>, String> {
-    let text = format!("{REGION_FILE}[[upstream]]\nname = \"global\"\n{lines}");
+    let text = format!("{REGION_FILE}[[upstream]]\naudience = [\"a\"]\nname = \"global\"\n{lines}");
     let upstreams =
         compiled_with(&text, FEDERATION).map_err(|found| rendered(&found))?.settings.upstreams;
     Ok(upstreams.into_iter().map(|(iss, fetch)| (iss, fetch.keys)).collect())
@@ -1318,7 +1182,7 @@ fn only_what_is_fetched_needs_https() {
 #[test]
 fn issuers_and_keys_that_cannot_be_used_are_errors() {
     let issuer = "issuer = \"https://a\"\n";
-    let other = "[[upstream]]\nname = \"us-staff\"\nissuer = \"https://b\"";
+    let other = "[[upstream]]\naudience = [\"a\"]\nname = \"us-staff\"\nissuer = \"https://b\"";
     for (lines, error) in [
         ("issuer = \"http://adfs.example\"".to_owned(), "name the keys with `jwks_uri` or"),
         ("issuer = \"https://a/{tenantid}\"".to_owned(), "The only placeholder is `{tenant}`"),
@@ -1360,25 +1224,6 @@ fn a_proxy_that_cannot_be_used_is_an_error() {
     }
 }
 
-/// Others write the copy, so it must not choose the server that gets this region's token.
-#[test]
-fn a_stand_in_sends_its_token_only_to_the_server_that_it_names() {
-    let issuer = "https://login.example.com/realms/global";
-    let line = format!("issuer = \"{issuer}\"");
-    let ours = format!("{STAND_IN}bearer_token_files.\"{issuer}\" = \"eu/token\"\n");
-    let with = |settings: &str| {
-        let file = EXAMPLES[1].replace(UNDER_US.0, UNDER_US.1);
-        let file =
-            file.replacen(&line, &format!("{line}\nbearer_token_file = \"t\"\n{settings}"), 1);
-        stood_in_by("\"us-east\"", &file, &ours).map_err(|found| rendered(&found))
-    };
-    let settings = with("").unwrap().settings;
-    let theirs = &settings.stand_in_upstreams.values().next().unwrap()[issuer];
-    assert_eq!(theirs.bearer_token_file.as_deref(), Some("eu/token"));
-    let found = with("jwks_uri = \"https://keys.example\"").unwrap_err();
-    assert!(found.contains("the copy sends a token to `https://keys.example`"), "{found}");
-}
-
 /// Returns the findings about clients of a platform with these lines, each with this `auth`.
 fn findings_about_jobs(upstream: &str, auths: &[&str]) -> String {
     let client = |(number, auth)| {
@@ -1387,7 +1232,9 @@ fn findings_about_jobs(upstream: &str, auths: &[&str]) -> String {
         )
     };
     let clients: String = auths.iter().enumerate().map(client).collect();
-    let text = format!("{REGION_FILE}[[upstream]]\nname = \"global\"\n{upstream}\n{clients}");
+    let text = format!(
+        "{REGION_FILE}[[upstream]]\naudience = [\"a\"]\nname = \"global\"\n{upstream}\n{clients}"
+    );
     compiled_with(&text, FEDERATION)
         .map_or_else(|found| rendered(&found), |it| rendered(&it.warnings))
 }
@@ -1462,7 +1309,7 @@ fn only_a_condition_that_names_pull_requests_accepts_them() {
         ("one_of = ['push', 'pull_request']", true),
     ] {
         let text = format!(
-            "{REGION_FILE}[[upstream]]\nname = 'global'\npreset = 'github-actions'\nissuer = 'https://a'\n\
+            "{REGION_FILE}[[upstream]]\naudience = [\"a\"]\nname = 'global'\npreset = 'github-actions'\nissuer = 'https://a'\n\
              required_claims = [{{ at = '/repository_id', equals = 1 }}, {{ at = '/event_name', {condition} }}]"
         );
         let policy = compiled_with(&text, FEDERATION).unwrap().policy;
@@ -1477,18 +1324,4 @@ fn an_alias_on_another_server_gets_no_bearer_token() {
     let upstreams = compiled(lines).settings.upstreams.into_iter();
     let without = upstreams.filter(|(_, fetch)| fetch.bearer_token_file.is_none());
     assert_eq!(without.map(|(iss, _)| iss).collect::<Vec<_>>(), ["https://c"]);
-}
-
-#[test]
-fn a_stand_in_reads_its_own_file_of_keys() {
-    let issuer = "https://login.example.com/realms/global";
-    let line = format!("issuer = \"{issuer}\"");
-    let file = EXAMPLES[1].replace(UNDER_US.0, UNDER_US.1);
-    let file = file.replacen(&line, &format!("{line}\njwks_file = \"/etc/keys\""), 1);
-    let found = rendered(&stood_in_by("\"us-east\"", &file, STAND_IN).unwrap_err());
-    assert!(found.contains("names the file \"/etc/keys\", which is not in `files`"), "{found}");
-    let ours = format!("{STAND_IN}files.\"/etc/keys\" = \"eu/keys\"\n");
-    let settings = stood_in_by("\"us-east\"", &file, &ours).unwrap().settings;
-    let theirs = &settings.stand_in_upstreams.values().next().unwrap()[issuer];
-    assert_eq!(theirs.keys, KeyLocation::File("eu/keys".to_owned()));
 }

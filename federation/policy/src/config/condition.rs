@@ -66,7 +66,7 @@ pub(super) fn compile(
     }
     // If another table has an error, its names are missing, and every use of them would be another
     // finding.
-    let checks_names = !report.has_errors();
+    let checks_names = !report.has_errors() && !files.is_copy;
     let (conditions, findings) = Conditions::compile(&sources, vocabulary(tables), checks_names);
     for Finding { source, line, is_warning, message, hint } in findings {
         let Some((location, file)) = locations.get(source) else { continue };

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::{
     diagnostic::nearest,
-    schema::{FEDERATION, Field, REGION, paths},
+    schema::{REGION, paths},
 };
 
 /// The documentation of a configuration key.
@@ -12,8 +12,6 @@ use super::{
 pub struct KeyDoc {
     /// The path of the key, such as `listen.public` or `client[].auth.post`.
     pub path: String,
-    /// The file that contains the key.
-    pub file: ConfigFile,
     /// The type in words.
     pub kind: String,
     /// The default, or `not set`; `None` if the key is required.
@@ -22,38 +20,18 @@ pub struct KeyDoc {
     pub meaning: &'static str,
 }
 
-/// A kind of configuration file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ConfigFile {
-    /// `federation.toml`, which is the same in every region.
-    Federation,
-    /// The file of one region.
-    Region,
-}
-
-impl ConfigFile {
-    pub(super) fn fields(self) -> &'static [Field] {
-        match self {
-            Self::Federation => &FEDERATION,
-            Self::Region => &REGION,
-        }
-    }
-}
-
-/// Returns every key of both files, starting with the region file.
+/// Returns every key of a region's file.
 #[must_use]
 pub fn keys() -> Vec<KeyDoc> {
     let mut docs = Vec::new();
-    for file in [ConfigFile::Region, ConfigFile::Federation] {
-        for (path, field) in paths(file.fields(), "") {
-            let absent = (!field.is_required).then(|| match &field.default {
-                Some(Value::String(text)) => text.clone(),
-                Some(Value::Object(_)) | None => "not set".to_owned(),
-                Some(other) => other.to_string(),
-            });
-            let (kind, meaning) = (field.kind.describe(), field.description.as_str());
-            docs.push(KeyDoc { path, file, kind, absent, meaning });
-        }
+    for (path, field) in paths(&REGION, "") {
+        let absent = (!field.is_required).then(|| match &field.default {
+            Some(Value::String(text)) => text.clone(),
+            Some(Value::Object(_)) | None => "not set".to_owned(),
+            Some(other) => other.to_string(),
+        });
+        let (kind, meaning) = (field.kind.describe(), field.description.as_str());
+        docs.push(KeyDoc { path, kind, absent, meaning });
     }
     docs
 }

@@ -1,119 +1,72 @@
-//! Reads the regions and the shared provider settings of `federation.toml`. The module
-//! `shared_regions` reads the ledger's settings of the same file.
+//! The regions as a file sees them: its own `[region]`, and the others of the federation document.
+//!
+//! A file may name a region that the document lacks. That is a warning, and what depends on the region
+//! stays closed. So a region can leave or join without making the file of another one invalid.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use exequatur_core::region::{Jurisdiction, RegionId};
+use exequatur_core::region::{Jurisdiction, RegionId, RegionNumber};
+use exequatur_ledger::STAND_INS_MAX;
+use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{
-    diagnostic::{Location, Report, meant},
-    federation_settings::FederationSettings,
-    key::{At, Key, List, Map, Required},
-    scalar::{AuthoritiesFile, Name},
-    schema::{Mark, Scope},
-    shared_regions, uri,
+    Files,
+    diagnostic::{Report, meant},
+    key::{At, Key, Map, Required},
+    scalar::{Name, PolicyFile},
+    schema::Scope,
+    uri,
 };
-use crate::{
-    claims::Pointer,
-    trust::{HomeRegion, ServicesHome, UserHome},
+use crate::federation::{
+    DocumentChange, FederationDocument, RTT_MS_MAX, RegionDescription, RegionProfile, RegionRoles,
+    Users,
 };
 
-/// The maximum round-trip time in milliseconds. With this value, a failover takes almost two
-/// minutes.
-const RTT_MS_MAX: u32 = 5_000;
-
 #[derive(Deserialize, JsonSchema)]
-#[schemars(title = "Exequatur: what all regions of a federation share")]
-pub(super) struct FederationFile {
-    /// The federation's identity.
-    pub(super) federation: Required<FederationTable>,
-    /// A region of the federation.
-    pub(super) region: Required<List<SharedRegionTable>>,
-    /// Settings of a global identity provider that all regions share.
-    pub(super) upstream: Required<List<SharedUpstreamTable>>,
-}
-
-#[derive(Deserialize, JsonSchema)]
-pub(super) struct FederationTable {
-    /// The federation's name.
-    pub(super) name: Required<Name>,
-    /// Version of the policy in this file. Increase it with every change of the policy.
-    #[schemars(range(min = 1), extend("default" = 1))]
-    pub(super) version: Key<u32>,
-    /// Maximum round-trip time between nodes of two regions, in milliseconds: the 99.9th percentile
-    /// and a reserve of a tenth. Raft heartbeats and election timeouts depend on it.
-    #[schemars(range(min = 1, max = RTT_MS_MAX), extend("default" = 250))]
-    #[schemars(transform = Scope::Operational)]
-    pub(super) max_rtt_ms: Key<u32>,
-}
-
-#[derive(Deserialize, JsonSchema)]
-pub(super) struct SharedRegionTable {
-    /// The region's name.
-    #[schemars(transform = Mark::Id)]
+pub(super) struct RegionTable {
+    /// The region's name: lower-case letters, digits and hyphens.
     pub(super) name: Required<String>,
-    /// The region's jurisdiction.
+    /// The region's jurisdiction. Several regions may have the same.
     pub(super) jurisdiction: Required<String>,
-    /// `iss` of every token that the region issues.
+    /// `iss` of every token issued here, exactly: an https URL without query, fragment or trailing
+    /// slash.
     pub(super) issuer: Required<String>,
-    /// The region's number in the ledger. Never reuse it for another region. If no region has a
-    /// number, the region of each region file has a ledger of its own, and the number 1 in it.
-    #[schemars(range(min = 1, max = 65_535))]
-    pub(super) number: Key<u32>,
-    /// The public key that verifies the region's ledger proposals. `exequatur region admit` writes
-    /// it. A region uses its own key if the file has none; other regions need it.
-    pub(super) identity: Key<String>,
-    /// PEM file of the CA that signs the certificates of this region's nodes, relative to the
-    /// directory of federation.toml. Without it, the region's identity key signs them.
+    /// The name of the federation that `exequatur init` founds. It never changes, and an invited region
+    /// needs none.
+    #[schemars(extend("default" = "exequatur"), transform = Scope::Operational)]
+    pub(super) federation: Key<Name>,
+    /// Regions that may serve this region's users while it is out of service, each with its
+    /// jurisdiction, as in { us-east = "US" }. Each must approve that. None by default.
+    pub(super) stand_ins: Key<Map<String>>,
+    /// Maximum round-trip time to a node of another region, in milliseconds: the 99.9th percentile and a
+    /// reserve of a tenth. A node times Raft by the highest value of all regions, from its next start on.
+    #[schemars(range(min = 1, max = RTT_MS_MAX), extend("default" = 250), transform = Scope::Operational)]
+    pub(super) max_rtt_ms: Key<u32>,
+    /// PEM file of the CAs that sign the certificates in `cluster.tls`. All regions get it. They also
+    /// accept certificates that the region's identity key has signed.
     #[schemars(transform = Scope::Operational)]
-    pub(super) ca: Key<AuthoritiesFile>,
-    /// Regions that may serve this region's users while it is evacuated. None by default.
-    pub(super) stand_ins: Key<List<String>>,
+    pub(super) ca: Key<PolicyFile>,
     /// Whether the region cosigns audit checkpoints of other regions.
-    #[schemars(extend("default" = true))]
+    #[schemars(extend("default" = true), transform = Scope::Operational)]
     pub(super) witness: Key<bool>,
     /// Whether a node of this region is preferred as Raft leader.
     #[schemars(extend("default" = false), transform = Scope::Operational)]
     pub(super) prefer_leader: Key<bool>,
 }
 
-#[derive(Deserialize, JsonSchema)]
-pub(super) struct SharedUpstreamTable {
-    /// Its name in the regions' files.
-    #[schemars(transform = Mark::Id)]
-    pub(super) name: Required<Name>,
-    /// `aud` values of tokens for this federation. A token must contain one of them.
-    pub(super) audience: Required<List<String>>,
-    /// How the home region of the provider's users is determined: `{ from = "/claim", map = { value
-    /// = "region" } }`, or `{ fixed = "region" }`.
-    pub(super) home_region: Required<HomeTable>,
-}
-
-#[derive(Deserialize, JsonSchema)]
-pub(super) struct HomeTable {
-    /// Home region of all users of this provider. Write either this or `from`.
-    pub(super) fixed: Key<String>,
-    /// The claim that determines the home region. A token without it is refused.
-    pub(super) from: Key<Pointer>,
-    /// Maps values of that claim to regions. A token with a value that is not listed is refused.
-    pub(super) map: Key<Map<String>>,
-    /// Home region of services: "here" (the region that receives the request), a region's name, or
-    /// "refuse".
-    #[schemars(extend("default" = "refuse"))]
-    pub(super) services: Key<String>,
-}
-
-/// The settings that all regions share.
+/// The regions that a file can name.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Federation {
-    pub(super) name: String,
+    /// The region of the file, unless its name is not valid.
+    pub(super) here: Option<RegionId>,
+    /// All regions, as far as they are approved.
     pub(super) regions: BTreeMap<RegionId, SharedRegion>,
-    pub(super) upstreams: BTreeMap<String, SharedUpstream>,
-    /// The names of regions and upstreams with errors. References to them cause no further finding.
-    pub(super) invalid: BTreeSet<String>,
-    pub(super) settings: Option<FederationSettings>,
+    /// This region, as its file describes it.
+    described: Option<SharedRegion>,
+    /// The document, if there is one.
+    pub(super) document: Option<FederationDocument>,
 }
 
 #[derive(Clone, Debug)]
@@ -122,117 +75,187 @@ pub(super) struct SharedRegion {
     pub(super) issuer: String,
 }
 
-#[derive(Clone, Debug)]
-pub(super) struct SharedUpstream {
-    pub(super) audience: Vec<String>,
-    pub(super) home: HomeRegion,
-}
-
 impl Federation {
+    /// Reads the identity in `[region]`, and adds the other regions of the document.
+    pub(super) fn new(
+        table: Option<&At<RegionTable>>,
+        document: Option<&FederationDocument>,
+        report: &mut Report<'_>,
+    ) -> Self {
+        let mut federation = Self { document: document.cloned(), ..Self::default() };
+        for (name, RegionDescription { profile, .. }) in document.iter().flat_map(|it| &it.regions)
+        {
+            let (jurisdiction, issuer) = (profile.jurisdiction.clone(), profile.issuer.clone());
+            federation.regions.insert(name.clone(), SharedRegion { jurisdiction, issuer });
+        }
+        let Some(table) = table else { return federation };
+        let here = table.name.text().and_then(|it| parsed(&it, RegionId::new, report));
+        let jurisdiction =
+            table.jurisdiction.text().and_then(|it| parsed(&it, Jurisdiction::new, report));
+        let issuer = table.issuer.text().and_then(|it| region_issuer(it, report));
+        let (Some(here), Some(jurisdiction), Some(issuer)) = (here, jurisdiction, issuer) else {
+            return federation;
+        };
+        if document.is_some_and(|it| !it.regions.contains_key(&here)) {
+            let names = federation.region_names().join("`, `");
+            let message = format!("the federation has no region `{here}`, but `{names}`");
+            report.error(
+                &table.name.location,
+                message,
+                Some("a region cannot be renamed".to_owned()),
+            );
+        } else if let Some((other, _)) =
+            federation.regions.iter().find(|(name, it)| **name != here && it.issuer == issuer)
+        {
+            report.error(&table.issuer.location, format!("`{other}` has this issuer"), None);
+        }
+        if let Some(name) = document
+            .map(|it| &it.name)
+            .filter(|it| table.federation.is_set && table.federation.as_str() != Some(it))
+        {
+            let hint = format!("write federation = \"{name}\", or remove the key");
+            report.error(
+                &table.federation.location,
+                format!("the federation is named `{name}`"),
+                Some(hint),
+            );
+        }
+        let described = SharedRegion { jurisdiction, issuer };
+        federation.here = Some(here.clone());
+        if federation.approved().is_none() {
+            federation.regions.insert(here, described.clone());
+        }
+        Self { described: Some(described), ..federation }
+    }
+
     pub(super) fn region_names(&self) -> Vec<&str> {
         self.regions.keys().map(RegionId::as_str).collect()
     }
 
-    /// Returns the region with this name, and reports an unknown name.
+    /// Returns the other regions of the document.
+    pub(super) fn others(&self) -> impl Iterator<Item = (&RegionId, &RegionDescription)> {
+        let all = self.document.iter().flat_map(|document| &document.regions);
+        all.filter(|(name, _)| Some(*name) != self.here.as_ref())
+    }
+
+    /// Returns what the document has of this region, unless no other region has to approve its file.
+    pub(super) fn approved(&self) -> Option<&RegionDescription> {
+        let (document, here) = (self.document.as_ref()?, self.here.as_ref()?);
+        document.regions.get(here).filter(|_| !document.is_alone(here))
+    }
+
+    /// Reads the name of a region, and warns if the document lacks it.
     pub(super) fn region(&self, text: &At<String>, report: &mut Report<'_>) -> Option<RegionId> {
-        let found = self.regions.keys().find(|r| r.as_str() == text.value);
-        if found.is_none() && !self.invalid.contains(&text.value) {
-            let message = format!("`{}` is not a region in federation.toml", text.value);
-            report.error(&text.location, message, meant(&text.value, &self.region_names()));
-        }
-        found.cloned()
-    }
-}
-
-/// Reads `federation.toml`. `digest` is the digest of the policy.
-pub(super) fn compile(
-    table: &At<FederationFile>,
-    digest: [u8; 32],
-    report: &mut Report<'_>,
-) -> Federation {
-    let mut federation = Federation::default();
-    if let Some(name) = table.federation.at().and_then(|t| t.name.text()) {
-        federation.name = name.value;
-    }
-    regions(table, &mut federation, report);
-    upstreams(table, &mut federation, report);
-    federation.settings = shared_regions::compile(table, &federation, digest, report);
-    federation
-}
-
-fn regions(table: &At<FederationFile>, federation: &mut Federation, report: &mut Report<'_>) {
-    for region in table.region.items() {
-        if let Some((id, shared)) = shared_region(region, report) {
-            let issuer_taken = federation.regions.values().any(|r| r.issuer == shared.issuer);
-            if issuer_taken {
-                let message = format!("two regions have the issuer `{}`", shared.issuer);
-                report.error(&region.issuer.location, message, None);
-            }
-            if federation.regions.insert(id.clone(), shared).is_some() {
-                let location = &region.name.location;
-                report.error(location, format!("two regions are named `{id}`"), None);
-            }
-        } else if let Some(name) = region.name.text() {
-            federation.invalid.insert(name.value);
-        }
-    }
-}
-
-fn upstreams(table: &At<FederationFile>, federation: &mut Federation, report: &mut Report<'_>) {
-    for upstream in table.upstream.items() {
-        let home = upstream.home_region.at().and_then(|t| home(t, federation, report));
-        let audience = upstream.audience.strings();
-        if upstream.audience.is_set && audience.is_empty() {
+        let region = parsed(text, RegionId::new, report)?;
+        if self.document.is_some() && !self.regions.contains_key(&region) {
             let message =
-                "`audience` is empty, so the federation would refuse every token of this provider";
-            report.error(&upstream.audience.location, message, None);
+                format!("`{region}` is not a region of the federation, so this has no effect");
+            let hint = meant(&text.value, &self.region_names());
+            let hint = hint.unwrap_or_else(|| "see `exequatur region invite`".to_owned());
+            report.warning(&text.location, message, Some(hint));
         }
-        let Some(name) = upstream.name.text() else { continue };
-        let Some(home) = home else {
-            federation.invalid.insert(name.value);
-            continue;
+        Some(region)
+    }
+
+    /// Returns the region as its file describes it, with the number and the identity key in the document.
+    pub(super) fn describe(
+        &self,
+        table: &At<RegionTable>,
+        users: BTreeMap<String, Users>,
+        files: &Files<'_>,
+        report: &mut Report<'_>,
+    ) -> Option<RegionDescription> {
+        let roles = RegionRoles {
+            stand_ins: self.stand_ins(table, report),
+            ca: table.ca.at().and_then(|file| authorities(file, files, report)),
+            witness: table.witness.is_true(),
+            prefer_leader: table.prefer_leader.is_true(),
         };
-        let shared = SharedUpstream { audience, home };
-        if federation.upstreams.insert(name.value.clone(), shared).is_some() {
-            let message = format!("two upstreams are named `{}`", name.value);
-            report.error(&name.location, message, None);
+        let here = self.here.as_ref()?;
+        let SharedRegion { jurisdiction, issuer } = self.described.clone()?;
+        let profile =
+            RegionProfile { jurisdiction, issuer, users, max_rtt_ms: table.max_rtt_ms.cloned()? };
+        let known = self.document.as_ref().and_then(|document| document.regions.get(here));
+        let (number, identity) =
+            known.map_or((RegionNumber::FIRST, None), |it| (it.number, it.identity));
+        if let Some(document) = &self.document
+            && let Err(fault) =
+                DocumentChange::Profile(here.clone(), profile.clone()).apply(document)
+        {
+            report.warning(
+                &table.name.location,
+                format!("the other regions cannot approve this file: {fault}"),
+                None,
+            );
         }
+        Some(RegionDescription { number, identity, profile, roles })
+    }
+
+    /// Returns the stand-ins that have the jurisdiction which the file names.
+    fn stand_ins(&self, table: &RegionTable, report: &mut Report<'_>) -> BTreeSet<RegionId> {
+        if table.stand_ins.entries().count() > STAND_INS_MAX {
+            report.error(
+                &table.stand_ins.location,
+                format!("a region has at most {STAND_INS_MAX} stand-ins"),
+                None,
+            );
+        }
+        let mut stand_ins = BTreeSet::new();
+        for (name, text) in table.stand_ins.entries() {
+            let region = self.region(&text.with(name.clone()), report);
+            let (Some(region), Some(named)) = (region, parsed(text, Jurisdiction::new, report))
+            else {
+                continue;
+            };
+            match self.regions.get(&region).map(|it| &it.jurisdiction) {
+                _ if self.here.as_ref() == Some(&region) => {
+                    report.error(&text.location, "a region cannot stand in for itself", None);
+                }
+                Some(known) if *known != named => {
+                    let message = format!(
+                        "`{region}` has the jurisdiction {known}, not {named}, so it does not stand in"
+                    );
+                    report.warning(&text.location, message, None);
+                }
+                Some(_) => _ = stand_ins.insert(region),
+                None => {}
+            }
+        }
+        stand_ins
     }
 }
 
-fn shared_region(
-    table: &At<SharedRegionTable>,
+/// Reads the certificates of `ca`, without any text around them.
+fn authorities(
+    file: &At<PolicyFile>,
+    files: &Files<'_>,
     report: &mut Report<'_>,
-) -> Option<(RegionId, SharedRegion)> {
-    let id = region_id(table.name.text(), report);
-    let jurisdiction = jurisdiction(table.jurisdiction.text(), report);
-    let issuer = region_issuer(table.issuer.text(), report);
-    Some((id?, SharedRegion { jurisdiction: jurisdiction?, issuer: issuer? }))
-}
-
-/// Returns the name of a `[[region]]`, or `None` if it is invalid. That error was already reported.
-pub(super) fn region_of(table: &At<SharedRegionTable>) -> Option<RegionId> {
-    RegionId::new(&table.name.text()?.value).ok()
-}
-
-/// Reads a region's name, and reports an invalid one.
-pub(super) fn region_id(text: Option<At<String>>, report: &mut Report<'_>) -> Option<RegionId> {
-    let text = text?;
-    parsed(&text.location, RegionId::new(&text.value), report)
-}
-
-/// Reads a jurisdiction, and reports an invalid one.
-pub(super) fn jurisdiction(
-    text: Option<At<String>>,
-    report: &mut Report<'_>,
-) -> Option<Jurisdiction> {
-    let text = text?;
-    parsed(&text.location, Jurisdiction::new(&text.value), report)
+) -> Option<String> {
+    const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
+    const END: &str = "-----END CERTIFICATE-----";
+    let read = files.read(file).and_then(|bytes| {
+        let text = String::from_utf8_lossy(&bytes);
+        let blocks = text.split(BEGIN).skip(1).filter_map(|rest| rest.split_once(END));
+        let pem = blocks.flat_map(|(base64, _)| [BEGIN, base64, END, "\n"]).collect::<String>();
+        if text.contains("PRIVATE KEY") {
+            Err("it contains a private key".to_owned())
+        } else if pem.is_empty()
+            || CertificateDer::pem_slice_iter(pem.as_bytes()).any(|it| it.is_err())
+        {
+            Err("expected PEM blocks `CERTIFICATE`".to_owned())
+        } else {
+            Ok(pem)
+        }
+    });
+    let path = file.value.as_ref();
+    read.map_err(|why| {
+        report.error(&file.location, format!("`{path}` cannot be used: {why}"), None);
+    })
+    .ok()
 }
 
 /// Reads a region's issuer, and reports an invalid one.
-pub(super) fn region_issuer(text: Option<At<String>>, report: &mut Report<'_>) -> Option<String> {
-    let text = text?;
+fn region_issuer(text: At<String>, report: &mut Report<'_>) -> Option<String> {
     if text.value.ends_with('/') {
         let message = format!("`{}` is not a valid issuer: it ends in a slash", text.value);
         report.error(&text.location, message, None);
@@ -241,72 +264,10 @@ pub(super) fn region_issuer(text: Option<At<String>>, report: &mut Report<'_>) -
     uri::url(&text, report).map(|_| text.value)
 }
 
-fn parsed<T, E: std::fmt::Display>(
-    location: &Location,
-    result: Result<T, E>,
+fn parsed<T, E: ToString>(
+    text: &At<String>,
+    parse: fn(&str) -> Result<T, E>,
     report: &mut Report<'_>,
 ) -> Option<T> {
-    match result {
-        Ok(value) => Some(value),
-        Err(error) => {
-            report.error(location, error.to_string(), None);
-            None
-        }
-    }
-}
-
-fn home(
-    table: &At<HomeTable>,
-    federation: &Federation,
-    report: &mut Report<'_>,
-) -> Option<HomeRegion> {
-    let services = services(table, federation, report);
-    let people = match (table.fixed.text(), table.from.cloned()) {
-        (Some(fixed), None) => UserHome::Fixed(federation.region(&fixed, report)?),
-        (None, Some(from)) => UserHome::Claim { from, map: home_map(table, federation, report) },
-        _ if table.from.is_set && !table.fixed.is_set => return None,
-        _ => {
-            let hint = "write { from = \"/claim\", map = { value = \"region\" } }, or { fixed = \
-                        \"region\" } if all users have the same home region";
-            let message = "the home region needs exactly one of `from` and `fixed`";
-            report.error(&table.location, message, Some(hint.to_owned()));
-            return None;
-        }
-    };
-    if table.fixed.is_set && table.map.is_set {
-        let message = "`map` is only valid with `from`, not with `fixed`";
-        report.error(&table.map.location, message, None);
-    }
-    Some(HomeRegion { people, services: services? })
-}
-
-fn home_map(
-    table: &At<HomeTable>,
-    federation: &Federation,
-    report: &mut Report<'_>,
-) -> BTreeMap<String, RegionId> {
-    let mut map = BTreeMap::new();
-    for (value, region) in table.map.entries() {
-        if let Some(region) = federation.region(region, report) {
-            map.insert(value.clone(), region);
-        }
-    }
-    if table.map.entries().next().is_none() {
-        let message = "`map` is missing or empty, so no user would have a home region";
-        report.error(&table.map.location, message, None);
-    }
-    map
-}
-
-fn services(
-    table: &At<HomeTable>,
-    federation: &Federation,
-    report: &mut Report<'_>,
-) -> Option<ServicesHome> {
-    let text = table.services.text()?;
-    match text.value.as_str() {
-        "here" => Some(ServicesHome::Here),
-        "refuse" => Some(ServicesHome::Refuse),
-        _ => federation.region(&text, report).map(ServicesHome::Region),
-    }
+    parse(&text.value).map_err(|error| report.error(&text.location, error.to_string(), None)).ok()
 }

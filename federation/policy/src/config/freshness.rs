@@ -156,8 +156,9 @@ pub(super) fn check_failover(
     federation: &Federation,
     report: &mut Report<'_>,
 ) {
-    let Some(settings) = &federation.settings else { return };
-    let timing = settings.timing();
+    let own = root.region.get().and_then(|table| table.max_rtt_ms.cloned());
+    let longest = federation.others().map(|(_, region)| region.profile.max_rtt_ms).chain(own).max();
+    let timing = RaftTiming::new(Duration::from_millis(longest.unwrap_or(1).into()));
     let of_resources = root.resource.items().iter().map(|table| &table.max_staleness);
     for key in
         root.revocation.get().map(|table| &table.max_staleness).into_iter().chain(of_resources)
@@ -193,7 +194,7 @@ fn check_outlasts(
         reached.as_millis(),
     );
     let hint = format!(
-        "write max_staleness = \"{}s\" or more, or a smaller max_rtt_ms in federation.toml",
+        "write max_staleness = \"{}s\" or more, or a smaller `max_rtt_ms` in every region",
         timing.staleness_min().as_secs()
     );
     report.error(location, message, Some(hint));

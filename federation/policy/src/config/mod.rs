@@ -16,18 +16,18 @@ mod client;
 mod client_auth;
 mod cluster;
 mod condition;
+mod copy;
 mod database;
 mod diagnostic;
 mod explain;
 mod federation;
-mod federation_settings;
 mod freshness;
+mod home_region;
 mod key;
 mod listen;
 mod locate;
 mod machine;
 mod named_file;
-mod new_region;
 mod node;
 mod preset;
 mod profile;
@@ -40,7 +40,6 @@ mod scalar;
 mod schema;
 mod secret;
 mod settings;
-mod shared_regions;
 mod shared_rules;
 mod stand_in;
 mod transfer;
@@ -52,40 +51,43 @@ mod values;
 mod whole_file;
 mod workload;
 
-use std::{cell::RefCell, sync::Arc};
+use std::{cell::RefCell, collections::BTreeMap, sync::Arc};
 
+use exequatur_core::region::RegionId;
 use exequatur_verify::jose::sha256;
-use serde::de::DeserializeOwned;
 use toml::de::DeTable;
 
 use self::{
     diagnostic::{Location, Report},
-    federation::{Federation, FederationFile},
+    federation::Federation,
     key::At,
     region::RegionFile,
     scalar::PolicyFile,
-    schema::{FEDERATION, REGION},
-    values::FEDERATION_PREFIX,
+    schema::REGION,
 };
-use crate::{change::node_permits, region_policy::RegionPolicy};
+use crate::{
+    change::node_permits,
+    federation::{FederationDocument, RegionDescription},
+    region_policy::RegionPolicy,
+};
 
 pub(crate) use self::{diagnostic::meant, scalar::is_name};
+pub use copy::StandInCopy;
 pub use diagnostic::{Diagnostic, Severity};
-pub use explain::{ConfigFile, KeyDoc, explain, keys};
-pub use federation_settings::{FederationRegion, FederationSettings, RegionsTableError};
+pub use explain::{KeyDoc, explain, keys};
 pub use locate::{ValueFinding, locate};
 pub use machine::{MergeError, machine_keys, with_machine_settings};
 pub use named_file::{FileContent, NamedFile};
-pub use new_region::{NewRegionError, OwnRegion, assigns_users, with_identity, with_region};
 pub use preset::{owner_claim, preset_for_issuer, preset_for_token};
-pub use schema::{federation_schema, region_schema};
+pub use schema::region_schema;
 pub use secret::{SecretHashError, parse_secret_hash, secret_hash_text};
 pub use settings::{
     Admin, Audit, AuditStream, ClusterSettings, EndpointLimits, KeyLocation, KeyProvider, Keys,
     Listen, NodeSettings, OnLoss, ProxySettings, StatusLists, StoreEngine, StoreSettings,
     StreamFormat, StreamTarget, TlsFiles, Transport, UpstreamFetch, UpstreamIntrospection,
 };
-pub use shared_rules::shared_rules;
+pub use shared_rules::{shared_rules, with_users};
+pub use stand_in::{ServedCopy, StandInRule};
 pub use values::{ChangedValue, ConfigPart, ConfigValues};
 
 /// The maximum size of a configuration file in bytes. A region with 10,000 clients needs less.
@@ -100,18 +102,19 @@ pub struct SourceFile {
     pub text: String,
 }
 
-/// The result of compiling a region's file and `federation.toml`.
+/// The result of compiling a region's file.
 #[derive(Clone, Debug)]
 pub struct CompiledConfig {
-    /// The policy of the region.
+    /// The policy of the region, as if other regions had approved all its borders.
     pub policy: RegionPolicy,
     /// The settings of the region's nodes.
     pub settings: NodeSettings,
-    /// The ledger's settings, which all regions share.
-    pub federation: FederationSettings,
-    /// The policies of the regions that this region can stand in for, [as this region applies
-    /// them](RegionPolicy::served_by).
-    pub stand_ins: Vec<RegionPolicy>,
+    /// The federation document. If there was none, it has only this region, without an identity key.
+    pub federation: FederationDocument,
+    /// The region as its file describes it, which other regions may not have approved.
+    pub description: RegionDescription,
+    /// The regions that this one consents to stand in for.
+    pub homes: BTreeMap<RegionId, StandInRule>,
     /// The files that the node reads by itself.
     pub files: Vec<NamedFile>,
     /// The warnings.
@@ -123,94 +126,85 @@ struct Files<'r> {
     read: &'r dyn Fn(&str) -> Result<Vec<u8>, String>,
     /// The digests of the files that were read. `own_digest` includes them.
     seen: RefCell<Vec<[u8; 32]>>,
-    /// The fingerprints of the same files, and the values of the copies of other regions' files.
+    /// The fingerprints of the same files.
     values: RefCell<ConfigValues>,
+    /// True for the copy of another region's files, which lacks the names that its transfers define.
+    is_copy: bool,
 }
 
-/// Compiles the files of a region and of its federation. `read` resolves the path of a file that
-/// the region's file names, and returns its bytes or an error message.
+/// Compiles a region's file. Without the federation document, the names of other regions are not checked.
+/// `read` resolves the path of a file that the region's file names, and returns its bytes or an error
+/// message.
 ///
 /// # Errors
-/// At least one of the files has an error. The result contains all findings of both files.
+/// The file has an error. The result contains all findings.
 pub fn compile(
     region: &SourceFile,
-    federation: &SourceFile,
+    federation: Option<&FederationDocument>,
     read: &dyn Fn(&str) -> Result<Vec<u8>, String>,
 ) -> Result<CompiledConfig, Vec<Diagnostic>> {
-    compile_with(region, federation, read, true)
+    compile_with(region, federation, read, false)
 }
 
-/// Compiles the files. If `stand_ins` is `false`, the `[[stand_in]]` tables are ignored, as in the
-/// file of a region that this region stands in for.
 fn compile_with(
     region: &SourceFile,
-    federation: &SourceFile,
+    document: Option<&FederationDocument>,
     read: &dyn Fn(&str) -> Result<Vec<u8>, String>,
-    stand_ins: bool,
+    is_copy: bool,
 ) -> Result<CompiledConfig, Vec<Diagnostic>> {
-    let mut federation_report = Report::new(federation);
-    let shared = shared(federation, &mut federation_report);
-    let files = Files { read, seen: RefCell::default(), values: RefCell::default() };
+    let files = Files { read, seen: RefCell::default(), values: RefCell::default(), is_copy };
     let mut report = Report::new(region);
-    // If `federation.toml` is unreadable, every reference to it would cause another finding.
-    let parsed = document::<RegionFile>(region, ConfigFile::Region, &mut report);
-    let compiled = parsed.zip(shared.as_ref()).and_then(|((raw, table), shared)| {
+    let compiled = parse(region, &mut report).and_then(|(raw, table)| {
         let report = &mut report;
-        let (mut policy, mut settings) = region::compile(&table, shared, &files, report)?;
+        let shared = Federation::new(table.region.at(), document, report);
+        let (mut policy, mut settings, description) =
+            region::compile(&table, &shared, &files, report)?;
         policy.own_digest = own_digest(canonical::digest(&raw, &REGION), &files);
-        let mut stand_ins = if stand_ins {
-            stand_in::warn_of_secrets(&table, &policy, report);
-            stand_in::compile(&table, &policy, &mut settings, shared, federation, &files, report)
-        } else {
-            Vec::new()
-        };
-        let policies = std::iter::once(&mut policy).chain(&mut stand_ins);
-        settings.keys.of_resources = resource::algorithms(policies, settings.keys.algorithm);
-        Some((policy, settings, stand_ins))
+        stand_in::warn_of_secrets(&table, &policy, report);
+        let (homes, own) =
+            (stand_in::compile(&table, &policy.region, &shared, report), settings.keys.algorithm);
+        let of_homes =
+            homes.values().flat_map(|home| home.algorithms.iter().copied()).filter(|it| *it != own);
+        settings.keys.of_resources = resource::algorithms(&mut policy, own);
+        settings.keys.of_resources.extend(of_homes);
+        let name = table.region.get()?.federation.string()?;
+        let federation = shared.document.unwrap_or_else(|| {
+            let regions = [(policy.region.clone(), description.clone())].into();
+            FederationDocument { name, version: 1, retired: 0, regions }
+        });
+        let (files, warnings) = Default::default();
+        Some(CompiledConfig { policy, settings, federation, description, homes, files, warnings })
     });
-    let failed = federation_report.has_errors() || report.has_errors();
-    let mut findings = federation_report.into_diagnostics();
-    findings.extend(report.into_diagnostics());
-    let shared = shared.and_then(|shared| shared.settings);
-    let (Some((mut policy, settings, stand_ins)), Some(mut shared), false) =
-        (compiled, shared, failed)
-    else {
-        return Err(findings);
+    let Some(mut compiled) = compiled.filter(|_| !report.has_errors()) else {
+        return Err(report.into_diagnostics());
     };
-    shared.number_only(&policy.region);
     let mut values = files.values.into_inner();
-    let mut files = values.add_document("", &region.text, ConfigFile::Region);
-    files.extend(stand_in::named_files(&settings));
-    let others = values.add_document(FEDERATION_PREFIX, &federation.text, ConfigFile::Federation);
-    // The authorities of regions are for connections with other nodes.
-    files.extend(others.into_iter().filter(|_| settings.listen.peer.is_some()));
-    policy.digest = sha256(&[values.digest(), shared.policy.digest.0].concat());
-    policy.rules_digest = values.rules_digest();
-    policy.values = Arc::new(values);
-    let mut compiled = CompiledConfig {
-        policy,
-        settings,
-        federation: shared,
-        stand_ins,
-        files,
-        warnings: findings,
-    };
+    (compiled.files, compiled.warnings) =
+        (values.add_document(&region.text), report.into_diagnostics());
+    compiled.policy.digest =
+        sha256(&[values.digest(), compiled.federation.policy().digest.0].concat());
+    compiled.policy.rules_digest = values.rules_digest();
+    compiled.policy.values = Arc::new(values);
     compiled.policy.node_permits = Arc::new(node_permits(&compiled));
     Ok(compiled)
 }
 
-/// Compiles `federation.toml`, as far as its errors allow.
-fn shared(source: &SourceFile, report: &mut Report<'_>) -> Option<Federation> {
-    let (raw, table) = document::<FederationFile>(source, ConfigFile::Federation, report)?;
-    Some(federation::compile(&table, canonical::digest(&raw, &FEDERATION), report))
+/// Returns `cluster.directory` of a region's file, which has the node's copy of the federation document.
+/// Returns `None` if the file has an error that hides it.
+#[must_use]
+pub fn node_directory(region: &SourceFile) -> Option<String> {
+    let report = &mut Report::new(region);
+    let (_, root) = parse(region, report)?;
+    let mut cluster = cluster::cluster(&root, report)?;
+    cluster::place_beside_database(&root, &node::store(&root, report)?, &mut cluster);
+    Some(cluster.directory)
 }
 
 /// Parses, checks and deserializes a file. Returns it even if the check found errors.
-fn document<'s, T: DeserializeOwned>(
+fn parse<'s>(
     source: &'s SourceFile,
-    file: ConfigFile,
     report: &mut Report<'_>,
-) -> Option<(DeTable<'s>, At<T>)> {
+) -> Option<(DeTable<'s>, At<RegionFile>)> {
     if source.text.len() > FILE_BYTES_MAX {
         report.error(
             &Location::FILE,
@@ -220,8 +214,7 @@ fn document<'s, T: DeserializeOwned>(
         return None;
     }
     let (parsed, errors) = DeTable::parse_recoverable(&source.text);
-    let is_region = file == ConfigFile::Region;
-    if !errors.is_empty() && is_region && whole_file::has_two_regions(&source.text, report) {
+    if !errors.is_empty() && whole_file::has_two_regions(&source.text, report) {
         return None;
     }
     for error in &errors {
@@ -231,11 +224,8 @@ fn document<'s, T: DeserializeOwned>(
     if !errors.is_empty() {
         return None;
     }
-    if whole_file::is_other_kind(parsed.get_ref(), file, report) {
-        return None;
-    }
     whole_file::warn_of_placeholders(&source.text, report);
-    let table = check::read(parsed.get_ref(), file.fields(), report)?;
+    let table = check::read(parsed.get_ref(), &REGION, report)?;
     Some((parsed.into_inner(), table))
 }
 
@@ -260,19 +250,6 @@ fn own_digest(table: [u8; 32], files: &Files<'_>) -> [u8; 32] {
     sha256(&parts)
 }
 
-/// Reads the ledger's settings from `federation.toml`, without a region's file.
-///
-/// # Errors
-/// The file has an error. The result contains all findings.
-pub fn compile_federation(source: &SourceFile) -> Result<FederationSettings, Vec<Diagnostic>> {
-    let mut report = Report::new(source);
-    let shared = shared(source, &mut report);
-    match shared.and_then(|shared| shared.settings).filter(|_| !report.has_errors()) {
-        Some(settings) => Ok(settings),
-        None => Err(report.into_diagnostics()),
-    }
-}
-
 #[cfg(test)]
 #[path = "compile_test.rs"]
-mod tests;
+pub(crate) mod tests;

@@ -6,13 +6,11 @@ use std::sync::Arc;
 use exequatur_verify::jose::JwkSet;
 use serde::{Deserialize, Serialize};
 
-use super::{CompiledConfig, ConfigFile, ConfigPart};
+use super::{CompiledConfig, ConfigPart};
 
 /// A file that the configuration names and that is not part of the policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamedFile {
-    /// The configuration file with the key. The path is relative to its directory.
-    pub named_in: ConfigFile,
     /// The last part of the key.
     pub key: &'static str,
     /// The value of the key.

@@ -47,6 +47,14 @@ pub(super) enum Product {
     Workload,
 }
 
+impl Product {
+    /// Returns whether its issuer signs only for jobs, so that it has no users.
+    pub(super) const fn is_for_jobs(self) -> bool {
+        use Product::{GithubActions, GitlabCi, Kubernetes, Spiffe, Workload};
+        matches!(self, GithubActions | GitlabCi | Kubernetes | Spiffe | Workload)
+    }
+}
+
 /// Values that a preset sets.
 #[derive(Clone, Debug)]
 pub(super) struct Preset {

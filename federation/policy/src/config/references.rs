@@ -124,21 +124,10 @@ fn check_readers(
     let mut seen = BTreeSet::new();
     for text in readers {
         let Some(region) = federation.region(&text, report) else { continue };
-        let numbered = |region: &RegionId| {
-            let settings = federation.settings.as_ref();
-            settings.is_none_or(|s| s.regions.get(region).is_some_and(|r| r.number.is_some()))
-        };
-        let without = [Some(&region), here].into_iter().flatten().find(|r| !numbered(r));
         if Some(&region) == here {
             let message =
                 format!("`{region}` is this region, which can always introspect its tokens");
             report.error(&text.location, message, None);
-        } else if let Some(without) = without {
-            let message = format!("`{without}` has no `number` in federation.toml");
-            let hint =
-                "give both regions a `number`: data that one seals for the other names them by it"
-                    .to_owned();
-            report.error(&text.location, message, Some(hint));
         } else if !seen.insert(region.clone()) {
             report.error(&text.location, format!("`{region}` is listed twice"), None);
         }
@@ -165,7 +154,6 @@ fn check_numbers<'t>(
 
 fn check_clients(tables: &Tables<'_>, report: &mut Report<'_>) {
     let resources: Vec<&str> = tables.resources.iter().map(|(_, r)| r.id.as_str()).collect();
-    let transfers: Vec<&str> = tables.transfers.iter().map(|(_, t)| t.id.as_str()).collect();
     for (table, client) in &tables.clients {
         let own = tables.resources.iter().filter(|(_, r)| client.resources.contains(&r.id));
         let scopes: Vec<&str> = own.flat_map(|(_, r)| &r.scopes).map(String::as_str).collect();
@@ -176,19 +164,13 @@ fn check_clients(tables: &Tables<'_>, report: &mut Report<'_>) {
             "is not a resource of this region",
             report,
         );
-        known(
-            &tables.references(table.transfers.items()),
-            &transfers,
-            "is not a transfer of this region",
-            report,
-        );
         check_tenant(&table.tenant, tables, report);
     }
 }
 
 fn check_transfers(tables: &Tables<'_>, report: &mut Report<'_>) {
     let clients: Vec<&str> = tables.clients.iter().map(|(_, c)| c.id.as_str()).collect();
-    for (table, transfer) in &tables.transfers {
+    for (table, _) in &tables.transfers {
         known(
             &tables.references(table.claims.items()),
             &tables.targets(),
@@ -200,12 +182,6 @@ fn check_transfers(tables: &Tables<'_>, report: &mut Report<'_>) {
             if !tables.unread.contains(id) {
                 let text = std::slice::from_ref(&text);
                 known(text, &clients, "is not a client of this region", report);
-            }
-            let found = tables.clients.iter().find(|(_, c)| c.id.as_str() == id);
-            if found.is_some_and(|(_, c)| !c.transfers.contains(&transfer.id)) {
-                let message = format!("the client `{id}` does not list `{}`", transfer.id);
-                let hint = format!("write transfers = [\"{}\"] in its table", transfer.id);
-                report.warning(&text.location, message, Some(hint));
             }
         }
         for named in table.resources.items() {
@@ -247,12 +223,12 @@ fn check_imports(tables: &Tables<'_>, report: &mut Report<'_>) {
     let of_services = tables.resources.iter().flat_map(|(_, r)| &r.scopes);
     let scopes: Vec<&str> = of_services.map(String::as_str).collect();
     for (table, rule) in &tables.imports {
-        known(
-            &table.scopes.texts(),
-            &scopes,
-            "is not a scope of any resource in this region",
-            report,
-        );
+        // Such a scope is dropped, so a region can approve a border before it has the service.
+        for scope in table.scopes.texts().iter().filter(|it| !scopes.contains(&it.value.as_str())) {
+            let message =
+                format!("`{}` is not a scope of any resource in this region", scope.value);
+            report.warning(&scope.location, message, meant(&scope.value, &scopes));
+        }
         if !regions.insert(&rule.from) {
             let message = format!("two imports are for the region `{}`", rule.from);
             let hint = "merge them into one table".to_owned();

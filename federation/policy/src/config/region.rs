@@ -3,11 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use exequatur_core::{
-    issuer::stand_in_issuer,
-    region::{Jurisdiction, RegionId, RegionNumber},
-    time::Ttl,
-};
+use exequatur_core::{issuer::stand_in_issuer, region::RegionId, time::Ttl};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -18,9 +14,9 @@ use super::{
     cluster::{self, AdminTable, ClusterTable},
     condition::{self, ConditionTable},
     diagnostic::Report,
-    federation::{Federation, jurisdiction, region_id, region_issuer},
+    federation::{Federation, RegionTable},
     freshness::{self, RevocationTable},
-    key::{At, Key, KeyState, List, Required},
+    key::{At, Key, List, Required},
     listen::{self, ListenTable},
     node::{self, AuditTable, KeysTable, LimitsTable, StatusListTable, StoreTable},
     proxy::{self, ProxyTable},
@@ -35,6 +31,7 @@ use super::{
 };
 use crate::{
     client::{Client, ClientAuth, ClientId},
+    federation::RegionDescription,
     freshness::Bounds,
     region_policy::{RegionPolicy, Resource},
     residency::{ClaimAction, ClaimRule, ImportRule, TransferRule},
@@ -44,7 +41,7 @@ use crate::{
 #[derive(Deserialize, JsonSchema)]
 #[schemars(title = "Exequatur: one region")]
 pub(super) struct RegionFile {
-    /// The region's identity.
+    /// What other regions know of this one.
     pub(super) region: Required<RegionTable>,
     /// Listening addresses of the node.
     #[schemars(extend("default" = {}), transform = Scope::Operational)]
@@ -74,52 +71,45 @@ pub(super) struct RegionFile {
     pub(super) audit: Key<AuditTable>,
     /// How fresh the revocation view must be.
     #[schemars(extend("default" = {}))]
+    #[schemars(transform = Mark::InCopy)]
     pub(super) revocation: Key<RevocationTable>,
     /// Status lists, which show services the revoked tokens without a request for each token.
     #[schemars(extend("default" = {}), transform = Scope::Operational)]
     pub(super) status_list: Key<StatusListTable>,
     /// Lifetimes and quotas.
     #[schemars(extend("default" = {}))]
+    #[schemars(transform = Mark::InCopy)]
     pub(super) limits: Key<LimitsTable>,
-    /// A global identity provider whose tokens this region exchanges. federation.toml defines its
-    /// audience and the home region of its users.
+    /// A global identity provider whose tokens this region exchanges.
     #[schemars(transform = Mark::InInvite)]
+    #[schemars(transform = Mark::InCopy)]
     pub(super) upstream: Key<List<UpstreamTable>>,
     /// A rule that lets one claim of a global token through. A claim without a rule is dropped.
     #[schemars(transform = Mark::InInvite)]
+    #[schemars(transform = Mark::InCopy)]
     pub(super) claim: Key<List<ClaimTable>>,
     /// Policies that restrict tokens by the situation of a request: who requests what, when, from
     /// where, and after which login. They never permit what the other rules forbid.
+    #[schemars(transform = Mark::InCopy)]
     pub(super) condition: Key<List<ConditionTable>>,
     /// A rule that allows users' claims to be sent to one destination outside this region. Without
     /// a rule, nothing is sent.
     pub(super) transfer: Key<List<TransferTable>>,
     /// What this region accepts in border grants of another region. Without a rule, it refuses
     /// them.
+    #[schemars(transform = Mark::InCopy)]
     pub(super) import: Key<List<ImportTable>>,
     /// A service that accepts this region's tokens.
+    #[schemars(transform = Mark::InCopy)]
     pub(super) resource: Key<List<ResourceTable>>,
     /// A program that requests or introspects tokens. After it is removed, its tokens end in every
     /// region.
+    #[schemars(transform = Mark::InCopy)]
     pub(super) client: Key<List<ClientTable>>,
     /// Another region whose users, clients and services this region serves while the other is out
     /// of service.
     #[schemars(transform = Scope::Operational)]
     pub(super) stand_in: Key<List<StandInTable>>,
-}
-
-#[derive(Deserialize, JsonSchema)]
-pub(super) struct RegionTable {
-    /// The region's name, as in federation.toml.
-    pub(super) name: Required<String>,
-    /// The region's jurisdiction, as in federation.toml.
-    pub(super) jurisdiction: Required<String>,
-    /// `iss` of every token issued here, exactly: an https URL without query, fragment or trailing
-    /// slash.
-    pub(super) issuer: Required<String>,
-    /// Other jurisdictions whose regions may serve this region's users while it is out of service.
-    /// None by default.
-    pub(super) served_under: Key<List<String>>,
 }
 
 /// The compiled tables of the file. Each value keeps its table, which locates findings.
@@ -132,14 +122,6 @@ pub(super) struct Tables<'d> {
     pub(super) clients: Vec<(&'d At<ClientTable>, Client)>,
     /// The ids and claims of tables with errors. References to them cause no further finding.
     pub(super) unread: Vec<String>,
-}
-
-/// The region's identity from `[region]`.
-struct Identity {
-    region: RegionId,
-    jurisdiction: Jurisdiction,
-    issuer: String,
-    served_under: Vec<Jurisdiction>,
 }
 
 impl RegionFile {
@@ -183,9 +165,8 @@ pub(super) fn compile(
     federation: &Federation,
     files: &Files<'_>,
     report: &mut Report<'_>,
-) -> Option<(RegionPolicy, NodeSettings)> {
-    let identity = identity(root, federation, report);
-    let here = identity.as_ref().map(|i| &i.region);
+) -> Option<(RegionPolicy, NodeSettings, RegionDescription)> {
+    let here = federation.here.as_ref();
     let freshness = freshness::region(root, report);
     let tables = tables(root, here, freshness.as_ref(), federation, files, report);
     claim::check_targets(&tables.rules, report);
@@ -195,9 +176,15 @@ pub(super) fn compile(
     check_certificates(root, &tables, report);
     warn_of_lasting_logins(&tables, report);
     let settings = settings(root, report);
-    if let Some(here) = here {
-        cluster::check_federation(root, here, federation, report);
-    }
+    let users = tables
+        .upstreams
+        .iter()
+        .filter_map(|(table, it)| table.issuer.string().zip(it.users.clone()));
+    let own = root
+        .region
+        .at()
+        .and_then(|table| federation.describe(table, users.collect(), files, report));
+    cluster::check_authority(root, report);
     if cluster::has_peers(root) {
         freshness::check_failover(root, federation, report);
     }
@@ -216,16 +203,16 @@ pub(super) fn compile(
             report.warning(&root.location, message, None);
         }
     }
-    let identity = identity?;
+    let own = own?;
     let (mut settings, ttl) = settings?;
     settings.upstreams =
         tables.upstreams.iter().flat_map(|(_, u)| u.fetches.iter().cloned()).collect();
-    let mut policy = policy(identity, freshness?, ttl, federation, tables);
+    let mut policy = policy(here?, &own, freshness?, ttl, federation, tables);
     policy.conditions = Arc::new(conditions);
     let issuer = RemoteUrl::issuer(&policy.issuer).ok();
     let mtls = settings.listen.mtls.zip(issuer);
     policy.certificate_base = mtls.map(|(address, issuer)| issuer.at_port(address.port()));
-    Some((policy, settings))
+    Some((policy, settings, own))
 }
 
 /// Warns of `refresh_for` if refresh tokens do not end with a logout.
@@ -285,18 +272,21 @@ fn tables<'d>(
         imports: compiled(root.import.items(), |t| {
             transfer::compile_import(t, here, federation, report)
         }),
-        resources: compiled(root.resource.items(), |t| {
-            resource::compile(t, freshness, federation, report)
-        }),
+        resources: compiled(root.resource.items(), |t| resource::compile(t, freshness, report)),
         clients: compiled(root.client.items(), |t| {
             upstream_ids::check(t, &names, report);
             client::compile(t, default_rate, files, report)
         }),
         unread: Vec::new(),
     };
+    for (_, client) in &mut tables.clients {
+        let rules =
+            tables.transfers.iter().filter(|(_, rule)| rule.clients.contains_key(&client.id));
+        client.transfers = rules.map(|(_, rule)| rule.id.clone()).collect();
+    }
     tables.unread = [
         unread(root.claim.items(), &tables.rules, claim::declared_name),
-        unread(root.transfer.items(), &tables.transfers, |table| table.id.string()),
+        unread(root.transfer.items(), &tables.transfers, transfer::id),
         unread(root.resource.items(), &tables.resources, |table| table.id.string()),
         unread(root.client.items(), &tables.clients, |table| table.id.string()),
     ]
@@ -316,36 +306,6 @@ fn unread<T, C>(
 
 fn compiled<T, C>(all: &[At<T>], mut compile: impl FnMut(&At<T>) -> Option<C>) -> Vec<(&At<T>, C)> {
     all.iter().filter_map(|table| Some((table, compile(table)?))).collect()
-}
-
-fn identity(
-    root: &At<RegionFile>,
-    federation: &Federation,
-    report: &mut Report<'_>,
-) -> Option<Identity> {
-    let table = root.region.at()?;
-    let region = region_id(table.name.text(), report);
-    let jurisdiction = jurisdiction(table.jurisdiction.text(), report);
-    let issuer = region_issuer(table.issuer.text(), report);
-    let served_under = table.served_under.texts().into_iter();
-    let served_under =
-        served_under.filter_map(|text| self::jurisdiction(Some(text), report)).collect();
-    let (region, jurisdiction, issuer) = (region?, jurisdiction?, issuer?);
-    let identity = Identity { region, jurisdiction, issuer, served_under };
-    let name = table.name.text()?;
-    let _known: RegionId = federation.region(&name, report)?;
-    let shared = federation.regions.get(&identity.region)?;
-    let differs = |key: &KeyState, here: &str, there: &str, report: &mut Report<'_>| {
-        if here != there {
-            let message = format!("`{here}` differs from `{there}` in federation.toml");
-            let hint = "write the same value in both files".to_owned();
-            report.error(&key.location, message, Some(hint));
-        }
-    };
-    differs(&table.issuer, &identity.issuer, &shared.issuer, report);
-    let (here, there) = (identity.jurisdiction.as_str(), shared.jurisdiction.as_str());
-    differs(&table.jurisdiction, here, there, report);
-    Some(identity)
 }
 
 fn settings(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<(NodeSettings, Ttl)> {
@@ -369,17 +329,17 @@ fn settings(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<(NodeSetti
         status_list: status_list?,
         limits,
         upstreams: BTreeMap::new(),
-        stand_in_upstreams: BTreeMap::new(),
         cluster: cluster?,
         admin: admin?,
         proxy,
     };
-    cluster::place_beside_database(root, &mut settings);
+    cluster::place_beside_database(root, &settings.store, &mut settings.cluster);
     Some((settings, ttl))
 }
 
 fn policy(
-    identity: Identity,
+    here: &RegionId,
+    own: &RegionDescription,
     freshness: Bounds,
     ttl: Ttl,
     federation: &Federation,
@@ -388,18 +348,14 @@ fn policy(
     let upstreams = tables.upstreams.into_iter().flat_map(|(_, u)| u.upstreams);
     let clients = tables.clients.into_iter().map(|(_, c)| (c.id.clone(), c));
     let clients: BTreeMap<ClientId, Client> = clients.collect();
-    let regions = federation.settings.iter().flat_map(|settings| &settings.regions);
-    let numbers = regions.filter_map(|(id, region)| Some((id.clone(), region.number?)));
-    let mut region_numbers: BTreeMap<RegionId, RegionNumber> = numbers.collect();
-    // A region needs no number as long as it has a ledger of its own.
-    let region_number =
-        *region_numbers.entry(identity.region.clone()).or_insert(RegionNumber::FIRST);
+    let numbers = federation.others().chain([(here, own)]);
+    let profile = &federation.approved().unwrap_or(own).profile;
     RegionPolicy {
-        region: identity.region.clone(),
-        jurisdiction: identity.jurisdiction,
-        served_under: identity.served_under,
-        stand_in_issuers: stand_in_issuers(&identity.region, federation),
-        issuer: identity.issuer,
+        region: here.clone(),
+        jurisdiction: profile.jurisdiction.clone(),
+        stand_ins: own.roles.stand_ins.clone(),
+        stand_in_issuers: stand_in_issuers(here, own, federation),
+        issuer: profile.issuer.clone(),
         // The caller sets this from the listeners.
         certificate_base: None,
         region_jurisdictions: (federation.regions.iter())
@@ -410,8 +366,8 @@ fn policy(
             .iter()
             .map(|(id, region)| (id.clone(), region.issuer.clone()))
             .collect(),
-        region_number,
-        region_numbers,
+        region_number: own.number,
+        region_numbers: numbers.map(|(id, region)| (id.clone(), region.number)).collect(),
         upstreams: upstreams.map(|u| (u.iss.clone(), u)).collect(),
         rules: tables.rules.into_iter().map(|(_, rule)| rule).collect(),
         // The caller sets these too.
@@ -432,9 +388,12 @@ fn policy(
 }
 
 /// Returns the issuer URLs that clients of a region use while it is out of service.
-fn stand_in_issuers(region: &RegionId, federation: &Federation) -> Vec<String> {
-    let regions = federation.settings.as_ref().map(|settings| &settings.regions);
-    let stand_ins = regions.and_then(|regions| regions.get(region)).map(|of| &of.stand_ins);
+fn stand_in_issuers(
+    region: &RegionId,
+    own: &RegionDescription,
+    federation: &Federation,
+) -> Vec<String> {
+    let approved = federation.approved().unwrap_or(own);
     let issuer = |id| Some(stand_in_issuer(&federation.regions.get(id)?.issuer, region));
-    stand_ins.into_iter().flatten().filter_map(issuer).collect()
+    own.roles.stand_ins.intersection(&approved.roles.stand_ins).filter_map(issuer).collect()
 }

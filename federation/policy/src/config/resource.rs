@@ -14,7 +14,6 @@ use serde::Deserialize;
 use super::{
     calls::{self, CallTable},
     diagnostic::Report,
-    federation::Federation,
     freshness::{self, StaleMode},
     key::{At, Key, List, Map, Required, strings},
     node::ACCESS_TOKEN_SECONDS_MAX,
@@ -67,6 +66,7 @@ pub(super) struct ResourceTable {
     pub(super) calls: Key<List<CallTable>>,
     /// Other regions that may introspect its tokens; at most 4. They return only members of the
     /// protocol, never claims. None by default.
+    #[schemars(transform = Mark::NotInCopy)]
     pub(super) introspect_in: Key<List<String>>,
     /// Services of the same sector get the same `sub` for a person. Services of different sectors
     /// get different ones.
@@ -114,12 +114,20 @@ pub(super) enum RsaAlgorithm {
     Rs256,
 }
 
+impl From<RsaAlgorithm> for Algorithm {
+    fn from(algorithm: RsaAlgorithm) -> Self {
+        match algorithm {
+            RsaAlgorithm::Ps256 => Self::Ps256,
+            RsaAlgorithm::Rs256 => Self::Rs256,
+        }
+    }
+}
+
 /// Reads one `[[resource]]` table. If the region's freshness bounds are invalid, the resource's
 /// bounds are not checked against them.
 pub(super) fn compile(
     table: &At<ResourceTable>,
     region: Option<&Bounds>,
-    federation: &Federation,
     report: &mut Report<'_>,
 ) -> Option<Resource> {
     let id = table.id.text();
@@ -147,16 +155,13 @@ pub(super) fn compile(
             Typ::AccessToken => TYP_ACCESS_TOKEN,
             Typ::Jwt => TYP_JWT,
         },
-        algorithm: table.algorithm.get().map(|algorithm| match algorithm {
-            RsaAlgorithm::Ps256 => Algorithm::Ps256,
-            RsaAlgorithm::Rs256 => Algorithm::Rs256,
-        }),
+        algorithm: table.algorithm.get().copied().map(Algorithm::from),
         scopes: table.scopes.strings(),
         details: details(table, report),
         claims: table.claims.strings(),
         introspect_as: introspect_as.iter().map(|id| ClientId::new(id)).collect(),
         exchange_as: table.exchange_as.strings().iter().map(|id| ClientId::new(id)).collect(),
-        calls: calls::compile(table, federation),
+        calls: calls::compile(table),
         introspect_in: introspect_in.iter().filter_map(|id| RegionId::new(id).ok()).collect(),
         sector: table.sector.string()?,
         subject: table.subject.cloned()?,
@@ -193,12 +198,9 @@ fn details(table: &At<ResourceTable>, report: &mut Report<'_>) -> DetailTypes {
 
 /// Returns the algorithms that services request in addition to the region's own. A request for the
 /// region's own algorithm is removed.
-pub(super) fn algorithms<'a>(
-    policies: impl Iterator<Item = &'a mut RegionPolicy>,
-    own: Algorithm,
-) -> BTreeSet<Algorithm> {
+pub(super) fn algorithms(policy: &mut RegionPolicy, own: Algorithm) -> BTreeSet<Algorithm> {
     let mut asked = BTreeSet::new();
-    for resource in policies.flat_map(|policy| policy.resources.values_mut()) {
+    for resource in policy.resources.values_mut() {
         resource.algorithm = resource.algorithm.filter(|algorithm| *algorithm != own);
         asked.extend(resource.algorithm);
     }

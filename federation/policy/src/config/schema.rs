@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use toml::de::DeValue;
 
-use super::{federation::FederationFile, region::RegionFile, scalar::Format};
+use super::{region::RegionFile, scalar::Format};
 
 /// The keywords that this program adds to JSON Schema.
 pub(super) const FORMAT: &str = "x-format";
@@ -30,9 +30,6 @@ const SCOPE: &str = "x-scope";
 
 /// The keys of a region's file.
 pub(super) static REGION: LazyLock<Vec<Field>> = LazyLock::new(|| fields(&derive::<RegionFile>()));
-/// The keys of `federation.toml`.
-pub(super) static FEDERATION: LazyLock<Vec<Field>> =
-    LazyLock::new(|| fields(&derive::<FederationFile>()));
 
 /// What a change of a key affects. It applies to the keys below it too.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,6 +59,10 @@ pub(super) enum Mark {
     InInvite,
     /// The key belongs to one region, although an invite copies its table.
     NotInInvite,
+    /// The copy for a stand-in has the table.
+    InCopy,
+    /// The copy for a stand-in lacks the key, although it has its table.
+    NotInCopy,
 }
 
 /// A key of a table.
@@ -96,12 +97,6 @@ pub(super) enum Kind {
 #[must_use]
 pub fn region_schema() -> Value {
     sorted(derive::<RegionFile>())
-}
-
-/// Returns the schema of `federation.toml`.
-#[must_use]
-pub fn federation_schema() -> Value {
-    sorted(derive::<FederationFile>())
 }
 
 fn sorted(mut schema: Value) -> Value {
@@ -283,7 +278,7 @@ mod tests {
     use super::*;
 
     fn all() -> impl Iterator<Item = (String, &'static Field)> {
-        paths(&REGION, "").into_iter().chain(paths(&FEDERATION, ""))
+        paths(&REGION, "").into_iter()
     }
 
     #[test]
@@ -327,10 +322,11 @@ mod tests {
         };
         assert_eq!(
             with(Scope::Operational),
-            "listen keys store cluster admin proxy audit status_list limits.connections \
+            "region.federation region.max_rtt_ms region.ca region.witness region.prefer_leader \
+             listen keys store cluster admin proxy audit status_list limits.connections \
              limits.requests_in_flight upstream[].ca_file upstream[].bearer_token_file \
              upstream[].introspection.secret_file \
-             stand_in[] federation.max_rtt_ms region[].ca region[].prefer_leader"
+             stand_in[]"
         );
     }
 }

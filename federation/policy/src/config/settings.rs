@@ -10,7 +10,7 @@ use std::{
 };
 
 use exequatur_audit::EventKind;
-use exequatur_core::{region::RegionId, slot::SlotName, time::Ttl};
+use exequatur_core::{slot::SlotName, time::Ttl};
 use exequatur_verify::jose::Algorithm;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -34,9 +34,6 @@ pub struct NodeSettings {
     pub limits: EndpointLimits,
     /// The settings to fetch the keys of global issuers, by exact issuer.
     pub upstreams: BTreeMap<String, UpstreamFetch>,
-    /// The same for each region that this one stands in for. Regions do not share these settings,
-    /// because each could name other keys for the same issuer.
-    pub stand_in_upstreams: BTreeMap<RegionId, BTreeMap<String, UpstreamFetch>>,
     /// The ledger settings.
     pub cluster: ClusterSettings,
     /// The operator's service over TCP, if configured.

@@ -7,6 +7,7 @@ use toml::{
     Spanned,
     de::{DeTable, DeValue},
 };
+use toml_edit::{Array, DocumentMut, InlineTable, Item};
 
 use super::{
     scalar::Format,
@@ -59,6 +60,23 @@ pub fn shared_rules(text: &str) -> String {
     }
     // A removed line can have contained the start of a text that hides another table.
     if rules.len() < text.len() { shared_rules(&rules) } else { rules }
+}
+
+/// Returns [shared rules](shared_rules) for the region whose users have this value. It has no users of a
+/// provider whose `home_region` names no claim.
+#[must_use]
+pub fn with_users(rules: &str, value: &str) -> String {
+    let Ok(mut rules) = rules.parse::<DocumentMut>() else { return String::new() };
+    let upstreams = rules.get_mut("upstream").and_then(Item::as_array_of_tables_mut);
+    for upstream in upstreams.into_iter().flat_map(|tables| tables.iter_mut()) {
+        let home = upstream.entry("home_region").or_insert_with(|| InlineTable::new().into());
+        let Some(table) = home.as_table_like_mut() else { continue };
+        let values = Array::from_iter(table.contains_key("from").then_some(value));
+        table.insert("values", toml_edit::value(values));
+        table.remove("missing");
+        home.as_inline_table_mut().into_iter().for_each(InlineTable::fmt);
+    }
+    rules.to_string()
 }
 
 impl Locations<'_> {

@@ -1,13 +1,10 @@
-//! `[[stand_in]]`: other regions whose users this region serves while they are out of service. Each
-//! table names a copy of such a region's file.
+//! `[[stand_in]]`: this region's consent to serve the users of another region while that one is out of
+//! service, and how it serves the copy of that region's files.
 //!
-//! Other people write that copy. So its paths are only names, which `files` maps to files of this
-//! region. It selects no credential, and has no effect on the providers of other regions.
+//! Other people write the copy. So it selects no file and no credential of this region, has no effect
+//! on other regions' providers, and cannot make this region's own configuration fail.
 
-use std::{
-    cell::RefCell,
-    collections::{BTreeMap, BTreeSet},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_core::region::RegionId;
 use exequatur_verify::jose::Algorithm;
@@ -15,45 +12,48 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{
-    CompiledConfig, ConfigFile, ConfigPart, FileContent, Files, NamedFile, SourceFile, cluster,
-    compile_with,
-    diagnostic::{Report, Severity},
-    federation::{Federation, region_id},
+    CompiledConfig, Severity, SourceFile, StandInCopy, cluster, compile_with,
+    diagnostic::Report,
+    federation::Federation,
     key::{At, Key, List, Map, Required},
     region::RegionFile,
-    scalar::{BearerTokenFile, PolicyFile, SecretFile},
+    resource::RsaAlgorithm,
+    scalar::{BearerTokenFile, KeySetFile, SecretFile},
     schema::Mark,
-    settings::{KeyLocation, NodeSettings, UpstreamFetch, UpstreamIntrospection},
+    settings::{KeyLocation, UpstreamFetch, UpstreamIntrospection},
 };
 use crate::{
+    agreement::StandInTerms,
     client::{Client, ClientAuth, ClientId},
-    region_policy::RegionPolicy,
+    region_policy::{RegionPolicy, Resource},
 };
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct StandInTable {
-    /// The other region, whose `stand_ins` in federation.toml name this one.
+    /// The other region. `exequatur approve` writes this table, and removing it withdraws the
+    /// approval.
     #[schemars(transform = Mark::Id)]
     pub(super) region: Required<String>,
-    /// An unchanged copy of that region's file. The node opens no path that the copy names.
-    pub(super) file: Required<PolicyFile>,
-    /// Table from each path that the copy names for clients, conditions, `ca_file` and `jwks_file` to the
-    /// file that this region reads in its place. None by default.
-    pub(super) files: Key<Map<PolicyFile>>,
-    /// For providers that have `bearer_token_file` in the copy: table from their `jwks_uri`, or else
-    /// their issuer, to the file with this region's own token for that server.
+    /// The RSA algorithms that services of that region need. This region has keys for them. None by
+    /// default.
+    pub(super) algorithms: Key<List<RsaAlgorithm>>,
+    /// For providers that have `jwks_file` in that region: table from their issuer to this region's
+    /// file with the keys.
+    pub(super) jwks_files: Key<Map<KeySetFile>>,
+    /// For providers that have `bearer_token_file` there: table from their `jwks_uri`, or else their
+    /// issuer, to the file with this region's own token for that server.
     pub(super) bearer_token_files: Key<Map<BearerTokenFile>>,
-    /// This region's own credentials at the provider that has `introspection` in the copy.
+    /// This region's own credentials at the provider that has `introspection` there.
     pub(super) introspection: Key<CredentialsTable>,
-    /// Resources of the copy that this region, or another one that it stands in for, has too. The
-    /// copy then decides who gets tokens for them that this region's key signs. By default such a
-    /// resource is an error.
+    /// Resources of that region that this one, or another one that it stands in for, has too. That
+    /// region then decides who gets tokens for them that this region's key signs. By default such a
+    /// resource is not served.
     pub(super) shared_resources: Key<List<String>>,
 }
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct CredentialsTable {
-    /// The only URL that gets the secret. The copy must name the same.
+    /// The only URL that gets the secret. The other region must name the same.
     pub(super) endpoint: Required<String>,
     /// This region's client id at the provider.
     pub(super) client_id: Required<String>,
@@ -61,79 +61,70 @@ pub(super) struct CredentialsTable {
     pub(super) secret_file: Required<SecretFile>,
 }
 
-/// Reads the policies of these regions as this region applies them, and adds their providers to
-/// the settings.
+/// A compiled `[[stand_in]]` table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StandInRule {
+    /// The RSA algorithms that this region has keys for.
+    pub algorithms: BTreeSet<Algorithm>,
+    jwks_files: BTreeMap<String, String>,
+    bearer_token_files: BTreeMap<String, String>,
+    introspection: Option<UpstreamIntrospection>,
+    shared_resources: Vec<String>,
+}
+
+/// The copy of another region's files, as this region serves it.
+#[derive(Clone, Debug)]
+pub struct ServedCopy {
+    /// The policy, [as this region applies it](RegionPolicy::served_by).
+    pub policy: RegionPolicy,
+    /// The providers by issuer, with this region's files and credentials.
+    pub upstreams: BTreeMap<String, UpstreamFetch>,
+    /// The texts of the files that `ca_file` of these providers names.
+    pub files: BTreeMap<String, String>,
+    /// What is left out and why, each with the next step.
+    pub faults: Vec<String>,
+}
+
+/// Reads all `[[stand_in]]` tables.
 pub(super) fn compile(
     root: &At<RegionFile>,
-    here: &RegionPolicy,
-    settings: &mut NodeSettings,
+    here: &RegionId,
     federation: &Federation,
-    source: &SourceFile,
-    files: &Files<'_>,
     report: &mut Report<'_>,
-) -> Vec<RegionPolicy> {
-    let mut homes: Vec<(&At<StandInTable>, RegionPolicy)> = Vec::new();
+) -> BTreeMap<RegionId, StandInRule> {
+    let mut homes = BTreeMap::new();
     for table in root.stand_in.items() {
-        let region = region_id(table.region.text(), report);
-        let (Some(region), Some(file)) = (region, table.file.text()) else { continue };
-        let Some(CompiledConfig { policy, settings: theirs, .. }) =
-            their_policy(table, &file, source, files, report)
-        else {
+        let Some(home) = table.region.text().and_then(|it| federation.region(&it, report)) else {
             continue;
         };
+        let introspection = table.introspection.get().and_then(|own| {
+            let (endpoint, client_id) = (own.endpoint.string()?, own.client_id.string()?);
+            let secret_file = own.secret_file.string()?;
+            Some(UpstreamIntrospection { endpoint, client_id, secret_file, post: false })
+        });
+        let (keys, tokens) = (table.jwks_files.entries(), table.bearer_token_files.entries());
+        let rule = StandInRule {
+            algorithms: table.algorithms.values().into_iter().map(Algorithm::from).collect(),
+            jwks_files: keys.map(|(issuer, file)| (issuer.clone(), file.text().value)).collect(),
+            bearer_token_files: tokens
+                .map(|(url, file)| (url.clone(), file.text().value))
+                .collect(),
+            introspection,
+            shared_resources: table.shared_resources.strings(),
+        };
         let location = &table.region.location;
-        if let Some((message, hint)) = objection(&region, &policy, here, federation) {
-            report.error(location, message, Some(hint));
-        } else if homes.iter().any(|(_, known)| known.region == region) {
-            report.error(location, format!("`{region}` is listed twice"), None);
-        } else {
-            let upstreams = localise(theirs.upstreams, table, report);
-            settings.stand_in_upstreams.insert(region.clone(), upstreams);
-            let bring = |client: &Client| matches!(client.auth, ClientAuth::Certificate(_));
-            if here.certificate_base.is_none() && policy.clients.values().any(bring) {
-                let message = format!(
-                    "this region cannot serve clients of `{region}` that authenticate with \
-                    certificates"
-                );
-                let hint = "set `mtls` under [listen] to an address and port".to_owned();
-                report.warning(location, message, Some(hint));
-            }
-            let mut policy = policy.served_by(here);
-            // Services of the other region may only support its signature algorithm.
-            let rsa = [Algorithm::Ps256, Algorithm::Rs256].contains(&theirs.keys.algorithm);
-            for resource in policy.resources.values_mut().filter(|_| rsa) {
-                resource.algorithm = resource.algorithm.or(Some(theirs.keys.algorithm));
-            }
-            homes.push((table, policy));
+        if home == *here {
+            report.error(location, "a region cannot stand in for itself", None);
+        } else if homes.insert(home.clone(), rule).is_some() {
+            report.error(location, format!("`{home}` is listed twice"), None);
         }
     }
-    check_resources(&homes, here, report);
     if let Some(table) = root.stand_in.items().first().filter(|_| !cluster::has_peers(root)) {
         let message =
             "`[[stand_in]]` needs `listen.peer`: the regions decide when a stand-in takes over";
-        report.error(&table.location, message, None);
+        report.warning(&table.location, message, None);
     }
-    homes.into_iter().map(|(_, policy)| policy).collect()
-}
-
-/// Returns the files of this region that replace `ca_file` and `jwks_file` of the copies.
-pub(super) fn named_files(settings: &NodeSettings) -> Vec<NamedFile> {
-    let mut files = Vec::new();
-    for fetch in settings.stand_in_upstreams.values().flat_map(BTreeMap::values) {
-        let keys = if let KeyLocation::File(path) = &fetch.keys { Some(path) } else { None };
-        for (key, path, content) in [
-            ("ca_file", fetch.ca_file.as_ref(), FileContent::Authorities),
-            ("jwks_file", keys, FileContent::KeySet),
-        ] {
-            let Some(path) = path.cloned() else { continue };
-            let (named_in, part) = (ConfigFile::Region, ConfigPart::Revision);
-            let file = NamedFile { named_in, key, path, content, part };
-            if !files.contains(&file) {
-                files.push(file);
-            }
-        }
-    }
-    files
+    homes
 }
 
 /// Warns of clients with secrets in a region that has stand-ins.
@@ -142,7 +133,7 @@ pub(super) fn warn_of_secrets(
     policy: &RegionPolicy,
     report: &mut Report<'_>,
 ) {
-    if policy.stand_in_issuers.is_empty() {
+    if policy.stand_ins.is_empty() {
         return;
     }
     for table in root.client.items() {
@@ -156,193 +147,146 @@ pub(super) fn warn_of_secrets(
     }
 }
 
-/// Refuses resources that belong to several regions, unless this region's file permits it. The
-/// same key signs the tokens for all of them.
-fn check_resources(
-    homes: &[(&At<StandInTable>, RegionPolicy)],
-    here: &RegionPolicy,
-    report: &mut Report<'_>,
-) {
-    for (table, home) in homes {
-        let shared = table.shared_resources.strings();
-        for id in home.resources.keys().filter(|id| !shared.contains(id)) {
-            let mut all = std::iter::once(here).chain(homes.iter().map(|(_, other)| other));
-            let has_it = |other: &&RegionPolicy| {
-                other.region != home.region && other.resources.contains_key(id)
-            };
-            let Some(other) = all.find(has_it) else { continue };
-            let (home, other) = (&home.region, &other.region);
-            let message = format!("the resource `{id}` of `{home}` is also one of `{other}`");
-            let hint = format!(
-                "give it another id in one region. If `{home}` may decide who gets tokens for it \
-                 here, add it to `shared_resources`"
-            );
-            report.error(&table.file.location, message, Some(hint));
-        }
-    }
-}
-
-/// Returns the reason why this region may not serve another region's users, with a hint.
-fn objection(
-    region: &RegionId,
-    policy: &RegionPolicy,
-    here: &RegionPolicy,
-    federation: &Federation,
-) -> Option<(String, String)> {
-    if policy.region != *region {
-        let hint = format!("name the file of `{region}`");
-        return Some((format!("the file is for the region `{}`", policy.region), hint));
-    }
-    let regions = federation.settings.as_ref().map(|settings| &settings.regions);
-    let declared = regions.and_then(|regions| regions.get(region)).map(|of| &of.stand_ins);
-    if !declared.is_some_and(|stand_ins| stand_ins.contains(&here.region)) {
-        let message = format!("`{}` is not a stand-in of `{region}`", here.region);
-        let hint = "add it to `stand_ins` of that region in federation.toml, and activate that policy \
-                    first. If it is in force, copy `policy.toml` of `cluster.directory` over federation.toml";
-        return Some((message, hint.to_owned()));
-    }
-    if !policy.may_be_served_under(&here.jurisdiction) {
-        let (theirs, ours) = (&policy.jurisdiction, &here.jurisdiction);
-        let message =
-            format!("users of `{region}` are under the jurisdiction {theirs}, not {ours}");
-        let hint = format!(
-            "write `served_under = [\"{ours}\"]` under [region] in the file of that region"
-        );
-        return Some((message, hint));
-    }
-    None
-}
-
-fn their_policy(
-    table: &At<StandInTable>,
-    file: &At<String>,
-    federation: &SourceFile,
-    files: &Files<'_>,
-    report: &mut Report<'_>,
-) -> Option<CompiledConfig> {
-    let At { value: file, location } = file;
-    let text = (files.read)(file)
-        .and_then(|bytes| String::from_utf8(bytes).map_err(|_| "it is not UTF-8 text".to_owned()));
-    let text = match text {
-        Ok(text) => text,
-        Err(error) => {
-            report.error(location, format!("`{file}` cannot be read: {error}"), None);
-            return None;
-        }
-    };
-    let region = SourceFile { name: file.to_owned(), text };
-    let unlisted = RefCell::new(BTreeSet::new());
-    let read = |name: &str| {
-        let Some(path) = local_path(table, name) else {
-            unlisted.borrow_mut().insert(name.to_owned());
-            return Err("it is not in `files`".to_owned());
+impl CompiledConfig {
+    /// Compiles the copy of a region that this one stands in for, without the parts that go beyond
+    /// the approved `terms`. `earlier` has the copies that this region serves already.
+    ///
+    /// # Errors
+    /// This region has no `[[stand_in]]` for it, or the copy has an error.
+    pub fn serve_copy(
+        &self,
+        home: &RegionId,
+        copy: &StandInCopy,
+        terms: &StandInTerms,
+        earlier: &[&RegionPolicy],
+    ) -> Result<ServedCopy, String> {
+        let known =
+            self.policy.region_jurisdictions.get(home).zip(self.policy.region_issuers.get(home));
+        let (rule, (jurisdiction, issuer)) =
+            self.homes.get(home).zip(known).ok_or("this region has no `[[stand_in]]` for it")?;
+        let content = copy.region_file(home, jurisdiction.as_str(), issuer);
+        let source = SourceFile { name: home.to_string(), text: content.region };
+        let read = |name: &str| {
+            let text = content.files.get(name).ok_or("the copy lacks it")?;
+            Ok(text.clone().into_bytes())
         };
-        let bytes = (files.read)(&path).map_err(|error| format!("`{path}`: {error}"))?;
-        files.values.borrow_mut().add_file("file", &path, Some(&bytes));
-        Ok(bytes)
-    };
-    let findings = match compile_with(&region, federation, &read, false) {
-        Ok(compiled) => {
-            let prefix = format!("{file:?}: ");
-            files.values.borrow_mut().add_document(&prefix, &region.text, ConfigFile::Region);
-            return Some(compiled);
+        let theirs =
+            compile_with(&source, Some(&self.federation), &read, true).map_err(|findings| {
+                let first =
+                    findings.into_iter().find(|finding| finding.severity == Severity::Error);
+                let message = first.map(|finding| finding.message).unwrap_or_default();
+                format!("this release cannot compile the copy: {}", message.escape_debug())
+            })?;
+        let mut served = ServedCopy {
+            policy: theirs.policy.served_by(&self.policy),
+            upstreams: theirs.settings.upstreams,
+            files: content.files,
+            faults: Vec::new(),
+        };
+        let others: Vec<_> = earlier.iter().copied().chain([&self.policy]).collect();
+        served.restrict_providers(rule, terms);
+        served.restrict_clients(terms);
+        served.restrict_resources(rule, terms, &others, self.settings.keys.algorithm);
+        Ok(served)
+    }
+}
+
+impl ServedCopy {
+    fn unapproved(&self) -> String {
+        format!("it needs `exequatur approve {}`", self.policy.region)
+    }
+
+    fn restrict_providers(&mut self, rule: &StandInRule, terms: &StandInTerms) {
+        let unapproved = self.unapproved();
+        self.upstreams.retain(|issuer, fetch| {
+            let is_approved = terms.providers.contains(issuer)
+                && StandInTerms::provider_hosts(fetch).is_none_or(|it| terms.hosts.contains(&it));
+            let fault = if is_approved {
+                rule.localise(issuer, fetch).err()
+            } else {
+                Some(unapproved.clone())
+            };
+            let fault = fault.map(|why| format!("the provider {issuer:?} is not served: {why}"));
+            self.faults.extend(fault.clone());
+            fault.is_none()
+        });
+        self.policy.upstreams.retain(|issuer, _| self.upstreams.contains_key(issuer));
+    }
+
+    fn restrict_clients(&mut self, terms: &StandInTerms) {
+        let is_approved = |client: &&Client| {
+            let may_call =
+                self.policy.published_keys(&client.id).is_none_or(|it| terms.may_call(it));
+            may_call
+                && (terms.certificate_clients || !matches!(client.auth, ClientAuth::Certificate(_)))
+        };
+        let left_out = self.policy.clients.values().filter(|client| !is_approved(client));
+        for id in left_out.map(|client| client.id.clone()).collect::<Vec<_>>() {
+            self.faults.push(format!("the client `{id}` is not served: {}", self.unapproved()));
+            self.policy.clients.remove(&id);
         }
-        Err(findings) => findings,
-    };
-    let unlisted = unlisted.into_inner();
-    for name in &unlisted {
-        report_unlisted(table, name, report);
     }
-    if unlisted.is_empty() {
-        let first = findings.iter().find(|finding| finding.severity == Severity::Error);
-        let first = first.map(|finding| finding.message.clone());
-        let message = format!("`{file}` has errors: {}", first.unwrap_or_default());
-        let hint = "run `exequatur config check` in that region, and copy its files again";
-        report.error(location, message, Some(hint.to_owned()));
-    }
-    None
-}
 
-/// Returns the file of this region that replaces a path of the copy.
-fn local_path(table: &At<StandInTable>, name: &str) -> Option<String> {
-    Some(table.files.get()?.get(name)?.text().value)
-}
-
-fn report_unlisted(table: &At<StandInTable>, name: &str, report: &mut Report<'_>) {
-    let message = format!("the copy names the file {name:?}, which is not in `files`");
-    let hint = format!("get the file from that region, and add `files.{name:?} = \"PATH\"`");
-    report.error(&table.file.location, message, Some(hint));
-}
-
-/// Returns the providers of a copy with this region's files and credentials.
-fn localise(
-    mut upstreams: BTreeMap<String, UpstreamFetch>,
-    table: &At<StandInTable>,
-    report: &mut Report<'_>,
-) -> BTreeMap<String, UpstreamFetch> {
-    let mut unlisted = BTreeSet::new();
-    for fetch in upstreams.values_mut() {
-        let keys = if let KeyLocation::File(path) = &mut fetch.keys { Some(path) } else { None };
-        for path in fetch.ca_file.iter_mut().chain(keys) {
-            match local_path(table, path) {
-                Some(local) => *path = local,
-                None => drop(unlisted.insert(std::mem::take(path))),
+    /// The same key signs the tokens for the resources of all `others`.
+    fn restrict_resources(
+        &mut self,
+        rule: &StandInRule,
+        terms: &StandInTerms,
+        others: &[&RegionPolicy],
+        own: Algorithm,
+    ) {
+        let fault = |resource: &Resource| {
+            let Resource { id, algorithm, .. } = resource;
+            let other = others.iter().find(|other| other.resource(id).is_some());
+            if let Some(other) = other.filter(|_| !rule.shared_resources.contains(id)) {
+                return Some(format!(
+                    "`{}` has it too. If `{}` may decide who gets tokens for it here, add it to \
+                     `shared_resources` of the `[[stand_in]]`",
+                    other.region, self.policy.region
+                ));
             }
+            let may_sign = |it: Algorithm| {
+                terms.algorithms.contains(it.as_str())
+                    && (it == own || rule.algorithms.contains(&it))
+            };
+            let classes = StandInTerms::resource_classes(&self.policy, resource);
+            let is_approved = classes.is_subset(&terms.classes) && algorithm.is_none_or(may_sign);
+            (!is_approved).then(|| self.unapproved())
+        };
+        let left_out =
+            self.policy.resources.values().filter_map(|it| Some((it.id.clone(), fault(it)?)));
+        for (id, why) in left_out.collect::<Vec<_>>() {
+            self.faults.push(format!("the resource {id:?} is not served: {why}"));
+            self.policy.resources.remove(&id);
         }
-        let server = fetch.bearer_token_file.take().and(fetch.keys.url());
-        fetch.bearer_token_file = server.and_then(|url| bearer_token_file(table, url, report));
-        let theirs = fetch.introspection.take();
-        fetch.introspection = theirs.and_then(|theirs| credentials(table, &theirs, report));
+        for resource in self.policy.resources.values_mut() {
+            resource.algorithm = resource.algorithm.filter(|algorithm| *algorithm != own);
+        }
     }
-    for name in &unlisted {
-        report_unlisted(table, name, report);
-    }
-    upstreams
 }
 
-/// Returns the file with this region's token for the server that a copy fetches keys from.
-fn bearer_token_file(
-    table: &At<StandInTable>,
-    url: &str,
-    report: &mut Report<'_>,
-) -> Option<String> {
-    let file = table.bearer_token_files.get().and_then(|files| files.get(url));
-    if file.is_none() {
-        let message = format!("the copy sends a token to `{url}`, for which this table has none");
-        let hint = format!(
-            "if that is the region's provider, get a token for this region there, and write \
-             `bearer_token_files.{url:?} = \"PATH\"`"
-        );
-        report.error(&table.location, message, Some(hint));
+impl StandInRule {
+    /// Gives a provider of the copy this region's files and credentials.
+    fn localise(&self, issuer: &str, fetch: &mut UpstreamFetch) -> Result<(), String> {
+        let lacks = |line: String| format!("write `{line}` in the `[[stand_in]]`");
+        if let KeyLocation::File(path) = &mut fetch.keys {
+            let own = self.jwks_files.get(issuer).cloned();
+            *path = own.ok_or_else(|| lacks(format!("jwks_files.{issuer:?} = \"PATH\"")))?;
+        }
+        if let Some(url) = fetch.bearer_token_file.take().and(fetch.keys.url()) {
+            let own = self.bearer_token_files.get(url).cloned();
+            let own = own.ok_or_else(|| lacks(format!("bearer_token_files.{url:?} = \"PATH\"")))?;
+            fetch.bearer_token_file = Some(own);
+        }
+        if let Some(UpstreamIntrospection { endpoint, post, .. }) = fetch.introspection.take() {
+            let own = self.introspection.clone().filter(|own| own.endpoint == endpoint);
+            let own = own.ok_or_else(|| {
+                lacks(format!(
+                    "introspection = {{ endpoint = {endpoint:?}, client_id = \"…\", secret_file = \"…\" }}"
+                ))
+            })?;
+            fetch.introspection = Some(UpstreamIntrospection { post, ..own });
+        }
+        Ok(())
     }
-    file.map(|file| file.text().value)
-}
-
-/// Returns this region's credentials for the introspection endpoint of a copy.
-fn credentials(
-    table: &At<StandInTable>,
-    theirs: &UpstreamIntrospection,
-    report: &mut Report<'_>,
-) -> Option<UpstreamIntrospection> {
-    let UpstreamIntrospection { endpoint, post, .. } = theirs;
-    let own = table.introspection.get();
-    if own.and_then(|own| own.endpoint.get()) != Some(endpoint) {
-        let message = format!(
-            "the copy introspects tokens at `{endpoint}`, for which this table has no credentials"
-        );
-        let hint = format!(
-            "if that is the region's provider, register this region there, and write \
-             `introspection = {{ endpoint = {endpoint:?}, client_id = \"…\", secret_file = \"…\" }}`"
-        );
-        let at = own.map_or(&table.location, |own| &own.endpoint.location);
-        report.error(at, message, Some(hint));
-        return None;
-    }
-    let own = own?;
-    Some(UpstreamIntrospection {
-        endpoint: endpoint.clone(),
-        client_id: own.client_id.string()?,
-        secret_file: own.secret_file.string()?,
-        post: *post,
-    })
 }

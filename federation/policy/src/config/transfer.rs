@@ -26,11 +26,12 @@ const TTL_SECONDS_MAX: u32 = 3_600;
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct TransferTable {
-    /// The rule's name in clients, audit records and suspensions.
+    /// The rule's name in audit records and suspensions. By default the region in `to`.
     #[schemars(transform = Mark::Id)]
-    pub(super) id: Required<Name>,
+    pub(super) id: Key<Name>,
     /// The destination: a region, or the issuer of an authorization server outside the federation
     /// that accepts identity assertions (ID-JAG).
+    #[schemars(transform = Mark::Label)]
     pub(super) to: Required<String>,
     /// Clients that may use the rule. Maps the client's id in this region to the client's id at the
     /// destination.
@@ -75,11 +76,13 @@ pub(super) struct TransferLimitsTable {
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct ImportTable {
-    /// The region that issues the border grants.
+    /// The region that issues the border grants. `exequatur approve` writes this table, and removing
+    /// it withdraws the approval.
     #[schemars(transform = Mark::Id)]
     pub(super) from: Required<String>,
-    /// Purposes that are accepted.
-    pub(super) purposes: Required<List<Name>>,
+    /// Purposes that are accepted. None by default: that region's tokens can then only be introspected
+    /// here.
+    pub(super) purposes: Key<List<Name>>,
     /// Claims that are accepted. Their names are the same in both regions. None by default.
     pub(super) claims: Key<List<String>>,
     /// Scopes that are accepted: of border grants, and of that region's tokens that are
@@ -98,6 +101,13 @@ pub(super) fn compile(
     let to = table.to.text().and_then(|to| destination(&to, federation, report));
     if here.is_some() && to.as_ref().and_then(Destination::region) == here {
         report.error(&table.to.location, "a transfer must go to another region", None);
+    }
+    if !table.id.is_set && matches!(to, Some(Destination::Server(_))) {
+        report.error(
+            &table.to.location,
+            "a transfer to a server outside the federation needs an `id`",
+            None,
+        );
     }
     let purposes = table.purposes.strings();
     if table.purposes.is_set && purposes.is_empty() {
@@ -118,7 +128,7 @@ pub(super) fn compile(
     let legal_basis = legal_basis(table, here, to.as_ref(), federation, report);
     let limits = limits(table, report);
     Some(TransferRule {
-        id: table.id.string()?,
+        id: id(table)?,
         line: report.line(&table.location),
         to: to?,
         clients,
@@ -130,6 +140,11 @@ pub(super) fn compile(
         limits: limits?,
         owner: table.owner.string()?,
     })
+}
+
+/// Returns the name of a rule.
+pub(super) fn id(table: &TransferTable) -> Option<String> {
+    table.id.string().or_else(|| table.to.string())
 }
 
 /// Reads a destination: the name of a region, or the issuer of an authorization server outside the
@@ -165,10 +180,6 @@ pub(super) fn compile_import(
         report.error(&table.from.location, "an import must be for another region", Some(hint));
     }
     let purposes = table.purposes.strings();
-    if table.purposes.is_set && purposes.is_empty() {
-        let hint = "add a purpose, or remove the table".to_owned();
-        report.error(&table.purposes.location, "an import needs at least one purpose", Some(hint));
-    }
     for claim in table.claims.texts().iter().filter(|claim| is_protocol_claim(&claim.value)) {
         let message =
             format!("`{}` is a claim of the protocol and cannot be imported", claim.value);
@@ -197,7 +208,7 @@ fn legal_basis(
     // The jurisdiction of a server outside the federation is unknown.
     let region = to.and_then(Destination::region);
     if code.value == LegalBasisCode::SameJurisdiction
-        && region.is_some()
+        && jurisdiction(region).is_some()
         && jurisdiction(here) != jurisdiction(region)
     {
         let message = "the two regions are in different jurisdictions";

@@ -10,6 +10,7 @@ use serde::Deserialize;
 use super::{
     diagnostic::{Report, meant},
     federation::Federation,
+    home_region::{self, HomeTable},
     key::{At, Key, List, Map, Required, present, strings},
     preset::{Product, preset},
     profile::{self, MarkerTable, ProfileTable},
@@ -21,7 +22,8 @@ use super::{
     workload::{self, AssertionTable},
 };
 use crate::{
-    trust::{ScopeRule, Upstream},
+    federation::Users,
+    trust::{HomeRegion, ScopeRule, Upstream},
     url::RemoteUrl,
 };
 
@@ -31,7 +33,7 @@ const CLOCK_SLACK_SECONDS_MAX: u32 = 60;
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct UpstreamTable {
-    /// Its name in rules, records and federation.toml.
+    /// Its name in rules and records.
     #[schemars(transform = Mark::Id)]
     pub(super) name: Required<Name>,
     /// The provider's product. It sets the defaults of `algorithms` and `profile`. Without a
@@ -42,6 +44,12 @@ pub(super) struct UpstreamTable {
     /// http on loopback for development. With `tenants`, `{tenant}` stands for the tenant.
     /// Pseudonyms and revocations depend on this value.
     pub(super) issuer: Required<String>,
+    /// `aud` values of its tokens for this region. A token must contain one of them.
+    pub(super) audience: Required<List<String>>,
+    /// Which of its users and services belong to this region. Only that region exchanges their tokens.
+    /// By default all users, and no services.
+    #[schemars(extend("default" = {}))]
+    pub(super) home_region: Key<HomeTable>,
     /// Other values of `iss` under which the provider issues tokens for the same users, such as
     /// those of its replicas. An alias that is an https URL has its own discovery document, unless
     /// `jwks_uri` or `jwks_file` is set. Any other has the keys of `issuer`. None by default.
@@ -70,6 +78,7 @@ pub(super) struct UpstreamTable {
     /// Regions that logout tokens are forwarded to, each with the URL of its `/logout`. For a
     /// provider that notifies only one URL. The tokens identify users. None by default.
     #[schemars(transform = Mark::NotInInvite)]
+    #[schemars(transform = Mark::NotInCopy)]
     pub(super) forward_logouts: Key<Map<String>>,
     /// URL of the provider's keys. By default the one in its discovery document.
     pub(super) jwks_uri: Key<String>,
@@ -123,6 +132,7 @@ pub(super) struct IntrospectionTable {
     /// Its introspection endpoint.
     pub(super) endpoint: Required<String>,
     /// The region's client id at the provider.
+    #[schemars(transform = Mark::NotInCopy)]
     pub(super) client_id: Required<String>,
     /// File with the client's secret, for its owner alone.
     #[schemars(transform = Scope::Operational)]
@@ -151,6 +161,8 @@ pub(super) struct AcrTable {
 pub(super) struct CompiledUpstream {
     pub(super) upstreams: Vec<Upstream>,
     pub(super) fetches: Vec<(String, UpstreamFetch)>,
+    /// The users that the file gives this region.
+    pub(super) users: Option<Users>,
 }
 
 /// Reads one `[[upstream]]` table.
@@ -159,11 +171,14 @@ pub(super) fn compile(
     federation: &Federation,
     report: &mut Report<'_>,
 ) -> Option<CompiledUpstream> {
-    let template = template(table, federation, report);
+    let is_for_jobs = table.preset.cloned().is_some_and(Product::is_for_jobs);
+    let users =
+        table.home_region.at().and_then(|home| home_region::users(home, is_for_jobs, report));
+    let template = template(table, users.as_ref(), federation, report);
     let issuers = issuers(table, report);
     let introspection = introspection(table, report);
     let template = template?;
-    let mut compiled = CompiledUpstream { upstreams: Vec::new(), fetches: Vec::new() };
+    let mut compiled = CompiledUpstream { upstreams: Vec::new(), fetches: Vec::new(), users };
     for Issuers { tenant, names } in issuers {
         let mut all = names.iter().map(|(name, _)| name.clone());
         let (issuer, aliases) = (all.next()?, all.collect());
@@ -222,6 +237,7 @@ fn introspection(
 /// Reads the settings that all tenants share.
 fn template(
     table: &At<UpstreamTable>,
+    users: Option<&Users>,
     federation: &Federation,
     report: &mut Report<'_>,
 ) -> Option<Upstream> {
@@ -244,22 +260,16 @@ fn template(
         report.error(&slack.location, message, Some(hint));
     }
     let listed = table.algorithms.choices();
-    let name = table.name.text()?;
-    let Some(shared) = federation.upstreams.get(&name.value) else {
-        if federation.invalid.contains(&name.value) {
-            return None;
-        }
-        let known: Vec<&str> = federation.upstreams.keys().map(String::as_str).collect();
-        let message = format!(
-            "`{}` is not an upstream in federation.toml, which must define its audience and home \
-            region",
-            name.value
-        );
-        report.error(&name.location, message, meant(&name.value, &known));
-        return None;
-    };
+    let audience = table.audience.strings();
+    if table.audience.is_set && audience.is_empty() {
+        let message =
+            "`audience` is empty, so the region would refuse every token of this provider";
+        report.error(&table.audience.location, message, None);
+    }
+    let services = home_region::services(table.home_region.at()?, federation, report)?;
+    let people = home_region::people(table.issuer.as_str().unwrap_or_default(), users, federation);
     Some(Upstream {
-        name: name.value,
+        name: table.name.string()?,
         iss: String::new(),
         issuer: String::new(),
         aliases: Vec::new(),
@@ -268,10 +278,10 @@ fn template(
         profile,
         required_claims: workload::required_claims(table, preset.required_claims, report),
         client_assertion: workload::assertion_rules(table, federation, report)?,
-        audience: shared.audience.clone(),
+        audience,
         logout_audience: table.logout_audience.strings(),
         forward_logouts: forward_logouts(table, federation, report),
-        home: shared.home.clone(),
+        home: HomeRegion { people, services },
         scopes: scopes(table, preset.scopes),
         acr_order: table.acr.at().map(|t| t.order.strings()).unwrap_or_default(),
         acr_of_methods: table.acr.at().map(|t| method_classes(t, report)).unwrap_or_default(),
@@ -313,7 +323,8 @@ fn forward_logouts(
     let mut addresses = BTreeMap::new();
     for (name, address) in table.forward_logouts.entries() {
         let named = address.with(name.clone());
-        let region = federation.region(&named, report);
+        let region =
+            federation.region(&named, report).filter(|it| federation.regions.contains_key(it));
         if let (Some(region), Some(_)) = (region, uri::url(address, report)) {
             addresses.insert(region, address.value.clone());
         }

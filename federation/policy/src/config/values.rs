@@ -10,15 +10,13 @@ use serde_json::Value;
 use toml::de::{DeTable, DeValue};
 
 use super::{
-    ConfigFile, NamedFile,
+    NamedFile,
     check::integer,
     machine::machine_keys,
     scalar::Format,
-    schema::{Field, Kind, Mark},
+    schema::{Field, Kind, Mark, REGION},
 };
 
-/// What the paths of the keys of `federation.toml` begin with.
-pub(super) const FEDERATION_PREFIX: &str = "federation.toml: ";
 /// The value of a file whose content is unknown.
 const UNREADABLE: &str = "no readable certificate";
 
@@ -42,8 +40,6 @@ pub struct ChangedValue {
 /// The part of a configuration that a key belongs to, which determines how a change takes effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigPart {
-    /// A key of `federation.toml`, which the regions activate together.
-    Federation,
     /// A machine setting, which a node reads when it starts.
     Machine,
     /// The content of a file that a node reads by itself, such as a provider's `jwks_file`.
@@ -62,7 +58,6 @@ impl ConfigPart {
         match key.strip_prefix("content of ").and_then(|rest| rest.split(' ').next()) {
             Some("file" | "ca_file") => Self::Revision,
             Some(_) => Self::Reloaded,
-            None if key.starts_with(FEDERATION_PREFIX) => Self::Federation,
             None if machine_keys().iter().any(is_below) => Self::Machine,
             None => Self::Revision,
         }
@@ -72,9 +67,9 @@ impl ConfigPart {
 impl ConfigValues {
     /// Returns the values of one file that has passed the check, without the files that it names.
     #[must_use]
-    pub fn from_file(text: &str, file: ConfigFile) -> Self {
+    pub fn from_file(text: &str) -> Self {
         let mut values = Self::default();
-        values.add_document("", text, file);
+        values.add_document(text);
         values
     }
 
@@ -144,16 +139,10 @@ impl ConfigValues {
         self.0.insert(format!("content of {key} {path:?}"), value);
     }
 
-    /// Adds the keys of a file that has passed the check. Each path begins with `prefix`. Returns
-    /// the files that it names for the node.
-    pub(super) fn add_document(
-        &mut self,
-        prefix: &str,
-        text: &str,
-        file: ConfigFile,
-    ) -> Vec<NamedFile> {
-        let mut walk = Walk { values: &mut self.0, file, files: Vec::new() };
-        walk.table(prefix, DeTable::parse_recoverable(text).0.get_ref(), file.fields());
+    /// Adds the keys of a file that has passed the check. Returns the files that it names for the node.
+    pub(super) fn add_document(&mut self, text: &str) -> Vec<NamedFile> {
+        let mut walk = Walk { values: &mut self.0, files: Vec::new() };
+        walk.table("", DeTable::parse_recoverable(text).0.get_ref(), &REGION);
         walk.files
     }
 }
@@ -168,7 +157,6 @@ fn is_rule(key: &str, condition_files: &BTreeSet<String>) -> bool {
 
 struct Walk<'v> {
     values: &'v mut BTreeMap<String, String>,
-    file: ConfigFile,
     files: Vec<NamedFile>,
 }
 
@@ -199,7 +187,7 @@ impl Walk<'_> {
         let kind = kind.select(value).unwrap_or(kind);
         if let (Some(Format::File(content)), Some(name)) = (kind.format(), value.as_str()) {
             let (part, path) = (ConfigPart::from_key(&path), name.to_owned());
-            let file = NamedFile { named_in: self.file, key: &field.name, path, content, part };
+            let file = NamedFile { key: &field.name, path, content, part };
             if !self.files.contains(&file) {
                 self.files.push(file);
             }

@@ -5,18 +5,18 @@ use crate::{
     change::Summary,
     config::{
         CompiledConfig, FileContent, SourceFile, compile, keys,
-        schema::{FEDERATION, REGION, paths},
-        tests::{CERTIFICATE, EXAMPLES, FEDERATION as FEDERATION_FILE, JWKS, STAND_IN, UNDER_US},
+        schema::{REGION, paths},
+        tests::{CERTIFICATE, EXAMPLES, JWKS},
     },
 };
 
 const HASH: &str = "sha256:AAAAAAAAAAAAAAAAAAAAAA:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 
-fn changes(file: ConfigFile, old: &str, new: &str) -> Vec<ChangedValue> {
+fn changes(old: &str, new: &str) -> Vec<ChangedValue> {
     let [old, new] = [old, new].map(|text| {
         assert!(DeTable::parse(text).is_ok(), "{text}");
         let mut values = ConfigValues::default();
-        values.add_document("", text, file);
+        values.add_document(text);
         values
     });
     old.compare(&new)
@@ -61,19 +61,17 @@ fn plain(path: &str) -> String {
 #[test]
 fn each_key_of_the_schema_is_named_if_it_is_changed_added_or_removed() {
     let mut covered = BTreeSet::new();
-    for file in [ConfigFile::Region, ConfigFile::Federation] {
-        for (path, [one, two]) in lines("", file.fields()) {
-            let names = |old: &str, new: &str| {
-                let mut found = changes(file, old, new).into_iter();
-                found.any(|change| plain(&change.key).trim_end_matches(".x") == path)
-            };
-            assert!(names(&one, &two), "{one} -> {two}");
-            // One of the values may be the default.
-            assert!(names("", &one) || names("", &two), "{one}");
-            assert!(names(&one, "") || names(&two, ""), "{one}");
-            assert_eq!(changes(file, &one, &one), []);
-            covered.insert(path);
-        }
+    for (path, [one, two]) in lines("", &REGION) {
+        let names = |old: &str, new: &str| {
+            let mut found = changes(old, new).into_iter();
+            found.any(|change| plain(&change.key).trim_end_matches(".x") == path)
+        };
+        assert!(names(&one, &two), "{one} -> {two}");
+        // One of the values may be the default.
+        assert!(names("", &one) || names("", &two), "{one}");
+        assert!(names(&one, "") || names(&two, ""), "{one}");
+        assert_eq!(changes(&one, &one), []);
+        covered.insert(path);
     }
     for path in keys().iter().map(|doc| plain(&doc.path)) {
         let is_table = covered.iter().any(|known| known.starts_with(&format!("{path}.")));
@@ -91,7 +89,7 @@ fn notation_defaults_and_table_order_are_no_change() {
         ("", "limits.access_token_ttl = '5m'"),
         ("", "[audit]"),
     ] {
-        assert_eq!(changes(ConfigFile::Region, old, new), [], "{old} {new}");
+        assert_eq!(changes(old, new), [], "{old} {new}");
     }
 }
 
@@ -105,14 +103,14 @@ fn similar_documents_are_distinguished() {
         ),
         ("client = [{ id = 'x' }]", "client = [{ id = 'x' }, { id = 'x' }]"),
         ("client = [{ id = 'x' }]", "client = [{ id = 'x', rate = {} }]"),
-        ("region.served_under = ['x', 'y']", "region.served_under = ['x\", \"y']"),
+        ("client = [{ scopes = ['x', 'y'] }]", "client = [{ scopes = ['x\", \"y'] }]"),
         ("claim = [{ when.equals = 1 }]", "claim = [{ when.equals = '1' }]"),
         ("upstream = [{}]", "upstream = [{ scopes = {} }]"),
         ("upstream = [{}]", "upstream = [{ profile.service = [] }]"),
         ("audit.stream = [{}]", "audit.stream = [{ events = [] }]"),
         ("", "cluster.directory = 'cluster'"),
     ] {
-        assert_ne!(changes(ConfigFile::Region, old, new), [], "{old} {new}");
+        assert_ne!(changes(old, new), [], "{old} {new}");
     }
 }
 
@@ -132,17 +130,13 @@ fn with_all_files(changed: &str, is_readable: bool) -> CompiledConfig {
         "[admin]\ntls = { certificate = 'c', private_key = 'k' }\nclient_ca = 'client_ca'\n\
          roles = { 'spiffe://a' = 'viewer' }\n"
             .to_owned(),
-        STAND_IN.to_owned(),
     ];
     let region = format!("{}\n{}", EXAMPLES[2], tables.concat())
+        .replacen("[region]", "[region]\nca = 'ca'", 1)
         .replacen("[listen]", "[listen]\nmtls = '0.0.0.0:9443'", 1)
         .replacen("\n[[upstream]]", "\n[[upstream]]\nca_file = 'ca_file'", 1);
-    let line = "issuer       = \"https://eu-central.id.example\"   #";
-    let federation =
-        FEDERATION_FILE.replace(line, &format!("stand_ins = ['us-east']\nca = 'ca'\n{line}"));
     let read = |path: &str| {
         let text = match path {
-            "eu/region.toml" => EXAMPLES[1].replace(UNDER_US.0, UNDER_US.1),
             "cedar" => "forbid (principal, action, resource);".to_owned(),
             "secret_hash_file" => HASH.to_owned(),
             _ if path.contains("certificate") || path.contains("ca") && !path.contains('/') => {
@@ -155,7 +149,8 @@ fn with_all_files(changed: &str, is_readable: bool) -> CompiledConfig {
     };
     let source = |text| SourceFile { name: "x.toml".to_owned(), text };
     let mut compiled =
-        compile(&source(region), &source(federation), &|path| Ok(read(path))).unwrap();
+        compile(&source(region), Some(&crate::config::tests::federation()), &|path| Ok(read(path)))
+            .unwrap();
     compiled.fingerprint_authorities(|file| {
         (is_readable || file.path != changed).then(|| read(&file.path))
     });
@@ -167,15 +162,13 @@ fn each_file_of_the_schema_is_named_if_its_content_changes() {
     let summary = |changed| Summary::new(&with_all_files(changed, true).policy);
     let old = summary("");
     assert!(old.difference(&summary("")).is_empty());
-    for (path, field) in paths(&REGION, "").into_iter().chain(paths(&FEDERATION, "")) {
+    for (path, field) in paths(&REGION, "") {
         let compared = [Format::PolicyFile, Format::File(FileContent::Authorities)];
         if !field.kind.format().is_some_and(|format| compared.contains(&format)) {
             continue;
         }
         let file = match path.as_str() {
             "condition[].file" => "cedar",
-            "stand_in[].file" => "eu/region.toml",
-            "stand_in[].files" => "eu/clients/1",
             _ => &field.name,
         };
         let changed = old.difference(&summary(file)).changed;

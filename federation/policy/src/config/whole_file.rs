@@ -1,47 +1,12 @@
-//! Recognises mistakes that concern a file as a whole: another kind of file, two regions in one
+//! Recognises mistakes that concern a file as a whole: two regions in one
 //! file, and values that `exequatur config new` has left to be replaced.
 
 use std::ops::Range;
 
-use toml::de::DeTable;
-
-use super::{
-    ConfigFile,
-    diagnostic::{Location, Report},
-    schema::find,
-};
+use super::diagnostic::{Location, Report};
 
 /// The comment at a value that must be replaced.
 const PLACEHOLDER: &str = "CHANGE";
-
-/// Reports a file of the other kind. Returns whether it is one: every other finding about it would
-/// be misleading.
-pub(super) fn is_other_kind(
-    parsed: &DeTable<'_>,
-    file: ConfigFile,
-    report: &mut Report<'_>,
-) -> bool {
-    // Whether the file has the required tables of one kind that the other kind does not know.
-    let has_tables = |kind: ConfigFile, other: ConfigFile| {
-        let required = kind.fields().iter().filter(|field| field.is_required);
-        let mut own = required.filter(|field| find(other.fields(), &field.name).is_none());
-        own.all(|field| parsed.contains_key(field.name.as_str()))
-    };
-    let expects_region = file == ConfigFile::Region;
-    let is_federation = has_tables(ConfigFile::Federation, ConfigFile::Region);
-    let is_region = !is_federation && has_tables(ConfigFile::Region, ConfigFile::Federation);
-    let at = Location::FILE;
-    if expects_region && is_federation {
-        let hint = "name the region's file with --config, and this one with --federation";
-        report.error(&at, "this is a federation file, not a region's file", Some(hint.to_owned()));
-    } else if !expects_region && is_region {
-        let hint = "name the federation file with --federation, and this one with --config";
-        report.error(&at, "this is a region's file, not a federation file", Some(hint.to_owned()));
-    } else {
-        return false;
-    }
-    true
-}
 
 /// Reports the second region in a file that cannot be parsed because of it. Returns whether there
 /// is one.
@@ -92,7 +57,6 @@ fn location(start: usize, code: &str) -> Location {
 mod tests {
     use super::super::{SourceFile, compile};
 
-    const FEDERATION: &str = include_str!("../../../../region-configs/federation.toml");
     const REGION: &str = "\
 [region]
 name         = \"eu-central\"
@@ -108,37 +72,30 @@ url = \"sqlite:region.db\"
 [[upstream]]
 name   = \"global\"
 preset = \"keycloak\"
+audience = [\"a\"]
 issuer = \"https://login.example.com/realms/global\"
 ";
 
     /// Returns the line and the message of each finding.
-    fn findings(region: &str, federation: &str) -> Vec<(usize, String)> {
+    fn findings(region: &str) -> Vec<(usize, String)> {
         let source = |text: &str| SourceFile { name: "x.toml".to_owned(), text: text.to_owned() };
-        let compiled = compile(&source(region), &source(federation), &|_| Ok(Vec::new()));
+        let compiled = compile(&source(region), None, &|_| Ok(Vec::new()));
         let found = compiled.map_or_else(|found| found, |compiled| compiled.warnings);
         found.into_iter().map(|finding| (finding.line, finding.message)).collect()
-    }
-
-    #[test]
-    fn a_file_of_the_other_kind_is_the_only_finding() {
-        let federation = "this is a federation file, not a region's file".to_owned();
-        assert_eq!(findings(FEDERATION, FEDERATION), [(1, federation)]);
-        let region = "this is a region's file, not a federation file".to_owned();
-        assert_eq!(findings(REGION, REGION), [(1, region)]);
     }
 
     #[test]
     fn two_regions_in_one_file_are_one_finding() {
         let both = format!("{REGION}{}", REGION.replace("eu-central", "us-east"));
         let message = "this file describes two regions, and can describe one".to_owned();
-        assert_eq!(findings(&both, FEDERATION), [(REGION.lines().count() + 1, message)]);
+        assert_eq!(findings(&both), [(REGION.lines().count() + 1, message)]);
     }
 
     #[test]
     fn marked_values_are_reported_as_placeholders() {
         let marked = |comment: &str| {
             let line = "software = { file = \"keys\", passphrase_file = \"passphrase\" }";
-            findings(&REGION.replace(line, &format!("{line}{comment}")), FEDERATION)
+            findings(&REGION.replace(line, &format!("{line}{comment}")))
         };
         let found = [(9, "this value is a placeholder".to_owned())];
         for comment in [" # CHANGE", " #CHANGE: the path", " # a # CHANGE"] {
@@ -149,14 +106,5 @@ issuer = \"https://login.example.com/realms/global\"
         {
             assert_eq!(marked(comment), [], "{comment}");
         }
-    }
-
-    #[test]
-    fn one_mistake_in_the_federation_file_is_one_finding() {
-        let issuer = "\"https://eu-central.id.example\"";
-        let federation = FEDERATION.replace(issuer, "\"https://eu-central.id.example/\"");
-        let found = findings(REGION, &federation);
-        assert_eq!(found.len(), 1, "{found:?}");
-        assert!(found[0].1.ends_with("it ends in a slash"), "{found:?}");
     }
 }

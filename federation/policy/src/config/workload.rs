@@ -298,7 +298,7 @@ pub(super) fn check(root: &At<RegionFile>, tables: &Tables<'_>, report: &mut Rep
                 "a gateway that exchanges a token of `{}` could authenticate as `{}` with it",
                 workload.upstream, client.id
             );
-            let hint = "`audience` of the upstream in federation.toml contains this region's \
+            let hint = "`audience` of the upstream contains this region's \
                         issuer, or one of `client_assertion.audience`: use another value there";
             report.warning(location, message, Some(hint.to_owned()));
         }

@@ -74,7 +74,7 @@ impl fmt::Display for StandInState {
             Self::Ready => "the stand-in does not serve this region's users",
             Self::Serving => "the stand-in already serves this region's users",
             Self::Outdated => {
-                "the stand-in's copy of this region's files is out of date: copy the newest ones"
+                "the stand-in's copy of this region's files is out of date: see `exequatur status`"
             }
             Self::Stale => "the stand-in's revocation data is out of date",
             Self::Unready => {
@@ -253,7 +253,6 @@ mod tests {
 
     #[test]
     fn interruptions_follow_from_the_region_file() {
-        const FEDERATION: &str = include_str!("../../../../region-configs/federation.toml");
         const REGION: &str = include_str!("../../../../region-configs/eu-central.toml");
         const JWKS: &str = include_str!("../../../../region-configs/clients/orders-gateway.jwks");
         let source = |text: &str| SourceFile { name: "x.toml".to_owned(), text: text.to_owned() };
@@ -263,7 +262,8 @@ mod tests {
                        calls = [{ to = \"https://api.eu.example/vault\" }]\n\
                        [[resource]]\nid = \"https://api.eu.example/vault\"\n";
         let region = source(&format!("{REGION}{calling}"));
-        let home = compile(&region, &source(FEDERATION), &read).unwrap().policy;
+        let home =
+            compile(&region, Some(&crate::config::tests::federation()), &read).unwrap().policy;
         let crossing = Interruption::BorderCrossings.affected(&home);
         assert_eq!(crossing, ["support-gateway-us"]);
         // The same policy at its stand-in permits none of this, except calls for its own tokens.

@@ -92,6 +92,12 @@ pub struct Trial {
 pub struct History<'h>(pub &'h [RevisionHeader]);
 
 impl Fingerprint {
+    /// Computes the digest of the JSON form of a value whose maps have texts as keys.
+    #[must_use]
+    pub fn of_json(value: &impl Serialize) -> Self {
+        Self::new(&serde_json::to_vec(value).unwrap_or_default())
+    }
+
     /// Computes the digest of some bytes.
     #[must_use]
     pub fn new(bytes: &[u8]) -> Self {

@@ -48,13 +48,9 @@ impl Absences {
 }
 
 impl Maintenance {
-    /// Removes this region's learners that have long been silent. Ends at once on a node without
-    /// connections.
+    /// Removes this region's learners that have long been silent.
     pub(super) async fn remove_absent(&self) {
         let consensus = &self.consensus;
-        if !self.connects {
-            return;
-        }
         let mut absences = Absences::new();
         let mut look = every(absences.interval);
         loop {

@@ -312,7 +312,7 @@ pub struct RegionChange {
     pub region: RegionId,
     /// The new state.
     pub state: RegionState,
-    /// The region that stands in for it, which `federation.toml` must list as a stand-in.
+    /// The region that stands in for it, which must be its approved stand-in.
     pub stand_in: Option<RegionId>,
 }
 
@@ -380,10 +380,6 @@ pub trait Cluster: Send + Sync {
 
     /// Writes a snapshot now.
     fn snapshot(&self) -> ActionFuture<'_, ()>;
-
-    /// Activates a staged version of the federation's policy, once an operator of another region
-    /// makes the same request.
-    fn activate_policy(&self, version: u64) -> ActionFuture<'_, ()>;
 
     /// Raises the federation's feature level by one, if every node supports the new level.
     fn raise_level(&self, level: u16) -> ActionFuture<'_, ()>;

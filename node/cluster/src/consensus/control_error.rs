@@ -28,11 +28,11 @@ pub enum ControlError {
     VoterRules(String),
     #[error("node {0} is not a member: `exequatur status` lists the members")]
     Unknown(NodeId),
-    #[error("the federation has no region `{0}`: `federation.toml` lists them")]
+    #[error("the federation has no region `{0}`: `exequatur status` lists them")]
     UnknownRegion(RegionId),
     #[error(
-        "`{region}` does not list `{stand_in}` in `stand_ins` of federation.toml. To add it, \
-         change the policy; without a stand-in, `{region}` can be evacuated at once"
+        "`{stand_in}` is no approved stand-in of `{region}`: add it to `stand_ins` in the file of \
+         `{region}`, and see `exequatur approve`. Without a stand-in, `{region}` can be evacuated at once"
     )]
     NoStandIn { region: RegionId, stand_in: RegionId },
     #[error(
@@ -51,22 +51,6 @@ pub enum ControlError {
         "the node is overloaded, or the leader's disk is full: see `exequatur status`, and try again later"
     )]
     Overloaded,
-    #[error(
-        "this region has not staged policy {version}: install that `federation.toml` on one \
-         machine of the region, restart its node, and try again"
-    )]
-    NotStaged { version: u64 },
-    #[error(
-        "this region has staged another file with version {version}: activate that one first, or \
-         withdraw it with `exequatur region activate-policy {in_force}`, which is in force"
-    )]
-    OtherPolicy { version: u64, in_force: u64 },
-    #[error(
-        "a region in the policy has the number of a removed region, and numbers are never used \
-         again: invite it again with another one (`exequatur region invite --number`), or correct \
-         `number` in federation.toml"
-    )]
-    UsedNumber,
     #[error("node {0} has lost no data, as far as this node knows")]
     NoLoss(NodeId),
     #[error(

@@ -1,7 +1,7 @@
 //! The data about regions and nodes that consensus needs and the ledger does not contain.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::{Arc, Mutex},
 };
 
@@ -9,22 +9,20 @@ use exequatur_core::region::RegionNumber;
 use exequatur_ledger::membership::NodeId;
 
 use super::Gossip;
-use crate::peer::RegisteredNodes;
+use crate::peer::{Regions, RegisteredNodes};
 
 /// The names of regions and the addresses of nodes.
 #[derive(Clone, Debug, Default)]
 pub struct FederationMap {
-    /// The names of the regions.
-    pub regions: BTreeMap<RegionNumber, String>,
+    /// The regions.
+    pub regions: Regions,
     /// The names of the regions in the next policy. The ledger has these regions before the node
-    /// has restarted with that policy.
+    /// applies that policy.
     pub next_regions: Arc<Mutex<BTreeMap<RegionNumber, String>>>,
     /// The nodes that registered themselves.
     pub registered: RegisteredNodes,
     /// What the nodes tell each other outside of the ledger.
     pub gossip: Gossip,
-    /// The regions that prefer to lead.
-    pub preferred: BTreeSet<RegionNumber>,
 }
 
 impl FederationMap {
@@ -34,9 +32,7 @@ impl FederationMap {
 
     /// Returns the region of a node that registered itself.
     pub(super) fn region_of(&self, node: NodeId) -> Option<RegionNumber> {
-        let registered = self.registered.load();
-        let name = registered.get(&node)?.region.as_str();
-        self.regions.iter().find(|(_, known)| *known == name).map(|(number, _)| *number)
+        self.regions.number(&self.registered.load().get(&node)?.region)
     }
 
     /// Returns all nodes with an address.

@@ -1,5 +1,5 @@
 //! Sends data from node to node outside of the ledger: the registrations with their addresses,
-//! the health of nodes, and the texts of policies, of which the ledger has only the digests.
+//! the health of nodes, and the federation documents, of which the ledger has only the digests.
 //!
 //! Every node calls one other node after the other. So an address reaches all nodes, also when the
 //! regions cannot all reach each other. The caller of this module verifies what it receives, by the
@@ -10,7 +10,7 @@ use std::{
     fmt,
     future::Future,
     ops::Bound::{Excluded, Unbounded},
-    pin::{Pin, pin},
+    pin::Pin,
     sync::{Arc, Mutex, OnceLock},
     time::Duration,
 };
@@ -23,11 +23,7 @@ use exequatur_ledger::{
     membership::{NodeId, Registration},
 };
 use exequatur_platform::{clock::every, sync::lock};
-use futures_util::{
-    Stream, StreamExt as _,
-    future::{join_all, ready},
-    stream::FuturesUnordered,
-};
+use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 
 use super::{Consensus, GossipAnswer, GossipCall, PeerHealth, maintenance::Maintenance};
 
@@ -66,11 +62,15 @@ impl Gossip {
         self.0.known.store(Arc::new(registrations));
     }
 
-    /// Adds the text of a policy that this node can give to others.
-    pub fn keep_policy(&self, digest: Digest, text: &str) {
-        let mut policies = BTreeMap::clone(&self.0.policies.load());
-        policies.insert(digest, text.to_owned());
-        self.0.policies.store(Arc::new(policies));
+    /// Returns the registrations that this node tells others.
+    #[must_use]
+    pub fn known(&self) -> Vec<Registration> {
+        Vec::clone(&self.0.known.load())
+    }
+
+    /// Replaces the federation documents that this node gives to others. Any member can read them.
+    pub fn share_documents(&self, documents: BTreeMap<Digest, String>) {
+        self.0.policies.store(Arc::new(documents));
     }
 
     /// Returns the registrations that other nodes have sent since the last call.
@@ -139,24 +139,21 @@ impl Consensus {
         self.elsewhere.gossip(node, call).await?.summary
     }
 
-    /// Asks all other nodes for the text of a policy, and returns their answers, which the caller
-    /// must verify.
-    pub async fn ask_for_policy(&self, policy: Digest) -> Vec<String> {
+    /// Asks all other nodes for a federation document. Returns the first answer that `verify` accepts.
+    pub async fn ask_for_document<T>(
+        &self,
+        digest: Digest,
+        verify: impl Fn(&[u8]) -> Option<T>,
+    ) -> Option<T> {
         let others = self.map.nodes().into_iter().filter(|node| *node != self.own.node);
-        let asked = others.map(|node| self.gossip_with(node, Some(policy)));
-        join_all(asked).await.into_iter().flatten().filter_map(|answer| answer.policy).collect()
-    }
-
-    /// Returns whether the text of a policy survives the loss of any one machine of this region.
-    pub async fn is_policy_copied(&self, policy: Digest) -> bool {
-        let (own, map) = (self.own, &self.map);
-        let mut others = map.nodes();
-        others.retain(|node| *node != own.node && map.region_of(*node) == Some(own.region));
-        let is_here = map.gossip.0.policies.load().contains_key(&policy);
-        let asked = others.into_iter().map(|node| self.gossip_with(node, Some(policy)));
-        let answers: FuturesUnordered<_> = asked.collect();
-        let has = |answer: Option<GossipAnswer>| ready(answer.map(|it| it.policy.is_some()));
-        is_copied(is_here, answers.filter_map(has)).await
+        let mut answers: FuturesUnordered<_> =
+            others.map(|node| self.gossip_with(node, Some(digest))).collect();
+        while let Some(answer) = answers.next().await {
+            if let Some(verified) = answer.and_then(|it| verify(it.policy?.as_bytes())) {
+                return Some(verified);
+            }
+        }
+        None
     }
 
     /// Returns how long the election of the next leader took after this node had led, or `None` if
@@ -182,11 +179,8 @@ impl Consensus {
 }
 
 impl Maintenance {
-    /// Exchanges registrations with the other nodes. Ends at once on a node without connections.
+    /// Exchanges registrations with the other nodes.
     pub(super) async fn gossip(&self) {
-        if !self.connects {
-            return;
-        }
         let consensus = &self.consensus;
         let (mut due, mut last) = (every(CALL_INTERVAL), None);
         loop {
@@ -201,32 +195,12 @@ impl Maintenance {
     }
 }
 
-/// Returns whether two machines have a text, or the only one that runs. `others` contains for each
-/// other machine that responds whether it has the text. A call to a lost machine takes seconds to
-/// fail, so this does not wait for the others once two machines have the text.
-async fn is_copied(is_here: bool, others: impl Stream<Item = bool>) -> bool {
-    let mut others = pin!(others);
-    let (mut copies, mut is_alone) = (u32::from(is_here), true);
-    while let Some(has) = others.next().await {
-        is_alone = false;
-        copies += u32::from(has);
-        if copies > 1 {
-            return true;
-        }
-    }
-    is_alone
-}
-
 #[cfg(test)]
 mod tests {
     use exequatur_core::{fixed::FixedBytes, time::UnixTime};
     use exequatur_ledger::{
         IdentityKey,
         membership::{LEVELS, NodeDescription, NodeTicket, RegisteredNode},
-    };
-    use futures_util::{
-        FutureExt as _,
-        stream::{iter, pending},
     };
 
     use super::*;
@@ -270,30 +244,10 @@ mod tests {
     }
 
     #[test]
-    fn policy_is_copied_once_another_machine_has_it() {
-        for (is_here, others, expected) in [
-            (true, &[][..], true),
-            (true, &[false], false),
-            (true, &[false, true], true),
-            (false, &[true], false),
-            (false, &[true, true], true),
-        ] {
-            let found = is_copied(is_here, iter(others.iter().copied())).now_or_never();
-            assert_eq!(found, Some(expected), "{is_here} {others:?}");
-        }
-    }
-
-    #[test]
-    fn a_lost_machine_does_not_delay_the_activation_of_a_text_that_two_others_have() {
-        let answers = iter([true]).chain(pending());
-        assert_eq!(is_copied(true, answers).now_or_never(), Some(true));
-    }
-
-    #[test]
     fn a_node_answers_with_the_policies_that_it_has() {
         let gossip = Gossip::default();
         let (known, unknown) = (FixedBytes([1; 32]), FixedBytes([2; 32]));
-        gossip.clone().keep_policy(known, "text");
+        gossip.clone().share_documents([(known, "text".to_owned())].into());
         let asked = |policy| gossip.answer(region(2), gossip.call(region(2), policy)).policy;
         assert_eq!(asked(Some(known)).as_deref(), Some("text"));
         assert_eq!((asked(Some(unknown)), asked(None)), (None, None));

@@ -26,8 +26,9 @@ use tokio::{
 };
 
 use super::{
-    FederationMap, GossipCall, LeaderContact, LogStore, MembersCheck, ProbeReply, Raft, RaftId,
-    ReadIndexError, Snapshots, StandInAnswer, StandInQuestion, StandInResponder,
+    AgreeRequest, AgreeResponder, AgreeResponse, FederationMap, GossipCall, LeaderContact,
+    LogStore, MembersCheck, ProbeReply, Raft, RaftId, ReadIndexError, Snapshots, StandInAnswer,
+    StandInQuestion, StandInResponder,
     check::CheckFuture,
     control::{ActionFuture, ControlError},
     gossip::GossipFuture,
@@ -75,6 +76,7 @@ pub struct Consensus {
     pub(super) reported: ReportedProblems,
     /// Answers the questions of other regions.
     pub(super) stands_in: OnceLock<Weak<dyn StandInResponder>>,
+    pub(super) agrees: OnceLock<Weak<dyn AgreeResponder>>,
     /// See [`ConsensusParts::place`](super::ConsensusParts::place).
     pub(super) place: watch::Receiver<Duration>,
 }
@@ -96,6 +98,8 @@ pub(super) trait RemoteNodes: Send + Sync {
 
     /// Asks a node of another region about the users of this one.
     fn ask(&self, node: NodeId, question: StandInQuestion) -> ActionFuture<'_, StandInAnswer>;
+
+    fn agree(&self, node: NodeId, request: AgreeRequest) -> ActionFuture<'_, AgreeResponse>;
 
     /// Exchanges what the ledger does not contain.
     fn gossip(&self, node: NodeId, call: GossipCall) -> GossipFuture<'_>;
@@ -333,7 +337,8 @@ impl Consensus {
     /// Returns whether a node is in a region that prefers to lead.
     pub(super) fn is_preferred(&self, node: NodeId) -> bool {
         let view = self.view();
-        view.ledger.member(node).is_some_and(|row| self.map.preferred.contains(&row.region))
+        let region = view.ledger.member(node).and_then(|row| self.map.regions.find(row.region));
+        region.is_some_and(|(_, region)| region.prefer_leader)
     }
 
     /// Creates a snapshot if one is due, and purges the log entries that the second newest snapshot

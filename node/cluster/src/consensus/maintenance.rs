@@ -41,8 +41,6 @@ pub(crate) struct Maintenance {
     pub(crate) consensus: Arc<Consensus>,
     /// The pinned first entry. Only the founder has all of it.
     pub(crate) genesis: Option<Batch>,
-    /// False if no other node can be reached.
-    pub(crate) connects: bool,
 }
 
 impl Maintenance {

@@ -129,8 +129,7 @@ async fn a_node_with_a_full_disk_starts_no_election_until_it_has_space() {
     let world = World::new();
     let (RunningConsensus { consensus, .. }, _, disk) =
         start_sole_voter(&world, watch::channel(Duration::MAX).1).await;
-    let maintenance =
-        Maintenance { consensus: Arc::clone(&consensus), genesis: None, connects: false };
+    let maintenance = Maintenance { consensus: Arc::clone(&consensus), genesis: None };
     let _tasks = JoinSet::from_iter([async move { maintenance.watch_disk().await }]);
     disk.set_capacity(Some(32 * 1024 * 1024));
     let is_full = || consensus.problems().iter().any(|problem| problem.contains("is full"));

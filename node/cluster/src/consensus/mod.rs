@@ -5,6 +5,7 @@
 
 mod absence;
 mod admission;
+mod agreements;
 mod arrangement;
 mod check;
 mod contact;
@@ -40,6 +41,7 @@ mod status;
 mod type_config;
 
 pub use admission::RetryDelay;
+pub use agreements::{AgreeFuture, AgreeRequest, AgreeResponder, AgreeResponse};
 pub use contact::{Election, LeaderContact};
 pub use convert::{
     ENTRIES_MAX, ForwardResponse, GatewayVerdicts, GossipAnswer, GossipCall, MemberCheck,

@@ -43,10 +43,9 @@ impl Consensus {
     /// Returns the number of a region in the federation.
     ///
     /// # Errors
-    /// `federation.toml` has no region with this name.
+    /// The federation has no region with this name.
     pub fn region_number(&self, name: &RegionId) -> Result<RegionNumber, ControlError> {
-        let known = self.map.regions.iter().find(|(_, known)| **known == name.as_str());
-        let number = known.map(|(number, _)| *number);
+        let number = self.map.regions.number(name);
         number.ok_or_else(|| ControlError::UnknownRegion(name.clone()))
     }
 }

@@ -84,7 +84,9 @@ impl Consensus {
         Err(failure)
     }
 
-    fn region_nodes(&self, region: RegionNumber) -> Vec<NodeId> {
+    /// Returns the nodes of a region, without this one.
+    #[must_use]
+    pub fn region_nodes(&self, region: RegionNumber) -> Vec<NodeId> {
         let ledger = self.ledger();
         let members = ledger.members().filter(|(_, row)| row.region == region);
         members.map(|(node, _)| node).filter(|node| *node != self.own.node).collect()

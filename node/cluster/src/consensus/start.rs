@@ -18,10 +18,10 @@ use openraft::{Config, ConfigError, SnapshotPolicy, errors::Fatal};
 use tokio::sync::watch;
 
 use super::{
-    Consensus, ENTRIES_MAX, FederationMap, ForwardResponse, Forwarder, GossipAnswer, GossipCall,
-    LeaderContact, MembersCheck, Network, OutdatedProgram, Parts, PeerCalls, PeerService,
-    ProbeReply, Raft, RaftId, RaftMember, ReadSnapshot, RequestHandler, Snapshots, StandInAnswer,
-    StandInQuestion, TypeConfig,
+    AgreeRequest, AgreeResponse, Consensus, ENTRIES_MAX, FederationMap, ForwardResponse, Forwarder,
+    GossipAnswer, GossipCall, LeaderContact, MembersCheck, Network, OutdatedProgram, Parts,
+    PeerCalls, PeerService, ProbeReply, Raft, RaftId, RaftMember, ReadSnapshot, RequestHandler,
+    Snapshots, StandInAnswer, StandInQuestion, TypeConfig,
     check::CheckFuture,
     control::{ActionFuture, ControlError},
     convert::from_log_id,
@@ -155,6 +155,14 @@ impl RequestHandler for LeaderService {
         self.0.answer(from.region, question).await
     }
 
+    async fn agree(
+        &self,
+        from: CertifiedNode,
+        request: AgreeRequest,
+    ) -> Result<AgreeResponse, ControlError> {
+        self.0.answer_statement(from.region, request).await
+    }
+
     fn gossip(&self, from: CertifiedNode, call: GossipCall) -> GossipAnswer {
         let election = self.0.contact.election_after(from.node);
         GossipAnswer { election, ..self.0.map.gossip.answer(from.region, call) }
@@ -187,6 +195,10 @@ impl<C: PeerConnector> RemoteNodes for (Forwarder<C>, Duration) {
         Box::pin(async move { self.0.stand_in(node, question).await })
     }
 
+    fn agree(&self, node: NodeId, request: AgreeRequest) -> ActionFuture<'_, AgreeResponse> {
+        Box::pin(self.0.agree(node, request))
+    }
+
     fn gossip(&self, node: NodeId, call: GossipCall) -> GossipFuture<'_> {
         Box::pin(async move { self.0.gossip(node, &call, GOSSIP_MAX).await })
     }
@@ -196,7 +208,6 @@ impl<C: PeerConnector> RemoteNodes for (Forwarder<C>, Duration) {
 pub async fn start<C: PeerConnector>(
     parts: ConsensusParts<C>,
 ) -> Result<RunningConsensus, StartRaftError> {
-    let connects = parts.network.connects();
     let config =
         Arc::new(config(parts.ledger, &parts.timing, parts.log.space().has_room()).validate()?);
     let shared = parts.machine.shared();
@@ -246,10 +257,10 @@ pub async fn start<C: PeerConnector>(
         observations,
         reported: ReportedProblems::default(),
         stands_in: OnceLock::new(),
+        agrees: OnceLock::new(),
         place: parts.place,
     });
-    let maintenance =
-        Maintenance { consensus: Arc::clone(&consensus), genesis: parts.genesis, connects };
+    let maintenance = Maintenance { consensus: Arc::clone(&consensus), genesis: parts.genesis };
     let (older_sender, older) = watch::channel(None);
     let calls = peer_calls(&consensus, parts.local_peer_state, older_sender);
     let mut tasks: Vec<(&'static str, Task)> = vec![

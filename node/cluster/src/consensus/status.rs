@@ -170,7 +170,7 @@ impl Consensus {
         ledger.logs().map(known).collect()
     }
 
-    /// Returns a sentence for each region that differs from `federation.toml`, or has no node.
+    /// Returns a sentence for each region that differs from the federation document, or has no node.
     fn describe_regions(&self, ledger: &Ledger, joined: &BTreeSet<RegionNumber>) -> Vec<String> {
         let drift = ledger.drift().into_iter().map(|drift| self.describe_drift(drift));
         let absent = ledger.regions().map(|(region, _)| region).filter(|it| !joined.contains(it));
@@ -195,12 +195,15 @@ impl Consensus {
             }
             Drift::Staged { region, version } => {
                 format!(
-                    "{} has staged policy {version}, which is not in force",
+                    "{} agrees to version {version} of the federation document, which is not in force",
                     self.region_name(region)
                 )
             }
             Drift::NotStaged { region, version } => {
-                format!("{} has not staged policy {version}", self.region_name(region))
+                format!(
+                    "{} has not agreed to version {version} of the federation document",
+                    self.region_name(region)
+                )
             }
             Drift::KeysWait { region, keys } => {
                 let region = self.region_name(region);
@@ -217,7 +220,7 @@ impl Consensus {
     /// Returns the name of a region, for messages.
     #[must_use]
     pub fn region_name(&self, region: RegionNumber) -> String {
-        let name = self.map.regions.get(&region).cloned();
+        let name = self.map.regions.find(region).map(|(name, _)| name.to_string());
         let name = name.or_else(|| lock(&self.map.next_regions).get(&region).cloned());
         name.unwrap_or_else(|| format!("region number {region}"))
     }

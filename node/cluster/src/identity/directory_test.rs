@@ -213,17 +213,17 @@ fn notice(genesis: u8) -> EpochNotice {
 #[test]
 fn next_epoch_directory_survives_an_interrupted_attempt() {
     let lab = Lab::with_node();
-    Replacement::begin(&lab.path("policy.toml")).unwrap().commit(b"kept").unwrap();
+    Replacement::begin(&lab.path("federation.json")).unwrap().commit(b"kept").unwrap();
     let beside = |before: u8, notice: &EpochNotice| {
         let begins = EpochDocument::Notice(notice);
-        lab.directory.create_for_epoch(FixedBytes([before; 32]), begins, 0, &["policy.toml"])
+        lab.directory.create_for_epoch(FixedBytes([before; 32]), begins, 0, &["federation.json"])
     };
     let first = beside(1, &notice(2)).unwrap();
     fs::write(first.path().join("log"), "of the first attempt").unwrap();
     let next = beside(1, &notice(3)).unwrap();
     assert!(!next.path().join("log").exists());
     assert!(next.path().ends_with("cluster.before-epoch-1"));
-    assert_eq!(fs::read(next.path().join("policy.toml")).unwrap(), b"kept");
+    assert_eq!(fs::read(next.path().join("federation.json")).unwrap(), b"kept");
     assert_eq!(next.succeeds().unwrap(), Some(FixedBytes([1; 32])));
 
     lab.directory.exchange(&next).unwrap();

@@ -10,7 +10,7 @@ use exequatur_ledger::{
     Command, Genesis, Header, LedgerId, PROPOSAL_BYTES_MAX, Proposal,
     membership::{NodeDescription, NodeTicket},
 };
-use exequatur_policy::config::{FederationSettings, RegionsTableError};
+use exequatur_policy::federation::FederationDocument;
 
 use super::ticket::{LedgerSignError, sign_for_ledger};
 
@@ -19,12 +19,9 @@ use super::ticket::{LedgerSignError, sign_for_ledger};
 #[expect(missing_docs, reason = "the messages explain the variants")]
 pub enum FoundingError {
     #[error(transparent)]
-    Regions(#[from] RegionsTableError),
-    #[error(transparent)]
     TooMany(#[from] CapacityError),
     #[error(
-        "the genesis has {got} bytes, the limit is {PROPOSAL_BYTES_MAX}: remove regions from \
-         federation.toml"
+        "the genesis has {got} bytes, the limit is {PROPOSAL_BYTES_MAX}: report this as a defect"
     )]
     TooLarge { got: usize },
     #[error("the region's identity key did not sign the genesis")]
@@ -37,7 +34,7 @@ pub enum FoundingError {
 /// See [`FoundingError`].
 pub async fn make_genesis(
     signer: &dyn Signer,
-    settings: &FederationSettings,
+    settings: &FederationDocument,
     founder: NodeTicket,
     ledger: LedgerId,
     now: UnixTime,
@@ -48,7 +45,7 @@ pub async fn make_genesis(
         cluster: ledger.cluster,
         epoch: ledger.epoch,
         level: levels.highest,
-        policy: settings.policy,
+        policy: settings.policy(),
         regions: settings.regions_table()?,
         founders: List::new(vec![founder])?,
     };

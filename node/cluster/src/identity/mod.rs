@@ -22,11 +22,7 @@ pub use directory::{ClusterDirectory, Contents, NodeIdentity, Pin, draw_node_id}
 pub use directory_error::DirectoryError;
 pub use epochs::EpochDocument;
 pub use genesis::{FoundingError, make_genesis, sign_command};
-pub use handover::{
-    HandoverError, HpkeFault, check_offer, check_share, check_stand_in_share, draw_offered,
-    make_offer, make_share, make_stand_in_share, offered_key, open_share, open_stand_in,
-    seal_stand_in, seal_to,
-};
+pub use handover::{ReceiverKey, derive_key, seal_for};
 pub use node_key::NodeKey;
 pub use rejoin::{DirectoryFacts, DirectoryState, Rejoin, examine};
 pub use ticket::{

@@ -12,7 +12,7 @@ use exequatur_ledger::{
 use exequatur_platform::failpoint;
 use exequatur_verify::jose::sha256;
 
-/// The maximum size of a document. The largest one is a region's invite, with `federation.toml`.
+/// The maximum size of a document. The largest one is a region's invite, with the federation document.
 const DOCUMENT_BYTES_MAX: u64 = 128 * 1024;
 
 /// The reasons why a key of the region cannot sign for the ledger.

@@ -1,5 +1,5 @@
 //! A node's TLS credentials: its own certificate and key, and the authority of each region. They
-//! are replaced together while the node runs, when a file changes or when the node renews its own
+//! are replaced together while the node runs, when a file or the regions change, or when the node renews its own
 //! certificate. Open connections continue. Invalid files are reported, and the old credentials stay
 //! in use.
 
@@ -12,23 +12,21 @@ use exequatur_core::{
     time::{Ttl, UnixTime as Time},
 };
 use exequatur_keystore::Signer;
-use exequatur_ledger::{IdentityKey, membership::NodeId};
+use exequatur_ledger::membership::NodeId;
 use exequatur_platform::{
     clock::Clock,
     failpoint,
     net::certificate::{
         PairError, PairFiles, gauge,
-        pair::{Pair, PairContents, read_bounded},
+        pair::{Pair, PairContents},
     },
     telemetry::metrics::Metrics,
 };
 use rustls::{RootCertStore, sign::CertifiedKey};
-use rustls_pki_types::{
-    CertificateDer, UnixTime,
-    pem::{self, PemObject as _},
-};
+use rustls_pki_types::{CertificateDer, UnixTime, pem::PemObject as _};
 
 use super::{
+    directory::{KnownRegion, Regions},
     identity_certificate::{CertifyError, RENEWED_AFTER, certify, trust_anchor},
     name::{PeerName, Usage},
 };
@@ -45,8 +43,8 @@ pub struct CredentialFiles {
     pub own: PeerName,
     /// The source of the node's certificate.
     pub certificate: CertificateSource,
-    /// The authorities of the regions' nodes.
-    pub authorities: BTreeMap<RegionId, (RegionNumber, NodeAuthority)>,
+    /// The regions, with the authorities of their nodes.
+    pub regions: Regions,
 }
 
 /// The source of a node's certificate.
@@ -57,15 +55,6 @@ pub enum CertificateSource {
     /// The identity key of the node's region. The node has the key of its certificate in memory,
     /// and renews both twice a day.
     Identity(Arc<dyn Signer>),
-}
-
-/// The authority that certifies the nodes of a region.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NodeAuthority {
-    /// The CA in a PEM file. The file may contain two certificates while one replaces the other.
-    File(PathBuf),
-    /// The region's identity key.
-    Identity(IdentityKey),
 }
 
 /// The credentials for the next handshake.
@@ -105,26 +94,18 @@ pub enum CredentialError {
     Pair(#[source] Box<PairError>),
     #[error("this node has no certificate for connections with other nodes")]
     NotCertified(#[source] Box<CertifyError>),
-    #[error("the identity key of region `{region}` (`identity` in federation.toml)")]
+    #[error("the identity key of region `{region}`")]
     Identity { region: RegionId, source: Box<CertifyError> },
-    #[error("the authority of region `{region}` (`ca` in federation.toml)")]
-    Authority { region: RegionId, source: Box<PairError> },
-    #[error(
-        "the authority of region `{region}`, `{}`, contains no CA certificate: expected PEM \
-         blocks `CERTIFICATE`", path.display()
-    )]
-    NoAuthority { region: RegionId, path: PathBuf },
     #[error(
         "other nodes would refuse the certificate of node {node} in `{}`: it must name \
-         `{expected}`, be signed by the CA of its region (`ca` in federation.toml), and allow \
-         server and client authentication", path.display()
+         `{expected}`, allow server and client authentication, and be signed by a CA in `region.ca`. \
+         Apply a new `region.ca` before you install its certificates", path.display()
     )]
     Own { node: NodeId, path: PathBuf, expected: String, source: Box<rustls::Error> },
     #[error(
-        "region `{region}` has a CA (`ca` in federation.toml), so this node needs a certificate of \
-         it: set `cluster.tls` in the region file, or remove `ca` in every region"
+        "other nodes would refuse the certificate that the identity key of `{region}` has signed"
     )]
-    AuthorityWithoutCertificate { region: RegionId, source: Box<rustls::Error> },
+    OtherIdentity { region: RegionId, source: Box<rustls::Error> },
 }
 
 impl CurrentCredentials {
@@ -138,8 +119,7 @@ impl CurrentCredentials {
 /// The contents of all files.
 struct Files<'a> {
     own: CertificateOrigin<'a>,
-    /// The regions' CAs that are in files.
-    authorities: BTreeMap<RegionId, Vec<u8>>,
+    regions: Arc<BTreeMap<RegionId, KnownRegion>>,
 }
 
 /// The origin of the node's next certificate.
@@ -156,16 +136,7 @@ impl<'a> Files<'a> {
             }
             CertificateSource::Identity(signer) => CertificateOrigin::Identity(signer.as_ref()),
         };
-        let mut authorities = BTreeMap::new();
-        for (region, (_, authority)) in &files.authorities {
-            let NodeAuthority::File(path) = authority else { continue };
-            let bytes = read_bounded(path).await.map_err(|source| CredentialError::Authority {
-                region: region.clone(),
-                source: Box::new(source),
-            })?;
-            authorities.insert(region.clone(), bytes);
-        }
-        Ok(Self { own, authorities })
+        Ok(Self { own, regions: files.regions.load() })
     }
 
     fn digest(&self) -> Digest {
@@ -173,8 +144,9 @@ impl<'a> Files<'a> {
         if let CertificateOrigin::Read(_, contents) = &self.own {
             context.update(contents.digest().as_ref());
         }
-        for bytes in self.authorities.values() {
-            context.update(digest::digest(&SHA256, bytes).as_ref());
+        for (name, KnownRegion { number, identity, ca, .. }) in self.regions.iter() {
+            let identity = identity.map(|key| key.to_string()).unwrap_or_default();
+            context.update(format!("{name} {number} {identity} {ca:?}\n").as_bytes());
         }
         context.finish()
     }
@@ -197,52 +169,37 @@ impl<'a> Files<'a> {
             }
         };
         let mut authorities = BTreeMap::new();
-        for (region, (number, authority)) in &files.authorities {
-            let roots = Arc::new(self.trust_roots(region, authority)?);
-            authorities.insert(region.clone(), Authority { number: *number, roots });
+        for (region, known) in self.regions.iter() {
+            let roots = trust_roots(region, known)?;
+            authorities
+                .insert(region.clone(), Authority { number: known.number, roots: Arc::new(roots) });
         }
         let credentials =
             PeerCredentials { federation: federation.clone(), own: Arc::new(key), authorities };
         credentials.check_own_certificate(files, now)?;
         Ok((credentials, not_after))
     }
+}
 
-    fn trust_roots(
-        &self,
-        region: &RegionId,
-        authority: &NodeAuthority,
-    ) -> Result<RootCertStore, CredentialError> {
-        match authority {
-            NodeAuthority::File(path) => {
-                let bytes = self.authorities.get(region).map(Vec::as_slice).unwrap_or_default();
-                let none =
-                    || CredentialError::NoAuthority { region: region.clone(), path: path.clone() };
-                roots(bytes).ok().flatten().ok_or_else(none)
-            }
-            NodeAuthority::Identity(key) => trust_anchor(key).map_err(|source| {
-                CredentialError::Identity { region: region.clone(), source: Box::new(source) }
-            }),
-        }
-    }
+/// Returns the identity key and the CAs of a region. Another region has written them, so one that is no
+/// CA is left out, and affects only that region.
+fn trust_roots(region: &RegionId, known: &KnownRegion) -> Result<RootCertStore, CredentialError> {
+    let fault =
+        |source| CredentialError::Identity { region: region.clone(), source: Box::new(source) };
+    let identity = known.identity.as_ref().map(trust_anchor).transpose().map_err(fault)?;
+    let mut roots = identity.unwrap_or_else(RootCertStore::empty);
+    let pem = known.ca.as_deref().unwrap_or_default().as_bytes();
+    let is_authority = |der: &CertificateDer<'_>| {
+        x509_parser::parse_x509_certificate(der).is_ok_and(|(_, it)| it.is_ca())
+    };
+    roots.add_parsable_certificates(
+        CertificateDer::pem_slice_iter(pem).flatten().filter(is_authority),
+    );
+    Ok(roots)
 }
 
 fn pair_error(error: PairError) -> CredentialError {
     CredentialError::Pair(Box::new(error))
-}
-
-/// Reads the certificates of a PEM file as trust anchors. Returns `None` if there is none, or if
-/// one is not a valid CA certificate.
-fn roots(bytes: &[u8]) -> Result<Option<RootCertStore>, pem::Error> {
-    let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_slice_iter(bytes) {
-        let certificate = certificate?;
-        let is_authority = x509_parser::parse_x509_certificate(&certificate)
-            .is_ok_and(|(_, certificate)| certificate.is_ca());
-        if !is_authority || roots.add(certificate).is_err() {
-            return Ok(None);
-        }
-    }
-    Ok((!roots.is_empty()).then_some(roots))
 }
 
 impl PeerCredentials {
@@ -260,7 +217,7 @@ impl PeerCredentials {
                 expected: files.own.uri(&files.federation),
                 source: Box::new(source),
             },
-            CertificateSource::Identity(_) => CredentialError::AuthorityWithoutCertificate {
+            CertificateSource::Identity(_) => CredentialError::OtherIdentity {
                 region: files.own.region.clone(),
                 source: Box::new(source),
             },
@@ -302,6 +259,11 @@ impl CredentialWatch {
     #[must_use]
     pub fn current(&self) -> Arc<CurrentCredentials> {
         Arc::clone(&self.current)
+    }
+
+    #[cfg(test)]
+    pub(super) const fn regions(&self) -> &Regions {
+        &self.files.regions
     }
 
     /// Records the node's new certificate.
@@ -350,10 +312,11 @@ impl CredentialWatch {
         Ok(true)
     }
 
-    /// Reloads every `interval` and never returns. Results go to the log and the metrics.
+    /// Reloads every `interval` and when the regions change, and never returns. Results go to the log and the metrics.
     pub async fn watch(mut self, interval: Duration) {
+        let mut changes = self.files.regions.changes();
         loop {
-            tokio::time::sleep(interval).await;
+            let _unchanged = tokio::time::timeout(interval, changes.changed()).await.is_err();
             match self.reload_if_changed().await {
                 Ok(false) => {}
                 Ok(true) => tracing::info!("new certificates between nodes are in use"),

@@ -4,17 +4,37 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use arc_swap::ArcSwap;
 use exequatur_core::region::{RegionId, RegionNumber};
-use exequatur_ledger::membership::NodeId;
+use exequatur_ledger::{IdentityKey, membership::NodeId};
+use exequatur_policy::federation::{FederationDocument, RegionDescription};
+use tokio::sync::watch;
 
 /// The federation's name, its regions, and the addresses of its nodes.
 #[derive(Clone, Debug, Default)]
 pub struct Directory {
     /// The name of the federation, which is part of every certificate between nodes.
     pub federation: String,
-    /// The numbers of the regions that have nodes, by name.
-    pub regions: BTreeMap<RegionId, RegionNumber>,
+    /// The regions.
+    pub regions: Regions,
     /// The nodes that registered themselves.
     pub registered: RegisteredNodes,
+}
+
+/// The regions of the document that the node applies. All clones have the same regions, which change
+/// while this node runs.
+#[derive(Clone, Debug, Default)]
+pub struct Regions(watch::Sender<Arc<BTreeMap<RegionId, KnownRegion>>>);
+
+/// A region of the federation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KnownRegion {
+    /// Its number in the ledger.
+    pub number: RegionNumber,
+    /// Its identity key, which certifies its nodes.
+    pub identity: Option<IdentityKey>,
+    /// The PEM certificates of further CAs of its nodes.
+    pub ca: Option<String>,
+    /// True if the leader should be one of its nodes.
+    pub prefer_leader: bool,
 }
 
 /// A node of the federation.
@@ -36,6 +56,65 @@ impl Directory {
     #[must_use]
     pub fn entry(&self, node: NodeId) -> Option<NodeEntry> {
         self.registered.load().get(&node).cloned()
+    }
+}
+
+impl From<BTreeMap<RegionId, KnownRegion>> for Regions {
+    fn from(regions: BTreeMap<RegionId, KnownRegion>) -> Self {
+        Self(watch::Sender::new(Arc::new(regions)))
+    }
+}
+
+impl Regions {
+    /// Returns the regions of a document.
+    #[must_use]
+    pub fn new(document: &FederationDocument) -> Self {
+        let regions = Self::default();
+        regions.replace(document);
+        regions
+    }
+
+    /// Replaces all regions by those of another document.
+    pub fn replace(&self, document: &FederationDocument) {
+        let known = |(name, region): (&RegionId, &RegionDescription)| {
+            let (number, identity) = (region.number, region.identity);
+            let (ca, prefer_leader) = (region.roles.ca.clone(), region.roles.prefer_leader);
+            (name.clone(), KnownRegion { number, identity, ca, prefer_leader })
+        };
+        self.0.send_replace(Arc::new(document.regions.iter().map(known).collect()));
+    }
+
+    /// Returns the present regions.
+    #[must_use]
+    pub fn load(&self) -> Arc<BTreeMap<RegionId, KnownRegion>> {
+        Arc::clone(&self.0.borrow())
+    }
+
+    /// Returns the number of the region with this name.
+    #[must_use]
+    pub fn number(&self, name: &RegionId) -> Option<RegionNumber> {
+        self.0.borrow().get(name).map(|region| region.number)
+    }
+
+    /// Returns the region with this number.
+    #[must_use]
+    pub fn find(&self, number: RegionNumber) -> Option<(RegionId, KnownRegion)> {
+        let regions = self.load();
+        let found = regions.iter().find(|(_, region)| region.number == number);
+        found.map(|(name, region)| (name.clone(), region.clone()))
+    }
+
+    #[cfg(test)]
+    pub(super) fn set_ca(&self, region: &str, ca: &str) {
+        let known = |(name, known): (&RegionId, &KnownRegion)| {
+            let ca = if name.as_str() == region { Some(ca.to_owned()) } else { known.ca.clone() };
+            (name.clone(), KnownRegion { ca, ..known.clone() })
+        };
+        self.0.send_replace(Arc::new(self.load().iter().map(known).collect()));
+    }
+
+    pub(super) fn changes(&self) -> watch::Receiver<Arc<BTreeMap<RegionId, KnownRegion>>> {
+        self.0.subscribe()
     }
 }
 

@@ -1,6 +1,6 @@
 //! Certificates of nodes that the identity key of their region signs. Such a region needs no
 //! certificate authority: the trust anchor of its nodes is the public identity key, which
-//! `federation.toml` or the ledger contains.
+//! the federation document or the ledger contains.
 //!
 //! The identity key also signs the documents of the ledger. No signature is valid for both, because
 //! the signed part of a certificate begins with the tag of an ASN.1 sequence, and each document

@@ -31,8 +31,9 @@ use tower::{Service, ServiceExt as _};
 
 use super::{
     greeter::{GreetError, Greeter},
+    join::{self, JoinResponder},
     limits::{CONNECTION_WINDOW_BYTES, PeerLimits, STREAM_WINDOW_BYTES},
-    transport::{PeerAcceptor, PeerIo},
+    transport::{Accepted, PeerAcceptor, PeerIo},
 };
 
 /// The maximum number of streams that the other node resets before they are served (rapid reset,
@@ -77,7 +78,6 @@ where
 }
 
 /// The server for other nodes.
-#[derive(Debug)]
 pub struct PeerServer<A, S> {
     /// Secures connections.
     pub acceptor: A,
@@ -85,6 +85,8 @@ pub struct PeerServer<A, S> {
     pub greeter: Arc<Greeter>,
     /// Serves the calls.
     pub service: S,
+    /// Answers regions that ask to join.
+    pub applicants: JoinResponder,
     /// The limits.
     pub limits: PeerLimits,
     /// The connection metrics.
@@ -222,7 +224,8 @@ impl<A, S: PeerHandler> ListenerState<A, S> {
             }
         };
         let (io, certified) = match welcomed {
-            Ok(Ok(welcomed)) => welcomed,
+            Ok(Ok(Some(welcomed))) => welcomed,
+            Ok(Ok(None)) => return,
             Ok(Err(error)) => return refused(&*error),
             Err(slow) => return refused(&slow),
         };
@@ -237,16 +240,22 @@ impl<A, S: PeerHandler> ListenerState<A, S> {
         drop(counted);
     }
 
+    /// Returns the connection of a node. An applicant is answered within the limits of a handshake.
     async fn accept_peer<Raw>(
         &self,
         raw: Raw,
-    ) -> Result<(A::Io, CertifiedNode), Box<dyn Error + Send + Sync>>
+    ) -> Result<Option<(A::Io, CertifiedNode)>, Box<dyn Error + Send + Sync>>
     where
         A: PeerAcceptor<Raw>,
     {
-        let mut secured = self.server.acceptor.secure(raw).await?;
+        let mut secured = match self.server.acceptor.secure(raw).await? {
+            Accepted::Node(secured) => secured,
+            Accepted::Applicant(io) => {
+                return Ok(join::serve(io, &self.server.applicants).await.map(|()| None)?);
+            }
+        };
         self.server.greeter.respond(&mut secured).await?;
-        Ok((secured.io, secured.certified))
+        Ok(Some((secured.io, secured.certified)))
     }
 
     async fn serve<Io: PeerIo>(

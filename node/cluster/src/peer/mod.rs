@@ -10,6 +10,7 @@ mod dialer;
 mod directory;
 mod greeter;
 mod identity_certificate;
+mod join;
 pub mod limits;
 mod listener;
 mod local_peer_state;
@@ -25,12 +26,13 @@ mod verifier;
 
 pub use credentials::{
     CertificateSource, CredentialError, CredentialFiles, CredentialWatch, CurrentCredentials,
-    NodeAuthority, PeerCredentials,
+    PeerCredentials,
 };
 pub use dialer::{DialError, Dialer};
-pub use directory::{Directory, NodeEntry, RegisteredNodes};
+pub use directory::{Directory, KnownRegion, NodeEntry, Regions, RegisteredNodes};
 pub use greeter::{GreetError, Greeter};
 pub use identity_certificate::CertifyError;
+pub use join::JoinResponder;
 pub use listener::{PeerHandler, PeerServer};
 pub use local_peer_state::{LocalPeerState, NodeKeyError, NodeSigner};
 pub use name::{PeerName, PeerNameError};

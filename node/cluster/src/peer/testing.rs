@@ -22,7 +22,9 @@ use exequatur_keystore::{
 };
 use exequatur_ledger::{
     IdentityKey, Member, Signature,
-    membership::{Build, EpochNotice, Greeting, LEVELS, NodeId, PeerStatus, thumbprint},
+    membership::{
+        Build, EpochNotice, Greeting, JoinAnswer, LEVELS, NodeId, PeerStatus, thumbprint,
+    },
 };
 use exequatur_platform::{
     clock::{Clock, SystemClock},
@@ -37,8 +39,9 @@ use tokio::{net::TcpListener, sync::oneshot, task::JoinSet};
 
 use super::{
     CertificateSource, CredentialFiles, CredentialWatch, CurrentCredentials, Dialer, Directory,
-    Greeter, LocalPeerState, NodeAuthority, NodeEntry, NodeKeyError, NodeSigner, Observations,
-    PeerHandler, PeerName, PeerServer, TlsAcceptor, TlsConnector, limits::PeerLimits,
+    Greeter, JoinResponder, KnownRegion, LocalPeerState, NodeEntry, NodeKeyError, NodeSigner,
+    Observations, PeerHandler, PeerName, PeerServer, Regions, TlsAcceptor, TlsConnector,
+    limits::PeerLimits,
 };
 
 pub(crate) const FEDERATION: &str = "example";
@@ -172,12 +175,12 @@ impl World {
         };
         for number in 1..=3_u16 {
             let region = RegionId::new(&format!("r{number}")).unwrap();
-            world.directory.regions.insert(region.clone(), RegionNumber::new(number).unwrap());
             let authority = Authority::new(region.as_str());
             fs::write(world.path(&format!("{region}-ca.pem")), &authority.pem).unwrap();
             world.authorities.insert(region.clone(), authority);
             world.add_member(number.into(), number);
         }
+        world.directory.regions = world.regions();
         world
     }
 
@@ -234,21 +237,30 @@ impl World {
                 key: self.path(&format!("{node}.key")),
             }),
         };
-        let authority = |region: &RegionId| match self.identities.get(region) {
-            Some(signer) => {
-                NodeAuthority::Identity(IdentityKey::from_public(signer.public_key()).unwrap())
-            }
-            None => NodeAuthority::File(self.path(&format!("{region}-ca.pem"))),
-        };
-        let regions = self.directory.regions.iter();
+        let own = PeerName { region, node: node_id(node) };
         CredentialFiles {
             federation: FEDERATION.to_owned(),
-            own: PeerName { region, node: node_id(node) },
+            own,
             certificate,
-            authorities: regions
-                .map(|(name, number)| (name.clone(), (*number, authority(name))))
-                .collect(),
+            regions: self.regions(),
         }
+    }
+
+    fn regions(&self) -> Regions {
+        let known = |(name, number): (&RegionId, u16)| {
+            let signer = self.identities.get(name);
+            let region = KnownRegion {
+                number: RegionNumber::new(number).unwrap(),
+                identity: signer
+                    .map(|signer| IdentityKey::from_public(signer.public_key()).unwrap()),
+                ca: signer
+                    .is_none()
+                    .then(|| fs::read_to_string(self.path(&format!("{name}-ca.pem"))).unwrap()),
+                prefer_leader: false,
+            };
+            (name.clone(), region)
+        };
+        self.authorities.keys().zip(1..).map(known).collect::<BTreeMap<_, _>>().into()
     }
 
     /// Creates a node with the current state of the world. All members are voters.
@@ -327,7 +339,14 @@ impl TestNode {
         let meters = self.metrics.connections("peer");
         let acceptor = TlsAcceptor::new(self.current(), clock()).unwrap();
         let greeter = Arc::clone(&self.greeter);
-        let server = PeerServer { acceptor, greeter, service, limits, meters: meters.clone() };
+        let server = PeerServer {
+            acceptor,
+            greeter,
+            service,
+            applicants: refusing(),
+            limits,
+            meters: meters.clone(),
+        };
         let (stop, stopped) = oneshot::channel();
         let mut tasks = JoinSet::new();
         tasks.spawn(server.serve(listener, async {
@@ -353,4 +372,9 @@ pub(crate) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     panic!("not within 60 s: {what}");
+}
+
+/// Returns a responder that refuses every request to join.
+pub(crate) fn refusing() -> JoinResponder {
+    Arc::new(|_| Box::pin(async { JoinAnswer::Refused("no".to_owned()) }))
 }

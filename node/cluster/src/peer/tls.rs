@@ -1,15 +1,20 @@
-//! Mutual TLS between nodes: only TLS 1.3, one application protocol and no session resumption, so
+//! Mutual TLS between nodes: only TLS 1.3, a fixed application protocol and no session resumption, so
 //! that every connection is checked against the current certificates.
 
 use std::{io, sync::Arc, time::Duration};
 
 use exequatur_core::fixed::FixedBytes;
-use exequatur_ledger::membership::{CertifiedNode, NodeId, PEER_PROTOCOL};
+use exequatur_ledger::membership::{
+    CertifiedNode, JoinAnswer, NodeId, PEER_PROTOCOL, RegionRequest,
+};
 use exequatur_platform::{clock::Clock, net::tls::provider};
 use rustls::{
     ClientConfig, CommonState, ServerConfig, SignatureScheme,
     client::{ResolvesClientCert, Resumption},
-    server::{ClientHello, NoServerSessionStorage, ResolvesServerCert},
+    server::{
+        Acceptor, ClientHello, NoServerSessionStorage, ResolvesServerCert, WebPkiClientVerifier,
+        danger::ClientCertVerifier,
+    },
     sign::CertifiedKey,
     time_provider::TimeProvider,
     version::TLS13,
@@ -19,12 +24,14 @@ use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
 };
+use tokio_rustls::{LazyConfigAcceptor, client::TlsStream};
 
 use super::{
     credentials::{CurrentCredentials, PeerCredentials},
     directory::Directory,
+    join::{self, JOIN_PROTOCOL},
     name::{PeerName, Usage},
-    transport::{PeerAcceptor, PeerConnectError, PeerConnector, SecuredConnection},
+    transport::{Accepted, PeerAcceptor, PeerConnectError, PeerConnector, SecuredConnection},
     verifier::{AnyNode, DialledNodeVerifier},
 };
 
@@ -45,7 +52,8 @@ pub struct TlsConnector {
 pub struct TlsAcceptor {
     credentials: Arc<CurrentCredentials>,
     clock: Arc<dyn Clock>,
-    inner: tokio_rustls::TlsAcceptor,
+    of_nodes: Arc<ServerConfig>,
+    of_applicants: Arc<ServerConfig>,
 }
 
 impl TlsConnector {
@@ -59,7 +67,7 @@ impl TlsConnector {
         Self { directory, credentials, clock }
     }
 
-    fn config(&self, name: PeerName) -> Result<ClientConfig, rustls::Error> {
+    fn config(&self, name: PeerName, protocol: &[u8]) -> Result<ClientConfig, rustls::Error> {
         let credentials = self.credentials.load();
         let own = Arc::clone(&credentials.own);
         let time = Arc::new(Time(Arc::clone(&self.clock)));
@@ -68,22 +76,37 @@ impl TlsConnector {
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(DialledNodeVerifier { name, credentials }))
             .with_client_cert_resolver(Arc::new(ClientCertResolver(own)));
-        config.alpn_protocols = vec![PEER_PROTOCOL.to_vec()];
+        config.alpn_protocols = vec![protocol.to_vec()];
         config.resumption = Resumption::disabled();
         config.enable_sni = false;
         Ok(config)
     }
-}
 
-impl PeerConnector for TlsConnector {
-    type Io = tokio_rustls::client::TlsStream<TcpStream>;
+    /// Sends a region's request to join to a node, and returns its answer.
+    ///
+    /// # Errors
+    /// The node cannot be reached, is another one, or does not answer.
+    pub async fn ask_to_join(
+        &self,
+        node: NodeId,
+        request: &RegionRequest,
+    ) -> Result<JoinAnswer, PeerConnectError> {
+        let address = self.directory.entry(node).map(|entry| entry.address).unwrap_or_default();
+        let called = join::call(self.open(node, JOIN_PROTOCOL).await?.io, request).await;
+        called.map_err(|source| PeerConnectError::Io { node, address, source })
+    }
 
-    async fn connect(&self, node: NodeId) -> Result<SecuredConnection<Self::Io>, PeerConnectError> {
+    async fn open(
+        &self,
+        node: NodeId,
+        protocol: &[u8],
+    ) -> Result<SecuredConnection<TlsStream<TcpStream>>, PeerConnectError> {
         let entry = self.directory.entry(node).ok_or(PeerConnectError::Unknown { node })?;
-        let number = self.directory.regions.get(&entry.region).copied();
+        let number = self.directory.regions.number(&entry.region);
         let region = number.ok_or(PeerConnectError::Unknown { node })?;
         let name = PeerName { region: entry.region.clone(), node };
-        let config = self.config(name).map_err(|source| PeerConnectError::Tls { node, source })?;
+        let config =
+            self.config(name, protocol).map_err(|source| PeerConnectError::Tls { node, source })?;
         let unreachable =
             |source| PeerConnectError::Io { node, address: entry.address.clone(), source };
         let stream = TcpStream::connect(&entry.address).await.map_err(unreachable)?;
@@ -100,8 +123,16 @@ impl PeerConnector for TlsConnector {
             .export_keying_material([0; 32], EXPORTER_LABEL, None)
             .map(FixedBytes)
             .map_err(|source| PeerConnectError::Tls { node, source })?;
-        check_alpn(tls).map_err(unreachable)?;
+        check_alpn(tls, protocol).map_err(unreachable)?;
         Ok(SecuredConnection { io, certified: CertifiedNode { region, node }, channel })
+    }
+}
+
+impl PeerConnector for TlsConnector {
+    type Io = TlsStream<TcpStream>;
+
+    async fn connect(&self, node: NodeId) -> Result<SecuredConnection<Self::Io>, PeerConnectError> {
+        self.open(node, PEER_PROTOCOL).await
     }
 }
 
@@ -114,19 +145,22 @@ impl TlsAcceptor {
         credentials: Arc<CurrentCredentials>,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, rustls::Error> {
-        let provider = provider();
-        let verifier = AnyNode::new(Arc::clone(&credentials), &provider);
-        let time = Arc::new(Time(Arc::clone(&clock)));
-        let mut config = ServerConfig::builder_with_details(provider, time)
-            .with_protocol_versions(&[&TLS13])?
-            .with_client_cert_verifier(Arc::new(verifier))
-            .with_cert_resolver(Arc::new(ServerCertResolver(Arc::clone(&credentials))));
-        config.alpn_protocols = vec![PEER_PROTOCOL.to_vec()];
-        config.max_early_data_size = 0;
-        config.send_tls13_tickets = 0;
-        config.session_storage = Arc::new(NoServerSessionStorage {});
-        let inner = tokio_rustls::TlsAcceptor::from(Arc::new(config));
-        Ok(Self { credentials, clock, inner })
+        let config = |verifier: Arc<dyn ClientCertVerifier>, protocol: &[u8]| {
+            let time = Arc::new(Time(Arc::clone(&clock)));
+            let mut config = ServerConfig::builder_with_details(provider(), time)
+                .with_protocol_versions(&[&TLS13])?
+                .with_client_cert_verifier(verifier)
+                .with_cert_resolver(Arc::new(ServerCertResolver(Arc::clone(&credentials))));
+            config.alpn_protocols = vec![protocol.to_vec()];
+            config.max_early_data_size = 0;
+            config.send_tls13_tickets = 0;
+            config.session_storage = Arc::new(NoServerSessionStorage {});
+            Ok::<_, rustls::Error>(Arc::new(config))
+        };
+        let of_nodes =
+            config(Arc::new(AnyNode::new(Arc::clone(&credentials), &provider())), PEER_PROTOCOL)?;
+        let of_applicants = config(WebPkiClientVerifier::no_client_auth(), JOIN_PROTOCOL)?;
+        Ok(Self { credentials, clock, of_nodes, of_applicants })
     }
 }
 
@@ -136,10 +170,16 @@ where
 {
     type Io = tokio_rustls::server::TlsStream<Raw>;
 
-    async fn secure(&self, raw: Raw) -> Result<SecuredConnection<Self::Io>, io::Error> {
-        let io = self.inner.accept(raw).await?;
+    async fn secure(&self, raw: Raw) -> Result<Accepted<Self::Io>, io::Error> {
+        let start = LazyConfigAcceptor::new(Acceptor::default(), raw).await?;
+        if start.client_hello().alpn().is_some_and(|offered| offered.eq([JOIN_PROTOCOL])) {
+            return Ok(Accepted::Applicant(
+                start.into_stream(Arc::clone(&self.of_applicants)).await?,
+            ));
+        }
+        let io = start.into_stream(Arc::clone(&self.of_nodes)).await?;
         let (_, tls) = io.get_ref();
-        check_alpn(tls)?;
+        check_alpn(tls, PEER_PROTOCOL)?;
         let chain = tls.peer_certificates().and_then(<[_]>::split_first);
         let (leaf, intermediates) =
             chain.ok_or_else(|| io::Error::other("the other end sent no certificate"))?;
@@ -154,13 +194,13 @@ where
             .export_keying_material([0; 32], EXPORTER_LABEL, None)
             .map(FixedBytes)
             .map_err(io::Error::other)?;
-        Ok(SecuredConnection { io, certified, channel })
+        Ok(Accepted::Node(SecuredConnection { io, certified, channel }))
     }
 }
 
 /// Checks the application protocol, because rustls accepts a connection without one.
-fn check_alpn(tls: &CommonState) -> io::Result<()> {
-    if tls.alpn_protocol() == Some(PEER_PROTOCOL) {
+fn check_alpn(tls: &CommonState, protocol: &[u8]) -> io::Result<()> {
+    if tls.alpn_protocol() == Some(protocol) {
         return Ok(());
     }
     Err(io::Error::other("the other end does not support the node protocol"))

@@ -2,7 +2,10 @@
 //! the other end. Production uses mutual TLS; a simulator may assert the identities that TLS
 //! proves.
 
-use std::io;
+use std::{
+    io,
+    sync::{Arc, OnceLock},
+};
 
 use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::membership::{CertifiedNode, NodeId};
@@ -40,27 +43,24 @@ pub trait PeerConnector: Send + Sync + 'static {
         &self,
         node: NodeId,
     ) -> impl Future<Output = Result<SecuredConnection<Self::Io>, PeerConnectError>> + Send;
-
-    /// Returns whether other nodes can be reached at all.
-    fn connects(&self) -> bool {
-        true
-    }
 }
 
-/// A node on a single machine has no connector, and reaches no other node.
-impl<C: PeerConnector> PeerConnector for Option<C> {
+/// A node has no connector until it opens its peer port, and reaches no other node.
+impl<C: PeerConnector> PeerConnector for Arc<OnceLock<C>> {
     type Io = C::Io;
 
     async fn connect(&self, node: NodeId) -> Result<SecuredConnection<C::Io>, PeerConnectError> {
-        match self {
-            Some(connector) => connector.connect(node).await,
-            None => Err(PeerConnectError::NoPeers { node }),
-        }
+        self.get().ok_or(PeerConnectError::NoPeers { node })?.connect(node).await
     }
+}
 
-    fn connects(&self) -> bool {
-        self.is_some()
-    }
+/// A connection at the peer port.
+#[derive(Debug)]
+pub enum Accepted<Io> {
+    /// The peer has the certificate of a node.
+    Node(SecuredConnection<Io>),
+    /// The peer is unknown, and wants to send a region's request to join.
+    Applicant(Io),
 }
 
 /// Secures connections from other nodes.
@@ -68,14 +68,15 @@ pub trait PeerAcceptor<Raw>: Send + Sync + 'static {
     /// The type of a connection.
     type Io: PeerIo;
 
-    /// Secures the connection, and verifies that the peer's certificate belongs to a node.
+    /// Secures the connection, and verifies that the peer's certificate belongs to a node, unless it
+    /// asks to join.
     ///
     /// # Errors
-    /// The connection cannot be secured, or the peer is not a node.
+    /// The connection cannot be secured, or the peer is neither.
     fn secure(
         &self,
         raw: Raw,
-    ) -> impl Future<Output = Result<SecuredConnection<Self::Io>, io::Error>> + Send;
+    ) -> impl Future<Output = Result<Accepted<Self::Io>, io::Error>> + Send;
 }
 
 /// Reasons why a node cannot be connected.

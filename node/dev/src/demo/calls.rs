@@ -78,7 +78,6 @@ grants = ["token-exchange"]
 id        = "{BILLING_API}"
 auth      = {of_billing}
 grants    = ["token-exchange"]
-transfers = ["{TRANSFER}"]
 
 [[transfer]]
 id          = "{TRANSFER}"

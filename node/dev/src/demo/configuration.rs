@@ -69,7 +69,7 @@ impl Tables<'_> {
             }
             _ => String::new(),
         };
-        let Visits { grants, resources, transfers, tables } = self.visits();
+        let Visits { grants, resources, tables } = self.visits();
         let Calls { of_orders, tables: others } = Calls::for_region(&self);
         format!(
             r#"
@@ -83,7 +83,7 @@ introspect_as = ["{INTROSPECTOR}"]{abroad}{of_orders}
 id           = "{GATEWAY}"
 auth         = {{ secret_sha256 = ["{gateway}"] }}
 grants       = [{grants}]
-resources    = [{resources}]{transfers}
+resources    = [{resources}]
 upstream_ids = ["{PARTY}"]                          # its name in global tokens
 
 [[client]]                                          # introspects tokens for the services
@@ -99,12 +99,10 @@ grants = []
         let mut visits = Visits {
             grants: "\"token-exchange\"",
             resources: format!("\"{RESOURCE}\""),
-            transfers: String::new(),
             tables: String::new(),
         };
         match self.site.name {
             REGION => {
-                visits.transfers = format!("\ntransfers    = [\"{TRANSFER}\"]");
                 visits.tables = format!(
                     r#"
 [[transfer]]                                        # what may be sent to another region, and why
@@ -149,7 +147,6 @@ introspect_as = ["{INTROSPECTOR}"]
 struct Visits {
     grants: &'static str,
     resources: String,
-    transfers: String,
     tables: String,
 }
 

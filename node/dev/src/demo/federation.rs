@@ -11,7 +11,7 @@ use super::{
     DemoError,
     program::{Program, Report},
 };
-use crate::kit::{KitError, Node, PATIENCE, Process, apply_all, wait_for_leader};
+use crate::kit::{KitError, Node, PATIENCE, Process, apply_all, approve_all, wait_for_leader};
 
 /// Interval between two checks of the log, and of the processes.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -68,6 +68,7 @@ impl<'n> Regions<'n> {
             node.wait_until_ready(process)?;
         }
         apply_all(self.nodes)?;
+        approve_all(self.nodes)?;
         agreed(self.nodes, self.nodes.len())
     }
 

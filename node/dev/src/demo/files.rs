@@ -10,8 +10,7 @@ use super::{bound::KeyClient, configuration::Tables, http::Credentials};
 use crate::{
     directory::{DemoDirectory, FilesError},
     kit::{
-        AUDIENCE, Authority, FEDERATION_FILE, KitError, Node, REGION_FILE, Region, RegionFile,
-        Slot, key::Es256Key,
+        AUDIENCE, Authority, KitError, Node, REGION_FILE, Region, RegionFile, Slot, key::Es256Key,
     },
 };
 
@@ -24,8 +23,6 @@ pub(crate) struct Layout {
     pub(crate) site: Region,
     /// The region's file.
     pub(crate) config: PathBuf,
-    /// The federation's file.
-    pub(crate) federation: PathBuf,
     /// The certificate of the authority for all regions' endpoints, or `None` over plain HTTP.
     pub(crate) authority: Option<PathBuf>,
     pub(crate) issuer: String,
@@ -49,7 +46,6 @@ impl Layout {
         Self {
             site: node.file.region,
             config: node.path(REGION_FILE),
-            federation: node.path(FEDERATION_FILE),
             authority: node.file.tls.then(|| node.directory.with_file_name(AUTHORITY_FILE)),
             issuer: node.file.issuer.clone(),
         }
@@ -60,6 +56,7 @@ impl Layout {
 pub(crate) fn write(tables: Tables<'_>, around: Surroundings<'_>) -> Result<Node, KitError> {
     let (name, mut file) = (tables.site.name, RegionFile::new(tables.site, around.upstream)?);
     let directory = tables.shared.join(name);
+    "demo".clone_into(&mut file.federation);
     file.tls = around.authority.is_some();
     file.issuer = match file.tls {
         true => format!("https://localhost:{}/{name}", file.public.port()),
@@ -132,7 +129,7 @@ mod tests {
             names.push(entry.file_name().into_string().unwrap());
         }
         names.sort();
-        assert_eq!(names, ["anchor", "federation.toml", "region.toml", "tls.key", "tls.pem"]);
+        assert_eq!(names, ["anchor", "region.toml", "tls.key", "tls.pem"]);
         assert!(layout.issuer.starts_with("https://localhost:"));
     }
 

@@ -68,9 +68,8 @@ pub(crate) fn describe_action(step: &Step) -> &'static str {
 
 fn compile_files(layout: &Layout) -> Result<CompiledConfig, RulesError> {
     let region = source(&layout.config, "region.toml")?;
-    let federation = source(&layout.federation, "federation.toml")?;
     let read = |path: &str| std::fs::read(path).map_err(|error| error.to_string());
-    compile(&region, &federation, &read).map_err(RulesError::Configuration)
+    compile(&region, None, &read).map_err(RulesError::Configuration)
 }
 
 fn source(path: &Path, name: &str) -> Result<SourceFile, RulesError> {

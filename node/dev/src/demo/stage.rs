@@ -29,7 +29,7 @@ use super::{
 };
 use crate::{
     directory::DemoDirectory,
-    kit::{self, Authority, FederationFile, GlobalIssuer, Node},
+    kit::{self, Authority, GlobalIssuer, Node},
     signals::Signals,
 };
 
@@ -144,10 +144,7 @@ impl Stage<'_> {
         story::up(page, "files", &above.path().display().to_string(), None)?;
 
         let started = self.seams.clock.monotonic();
-        let name = "demo".to_owned();
-        kit::form(&nodes, &FederationFile { name, witnesses: true, ..FederationFile::default() })?;
-        let (home, readers) = nodes.split_first().ok_or(DemoError::NoRegion)?;
-        readers.iter().try_for_each(|reader| kit::share_key(home, reader))?;
+        kit::form(&nodes)?;
         let took = self.seams.clock.monotonic().saturating_sub(started);
         let keys = if hsm { "SoftHSM" } else { "files" };
         let formed = format!("three regions have joined by invites, with keys in {keys}");

@@ -18,10 +18,7 @@ use super::{
     stage::StoryResult,
     stolen::KeyReplacement,
 };
-use crate::{
-    directory::DemoDirectory,
-    kit::{Authority, FEDERATION_FILE, FederationFile, Region},
-};
+use crate::{directory::DemoDirectory, kit::Authority};
 
 pub(crate) fn seams() -> Seams {
     Seams::system()
@@ -42,19 +39,6 @@ pub(crate) fn written(outer: &Path, plain_http: bool) -> Vec<Layout> {
     let around = Surroundings { program, upstream, authority, hsm: false };
     let tables = |site| Tables { site, shared: above.path(), secret_hashes };
     let nodes = SITES.map(|site| files::write(tables(site), around).unwrap());
-    let mut federation = FederationFile::default().to_toml(&nodes[0].file) + "number = 1\n";
-    for (node, number) in nodes[1..].iter().zip(2..) {
-        let (Region { name, jurisdiction }, issuer) = (node.file.region, &node.file.issuer);
-        federation += &format!(
-            "[[region]]\nnumber = {number}\nname = {name:?}\njurisdiction = {jurisdiction:?}\n\
-             issuer = {issuer:?}\n"
-        );
-        let map = "[upstream.home_region.map]\n";
-        federation = federation.replace(map, &format!("{map}{name} = {name:?}\n"));
-    }
-    for node in &nodes {
-        node.write(FEDERATION_FILE, &federation).unwrap();
-    }
     nodes.iter().map(Layout::new).collect()
 }
 
@@ -62,7 +46,6 @@ pub(crate) fn layout() -> Layout {
     Layout {
         site: SITES[0],
         config: "/tmp/exequatur-demo-0123456789abcdef/eu-central/region.toml".into(),
-        federation: "/tmp/exequatur-demo-0123456789abcdef/eu-central/federation.toml".into(),
         authority: Some("/tmp/exequatur-demo-0123456789abcdef/ca.pem".into()),
         issuer: "https://localhost:40001/eu-central".to_owned(),
     }

@@ -99,7 +99,11 @@ impl GlobalIssuer {
 
     /// Starts a provider whose tokens may have another `iss`.
     pub(crate) fn start_as(issuer: Option<&str>) -> Result<Self, KitError> {
-        let address = free_port().map_err(KitError::Listen)?;
+        Self::start_at(free_port().map_err(KitError::Listen)?, issuer)
+    }
+
+    /// Starts a provider at a loopback address.
+    pub(crate) fn start_at(address: SocketAddr, issuer: Option<&str>) -> Result<Self, KitError> {
         let issuer = issuer.map_or_else(|| format!("http://{address}{REALM_PATH}"), str::to_owned);
         let provider = Arc::new(Provider { issuer: issuer.clone(), key: Es256Key::generate()? });
         let server = serve(address, Arc::clone(&provider)).map_err(KitError::Listen)?;

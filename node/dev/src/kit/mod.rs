@@ -9,7 +9,6 @@
 mod certificate;
 mod error;
 mod federation;
-mod federation_file;
 mod http;
 mod issuer;
 pub mod key;
@@ -24,13 +23,12 @@ pub use self::{
     certificate::{Authority, CertifiedKey},
     error::KitError,
     federation::{
-        JoinRequest, Leader, add_machine, apply_all, copy_keys, form, invite, share_key,
-        share_stand_in_secrets, wait_for_leader,
+        JoinRequest, Leader, add_machine, apply_all, approve_all, copy_keys, form, invite,
+        wait_for_leader,
     },
-    federation_file::{FederationFile, with_next_version},
     http::{blocking_http_client, http_client},
     issuer::{AUDIENCE, GlobalIssuer, PARTY},
-    node::{FEDERATION_FILE, Node, REGION_FILE},
+    node::{Node, REGION_FILE},
     process::{Output, Process, find_program, output, run},
     region_file::{REGIONS, Region, RegionFile},
     softhsm::{SOFTHSM2_CONF, Slot},

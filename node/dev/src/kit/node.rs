@@ -17,8 +17,6 @@ use super::{KitError, Output, Process, RegionFile, SOFTHSM2_CONF, output, wait_f
 
 /// The name of the region file in a node's directory.
 pub const REGION_FILE: &str = "region.toml";
-/// The name of the federation file in a node's directory.
-pub const FEDERATION_FILE: &str = "federation.toml";
 
 /// The name of the operator, where the machine knows of no login.
 const OPERATOR: &str = "kit";
@@ -32,7 +30,7 @@ const BUSY: [&str; 3] = [
 /// The pause after such an error. An operator may ask five times a second.
 const BUSY_PAUSE: Duration = Duration::from_millis(200);
 /// The exit code of a command that has a result, but reports a problem.
-const DEGRADED: i32 = 4;
+pub(super) const DEGRADED: i32 = 4;
 
 /// A machine of a region. Its files stay when its process ends.
 #[derive(Clone, Debug)]
@@ -116,8 +114,7 @@ impl Node {
         let end = arguments.iter().position(|word| *word == "--").unwrap_or(arguments.len());
         let (words, values) = arguments.split_at(end);
         let mut command = self.launcher(program);
-        command.args(words).arg("--config").arg(self.path(REGION_FILE));
-        command.arg("--federation").arg(self.path(FEDERATION_FILE)).args(values);
+        command.args(words).arg("--config").arg(self.path(REGION_FILE)).args(values);
         command
     }
 
@@ -260,10 +257,7 @@ mod tests {
         let here = directory.path().display();
         assert_eq!(
             node.run(&["keys", "revoke", "--", "-kid"]).unwrap(),
-            format!(
-                "value /bin/exequatur keys revoke --config {here}/region.toml --federation \
-                 {here}/federation.toml -- -kid\n"
-            )
+            format!("value /bin/exequatur keys revoke --config {here}/region.toml -- -kid\n")
         );
     }
 }

@@ -7,7 +7,7 @@ use std::{
 
 use exequatur_platform::net::loopback::free_port;
 
-use super::{KitError, Slot};
+use super::{AUDIENCE, KitError, Slot};
 
 /// The regions that are used unless a caller needs others.
 pub const REGIONS: [Region; 5] = [
@@ -21,7 +21,7 @@ pub const REGIONS: [Region; 5] = [
 /// A region of a federation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Region {
-    /// Its name, which is also the value of the claim `region` for its users.
+    /// Its name.
     pub name: &'static str,
     /// Its jurisdiction.
     pub jurisdiction: &'static str,
@@ -35,8 +35,12 @@ pub struct RegionFile {
     pub region: Region,
     /// `iss` of the region's tokens.
     pub issuer: String,
-    /// The other jurisdictions under which a stand-in may serve the region's users.
-    pub served_under: Vec<&'static str>,
+    /// The name of the federation.
+    pub federation: String,
+    /// The longest round trip to another region. Elections take longer with a higher value.
+    pub max_rtt_ms: u32,
+    /// The regions that may stand in for this one.
+    pub stand_ins: Vec<Region>,
     /// The listener for clients.
     pub public: SocketAddr,
     /// The listener for `/readyz` and `/metrics`.
@@ -53,6 +57,10 @@ pub struct RegionFile {
     pub store: String,
     /// `iss` of the global issuer, whose name is `global`.
     pub upstream: String,
+    /// `aud` of its tokens.
+    pub audience: String,
+    /// The value of the claim `region` for the region's users.
+    pub users: &'static str,
     /// `aud` of the global issuer's logout tokens.
     pub logout_audience: Option<String>,
     /// All further tables, such as claim rules, services and clients.
@@ -69,7 +77,9 @@ impl RegionFile {
         Ok(Self {
             region,
             issuer: format!("https://{}.id.example", region.name),
-            served_under: Vec::new(),
+            federation: "example".to_owned(),
+            max_rtt_ms: 20,
+            stand_ins: Vec::new(),
             public: port()?,
             operations: port()?,
             peer: Some(port()?),
@@ -78,14 +88,11 @@ impl RegionFile {
             slot: None,
             store: "sqlite:region.db".to_owned(),
             upstream: upstream.to_owned(),
+            audience: AUDIENCE.to_owned(),
+            users: region.name,
             logout_audience: None,
             tables: String::new(),
         })
-    }
-
-    /// Returns the file without the parts that can name other regions.
-    pub(super) fn without_rules(&self) -> Self {
-        Self { served_under: Vec::new(), tables: String::new(), ..self.clone() }
     }
 
     fn write_listeners(&self, f: &mut Formatter<'_>) -> fmt::Result {
@@ -123,14 +130,21 @@ impl Display for RegionFile {
         writeln!(f, "# `exequatur config explain KEY` explains a key of this file.\n")?;
         writeln!(f, "[region]\nname         = \"{name}\"\njurisdiction = \"{jurisdiction}\"")?;
         writeln!(f, "issuer       = \"{issuer}\"")?;
-        if !self.served_under.is_empty() {
-            writeln!(f, "served_under = {:?}", self.served_under)?;
+        writeln!(f, "federation   = \"{}\"\nmax_rtt_ms   = {}", self.federation, self.max_rtt_ms)?;
+        for Region { name, jurisdiction } in &self.stand_ins {
+            writeln!(f, "stand_ins.{name} = \"{jurisdiction}\"")?;
         }
         self.write_listeners(f)?;
         self.write_keys(f)?;
         writeln!(f, "\n[store]\nurl = \"{store}\"")?;
         writeln!(f, "\n[[upstream]]\nname   = \"global\"\npreset = \"keycloak\"")?;
         writeln!(f, "issuer = \"{upstream}\"")?;
+        writeln!(f, "audience    = [\"{}\"]", self.audience)?;
+        let users = self.users;
+        writeln!(
+            f,
+            r#"home_region = {{ from = "/region", values = ["{users}"], services = "here" }}"#
+        )?;
         if let Some(audience) = &self.logout_audience {
             writeln!(f, "logout_audience = [\"{audience}\"]")?;
         }

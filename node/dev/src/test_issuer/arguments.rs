@@ -46,9 +46,6 @@ pub(crate) struct Arguments {
     /// tables only. By default there is one service, `https://api.example/orders`.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The federation file. The default is `federation.toml` in the directory of the region file.
-    #[arg(long, value_name = "FILE", requires = "config")]
-    federation: Option<PathBuf>,
     /// Stop the clock at this time, as in 2030-01-01T00:00:00Z. By default it shows the present.
     #[arg(long, value_name = "TIME", value_parser = time)]
     at: Option<UnixTime>,
@@ -90,15 +87,9 @@ impl Arguments {
     fn services(&self) -> Result<Option<CompiledConfig>, CliError> {
         let Some(config) = &self.config else { return Ok(None) };
         let region = read(config)?;
-        let files = Files { federation: self.federation.clone(), ..Files::new(config.clone()) };
-        let configured = match completed(&region.text) {
-            None => files.load()?,
-            Some([text, federation]) => {
-                let federation =
-                    SourceFile { name: "federation.toml".to_owned(), text: federation };
-                compile(files.sources(SourceFile { text, ..region }, federation))?
-            }
-        };
+        let text = completed(&region.text).unwrap_or(region.text);
+        let configured =
+            compile(Files::new(config.clone()).sources(SourceFile { text, ..region }, None))?;
         Ok(Some(configured.compiled))
     }
 }

@@ -124,11 +124,8 @@ async fn run(
     let configured = LoadedConfig {
         compiled,
         directory: directory.path().to_owned(),
-        federation_directory: directory.path().to_owned(),
         state: directory.path().join("state"),
         content: RevisionContent::default(),
-        federation_text: String::new(),
-        next: None,
         source: None,
     };
     let node = start(seed, configured, &seams).await?;

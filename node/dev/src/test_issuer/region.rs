@@ -67,16 +67,16 @@ scopes = "policy"
 const LIST_TTL_MAX: Ttl = Ttl::from_seconds(5);
 const LIST_PUBLISHED_EVERY: Ttl = Ttl::from_seconds(1);
 
-/// Completes a file that contains only `[[resource]]` tables to the files of a region and of its
-/// federation. Returns `None` if the file describes a region itself.
-pub(super) fn completed(services: &str) -> Option<[String; 2]> {
+/// Completes a file that contains only `[[resource]]` tables to the file of a region.
+/// Returns `None` if the file describes a region itself.
+pub(super) fn completed(services: &str) -> Option<String> {
     let table = match services.parse::<toml::Table>() {
         Ok(table) if table.keys().all(|key| key == "resource") => table,
         // The compiler reports the error, with its line.
         Err(_) if !services.contains("[region]") => toml::Table::new(),
         Ok(_) | Err(_) => return None,
     };
-    let mut region = format!("{services}\n{REGION}");
+    let mut region = format!("{services}\n{REGION}audience = [\"{AUDIENCE}\"]\n");
     // Writing to a string cannot fail.
     let classes: Vec<&str> = listed(&table, "acr").into_iter().collect();
     if !classes.is_empty() {
@@ -99,22 +99,7 @@ pub(super) fn completed(services: &str) -> Option<[String; 2]> {
             toml::Value::from(id)
         );
     }
-    let federation = format!(
-        r#"[federation]
-name = "test"
-
-[[region]]
-name         = "local"
-jurisdiction = "local"
-issuer       = "http://127.0.0.1:8443"
-
-[[upstream]]
-name        = "test"
-audience    = ["{AUDIENCE}"]
-home_region = {{ fixed = "local" }}
-"#
-    );
-    Some([region, federation])
+    Some(region)
 }
 
 /// Returns the values of this key of all services. A value is a text or a list of texts.
@@ -169,10 +154,9 @@ pub(super) fn on_loopback(
 
 /// Compiles the region of a test issuer without a file.
 fn template() -> Result<CompiledConfig, TestIssuerError> {
-    let [region, federation] = completed(EXAMPLE_SERVICES).ok_or(TestIssuerError::Template)?;
-    let source = |text| SourceFile { name: "test-issuer".to_owned(), text };
-    let compiled =
-        compile(&source(region), &source(federation), &|_| Err("it names no file".to_owned()));
+    let text = completed(EXAMPLE_SERVICES).ok_or(TestIssuerError::Template)?;
+    let region = SourceFile { name: "test-issuer".to_owned(), text };
+    let compiled = compile(&region, None, &|_| Err("it names no file".to_owned()));
     compiled.map_err(|_| TestIssuerError::Template)
 }
 
@@ -248,9 +232,8 @@ mod tests {
     use super::*;
 
     fn compiled(services: &str) -> CompiledConfig {
-        let [region, federation] = completed(services).unwrap();
-        let source = |text| SourceFile { name: "x.toml".to_owned(), text };
-        let compiled = compile(&source(region), &source(federation), &|_| Err(String::new()));
+        let region = SourceFile { name: "x.toml".to_owned(), text: completed(services).unwrap() };
+        let compiled = compile(&region, None, &|_| Err(String::new()));
         compiled.unwrap_or_else(|findings| panic!("{findings:#?}"))
     }
 

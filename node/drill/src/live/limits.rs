@@ -29,7 +29,11 @@ pub(super) fn not_tested(figures: &Figures) -> Vec<String> {
         found.push(format!("Clients that asked for no token: {named}{more}."));
     }
     for unused in figures.requests.iter().filter(|requests| requests.answered == 0) {
-        found.push(format!("{} at {}: there were none.", unused.class.plural(), unused.region));
+        found.push(format!(
+            "{} at {}: there were none during the drill.",
+            unused.class.plural(),
+            unused.region
+        ));
     }
     if figures.is_leader_lost() {
         found.push("Requests of clients: the stopped node could not count them.".to_owned());

@@ -182,7 +182,7 @@ fn the_page_says_who_did_what_in_words() {
         "After the drill, the region serves again within 30 s.",
         "served by the stand-in",
         "Clients that asked for no token: <code>nightly</code>.",
-        "exequatur audit verify report.jwt --file report.json",
+        "exequatur audit verify REPORT/report.jwt --file REPORT/report.json",
         "/&lt;orders&gt;",
     ] {
         assert!(page.contains(text), "{text} is missing in\n{page}");
@@ -203,9 +203,11 @@ fn what_was_not_called_is_not_tested() {
     assert_eq!((report.verdict, untested.collect::<Vec<_>>()), (Verdict::Pass, expected.to_vec()));
     assert!(report.availability.iter().all(|it| it.class != class));
     let text = report.markdown();
-    for part in
-        ["Revocations at eu-central: there were none.", "the drill called none", "| not tested |"]
-    {
+    for part in [
+        "Revocations at eu-central: there were none during the drill.",
+        "the drill called none",
+        "| not tested |",
+    ] {
         assert!(text.contains(part), "{part} is missing in\n{text}");
     }
     assert_eq!(report.junit().matches("<skipped/>").count(), 3);

@@ -6,12 +6,9 @@ use std::collections::BTreeMap;
 use exequatur_cluster::{
     consensus::{LogReader, SharedLedger},
     identity::{self, build},
-    peer::{LocalPeerState, NodeKeyError, NodeSigner, RegisteredNodes},
+    peer::{LocalPeerState, NodeKeyError, NodeSigner, Regions, RegisteredNodes},
 };
-use exequatur_core::{
-    fixed::Digest,
-    region::{RegionId, RegionNumber},
-};
+use exequatur_core::{fixed::Digest, region::RegionNumber};
 use exequatur_ledger::{
     Bearer, IdentityKey, LedgerId, LogId, Member, Signature,
     membership::{EpochNotice, Greeting, KnownKey, LEVELS, NodeId, PeerStatus, voters},
@@ -25,8 +22,7 @@ pub(super) struct NodePeerState {
     pub(super) starts: u64,
     /// The founder, or the members that an invite names.
     pub(super) pinned: BTreeMap<NodeId, Member>,
-    /// The numbers of the regions.
-    pub(super) regions: BTreeMap<RegionId, RegionNumber>,
+    pub(super) regions: Regions,
     /// The other nodes that registered themselves.
     pub(super) registered: RegisteredNodes,
     pub(super) shared: SharedLedger,
@@ -41,7 +37,7 @@ impl NodePeerState {
             PeerStatus::Member { region, .. } => Some(region),
             PeerStatus::Newcomer => {
                 let registered = self.registered.load();
-                self.regions.get(&registered.get(&node)?.region).copied()
+                self.regions.number(&registered.get(&node)?.region)
             }
             PeerStatus::Stranger => None,
         }
@@ -126,7 +122,7 @@ impl LocalPeerState for NodePeerState {
         // Before the first membership is applied, every pinned node may lead.
         let pinned = self.pinned.values().filter(|_| known.is_empty()).map(|it| it.region);
         let deciding = of_voters.chain(pinned).chain([self.own.region]);
-        voters::may_vote(region, self.regions.len(), deciding)
+        voters::may_vote(region, self.regions.load().len(), deciding)
     }
 }
 

@@ -5,44 +5,45 @@
 mod anchor;
 mod local_peer_state;
 mod next_epoch;
+mod peer_port;
 mod recover;
 mod start;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use exequatur_cluster::{
-    consensus::{Consensus, FaultSignal, OutdatedProgram, Task, control::RECOVER_ADVICE},
-    peer::{PeerServer, limits::PeerLimits},
+use exequatur_cluster::consensus::{
+    Consensus, FaultSignal, OutdatedProgram, Task, control::RECOVER_ADVICE,
 };
 use exequatur_keystore::KeyStore;
 use exequatur_platform::{
     clock::{every, within},
-    seams::Seams,
     telemetry::{health::Condition, metrics::Metrics},
 };
 use exequatur_revocation::{Divergence, Prober, ViewAge};
-use futures_util::FutureExt as _;
 use tokio::{
     runtime::{Handle, Runtime},
-    sync::watch,
+    sync::{mpsc, watch},
     task::JoinSet,
 };
 
 use self::{
     anchor::AnchorCache,
     next_epoch::EpochWatch,
+    peer_port::PortUsers,
     start::{ClusterComponents, assemble},
 };
 use crate::{
-    cluster_error::{ClusterError, ClusterFault, Restart},
+    cluster_error::{ClusterError, ClusterFault},
     configured::LoadedConfig,
+    document_follower::DocumentFollower,
     machine::MemberMachine,
-    policy_activation::PolicyActivation,
     registry::Registry,
 };
 
+pub(crate) use self::start::{credential_files_with, peer_directory};
 pub use self::{
     next_epoch::follow_epoch,
+    peer_port::PeerPort,
     recover::{NextEpoch, RecoverError, Survivor},
     start::check_peer_certificate,
 };
@@ -69,68 +70,54 @@ pub struct ClusterPart {
     fault: FaultSignal,
     older: watch::Receiver<Option<OutdatedProgram>>,
     diverged: watch::Receiver<Option<Divergence>>,
-    /// A signal that the node must be restarted.
-    pub restart: watch::Receiver<Option<Restart>>,
-    /// The age of the revocation view, which the leader confirms; `None` if this node is the only
-    /// one. It then decides everything itself, so its view is complete.
-    pub view_age: Option<Arc<ViewAge>>,
-    /// The address for other nodes, or `None` if there are none.
+    /// A signal that the node must be restarted, to follow into the next epoch.
+    pub restart: watch::Receiver<bool>,
+    /// Opens the port for other nodes later.
+    pub port: PeerPort,
+    /// The address for other nodes, or `None` if the node has started without one.
     pub peer: Option<SocketAddr>,
     /// The registered nodes.
     pub registry: Arc<Registry>,
-    /// Lets the region accept another policy.
-    pub policies: Arc<PolicyActivation>,
+    /// Follows the federation document.
+    pub documents: Arc<DocumentFollower>,
 }
 
-/// The parts for connections with other nodes.
-struct PeerPort<L> {
-    listener: L,
-    address: SocketAddr,
+/// What the probe of the leader needs.
+pub struct ViewParts {
+    /// The age of the revocation view, which the leader confirms once the peer port is open.
+    pub age: Arc<ViewAge>,
     /// The shortest `max_staleness` of the region and its resources.
-    max_staleness: watch::Receiver<Duration>,
+    pub max_staleness: watch::Receiver<Duration>,
 }
 
 impl ClusterPart {
     /// Starts consensus, and listens for connections of other nodes if the region has
-    /// `listen.peer`. `database_has_clock` is true if the database is on a server. `max_staleness`
-    /// is the shortest one of the revision in force.
+    /// `listen.peer`. `database_has_clock` is true if the database is on a server.
     pub async fn start<M: MemberMachine>(
         configured: &LoadedConfig,
         keys: &Arc<dyn KeyStore>,
         machine: &Arc<M>,
         metrics: &Arc<Metrics>,
         database_has_clock: bool,
-        max_staleness: watch::Receiver<Duration>,
+        view: ViewParts,
     ) -> Result<Self, ClusterError> {
-        let peer = configured.compiled.settings.listen.peer;
         let runtime = machine.consensus_runtime().map_err(ClusterError::Thread)?;
-        let seams = machine.seams().clone();
-        let (keys, machine) = (Arc::clone(keys), Arc::clone(machine));
-        let assembling =
-            assemble(configured.clone(), keys, Arc::clone(&machine), Arc::clone(metrics));
-        let started = async move {
-            // Open the port first: a node that cannot be reached must not vote.
-            let port = match peer {
-                Some(peer) => {
-                    let bound = machine.listen(peer).await;
-                    let (listener, address) =
-                        bound.map_err(|source| ClusterError::Listen { address: peer, source })?;
-                    Some(PeerPort { listener, address, max_staleness })
-                }
-                None => None,
-            };
-            Ok((port, assembling.await?))
-        };
+        let assembling = assemble(
+            configured.clone(),
+            Arc::clone(keys),
+            Arc::clone(machine),
+            Arc::clone(metrics),
+        );
         let started = match &runtime {
-            Some(runtime) => runtime.spawn(started).await.unwrap_or(Err(ClusterError::BrokeOff)),
-            None => started.await,
+            Some(runtime) => runtime.spawn(assembling).await.unwrap_or(Err(ClusterError::BrokeOff)),
+            None => assembling.await,
         };
         match started {
-            Ok((port, assembled)) => {
+            Ok(assembled) => {
                 if database_has_clock {
                     assembled.running.consensus.shared().expect_database_clock();
                 }
-                Ok(Self::run::<M>(assembled, port, runtime, &seams, metrics))
+                Ok(Self::run(assembled, configured, runtime, view))
             }
             Err(error) => {
                 if let Some(runtime) = runtime {
@@ -142,82 +129,64 @@ impl ClusterPart {
     }
 
     fn run<M: MemberMachine>(
-        assembled: ClusterComponents<M::Acceptor>,
-        port: Option<PeerPort<M::Listener>>,
+        assembled: ClusterComponents<M>,
+        configured: &LoadedConfig,
         runtime: Option<Runtime>,
-        seams: &Seams,
-        metrics: &Arc<Metrics>,
+        view: ViewParts,
     ) -> Self {
-        let ClusterComponents {
-            running,
-            greeter,
-            acceptor,
-            credentials,
-            fault,
-            policies,
-            following,
-            anchors,
-            registry,
-        } = assembled;
-        let consensus = running.consensus;
-        let (diverged_sender, diverged) = watch::channel(None);
-        let (restarts, restart) = watch::channel(None);
-        let Seams { clock, blocking, .. } = seams;
-        let policies = Arc::new(policies.activation(&consensus, restarts.clone(), blocking));
+        let ClusterComponents { running, greeter, opener, port, following, registry, .. } =
+            assembled;
+        let (fault, anchors) = (assembled.fault, assembled.anchors);
+        let (consensus, blocking) =
+            (running.consensus, Arc::clone(&opener.machine.seams().blocking));
+        let ((found_diverged, diverged), (restarts, restart)) =
+            (watch::channel(None), watch::channel(false));
+        let documents =
+            DocumentFollower::new(configured, &consensus, &registry, &following.regions, &blocking);
+        let observations = Arc::clone(&greeter.observations);
         let epochs = EpochWatch {
             consensus: Arc::clone(&consensus),
-            observations: Arc::clone(&greeter.observations),
+            observations,
             following,
             restarts,
-            blocking: Arc::clone(blocking),
+            blocking,
         };
-        let (stop, mut stopped) = watch::channel(false);
+        let prober = Prober {
+            leader: Arc::<Consensus>::clone(&consensus),
+            published: consensus.published(),
+            age: view.age,
+            max_staleness: view.max_staleness,
+            metrics: Arc::clone(&opener.metrics),
+            diverged: found_diverged,
+        };
+        let ((stop, stopped), (requests, asked)) = (watch::channel(false), mpsc::channel(1));
+        let peer = port.as_ref().map(|port| port.address);
+        let users = PortUsers {
+            consensus: Arc::clone(&consensus),
+            greeter,
+            service: running.calls,
+            prober,
+        };
         let mut tasks: Vec<(&'static str, Task)> = running.tasks;
-        tasks.push(("the watch of the policy", Box::pin(Arc::clone(&policies).run())));
         tasks.push(("the watch of the epoch", Box::pin(epochs.run())));
         let anchoring = keep_anchor(Arc::clone(&consensus), anchors);
         tasks.push(("the update of the anchors", Box::pin(anchoring)));
-        tasks.push(("the reload of certificates", credentials));
-        let peer = port.as_ref().map(|port| port.address);
-        let view_age = port.as_ref().map(|_| Arc::new(ViewAge::for_member(Arc::clone(clock))));
-        if let (Some(port), Some(age), Some(acceptor)) = (port, &view_age, acceptor) {
-            let prober = Prober {
-                leader: Arc::<Consensus>::clone(&consensus),
-                published: consensus.published(),
-                age: Arc::clone(age),
-                max_staleness: port.max_staleness,
-                metrics: Arc::clone(metrics),
-                diverged: diverged_sender,
-            };
-            tasks.push(("the probe of the leader", Box::pin(prober.run())));
-            let server = PeerServer {
-                acceptor,
-                greeter,
-                service: running.calls,
-                limits: PeerLimits::default(),
-                meters: metrics.connections("peer"),
-            };
-            let stopped = async move {
-                // An error means that the node has been dropped, which also ends the service.
-                let _gone = stopped.wait_for(|stop| *stop).await.is_err();
-            };
-            let serving = server.serve(port.listener, stopped).map(drop);
-            tasks.push(("the peer port", Box::pin(serving)));
-        }
-        let parts = spawn_tasks(tasks, runtime.as_ref());
+        tasks.push(("the peer port", Box::pin(opener.serve(port, asked, users, stopped))));
+        let (parts, older) = (spawn_tasks(tasks, runtime.as_ref()), running.older);
+        let port = PeerPort { requests, registry: Arc::clone(&registry) };
         Self {
             consensus,
             runtime,
             parts,
             stop,
             fault,
-            older: running.older,
+            older,
             diverged,
             restart,
-            view_age,
+            port,
             peer,
             registry,
-            policies,
+            documents,
         }
     }
 
@@ -288,10 +257,10 @@ impl ClusterPart {
                 Ok(_) = draining.wait_for(|draining| *draining) => break,
                 _ = look.tick() => {}
             }
-            let state = if consensus.present_leader().is_none() {
+            let state = if consensus.ledger().id().is_none() {
+                Some("this node has no ledger yet: it takes a few seconds to join, and its log names any fault".to_owned())
+            } else if consensus.present_leader().is_none() {
                 Some(format!("no leader is known: too few voters can be reached. {RECOVER_ADVICE}"))
-            } else if consensus.ledger().id().is_none() {
-                Some("the ledger is not initialized yet".to_owned())
             } else {
                 None
             };

@@ -5,19 +5,19 @@
 //! restarts. At the start, it moves to a new directory with an empty log, and joins as a learner. A
 //! node that has yielded takes part in no epoch: before it opens anything, it waits for the notice.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use exequatur_cluster::{
     consensus::{Consensus, FaultSignal, LogStore, OpenLogError, OpenedLog},
     identity::{ClusterDirectory, DirectoryFacts, EpochDocument, Pin, build},
     peer::{
-        Dialer, Greeter, LocalPeerState, Observations, limits::PeerLimits, transport::PeerConnector,
+        Dialer, Greeter, LocalPeerState, Observations, Regions, limits::PeerLimits,
+        transport::PeerConnector,
     },
 };
-use exequatur_core::region::RegionNumber;
 use exequatur_keystore::KeyStore;
 use exequatur_ledger::{
-    IdentityKey, LogState,
+    LogState,
     membership::{
         EpochNotice, FollowError, FollowerFacts, Greeting, LEADERLESS_MIN, LEVELS, Losses, NodeId,
         PeerStatus, voters::all_voters,
@@ -29,7 +29,6 @@ use exequatur_platform::{
     error_chain::with_causes,
     telemetry::metrics::Metrics,
 };
-use exequatur_policy::config::FederationSettings;
 use futures_util::future::join_all;
 use tokio::{
     sync::watch,
@@ -43,12 +42,12 @@ use super::{
     start::{credential_files, facts, log_parts, peer_directory},
 };
 use crate::{
-    cluster_error::{ClusterError, Restart},
+    cluster_error::ClusterError,
     configured::LoadedConfig,
     identity::{Membership, OpenIdentity, open_identity_with},
     machine::{MemberMachine, PeerLinks},
+    node_files,
     registry::{addresses, registrations},
-    stored_policies,
 };
 
 /// The interval at which a node that has yielded asks for the notice.
@@ -63,7 +62,7 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct EpochFollower {
     pub(super) directory: ClusterDirectory,
     pub(super) pin: Pin,
-    identities: BTreeMap<RegionNumber, IdentityKey>,
+    pub(super) regions: Regions,
 }
 
 /// Watches for the notice of a later epoch, and saves which nodes have lost data.
@@ -71,22 +70,13 @@ pub(super) struct EpochWatch {
     pub(super) consensus: Arc<Consensus>,
     pub(super) observations: Arc<Observations>,
     pub(super) following: EpochFollower,
-    pub(super) restarts: watch::Sender<Option<Restart>>,
+    /// A signal that the node must be restarted.
+    pub(super) restarts: watch::Sender<bool>,
     /// Runs the access to files, which must not delay the heartbeats of Raft.
     pub(super) blocking: Arc<dyn BlockingExecutor>,
 }
 
 impl EpochFollower {
-    pub(super) fn new(
-        directory: ClusterDirectory,
-        pin: Pin,
-        federation: &FederationSettings,
-    ) -> Self {
-        let regions = federation.regions.values();
-        let identities = regions.filter_map(|region| Some((region.number?, region.identity?)));
-        Self { directory, pin, identities: identities.collect() }
-    }
-
     /// Returns the facts about a node that has no leader and does not vote.
     fn facts(&self, notice: &EpochNotice) -> FollowerFacts<'static> {
         FollowerFacts {
@@ -95,7 +85,7 @@ impl EpochFollower {
             last: None,
             votes: false,
             leaderless: LEADERLESS_MIN,
-            identity: self.identities.get(&notice.start.region).copied(),
+            identity: self.regions.find(notice.start.region).and_then(|(_, it)| it.identity),
             given: None,
         }
     }
@@ -167,7 +157,7 @@ impl EpochWatch {
             return false;
         }
         tracing::warn!(epoch, %founder, "another node has founded the next epoch: following it");
-        self.restarts.send_replace(Some(Restart::Epoch));
+        self.restarts.send_replace(true);
         true
     }
 
@@ -237,7 +227,7 @@ pub async fn follow_epoch<M: MemberMachine>(
     };
     remembering.examine(&found)?;
     let federation = membership.federation();
-    let following = EpochFollower::new(directory, pin, federation);
+    let following = EpochFollower { directory, pin, regions: Regions::new(federation) };
     let may_follow = |notice: &EpochNotice| {
         let facts = following.facts(notice);
         FollowerFacts { last: found.last, given: given.as_ref(), ..facts }.may_follow(notice)
@@ -249,9 +239,9 @@ pub async fn follow_epoch<M: MemberMachine>(
             let known = known.map_err(ClusterError::Registrations)?;
             let known = addresses(federation, &known);
             let nodes: Vec<NodeId> = known.keys().copied().collect();
-            let files = credential_files(configured, federation, found.node, &signer);
-            let files = files.ok_or(ClusterError::NoPeerPort)?;
-            let directory = peer_directory(federation, &known.into());
+            let directory = peer_directory(configured, known.into());
+            configured.compiled.settings.listen.peer.ok_or(ClusterError::NoPeerPort)?;
+            let files = credential_files(configured, &directory.regions, found.node, &signer);
             let links = machine.peers(directory, files, Arc::clone(metrics));
             let (to, key) = (ballot.yielding.to, Arc::new(LocalKey(node.key)));
             ask(links.await?, &nodes, own, key, to, may_follow).await?
@@ -279,7 +269,7 @@ async fn enter_next_epoch<M: MemberMachine>(
 ) -> Result<(), ClusterError> {
     let EpochFollower { directory, pin, .. } = following;
     let start = &notice.start;
-    let (begins, kept) = (EpochDocument::Notice(notice), stored_policies::KEPT);
+    let (begins, kept) = (EpochDocument::Notice(notice), node_files::KEPT);
     let next =
         directory.create_for_epoch(pin.genesis, begins, start.epoch.saturating_sub(1), &kept)?;
     let log = LogState {

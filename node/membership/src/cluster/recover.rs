@@ -40,7 +40,7 @@ use crate::{
     configured::{LoadedConfig, location, log_binding},
     identity::{IdentityError, Membership, OpenIdentity, open_identity_with},
     machine::MemberMachine,
-    stored_policies,
+    node_files,
 };
 
 /// A stopped node, with the contents of its log and snapshots. While this value exists, no other
@@ -172,10 +172,9 @@ impl<'c, M: MemberMachine> Survivor<'c, M> {
         nodes: &BTreeSet<NodeId>,
         known: &BTreeMap<NodeId, NodeEntry>,
     ) -> BTreeSet<NodeId> {
-        let federation = &self.configured.compiled.federation;
-        let files = credential_files(self.configured, federation, self.node(), &self.signer);
-        let Some(files) = files else { return BTreeSet::new() };
-        let directory = peer_directory(federation, &known.clone().into());
+        let directory = peer_directory(self.configured, known.clone().into());
+        let files =
+            credential_files(self.configured, &directory.regions, self.node(), &self.signer);
         let links = self.machine.peers(directory, files, Arc::new(Metrics::new())).await;
         let Ok(links) = &links else { return BTreeSet::new() };
         let asked = nodes.iter().map(async |node| {
@@ -277,7 +276,7 @@ impl<'c, M: MemberMachine> Survivor<'c, M> {
             before,
             EpochDocument::Genesis(&genesis),
             ends,
-            &stored_policies::KEPT,
+            &node_files::KEPT,
         )?;
         next.write_mandate(mandate)?;
         let disk = Arc::new(self.machine.disk(next.path()));

@@ -4,23 +4,20 @@ use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 use exequatur_cluster::{
     consensus::{
-        ConsensusParts, FaultSignal, FederationMap, Gossip, LogDisk as _, LogParts, LogStore,
-        Network, OpenLogError, OpenedLog, RaftId, RaftMember, RunningConsensus, SharedLedger,
-        Snapshots, StateMachine, StateMachineParts, Task, start,
+        ConsensusParts, FaultSignal, FederationMap, LogDisk as _, LogParts, LogStore, Network,
+        OpenLogError, OpenedLog, RaftId, RaftMember, RunningConsensus, SharedLedger, Snapshots,
+        StateMachine, StateMachineParts, start,
     },
     identity::{
         AnchorChange, Anchors, ClusterDirectory, DirectoryFacts, NodeIdentity, Pin, make_ticket,
     },
     peer::{
         CertificateSource, CredentialError, CredentialFiles, CredentialWatch, Dialer, Directory,
-        Greeter, LocalPeerState, NodeAuthority, Observations, PeerName, RegisteredNodes,
+        Greeter, LocalPeerState, Observations, PeerName, Regions, RegisteredNodes,
         limits::PeerLimits,
     },
 };
-use exequatur_core::{
-    fixed::Digest,
-    region::{RegionId, RegionNumber},
-};
+use exequatur_core::fixed::Digest;
 use exequatur_keystore::{KeyStore, Signer};
 use exequatur_ledger::{
     Batch, Bearer, Command, Member, Proposal,
@@ -29,31 +26,30 @@ use exequatur_ledger::{
     },
 };
 use exequatur_platform::{clock::Clock, net::certificate::PairFiles, telemetry::metrics::Metrics};
-use exequatur_policy::config::FederationSettings;
+use exequatur_policy::config::CompiledConfig;
 
 use super::{
     anchor::AnchorCache,
     local_peer_state::{LocalKey, NodePeerState},
     next_epoch::EpochFollower,
+    peer_port::{OpenPort, PortOpener},
 };
 use crate::{
     cluster_error::ClusterError,
     configured::{LoadedConfig, resolve},
     identity::{IdentityError, Membership, OpenIdentity, open_identity_with},
-    machine::{MemberMachine, PeerLinks},
-    policy_activation::Policies,
+    machine::MemberMachine,
     registry::Registry,
 };
 
 /// The parts that are opened before any task starts.
-pub(super) struct ClusterComponents<A> {
+pub(super) struct ClusterComponents<M: MemberMachine> {
     pub(super) running: RunningConsensus,
     pub(super) greeter: Arc<Greeter>,
-    /// Secures connections from other nodes; `None` if there are none.
-    pub(super) acceptor: Option<A>,
-    pub(super) credentials: Task,
+    pub(super) opener: PortOpener<M>,
+    /// `None` if the node has no `listen.peer`.
+    pub(super) port: Option<OpenPort<M>>,
     pub(super) fault: FaultSignal,
-    pub(super) policies: Policies,
     pub(super) following: EpochFollower,
     pub(super) anchors: Arc<AnchorCache>,
     pub(super) registry: Arc<Registry>,
@@ -73,10 +69,9 @@ pub(super) async fn assemble<M: MemberMachine>(
     keys: Arc<dyn KeyStore>,
     machine: Arc<M>,
     metrics: Arc<Metrics>,
-) -> Result<ClusterComponents<M::Acceptor>, ClusterError> {
+) -> Result<ClusterComponents<M>, ClusterError> {
     let clock = &machine.seams().clock;
     let membership = Membership::from_config(&configured)?;
-    let federation = membership.federation();
     let identity = open_identity_with(&membership, keys.as_ref())?;
     if let Some(ballot) = identity.directory.ballot()? {
         return Err(YieldedError::by(&ballot).into());
@@ -84,9 +79,10 @@ pub(super) async fn assemble<M: MemberMachine>(
     let place = place(&membership, &identity)?;
     let registry = Arc::new(Registry::new(&configured, &identity, &place.pin, clock));
     let (registered, gossip) = (registry.nodes(), registry.gossip());
+    let peers = peer_directory(&configured, registered.clone());
+    let regions = peers.regions.clone();
     let description = identity.description();
     let OpenIdentity { directory, node, anchors, region: signer, .. } = identity;
-    let policies = Policies::new(&configured, gossip.clone())?;
     let fault = FaultSignal::default();
     let joins_with = join_ticket(&directory, signer.as_ref(), description).await?;
     let Disk { store, snapshots, state, starts, anchors } =
@@ -94,21 +90,24 @@ pub(super) async fn assemble<M: MemberMachine>(
     let local_peer_state: Arc<dyn LocalPeerState> = Arc::new(NodePeerState {
         starts,
         registered: registered.clone(),
-        ..place.peer_state(federation, &state, &store)
+        ..place.peer_state(&regions, &state, &store)
     });
-    let peers = peer_directory(federation, &registered);
-    let links = match credential_files(&configured, federation, place.own.node, &signer) {
-        Some(files) => Some(machine.peers(peers, files, metrics).await?),
+    let files = credential_files(&configured, &regions, place.own.node, &signer);
+    let opener = PortOpener::new(&machine, peers, files, metrics);
+    let connector = Arc::clone(&opener.connector);
+    // A node that cannot be reached must not vote.
+    let port = match configured.compiled.settings.listen.peer {
+        Some(address) => Some(opener.open(address).await?),
         None if is_only_member(&place, &state.shared()) => None,
         None => return Err(ClusterError::NoPeerPort),
     };
-    let (connector, acceptor, credentials) = split_peer_links(links);
     let greeter = Arc::new(Greeter {
         local_peer_state: Arc::clone(&local_peer_state),
         key: Arc::new(LocalKey(node.key)),
         observations: Arc::new(observations(&directory)),
     });
     let dialer = Dialer { connector, greeter: Arc::clone(&greeter), limits: PeerLimits::default() };
+    let map = FederationMap { regions: regions.clone(), registered, gossip, ..Default::default() };
     let running = start(ConsensusParts {
         own: place.own,
         ledger: place.pin.ledger,
@@ -117,8 +116,8 @@ pub(super) async fn assemble<M: MemberMachine>(
         starts,
         signer,
         clock: Arc::clone(clock),
-        timing: federation.timing(),
-        map: map(federation, registered, gossip),
+        timing: membership.federation().timing(),
+        map,
         log: store,
         snapshots,
         machine: state,
@@ -131,22 +130,13 @@ pub(super) async fn assemble<M: MemberMachine>(
     Ok(ClusterComponents {
         running,
         greeter,
-        acceptor,
-        credentials,
+        opener,
+        port,
         fault,
-        policies,
-        following: EpochFollower::new(directory, place.pin, federation),
+        following: EpochFollower { directory, pin: place.pin, regions },
         anchors,
         registry,
     })
-}
-
-/// Returns the parts of the connections with other nodes. The only node has none.
-fn split_peer_links<C, A>(links: Option<PeerLinks<C, A>>) -> (Option<C>, Option<A>, Task) {
-    match links {
-        Some(links) => (Some(links.connector), Some(links.acceptor), links.credential_refresh),
-        None => (None, None, Box::pin(std::future::pending())),
-    }
 }
 
 /// Returns the ticket of a node that the leader may not know yet: a new machine of the region, or a
@@ -293,19 +283,14 @@ fn place(membership: &Membership<'_>, identity: &OpenIdentity) -> Result<Place, 
 
 impl Place {
     /// Returns what the node knows about itself and its peers at the start.
-    fn peer_state(
-        &self,
-        federation: &FederationSettings,
-        state: &StateMachine,
-        log: &LogStore,
-    ) -> NodePeerState {
+    fn peer_state(&self, regions: &Regions, state: &StateMachine, log: &LogStore) -> NodePeerState {
         NodePeerState {
             own: self.own,
             ledger: self.pin.ledger,
             genesis: self.pin.genesis,
             starts: 0,
             pinned: self.pinned.clone(),
-            regions: numbers(federation),
+            regions: regions.clone(),
             registered: RegisteredNodes::default(),
             shared: state.shared(),
             log: log.reader(),
@@ -338,14 +323,13 @@ pub(super) fn facts(
 /// has no such connections. Files win over the identity keys of the regions.
 pub(super) fn credential_files(
     configured: &LoadedConfig,
-    federation: &FederationSettings,
+    regions: &Regions,
     node: NodeId,
     signer: &Arc<dyn Signer>,
-) -> Option<CredentialFiles> {
-    configured.compiled.settings.listen.peer?;
+) -> CredentialFiles {
     let certificate = installed_certificate(configured)
         .unwrap_or_else(|| CertificateSource::Identity(Arc::clone(signer)));
-    Some(credential_files_with(configured, federation, node, certificate))
+    credential_files_with(configured, regions, node, certificate)
 }
 
 /// Checks the certificate in `cluster.tls` as the start of this node does, if there is one.
@@ -361,8 +345,8 @@ pub async fn check_peer_certificate(
     let Some(certificate) = installed_certificate(configured).filter(|_| has_peers) else {
         return Ok(());
     };
-    let files =
-        credential_files_with(configured, &configured.compiled.federation, node, certificate);
+    let regions = Regions::new(&configured.compiled.federation);
+    let files = credential_files_with(configured, &regions, node, certificate);
     CredentialWatch::open(files, clock, Arc::new(Metrics::new())).await.map(drop)
 }
 
@@ -374,87 +358,24 @@ fn installed_certificate(configured: &LoadedConfig) -> Option<CertificateSource>
     }))
 }
 
-fn credential_files_with(
+pub(crate) fn credential_files_with(
     configured: &LoadedConfig,
-    federation: &FederationSettings,
+    regions: &Regions,
     node: NodeId,
     certificate: CertificateSource,
 ) -> CredentialFiles {
-    let mut authorities = BTreeMap::new();
-    for (name, region) in &federation.regions {
-        let authority = match (&region.ca, region.identity) {
-            (Some(ca), _) => NodeAuthority::File(resolve(&configured.federation_directory, ca)),
-            (None, Some(identity)) => NodeAuthority::Identity(identity),
-            (None, None) => continue,
-        };
-        authorities.extend(region.number.map(|number| (name.clone(), (number, authority))));
-    }
+    let CompiledConfig { federation, policy, .. } = &configured.compiled;
+    let own = PeerName { region: policy.region.clone(), node };
     CredentialFiles {
         federation: federation.name.clone(),
-        own: PeerName { region: configured.compiled.policy.region.clone(), node },
+        own,
         certificate,
-        authorities,
+        regions: regions.clone(),
     }
 }
 
-pub(super) fn peer_directory(
-    federation: &FederationSettings,
-    registered: &RegisteredNodes,
-) -> Directory {
-    Directory {
-        federation: federation.name.clone(),
-        regions: numbers(federation),
-        registered: registered.clone(),
-    }
-}
-
-/// Returns the numbers of the regions that have one.
-fn numbers(federation: &FederationSettings) -> BTreeMap<RegionId, RegionNumber> {
-    let regions = federation.regions.iter();
-    regions.filter_map(|(name, region)| Some((name.clone(), region.number?))).collect()
-}
-
-fn map(
-    federation: &FederationSettings,
-    registered: RegisteredNodes,
-    gossip: Gossip,
-) -> FederationMap {
-    let preferred = federation.regions.values().filter(|region| region.prefer_leader);
-    FederationMap {
-        regions: federation.region_names(),
-        preferred: preferred.filter_map(|region| region.number).collect(),
-        registered,
-        gossip,
-        ..FederationMap::default()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use exequatur_policy::config::compile_federation;
-
-    use super::*;
-    use crate::stored_policies::federation_file;
-
-    #[test]
-    fn prefer_leader_applies_to_every_node_of_its_region() {
-        let text = r#"
-            federation = { name = "example" }
-            upstream = [{ name = "global", audience = ["a"], home_region = { fixed = "eu" } }]
-            [[region]]
-            number = 1
-            name = "eu"
-            jurisdiction = "EU"
-            issuer = "https://eu.example"
-            [[region]]
-            number = 2
-            name = "us"
-            jurisdiction = "US"
-            issuer = "https://us.example"
-            prefer_leader = true
-        "#;
-        let federation = compile_federation(&federation_file(text)).unwrap();
-        let map = map(&federation, RegisteredNodes::default(), Gossip::default());
-        assert_eq!(map.preferred, [RegionNumber::new(2).unwrap()].into());
-    }
+pub(crate) fn peer_directory(configured: &LoadedConfig, registered: RegisteredNodes) -> Directory {
+    let federation = &configured.compiled.federation;
+    let regions = Regions::new(federation);
+    Directory { federation: federation.name.clone(), regions, registered }
 }

@@ -154,10 +154,6 @@ impl Cluster for MemoryCluster {
         self.note("snapshot".to_owned(), ())
     }
 
-    fn activate_policy(&self, version: u64) -> ActionFuture<'_, ()> {
-        self.note(format!("activate_policy {version}"), ())
-    }
-
     fn raise_level(&self, level: u16) -> ActionFuture<'_, ()> {
         self.note(format!("raise_level {level}"), ())
     }

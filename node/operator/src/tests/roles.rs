@@ -27,7 +27,6 @@ async fn call(client: &mut AdminClient, action: Action) -> Option<Cause> {
         Action::TransferLeader => client.transfer_leader(id(), None).await.map(drop),
         Action::Drain => client.drain(id()).await.map(drop),
         Action::Snapshot => client.snapshot(id()).await.map(drop),
-        Action::ActivatePolicy => client.activate_policy(id(), 2).await.map(drop),
         Action::RaiseLevel => client.raise_level(id(), 2).await.map(drop),
         Action::NewOrigin => client.new_origin(id()).await.map(drop),
         Action::Attest => {
@@ -43,8 +42,21 @@ async fn call(client: &mut AdminClient, action: Action) -> Option<Cause> {
         Action::ReadConfig => client.manage::<Value>(&ManageRequest::History).await.map(drop),
         Action::Apply => client.manage::<()>(&ManageRequest::Withdraw(None)).await,
         Action::ReadPersonalData => client.read_personal_data(id(), "2 records").await.map(drop),
-        Action::ShareKey => client.share_key(id(), "border1_2_1 to us-east").await.map(drop),
-        Action::TakeKey => client.take_key(id(), "border2_1_1 from us-east").await.map(drop),
+        Action::ShareKey => client.share_key(id(), "all secrets to a backup").await.map(drop),
+        Action::Approve => {
+            let (region, id) = (
+                RegionId::new("us-east").unwrap(),
+                exequatur_policy::revision::Fingerprint([7; 32]),
+            );
+            client
+                .manage::<Value>(&ManageRequest::Decide(crate::manage::Decision {
+                    region,
+                    id,
+                    approves: true,
+                }))
+                .await
+                .map(drop)
+        }
         Action::SetRegion => client.set_region(id(), &evacuation()).await.map(drop),
         Action::Entry => client.entry(Some(3)).await.map(|entry| assert_eq!(entry.id.index, 3)),
         Action::Revoke => {
@@ -63,14 +75,13 @@ async fn call(client: &mut AdminClient, action: Action) -> Option<Cause> {
     }
 }
 
-const EVERY_ACTION: [&str; 15] = [
+const EVERY_ACTION: [&str; 14] = [
     "remove 0000000000000003",
     "transfer_leader None",
     "drain",
     "snapshot",
     "entry Some(3)",
     "revoke client orders Block(Ttl(60))",
-    "activate_policy 2",
     "raise_level 2",
     "new_origin",
     "set_region eu-west Evacuated Some(RegionId(\"eu-central\"))",

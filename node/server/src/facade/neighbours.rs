@@ -67,7 +67,9 @@ impl Neighbours {
             None if statement.is_some() => {
                 Ok(StandInAnswer { statement, ..StandInAnswer::default() })
             }
-            None => Err(local_error("this region has no `[[stand_in]]` for the region that asks")),
+            None => Err(local_error(
+                "this region is no approved stand-in of the region that asks: see `exequatur approve`",
+            )),
         }
     }
 
@@ -85,7 +87,7 @@ impl Neighbours {
         }
         if !self.may_sign(from, clock.monotonic()) {
             return Err(local_error(&format!(
-                "a region signs one report of another in {} s: repeat the command after that time",
+                "the other region signs at most one report in {} s: repeat the command after that time",
                 SIGNED_INTERVAL.as_secs()
             )));
         }

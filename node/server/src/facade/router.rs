@@ -11,7 +11,7 @@ use axum::{
     response::Response,
     routing::{get, post},
 };
-use exequatur_core::refusal;
+use exequatur_core::{fixed::Digest, refusal};
 use exequatur_issuance::audit::CounterKey;
 use exequatur_platform::{net::authority, telemetry::metrics::Endpoint};
 use http::{
@@ -33,28 +33,43 @@ use super::{
 
 /// The state of the revision in force, with its routes. All clones share it.
 #[derive(Clone)]
-pub(crate) struct ActiveFacade(Arc<ArcSwap<(Arc<Facade>, Router)>>);
+pub(crate) struct ActiveFacade(Arc<ArcSwap<States>>);
+
+struct States {
+    present: (Arc<Facade>, Router),
+    /// The state under the federation's next policy, which serves from the activation of that on.
+    next: Option<(Digest, (Arc<Facade>, Router))>,
+}
+
+impl States {
+    fn select(&self) -> &(Arc<Facade>, Router) {
+        let gate = &self.present.0.issuance_gate;
+        let next = self.next.as_ref().filter(|(policy, _)| gate.is_in_force(policy));
+        next.map_or(&self.present, |(_, state)| state)
+    }
+}
 
 impl ActiveFacade {
     pub(crate) fn new(facade: Facade) -> Self {
-        Self(Arc::new(ArcSwap::from_pointee(with_routes(facade))))
+        Self(Arc::new(ArcSwap::from_pointee(States { present: with_routes(facade), next: None })))
     }
 
     pub(crate) fn load(&self) -> Arc<Facade> {
-        Arc::clone(&self.0.load().0)
+        Arc::clone(&self.0.load().select().0)
     }
 
-    /// Replaces the state. Requests that have begun keep theirs.
-    pub(crate) fn store(&self, facade: Facade) {
-        let next = with_routes(facade);
-        next.0.supersede();
-        self.0.store(Arc::new(next));
+    /// Replaces the state, and the one for the next policy. Requests that have begun keep theirs.
+    pub(crate) fn store(&self, facade: Facade, next: Option<(Digest, Facade)>) {
+        let (present, next) =
+            (with_routes(facade), next.map(|(policy, it)| (policy, with_routes(it))));
+        present.0.supersede();
+        self.0.store(Arc::new(States { present, next }));
     }
 
     /// Returns the public endpoints of the state that is in force at each request.
     pub(crate) fn routes(&self) -> Routes {
         let active = Arc::clone(&self.0);
-        Arc::new(move || active.load().1.clone())
+        Arc::new(move || active.load().select().1.clone())
     }
 
     /// Returns a router with only the JWK set, for the listener with health and metrics.

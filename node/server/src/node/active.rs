@@ -1,19 +1,24 @@
-//! The revision that a node serves. [`ActiveRevision::install`] replaces it for all parts at once.
+//! The revision that a node serves. [`ActiveRevision::install`] replaces it for all parts at once,
+//! and [`ActiveRevision::follow`] builds it again when the federation changes.
 
-use std::{sync::Arc, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use exequatur_core::{fixed::FixedBytes, time::Ttl};
 use exequatur_issuance::{issuance_gate::IssuanceGate, keyring::Signers};
-use exequatur_membership::{LoadedConfig, OwnConfiguration};
-use exequatur_policy::{
-    config::{NodeSettings, StatusLists},
-    region_policy::RegionPolicy,
-};
+use exequatur_membership::{DocumentFollower, KnownDocument, LoadedConfig, OwnConfiguration};
+use exequatur_platform::telemetry::health::Condition;
+use exequatur_policy::config::{NodeSettings, StatusLists};
 use exequatur_revocation::RegisteredClients;
-use tokio::sync::watch;
+use tokio::{
+    sync::{Mutex, watch},
+    time::sleep,
+};
 
-use super::facade::PreparedRevision;
+use super::facade::{PreparedRevision, RevisionBuilder};
 use crate::facade::{ActiveFacade, Facade, ServedRegion, SharedState, Trial};
+
+/// The pause before a revision that could not be built is tried again.
+const BUILD_AGAIN: Duration = Duration::from_secs(2);
 
 /// What the parts of a node need of the revision in force. Each part subscribes to its own.
 pub(super) struct RevisionSettings {
@@ -32,7 +37,17 @@ pub(super) struct RevisionSettings {
 pub(super) struct ActiveRevision {
     pub(super) facade: ActiveFacade,
     pub(super) settings: RevisionSettings,
+    pub(super) builder: Arc<RevisionBuilder>,
+    pub(super) documents: Arc<DocumentFollower>,
     parts: FacadeParts,
+    installed: Mutex<Installed>,
+}
+
+/// A revision, and a candidate that is tried with it.
+#[derive(Clone)]
+pub(super) struct Installed {
+    pub(super) revision: Arc<PreparedRevision>,
+    pub(super) trial: Option<(Arc<PreparedRevision>, Arc<Trial>)>,
 }
 
 /// The parts of the endpoints' state that no revision changes.
@@ -45,7 +60,8 @@ pub(super) struct FacadeParts {
 impl RevisionSettings {
     /// Creates the settings with which a node starts. One that follows revisions does not know yet
     /// whether they are in force.
-    pub(super) fn new(configured: &Arc<LoadedConfig>) -> Self {
+    pub(super) fn new(revision: &PreparedRevision) -> Self {
+        let configured = &revision.configured;
         let (policy, settings) = (&configured.compiled.policy, &configured.compiled.settings);
         let is_fixed = configured.source.is_none();
         let numbers = || Arc::new(policy.client_numbers.clone());
@@ -56,7 +72,7 @@ impl RevisionSettings {
             configured: watch::Sender::new(Arc::clone(configured)),
             node: watch::Sender::new(Arc::new(settings.clone())),
             status_lists: watch::Sender::new(settings.status_list),
-            max_staleness: watch::Sender::new(max_staleness(configured)),
+            max_staleness: watch::Sender::new(max_staleness(revision)),
             clients: watch::Sender::new(clients),
             announcement: watch::Sender::new(is_fixed.then_some(announcement)),
         }
@@ -65,21 +81,121 @@ impl RevisionSettings {
 
 impl ActiveRevision {
     pub(super) fn new(
-        prepared: &PreparedRevision,
+        revision: Arc<PreparedRevision>,
         settings: RevisionSettings,
         parts: FacadeParts,
+        builder: Arc<RevisionBuilder>,
+        documents: Arc<DocumentFollower>,
     ) -> Self {
-        Self { facade: ActiveFacade::new(parts.assemble(prepared, None, None)), settings, parts }
+        let facade = ActiveFacade::new(parts.assemble(&revision, None, None));
+        let installed = Mutex::new(Installed { revision, trial: None });
+        Self { facade, settings, builder, documents, parts, installed }
     }
 
-    /// Serves a revision from now on, and tries a candidate beside it.
-    pub(super) fn install(&self, prepared: &PreparedRevision, trial: Option<Arc<Trial>>) {
-        self.facade.store(self.parts.assemble(prepared, trial, Some(&self.facade.load())));
-        let (settings, configured) = (&self.settings, &prepared.configured);
+    /// Returns the revision that is served, as it was built last.
+    pub(super) async fn prepared(&self) -> Arc<PreparedRevision> {
+        Arc::clone(&self.installed.lock().await.revision)
+    }
+
+    /// Serves a revision from now on.
+    ///
+    /// # Errors
+    /// The federation has changed since it was prepared, and it cannot be built again.
+    pub(super) async fn install(&self, next: Installed) -> Result<(), String> {
+        let mut installed = self.installed.lock().await;
+        *installed = self.serve(next).await?;
+        Ok(())
+    }
+
+    /// Builds the revision again, if the document or the approvals have changed.
+    pub(super) async fn rebuild(&self) -> Result<(), String> {
+        let mut installed = self.installed.lock().await;
+        *installed = self.serve(installed.clone()).await?;
+        Ok(())
+    }
+
+    /// Builds the revision again after each change of the federation. Never returns.
+    pub(super) async fn follow(self: Arc<Self>, condition: Condition) -> Infallible {
+        let (mut documents, mut approvals) =
+            (self.documents.known(), self.builder.approvals.subscribe());
+        loop {
+            documents.mark_unchanged();
+            approvals.mark_unchanged();
+            if let Err(cause) = self.rebuild().await {
+                condition.degraded(format!("the node cannot follow a change of the federation document or of approvals: {cause}"));
+                sleep(BUILD_AGAIN).await;
+            } else {
+                condition.ready();
+                // The senders live as long as `self`.
+                tokio::select! {
+                    biased;
+                    _ = documents.changed() => {}
+                    _ = approvals.changed() => {}
+                }
+            }
+        }
+    }
+
+    async fn serve(&self, Installed { revision, trial }: Installed) -> Result<Installed, String> {
+        let known = self.documents.known().borrow().clone();
+        let revision = self.under(&revision, &known.applied).await?;
+        let mut tried = None;
+        if let Some((candidate, trial)) = trial {
+            let candidate = self.under(&candidate, &known.applied).await?;
+            let trial = Arc::new(trial.with_candidate(Arc::clone(&candidate.own.policy)));
+            tried = Some((candidate, trial));
+        }
+        let (earlier, staged) = (self.facade.load(), known.next);
+        let facade = self.parts.assemble(
+            &revision,
+            tried.as_ref().map(|(_, it)| Arc::clone(it)),
+            Some(&earlier),
+        );
+        let mut next = None;
+        if let Some(document) = &staged
+            && let Ok(prepared) = self.under(&revision, document).await
+        {
+            next =
+                Some((document.policy.digest, self.parts.assemble(&prepared, None, Some(&facade))));
+        }
+        let next_digest = next.as_ref().map(|(digest, _)| *digest);
+        self.facade.store(facade, next);
+        self.parts.issuance_gate.set_policies(known.applied.policy.digest, next_digest);
+        self.publish(&revision);
+        self.documents.set_prepared(staged.map(|staged| staged.policy.digest));
+        Ok(Installed { revision, trial: tried })
+    }
+
+    /// Returns a revision as it is under a document and the present approvals.
+    async fn under(
+        &self,
+        revision: &Arc<PreparedRevision>,
+        known: &KnownDocument,
+    ) -> Result<Arc<PreparedRevision>, String> {
+        let configured = &revision.configured;
+        if configured.compiled.federation == *known.document {
+            let is_current = Arc::ptr_eq(&revision.approvals, &self.builder.approvals.borrow());
+            return if is_current {
+                Ok(Arc::clone(revision))
+            } else {
+                self.builder.rebuild(revision).await
+            };
+        }
+        self.builder
+            .build(
+                Arc::new(configured.with_document(&known.document)),
+                configured.content.clone(),
+                revision,
+            )
+            .await
+    }
+
+    fn publish(&self, revision: &PreparedRevision) {
+        let (settings, configured) = (&self.settings, &revision.configured);
         let node = &configured.compiled.settings;
         send_if_changed(&settings.node, Arc::new(node.clone()));
         send_if_changed(&settings.status_lists, node.status_list);
-        send_if_changed(&settings.max_staleness, max_staleness(configured));
+        send_if_changed(&settings.max_staleness, max_staleness(revision));
         settings.configured.send_replace(Arc::clone(configured));
     }
 }
@@ -111,8 +227,7 @@ pub(super) fn send_if_changed<T: PartialEq>(sender: &watch::Sender<T>, value: T)
     }
 }
 
-fn max_staleness(configured: &LoadedConfig) -> Duration {
-    let compiled = &configured.compiled;
-    let others = compiled.stand_ins.iter().map(RegionPolicy::staleness_min);
-    Duration::from_secs(others.fold(compiled.policy.staleness_min(), Ttl::min).seconds().into())
+fn max_staleness(revision: &PreparedRevision) -> Duration {
+    let all = revision.served().map(|served| served.policy.staleness_min());
+    Duration::from_secs(all.fold(revision.own.policy.staleness_min(), Ttl::min).seconds().into())
 }

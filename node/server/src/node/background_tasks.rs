@@ -114,8 +114,8 @@ fn revision_tasks(serving: &TaskParts, view: &Condition) -> Tasks {
         meters: state.metrics.view.clone(),
     };
     parts.spawn(view_report.run());
-    if let Some(condition) = health.optional_condition("stand_ins", !facade.stand_ins().is_empty())
-    {
+    let has_homes = !active.settings.configured.borrow().compiled.homes.is_empty();
+    if let Some(condition) = health.optional_condition("stand_ins", has_homes) {
         parts.forever(facade.report_stand_ins(condition));
     }
     parts

@@ -10,7 +10,6 @@ use exequatur_core::{fixed::Digest, region::RegionId};
 use exequatur_drill::DrilledRegion;
 use exequatur_issuance::{audit::AuditLog, drills::Drills};
 use exequatur_ledger::{LogEntry, membership::NodeId};
-use exequatur_membership::PolicyActivation;
 use exequatur_policy::{
     drill::{DrillPlan, Obstacle, Scene, StandInState},
     region_policy::RegionPolicy,
@@ -22,7 +21,6 @@ use crate::facade::ActiveFacade;
 /// The operators' access to consensus and the parts that depend on it.
 pub(super) struct OperatorsView {
     pub(super) consensus: Arc<Consensus>,
-    pub(super) policies: Arc<PolicyActivation>,
     pub(super) view_age: Arc<ViewAge>,
     pub(super) audit: AuditLog,
     pub(super) drills: Arc<Drills>,
@@ -100,10 +98,6 @@ impl Cluster for OperatorsView {
 
     fn snapshot(&self) -> ActionFuture<'_, ()> {
         Box::pin(self.consensus.snapshot())
-    }
-
-    fn activate_policy(&self, version: u64) -> ActionFuture<'_, ()> {
-        Box::pin(self.policies.activate(version))
     }
 
     fn raise_level(&self, level: u16) -> ActionFuture<'_, ()> {

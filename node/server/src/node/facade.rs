@@ -1,38 +1,60 @@
 //! Prepares what the OAuth endpoints need for a revision: keys, secrets, issuers' keys, documents.
 //! A start, a plan and an apply all use [`RevisionBuilder::prepare`], so they find the same faults.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
+use exequatur_core::region::RegionId;
 use exequatur_exchange::seal::SealKeys;
 use exequatur_issuance::{
-    key_plan::{RESPONSE_ALGORITHM, RegionKeysError, held_keys},
+    key_plan::{RESPONSE_ALGORITHM, held_keys},
     keyring::HeldKeys,
-    secrets::{PAIRWISE, seal_keys, stand_in_keys},
+    secrets::seal_keys,
 };
 use exequatur_keystore::KeyStore;
 use exequatur_ledger::KeyPurpose;
 use exequatur_membership::{LoadedConfig, resolve};
-use exequatur_platform::clock::Clock;
+use exequatur_platform::{
+    blocking::{self, BlockingExecutor},
+    clock::{Clock, within},
+    error_chain::with_causes,
+    failpoint,
+};
 use exequatur_policy::{
-    config::{CompiledConfig, KeyLocation, NodeSettings, UpstreamFetch},
+    agreement::{Approved, Terms},
+    config::{CompiledConfig, KeyLocation, NodeSettings, ServedCopy, UpstreamFetch},
     region_policy::RegionPolicy,
+    revision::RevisionContent,
     subject::PairwiseKey,
 };
 use exequatur_providers::{
     DocumentFetcher, DuplicateIssuer, Egress, EgressError, Introspector, IssuerSource, KeyAges,
     KeySets,
 };
+use tokio::sync::watch;
 
-use super::{Machine, StartError};
+use super::{
+    Machine, StartError,
+    agreements::{Approvals, Package, RegionSecrets},
+};
 use crate::facade::{ClientAuthorities, Documents, ServedRegion};
 
 type Fetchers = dyn Fn(&Egress<'_>) -> Result<Arc<dyn DocumentFetcher>, EgressError> + Send + Sync;
+
+/// The keys for the users of one region.
+type ServedKeys = (PairwiseKey, SealKeys);
 
 /// Prepares revisions on this machine.
 pub(super) struct RevisionBuilder {
     keys: Arc<dyn KeyStore>,
     fetchers: Box<Fetchers>,
     clock: Arc<dyn Clock>,
+    blocking: Arc<dyn BlockingExecutor>,
+    /// What other regions have approved, which limits each revision.
+    pub(super) approvals: watch::Sender<Arc<Approvals>>,
 }
 
 /// The parts of a revision that can be faulty. They need no database, and serve nothing yet.
@@ -42,6 +64,17 @@ pub(super) struct PreparedRevision {
     /// The parts for other regions' users.
     pub(super) stand_ins: Vec<ServedRegion>,
     pub(super) held: HeldKeys,
+    pub(super) secrets: Arc<RegionSecrets>,
+    /// The approvals with which it was prepared.
+    pub(super) approvals: Arc<Approvals>,
+    /// The providers of each region whose users are served.
+    providers: BTreeMap<RegionId, Providers>,
+}
+
+/// The providers of a region by issuer, and the texts of the files that their `ca_file` names.
+struct Providers {
+    fetches: BTreeMap<String, UpstreamFetch>,
+    files: BTreeMap<String, String>,
 }
 
 /// A revision that is being prepared, and the one that it follows.
@@ -62,7 +95,42 @@ impl PreparedRevision {
 impl RevisionBuilder {
     pub(super) fn new<M: Machine>(keys: Arc<dyn KeyStore>, machine: &Arc<M>) -> Self {
         let (clock, machine) = (Arc::clone(&machine.seams().clock), Arc::clone(machine));
-        Self { keys, fetchers: Box::new(move |egress| machine.fetcher(egress)), clock }
+        let blocking = Arc::clone(&machine.seams().blocking);
+        Self {
+            keys,
+            fetchers: Box::new(move |egress| machine.fetcher(egress)),
+            clock,
+            blocking,
+            approvals: watch::Sender::default(),
+        }
+    }
+
+    /// Compiles and prepares a content, with the machine settings and the document of `machine`.
+    pub(super) async fn build(
+        self: &Arc<Self>,
+        machine: Arc<LoadedConfig>,
+        content: RevisionContent,
+        earlier: &Arc<PreparedRevision>,
+    ) -> Result<Arc<PreparedRevision>, String> {
+        let (builder, earlier) = (Arc::clone(self), Arc::clone(earlier));
+        self.run_blocking(move || {
+            let prepared = builder.prepare(machine.with_revision(&content)?, Some(&earlier));
+            prepared.map(Arc::new).map_err(|error| with_causes(&error))
+        })
+        .await
+    }
+
+    /// Runs work that uses the key store or files.
+    pub(super) async fn run_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, String> + Send + 'static,
+    ) -> Result<T, String> {
+        /// A key store or a file system may hang.
+        const WORK_MAX: Duration = Duration::from_secs(30);
+        match within(WORK_MAX, blocking::run(Arc::clone(&self.blocking), work)).await {
+            Ok(done) => done.unwrap_or_else(|error| Err(error.to_string())),
+            Err(_) => Err("the key store or the file system does not answer".to_owned()),
+        }
     }
 
     /// Prepares a revision. This reads files and the key store, and changes nothing. It takes over
@@ -72,37 +140,115 @@ impl RevisionBuilder {
         configured: LoadedConfig,
         earlier: Option<&PreparedRevision>,
     ) -> Result<PreparedRevision, StartError> {
-        let CompiledConfig { policy, settings, stand_ins, .. } = &configured.compiled;
-        let keys = self.keys.as_ref();
+        let (compiled, keys) = (&configured.compiled, self.keys.as_ref());
         // Load keys before secrets: if both are missing, the error then names what `init` creates
         // first.
-        let held = held_keys(keys, settings)?;
-        let pairwise = keys
-            .secret(PAIRWISE)?
-            .map(|secret| PairwiseKey::new(secret.expose()))
-            .ok_or(RegionKeysError::SecretMissing { name: PAIRWISE })?;
-        let mut seal = seal_keys(keys, policy)?;
+        let held = held_keys(keys, &compiled.settings)?;
+        let (mut secrets, mut seal) =
+            (Arc::new(RegionSecrets::read(keys)?), seal_keys(keys, compiled.policy.region_number)?);
         // A new version of a secret takes effect with a restart, once every machine has it.
-        if let Some(SealKeys { digest, own, to, from, .. }) = earlier.map(|it| it.own.seal.clone())
-        {
-            (seal.digest, seal.own) = (digest, own);
-            seal.to.extend(to);
-            seal.from.extend(from);
+        if let Some(PreparedRevision { secrets: known, own, .. }) = earlier {
+            (secrets, seal.digest, seal.own) =
+                (Arc::clone(known), own.seal.digest.clone(), own.seal.own.clone());
         }
+        let approvals = Arc::clone(&self.approvals.borrow());
         let preparation =
             Preparation { builder: self, configured: &configured, earlier, held: &held };
-        let client_keys = Arc::new(preparation.client_keys()?);
-        let other = |home: &RegionPolicy| {
-            let secrets = match preparation.earlier_for(home) {
-                Some(known) => (known.pairwise.clone(), known.seal.clone()),
-                None => stand_in_keys(keys, &seal, home)?,
-            };
-            preparation.served_region(home, secrets, &client_keys)
+        let (copies, mut faults) = preparation.copies(&approvals, &seal);
+        let policy = open_borders(compiled, &approvals, &secrets, &mut seal);
+        let client_keys =
+            Arc::new(preparation.client_keys(copies.iter().map(|(copy, _)| &copy.policy))?);
+        let own_providers = Providers {
+            fetches: compiled.settings.upstreams.clone(),
+            files: configured.content.files.clone(),
         };
-        let stand_ins = stand_ins.iter().map(other).collect::<Result<_, StartError>>()?;
-        let own = preparation.served_region(policy, (pairwise, seal), &client_keys)?;
-        Ok(PreparedRevision { configured: Arc::new(configured), own, stand_ins, held })
+        let own = preparation.served_region(
+            policy,
+            &own_providers,
+            (secrets.pairwise(), seal),
+            &client_keys,
+        )?;
+        let (mut providers, mut stand_ins) =
+            (BTreeMap::from([(own.policy.region.clone(), own_providers)]), Vec::new());
+        for (ServedCopy { policy, upstreams: fetches, files, faults: left_out }, secrets) in copies
+        {
+            let (home, theirs) = (policy.region.clone(), Providers { fetches, files });
+            // What another region has sent must not prevent a revision of this one.
+            match preparation.served_region(policy, &theirs, secrets, &client_keys) {
+                Ok(served) => stand_ins.push(ServedRegion { faults: left_out, ..served }),
+                Err(error) => {
+                    faults.push(format!("`{home}`: {}", with_causes(&error).escape_debug()));
+                }
+            }
+            providers.insert(home, theirs);
+        }
+        let own = ServedRegion { faults, ..own };
+        Ok(PreparedRevision {
+            configured: Arc::new(configured),
+            own,
+            stand_ins,
+            held,
+            secrets,
+            approvals,
+            providers,
+        })
     }
+
+    /// Prepares a revision again, with the present approvals.
+    pub(super) async fn rebuild(
+        self: &Arc<Self>,
+        revision: &Arc<PreparedRevision>,
+    ) -> Result<Arc<PreparedRevision>, String> {
+        let (builder, revision) = (Arc::clone(self), Arc::clone(revision));
+        self.run_blocking(move || {
+            let prepared =
+                builder.prepare(LoadedConfig::clone(&revision.configured), Some(&revision));
+            prepared.map(Arc::new).map_err(|error| with_causes(&error))
+        })
+        .await
+    }
+}
+
+/// Returns what is approved with a region, unless an identity key or a jurisdiction has changed since.
+fn approved<'a>(
+    compiled: &CompiledConfig,
+    approvals: &'a Approvals,
+    other: &RegionId,
+) -> Option<(&'a Approved, Option<&'a Package>)> {
+    let (approved, package) = approvals.get(other)?;
+    (compiled.binding(other) == Some(approved.binding)).then_some((approved, package.as_deref()))
+}
+
+/// Returns the region's policy without what other regions have not approved, and adds the keys of
+/// its borders to `seal`.
+fn open_borders(
+    compiled: &CompiledConfig,
+    approvals: &Approvals,
+    secrets: &RegionSecrets,
+    seal: &mut SealKeys,
+) -> RegionPolicy {
+    let mut policy = compiled.policy.clone();
+    failpoint!("border-not-approved", {
+        let key = |(other, number): (_, &_)| {
+            Some((*number, secrets.border_keys(compiled.binding(other)?, 1)?))
+        };
+        seal.to.extend(compiled.policy.region_numbers.iter().filter_map(key));
+        compiled.policy.clone()
+    });
+    for other in Terms::receivers(&compiled.policy) {
+        let sends =
+            approved(compiled, approvals, other).map(|(approved, _)| approved.sends.clone());
+        sends.unwrap_or_default().restrict(&mut policy, other);
+    }
+    for (other, number) in &compiled.policy.region_numbers {
+        let Some((approved, package)) = approved(compiled, approvals, other) else { continue };
+        let to = approved.key.and_then(|newest| secrets.border_keys(approved.binding, newest));
+        let receives = approved.receives.consented(compiled, other).has_border();
+        let from = package.filter(|_| receives).and_then(Package::border_keys);
+        seal.to.extend(to.map(|keys| (*number, keys)));
+        seal.from.extend(from.map(|keys| (*number, keys)));
+    }
+    policy
 }
 
 impl Preparation<'_> {
@@ -110,13 +256,49 @@ impl Preparation<'_> {
         self.earlier?.served().find(|served| served.policy.region == policy.region)
     }
 
+    /// Compiles the copies of the regions that this one stands in for. Returns each with its keys, and
+    /// why the others are not served. Pseudonyms and digests use the home region's keys, and encryption
+    /// uses this region's.
+    fn copies(
+        &self,
+        approvals: &Approvals,
+        seal: &SealKeys,
+    ) -> (Vec<(ServedCopy, ServedKeys)>, Vec<String>) {
+        let (compiled, mut copies, mut faults) =
+            (&self.configured.compiled, Vec::<(ServedCopy, _)>::new(), Vec::new());
+        for home in compiled.homes.keys() {
+            let serve = || {
+                let approved = approved(compiled, approvals, home);
+                let terms = approved.and_then(|(approved, _)| approved.receives.stand_in.as_ref());
+                let terms = terms
+                    .ok_or("both regions must approve the stand-in: see `exequatur approve`")?;
+                let package = approved.and_then(|(_, package)| package?.stand_in.as_ref());
+                let (package, (pairwise, digest)) = package
+                    .and_then(|it| Some((it, it.keys()?)))
+                    .ok_or("its copy has not arrived")?;
+                let earlier: Vec<_> = copies.iter().map(|(copy, _)| &copy.policy).collect();
+                let mut copy = compiled.serve_copy(home, &package.copy, terms, &earlier)?;
+                copy.policy.own_digest = package.configuration.0;
+                Ok::<_, String>((copy, (pairwise, SealKeys { digest, ..seal.clone() })))
+            };
+            match serve() {
+                Ok(copy) => copies.push(copy),
+                Err(fault) => faults.push(format!("`{home}`: {fault}")),
+            }
+        }
+        (copies, faults)
+    }
+
     /// Prepares the parts for the users of a region: this one, or one that it stands in for.
     fn served_region(
         &self,
-        policy: &RegionPolicy,
-        (pairwise, seal): (PairwiseKey, SealKeys),
+        policy: RegionPolicy,
+        providers: &Providers,
+        (pairwise, seal): ServedKeys,
         client_keys: &Arc<KeySets>,
     ) -> Result<ServedRegion, StartError> {
+        let shared = Arc::new(policy);
+        let policy = &*shared;
         let NodeSettings { keys, status_list, .. } = &self.configured.compiled.settings;
         let (answers, publish_every) = (RESPONSE_ALGORITHM, status_list.publish_every);
         // After a change of `keys.access_token.algorithm`, the previous keys still sign for a while.
@@ -126,13 +308,14 @@ impl Preparation<'_> {
         let documents = Documents::new(policy, &signing, answers, keys.delegated, publish_every)?;
         let forwards = policy.upstreams.values().any(|it| !it.forward_logouts.is_empty());
         Ok(ServedRegion {
-            introspector: self.introspector(policy)?,
+            introspector: self.introspector(policy, providers)?,
             documents: Documents { certificates: keys.certificates, ..documents },
             authorities: Arc::new(ClientAuthorities::load(policy)?),
-            keys: Arc::new(self.issuer_keys(policy)?),
+            keys: Arc::new(self.issuer_keys(policy, providers)?),
             client_keys: Arc::clone(client_keys),
             neighbours: forwards.then(|| self.fetcher(None)).transpose()?,
-            policy: Arc::new(policy.clone()),
+            policy: Arc::clone(&shared),
+            faults: Vec::new(),
             pairwise,
             seal,
         })
@@ -140,22 +323,25 @@ impl Preparation<'_> {
 
     fn fetcher(
         &self,
-        upstream: Option<&UpstreamFetch>,
+        upstream: Option<(&UpstreamFetch, &Providers)>,
     ) -> Result<Arc<dyn DocumentFetcher>, EgressError> {
         let egress = egress(self.configured);
-        (self.builder.fetchers)(&upstream.map_or(egress, |upstream| Egress {
-            ca_pem: authorities(upstream, self.configured),
+        (self.builder.fetchers)(&upstream.map_or(egress, |(upstream, providers)| Egress {
+            ca_pem: providers.authorities(upstream),
             ..egress.for_upstream(upstream)
         }))
     }
 
-    fn issuer_keys(&self, policy: &RegionPolicy) -> Result<KeySets, StartError> {
+    fn issuer_keys(
+        &self,
+        policy: &RegionPolicy,
+        providers: &Providers,
+    ) -> Result<KeySets, StartError> {
         let mut sources = Vec::new();
         // Providers with an introspection endpoint need no signing keys.
-        let signing =
-            upstreams(policy, self.configured).filter(|(_, it)| it.introspection.is_none());
+        let signing = providers.fetches.iter().filter(|(_, it)| it.introspection.is_none());
         for (issuer, fetch) in signing {
-            let fetcher = self.fetcher(Some(fetch))?;
+            let fetcher = self.fetcher(Some((fetch, providers)))?;
             sources.push(IssuerSource::new(
                 issuer,
                 &fetch.keys,
@@ -163,23 +349,19 @@ impl Preparation<'_> {
                 fetcher,
             )?);
         }
-        let source = |configured, issuer: &str| {
-            let (_, fetch) = upstreams(policy, configured).find(|(known, _)| *known == issuer)?;
-            Some((fetch, authorities(fetch, configured)))
-        };
-        let is_unchanged = |issuer: &str| {
-            self.earlier.is_some_and(|it| {
-                source(&*it.configured, issuer) == source(self.configured, issuer)
-            })
-        };
+        let before = self.earlier.and_then(|earlier| earlier.providers.get(&policy.region));
+        let is_unchanged =
+            |issuer: &str| before.is_some_and(|it| it.source(issuer) == providers.source(issuer));
         let earlier = self.earlier_for(policy).map(|served| &*served.keys);
         Ok(self.key_sets(sources, KeyAges::STANDARD, earlier, is_unchanged)?)
     }
 
     /// Creates the cache for keys that clients publish, with each URL only once.
-    fn client_keys(&self) -> Result<KeySets, StartError> {
-        let CompiledConfig { policy, stand_ins, .. } = &self.configured.compiled;
-        let published = std::iter::once(policy)
+    fn client_keys<'a>(
+        &'a self,
+        stand_ins: impl Iterator<Item = &'a RegionPolicy>,
+    ) -> Result<KeySets, StartError> {
+        let published = std::iter::once(&self.configured.compiled.policy)
             .chain(stand_ins)
             .flat_map(|policy| policy.clients.keys().filter_map(|id| policy.published_keys(id)));
         let mut sources = Vec::new();
@@ -208,34 +390,40 @@ impl Preparation<'_> {
     }
 
     /// Creates the introspection client for the provider whose tokens need introspection, if there is
-    /// one.
-    fn introspector(&self, policy: &RegionPolicy) -> Result<Option<Arc<Introspector>>, StartError> {
-        let mut fetches = upstreams(policy, self.configured);
+    /// one. Another build of the same revision keeps the client, so that refused credentials are not
+    /// tried again at once.
+    fn introspector(
+        &self,
+        policy: &RegionPolicy,
+        providers: &Providers,
+    ) -> Result<Option<Arc<Introspector>>, StartError> {
+        let mut fetches = providers.fetches.iter();
         let found = fetches.find_map(|(_, fetch)| Some((fetch, fetch.introspection.as_ref()?)));
         let Some((fetch, asked)) = found else { return Ok(None) };
+        let same = self.earlier.filter(|it| it.configured.content == self.configured.content);
+        let before = same.and_then(|earlier| earlier.providers.get(&policy.region));
+        if before.is_some_and(|it| it.fetches == providers.fetches && it.files == providers.files)
+            && let Some(kept) = self.earlier_for(policy).and_then(|it| it.introspector.clone())
+        {
+            return Ok(Some(kept));
+        }
         let secret = resolve(&self.configured.directory, &asked.secret_file);
-        let (fetcher, clock) = (self.fetcher(Some(fetch))?, Arc::clone(&self.builder.clock));
+        let (fetcher, clock) =
+            (self.fetcher(Some((fetch, providers)))?, Arc::clone(&self.builder.clock));
         Ok(Some(Arc::new(Introspector::new(&fetch.name, asked, &secret, fetcher, clock)?)))
     }
 }
 
-/// Returns the content of a provider's `ca_file`, if the revision has it.
-fn authorities<'c>(fetch: &UpstreamFetch, configured: &'c LoadedConfig) -> Option<&'c str> {
-    configured.content.files.get(fetch.ca_file.as_ref()?).map(String::as_str)
-}
+impl Providers {
+    /// Returns the content of a provider's `ca_file`, if the revision or the copy has it.
+    fn authorities(&self, fetch: &UpstreamFetch) -> Option<&str> {
+        self.files.get(fetch.ca_file.as_ref()?).map(String::as_str)
+    }
 
-/// Returns the providers of this region, or of one that it stands in for, by issuer.
-fn upstreams<'c>(
-    policy: &RegionPolicy,
-    configured: &'c LoadedConfig,
-) -> impl Iterator<Item = (&'c String, &'c UpstreamFetch)> + use<'c> {
-    let settings = &configured.compiled.settings;
-    let upstreams = if policy.region == configured.compiled.policy.region {
-        Some(&settings.upstreams)
-    } else {
-        settings.stand_in_upstreams.get(&policy.region)
-    };
-    upstreams.into_iter().flatten()
+    /// Returns all that decides where the keys of a provider come from.
+    fn source(&self, issuer: &str) -> Option<(&UpstreamFetch, Option<&str>)> {
+        self.fetches.get(issuer).map(|fetch| (fetch, self.authorities(fetch)))
+    }
 }
 
 /// Returns the settings for requests to a server that has none of its own.

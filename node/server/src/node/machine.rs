@@ -16,7 +16,7 @@ use exequatur_cluster::{
 use exequatur_core::region::RegionId;
 use exequatur_issuance::key_plan::RegionKeysError;
 use exequatur_keystore::KeyStore;
-use exequatur_membership::{ClusterError, LoadedConfig, MemberMachine, PeerLinks};
+use exequatur_membership::{ClusterError, InitialiseError, LoadedConfig, MemberMachine, PeerLinks};
 use exequatur_operator::{AdminEndpoint, AdminListenError, AdminListener};
 use exequatur_platform::{
     net::{
@@ -107,6 +107,18 @@ impl MemberMachine for Host {
         }
         let registrations = exequatur_store::registered(location, region).await?;
         Ok(RegionNodes { registrations, in_use: false })
+    }
+
+    async fn read_object(
+        &self,
+        location: &Location,
+        binding: &Binding,
+        digest: [u8; 32],
+    ) -> Result<Option<Vec<u8>>, InitialiseError> {
+        let store = exequatur_store::open(location, binding, OpenMode::Read).await?;
+        let object = store.object(digest).await;
+        store.close().await;
+        Ok(object?)
     }
 
     async fn has_database(

@@ -7,17 +7,22 @@ use exequatur_core::time::UnixTime;
 use exequatur_ledger::{CutRow, Ledger};
 use exequatur_operator::{
     ManageRequest, Manager,
-    manage::{Block, Blocks, Overview, Probe},
+    manage::{ApplyOutcome, Block, Blocks, Overview, Probe},
 };
 use exequatur_policy::{operator::Operator, region_policy::RegionPolicy};
+use exequatur_verify::jose::base64url;
 use serde_json::{Value, json};
 
-use super::{background_tasks::TaskParts, overview::FederationWatch, revisions::RevisionsHandle};
+use super::{
+    AgreementKeeper, background_tasks::TaskParts, overview::FederationWatch,
+    revisions::RevisionsHandle,
+};
 
 /// Answers what needs no database itself, and passes the rest to the task that follows revisions.
 pub(super) struct NodeManager {
     pub(super) serving: TaskParts,
     pub(super) federation: Arc<FederationWatch>,
+    pub(super) agreements: Arc<AgreementKeeper>,
     pub(super) revisions: Option<RevisionsHandle>,
 }
 
@@ -30,14 +35,30 @@ impl Manager for NodeManager {
         let TaskParts { active, health, drills, .. } = &self.serving;
         Box::pin(async move {
             Ok(match request {
+                ManageRequest::Agreements => json!(self.agreements.open_agreements().await),
+                ManageRequest::Apply(_) => json!(self.apply(operator.name(), request).await?),
+                ManageRequest::Decide(decision) => {
+                    json!(self.agreements.decide(operator.name(), &decision).await?)
+                }
                 ManageRequest::Blocks => json!(self.blocks()),
                 ManageRequest::DrillCall(call) => json!(drills.add_probe_call(call)),
                 ManageRequest::Federation => {
-                    json!(active.settings.configured.borrow().federation_text)
+                    json!(active.settings.configured.borrow().compiled.federation)
+                }
+                ManageRequest::Invite(region) => json!(base64url(
+                    &self.agreements.invite(operator.name(), &region).await?.seal()
+                )),
+                ManageRequest::Removal(region) => json!(self.agreements.removal(&region)?),
+                ManageRequest::Request(region, fingerprint) => {
+                    json!(self.agreements.request(&region, &fingerprint).await?)
+                }
+                ManageRequest::WithdrawInvite(region) => {
+                    json!(self.agreements.withdraw_invite(operator.name(), &region).await?)
                 }
                 ManageRequest::Overview => json!(Overview {
                     regions: self.federation.regions().await,
                     faults: health.faults(),
+                    agreements: self.agreements.open_agreements().await,
                     configuration: self.revisions.as_ref().map(RevisionsHandle::overview),
                 }),
                 ManageRequest::Probe => json!(Probe {
@@ -45,15 +66,12 @@ impl Manager for NodeManager {
                     restart_reason: health.restart_reason().map(str::to_owned),
                     faults: health.faults(),
                 }),
-                ManageRequest::Apply(_)
-                | ManageRequest::History
+                ManageRequest::History
                 | ManageRequest::Plan(_)
                 | ManageRequest::SecretUses(_)
                 | ManageRequest::Show(_)
                 | ManageRequest::Withdraw(_) => {
-                    let fixed = "this node is part of another program, and has no revisions";
-                    let fixed = || ControlError::Configuration(fixed.to_owned());
-                    self.revisions.as_ref().ok_or_else(fixed)?.ask(operator.name(), request).await?
+                    self.revisions()?.ask(operator.name(), request).await?
                 }
             })
         })
@@ -61,6 +79,28 @@ impl Manager for NodeManager {
 }
 
 impl NodeManager {
+    fn revisions(&self) -> Result<&RevisionsHandle, ControlError> {
+        let fixed = "this node is part of another program, and has no revisions";
+        self.revisions.as_ref().ok_or_else(|| ControlError::Configuration(fixed.to_owned()))
+    }
+
+    /// Applies a revision. The operator thereby approves what it sends to other regions.
+    async fn apply(
+        &self,
+        operator: &str,
+        request: ManageRequest,
+    ) -> Result<ApplyOutcome, ControlError> {
+        let (revisions, mut regions) = (self.revisions()?, self.agreements.approved_regions());
+        let before = revisions.overview().revision.map(|header| header.number);
+        let outcome = serde_json::from_value(revisions.ask(operator, request).await?);
+        let mut outcome: ApplyOutcome =
+            outcome.map_err(|error| ControlError::Local(error.to_string()))?;
+        // The plan has not shown the changes of a revision in between.
+        regions.retain(|_| before.is_some_and(|before| before + 1 == outcome.revision));
+        self.agreements.complete_apply(operator, &regions, &mut outcome).await;
+        Ok(outcome)
+    }
+
     fn blocks(&self) -> Blocks {
         let TaskParts { active, state, .. } = &self.serving;
         let (facade, view) = (active.facade.load(), state.revocations.ledger().load());

@@ -6,43 +6,29 @@ use std::sync::Arc;
 use exequatur_cluster::consensus::{Consensus, StandInResponder};
 use exequatur_drill::DrillRunner;
 use exequatur_issuance::{drills::Drills, issuance_gate::IssuanceGate, keyring::KeyRing};
-use exequatur_ledger::{PolicyVersion, StagedPolicy};
-use exequatur_membership::{
-    ClusterPart, LoadedConfig, PolicyActivation, Registry, RequiredProposals,
-};
+use exequatur_ledger::PolicyVersion;
+use exequatur_membership::{ClusterPart, Registry, RequiredProposals};
 use exequatur_operator::{AdminListener, AdminParts, AdminService};
 use exequatur_platform::seams::Seams;
-use exequatur_policy::{config::FederationSettings, operator::Roles};
+use exequatur_policy::operator::Roles;
 use exequatur_revocation::OutboxSender;
 use tokio::sync::watch;
 
 use super::{
-    StartError, anchoring::AnchorTask, background_tasks::TaskParts, control::OperatorsView,
+    ConfigurationTasks, anchoring::AnchorTask, background_tasks::TaskParts, control::OperatorsView,
     health_exchange::HealthExchange, key_store_watch::KeyStoreWatch, manager::NodeManager,
-    overview::FederationWatch, revisions::Revisions, revoking::OperatorsRevoker, tasks::Tasks,
+    overview::FederationWatch, revoking::OperatorsRevoker, tasks::Tasks,
 };
 use crate::facade::Neighbours;
 
 /// The parts for these tasks before the node serves requests.
 pub(super) struct Member {
-    /// The policy in `federation.toml`, which may not be in force yet.
-    policy: StagedPolicy,
     /// The federation's conditions for issuing tokens.
     issuance_gate: IssuanceGate,
     anchoring: AnchorTask,
     sender: OutboxSender,
     admin: (Vec<AdminListener>, Roles),
     registry: Arc<Registry>,
-    policies: Arc<PolicyActivation>,
-}
-
-/// Returns the policy in `federation.toml`, which the operator wants to be in force.
-pub(super) fn wanted_policy(configured: &LoadedConfig) -> Result<StagedPolicy, StartError> {
-    // A policy that the region has accepted is staged already.
-    let next = configured.next.as_ref().filter(|next| !next.is_accepted);
-    let next = next.map(|next| &next.settings);
-    let wanted: &FederationSettings = next.unwrap_or(&configured.compiled.federation);
-    Ok(StagedPolicy { policy: wanted.policy, regions: wanted.regions_table()? })
 }
 
 /// Returns the conditions under which the federation lets this node issue tokens.
@@ -60,15 +46,14 @@ pub(super) fn gate_of_member(
 
 impl Member {
     pub(super) fn new(
-        policy: StagedPolicy,
         issuance_gate: IssuanceGate,
         anchoring: AnchorTask,
         sender: OutboxSender,
         admin: (Vec<AdminListener>, Roles),
         cluster: &ClusterPart,
     ) -> Self {
-        let (registry, policies) = (Arc::clone(&cluster.registry), Arc::clone(&cluster.policies));
-        Self { policy, issuance_gate, anchoring, sender, admin, registry, policies }
+        let registry = Arc::clone(&cluster.registry);
+        Self { issuance_gate, anchoring, sender, admin, registry }
     }
 
     /// Starts all tasks. The operator service runs until `stopped`.
@@ -77,7 +62,7 @@ impl Member {
         parts: &mut Tasks,
         serving: &TaskParts,
         consensus: &Arc<Consensus>,
-        revisions: Option<Box<Revisions>>,
+        ConfigurationTasks { revisions, agreements }: ConfigurationTasks,
         stopped: &watch::Receiver<bool>,
     ) {
         let TaskParts { active, state, store, key_rotator, health, drills, .. } = serving;
@@ -87,12 +72,13 @@ impl Member {
             clock: Arc::clone(&state.clock),
             rotator: Arc::clone(key_rotator),
             configuration: active.settings.announcement.subscribe(),
-            policy: self.policy,
             drills: Arc::clone(drills),
             audit: state.audit.clone(),
         };
         parts.spawn(required_proposals.run());
         parts.spawn(self.issuance_gate.report(health.condition("issuance")));
+        parts.spawn(Arc::clone(&active.documents).run(Arc::clone(store)));
+        parts.forever(Arc::clone(active).follow(health.condition("federation_document")));
         self.anchoring.run(parts);
         let age = Arc::clone(&state.view_age);
         parts.spawn(self.registry.watch(Arc::clone(store), Arc::clone(consensus), age));
@@ -101,7 +87,6 @@ impl Member {
         exchange_health(parts, serving, consensus);
         let view = Arc::new(OperatorsView {
             consensus: Arc::clone(consensus),
-            policies: self.policies,
             view_age: Arc::clone(&state.view_age),
             audit: state.audit.clone(),
             drills: Arc::clone(drills),
@@ -119,7 +104,9 @@ impl Member {
         parts.forever(runner.run());
         let federation = FederationWatch::new(serving, Arc::clone(consensus));
         parts.forever(Arc::clone(&federation).run());
+        parts.forever(Arc::clone(&agreements).run());
         let manager = NodeManager {
+            agreements,
             serving: serving.clone(),
             federation,
             revisions: revisions.as_ref().map(|it| it.handle()),

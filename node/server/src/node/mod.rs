@@ -2,6 +2,7 @@
 //! other module connects the parts.
 
 mod active;
+mod agreements;
 mod anchoring;
 mod background_tasks;
 mod ceremony;
@@ -24,6 +25,7 @@ mod offline_record;
 mod overview;
 mod revisions;
 mod revoking;
+mod sealed_store;
 mod shutdown;
 mod start_error;
 mod start_record;
@@ -42,13 +44,12 @@ use exequatur_issuance::{
 };
 use exequatur_ledger::KeyPurpose;
 use exequatur_membership::{
-    ClusterFault, ClusterPart, LoadedConfig, PolicyActivation, Restart, follow_epoch, location,
-    with_own_identity,
+    ClusterFault, ClusterPart, LoadedConfig, ViewParts, follow_epoch, location, with_own_identity,
 };
 use exequatur_operator::Revoker;
 use exequatur_platform::{clock::within, seams::Seams, telemetry::metrics::Metrics};
 use exequatur_policy::{config::NodeSettings, freshness::ViewFacts};
-use exequatur_revocation::{Cascade, FeedNotifier, Isolation, Publisher};
+use exequatur_revocation::{Cascade, FeedNotifier, Isolation, Publisher, ViewAge};
 use exequatur_store::{Hold, HoldError, SharingMode, StoreError};
 use futures_util::{
     FutureExt as _,
@@ -63,9 +64,10 @@ use self::{
     active::{ActiveRevision, RevisionSettings},
     background_tasks::TaskParts,
     facade::RevisionBuilder,
-    member::{Member, gate_of_member, wanted_policy},
+    member::{Member, gate_of_member},
     revisions::{RevisionParts, Revisions, StartingRevision},
     revoking::OperatorsRevoker,
+    sealed_store::SealedStore,
     start_record::record_start,
     startup_state::{DatabaseParts, EarlyParts, open_region},
 };
@@ -74,6 +76,7 @@ use crate::facade::{
     stack::{Routes, fixed},
 };
 
+pub use agreements::AgreementKeeper;
 pub use ceremony::{CeremonyRecord, rfc3339};
 pub use facade::egress;
 pub use file_access::check_file_access;
@@ -97,8 +100,25 @@ pub struct Node<M: Machine = Host> {
     cluster: ClusterPart,
     member: Member,
     publisher: Publisher,
+    tasks: ConfigurationTasks,
+}
+
+/// The tasks that follow what the node serves.
+struct ConfigurationTasks {
     /// Follows the revisions of the region, unless the node is part of another program.
     revisions: Option<Box<Revisions>>,
+    agreements: Arc<AgreementKeeper>,
+}
+
+impl ConfigurationTasks {
+    /// Loads what is in force, and returns the number of the revision.
+    async fn begin(&mut self) -> Option<u64> {
+        Box::pin(self.agreements.begin()).await;
+        let revisions = self.revisions.as_mut()?;
+        // Without the database, the check of the tokens that follows ends the start.
+        let _unread = Box::pin(revisions.poll()).await.is_err();
+        revisions.number()
+    }
 }
 
 /// A part of the node that must not end has ended.
@@ -119,9 +139,9 @@ pub enum NodeFault {
     /// The node can no longer take part in its federation.
     #[error(transparent)]
     Cluster(#[from] ClusterFault),
-    /// The node has stopped in an orderly way, to start with another policy or in another epoch.
-    #[error("{0}: restart the node")]
-    Restart(Restart),
+    /// The node has stopped in an orderly way, to start in another epoch.
+    #[error("another node has founded the next epoch, and this node follows")]
+    NextEpoch,
     /// A drill stopped the node abruptly, like a power failure. The node must be restarted after
     /// this time.
     #[error("a drill stopped the node: restart it after {} s", .0.as_secs())]
@@ -177,19 +197,25 @@ impl<M: Machine> Node<M> {
         let (seams, metrics) = (machine.seams().clone(), Arc::new(Metrics::new()));
         let keys = machine.open_keys(&configured)?;
         let configured = with_own_identity(configured, keys.as_ref())?;
-        let builder = RevisionBuilder::new(Arc::clone(&keys), &machine);
+        let builder = Arc::new(RevisionBuilder::new(Arc::clone(&keys), &machine));
         let starting = StartingRevision::prepare(configured, &builder)?;
         let early = EarlyParts::new(&starting.prepared, keys.as_ref(), &metrics, &seams)?;
         let configured = Arc::clone(&starting.prepared.configured);
         let (settings, directory) = (&configured.compiled.settings, &configured.directory);
-        let (wanted, live) = (wanted_policy(&configured)?, RevisionSettings::new(&configured));
+        let live = RevisionSettings::new(&starting.prepared);
         let (location, sharing) = (location(settings, directory), sharing_mode(settings));
         let hold = machine.hold_database(&location, sharing).await?;
         Box::pin(follow_epoch(&configured, &keys, &machine, &metrics)).await?;
         let listeners = listen::bind(settings, directory, machine.as_ref(), &metrics).await?;
-        let (has_clock, stale) = (hold.is_some(), live.max_staleness.subscribe());
+        let view_age = match settings.listen.peer {
+            Some(_) => Arc::new(ViewAge::for_member(Arc::clone(&seams.clock))),
+            None => database_lock::view_age(hold.as_ref(), &seams.clock),
+        };
+        let view =
+            ViewParts { age: Arc::clone(&view_age), max_staleness: live.max_staleness.subscribe() };
         let cluster =
-            ClusterPart::start(&configured, &keys, &machine, &metrics, has_clock, stale).await?;
+            ClusterPart::start(&configured, &keys, &machine, &metrics, hold.is_some(), view)
+                .await?;
         let consensus = &cluster.consensus;
         let signers = early.signers(consensus, &seams);
         let opening = async {
@@ -203,20 +229,20 @@ impl<M: Machine> Node<M> {
                 return Err(error);
             }
         };
-        let complete = || database_lock::view_age(hold.as_ref(), &seams.clock);
-        let view_age = cluster.view_age.as_ref().map_or_else(complete, Arc::clone);
         let drills = Arc::new(Drills::new(Arc::clone(&seams.clock), Arc::clone(&metrics)));
-        let (ring, policy) = (Arc::clone(signers.ring()), &configured.compiled.federation.policy);
+        let (ring, policy) = (Arc::clone(signers.ring()), &configured.compiled.federation.policy());
         let issuance_gate = gate_of_member(consensus, policy, &ring, &seams, &drills);
         let state = early.shared_state(&opened, &store, view_age, consensus, metrics, &seams);
         let publisher = early.publisher(&state, &signers, &live, &seams);
         let DatabaseParts { writer, sender, anchoring, .. } = opened;
-        let member = Member::new(wanted, issuance_gate.clone(), anchoring, sender, admin, &cluster);
+        let member = Member::new(issuance_gate.clone(), anchoring, sender, admin, &cluster);
         let key_rotator =
             KeyRotator::new(ring, state.audit.clone(), keys, live.node.subscribe(), &seams);
         let parts = active::FacadeParts { shared: state.clone(), signers, issuance_gate };
+        let (prepared, documents) =
+            (Arc::clone(&starting.prepared), Arc::clone(&cluster.documents));
         let serving = TaskParts {
-            active: Arc::new(ActiveRevision::new(&starting.prepared, live, parts)),
+            active: Arc::new(ActiveRevision::new(prepared, live, parts, builder, documents)),
             state,
             store,
             key_rotator: Arc::new(key_rotator),
@@ -224,20 +250,18 @@ impl<M: Machine> Node<M> {
             drills,
             seams,
         };
-        let parts = RevisionParts::new(&serving, &cluster, builder);
-        let revisions = Revisions::new(starting, parts, early.archive_keys).map(Box::new);
+        let entropy = Arc::clone(&serving.seams.entropy);
+        let sealed =
+            SealedStore { store: Arc::clone(&serving.store), entropy, keys: early.sealing_keys };
+        let agreements =
+            AgreementKeeper::new(&serving, &cluster, sealed.clone(), &starting.prepared.secrets);
+        let parts = RevisionParts::new(&serving, &cluster);
+        let tasks = ConfigurationTasks {
+            revisions: Revisions::new(starting, parts, sealed).map(Box::new),
+            agreements,
+        };
         let endpoints = serving.active.facade.routes();
-        Ok(Self {
-            serving,
-            endpoints,
-            writer,
-            hold,
-            listeners,
-            cluster,
-            member,
-            publisher,
-            revisions,
-        })
+        Ok(Self { serving, endpoints, writer, hold, listeners, cluster, member, publisher, tasks })
     }
 
     /// Changes the routes of the public listener. A test issuer adds its own endpoints to them. They
@@ -297,10 +321,10 @@ impl<M: Machine> Node<M> {
         Arc::clone(&self.cluster.consensus)
     }
 
-    /// Returns the part that lets the region accept another policy.
+    /// Returns the region's agreements with others. The simulator's operators approve them.
     #[must_use]
-    pub fn policy_activation(&self) -> Arc<PolicyActivation> {
-        Arc::clone(&self.cluster.policies)
+    pub fn agreements(&self) -> Arc<AgreementKeeper> {
+        Arc::clone(&self.tasks.agreements)
     }
 
     /// Returns the drills of this node. The simulator begins them.
@@ -340,16 +364,12 @@ impl<M: Machine> Node<M> {
     }
 
     async fn serve_until(self, stop: impl Future<Output = ()> + Send) -> Result<(), NodeFault> {
-        let Self { serving, endpoints, writer, listeners, member, mut revisions, .. } = self;
+        let Self { serving, endpoints, writer, listeners, member, mut tasks, .. } = self;
         let (mut hold, mut cluster, mut publisher) = (self.hold, self.cluster, self.publisher);
         let TaskParts { active, state, key_rotator, health, drills, .. } = &serving;
         let SharedState { revocations: view, view_age: age, feed, .. } = state;
         let store = Arc::clone(&serving.store);
-        if let Some(revisions) = &mut revisions {
-            // Without the database, the check of the tokens below ends the start.
-            let _unread = Box::pin(revisions.poll()).await.is_err();
-        }
-        let revision = revisions.as_ref().and_then(|revisions| revisions.number());
+        let revision = tasks.begin().await;
         let mut cascade = build_cascade(&serving);
         if let Err(error) = cascade.poll().await {
             cluster.stop().await;
@@ -370,7 +390,7 @@ impl<M: Machine> Node<M> {
         parts.forever(publisher.run());
         let (stopping, stopped) = watch::channel(false);
         let leaving = Arc::clone(&cluster.consensus);
-        member.serve(&mut parts, &serving, &leaving, revisions, &stopped);
+        member.serve(&mut parts, &serving, &leaving, tasks, &stopped);
         let restart = cluster.restart.clone();
         database_lock::compare_clocks(hold.as_mut(), store.as_ref(), age, &leaving).await;
         let stop = async {
@@ -410,9 +430,8 @@ impl<M: Machine> Node<M> {
         shutdown::close_database(store.as_ref(), hold).await;
         let restart = *restart.borrow();
         outcome.and(match ended {
-            Ok(Some(Ok(Ok(())))) => {
-                restart.map_or(Ok(()), |reason| Err(NodeFault::Restart(reason)))
-            }
+            Ok(Some(Ok(Ok(())))) if restart => Err(NodeFault::NextEpoch),
+            Ok(Some(Ok(Ok(())))) => Ok(()),
             Ok(ended) => Err(writer_fault(ended)),
             Err(_) => Err(NodeFault::Ended { part: "the last write of the audit log" }),
         })
@@ -434,8 +453,8 @@ const fn sharing_mode(settings: &NodeSettings) -> SharingMode {
 }
 
 /// Resolves when the node must be restarted.
-async fn restarts(mut restart: watch::Receiver<Option<Restart>>) {
-    if restart.wait_for(Option::is_some).await.is_err() {
+async fn restarts(mut restart: watch::Receiver<bool>) {
+    if restart.wait_for(|restart| *restart).await.is_err() {
         std::future::pending::<()>().await;
     }
 }

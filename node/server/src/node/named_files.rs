@@ -13,7 +13,7 @@ use exequatur_platform::{
     private_file::{self, PrivateFileError},
 };
 use exequatur_policy::config::{
-    ConfigFile, ConfigPart, FileContent, NamedFile, StoreEngine, StreamTarget, Transport,
+    ConfigPart, FileContent, NamedFile, StoreEngine, StreamTarget, Transport,
 };
 use exequatur_providers::{Proxy, ProxyError, TrustRoots, read_bearer_token, read_key_file};
 
@@ -24,8 +24,6 @@ pub use machine::check_machine;
 /// A fault in a file that the configuration names. The node does not start with it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileFault {
-    /// The configuration file that names the file.
-    pub named_in: ConfigFile,
     /// The last part of the key that names it.
     pub key: &'static str,
     /// The value of the key.
@@ -89,7 +87,7 @@ fn secret_fault(file: &NamedFile, error: &PrivateFileError) -> FileFault {
 }
 
 fn fault(file: &NamedFile, kind: FileFaultKind, message: String) -> FileFault {
-    FileFault { named_in: file.named_in, key: file.key, value: file.path.clone(), kind, message }
+    FileFault { key: file.key, value: file.path.clone(), kind, message }
 }
 
 /// Returns the paths of the listeners' certificates, each with the path of its key.
@@ -139,7 +137,6 @@ pub async fn check_files(configured: &LoadedConfig, now: UnixTime) -> Vec<FileFa
         faults.extend(check(file, configured).await);
     }
     let unusable = |key, value: &str, message| FileFault {
-        named_in: ConfigFile::Region,
         key,
         value: value.to_owned(),
         kind: FileFaultKind::Unusable,

@@ -4,7 +4,6 @@ use exequatur_issuance::key_plan::RegionKeysError;
 use exequatur_keystore::KeyStoreError;
 use exequatur_membership::{ClusterError, RegisterError};
 use exequatur_platform::{entropy::EntropyError, private_file::ForeignFiles};
-use exequatur_policy::config::RegionsTableError;
 use exequatur_providers::{DuplicateIssuer, EgressError, IntrospectorError, UrlError};
 use exequatur_store::{OpenError, StoreError};
 
@@ -57,8 +56,6 @@ pub enum StartError {
     ListsFile(#[source] exequatur_platform::private_file::PrivateFileError),
     #[error("cannot compare the audit log with the database")]
     AuditLog(#[from] exequatur_issuance::audit::AuditFault),
-    #[error(transparent)]
-    Regions(#[from] RegionsTableError),
     #[error("cannot read this node's note of the revision in force")]
     HeadFile(#[source] exequatur_platform::private_file::PrivateFileError),
     #[error(transparent)]

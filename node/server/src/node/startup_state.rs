@@ -29,7 +29,7 @@ use super::{
     anchoring::AnchorTask,
     facade::PreparedRevision,
     losses::loss_parts,
-    revisions::ArchiveKeys,
+    sealed_store::SealingKeys,
     status_lists::{EarlierLists, draw_list},
 };
 use crate::facade::SharedState;
@@ -41,7 +41,7 @@ pub(super) struct EarlyParts {
     feed: Arc<Feed>,
     /// The key that authenticates rows of the database.
     row_key: RowKey,
-    pub(super) archive_keys: ArchiveKeys,
+    pub(super) sealing_keys: SealingKeys,
 }
 
 impl EarlyParts {
@@ -56,7 +56,7 @@ impl EarlyParts {
             feed: Arc::new(Feed::new(&prepared.own.policy.issuer, entropy, meters)?),
             prepared: Arc::clone(prepared),
             row_key: row_key(keys)?,
-            archive_keys: ArchiveKeys::read(keys)?,
+            sealing_keys: SealingKeys::read(keys)?,
         })
     }
 

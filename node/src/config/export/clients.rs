@@ -9,9 +9,9 @@ use exequatur_policy::{
 };
 use serde_json::{Value, json};
 
-use crate::{CliError, Files, Output};
+use crate::{CliError, Output, files::CheckedFiles};
 
-pub(super) fn write(files: &Files, output: &mut Output<'_>) -> Result<(), CliError> {
+pub(super) fn write(files: &CheckedFiles, output: &mut Output<'_>) -> Result<(), CliError> {
     // The file is JSON in either format.
     let file = federation(&files.load()?.compiled);
     output.text(|out| writeln!(out, "{file:#}"))
@@ -22,7 +22,7 @@ fn federation(compiled: &CompiledConfig) -> Value {
     let (issuers, upstreams) = (&compiled.policy.region_issuers, &compiled.policy.upstreams);
     let regions = issuers.iter().map(|(region, issuer)| {
         let settings = compiled.federation.regions.get(region);
-        let stand_ins = settings.into_iter().flat_map(|settings| &settings.stand_ins);
+        let stand_ins = settings.into_iter().flat_map(|settings| &settings.roles.stand_ins);
         let stand_ins = stand_ins.filter_map(|id| Some(stand_in_issuer(issuers.get(id)?, region)));
         let stand_ins: Vec<String> = stand_ins.collect();
         (region.as_str(), json!({ "issuer": issuer, "stand_ins": stand_ins }))
@@ -36,9 +36,15 @@ fn federation(compiled: &CompiledConfig) -> Value {
 fn home_region(upstream: &Upstream) -> Value {
     let mut rule = match &upstream.home.people {
         UserHome::Fixed(region) => json!({ "fixed": region.as_str() }),
-        UserHome::Claim { from, map } => {
+        UserHome::Nowhere => json!({ "from": "/sub", "map": {} }),
+        UserHome::Claim { from, map, missing } => {
             let map = map.iter().map(|(value, region)| (value.as_str(), region.as_str()));
-            json!({ "from": from.as_str(), "map": map.collect::<BTreeMap<_, _>>() })
+            let members =
+                [("from", json!(from.as_str())), ("map", json!(map.collect::<BTreeMap<_, _>>()))];
+            members
+                .into_iter()
+                .chain(missing.as_ref().map(|region| ("missing", json!(region))))
+                .collect()
         }
     };
     // Under the other settings, all regions give a service the same answer.
@@ -86,12 +92,16 @@ mod tests {
 
     use super::*;
 
+    const GLOBAL: &str = "https://login.example.com/realms/global";
+
     #[test]
     fn client_file_lists_only_regions_stand_ins_and_homes() {
         let mut files = RegionFiles::example("us-east");
-        let issuer = "issuer       = \"https://eu-central.id.example\"";
-        files.federation =
-            files.federation.replace(issuer, &format!("stand_ins = [\"us-east\"]\n{issuer}"));
+        let mut document: Value = serde_json::from_str(&files.federation).unwrap();
+        document["regions"]["eu-central"]["roles"]["stand_ins"] = json!(["us-east"]);
+        document["regions"]["eu-central"]["profile"]["users"][GLOBAL]["claim"]["missing"] =
+            json!(true);
+        files.federation = document.to_string();
         let compiled = files.compile();
         let region = |name: &str, stand_ins: &[&str]| {
             let issuer = format!("https://{name}.id.example");
@@ -106,7 +116,7 @@ mod tests {
                 "us-east": region("us-east", &[]),
             },
             "home_regions": {
-                "https://login.example.com/realms/global": { "from": "/home_region", "map": map },
+                GLOBAL: { "from": "/home_region", "map": map, "missing": "eu-central" },
                 staff: { "fixed": "us-east" },
             },
         });
@@ -115,9 +125,9 @@ mod tests {
 
     #[test]
     fn the_file_for_clients_has_the_home_region_of_services() {
-        let mut files = RegionFiles::example("us-east");
-        files.federation =
-            files.federation.replace("services = \"refuse\"", "services = \"eu-central\"");
+        let audience = "[\"api://exequatur-us\"]";
+        let files = RegionFiles::example("us-east")
+            .replace(audience, &format!("{audience}\nhome_region.services = 'eu-central'"));
         let compiled = files.compile();
         let staff = "https://login.microsoftonline.com/3f2b1c0d-9a8e-4d7c-b6f5-0e1d2c3b4a59/v2.0";
         let services = &federation(&compiled)["home_regions"][staff]["services"];

@@ -6,7 +6,7 @@ mod revision;
 
 use clap::{Args, Subcommand};
 
-use crate::{CliError, Files, Output};
+use crate::{CliError, Output, files::CheckedFiles};
 
 #[derive(Debug, Args)]
 #[command(
@@ -19,13 +19,13 @@ it from changes like their code. Give clients a new file after a change of the r
 `home_region` or of an `[[upstream]]`.
 
 Example:
-  exequatur config export --config region.toml > federation.json"
+  exequatur config export --config region.toml > regions.json"
 )]
 pub(crate) struct Export {
     #[command(subcommand)]
     other: Option<OtherFile>,
     #[command(flatten)]
-    files: Files,
+    files: CheckedFiles,
 }
 
 #[derive(Debug, Subcommand)]

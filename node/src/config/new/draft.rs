@@ -1,4 +1,4 @@
-//! Creates the text of the two files. Untrusted text occurs only in quoted values, which are
+//! Creates the text of the file. Untrusted text occurs only in quoted values, which are
 //! validated with the finished file, and as claim names of plain characters, in comments.
 
 use std::path::Path;
@@ -26,7 +26,7 @@ const ISSUER: &str = "http://127.0.0.1:8443";
 const LIFETIME_HOURS: [u64; 2] = [24, 29];
 const HOUR: u64 = 3_600;
 
-/// The input for the two files.
+/// The input for the file.
 pub(super) struct Draft<'a> {
     pub(super) region: &'a RegionId,
     pub(super) jurisdiction: &'a Jurisdiction,
@@ -45,11 +45,10 @@ pub(super) struct Draft<'a> {
 }
 
 impl Draft<'_> {
-    /// Returns the text of `federation.toml`.
-    pub(super) fn federation_file(&self) -> String {
-        let Self { region, jurisdiction, .. } = self;
+    /// Returns the value of `audience`.
+    fn audience(&self) -> String {
         let found = self.sample.and_then(|it| it.audience().or_else(|| Some(it.client()?.1)));
-        let audience = match (found, self.provider.preset) {
+        match (found, self.provider.preset) {
             _ if self.token_use == TokenUse::ClientAssertion => {
                 "[\"urn:example:exchange\"]           # only for tokens that a gateway exchanges"
                     .to_owned()
@@ -59,27 +58,7 @@ impl Draft<'_> {
                 "[\"CHANGE-client-id-at-the-provider\"]      # CHANGE".to_owned()
             }
             (None, _) => "[\"https://exequatur.example\"]      # CHANGE".to_owned(),
-        };
-        format!(
-            r#"# The configuration that all regions share. Every region needs an identical copy of this file.
-
-[federation]
-name = "example"                                 # CHANGE
-
-[[region]]
-name         = "{region}"
-jurisdiction = "{jurisdiction}"
-issuer       = "{ISSUER}"
-
-# The global identity provider. Its tokens must contain one of `audience` in `aud`: configure this at
-# the provider. All users belong to this region. With more regions, take the region from a claim:
-# home_region = {{ from = "/claim", map = {{ value = "region" }} }}
-[[upstream]]
-name        = "global"
-audience    = {audience}
-home_region = {{ fixed = "{region}", services = "here" }}
-"#
-        )
+        }
     }
 
     /// Returns the text of `region.toml`.
@@ -97,10 +76,11 @@ home_region = {{ fixed = "{region}", services = "here" }}
             r#"# The region {region}, for development on one machine. `exequatur config explain KEY` explains a key,
 # and `exequatur config check` finds mistakes. Paths are relative to this file's directory.
 
-[region]                                         # same values as in federation.toml
+[region]
 name         = "{region}"
 jurisdiction = "{jurisdiction}"
 issuer       = "{ISSUER}"
+federation   = "example"                         # CHANGE: it stays after `exequatur init`
 
 [listen]                                         # beyond this machine: an https issuer, and
 public     = "127.0.0.1:8443"                    # tls = {{ certificate = "…", private_key = "…" }}
@@ -122,10 +102,12 @@ url = "sqlite:{state}region.db"
     fn upstream_part(&self) -> String {
         let Provider { issuer, aliases, keys, preset, .. } = self.provider;
         let mut lines = vec![
-            "\n# The global identity provider. Its audience and its users' home region are in \
-             federation.toml.\n[[upstream]]\nname   = \"global\""
+            "\n# The global identity provider. Its tokens must contain one of `audience` in `aud`. All its users\n\
+             # belong to this region, until `home_region` names a claim.\n[[upstream]]\nname   = \"global\""
                 .to_owned(),
             format!("issuer = {}", toml_text(issuer)),
+            format!("audience = {}", self.audience()),
+            "home_region = { services = \"here\" }".to_owned(),
         ];
         lines.push(match preset {
             Some(preset) => {

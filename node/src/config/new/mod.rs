@@ -1,4 +1,4 @@
-//! `exequatur config new`: writes a short, commented region file and federation file, from a token or
+//! `exequatur config new`: writes a short, commented region file, from a token or
 //! the metadata of an identity provider, or from the invite of another region. Files that fail
 //! `config check`, get no keys or refuse the token are not written.
 
@@ -41,10 +41,8 @@ use crate::{
     run::{runtime, system_seams},
 };
 
-pub(crate) use invited::open_invite;
+pub(crate) use invited::{InvitedFile, open_invite};
 
-/// The names of the two files.
-const FILES: [&str; 2] = [HERE, "federation.toml"];
 /// The directory of the installed service's configuration.
 const SYSTEM_CONFIGURATION: &str = "/etc/exequatur";
 /// The directory of its keys and its database.
@@ -61,15 +59,15 @@ const UNVERIFIABLE: &str = "the issuer lists no signature algorithm that a regio
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Writes region.toml and federation.toml for development on this machine: software keys, SQLite,
-plain HTTP on loopback. Existing files are never overwritten. Commands find both files in the
-current directory.
+Writes region.toml for development on this machine: software keys, SQLite, plain HTTP on loopback.
+An existing file is never overwritten. Commands find the file in the current directory.
 
 The command fetches the provider's keys as a node would, and tries the token with the new files. It
 writes nothing if it cannot fetch the keys (exit code 2), or if the token would be refused (exit
 code 3). It obeys HTTPS_PROXY and NO_PROXY.
 
-With --invite, the files have what the regions share, and an existing region.toml is kept.
+With --invite, the file has the providers and claim rules of the other region. Use this to choose an
+HSM or a database before `exequatur init --invite`, which otherwise writes the same file.
 
 Example:
   exequatur config new --token token.txt --name eu-central
@@ -125,12 +123,12 @@ pub(crate) struct New {
 
 #[derive(Serialize)]
 struct NewOutput<'a> {
-    files: [PathBuf; 2],
+    file: PathBuf,
     issuer: String,
     preset: Option<&'static str>,
     /// The number of keys that were fetched.
     keys: usize,
-    /// How the files accept the token. Null without one.
+    /// How the file accepts the token. Null without one.
     token_accepted_as: Option<TokenUse>,
     warnings: Vec<String>,
     /// Null if the client is a workload, which needs no secret.
@@ -147,10 +145,10 @@ impl New {
             return self.join(invite, output);
         }
         let to = self.directory();
-        let files = FILES.map(|name| to.join(name));
+        let file = to.join(HERE);
         let authorities = self.ca_file.as_ref().filter(|_| self.system);
         let authorities = authorities.map(|_| to.join(SYSTEM_AUTHORITIES));
-        if let Some(file) = files.iter().chain(&authorities).find(|file| file.exists()) {
+        if let Some(file) = std::iter::once(&file).chain(&authorities).find(|file| file.exists()) {
             let way_out = if self.system {
                 "edit it, or remove it first"
             } else {
@@ -184,14 +182,13 @@ impl New {
         let keys = try_out(&mut draft, fetcher)?;
         std::fs::create_dir_all(to).map_err(|e| CliError::unwritten(to, e))?;
         if let (Some(file), Some(given)) = (&authorities, &ca_file) {
-            let copied = std::fs::read(given).and_then(|text| self.write_new(file, &text));
+            let copied = std::fs::read(given).and_then(|text| write_new(file, &text, self.system));
             copied.map_err(|e| CliError::unwritten(file, e))?;
         }
-        for (file, text) in files.iter().zip([draft.region_file(), draft.federation_file()]) {
-            self.write_new(file, text.as_bytes()).map_err(|e| CliError::unwritten(file, e))?;
-        }
+        let written = write_new(&file, draft.region_file().as_bytes(), self.system);
+        written.map_err(|e| CliError::unwritten(&file, e))?;
         let written = NewOutput {
-            files,
+            file,
             issuer: provider.issuer.clone(),
             preset: provider.preset,
             keys,
@@ -214,16 +211,6 @@ impl New {
     /// empty for the directory of the files.
     const fn state(&self) -> &'static str {
         if self.system { SYSTEM_STATE } else { "" }
-    }
-
-    /// Writes a file that does not exist yet. The user of the installed service can read it, also
-    /// if root's umask forbids this.
-    fn write_new(&self, path: &Path, contents: &[u8]) -> io::Result<()> {
-        let mut file = OpenOptions::new().write(true).create_new(true).open(path)?;
-        if self.system {
-            file.set_permissions(Permissions::from_mode(SYSTEM_MODE))?;
-        }
-        file.write_all(contents)
     }
 
     /// Returns the provider, and the HTTP client that a node would use for it.
@@ -333,7 +320,7 @@ fn warnings(draft: &Draft<'_>) -> Vec<String> {
     });
     let unaddressed = draft.claim_in_place_of_audience().map(|claim| {
         format!(
-            "the token has no audience of its own, so the files accept every token with its `{claim}`, \
+            "the token has no audience of its own, so the file accepts every token with its `{claim}`, \
              whichever service it was meant for"
         )
     });
@@ -347,9 +334,7 @@ fn warnings(draft: &Draft<'_>) -> Vec<String> {
 
 impl NewOutput<'_> {
     fn write_text(&self, out: &mut dyn io::Write) -> io::Result<()> {
-        for file in &self.files {
-            writeln!(out, "wrote {}", file.display())?;
-        }
+        writeln!(out, "wrote {}", self.file.display())?;
         match (self.preset, self.token_accepted_as) {
             (Some(preset), _) => {
                 writeln!(out, "the issuer looks like `{preset}`, so the file uses that preset")?;
@@ -363,12 +348,12 @@ impl NewOutput<'_> {
         }
         let tried = match self.token_accepted_as {
             None => "no token was tried",
-            Some(TokenUse::AccessToken) => "the files accept the token as an access token",
+            Some(TokenUse::AccessToken) => "the file accepts the token as an access token",
             Some(TokenUse::IdToken) => {
-                "the files accept the token as an ID token (`subject_token_type`)"
+                "the file accepts the token as an ID token (`subject_token_type`)"
             }
             Some(TokenUse::ClientAssertion) => {
-                "the files accept the token as `client_assertion` of `job`"
+                "the file accepts the token as `client_assertion` of `job`"
             }
         };
         writeln!(out, "got the provider's keys ({}); {tried}", self.keys)?;
@@ -379,10 +364,9 @@ impl NewOutput<'_> {
             writeln!(out, "the client `gateway` has this secret; it is shown only once:")?;
             writeln!(out, "  {secret}")?;
         }
-        let [region, _] = &self.files;
         let is_id_token = self.token_use == TokenUse::IdToken;
         let options = if is_id_token { " --subject-token-type id_token" } else { "" };
-        write_next_steps(region, self.system, options, out)
+        write_next_steps(&self.file, self.system, options, out)
     }
 }
 
@@ -393,7 +377,7 @@ fn write_next_steps(
     options: &str,
     out: &mut dyn io::Write,
 ) -> io::Result<()> {
-    writeln!(out, "read both files and edit what is marked CHANGE; then run:")?;
+    writeln!(out, "read the file and edit what is marked CHANGE; then run:")?;
     if system {
         writeln!(out, "  sudo -u exequatur exequatur init")?;
         return writeln!(out, "  sudo systemctl enable --now exequatur");
@@ -408,19 +392,24 @@ fn write_next_steps(
     writeln!(out, "  exequatur run{config}")
 }
 
+/// Writes a file that does not exist yet. The user of the installed service can read it, also if
+/// root's umask forbids this.
+fn write_new(path: &Path, contents: &[u8], system: bool) -> io::Result<()> {
+    let mut file = OpenOptions::new().write(true).create_new(true).open(path)?;
+    if system {
+        file.set_permissions(Permissions::from_mode(SYSTEM_MODE))?;
+    }
+    file.write_all(contents)
+}
+
 /// Checks the files before they are written, because the issuer's metadata is not trusted.
 fn check(draft: &Draft<'_>) -> Result<CompiledConfig, CliError> {
-    let (region, federation) = (&draft.region_file(), &draft.federation_file());
-    let source =
-        |name: &str, text: &String| SourceFile { name: name.to_owned(), text: text.clone() };
-    let [region_name, federation_name] = FILES;
+    let region = SourceFile { name: HERE.to_owned(), text: draft.region_file() };
     let no_file = |_: &str| Err("no file is named".to_owned());
-    compile(&source(region_name, region), &source(federation_name, federation), &no_file).map_err(
-        |findings| {
-            let findings = format_findings(&findings);
-            CliError::new(Exit::Local, format_args!("no file was written: {findings}"))
-        },
-    )
+    compile(&region, None, &no_file).map_err(|findings| {
+        let findings = format_findings(&findings);
+        CliError::new(Exit::Local, format_args!("no file was written: {findings}"))
+    })
 }
 
 /// Returns a path for the file. A link stays one, because Kubernetes replaces its target.

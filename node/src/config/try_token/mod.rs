@@ -34,6 +34,7 @@ use serde_json::json;
 
 use crate::{
     CliError, Exit, Files, Output,
+    files::{CheckedFiles, compile, read},
     run::system_seams,
     token::{read_jwks, read_token_text},
 };
@@ -61,7 +62,7 @@ pub(crate) struct Try {
     /// File that holds the global token; `-` for standard input.
     token: PathBuf,
     #[command(flatten)]
-    files: Files,
+    files: CheckedFiles,
     /// The client. The default is the only one that may exchange tokens.
     #[arg(long, value_name = "ID")]
     client: Option<String>,
@@ -118,6 +119,10 @@ pub(crate) struct Crossing {
     /// The current time to assume, in seconds since 1970, for an expired token.
     #[arg(long, value_name = "UNIXTIME", requires = "subject_token")]
     at: Option<u64>,
+    /// The output of `exequatur config show --federation`. The default is `federation.json` in the
+    /// directory of the region files.
+    #[arg(long, value_name = "FILE")]
+    federation: Option<PathBuf>,
 }
 
 impl Crossing {
@@ -126,7 +131,13 @@ impl Crossing {
         let file = |region: &str| directory.join(format!("{region}.toml"));
         let asked = Try {
             token: self.subject_token.clone(),
-            files: Files::new(file(&self.from)),
+            files: CheckedFiles {
+                files: Files::new(file(&self.from)),
+                federation: self
+                    .federation
+                    .clone()
+                    .or_else(|| Some(directory.join("federation.json"))),
+            },
             client: None,
             resource: None,
             via: Vec::new(),
@@ -205,8 +216,9 @@ impl Try {
 
     /// Reads the rules of the other region.
     fn other_policy(&self, file: &Path) -> Result<RegionPolicy, CliError> {
-        let files = Files { config: file.to_owned(), ..self.files.clone() };
-        let policy = files.load()?.compiled.policy;
+        let sources =
+            Files::new(file.to_owned()).sources(read(file)?, self.files.read()?.federation);
+        let policy = compile(sources)?.compiled.policy;
         let to = self.to.as_deref().unwrap_or_default();
         if policy.region.as_str() == to {
             return Ok(policy);
@@ -223,7 +235,7 @@ impl Try {
             let server = policy.transfers.values().any(|rule| rule.to.is_server(to)).then_some(to);
             found.or(server).cloned().ok_or_else(|| {
                 let text = format_args!(
-                    "the federation has no region `{to}`: `federation.toml` lists them"
+                    "no region `{to}` is known: name the output of `exequatur config show --federation` with --federation"
                 );
                 CliError::new(Exit::Local, text)
             })

@@ -11,7 +11,7 @@ const NODE: &str = "0000000000000003";
 #[test]
 fn each_command_runs_its_action_and_is_recorded() {
     let service = Service::local();
-    let cases: [(&[&str], &str, &str); 10] = [
+    let cases: [(&[&str], &str, &str); 9] = [
         (
             &["remove", NODE, "--yes-permanently", NODE],
             "remove 0000000000000003",
@@ -30,11 +30,6 @@ fn each_command_runs_its_action_and_is_recorded() {
         ),
         (&["drain"], "drain", "the node is drained: it can be stopped\n"),
         (&["snapshot"], "snapshot", "a snapshot is written\n"),
-        (
-            &["activate-policy", "2"],
-            "activate_policy 2",
-            "version 2 of federation.toml is in force\n",
-        ),
         (&["raise-level", "2"], "raise_level 2", "feature level 2 is in force\n"),
         (
             &["evacuate", "eu-west", "--no-stand-in"],
@@ -159,7 +154,7 @@ fn tcp_access_is_authorised_by_certificate() {
 fn unreachable_node_error_names_the_remedy() {
     let stopped = Region::new();
     for words in [&["status"][..], &["node", "drain"]] {
-        let message = "error: nothing listens on `DIR/state/admin.sock`: start the node, or name its state directory with `--state`\n";
+        let message = "error: nothing listens on `DIR/state/admin.sock`: start the node, or name its state directory with `--state`. The node of an invited region listens once all regions have approved it\n";
         assert_eq!(stopped.without_directory(stopped.run(words).failed(2)), message);
     }
     let answer = exequatur(["status", "--address", "localhost:1"]);

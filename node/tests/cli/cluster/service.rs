@@ -112,7 +112,7 @@ impl Service {
 fn command<'a>(arguments: &[&'a str]) -> Vec<&'a str> {
     match arguments {
         ["status", ..] => [arguments, &["--verbose"]].concat(),
-        ["activate-policy" | "evacuate" | "return", ..] => [&["region"], arguments].concat(),
+        ["evacuate" | "return", ..] => [&["region"], arguments].concat(),
         ["entry" | "snapshot", ..] => [&["node", "debug"], arguments].concat(),
         _ => [&["node"], arguments].concat(),
     }

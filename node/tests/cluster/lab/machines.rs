@@ -1,13 +1,11 @@
 //! A federation that grows while it runs. The machines of a region have copies of the first one's
 //! files, and find the others in the region's database. Another region joins by an invite.
 
+use exequatur_dev::kit::Region;
 use exequatur_testkit::wait::retry;
 
-use super::{Lab, Plan, files::REGIONS, site::CommandOutput, wait_for};
+use super::{Lab, Plan, files::REGIONS, site::CommandOutput, wait_for, wait_until};
 use crate::harness::proxy::page;
-
-/// What a node logs when it restarts itself with another policy.
-const NEXT_POLICY: &str = "the federation's policy has changed: restarting";
 
 impl Lab {
     /// The first machine of a region whose database is at `url`.
@@ -65,9 +63,12 @@ impl Lab {
 
     /// Adds a machine with the files of the first one, but without its keys. Only its addresses differ.
     pub(crate) fn add_files(&mut self, url: &str) -> usize {
-        let machine = self.add_site(0, Some(url));
-        self.sites[machine].write_federation(&self.sites[0].federation());
-        machine
+        self.add_site(0, Some(url))
+    }
+
+    /// Adds a machine of a region with its file, but without keys.
+    pub(crate) fn add_region_files(&mut self, region: usize) -> usize {
+        self.add_site(region, None)
     }
 
     /// Lets another region join the federation of the first machine, and starts it. If the
@@ -82,42 +83,34 @@ impl Lab {
     pub(crate) fn admit_region(&mut self, region: usize, agreeing: Option<usize>) -> usize {
         let (machine, host) = (self.add_site(region, None), self.sites[0].node.clone());
         let request = self.sites[machine].init_invited(&host);
-        let (names, issuer) = (REGIONS[region], self.sites[machine].node.file.issuer.clone());
-
-        let running = self.running();
-        let before: Vec<usize> = running.iter().map(|node| self.policy_changes(*node)).collect();
-        let admit = ["region", "admit", &request.path, "--fingerprint", &request.fingerprint];
-        let admitted = self.sites[0].exequatur(&admit);
-        match agreeing {
-            Some(other) => {
-                let said = admitted.refused(4);
-                let (_, version) = said.trim_end().rsplit_once("activate-policy ").unwrap();
-                let said =
-                    self.sites[other].exequatur(&["region", "activate-policy", version]).done();
-                let named = format!("{} ({}) is a region", names.name, names.jurisdiction);
-                assert!(said.contains(&named) && said.contains(&issuer), "{said}");
-            }
-            None => assert!(admitted.done().contains("may join")),
+        let Region { name, jurisdiction } = REGIONS[region];
+        let joins = format!(
+            "{name} ({jurisdiction}) joins with the issuer {}",
+            self.sites[machine].node.file.issuer
+        );
+        let said = self.sites[0]
+            .exequatur(&["approve", name, "--fingerprint", &request.fingerprint, "--yes"])
+            .done();
+        assert!(said.contains(&joins), "{said}");
+        if let Some(other) = agreeing {
+            assert!(
+                said.contains(&format!("waits for {}", self.sites[other].region().name)),
+                "{said}"
+            );
+            let said = wait_for("a proposal in the other region", || {
+                Some(self.sites[other].exequatur(&["approve", name, "--yes"]))
+                    .filter(|it| it.code != Some(3))
+            });
+            assert!(
+                said.out.contains(&joins) && said.out.contains(&request.fingerprint),
+                "{said:?}"
+            );
         }
-        for (node, before) in running.into_iter().zip(before) {
-            self.wait_for_policy(node, before);
+        for node in self.running() {
+            wait_until("the next document", || {
+                self.sites[node].document()["regions"].get(name).is_some()
+            });
         }
         machine
-    }
-
-    /// How often a node has restarted itself with another policy.
-    fn policy_changes(&mut self, node: usize) -> usize {
-        self.node(node).log().matches(NEXT_POLICY).count()
-    }
-
-    /// Waits until a node has done so more often than before, and serves.
-    fn wait_for_policy(&mut self, node: usize, before: usize) {
-        wait_for("a node that applies the next policy", || {
-            let log = self.node(node).log();
-            let (_, restarted) = log.rsplit_once(NEXT_POLICY)?;
-            let is_next = log.matches(NEXT_POLICY).count() > before;
-            (is_next && restarted.contains(" serving ")).then_some(())
-        });
-        self.history.started(node);
     }
 }

@@ -116,6 +116,7 @@ impl Lab {
         let nodes: Vec<Node> = self.sites.iter().map(|site| site.node.clone()).collect();
         require(kit::wait_for_leader(&nodes, nodes.len()));
         require(kit::apply_all(&nodes));
+        require(kit::approve_all(&nodes));
     }
 
     /// Gives a node whose directory is gone another one, as a refusal says, and starts it.
@@ -130,23 +131,28 @@ impl Lab {
         require(kit::copy_keys(&self.sites[from].node, &self.sites[to].node));
     }
 
-    /// Lets an authority of each region certify its node from the next start on, as in "An authority
-    /// of your own".
-    pub(crate) fn use_own_authorities(&self) {
-        for (node, site) in self.sites.iter().enumerate() {
-            let mut federation = site.federation();
-            fs::create_dir(site.path("tls")).unwrap();
-            for (region, authority) in REGIONS.iter().zip(&self.authorities) {
-                let file = format!("tls/{}-ca.pem", region.name);
-                fs::write(site.path(&file), &authority.pem).unwrap();
-                let line = format!("\nname         = \"{}\"\n", region.name);
-                federation = federation.replace(&line, &format!("{line}ca = \"{file}\"\n"));
-            }
-            site.write_federation(&federation);
-            site.certify(&self.authorities[node]);
+    /// Lets an authority of each region certify its node, as in "An authority of your own". The nodes
+    /// are running, and are restarted.
+    pub(crate) fn use_own_authorities(&mut self) {
+        for node in 0..self.sites.len() {
+            fs::write(self.sites[node].path("nodes-ca.pem"), &self.authorities[node].pem).unwrap();
+            self.edit(node, |text| text.replace("[region]\n", "[region]\nca = \"nodes-ca.pem\"\n"));
+            self.apply(node);
+        }
+        self.wait_for_authorities(self.sites.len());
+        for node in 0..self.sites.len() {
+            self.stop(node);
+            self.sites[node].certify(&self.authorities[node]);
             let tls = r#"tls = { certificate = "peer.pem", private_key = "peer.key" }"#;
             self.edit(node, |text| text.replace("[cluster]\n", &format!("[cluster]\n{tls}\n")));
         }
+    }
+
+    /// Waits until the document of every node has so many certificates of authorities.
+    pub(crate) fn wait_for_authorities(&self, count: usize) {
+        let has_all =
+            |site: &Site| site.document().to_string().matches("BEGIN CERTIFICATE").count() == count;
+        wait_until("the authorities in the document", || self.sites.iter().all(has_all));
     }
 
     /// A lab without nodes.

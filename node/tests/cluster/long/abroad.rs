@@ -1,7 +1,6 @@
 //! A token of one region is judged in another, from what both hold: its region's keys, what was
 //! revoked, and the block that is sealed in it for the other.
 
-use exequatur_dev::kit;
 use serde_json::{Value, json};
 
 use super::super::{
@@ -9,7 +8,6 @@ use super::super::{
     long::logins::keep,
     revocation::{OF_PERSON, TrackedToken, World},
 };
-use crate::harness::process::require;
 
 /// Where tokens come from, and where they are asked about.
 const HOME: usize = 0;
@@ -34,12 +32,6 @@ fn open_the_border(lab: &Lab) {
         let abroad = REGIONS[ABROAD].name;
         text.replacen(&named, &format!("{named}introspect_in = [\"{abroad}\"]\n"), 1)
     });
-    share_key(lab, HOME, ABROAD);
-}
-
-/// Gives a region the key that another seals for it with.
-pub(super) fn share_key(lab: &Lab, from: usize, to: usize) {
-    require(kit::share_key(&lab.sites[from].node, &lab.sites[to].node));
 }
 
 /// What a region says of a token, once it has heard of the key and knows how old its view is.
@@ -80,8 +72,8 @@ fn foreign_token_is_judged_from_the_replicated_ledger() {
     let answer = introspect_when_known(&world, ABROAD, &first);
     let mut names: Vec<&str> = answer.as_object().unwrap().keys().map(String::as_str).collect();
     names.sort_unstable();
-    let protocol = ["active", "aud", "client_id", "exp", "iat", "iss", "token_type"];
-    assert_eq!(names, protocol, "claims stay at home, and no `[[import]]` accepts scopes");
+    let protocol = ["active", "aud", "client_id", "exp", "iat", "iss", "scope", "token_type"];
+    assert_eq!(names, protocol, "claims stay at home");
     assert_eq!((&answer["active"], &answer["client_id"]), (&json!(true), &json!(CLIENT)));
     assert!(is_dead(&world, ELSEWHERE, &first), "nothing is sealed for it");
     let altered = TrackedToken { token: format!("{}A", first.token), status: first.status };

@@ -13,7 +13,6 @@ use super::super::{
         wait_until,
     },
     logout::{logout, post_logout},
-    long::abroad::share_key,
     revocation::{OF_PERSON, World},
 };
 
@@ -27,16 +26,13 @@ const RULE: &str = "support-abroad";
 fn open_the_border(lab: &Lab) {
     add_transfer_rule(lab, HOME, RULE, ABROAD);
     add_import_rule(lab, ABROAD, HOME);
-    share_key(lab, HOME, ABROAD);
 }
 
 /// Writes the rule by which people leave a region for another.
-fn add_transfer_rule(lab: &Lab, node: usize, rule: &str, to: usize) {
+pub(in crate::cluster) fn add_transfer_rule(lab: &Lab, node: usize, rule: &str, to: usize) {
     let to = REGIONS[to].name;
-    let upstream_ids = "upstream_ids = [\"gateway\"]\n";
     lab.edit(node, |text| {
-        let transfers = format!("{upstream_ids}transfers    = [\"{rule}\"]\n");
-        text.replacen(upstream_ids, &transfers, 1)
+        text.to_owned()
             + &format!(
                 r#"
 [[transfer]]
@@ -93,7 +89,7 @@ fn issuer(node: usize) -> String {
 }
 
 impl World {
-    fn ask_for_grant(&self, person: &str) -> Answer {
+    pub(in crate::cluster) fn ask_for_grant(&self, person: &str) -> Answer {
         let subject = self.sign(&self.claims(person, REGIONS[HOME].name, 60));
         self.grant(HOME, ABROAD, &subject, TokenType::AccessToken)
     }
@@ -110,7 +106,7 @@ impl World {
         self.ask_until(from, "/token", &form, |reply| reply.status != 503)
     }
 
-    fn redeem(&self, node: usize, grant: &str) -> Answer {
+    pub(in crate::cluster) fn redeem(&self, node: usize, grant: &str) -> Answer {
         let form = [("grant_type", GRANT_JWT_BEARER), ("assertion", grant)];
         self.ask_until(node, "/token", &form, |reply| reply.status != 503)
     }
@@ -297,10 +293,9 @@ fn a_region_that_does_not_agree_to_a_crossing_refuses_it() {
     let world = World::form_after(|lab| {
         open_the_border(lab);
         add_transfer_rule(lab, ABROAD, "support-further", ELSEWHERE);
-        add_transfer_rule(lab, ELSEWHERE, "support-back", ABROAD);
-        share_key(lab, ABROAD, ELSEWHERE);
-        share_key(lab, ELSEWHERE, ABROAD);
     });
+    add_transfer_rule(&world.lab, ELSEWHERE, "support-back", ABROAD);
+    world.lab.apply(ELSEWHERE);
     let refused = |answer: &Answer, id: &str| {
         assert_eq!((answer.status, answer.error_id()), (400, id), "{answer:?}");
     };
@@ -310,7 +305,7 @@ fn a_region_that_does_not_agree_to_a_crossing_refuses_it() {
     // The region accepts users of the home region only.
     let subject = world.sign(&world.claims("grace", REGIONS[ELSEWHERE].name, 60));
     let grant = world.grant(ELSEWHERE, ABROAD, &subject, TokenType::AccessToken);
-    refused(&world.redeem(ABROAD, &text(&grant.json, "access_token")), "import_not_allowed");
+    refused(&grant, "transfer_not_allowed");
 
     let set = |at: usize, verb: &str| {
         let region = REGIONS[ABROAD].name;

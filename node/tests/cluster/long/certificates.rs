@@ -23,6 +23,7 @@ fn now() -> UnixTime {
 #[test]
 fn own_authorities_are_checked_and_used_as_documented() {
     let mut lab = Lab::prepare(Plan::PRODUCT, NO_ISSUER, None);
+    lab.start_all();
     lab.use_own_authorities();
     let (site, check) = (&lab.sites[0], ["plan"]);
     lab.authorities[0].sign(&lab.sites[1].uri()).write(site.directory(), "peer");
@@ -38,6 +39,7 @@ fn own_authorities_are_checked_and_used_as_documented() {
 #[test]
 fn an_expired_certificate_is_refused_and_a_new_one_is_accepted_without_a_restart() {
     let mut lab = Lab::prepare(Plan::DRIVEN, NO_ISSUER, None);
+    lab.start_all();
     lab.use_own_authorities();
     let (expiring, until) = (2, now().plus(LIFE));
     let site = &lab.sites[expiring];
@@ -79,28 +81,24 @@ fn an_expired_certificate_is_refused_and_a_new_one_is_accepted_without_a_restart
 #[test]
 fn an_authority_is_replaced_under_load_while_both_are_trusted() {
     let mut lab = Lab::prepare(Plan::DRIVEN, NO_ISSUER, None);
+    lab.start_all();
     lab.use_own_authorities();
     lab.start_all();
     let load = lab.load();
     let replaced = lab.leader();
     let region = REGIONS[replaced].name;
     let next = Authority::new(region);
-    let file = format!("tls/{region}-ca.pem");
-    let trust = |lab: &mut Lab, bundle: &str| {
-        for node in lab.running() {
-            write_whole(&lab.sites[node].path(&file), bundle);
-        }
-        for node in lab.running() {
-            lab.wait_for_reload(node);
-        }
+    let trust = |lab: &Lab, bundle: &str, in_document: usize| {
+        write_whole(&lab.sites[replaced].path("nodes-ca.pem"), bundle);
+        lab.apply(replaced);
+        lab.wait_for_authorities(in_document);
         lab.acknowledged.wait_for_more(10);
     };
-    let both = format!("{}{}", lab.authorities[replaced].pem, next.pem);
-    trust(&mut lab, &both);
+    trust(&lab, &format!("{}{}", lab.authorities[replaced].pem, next.pem), 4);
     lab.sites[replaced].certify(&next);
     lab.wait_for_reload(replaced);
     lab.acknowledged.wait_for_more(10);
-    trust(&mut lab, &next.pem);
+    trust(&lab, &next.pem, 3);
     lab.authorities[replaced] = next;
 
     // Every connection of the node is new.

@@ -62,13 +62,14 @@ fn status_says(world: &World, text: &str) {
 }
 
 #[test]
-fn late_region_fetches_the_policy_from_others() {
+fn late_region_fetches_the_document_from_others() {
     let mut world = World::single_region("sqlite:region.db");
     world.lab.start(0);
     world.exchange(0, "ada");
     let late = world.lab.admit_region(1, None);
+    world.lab.sites[late].init();
     world.lab.add_region(2, None);
-    // It has the policy that admitted it, without the third region.
+    // It has the document that admitted it, without the third region.
     world.lab.start(late);
     world.lab.status_when(late, "the policy with all regions", |status| status.policy_version == 3);
     world.exchange(late, "edsger");

@@ -55,16 +55,6 @@ fn mismatched_machine_creates_nothing_and_reports_why() {
     world.lab.start(0);
     world.exchange(0, "ada");
 
-    let edited = |file: &str, from: &str, to: &str| {
-        let path = world.lab.sites[machine].path(file);
-        let text = fs::read_to_string(&path).unwrap();
-        fs::write(&path, text.replace(from, to)).unwrap();
-        text
-    };
-    let federation = edited("federation.toml", "//exequatur.example", "//other.example");
-    refused(&world, "federation.toml has another policy");
-    fs::write(world.lab.sites[machine].path("federation.toml"), federation).unwrap();
-
     let strange = World::single_region(&database("strange"));
     for file in ["keys.sealed", "passphrase"] {
         let [own, kept] = [file.to_owned(), format!("{file}.kept")]

@@ -102,6 +102,8 @@ fn missing_secret_is_reported_and_created_by_init() {
     assert!(report.starts_with("made status_list ES256 "), "{report}");
     assert!(report.contains("\nmade secret digest1\nmade secret trailer1\n"), "{report}");
     assert_eq!(open().secret("pairwise").unwrap().unwrap().expose(), pairwise.expose());
+    // The region has another identity key, so `init` has made another document.
+    fs::remove_file(lab.directory().join("federation.json")).unwrap();
     RunningNode::start(lab.directory(), &lab.seams()).unwrap().stop();
 }
 

@@ -151,7 +151,7 @@ mod long {
         wait_until("the arguments of the probe", || {
             let arguments = fs::read_to_string(probe.join("cmdline")).unwrap();
             assert!(!arguments.contains(PIN));
-            arguments.contains("hsm\0probe")
+            arguments.contains("keys\0probe")
         });
         assert!(remote.node.wait_for_line(NO_RESTART).contains("no answer within"));
         assert!(!probe.exists(), "the probe is killed and collected");

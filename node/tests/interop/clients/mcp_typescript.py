@@ -36,7 +36,7 @@ class McpTypescript(Client):
     npm = ["@modelcontextprotocol/client@2.6.0"]
     upstream = 'identity_assertions = true\nscopes = "policy"'
     # The `aud` of an ID token is the client.
-    tables = {"audience": CLIENT, "gateway": 'transfers = ["partner"]', "more": TRANSFER + AGENT_TABLE}
+    tables = {"audience": CLIENT, "more": TRANSFER + AGENT_TABLE}
 
     def request_assertion(self, resource):
         id_token = self.provider.mint(typ="ID", aud=CLIENT, scope=None)

@@ -62,7 +62,7 @@ fn pipeline_jobs_get_short_lived_database_credentials() {
     let platforms = platforms.map(|(shown, (path, _))| (*shown, pages.url(path)));
     let mut replacements: Vec<(&str, String)> = platforms.collect();
     replacements.extend([ISSUER, LISTEN].map(|[shown, real]| (shown, real.to_owned())));
-    replace(directory, &["region.toml", "federation.toml"], &replacements);
+    replace(directory, &["region.toml"], &replacements);
     let region = Region::start(directory);
     let issuer = region.real(ISSUER[1]);
 

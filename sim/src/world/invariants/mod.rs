@@ -4,6 +4,7 @@
 pub(super) mod advances;
 pub(super) mod anchored;
 pub(super) mod announced;
+pub(super) mod approved;
 pub(super) mod elected;
 pub(super) mod final_heads;
 pub(super) mod ids;
@@ -52,7 +53,7 @@ pub(crate) struct Invariant {
 /// one.
 type Check = fn(&TokenObservation<'_>) -> Option<String>;
 
-pub(crate) const ALL: [&Invariant; 31] = [
+pub(crate) const ALL: [&Invariant; 32] = [
     &revoked_at_home::IS,
     &refusal_is_final::IS,
     &revoked_everywhere::IS,
@@ -70,6 +71,7 @@ pub(crate) const ALL: [&Invariant; 31] = [
     &one_token_a_grant::IS,
     &one_refresh::IS,
     &residency::IS,
+    &approved::IS,
     &not_early::IS,
     &keys_known::IS,
     &old_disk::IS,

@@ -38,8 +38,7 @@ use serde_json::{Map, Value};
 use super::{
     borders::{person, show},
     ledger::{self, revoke},
-    sealed::numbered_federation,
-    world::{ISSUER, TestRequest, World, jwks, seal_keys, signed_as_issued},
+    world::{FEDERATION, ISSUER, TestRequest, World, jwks, seal_keys, signed_as_issued},
 };
 
 const ORDERS: &str = "https://api.eu.example/orders";
@@ -65,7 +64,7 @@ struct Region {
 
 impl Region {
     fn new(file: &str) -> Self {
-        let mut world = World::from_files(file, &numbered_federation());
+        let mut world = World::from_files(file, FEDERATION);
         world.now = UnixTime::from_seconds(ledger::NOW);
         Self { world, stored: RefCell::default(), drawn: Cell::new(10) }
     }

@@ -44,9 +44,6 @@ pub(crate) fn wire_done(done: &Result<(), ControlError>) -> proto::ControlRespon
             | ControlError::NoEntry(_)
             | ControlError::NoLoss(_)
             | ControlError::NotHalted
-            | ControlError::NotStaged { .. }
-            | ControlError::OtherPolicy { .. }
-            | ControlError::UsedNumber
             | ControlError::NotNextLevel { .. }
             | ControlError::LevelUnsupported { .. }
             | ControlError::Obstacle(_)

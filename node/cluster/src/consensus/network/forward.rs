@@ -10,8 +10,8 @@ use tonic::Code;
 use super::lane::{CallError, Lanes, Purpose};
 use crate::{
     consensus::{
-        GossipAnswer, GossipCall, MembersCheck, ProbeReply, ReadIndexError, StandInAnswer,
-        StandInQuestion,
+        AgreeRequest, AgreeResponse, GossipAnswer, GossipCall, MembersCheck, ProbeReply,
+        ReadIndexError, StandInAnswer, StandInQuestion,
         control::ControlError,
         convert::{
             ForwardResponse,
@@ -200,6 +200,23 @@ impl<C: PeerConnector> Forwarder<C> {
         answer.map_err(|error| {
             let reason = error.refusal().map_or_else(|| error.to_string(), str::to_owned);
             ControlError::Local(reason)
+        })
+    }
+
+    /// Sends the statement of this region to a node of another one.
+    ///
+    /// # Errors
+    /// The node does not answer.
+    pub async fn agree(
+        &self,
+        node: NodeId,
+        request: AgreeRequest,
+    ) -> Result<AgreeResponse, ControlError> {
+        let lane = self.lanes.lane(node, Purpose::Forward);
+        let answer =
+            lane.call(ANSWERED_WITHIN, async |mut client| client.agree(request).await).await;
+        answer.map_err(|error| {
+            ControlError::Local(error.refusal().map_or_else(|| error.to_string(), str::to_owned))
         })
     }
 

@@ -124,11 +124,6 @@ impl<C: PeerConnector> Lanes<C> {
         Self { dialer, lanes: Mutex::default() }
     }
 
-    /// Returns whether other nodes can be reached at all.
-    pub(super) fn connects(&self) -> bool {
-        self.dialer.connector.connects()
-    }
-
     /// Returns the lane to a node for a purpose. All callers share it.
     pub(super) fn lane(&self, node: NodeId, purpose: Purpose) -> Arc<Lane<C>> {
         let mut lanes = lock(&self.lanes);

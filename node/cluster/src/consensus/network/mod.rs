@@ -80,11 +80,6 @@ impl<C: PeerConnector> Network<C> {
         Self { own, lanes, observations, followers: Arc::default() }
     }
 
-    /// Returns whether other nodes can be reached at all.
-    pub(crate) fn connects(&self) -> bool {
-        self.lanes.connects()
-    }
-
     /// Returns the record of followers that lag.
     pub(crate) fn followers(&self) -> Arc<Followers> {
         Arc::clone(&self.followers)

@@ -96,6 +96,13 @@ pub trait RequestHandler: Send + Sync + 'static {
         question: StandInQuestion,
     ) -> impl Future<Output = Result<StandInAnswer, ControlError>> + Send;
 
+    /// Takes the statement of another region. Any node can do this.
+    fn agree(
+        &self,
+        from: CertifiedNode,
+        request: proto::AgreeRequest,
+    ) -> impl Future<Output = Result<proto::AgreeResponse, ControlError>> + Send;
+
     /// Takes what another node tells outside of the ledger, and returns what this node knows. Every
     /// node can do this.
     fn gossip(&self, _from: CertifiedNode, _call: GossipCall) -> GossipAnswer {
@@ -386,6 +393,15 @@ where
         let answer = self.leader.stand_in(from, question).await;
         let answer = answer.map_err(|error| Status::failed_precondition(error.to_string()))?;
         Ok(Response::new(wire_stand_in(answer)))
+    }
+
+    async fn agree(
+        &self,
+        request: Request<proto::AgreeRequest>,
+    ) -> Result<Response<proto::AgreeResponse>, Status> {
+        let from = self.gate.member(&request)?;
+        let answer = self.leader.agree(from, request.into_inner()).await;
+        answer.map(Response::new).map_err(|error| Status::failed_precondition(error.to_string()))
     }
 
     async fn probe(

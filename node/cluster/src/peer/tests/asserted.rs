@@ -15,7 +15,7 @@ use crate::peer::{
     DialError, Dialer, Directory, GreetError, PeerServer,
     limits::PeerLimits,
     testing::{World, node_id},
-    transport::{PeerAcceptor, PeerConnectError, PeerConnector, SecuredConnection},
+    transport::{Accepted, PeerAcceptor, PeerConnectError, PeerConnector, SecuredConnection},
 };
 
 /// A transport that sends the id of its node without any proof.
@@ -37,7 +37,7 @@ impl PeerConnector for PlainConnector {
         node: NodeId,
     ) -> Result<SecuredConnection<TcpStream>, PeerConnectError> {
         let entry = self.directory.entry(node).unwrap();
-        let region = self.directory.regions[&entry.region];
+        let region = self.directory.regions.number(&entry.region).unwrap();
         let mut io = TcpStream::connect(&entry.address).await.unwrap();
         io.write_u16(self.own.region.number()).await.unwrap();
         io.write_u64(self.own.node.bits()).await.unwrap();
@@ -48,10 +48,14 @@ impl PeerConnector for PlainConnector {
 impl PeerAcceptor<TcpStream> for PlainAcceptor {
     type Io = TcpStream;
 
-    async fn secure(&self, mut io: TcpStream) -> Result<SecuredConnection<TcpStream>, io::Error> {
+    async fn secure(&self, mut io: TcpStream) -> Result<Accepted<TcpStream>, io::Error> {
         let region = RegionNumber::new(io.read_u16().await?).unwrap();
         let node = NodeId::new(io.read_u64().await?).unwrap();
-        Ok(SecuredConnection { io, certified: CertifiedNode { region, node }, channel: CHANNEL })
+        Ok(Accepted::Node(SecuredConnection {
+            io,
+            certified: CertifiedNode { region, node },
+            channel: CHANNEL,
+        }))
     }
 }
 
@@ -66,6 +70,7 @@ async fn nodes_prove_their_keys_over_any_transport() {
         acceptor: PlainAcceptor,
         greeter: Arc::clone(&server.greeter),
         service: whoami(),
+        applicants: crate::peer::testing::refusing(),
         limits: PeerLimits::default(),
         meters: server.metrics.connections("peer"),
     };

@@ -107,10 +107,10 @@ async fn a_node_renews_its_certificate_before_the_end_and_tries_again() {
 }
 
 #[tokio::test]
-async fn a_region_with_a_ca_does_not_use_its_identity_key() {
+async fn identity_key_that_the_document_lacks_is_refused() {
     let world = World::new();
     let certificate = CertificateSource::Identity(signer());
     let files = CredentialFiles { certificate, ..world.credential_files(1) };
     let error = CredentialWatch::open(files, clock(), Arc::new(Metrics::new())).await.unwrap_err();
-    assert!(error.to_string().contains("set `cluster.tls`"), "{error}");
+    assert!(error.to_string().contains("other nodes would refuse"), "{error}");
 }

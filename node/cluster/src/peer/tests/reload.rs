@@ -7,7 +7,7 @@ use rcgen::date_time_ymd;
 
 use super::wire::{Calls, Stranger, two};
 use crate::peer::{
-    CredentialError, CredentialWatch,
+    CredentialWatch,
     testing::{World, clock, node_id},
 };
 
@@ -44,7 +44,9 @@ async fn ca_rotation_drops_no_connection() {
     let old_pair = || world.authority(1).sign(&World::uri(1, 1));
 
     // First install both CAs on all nodes, then the new certificate, then only the new CA.
-    fs::write(world.path("r1-ca.pem"), both).unwrap();
+    for node in [&server, &client] {
+        node.credentials.regions().set_ca("r1", &both);
+    }
     assert!(server.credentials.reload_if_changed().await.unwrap());
     assert!(client.credentials.reload_if_changed().await.unwrap());
     world.certify(1, &next.sign(&World::uri(1, 1)));
@@ -53,7 +55,9 @@ async fn ca_rotation_drops_no_connection() {
     let old = Stranger::with(old_pair());
     assert!(old.answered(&serving, &client, &server).await, "both are trusted");
 
-    fs::write(world.path("r1-ca.pem"), &next.pem).unwrap();
+    for node in [&server, &client] {
+        node.credentials.regions().set_ca("r1", &next.pem);
+    }
     assert!(server.credentials.reload_if_changed().await.unwrap());
     assert!(client.credentials.reload_if_changed().await.unwrap());
     Calls::from_io(client.dialer().dial(node_id(2)).await.unwrap()).await.call().await.unwrap();
@@ -81,18 +85,18 @@ async fn invalid_new_credentials_leave_the_old_in_use() {
         let error = client.credentials.reload_if_changed().await.unwrap_err();
         assert!(error.to_string().contains(named), "{error}");
     }
-    world.certify(1, &region.sign(&uri));
-    let leaf = region.sign(&uri).certificate.pem();
-    for bytes in [String::new(), "no PEM".to_owned(), leaf] {
-        fs::write(world.path("r2-ca.pem"), bytes).unwrap();
-        let error = client.credentials.reload_if_changed().await.unwrap_err();
-        assert!(matches!(error, CredentialError::NoAuthority { .. }), "{error}");
-        assert!(error.to_string().contains("`r2`"), "{error}");
-    }
-    fs::remove_file(world.path("r2-ca.pem")).unwrap();
-    let error = client.credentials.reload_if_changed().await.unwrap_err();
-    assert!(matches!(error, CredentialError::Authority { .. }), "{error}");
     Calls::from_io(client.dialer().dial(node_id(2)).await.unwrap()).await.call().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_certificate_that_is_no_ca_certifies_no_node() {
+    let (world, mut client, _server, _serving) = two().await;
+    let leaf = fs::read_to_string(world.path("2.pem")).unwrap();
+    for ca in ["no PEM", &leaf] {
+        client.credentials.regions().set_ca("r2", ca);
+        assert!(client.credentials.reload_if_changed().await.unwrap());
+        assert!(client.dialer().dial(node_id(2)).await.is_err());
+    }
 }
 
 #[tokio::test]

@@ -51,6 +51,7 @@ class HomeRegions:
         elif "from" in rule:
             value = member(claims, rule["from"])
             region = rule["map"].get(value) if isinstance(value, str) else None
+            region = rule.get("missing") if value is _ABSENT else region
         else:
             value, region = "", rule["fixed"]
         if region is None:

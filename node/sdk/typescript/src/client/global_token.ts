@@ -24,7 +24,7 @@ export interface Federation {
   home_regions: Record<string, HomeRule & { services?: { fixed: string; when: Condition } }>;
 }
 
-type HomeRule = { from: string; map: Record<string, string> } | { fixed: string };
+type HomeRule = { from: string; map: Record<string, string>; missing?: string } | { fixed: string };
 
 /** A condition on claims. With `at` alone, the claim must exist. */
 interface Condition {
@@ -64,7 +64,9 @@ export class HomeRegions {
     const services = mayBeService && rule.services && holds(rule.services.when, claims) ? rule.services : undefined;
     const applied: HomeRule = services ?? rule;
     const value = 'from' in applied ? member(claims, applied.from) : Boolean(services);
-    const name = 'from' in applied ? new Map<unknown, string>(Object.entries(applied.map)).get(value) : applied.fixed;
+    const homes = (it: { map: Record<string, string>; missing?: string }) =>
+      new Map<unknown, string | undefined>([...Object.entries(it.map), [undefined, it.missing]]);
+    const name = 'from' in applied ? homes(applied).get(value) : applied.fixed;
     if (name === undefined) {
       throw new ExequaturError(
         'the global token is not sent, because its home region is unknown: compare the claim ' +

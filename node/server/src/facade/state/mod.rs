@@ -63,6 +63,8 @@ pub struct Facade {
     pub(super) policy: Arc<RegionPolicy>,
     pub(super) pairwise: PairwiseKey,
     pub(super) seal: SealKeys,
+    /// See [`ServedRegion::faults`].
+    faults: Vec<String>,
     pub(super) documents: Documents,
     pub(super) authorities: Arc<ClientAuthorities>,
     pub(super) introspector: Option<Arc<Introspector>>,
@@ -119,6 +121,9 @@ pub(crate) struct ServedRegion {
     pub(crate) pairwise: PairwiseKey,
     /// The keys that encrypt data in tokens.
     pub(crate) seal: SealKeys,
+    /// For another region, the parts of its copy that are not served. For this one, the regions that
+    /// it should stand in for, and cannot.
+    pub(crate) faults: Vec<String>,
     pub(crate) documents: Documents,
     /// The certificate authorities of clients.
     pub(crate) authorities: Arc<ClientAuthorities>,
@@ -191,6 +196,7 @@ impl Facade {
             policy: served.policy,
             pairwise: served.pairwise,
             seal: served.seal,
+            faults: served.faults,
             documents: served.documents,
             authorities: served.authorities,
             introspector: served.introspector,

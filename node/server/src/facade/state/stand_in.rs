@@ -1,6 +1,6 @@
 //! The readiness of this region to serve the users of another region that is lost.
 //!
-//! The stand-in applies the other region's own file, so its rules decide as at home. What can
+//! The stand-in applies a copy of the other region's file, so its rules decide as at home. What can
 //! differ is what the region needs of others: the keys of providers and clients, and clients'
 //! certificates.
 
@@ -35,7 +35,7 @@ use super::Facade;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The reason of the condition if the copy differs from what its region has announced.
 const OUTDATED: &str =
-    "the copy of its files is out of date: copy the newest ones, and run `exequatur apply`";
+    "the copy of its files is out of date, and none of its nodes has sent the next one";
 
 /// Returns why users or clients of a region would get no token here. `unusable` are the providers
 /// and the addresses of clients' keys for which this region has no keys.
@@ -238,7 +238,7 @@ impl Facade {
     pub(crate) fn stand_in_faults(&self) -> Vec<String> {
         let status = self.keys.status().into_iter().chain(self.client_keys.status());
         let unusable = status.filter(|status| !status.usable).map(|status| status.issuer).collect();
-        let mut found = faults(&self.policy, &unusable);
+        let mut found = [self.faults.clone(), faults(&self.policy, &unusable)].concat();
         found.extend(self.introspector.as_ref().and_then(|introspector| introspector.fault()));
         found.extend(self.blocked().map(|refusal| {
             let id = refusal.as_str();
@@ -269,7 +269,7 @@ impl Facade {
                 let found = outdated.into_iter().chain(other.stand_in_faults());
                 found.map(move |fault| format!("`{home}`: {fault}")).collect::<Vec<_>>()
             });
-            let reasons: Vec<String> = reasons.collect();
+            let reasons: Vec<String> = self.faults.iter().cloned().chain(reasons).collect();
             if reasons.is_empty() {
                 condition.ready();
             } else {

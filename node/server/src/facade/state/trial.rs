@@ -27,14 +27,15 @@ const QUEUE_MAX: usize = 256;
 type Job = Box<dyn FnOnce() -> Option<ComparedRequest> + Send>;
 
 /// A candidate, and its differences from the revision in force.
+#[derive(Clone)]
 pub(crate) struct Trial {
     pub(crate) candidate: Arc<RegionPolicy>,
     pub(crate) version: RulesVersion,
     /// The number of buckets of subjects that it applies to: 0 for a shadow.
     pub(crate) share: u16,
     limits: StopLimits,
-    queue: (mpsc::Sender<Job>, AsyncMutex<mpsc::Receiver<Job>>),
-    measurement: Mutex<(DifferenceTally, SubjectWindow)>,
+    queue: Arc<(mpsc::Sender<Job>, AsyncMutex<mpsc::Receiver<Job>>)>,
+    measurement: Arc<Mutex<(DifferenceTally, SubjectWindow)>>,
 }
 
 /// Both decisions about a request, each with its duration.
@@ -62,9 +63,14 @@ impl Trial {
             candidate,
             share,
             limits,
-            queue: (sender, AsyncMutex::new(receiver)),
-            measurement: Mutex::new((tally, SubjectWindow::default())),
+            queue: Arc::new((sender, AsyncMutex::new(receiver))),
+            measurement: Arc::new(Mutex::new((tally, SubjectWindow::default()))),
         }
+    }
+
+    /// Returns the same trial with its candidate compiled again. Both count together.
+    pub(crate) fn with_candidate(&self, candidate: Arc<RegionPolicy>) -> Self {
+        Self { candidate, ..self.clone() }
     }
 
     /// Queues a comparison, which `prepare` returns, unless too many wait.

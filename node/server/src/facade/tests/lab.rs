@@ -81,6 +81,8 @@ local_max     = "10m"
 name   = "global"
 preset = "keycloak"
 issuer = "https://login.example.com/realms/global"
+audience    = ["https://exequatur.example"]
+home_region = { from = "/home_region", values = ["eu"], services = "here" }
 [[resource]]
 id            = "https://api.eu.example/orders"
 introspect_as = ["gateway", "signer"]
@@ -263,6 +265,7 @@ impl Lab {
             policy,
             pairwise: PairwiseKey::new(&[7; 32]),
             seal: seal_keys(),
+            faults: Vec::new(),
             authorities: Arc::default(),
             introspector: None,
             keys: Arc::new(keys.unwrap()),

@@ -9,7 +9,7 @@ use exequatur_membership::{
 };
 use exequatur_operator::check_socket_path;
 use exequatur_platform::{error_chain::with_causes, seams::Seams};
-use exequatur_policy::config::{ConfigFile, KeyProvider, Listen, StoreEngine};
+use exequatur_policy::config::{KeyProvider, Listen, StoreEngine};
 use exequatur_store::{Binding, LogId, OpenError, OpenMode, open};
 
 use super::{FileFault, FileFaultKind};
@@ -24,13 +24,8 @@ pub async fn check_machine(
     seams: Seams,
 ) -> Vec<FileFault> {
     let settings = &configured.compiled.settings;
-    let fault = |key, value, message| FileFault {
-        named_in: ConfigFile::Region,
-        key,
-        value,
-        kind: FileFaultKind::Unusable,
-        message,
-    };
+    let fault =
+        |key, value, message| FileFault { key, value, kind: FileFaultKind::Unusable, message };
     let mut faults = Vec::new();
     if files.is_empty()
         && let (Some(tls), Ok(node)) = (&settings.cluster.tls, node_id(configured))

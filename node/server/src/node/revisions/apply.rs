@@ -9,6 +9,7 @@ use std::{sync::Arc, time::Duration};
 
 use exequatur_audit::Event;
 use exequatur_cluster::consensus::control::ControlError;
+use exequatur_membership::LoadedConfig;
 use exequatur_operator::manage::{ApplyOutcome, ApplyRequest, Plan};
 use exequatur_platform::{entropy::draw, error_chain::with_causes, failpoint};
 use exequatur_policy::{
@@ -20,11 +21,12 @@ use exequatur_store::{HEAD_NOTE, Note, StoreError};
 use tokio::time::{Instant, sleep};
 
 use super::{
-    Revisions,
-    archive::{ArchiveError, encode, with_deadline},
+    RevisionParts, Revisions,
+    archive::encode,
     machines::MachineState,
     plan::{CheckedPlan, refused},
 };
+use crate::node::sealed_store::{SealedError, with_deadline};
 
 /// The operator of a region's first revision.
 const FIRST_START: &str = "first start";
@@ -108,7 +110,7 @@ impl Revisions {
             self.archive.keep_content(&started.content).await?;
             let revision = self.archive.keep_header(header).await?;
             // Another machine may be faster. Its revision then counts.
-            Ok::<_, ArchiveError>(
+            Ok::<_, SealedError>(
                 self.replace_head(0, &Head { number: 1, revision, trial: None }).await?,
             )
         };
@@ -132,6 +134,16 @@ impl Revisions {
         Ok(is_saved.then_some(revision))
     }
 
+    /// Opens the peer port of these machine settings, and goes on with them.
+    async fn open_peer_port(&mut self, configured: &LoadedConfig) -> Result<(), ControlError> {
+        let RevisionParts { serving, consensus, port } = &self.parts;
+        port.open(configured, serving.store.as_ref(), consensus).await.map_err(refused)?;
+        tracing::info!("this node accepts connections from other nodes now");
+        (self.started, self.saved) = (Arc::new(configured.clone()), None);
+        self.watch.forget_files();
+        Ok(())
+    }
+
     pub(super) async fn apply(
         &mut self,
         operator: &str,
@@ -140,6 +152,9 @@ impl Revisions {
         check_reason(request.reason.as_deref())?;
         let checked = self.plan(request.source.clone()).await?;
         check_request(&request, &checked).map_err(refused)?;
+        if let Some(configured) = &checked.with_port {
+            self.open_peer_port(configured).await?;
+        }
         let (before, head) = self.head.clone().unzip();
         if !checked.plan.has_changes {
             let withdrawn = self.withdraw(operator, request.reason).await?;

@@ -5,7 +5,7 @@ use std::{path::Path, sync::Arc};
 
 use exequatur_membership::{LoadedConfig, Sources, first_error, read_text, resolve};
 use exequatur_policy::{
-    config::{ChangedValue, ConfigFile, ConfigPart, ConfigValues, SourceFile},
+    config::{ChangedValue, ConfigPart, ConfigValues, SourceFile},
     revision::{Fingerprint, RevisionContent},
 };
 
@@ -57,5 +57,25 @@ pub(super) fn machine_changes(started: &LoadedConfig, values: &ConfigValues) -> 
 
 /// Does the same for the text of a region file that compiles.
 pub(super) fn machine_changes_in(started: &LoadedConfig, text: &str) -> Vec<ChangedValue> {
-    machine_changes(started, &ConfigValues::from_file(text, ConfigFile::Region))
+    machine_changes(started, &ConfigValues::from_file(text))
+}
+
+/// Returns the configuration with which a node that has no peer port goes on, if `content` gives it one
+/// and changes no other machine setting.
+pub(super) fn with_peer_port(
+    started: &LoadedConfig,
+    content: &RevisionContent,
+) -> Option<LoadedConfig> {
+    let changed = machine_changes_in(started, &content.region);
+    let is_of_port =
+        |changed: &ChangedValue| ["listen.peer", "cluster.address"].contains(&changed.key.as_str());
+    if started.compiled.settings.listen.peer.is_some()
+        || changed.is_empty()
+        || !changed.iter().all(is_of_port)
+    {
+        return None;
+    }
+    let next = LoadedConfig { content: content.clone(), ..started.clone() };
+    let next = next.recompile(Some(started.compiled.federation.clone())).ok();
+    next.filter(|next| next.compiled.settings.listen.peer.is_some())
 }

@@ -25,19 +25,12 @@ use exequatur_audit::{AuditRecord, Event};
 use exequatur_cluster::consensus::{Consensus, control::ControlError};
 use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::PolicyVersion;
-use exequatur_membership::{
-    ClusterPart, LoadedConfig, OwnConfiguration, PolicyActivation, RegionSource,
-};
+use exequatur_membership::{ClusterPart, LoadedConfig, OwnConfiguration, PeerPort, RegionSource};
 use exequatur_operator::{
     ManageRequest,
     manage::{ConfigurationOverview, TrialOverview},
 };
-use exequatur_platform::{
-    blocking,
-    clock::{every, within},
-    error_chain::with_causes,
-    telemetry::health::Condition,
-};
+use exequatur_platform::{clock::every, error_chain::with_causes, telemetry::health::Condition};
 use exequatur_policy::{
     client::ClientAuth,
     revision::{Fingerprint, Head, RevisionContent, RevisionHeader, secret_fingerprint},
@@ -52,18 +45,18 @@ use tokio::{
 };
 
 use self::{
-    archive::{Archive, encode, with_deadline},
+    archive::{Archive, encode},
     machines::{MachineNote, MachineState, Machines},
     watch::FileWatch,
 };
 use super::{
     StartError,
-    active::send_if_changed,
+    active::{Installed, send_if_changed},
     background_tasks::TaskParts,
     facade::{PreparedRevision, RevisionBuilder},
+    sealed_store::{SealedError, SealedStore, with_deadline},
 };
 use crate::facade::Trial;
-pub(super) use archive::ArchiveKeys;
 pub use saved::SavedRevision;
 
 /// The interval at which the notes are read.
@@ -76,10 +69,6 @@ const LOAD_AGAIN: Duration = Duration::from_secs(2);
 const RESTORE_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum number of operators' requests that wait.
 const QUEUE_MAX: usize = 16;
-
-/// The warning of a node that could not use its `federation.toml`.
-const FEDERATION_COPY: &str = "the node has started with its copy of federation.toml: repair the \
-                               file as `exequatur plan` says, and restart the node";
 
 /// The revision with which a node builds its parts, before it has opened the database.
 pub(super) struct StartingRevision {
@@ -94,14 +83,14 @@ pub(super) struct StartingRevision {
 pub(super) struct RevisionParts {
     serving: TaskParts,
     consensus: Arc<Consensus>,
-    policies: Arc<PolicyActivation>,
-    builder: Arc<RevisionBuilder>,
+    port: PeerPort,
 }
 
 /// The task that follows and makes revisions.
 pub(super) struct Revisions {
     parts: RevisionParts,
-    /// The configuration of the machine's files at the start, which has the machine settings.
+    /// The configuration of the machine's files at the start, which has the machine settings,
+    /// with the document that the node applies now.
     started: Arc<LoadedConfig>,
     source: RegionSource,
     archive: Archive,
@@ -178,16 +167,11 @@ impl StartingRevision {
 }
 
 impl RevisionParts {
-    pub(super) fn new(
-        serving: &TaskParts,
-        cluster: &ClusterPart,
-        builder: RevisionBuilder,
-    ) -> Self {
+    pub(super) fn new(serving: &TaskParts, cluster: &ClusterPart) -> Self {
         Self {
             serving: serving.clone(),
             consensus: Arc::clone(&cluster.consensus),
-            policies: Arc::clone(&cluster.policies),
-            builder: Arc::new(builder),
+            port: cluster.port.clone(),
         }
     }
 }
@@ -217,13 +201,13 @@ impl Revisions {
     pub(super) fn new(
         starting: StartingRevision,
         parts: RevisionParts,
-        keys: ArchiveKeys,
+        objects: SealedStore,
     ) -> Option<Self> {
         let StartingRevision { prepared, content, files, saved } = starting;
         let source = files.source.clone()?;
-        let TaskParts { store, seams, health, .. } = &parts.serving;
+        let TaskParts { health, .. } = &parts.serving;
         let region = files.compiled.policy.region.to_string();
-        let mut archive = Archive::new(Arc::clone(store), Arc::clone(&seams.entropy), keys, region);
+        let mut archive = Archive::new(objects, region);
         let matched = saved.as_ref().and_then(|saved| saved.matched);
         for text in saved.into_iter().flat_map(|saved| saved.headers) {
             archive.verify(text);
@@ -271,6 +255,7 @@ impl Revisions {
                 () = reload.notified() => self.watch.reload(),
                 // The operator may have gone before the request began. It must not take effect then.
                 Some((operator, request, answer)) = self.requests.1.recv() => if !answer.is_closed() {
+                    self.follow_federation().await;
                     let _unheard = answer.send(self.answer(&operator, request).await).is_err();
                 },
             }
@@ -286,6 +271,7 @@ impl Revisions {
     /// # Errors
     /// The database cannot be read. The node continues with what it knows.
     pub(super) async fn poll(&mut self) -> Result<(), StoreError> {
+        self.follow_federation().await;
         // INVARIANT: read the ledger before the database, which has each revision first.
         let (announced, began) = (self.announced(), Instant::now());
         let note_read = self.parts.serving.state.view_age.begin_revision_read();
@@ -377,7 +363,7 @@ impl Revisions {
     }
 
     async fn load(&mut self, note: u64, head: Head) -> Result<(), String> {
-        let text = |error: archive::ArchiveError| with_causes(&error);
+        let text = |error: SealedError| with_causes(&error);
         let header = self.archive.header(head.revision).await.map_err(text)?;
         let revision = self.candidate(header.content).await?;
         let candidate = match &head.trial {
@@ -393,10 +379,12 @@ impl Revisions {
             trial =
                 Some((tried, Arc::new(Trial::new(policy, running.share, running.limits, earlier))));
         }
-        let running = head.running_trial().and(trial.as_ref()).map(|(_, trial)| Arc::clone(trial));
+        let running = head.running_trial().and(trial.as_ref());
+        let running = running.map(|(it, trial)| (Arc::clone(&it.prepared), Arc::clone(trial)));
         let TaskParts { active, state, .. } = &self.parts.serving;
-        active.install(&revision.prepared, running);
-        self.parts.policies.set_revision(Arc::clone(&revision.prepared.configured));
+        active
+            .install(Installed { revision: Arc::clone(&revision.prepared), trial: running })
+            .await?;
         state.metrics.regions.revision.set(head.number.try_into().unwrap_or(i64::MAX));
         let clients = Arc::new(revision.prepared.own.policy.client_numbers.clone());
         self.served = revision;
@@ -424,26 +412,30 @@ impl Revisions {
 
     /// Builds a content on this machine, with the function that a start uses.
     async fn prepare(&self, content: RevisionContent) -> Result<Arc<Candidate>, String> {
-        let (started, builder) = (Arc::clone(&self.started), Arc::clone(&self.parts.builder));
-        let earlier = Arc::clone(&self.served.prepared);
-        self.run_blocking(move || {
-            let prepared = builder.prepare(started.with_revision(&content)?, Some(&earlier));
-            let prepared = Arc::new(prepared.map_err(|error| with_causes(&error))?);
-            Ok(Arc::new(Candidate { digest: encode(&content).1, content, prepared }))
-        })
-        .await
+        let (builder, earlier) = (&self.parts.serving.active.builder, &self.served.prepared);
+        let prepared = builder.build(Arc::clone(&self.started), content.clone(), earlier).await?;
+        Ok(Arc::new(Candidate { digest: encode(&content).1, content, prepared }))
     }
 
     async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<T, String> + Send + 'static,
     ) -> Result<T, String> {
-        /// A key store or a file system may hang.
-        const WORK_MAX: Duration = Duration::from_secs(30);
-        let work = blocking::run(Arc::clone(&self.parts.serving.seams.blocking), work);
-        match within(WORK_MAX, work).await {
-            Ok(done) => done.unwrap_or_else(|error| Err(error.to_string())),
-            Err(_) => Err("the key store or the file system does not answer".to_owned()),
+        self.parts.serving.active.builder.run_blocking(work).await
+    }
+
+    /// Takes over what the node has built since, for a change of the federation.
+    async fn follow_federation(&mut self) {
+        let active = &self.parts.serving.active;
+        let document = Arc::clone(&active.documents.known().borrow().applied.document);
+        let prepared = active.prepared().await;
+        if self.started.compiled.federation != *document {
+            self.started = Arc::new(self.started.with_document(&document));
+        }
+        if !Arc::ptr_eq(&prepared, &self.served.prepared) {
+            let (digest, content) = (self.served.digest, self.served.content.clone());
+            self.served = Arc::new(Candidate { digest, content, prepared });
+            self.checked = Arc::clone(&self.served);
         }
     }
 
@@ -566,7 +558,6 @@ impl Revisions {
         let _later = self.archive.history(Some(revision)).await.is_err();
         let copy = SavedRevision {
             content: self.served.content.clone(),
-            federation: self.started.federation_text.clone(),
             machine: self.started.content.region.clone(),
             headers: self.archive.texts(revision).cloned().collect(),
             matched: self.matched,
@@ -583,9 +574,8 @@ impl Revisions {
         let broken = self.state.files.clone().and_then(Result::err);
         let broken =
             broken.map(|fault| format!("the files of this machine cannot be applied: {fault}"));
-        let copy = self.source.has_federation_copy.then(|| FEDERATION_COPY.to_owned());
         let warnings: Vec<String> =
-            [broken, copy, self.watch.refusal(), unsaved].into_iter().flatten().collect();
+            [broken, self.watch.refusal(), unsaved].into_iter().flatten().collect();
         match &self.state.fault {
             Some(fault) => self.condition.cannot_introspect(fault.clone()),
             None if warnings.is_empty() => self.condition.ready(),

@@ -3,12 +3,14 @@
 use std::{sync::Arc, time::Duration};
 
 use exequatur_cluster::consensus::control::ControlError;
+use exequatur_membership::LoadedConfig;
 use exequatur_operator::{
     ManageRequest,
     manage::{Plan, RevisionList, SecretUses, ShownRevision, Source},
 };
 use exequatur_platform::{clock::within, error_chain::with_causes};
 use exequatur_policy::{
+    agreement::Terms,
     change::Summary,
     client::{ClientAuth, ClientId},
     config::{ConfigPart, with_machine_settings},
@@ -20,7 +22,10 @@ use exequatur_policy::{
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
-use super::{Candidate, Revisions, files::machine_changes_in};
+use super::{
+    Candidate, Revisions,
+    files::{machine_changes_in, with_peer_port},
+};
 use crate::node::check_files;
 
 /// The time that a check waits for the keys of providers.
@@ -42,6 +47,8 @@ pub(super) struct CheckedPlan {
     pub(super) removed: Vec<Fingerprint>,
     /// True if the source is this machine's own region file.
     pub(super) is_own_file: bool,
+    /// The machine settings of that file, if they open the peer port.
+    pub(super) with_port: Option<LoadedConfig>,
 }
 
 /// Returns the error for a request that the rules do not permit.
@@ -73,11 +80,17 @@ impl Revisions {
             ManageRequest::SecretUses(client) => json!(self.secret_uses(&client).await?),
             ManageRequest::Show(number) => json!(self.show(number).await?),
             ManageRequest::Withdraw(reason) => json!(self.withdraw(operator, reason).await?),
-            ManageRequest::Blocks
+            ManageRequest::Agreements
+            | ManageRequest::Blocks
+            | ManageRequest::Decide(_)
             | ManageRequest::DrillCall(_)
             | ManageRequest::Federation
+            | ManageRequest::Invite(_)
             | ManageRequest::Overview
-            | ManageRequest::Probe => {
+            | ManageRequest::Probe
+            | ManageRequest::Removal(_)
+            | ManageRequest::Request(..)
+            | ManageRequest::WithdrawInvite(_) => {
                 return Err(refused("the request is not about a revision"));
             }
         })
@@ -166,7 +179,7 @@ impl Revisions {
     async fn policy_in_force(&self, history: &[RevisionHeader]) -> Option<Arc<RegionPolicy>> {
         let header = history.last()?;
         if header.content == self.served.digest {
-            return Some(Arc::clone(&self.served.prepared.own.policy));
+            return Some(Arc::new(self.served.prepared.configured.compiled.policy.clone()));
         }
         let (content, started) =
             (self.archive.content(header.content).await.ok()?, Arc::clone(&self.started));
@@ -211,6 +224,10 @@ impl Revisions {
         let (note, head) = self.head.clone().unzip();
         let parent = latest.and(head.as_ref()).map(|head| head.revision);
         let mut plan = Plan {
+            proposes: Terms::proposed(
+                &self.served.prepared.configured.compiled,
+                &candidate.prepared.configured.compiled,
+            ),
             id: Fingerprint::new(format!("{} {note:?} {parent:?}", candidate.digest).as_bytes())
                 .to_string(),
             revision: latest.map(|header| header.number),
@@ -221,8 +238,16 @@ impl Revisions {
         };
         plan.id.truncate(ID_DIGITS);
         plan.warnings.extend(gap.map(|gap| format!("the history is not complete, so a credential that comes back may not be recognised: {gap}")));
-        if is_own_file {
+        let with_port =
+            is_own_file.then(|| with_peer_port(&self.started, &candidate.content)).flatten();
+        plan.opens_peer_port = with_port.as_ref().and_then(|it| it.compiled.settings.listen.peer);
+        if with_port.is_some() && self.parts.serving.store.is_shared() {
+            plan.warnings.push("other regions can connect at once, but a further machine of this region only after a restart of this node".to_owned());
+        }
+        if is_own_file && with_port.is_none() {
             plan.needs_restart = machine_changes_in(&self.started, &candidate.content.region);
+        }
+        if is_own_file {
             self.matched = if has_changes { self.matched } else { parent };
         }
         if has_changes && rollback_to.is_none() {
@@ -235,7 +260,16 @@ impl Revisions {
             plan.overwrites = History(&revisions).overwritten(values, matched.map(|it| it.number));
         }
         let removed = compare(&mut plan, in_force.as_deref(), &candidate, History(&revisions));
-        Ok(CheckedPlan { plan, candidate, in_force, parent, rollback_to, removed, is_own_file })
+        Ok(CheckedPlan {
+            plan,
+            candidate,
+            in_force,
+            parent,
+            rollback_to,
+            removed,
+            is_own_file,
+            with_port,
+        })
     }
 }
 
@@ -246,7 +280,7 @@ fn compare(
     candidate: &Candidate,
     history: History<'_>,
 ) -> Vec<Fingerprint> {
-    let new = &*candidate.prepared.own.policy;
+    let new = &candidate.prepared.configured.compiled.policy;
     plan.difference = old.map(Summary::new).unwrap_or_default().difference(&Summary::new(new));
     plan.difference.changed.retain(|it| ConfigPart::from_key(&it.key) == ConfigPart::Revision);
     // The check has reported files that cannot be read.
@@ -254,10 +288,6 @@ fn compare(
     let clients = old.into_iter().flat_map(|old| old.clients.keys());
     let removed = clients.filter(|id| !new.clients.contains_key(*id));
     plan.removed_clients = removed.map(ToString::to_string).collect();
-    if old.is_some_and(|old| old.own_digest != new.own_digest) && !new.stand_in_issuers.is_empty() {
-        let text = "the region's stand-ins refuse its users until they have applied a copy of the new files";
-        plan.warnings.push(text.to_owned());
-    }
     let (before, after) = (old.map(Credentials::new).unwrap_or_default(), Credentials::new(new));
     plan.restores = history.restored(&after.without(&before));
     before.without(&after).iter().map(|(fingerprint, _)| *fingerprint).collect()

@@ -20,8 +20,6 @@ const BYTES_MAX: usize = 256 * 1024 * 1024;
 pub struct SavedRevision {
     /// The content of the revision.
     pub content: RevisionContent,
-    /// The text of the `federation.toml` that the node applied.
-    pub federation: String,
     /// The text of the region file that the node took its machine settings from.
     pub(super) machine: String,
     /// The signed headers of this revision and of those before it.

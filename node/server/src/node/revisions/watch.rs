@@ -53,6 +53,11 @@ impl FileWatch {
         (self.read_at, self.asked_at, self.refused) = (None, Some(Instant::now()), None);
     }
 
+    /// Lets the files be compared with the machine settings again.
+    pub(super) fn forget_files(&mut self) {
+        (self.read_at, self.valid) = (None, None);
+    }
+
     pub(super) fn refusal(&self) -> Option<String> {
         self.refused.as_ref().map(|(_, why)| format!("the changed files were not applied: {why}"))
     }

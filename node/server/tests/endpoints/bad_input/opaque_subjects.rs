@@ -29,7 +29,9 @@ fn running() -> Lab {
     lab.initialise();
     lab.pages.put(PATH, &json!({"active": false}));
     lab.run();
-    wait_until("the first question", || lab.pages.asked(PATH) == 1);
+    wait_until("the first question", || lab.pages.asked(PATH) > 0);
+    // The node repeats a check that its start has interrupted, but none after an answer.
+    assert_eq!(lab.send(&lab.exchange("first")).status, 400);
     lab
 }
 
@@ -54,6 +56,7 @@ fn exchanged(lab: &Lab, token: &str, changes: &Value) -> Answer {
 #[test]
 fn opaque_subject_token_is_judged_by_introspection() {
     let mut lab = running();
+    let before = lab.pages.asked(PATH);
     let answer = exchanged(&lab, "a+random/text", &json!({}));
     assert_eq!(answer.status, 200, "{answer:?}");
     let regional = answer.member("access_token").to_owned();
@@ -66,7 +69,7 @@ fn opaque_subject_token_is_judged_by_introspection() {
 
     // Believed for ten seconds, and no longer.
     assert_eq!(lab.send(&lab.exchange("a+random/text")).status, 200);
-    assert_eq!(lab.pages.asked(PATH), 2);
+    assert_eq!(lab.pages.asked(PATH), before + 1);
     // Some providers answer with fractions of a second.
     let now = lab.clock.seconds() as f64;
     let exact = json!({"iat": now + 0.75, "exp": now + 299.75});
@@ -75,7 +78,7 @@ fn opaque_subject_token_is_judged_by_introspection() {
     lab.pages.put(PATH, &json!({"active": false}));
     let ended = lab.send(&lab.exchange("a+random/text"));
     assert!(ended.member("error_uri").ends_with("subject_token_expired"), "{ended:?}");
-    assert_eq!(lab.pages.asked(PATH), 4);
+    assert_eq!(lab.pages.asked(PATH), before + 3);
 
     for (number, absent) in ["iss", "iat", "exp"].into_iter().enumerate() {
         let answer = exchanged(&lab, &format!("without-{number}"), &json!({ absent: null }));
@@ -136,12 +139,13 @@ fn credentials_that_the_provider_refuses_are_reported_and_do_not_stop_the_node()
     let readiness = || HttpRequest::new("GET", "/readyz").send(lab.operations());
     let refuses = "`partner` refuses the region's credentials for introspection";
     wait_until("the report", || readiness().body.contains(refuses));
+    let asked = lab.pages.asked(PATH);
     let refused = lab.send(&lab.exchange("text"));
     assert_eq!((refused.status, refused.error_id()), (503, "issuer_refuses_region"));
     assert!(!refused.body.to_lowercase().contains("wait"), "{refused:?}");
     assert_eq!(
         lab.pages.asked(PATH),
-        1,
+        asked,
         "the provider may lock a client that fails again and again"
     );
     lab.clock.advance(10);
@@ -167,9 +171,10 @@ fn node_without_introspection_credentials_does_not_start() {
 #[test]
 fn revoking_a_possible_provider_token_is_refused() {
     let lab = running();
+    let before = lab.pages.asked(PATH);
     assert_eq!(
         lab.send(&lab.revoke("2YotnFZFEjr1zCsicMWpAA")).error_id(),
         "token_type_not_revocable"
     );
-    assert_eq!(lab.pages.asked(PATH), 1, "the provider does not get the text");
+    assert_eq!(lab.pages.asked(PATH), before, "the provider does not get the text");
 }

@@ -48,7 +48,7 @@ const TLS: &str = r#"tls = { certificate = "tls.pem", private_key = "tls.key" }"
 const ADMIN: &str = r#"
 [admin]
 tls       = { certificate = "tls.pem", private_key = "tls.key" }
-client_ca = "tls/eu-central-ca.pem"
+client_ca = "nodes-ca.pem"
 roles     = { "spiffe://example/operator/ada" = "viewer" }
 "#;
 /// The handler of the first revocation is slow, and that of the second one panics.
@@ -111,12 +111,13 @@ struct Drill {
 impl Drill {
     fn start() -> Self {
         let mut world = World::form_with(Plan::PRODUCT, |lab| {
-            lab.use_own_authorities();
             for (node, site) in lab.sites.iter().enumerate() {
                 fs::create_dir(site.path("events")).unwrap();
                 lab.edit(node, |text| format!("{text}{SETTINGS}"));
             }
         });
+        world.lab.use_own_authorities();
+        world.lab.start_all();
         let targets = (0..FOUNDERS).map(|node| world.lab.addresses(node)).collect();
         let mut drill = Self { world, targets };
         drill.lab().stop(HOME);
@@ -146,7 +147,7 @@ impl Drill {
     }
 
     fn start_node(&mut self, node: usize) {
-        self.lab().start(node);
+        self.lab().launch(node);
         self.targets[node] = self.world.lab.addresses(node);
     }
 

@@ -25,11 +25,18 @@ pub(super) struct Page {
     /// With a stand-in, the gateway gets the additions that follow the region there.
     stand_in: Option<Region>,
     service: SocketAddr,
+    /// What the page calls `CREDENTIALS`.
+    pub(super) credentials: String,
+    /// What the gateway asks.
+    query: String,
 }
 
-/// Returns what the page calls `CREDENTIALS`.
-pub(super) fn credentials() -> String {
-    basic(CLIENT, SECRET).strip_prefix("Basic ").unwrap().to_owned()
+fn text() -> String {
+    fs::read_to_string(root().join("node/docs/gateways.md")).unwrap()
+}
+
+fn credentials((client, secret): (&str, &str)) -> String {
+    basic(client, secret).strip_prefix("Basic ").unwrap().to_owned()
 }
 
 /// Returns an address as Envoy's file has it.
@@ -46,12 +53,38 @@ fn part<'a>(text: &'a str, start: &str, end: &str) -> &'a str {
 
 impl Page {
     pub(super) fn new(lab: &Lab, service: &Pages, stand_in: Option<usize>) -> Self {
+        let orders = format!("https://api.{}.example/orders", REGIONS[HOME].name);
         Self {
-            text: fs::read_to_string(root().join("node/docs/gateways.md")).unwrap(),
+            text: text(),
             directory: tempfile::tempdir().unwrap(),
             region: Region::at(lab, HOME),
             stand_in: stand_in.map(|node| Region::at(lab, node)),
             service: service.address,
+            credentials: credentials((CLIENT, SECRET)),
+            query: format!("resource={orders}&scope=orders:read&swap=true"),
+        }
+    }
+
+    /// The page for nginx, with a region and its stand-in that have plain HTTP.
+    pub(super) fn without_tls(
+        regions: [SocketAddr; 2],
+        client: (&str, &str),
+        service: &Pages,
+    ) -> Self {
+        let [region, stand_in] = regions.map(|address| Region {
+            address,
+            host: address.to_string(),
+            issuer: format!("http://{address}"),
+            authority: AUTHORITIES.to_owned(),
+        });
+        Self {
+            text: text().replace("proxy_pass https://", "proxy_pass http://"),
+            directory: tempfile::tempdir().unwrap(),
+            region,
+            stand_in: Some(stand_in),
+            service: service.address,
+            credentials: credentials(client),
+            query: QUERY.to_owned(),
         }
     }
 
@@ -67,12 +100,11 @@ impl Page {
 
     /// Writes a file with the names and addresses of the test, and returns its path.
     fn write(&self, name: &str, text: &str) -> String {
-        let orders = format!("https://api.{}.example/orders", REGIONS[HOME].name);
         let mut text = text
-            .replace(QUERY, &format!("resource={orders}&scope=orders:read&swap=true"))
+            .replace(QUERY, &self.query)
             .replace(SERVICE, &self.service.to_string())
             .replace(&socket(SERVICE), &socket(&self.service.to_string()))
-            .replace("Basic CREDENTIALS", &format!("Basic {}", credentials()))
+            .replace("Basic CREDENTIALS", &format!("Basic {}", self.credentials))
             .replace(AUTHORITIES, &self.region.authority);
         for (shown, real) in HOSTS.iter().zip([&self.region].into_iter().chain(&self.stand_in)) {
             let (listed, address) = (format!("{shown}:443"), real.address.to_string());

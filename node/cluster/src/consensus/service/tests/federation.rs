@@ -114,6 +114,14 @@ impl RequestHandler for Proposer {
         Err(ControlError::NotLeader { leader: None })
     }
 
+    async fn agree(
+        &self,
+        _: CertifiedNode,
+        _: crate::consensus::AgreeRequest,
+    ) -> Result<crate::consensus::AgreeResponse, ControlError> {
+        Ok(crate::consensus::AgreeResponse::default())
+    }
+
     async fn stand_in(
         &self,
         _from: CertifiedNode,

@@ -57,8 +57,7 @@ purposes = ["visit"]
 fn region() -> RegionPolicy {
     let client = r#"grants       = ["token-exchange"]"#;
     let more = r#"grants       = ["token-exchange", "jwt-bearer"]
-refresh_for  = "1h"
-transfers    = ["visits", "travel"]"#;
+refresh_for  = "1h""#;
     let resource = r#"introspect_as = ["gateway", "signer"]"#;
     let readable = format!("{resource}\nintrospect_in = [\"us-east\"]");
     files().replace(client, more).replace(resource, &readable).append(BORDERS).policy()

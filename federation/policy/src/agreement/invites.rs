@@ -1,0 +1,194 @@
+//! The regions that this one has invited, and their requests to join.
+//!
+//! Anyone who has read an invite can send a request. So a region keeps several, and never shows their
+//! fingerprints: an operator gets the right one from the new region, and selects the request with it.
+
+use exequatur_core::{
+    region::{Jurisdiction, RegionId, RegionNumber},
+    time::{Ttl, UnixTime},
+};
+use exequatur_ledger::membership::{Applicant, NewRegion};
+use serde::{Deserialize, Serialize};
+
+use super::{AgreementFacts, Agreements, ChangeFacts};
+use crate::{
+    config::CompiledConfig,
+    federation::{DocumentChange, RegionDescription},
+    url::RemoteUrl,
+};
+
+/// The lifetime of an invite, which an operator has to carry to another region.
+pub const INVITE_TTL: Ttl = Ttl::from_seconds(86_400);
+/// The maximum number of requests for one invite.
+const REQUESTS_MAX: usize = 4;
+
+/// The region that an operator invites.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InvitedRegion {
+    /// Its name.
+    pub name: RegionId,
+    /// Its jurisdiction.
+    pub jurisdiction: Jurisdiction,
+    /// `iss` of the tokens that it issues.
+    pub issuer: String,
+    /// The value that its users have in the claim for the home region.
+    pub users: String,
+}
+
+/// An invite that has not led to an admission.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct OpenInvite {
+    region: NewRegion,
+    expires_at: UnixTime,
+    /// The admissions that were requested with it.
+    requests: Vec<DocumentChange>,
+}
+
+impl OpenInvite {
+    pub(super) fn is_open(&self, region: &RegionId, facts: &AgreementFacts<'_>) -> bool {
+        facts.now < self.expires_at && !self.is_used(region, facts.compiled)
+    }
+
+    /// Returns whether the document has the region with the key of one of the requests.
+    fn is_used(&self, region: &RegionId, compiled: &CompiledConfig) -> bool {
+        let known = compiled.federation.regions.get(region).and_then(|it| it.identity);
+        self.requests
+            .iter()
+            .any(|it| matches!(it, DocumentChange::Admit(_, new) if new.identity == known))
+    }
+}
+
+impl Agreements {
+    /// Returns the entry of an invite for a region.
+    ///
+    /// # Errors
+    /// Returns the reason why the region could not join, with the next step.
+    pub fn check_invite(
+        &self,
+        facts: &ChangeFacts<'_>,
+        invited: &InvitedRegion,
+    ) -> Result<NewRegion, String> {
+        let (InvitedRegion { name, jurisdiction, issuer, users }, document) =
+            (invited, &facts.compiled.federation);
+        if *name == facts.compiled.policy.region || facts.active.contains(name) {
+            return Err(format!(
+                "`{name}` is a region in service: choose another name. If it has lost its keys, run \
+                 `exequatur region evacuate {name}` first"
+            ));
+        }
+        if RemoteUrl::issuer(issuer).is_err() || issuer.ends_with('/') {
+            return Err(format!(
+                "{issuer:?} is not a valid issuer: expected an https URL without a trailing slash"
+            ));
+        }
+        for (other, region) in document.regions.iter().filter(|(other, _)| *other != name) {
+            if region.profile.issuer == *issuer {
+                return Err(format!(
+                    "the issuer `{issuer}` belongs to `{other}`: choose another one"
+                ));
+            }
+            if region.profile.users.values().any(|theirs| theirs.has_value(users)) {
+                return Err(format!(
+                    "users with the value {users:?} belong to `{other}`: choose another one with --users"
+                ));
+            }
+        }
+        let number = self.number_for(facts, name).ok_or("no region number is left")?;
+        let (name, jurisdiction) = (name.to_string(), jurisdiction.to_string());
+        Ok(NewRegion { name, number, jurisdiction, issuer: issuer.clone(), users: users.clone() })
+    }
+
+    /// Returns the number of a region, or else one that neither the document nor an invite has.
+    fn number_for(&self, facts: &ChangeFacts<'_>, name: &RegionId) -> Option<RegionNumber> {
+        let document = &facts.compiled.federation;
+        let others =
+            self.invites.iter().filter(|(other, _)| *other != name).map(|(_, it)| it.region.number);
+        let joining = facts.staged.values().filter_map(|change| {
+            let DocumentChange::Admit(_, new) = change else { return None };
+            Some(new.number)
+        });
+        document
+            .regions
+            .get(name)
+            .map(|known| known.number)
+            .or_else(|| document.next_number(others.chain(joining)))
+    }
+
+    /// Keeps an invite in place of an earlier one for the region, which is then no longer valid.
+    pub fn invite(&mut self, name: &RegionId, region: NewRegion, expires_at: UnixTime) {
+        self.invites.insert(name.clone(), OpenInvite { region, expires_at, requests: Vec::new() });
+    }
+
+    /// Ends the invite for a region. Returns whether there was one.
+    pub fn withdraw_invite(&mut self, name: &RegionId) -> bool {
+        self.invites.remove(name).is_some()
+    }
+
+    /// Keeps a request whose signatures the caller has verified.
+    ///
+    /// # Errors
+    /// Returns the reason why the region cannot join with it, with the next step.
+    pub fn receive_request(
+        &mut self,
+        compiled: &CompiledConfig,
+        applicant: &Applicant,
+    ) -> Result<(), String> {
+        let again = "ask for another one, and run `exequatur init --invite FILE` with it";
+        let is_its = |it: &OpenInvite| {
+            (&it.region, it.expires_at) == (&applicant.region, applicant.expires_at)
+        };
+        let found = self.invites.iter_mut().find(|(_, invite)| is_its(invite));
+        let (name, invite) =
+            found.ok_or_else(|| format!("the invite was used, replaced or withdrawn: {again}"))?;
+        let described = serde_json::from_str::<RegionDescription>(&applicant.description);
+        let mut new =
+            described.map_err(|_| "this release cannot read the description of the region")?;
+        let NewRegion { number, jurisdiction, issuer, .. } = &invite.region;
+        if (new.profile.jurisdiction.as_str(), &new.profile.issuer) != (jurisdiction, issuer) {
+            return Err(format!(
+                "the region file must have the jurisdiction {jurisdiction} and the issuer {issuer} of the invite"
+            ));
+        }
+        (new.number, new.identity) = (*number, Some(applicant.identity));
+        new.roles.stand_ins.clear();
+        let request = DocumentChange::Admit(name.clone(), Box::new(new));
+        request.apply(&compiled.federation).map_err(|error| error.to_string())?;
+        match invite.requests.iter().position(|known| known.fingerprint() == request.fingerprint())
+        {
+            Some(place) => drop(invite.requests.splice(place..=place, [request])),
+            None if invite.requests.len() < REQUESTS_MAX => invite.requests.push(request),
+            None => {
+                return Err(format!(
+                    "{REQUESTS_MAX} other regions have answered this invite, so it may be stolen: {again}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn requests(&self) -> impl Iterator<Item = &DocumentChange> {
+        self.invites.values().flat_map(|invite| &invite.requests)
+    }
+
+    /// Returns the regions that ask to join, and about which no operator has decided.
+    #[must_use]
+    pub fn applicants(&self, facts: &ChangeFacts<'_>) -> Vec<RegionId> {
+        let waits = |it: &OpenInvite| {
+            !it.requests.is_empty() && !it.requests.iter().any(|it| self.has_decided(facts, it))
+        };
+        self.invites
+            .iter()
+            .filter(|(name, invite)| waits(invite) && !invite.is_used(name, facts.compiled))
+            .map(|(name, _)| name.clone())
+            .collect()
+    }
+
+    /// Returns the request of a region that has this fingerprint.
+    #[must_use]
+    pub fn request(&self, region: &RegionId, fingerprint: &str) -> Option<&DocumentChange> {
+        let has_it = |it: &&DocumentChange| {
+            it.fingerprint().is_some_and(|it| it.eq_ignore_ascii_case(fingerprint.trim()))
+        };
+        self.invites.get(region)?.requests.iter().find(has_it)
+    }
+}

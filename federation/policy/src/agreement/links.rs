@@ -1,0 +1,421 @@
+//! What a region has approved and heard, and what follows from that. All machines of a region share
+//! one [`Agreements`] in its database.
+//!
+//! An approval never outlives its reason. It shrinks when a file or the other region's offer does, and
+//! ends when an identity key or a jurisdiction changes. So whatever comes back needs a new approval.
+
+use std::collections::BTreeMap;
+
+use exequatur_core::{
+    region::RegionId,
+    time::{Ttl, UnixTime},
+};
+use serde::{Deserialize, Serialize};
+
+use super::{SignedStatement, Statement, Terms, changes::ChangeDecision, invites::OpenInvite};
+use crate::{config::CompiledConfig, revision::Fingerprint};
+
+/// The time after which a proposal ends that the other region has not approved.
+pub const PROPOSAL_TTL: Ttl = Ttl::from_seconds(7 * 86_400);
+
+/// The state of a region's agreements with the others.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Agreements {
+    /// What the last machine had that settled this. A machine that is behind must not undo that.
+    basis: Progress,
+    /// The regions with which anything was proposed.
+    pub links: BTreeMap<RegionId, Link>,
+    /// What operators have decided about changes of the federation document.
+    pub(super) decisions: Vec<ChangeDecision>,
+    /// The regions that this one has invited.
+    pub(super) invites: BTreeMap<RegionId, OpenInvite>,
+}
+
+/// How far a machine has followed the changes of its region and its federation.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    /// The number of the revision.
+    pub revision: u64,
+    /// The epoch of the ledger, and the version of the policy.
+    pub policy: (u32, u64),
+    /// The number of versions of the region's secrets.
+    pub secrets: usize,
+}
+
+/// The agreements with one other region.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Link {
+    /// See [`Statement::binding`].
+    pub binding: Fingerprint,
+    /// What operators of this region have approved to send, and when.
+    offered: (Terms, UnixTime),
+    /// What they have approved to receive.
+    accepted: Terms,
+    /// The id of the offer that they have rejected.
+    rejected: Option<Fingerprint>,
+    /// The last statement of this region.
+    pub sent: Option<SignedStatement>,
+    /// The last statement of the other region.
+    pub received: Option<SignedStatement>,
+    /// The newest version of this region's border key that all machines of the other one have.
+    pub key: Option<u16>,
+    /// See [`Statement::rejected_changes`].
+    rejected_changes: Vec<Fingerprint>,
+    /// The digest of the other region's package that the database has.
+    pub package: Option<Fingerprint>,
+}
+
+/// The part of a [`Link`] that decides about requests.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Approved {
+    /// See [`Statement::binding`].
+    pub binding: Fingerprint,
+    /// The borders that are open towards the other region, if this region's file has them.
+    pub sends: Terms,
+    /// What this region has approved to receive, if its file consents.
+    pub receives: Terms,
+    /// See [`Link::key`].
+    pub key: Option<u16>,
+    /// See [`Link::package`].
+    pub package: Option<Fingerprint>,
+}
+
+/// The facts that the rules need.
+#[derive(Clone, Copy, Debug)]
+pub struct AgreementFacts<'a> {
+    /// The revision in force, with the policy in force.
+    pub compiled: &'a CompiledConfig,
+    /// What the machine has.
+    pub progress: Progress,
+    /// The present time.
+    pub now: UnixTime,
+}
+
+/// What waits for an operator of this region.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Proposal {
+    /// The digest of what is proposed, and for whom. An approval names it.
+    pub id: Fingerprint,
+    /// What this region's file sends, unless that is approved here.
+    pub outgoing: Option<Terms>,
+    /// What the other region offers, unless that is approved here.
+    pub incoming: Option<Terms>,
+    /// True if it needs no further decision in this region.
+    pub is_approved: bool,
+    /// True if operators of this region have rejected it.
+    pub is_rejected: bool,
+    /// The proposal in sentences, which this region has derived from signed data.
+    pub words: Vec<String>,
+}
+
+/// What this region waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Awaited {
+    /// Operators of the other region have not approved all that this one offers.
+    Approval,
+    /// They have rejected it.
+    Rejected,
+    /// Keys or a copy are on their way, in either direction.
+    Delivery,
+}
+
+impl CompiledConfig {
+    /// Returns the [binding](Statement::binding) of this region and another one, which is the same in
+    /// both.
+    #[must_use]
+    pub fn binding(&self, other: &RegionId) -> Option<Fingerprint> {
+        let party = |name: &RegionId| {
+            let identity = self.federation.regions.get(name)?.identity?.to_string();
+            Some((name.clone(), identity, self.policy.region_jurisdictions.get(name)?.to_string()))
+        };
+        let mut parties = [party(&self.policy.region)?, party(other)?];
+        parties.sort();
+        (*other != self.policy.region)
+            .then(|| Fingerprint::of_json(&(&self.federation.name, parties)))
+    }
+}
+
+impl Link {
+    fn new(binding: Fingerprint) -> Self {
+        let (offered, accepted, rejected, sent, received, key, rejected_changes, package) =
+            Default::default();
+        Self {
+            binding,
+            offered,
+            accepted,
+            rejected,
+            sent,
+            received,
+            key,
+            rejected_changes,
+            package,
+        }
+    }
+
+    /// Returns the last statement of the other region.
+    #[must_use]
+    pub fn theirs(&self) -> Option<&Statement> {
+        self.received.as_ref().map(SignedStatement::statement)
+    }
+
+    /// Returns what this region's file sends, as far as its operators have approved it. Only the
+    /// stand-in approves what it does with a copy.
+    fn offers(&self, wanted: &Terms) -> Terms {
+        let (approved, _) = &self.offered;
+        let stand_in = wanted.stand_in.clone().filter(|_| approved.stand_in.is_some());
+        Terms { stand_in, ..wanted.intersect(approved) }
+    }
+
+    /// Returns what both regions have approved of this one's file, as of the last settlement.
+    #[must_use]
+    pub fn outgoing(&self) -> Terms {
+        self.theirs().map(|theirs| self.offered.0.intersect(&theirs.accepts)).unwrap_or_default()
+    }
+
+    /// Returns what decides about requests. A border opens when the other region has its key.
+    #[must_use]
+    pub fn approved(&self) -> Approved {
+        let Self { binding, key, package, .. } = *self;
+        let sends = key.map(|_| Terms { stand_in: None, ..self.outgoing() }).unwrap_or_default();
+        Approved { binding, sends, receives: self.accepted.clone(), key, package }
+    }
+
+    /// Returns whether the other region's operators have yet to approve what this one offers.
+    #[must_use]
+    pub fn awaited(&self) -> Option<Awaited> {
+        let (offered, _) = &self.offered;
+        let is_rejected = self.theirs().is_some_and(|theirs| theirs.rejects == Some(offered.id()));
+        let awaited = if is_rejected { Awaited::Rejected } else { Awaited::Approval };
+        (*offered != self.outgoing()).then_some(awaited)
+    }
+
+    fn settle(&mut self, facts: &AgreementFacts<'_>, other: &RegionId) {
+        let wanted = Terms::from_config(facts.compiled, other);
+        self.offered.0 = self.offers(&wanted);
+        if self.offered.1.plus(PROPOSAL_TTL) <= facts.now {
+            self.offered.0 = self.outgoing();
+            self.offered.0 = self.offers(&wanted);
+        }
+        self.key = self.key.filter(|_| self.outgoing().has_border());
+        let offers = self.theirs().map(|theirs| theirs.offers.clone()).unwrap_or_default();
+        self.accepted = offers.intersect(&self.accepted).consented(facts.compiled, other);
+        self.rejected = self.rejected.filter(|id| *id == offers.id());
+        self.package = self.package.filter(|_| !self.accepted.is_empty());
+    }
+
+    /// Returns the next statement, or `None` if the last one still says all. `key` and `package`
+    /// become the members of these names.
+    #[must_use]
+    pub fn next_statement(
+        &self,
+        facts: &AgreementFacts<'_>,
+        to: &RegionId,
+        key: String,
+        package: Option<Fingerprint>,
+    ) -> Option<Statement> {
+        let last = self.sent.as_ref().map(SignedStatement::statement);
+        let statement = Statement {
+            from: facts.compiled.policy.region.clone(),
+            to: to.clone(),
+            binding: self.binding,
+            sequence: last.map_or(0, |last| last.sequence),
+            offers: self.offered.0.clone(),
+            accepts: self.accepted.clone(),
+            rejects: self.rejected,
+            rejected_changes: self.rejected_changes.clone(),
+            key,
+            package,
+        };
+        // With the time in it, the number also grows after the database has lost a statement.
+        let sequence = statement.sequence.saturating_add(1).max(facts.now.seconds() << 10);
+        (last != Some(&statement)).then_some(Statement { sequence, ..statement })
+    }
+}
+
+impl Agreements {
+    /// Returns the link with a region, unless an identity key or a jurisdiction has changed since.
+    #[must_use]
+    pub fn link(&self, compiled: &CompiledConfig, other: &RegionId) -> Option<&Link> {
+        self.links.get(other).filter(|link| Some(link.binding) == compiled.binding(other))
+    }
+
+    pub(super) fn open_link(
+        &mut self,
+        compiled: &CompiledConfig,
+        other: &RegionId,
+    ) -> Result<&mut Link, String> {
+        let binding = compiled
+            .binding(other)
+            .ok_or_else(|| format!("`{other}` is no other region of the federation"))?;
+        Ok(self.links.entry(other.clone()).or_insert_with(|| Link::new(binding)))
+    }
+
+    /// Returns whether a machine has all that the last one had that settled the agreements.
+    #[must_use]
+    pub fn is_current(&self, progress: Progress) -> bool {
+        let Progress { revision, policy, secrets } = self.basis;
+        progress.revision >= revision && progress.policy >= policy && progress.secrets >= secrets
+    }
+
+    /// Drops what has expired, or is no longer in the files. The caller [is current](Self::is_current).
+    pub fn settle(&mut self, facts: &AgreementFacts<'_>) {
+        self.links.retain(|other, link| Some(link.binding) == facts.compiled.binding(other));
+        self.settle_decisions(facts);
+        self.invites.retain(|region, invite| invite.is_open(region, facts));
+        let rejected = self.decisions.iter().filter(|it| !it.approves).map(|it| it.id);
+        for (other, link) in &mut self.links {
+            link.settle(facts, other);
+            link.rejected_changes = rejected.clone().collect();
+        }
+        // A region without agreements has nothing to write for each revision.
+        self.basis = if self.links.is_empty() && self.decisions.is_empty() {
+            Progress::default()
+        } else {
+            facts.progress
+        };
+    }
+
+    /// Returns what waits for an operator of this region about another one.
+    #[must_use]
+    pub fn proposal(&self, compiled: &CompiledConfig, other: &RegionId) -> Option<Proposal> {
+        let (binding, policy) = (compiled.binding(other)?, &compiled.policy);
+        let new = Link::new(binding);
+        let link = self.link(compiled, other).unwrap_or(&new);
+        let outgoing =
+            Some(Terms::from_config(compiled, other)).filter(|it| link.offers(it) != *it);
+        let accepted = link.accepted.consented(compiled, other);
+        let incoming =
+            link.theirs().map(|theirs| theirs.offers.clone()).filter(|it| !it.is_within(&accepted));
+        let sent = outgoing.iter().flat_map(|terms| terms.describe(&policy.region, other, policy));
+        let received =
+            incoming.iter().flat_map(|terms| terms.describe(other, &policy.region, policy));
+        let words: Vec<String> = sent.chain(received).collect();
+        (!words.is_empty()).then(|| Proposal {
+            id: Fingerprint::of_json(&(binding, &outgoing, &incoming)),
+            is_approved: false,
+            is_rejected: outgoing.is_none() && link.rejected == incoming.as_ref().map(Terms::id),
+            outgoing,
+            incoming,
+            words,
+        })
+    }
+
+    /// Checks that an operator can decide about the proposal with this id, and returns it.
+    ///
+    /// # Errors
+    /// Returns the reason why not, with the next step.
+    pub fn check_decision(
+        &self,
+        compiled: &CompiledConfig,
+        other: &RegionId,
+        id: Fingerprint,
+        approves: bool,
+    ) -> Result<Proposal, String> {
+        let proposal = self.proposal(compiled, other).filter(|proposal| proposal.id == id);
+        let proposal = proposal.ok_or_else(|| {
+            format!(
+                "the proposal has changed since it was shown: run `exequatur approve {other}` again"
+            )
+        })?;
+        match &proposal.incoming {
+            None if !approves => Err(format!(
+                "`{other}` proposes nothing. To withdraw what this region sends, remove it from the region file"
+            )),
+            Some(terms) if approves && terms.consented(compiled, other) != *terms => Err(format!(
+                "the revision in force lacks an `[[import]]` or a `[[stand_in]]` for it: `exequatur approve {other}` writes them"
+            )),
+            Some(_) | None => Ok(proposal),
+        }
+    }
+
+    /// Approves or rejects the proposal with this id.
+    ///
+    /// # Errors
+    /// See [`Self::check_decision`].
+    pub fn decide(
+        &mut self,
+        facts: &AgreementFacts<'_>,
+        other: &RegionId,
+        id: Fingerprint,
+        approves: bool,
+    ) -> Result<(), String> {
+        let Proposal { outgoing, incoming, .. } =
+            self.check_decision(facts.compiled, other, id, approves)?;
+        let link = self.open_link(facts.compiled, other)?;
+        if !approves {
+            link.rejected = incoming.as_ref().map(Terms::id);
+            return Ok(());
+        }
+        if let Some(terms) = incoming {
+            (link.accepted, link.rejected) = (terms, None);
+        }
+        outgoing.map_or(Ok(()), |terms| self.offer(facts, other, terms))
+    }
+
+    /// Approves that this region sends these terms.
+    ///
+    /// # Errors
+    /// The federation has no such region.
+    pub fn offer(
+        &mut self,
+        facts: &AgreementFacts<'_>,
+        other: &RegionId,
+        terms: Terms,
+    ) -> Result<(), String> {
+        self.open_link(facts.compiled, other)?.offered = (terms, facts.now);
+        Ok(())
+    }
+
+    /// Returns whether operators have approved all that a configuration sends to a region. Only then
+    /// does the next apply approve what it sends, because its plan shows nothing but its changes.
+    #[must_use]
+    pub fn has_approved(&self, compiled: &CompiledConfig, other: &RegionId) -> bool {
+        self.proposal(compiled, other).is_none_or(|proposal| proposal.outgoing.is_none())
+    }
+
+    /// Keeps a statement if the region `from` has signed it for this one, and it is its latest.
+    ///
+    /// # Errors
+    /// Returns the reason why the statement does not count.
+    pub fn receive(
+        &mut self,
+        compiled: &CompiledConfig,
+        from: &RegionId,
+        signed: &SignedStatement,
+    ) -> Result<(), String> {
+        let (statement, here) = (signed.statement(), &compiled.policy.region);
+        let identity = compiled.federation.regions.get(from).and_then(|region| region.identity);
+        if !identity.is_some_and(|identity| signed.verify(&identity)) {
+            return Err("the identity key of its region has not signed the statement".to_owned());
+        }
+        if (&statement.from, &statement.to, Some(statement.binding))
+            != (from, here, compiled.binding(from))
+        {
+            return Err(
+                "the statement is for other regions, identity keys or jurisdictions".to_owned()
+            );
+        }
+        let link = self.open_link(compiled, from)?;
+        if link.theirs().is_none_or(|known| known.sequence < statement.sequence) {
+            link.received = Some(signed.clone());
+        }
+        Ok(())
+    }
+
+    /// Lets the next statement for a region follow the one that it has, which this region has lost, or
+    /// has made while its clock was ahead.
+    pub fn overtake(&mut self, compiled: &CompiledConfig, to: &RegionId, theirs: &SignedStatement) {
+        let identity =
+            compiled.federation.regions.get(&compiled.policy.region).and_then(|it| it.identity);
+        let Some(link) = self.links.get_mut(to) else { return };
+        let (known, own) = (theirs.statement(), link.sent.as_ref().map(SignedStatement::statement));
+        let is_own = identity.is_some_and(|key| theirs.verify(&key))
+            && known.binding == link.binding
+            && known.to == *to;
+        if is_own && own.is_none_or(|own| own.sequence <= known.sequence) {
+            link.sent = Some(theirs.clone());
+        }
+    }
+}

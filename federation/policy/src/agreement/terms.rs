@@ -1,0 +1,359 @@
+//! What one region sends to another: users across a border, tokens for introspection, and a copy
+//! of its configuration for a stand-in.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use exequatur_core::{
+    region::RegionId,
+    time::{Ttl, UnixTime},
+};
+use serde::{Deserialize, Serialize};
+
+use super::quoted;
+use crate::{
+    client::ClientAuth,
+    config::{CompiledConfig, UpstreamFetch},
+    federation::DocumentChange,
+    region_policy::{RegionPolicy, Resource},
+    residency::{ClaimRule, TransferLimits, TransferRule},
+    revision::Fingerprint,
+    url::RemoteUrl,
+};
+
+/// What a region, the home, sends to one other region. Nothing by default.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Terms {
+    /// The transfers, by id.
+    pub transfers: BTreeMap<String, TransferTerms>,
+    /// The resources whose tokens the receiver may introspect, each with its scopes.
+    pub introspection: BTreeMap<String, BTreeSet<String>>,
+    /// What the receiver does as a stand-in.
+    pub stand_in: Option<StandInTerms>,
+}
+
+/// The part of a `[[transfer]]` that both ends approve.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TransferTerms {
+    /// Maps the id of a client at home to its id at the receiver.
+    pub clients: BTreeMap<String, String>,
+    /// The purposes.
+    pub purposes: BTreeSet<String>,
+    /// The claims.
+    pub claims: BTreeSet<String>,
+    /// The classes of the rules that produce these claims.
+    pub classes: BTreeSet<String>,
+    /// The scopes.
+    pub scopes: BTreeSet<String>,
+    /// The lifetime of the receiver's tokens, in seconds.
+    pub ttl: u32,
+    /// The end of the transfer.
+    pub expires: UnixTime,
+    /// The code of the legal basis.
+    pub legal_basis: String,
+}
+
+/// What a stand-in must trust, call and handle to serve the users of the home region.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct StandInTerms {
+    /// The issuers of the providers.
+    pub providers: BTreeSet<String>,
+    /// The hosts that it fetches keys from, or introspects tokens at, each with its port.
+    pub hosts: BTreeSet<String>,
+    /// The classes of the claims in tokens.
+    pub classes: BTreeSet<String>,
+    /// The RSA algorithms of tokens.
+    pub algorithms: BTreeSet<String>,
+    /// True if clients authenticate with certificates.
+    pub certificate_clients: bool,
+}
+
+impl Terms {
+    /// Returns what a region's files send to another region.
+    #[must_use]
+    pub fn from_config(compiled: &CompiledConfig, to: &RegionId) -> Self {
+        let policy = &compiled.policy;
+        let transfers = policy.transfers.values().filter(|rule| rule.to.region() == Some(to));
+        let read = policy.resources.values().filter(|it| it.introspect_in.contains(to));
+        Self {
+            transfers: transfers
+                .map(|rule| (rule.id.clone(), TransferTerms::new(policy, rule)))
+                .collect(),
+            introspection: read.map(|it| (it.id.clone(), set(&it.scopes))).collect(),
+            stand_in: policy.stand_ins.contains(to).then(|| StandInTerms::from_config(compiled)),
+        }
+    }
+
+    /// Describes all that goes to each region that must approve a change of the configuration.
+    #[must_use]
+    pub fn proposed(before: &CompiledConfig, after: &CompiledConfig) -> Vec<String> {
+        let policy = &after.policy;
+        let words = |to: &RegionId| {
+            let terms = Self::from_config(after, to);
+            let is_new = !terms.is_within(&Self::from_config(before, to));
+            is_new.then(|| terms.describe(&policy.region, to, policy))
+        };
+        let (document, own) = (&after.federation, &after.description.profile);
+        let change = DocumentChange::Profile(policy.region.clone(), own.clone());
+        let is_new = *own != before.description.profile && change.needs_approval(document);
+        let profile = is_new.then(|| change.describe(document));
+        profile
+            .into_iter()
+            .chain(policy.region_numbers.keys().filter_map(words))
+            .flatten()
+            .collect()
+    }
+
+    /// Returns whether nothing is sent.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Returns whether users or tokens cross the border, which needs a key.
+    #[must_use]
+    pub fn has_border(&self) -> bool {
+        !self.transfers.is_empty() || !self.introspection.is_empty()
+    }
+
+    /// Returns the digest by which a region rejects exactly these terms.
+    #[must_use]
+    pub fn id(&self) -> Fingerprint {
+        Fingerprint::of_json(self)
+    }
+
+    /// Returns what both permit.
+    #[must_use]
+    pub fn intersect(&self, other: &Self) -> Self {
+        let transfer = |(id, own): (&String, &TransferTerms)| {
+            Some((id.clone(), own.intersect(other.transfers.get(id)?)?))
+        };
+        let resource = |(id, own): (&String, &BTreeSet<String>)| {
+            Some((id.clone(), own & other.introspection.get(id)?))
+        };
+        let stand_in = self.stand_in.as_ref().zip(other.stand_in.as_ref());
+        Self {
+            transfers: self.transfers.iter().filter_map(transfer).collect(),
+            introspection: self.introspection.iter().filter_map(resource).collect(),
+            stand_in: stand_in.map(|(own, other)| own.intersect(other)),
+        }
+    }
+
+    /// Returns whether `other` permits everything that this does.
+    #[must_use]
+    pub fn is_within(&self, other: &Self) -> bool {
+        self.intersect(other) == *self
+    }
+
+    /// Returns the part of these terms from `home` that the receiver's file consents to.
+    #[must_use]
+    pub fn consented(&self, compiled: &CompiledConfig, home: &RegionId) -> Self {
+        let mut consent = Self::default();
+        if let Some(import) = compiled.policy.imports.get(home) {
+            let transfer = |(id, terms): (&String, &TransferTerms)| {
+                let (purposes, claims) = (import.purposes.clone(), import.claims.clone());
+                let scopes = import.scopes.clone();
+                (id.clone(), TransferTerms { purposes, claims, scopes, ..terms.clone() })
+            };
+            consent.transfers = self.transfers.iter().map(transfer).collect();
+            let resources = self.introspection.keys();
+            consent.introspection =
+                resources.map(|id| (id.clone(), import.scopes.clone())).collect();
+        }
+        consent.stand_in = self.stand_in.clone().filter(|_| compiled.homes.contains_key(home));
+        self.intersect(&consent)
+    }
+
+    /// Returns the regions to which a policy would send users or tokens. The federation may lack some.
+    #[must_use]
+    pub fn receivers(policy: &RegionPolicy) -> BTreeSet<&RegionId> {
+        let readers = policy.resources.values().flat_map(|resource| &resource.introspect_in);
+        policy.transfers.values().filter_map(|rule| rule.to.region()).chain(readers).collect()
+    }
+
+    /// Removes from a policy what it would send to a region beyond these terms.
+    pub fn restrict(&self, policy: &mut RegionPolicy, to: &RegionId) {
+        for rule in policy.transfers.values_mut().filter(|rule| rule.to.region() == Some(to)) {
+            // The rule stays without clients, so that operators can still suspend it.
+            let Some(terms) = self.transfers.get(&rule.id) else {
+                rule.clients.clear();
+                continue;
+            };
+            let there = |here: &str| terms.clients.get(here).map(String::as_str);
+            rule.clients.retain(|here, theirs| there(here.as_str()) == Some(theirs.as_str()));
+            rule.purposes.retain(|purpose| terms.purposes.contains(purpose));
+            rule.claims.retain(|claim| {
+                let classes = classes(&policy.rules, std::slice::from_ref(claim));
+                terms.claims.contains(claim) && classes.is_subset(&terms.classes)
+            });
+            rule.scopes.retain(|scope| terms.scopes.contains(scope));
+            rule.limits.ttl = rule.limits.ttl.min(Ttl::from_seconds(terms.ttl));
+            rule.limits.expires = rule.limits.expires.min(terms.expires);
+        }
+        let closed = policy.resources.values_mut();
+        for resource in closed.filter(|it| !self.introspection.contains_key(&it.id)) {
+            resource.introspect_in.retain(|reader| reader != to);
+        }
+    }
+
+    /// Describes the terms in sentences. Both ends get the same ones.
+    #[must_use]
+    pub fn describe(&self, home: &RegionId, to: &RegionId, policy: &RegionPolicy) -> Vec<String> {
+        let [home_label, label] =
+            [home, to].map(|region| match policy.region_jurisdictions.get(region) {
+                Some(jurisdiction) => format!("{region} ({jurisdiction})"),
+                None => region.to_string(),
+            });
+        let mut sentences = Vec::new();
+        for (id, terms) in &self.transfers {
+            let TransferTerms { clients, purposes, claims, scopes, ttl, legal_basis, .. } = terms;
+            let limits =
+                TransferLimits { acr: None, ttl: Ttl::from_seconds(*ttl), expires: terms.expires };
+            let claims =
+                if claims.is_empty() { String::new() } else { format!(" and {}", quoted(claims)) };
+            sentences.push(format!(
+                "pseudonyms{claims} of users of {home_label} go to {label} for {}, until {}",
+                quoted(purposes),
+                limits.last_day()
+            ));
+            sentences.push(format!(
+                "  the transfer {} has the legal basis {}, and gives tokens for up to {ttl} s with {}",
+                quoted([id]),
+                quoted([legal_basis]),
+                scope_words(scopes)
+            ));
+            if !terms.classes.is_empty() {
+                sentences.push(format!("  its claims have the classes {}", quoted(&terms.classes)));
+            }
+            for (here, there) in clients {
+                let [here, there] = [here, there].map(|client| quoted([client]));
+                sentences.push(format!("  {here} of {home} acts as {there} of {to}"));
+            }
+        }
+        for (resource, scopes) in &self.introspection {
+            sentences.push(format!(
+                "{label} may introspect tokens of {home_label} for {}, with {}",
+                quoted([resource]),
+                scope_words(scopes)
+            ));
+        }
+        if let Some(terms) = &self.stand_in {
+            sentences.push(format!(
+                "{label} may stand in for {home_label}, and keeps records of these users. It gets \
+                 the pseudonym secret: this cannot be undone"
+            ));
+            sentences.extend(terms.describe());
+        }
+        sentences
+    }
+}
+
+fn set(names: &[String]) -> BTreeSet<String> {
+    names.iter().cloned().collect()
+}
+
+fn scope_words(scopes: &BTreeSet<String>) -> String {
+    if scopes.is_empty() { "no scope".to_owned() } else { format!("the scopes {}", quoted(scopes)) }
+}
+
+/// Returns the classes of the rules that produce some claims.
+fn classes(rules: &[ClaimRule], claims: &[String]) -> BTreeSet<String> {
+    let rules = rules.iter().filter(|rule| claims.contains(&rule.to));
+    rules.map(|rule| rule.class.as_str().to_owned()).collect()
+}
+
+impl TransferTerms {
+    fn new(policy: &RegionPolicy, rule: &TransferRule) -> Self {
+        let clients = rule.clients.iter();
+        Self {
+            clients: clients.map(|(here, there)| (here.to_string(), there.to_string())).collect(),
+            purposes: set(&rule.purposes),
+            claims: set(&rule.claims),
+            classes: classes(&policy.rules, &rule.claims),
+            scopes: set(&rule.scopes),
+            ttl: rule.limits.ttl.seconds(),
+            expires: rule.limits.expires,
+            legal_basis: rule.legal_basis.code.as_str().to_owned(),
+        }
+    }
+
+    /// Returns what both permit, or `None` if they have no purpose or no legal basis in common.
+    fn intersect(&self, other: &Self) -> Option<Self> {
+        let mut clients = self.clients.clone();
+        clients.retain(|here, there| other.clients.get(here) == Some(there));
+        let both = Self {
+            clients,
+            purposes: &self.purposes & &other.purposes,
+            claims: &self.claims & &other.claims,
+            classes: &self.classes & &other.classes,
+            scopes: &self.scopes & &other.scopes,
+            ttl: self.ttl.min(other.ttl),
+            expires: self.expires.min(other.expires),
+            legal_basis: self.legal_basis.clone(),
+        };
+        (!both.purposes.is_empty() && self.legal_basis == other.legal_basis).then_some(both)
+    }
+}
+
+impl StandInTerms {
+    fn from_config(CompiledConfig { policy, settings, .. }: &CompiledConfig) -> Self {
+        let providers = settings.upstreams.values().flat_map(Self::provider_hosts);
+        let clients = policy.clients.keys().filter_map(|id| policy.published_keys(id)).map(host);
+        let resources = || policy.resources.values();
+        let algorithms = resources().filter_map(|it| it.rsa_algorithm(settings.keys.algorithm));
+        let mut methods = policy.clients.values().map(|client| &client.auth);
+        Self {
+            providers: settings.upstreams.keys().cloned().collect(),
+            hosts: providers.chain(clients).collect(),
+            classes: resources().flat_map(|it| Self::resource_classes(policy, it)).collect(),
+            algorithms: algorithms.map(|algorithm| algorithm.as_str().to_owned()).collect(),
+            certificate_clients: methods.any(|auth| matches!(auth, ClientAuth::Certificate(_))),
+        }
+    }
+
+    /// Returns the hosts that a node calls for a provider.
+    pub(crate) fn provider_hosts(fetch: &UpstreamFetch) -> Option<String> {
+        let endpoint = fetch.introspection.as_ref().map(|it| it.endpoint.as_str());
+        endpoint.or_else(|| fetch.keys.url()).map(host)
+    }
+
+    /// Returns the classes of the claims in the tokens of a resource.
+    pub(crate) fn resource_classes(policy: &RegionPolicy, resource: &Resource) -> BTreeSet<String> {
+        classes(&policy.rules, &resource.claims)
+    }
+
+    /// Returns whether the stand-in may call a URL.
+    pub(crate) fn may_call(&self, url: &str) -> bool {
+        self.hosts.contains(&host(url))
+    }
+
+    fn intersect(&self, other: &Self) -> Self {
+        Self {
+            providers: &self.providers & &other.providers,
+            hosts: &self.hosts & &other.hosts,
+            classes: &self.classes & &other.classes,
+            algorithms: &self.algorithms & &other.algorithms,
+            certificate_clients: self.certificate_clients && other.certificate_clients,
+        }
+    }
+
+    fn describe(&self) -> impl Iterator<Item = String> {
+        let lists = [
+            ("accepts tokens of", &self.providers),
+            ("calls the hosts", &self.hosts),
+            ("issues claims of the classes", &self.classes),
+            ("signs with", &self.algorithms),
+        ];
+        let lists = lists.into_iter().filter(|(_, names)| !names.is_empty());
+        let lists = lists.map(|(does, names)| format!("{does} {}", quoted(names)));
+        let certificates =
+            self.certificate_clients.then(|| "accepts client certificates".to_owned());
+        lists.chain(certificates).map(|does| format!("  the stand-in {does}"))
+    }
+}
+
+fn host(url: &str) -> String {
+    RemoteUrl::configured(url).map_or_else(|_| url.to_owned(), |url| url.authority().to_owned())
+}

@@ -1,0 +1,614 @@
+//! Three regions that exchange statements and stage changes, without nodes or a ledger.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
+use exequatur_core::{
+    fixed::FixedBytes,
+    region::{Jurisdiction, RegionId},
+    time::UnixTime,
+};
+use exequatur_ledger::{
+    IdentityKey,
+    membership::{
+        Applicant, Build, LEVELS, NewRegion, NodeDescription, NodeId, NodeTicket, RegisteredNode,
+        Registration,
+    },
+};
+
+use super::*;
+use crate::{
+    config::{CompiledConfig, SourceFile, StandInCopy, compile, tests::JWKS},
+    federation::{DocumentChange, FederationDocument, RegionRoles, Users},
+    revision::RevisionContent,
+    trust::UserHome,
+};
+
+const PROVIDER: &str = "https://login.example.com/realms/global";
+const NOW: UnixTime = UnixTime::from_seconds(1_790_000_000);
+
+const TRANSFER: &str = r#"
+[[transfer]]
+to          = "us-east"
+clients     = { gateway = "visitors" }
+purposes    = ["support"]
+legal_basis = { code = "adequacy-decision", note = "planted note" }
+claims      = ["roles"]
+scopes      = ["orders:read"]
+limits      = { expires = 2027-06-30 }
+owner       = "planted-owner"
+"#;
+const IMPORT: &str = r#"
+[[import]]
+from     = "eu-central"
+purposes = ["support"]
+claims   = ["roles"]
+scopes   = ["orders:read"]
+"#;
+const STAND_IN: &str = "[[stand_in]]\nregion = \"eu-central\"\n";
+
+/// One region with its file, its identity key and its agreements.
+struct Region {
+    name: RegionId,
+    key: Ed25519KeyPair,
+    text: String,
+    agreements: Agreements,
+}
+
+struct World {
+    document: FederationDocument,
+    regions: [Region; 3],
+    now: UnixTime,
+}
+
+const EU: usize = 0;
+const US: usize = 1;
+const AP: usize = 2;
+
+fn file(name: &str, jurisdiction: &str, users: &str) -> String {
+    format!(
+        r#"
+[region]
+federation   = "example"
+name         = "{name}"
+jurisdiction = "{jurisdiction}"
+issuer       = "https://{name}.id.example"
+[listen]
+plain_http = true
+peer       = "127.0.0.1:8445"
+[keys]
+provider = "software"
+software = {{ file = "planted.keys", passphrase_file = "planted.passphrase" }}
+[store]
+url = "sqlite:planted.db"
+[[upstream]]    # planted comment
+name        = "global"
+preset      = "keycloak"
+issuer      = "{PROVIDER}"
+audience    = ["https://exequatur.example"]
+home_region = {{ from = "/home_region", values = ["{users}"] }}
+[[claim]]
+from   = "/realm_access/roles"
+class  = "entitlement"
+action = {{ map = {{ reader = "reader" }} }}
+to     = "roles"
+[[claim]]
+from   = "/email"
+class  = "contact"
+action = {{ coarsen = "email-domain", domains = ["example.com"] }}
+to     = "domain"
+[[resource]]
+id     = "https://api.{name}.example/orders"
+scopes = ["orders:read"]
+claims = ["roles"]
+[[client]]
+id        = "gateway"
+auth      = {{ private_key_jwt = "planted.jwks" }}
+grants    = ["token-exchange"]
+resources = ["https://api.{name}.example/orders"]
+"#
+    )
+}
+
+fn compiled(text: &str, document: Option<&FederationDocument>) -> CompiledConfig {
+    let source = SourceFile { name: "region.toml".to_owned(), text: text.to_owned() };
+    compile(&source, document, &|_| Ok(JWKS.into())).unwrap_or_else(|found| panic!("{found:?}"))
+}
+
+fn identity(key: &Ed25519KeyPair) -> IdentityKey {
+    IdentityKey::Ed25519(FixedBytes(key.public_key().as_ref().try_into().unwrap()))
+}
+
+impl Region {
+    fn new(name: &str, jurisdiction: &str, users: &str) -> Self {
+        let (key, text) = (Ed25519KeyPair::generate().unwrap(), file(name, jurisdiction, users));
+        Self { name: RegionId::new(name).unwrap(), key, text, agreements: Agreements::default() }
+    }
+
+    fn edit(&mut self, from: &str, to: &str) {
+        assert!(self.text.contains(from), "{from}");
+        self.text = self.text.replacen(from, to, 1);
+    }
+
+    fn sign(&self, statement: Statement) -> SignedStatement {
+        let signature = self.key.sign(&statement.signing_bytes());
+        statement.signed(FixedBytes(signature.as_ref().try_into().unwrap()))
+    }
+
+    /// Returns the request that this region sends for an invite.
+    fn request(&self, region: &NewRegion, expires_at: UnixTime) -> Applicant {
+        let (identity, signature) = (identity(&self.key), FixedBytes([0; 64]));
+        let description = NodeDescription {
+            federation: FixedBytes([1; 32]),
+            region: region.number,
+            node: NodeId::new(1).unwrap(),
+            key: identity,
+            levels: LEVELS,
+            build: Build { major: 0, minor: 1, patch: 0 },
+        };
+        let node = RegisteredNode {
+            ticket: NodeTicket { description, signature },
+            cluster: FixedBytes([2; 16]),
+            epoch: 0,
+            genesis: FixedBytes([3; 32]),
+            address: "127.0.0.1:8445".to_owned(),
+            policy: FixedBytes([4; 32]),
+            registered_at: NOW,
+        };
+        Applicant {
+            region: region.clone(),
+            approval: signature,
+            expires_at,
+            identity,
+            description: compiled(&self.text, None).description.to_json(),
+            node: Registration { node, signature },
+        }
+    }
+}
+
+impl World {
+    fn new() -> Self {
+        let regions = [
+            Region::new("eu-central", "EU", "eu"),
+            Region::new("us-east", "US", "us"),
+            Region::new("ap-southeast", "SG", "apac"),
+        ];
+        let mut document = crate::config::tests::federation();
+        for region in &regions {
+            let entry = document.regions.get_mut(&region.name).unwrap();
+            entry.profile = compiled(&region.text, None).description.profile;
+            (entry.identity, entry.roles) =
+                (Some(identity(&region.key)), compiled(&region.text, None).description.roles);
+        }
+        Self { document, regions, now: NOW }
+    }
+
+    /// Both regions have approved [`TRANSFER`].
+    fn with_border() -> Self {
+        let mut world = Self::new();
+        world.regions[EU].text += TRANSFER;
+        world.regions[US].text += IMPORT;
+        world.approve(EU, US).unwrap();
+        world.approve(US, EU).unwrap();
+        world
+    }
+
+    fn name(&self, region: usize) -> RegionId {
+        self.regions[region].name.clone()
+    }
+
+    fn compiled(&self, region: usize) -> CompiledConfig {
+        compiled(&self.regions[region].text, Some(&self.document))
+    }
+
+    const fn facts<'a>(&self, compiled: &'a CompiledConfig) -> AgreementFacts<'a> {
+        let progress = Progress { revision: 1, policy: (0, 1), secrets: 1 };
+        AgreementFacts { compiled, progress, now: self.now }
+    }
+
+    /// Lets a region settle, and returns its latest statement for another one.
+    fn statement(&mut self, from: usize, to: usize) -> Option<SignedStatement> {
+        let (compiled, to) = (self.compiled(from), self.name(to));
+        let (facts, region) = (self.facts(&compiled), &mut self.regions[from]);
+        region.agreements.settle(&facts);
+        let next =
+            region.agreements.links.get(&to)?.next_statement(&facts, &to, "key".into(), None);
+        let next = next.map(|statement| region.sign(statement));
+        let link = region.agreements.links.get_mut(&to)?;
+        link.sent = next.or_else(|| link.sent.take());
+        link.sent.clone()
+    }
+
+    fn deliver(&mut self, from: usize, to: usize, signed: &SignedStatement) -> Result<(), String> {
+        let (compiled, from) = (self.compiled(to), self.name(from));
+        self.regions[to].agreements.receive(&compiled, &from, signed)
+    }
+
+    /// Lets the first two regions talk until neither has anything new to say.
+    fn talk(&mut self) {
+        for (from, to) in [(EU, US), (US, EU)].repeat(3) {
+            if let Some(signed) = self.statement(from, to) {
+                self.deliver(from, to, &signed).unwrap();
+            }
+        }
+    }
+
+    fn proposal(&self, at: usize, other: usize) -> Option<Proposal> {
+        self.regions[at].agreements.proposal(&self.compiled(at), &self.name(other))
+    }
+
+    fn decide(&mut self, at: usize, other: usize, it: &Proposal, yes: bool) -> Result<(), String> {
+        let (compiled, other) = (self.compiled(at), self.name(other));
+        let facts = self.facts(&compiled);
+        self.regions[at].agreements.decide(&facts, &other, it.id, yes)?;
+        self.talk();
+        Ok(())
+    }
+
+    fn approve(&mut self, at: usize, other: usize) -> Result<(), String> {
+        self.decide(at, other, &self.proposal(at, other).unwrap(), true)
+    }
+
+    fn link(&self) -> Option<&Link> {
+        self.regions[EU].agreements.link(&self.compiled(EU), &self.name(US))
+    }
+
+    /// Returns the claims that the first region sends to the second, or `None` if it is closed.
+    fn sent_claims(&mut self) -> Option<Vec<String>> {
+        self.talk();
+        let mut policy = self.compiled(EU).policy;
+        self.link().map(Link::outgoing).unwrap_or_default().restrict(&mut policy, &self.name(US));
+        let rule = policy.transfers.into_values().next()?;
+        (!rule.clients.is_empty()).then_some(rule.claims)
+    }
+
+    /// Calls a function with the facts of a region, to which another one has shown a change.
+    fn with_staged<T>(
+        &self,
+        at: usize,
+        staged: &[(usize, &DocumentChange)],
+        read: impl FnOnce(&Agreements, &ChangeFacts<'_>) -> T,
+    ) -> T {
+        let staged: BTreeMap<_, _> =
+            staged.iter().map(|(by, change)| (self.name(*by), (*change).clone())).collect();
+        let active: BTreeSet<_> = self.document.regions.keys().cloned().collect();
+        let facts = ChangeFacts { compiled: &self.compiled(at), staged: &staged, active: &active };
+        read(&self.regions[at].agreements, &facts)
+    }
+
+    fn staged(&self, at: usize, by: &[(usize, &DocumentChange)]) -> Option<DocumentChange> {
+        self.with_staged(at, by, Agreements::change_to_stage)
+    }
+
+    fn approve_change(&mut self, at: usize, change: &DocumentChange) -> Result<(), String> {
+        let compiled = self.compiled(at);
+        let facts = self.facts(&compiled);
+        self.regions[at].agreements.decide_change(&facts, change, false, true)
+    }
+
+    /// Returns the change that gives a region these users.
+    fn users(&self, region: usize, values: &[&str]) -> DocumentChange {
+        let mut profile = self.document.regions[&self.name(region)].profile.clone();
+        let values = values.iter().map(ToString::to_string).collect();
+        let users = Users::Claim { from: "/home_region".to_owned(), values, missing: false };
+        profile.users.insert(PROVIDER.to_owned(), users);
+        DocumentChange::Profile(self.name(region), profile)
+    }
+
+    fn activate(&mut self, change: &DocumentChange) {
+        self.document = change.apply(&self.document).unwrap().unwrap();
+    }
+}
+
+#[test]
+fn border_opens_after_both_regions_approve_the_same_words() {
+    let mut world = World::new();
+    world.regions[EU].text += TRANSFER;
+    assert_eq!((world.sent_claims(), world.proposal(US, EU)), (None, None));
+
+    let words = world.proposal(EU, US).unwrap().words;
+    world.approve(EU, US).unwrap();
+    assert_eq!(world.proposal(US, EU).unwrap().words, words);
+    assert_eq!(world.link().unwrap().awaited(), Some(Awaited::Approval));
+    assert!(world.approve(US, EU).unwrap_err().contains("lacks an `[[import]]`"));
+
+    // A table in the file is no approval.
+    world.regions[US].text += IMPORT;
+    assert_eq!(world.sent_claims(), None);
+    world.approve(US, EU).unwrap();
+    assert_eq!(world.sent_claims().unwrap(), ["roles"]);
+    assert!(world.link().unwrap().approved().sends.is_empty(), "the key has not arrived");
+}
+
+#[test]
+fn wider_terms_wait_while_the_approved_ones_stay() {
+    let mut world = World::with_border();
+    world.regions[EU].edit("claims      = [\"roles\"]", "claims      = [\"roles\", \"domain\"]");
+    world.regions[US].edit("claims   = [\"roles\"]", "claims   = [\"roles\", \"domain\"]");
+    for (at, other) in [(EU, US), (US, EU)] {
+        assert_eq!(world.sent_claims().unwrap(), ["roles"]);
+        world.approve(at, other).unwrap();
+    }
+    assert_eq!(world.sent_claims().unwrap().len(), 2);
+}
+
+#[test]
+fn other_class_or_legal_basis_needs_an_approval() {
+    for (from, to, sent) in
+        [("\"entitlement\"", "\"contact\"", Some(vec![])), ("adequacy-decision", "consent", None)]
+    {
+        let mut world = World::with_border();
+        world.regions[EU].edit(from, to);
+        for (at, other) in [(EU, US), (US, EU)] {
+            assert_eq!(world.sent_claims(), sent);
+            world.approve(at, other).unwrap();
+        }
+        assert_eq!(world.sent_claims().unwrap(), ["roles"]);
+    }
+}
+
+#[test]
+fn issuer_and_jurisdiction_stay_until_all_regions_approve() {
+    let mut world = World::with_border();
+    world.regions[US].edit("\"US\"", "\"CA\"");
+    world.regions[US].edit("us-east.id.example", "canada.id.example");
+    let CompiledConfig { policy, description, .. } = world.compiled(US);
+    assert_eq!(
+        (policy.jurisdiction.as_str(), &*policy.issuer),
+        ("US", "https://us-east.id.example")
+    );
+    assert!(world.sent_claims().is_some());
+
+    world.activate(&DocumentChange::Profile(world.name(US), description.profile));
+    let policy = world.compiled(US).policy;
+    assert_eq!(
+        (policy.jurisdiction.as_str(), &*policy.issuer),
+        ("CA", "https://canada.id.example")
+    );
+}
+
+#[test]
+fn withdrawn_terms_need_a_new_approval() {
+    for (region, table) in [(EU, TRANSFER), (US, IMPORT)] {
+        let mut world = World::with_border();
+        world.regions[region].edit(table, "");
+        assert_eq!(world.sent_claims(), None);
+        world.regions[region].text += table;
+        assert_eq!(world.sent_claims(), None);
+    }
+}
+
+#[test]
+fn proposal_that_changed_after_its_display_is_refused() {
+    let mut world = World::new();
+    world.regions[EU].text += TRANSFER;
+    world.regions[US].text += IMPORT;
+    world.approve(EU, US).unwrap();
+    let shown = world.proposal(US, EU).unwrap();
+    world.regions[EU].edit("2027-06-30", "2027-07-31");
+    world.approve(EU, US).unwrap();
+    assert!(world.decide(US, EU, &shown, true).unwrap_err().contains("changed since it was shown"));
+    assert_eq!(world.sent_claims(), None);
+}
+
+#[test]
+fn rejection_reaches_the_proposer() {
+    let mut world = World::new();
+    world.regions[EU].text += TRANSFER;
+    world.approve(EU, US).unwrap();
+    world.decide(US, EU, &world.proposal(US, EU).unwrap(), false).unwrap();
+    assert_eq!(world.link().unwrap().awaited(), Some(Awaited::Rejected));
+    assert_eq!(world.sent_claims(), None);
+}
+
+#[test]
+fn unapproved_proposal_expires_and_an_approved_border_does_not() {
+    let mut waiting = World::new();
+    waiting.regions[EU].text += TRANSFER;
+    waiting.approve(EU, US).unwrap();
+    let mut open = World::with_border();
+    (waiting.now, open.now) = (NOW.plus(PROPOSAL_TTL), NOW.plus(PROPOSAL_TTL));
+    waiting.talk();
+    assert_eq!(waiting.proposal(US, EU), None);
+    assert!(open.sent_claims().is_some());
+}
+
+#[test]
+fn replayed_approval_reopens_nothing() {
+    let mut world = World::with_border();
+    let approval = world.statement(US, EU).unwrap();
+    world.regions[US].edit(IMPORT, "");
+    world.talk();
+    world.deliver(US, EU, &approval).unwrap();
+    assert!(world.link().unwrap().outgoing().is_empty());
+}
+
+#[test]
+fn statement_counts_only_from_its_signer_and_for_its_receiver() {
+    let mut world = World::with_border();
+    let signed = world.statement(EU, US).unwrap();
+    assert!(world.deliver(EU, AP, &signed).unwrap_err().contains("for other regions"));
+    assert!(world.deliver(AP, US, &signed).unwrap_err().contains("has not signed"));
+    let forged = world.regions[AP].sign(signed.statement().clone());
+    assert!(world.deliver(EU, US, &forged).unwrap_err().contains("has not signed"));
+    assert!(world.deliver(AP, US, &forged).unwrap_err().contains("for other regions"));
+    let altered = String::from(signed).replace("support", "adverts").try_into().unwrap();
+    assert!(world.deliver(EU, US, &altered).unwrap_err().contains("has not signed"));
+}
+
+#[test]
+fn statement_has_no_note_and_no_owner() {
+    let text = String::from(World::with_border().statement(EU, US).unwrap());
+    assert!(text.contains("support") && !text.contains("planted"), "{text}");
+}
+
+#[test]
+fn words_have_no_control_characters() {
+    let mut world = World::with_border();
+    let mut statement = world.statement(EU, US).unwrap().statement().clone();
+    let terms = statement.offers.transfers.values_mut().next().unwrap();
+    terms.purposes.insert("a\u{1b}[2K\r`\n\u{202e}".to_owned());
+    statement.sequence += 1;
+    world.deliver(EU, US, &world.regions[EU].sign(statement)).unwrap();
+    let words = world.proposal(US, EU).unwrap().words.concat();
+    assert!(words.contains(r"`a\u{1b}[2K\u{d}\u{60}\u{a}\u{202e}`"), "{words}");
+}
+
+#[test]
+fn approvals_end_with_an_identity_key_or_a_jurisdiction() {
+    for replaces_key in [true, false] {
+        let mut world = World::with_border();
+        let entry = world.document.regions.get_mut(&world.regions[US].name).unwrap();
+        if replaces_key {
+            world.regions[US].key = Ed25519KeyPair::generate().unwrap();
+            entry.identity = Some(identity(&world.regions[US].key));
+        } else {
+            entry.profile.jurisdiction = Jurisdiction::new("CA").unwrap();
+            world.regions[US].edit("\"US\"", "\"CA\"");
+        }
+        assert_eq!((world.link(), world.proposal(US, EU)), (None, None));
+        assert_eq!(world.sent_claims(), None);
+    }
+}
+
+#[test]
+fn other_users_need_the_approval_of_each_region() {
+    let mut world = World::new();
+    let change = world.users(US, &["us", "ca"]);
+    assert_eq!(world.staged(EU, &[(US, &change), (AP, &change)]), None);
+    world.approve_change(EU, &change).unwrap();
+    assert_eq!(world.staged(EU, &[(US, &change)]).as_ref(), Some(&change));
+    // An approval proposes nothing that the region has withdrawn.
+    assert_eq!(world.staged(EU, &[]), None);
+}
+
+#[test]
+fn region_cannot_claim_the_users_of_another() {
+    let mut world = World::new();
+    let change = world.users(US, &["us", "eu"]);
+    assert!(world.approve_change(AP, &change).unwrap_err().contains("could have the same users"));
+}
+
+#[test]
+fn only_a_region_describes_itself() {
+    let mut world = World::new();
+    world.activate(&world.users(US, &["us", "ca"]));
+    let fewer = world.users(US, &["us"]);
+    assert_eq!(world.staged(EU, &[(AP, &fewer)]), None);
+    assert_eq!(world.staged(EU, &[(US, &fewer)]), Some(fewer));
+}
+
+#[test]
+fn region_stages_no_stand_in_role_that_it_has_not_approved() {
+    let mut world = World::new();
+    let known = world.document.regions[&world.name(EU)].roles.clone();
+    let roles = RegionRoles { stand_ins: [world.name(US)].into(), ..known };
+    let change = DocumentChange::Roles(world.name(EU), roles);
+    world.regions[EU].edit("[listen]", "stand_ins = { us-east = \"US\" }\n[listen]");
+    world.regions[US].text += STAND_IN;
+    world.approve(EU, US).unwrap();
+    assert_eq!((world.staged(EU, &[]), world.staged(US, &[(EU, &change)])), (None, None));
+
+    world.approve(US, EU).unwrap();
+    assert_eq!(world.staged(EU, &[]).as_ref(), Some(&change));
+    for other in [US, AP] {
+        assert_eq!(world.staged(other, &[(EU, &change)]).as_ref(), Some(&change));
+    }
+}
+
+#[test]
+fn wider_document_gives_a_region_no_users_and_no_stand_in() {
+    let mut world = World::new();
+    world.activate(&world.users(EU, &["eu", "uk"]));
+    world.document.regions.get_mut(&world.name(EU)).unwrap().roles.stand_ins =
+        [world.name(US)].into();
+    let policy = world.compiled(EU).policy;
+    let UserHome::Claim { map, .. } = &policy.upstreams[PROVIDER].home.people else { panic!() };
+    assert_eq!((map.get("eu"), map.get("uk")), (Some(&world.name(EU)), None));
+    assert!(Terms::from_config(&world.compiled(EU), &world.name(US)).is_empty());
+}
+
+#[test]
+fn invite_keeps_four_requests_and_a_fingerprint_selects_one() {
+    let mut world = World::new();
+    let invited = |name: &str, users: &str| InvitedRegion {
+        name: RegionId::new(name).unwrap(),
+        jurisdiction: Jurisdiction::new("BR").unwrap(),
+        issuer: format!("https://{name}.id.example"),
+        users: users.to_owned(),
+    };
+    let check =
+        |it: &InvitedRegion| world.with_staged(EU, &[], |a, facts| a.check_invite(facts, it));
+    assert!(check(&invited("us-east", "br")).unwrap_err().contains("is a region in service"));
+    assert!(check(&invited("sa-east", "us")).unwrap_err().contains("belong to `us-east`"));
+    let (new, until) = (invited("sa-east", "br"), NOW.plus(INVITE_TTL));
+    let (entry, compiled) = (check(&new).unwrap(), world.compiled(EU));
+    let expired = AgreementFacts { now: until, ..world.facts(&compiled) };
+    let agreements = &mut world.regions[EU].agreements;
+    agreements.invite(&new.name, entry.clone(), until);
+
+    let request =
+        |jurisdiction, users| Region::new("sa-east", jurisdiction, users).request(&entry, until);
+    let mut refusal = |request| agreements.receive_request(&compiled, &request).unwrap_err();
+    assert!(refusal(request("US", "br")).contains("must have the jurisdiction BR"));
+    assert!(refusal(request("BR", "eu")).contains("could have the same users"));
+    let requests = [(); 5].map(|()| request("BR", "br"));
+    let kept = requests.each_ref().map(|it| agreements.receive_request(&compiled, it).is_ok());
+    assert_eq!(kept, [true, true, true, true, false]);
+    agreements.receive_request(&compiled, &requests[0]).unwrap();
+
+    let fingerprints =
+        requests.each_ref().map(|it| exequatur_ledger::membership::fingerprint(&it.identity));
+    let selected = agreements.request(&new.name, &fingerprints[2]).unwrap();
+    assert_eq!(selected.fingerprint().as_ref(), Some(&fingerprints[2]));
+    assert_eq!(agreements.request(&new.name, &fingerprints[4]), None);
+    agreements.settle(&expired);
+    assert_eq!(agreements.request(&new.name, &fingerprints[2]), None);
+    assert!(agreements.receive_request(&compiled, &requests[0]).is_err());
+}
+
+fn copy(text: &str) -> StandInCopy {
+    let files = [("planted.jwks".to_owned(), JWKS.to_owned())].into();
+    StandInCopy::new(&RevisionContent { region: text.to_owned(), files })
+}
+
+#[test]
+fn copy_has_no_comment_path_or_transfer() {
+    let text = serde_json::to_string(&copy(&World::with_border().regions[EU].text)).unwrap();
+    assert!(text.contains("gateway") && text.contains("/realm_access/roles"), "{text}");
+    assert!(!text.contains("planted") && !text.contains("support"), "{text}");
+}
+
+#[test]
+fn stand_in_serves_nothing_beyond_the_approved_terms() {
+    let mut world = World::new();
+    world.regions[EU].edit("[listen]", "stand_ins = { us-east = \"US\" }\n[listen]");
+    world.regions[US].text += STAND_IN;
+    let terms = Terms::from_config(&world.compiled(EU), &world.name(US)).stand_in.unwrap();
+    let serve = |from: &str, to: &str| {
+        let copy = copy(&world.regions[EU].text.replace(from, to));
+        world.compiled(US).serve_copy(&world.name(EU), &copy, &terms, &[]).unwrap()
+    };
+    assert_eq!(serve("reader = ", "viewer = ").faults, [""; 0]);
+
+    let preset = "preset      = \"keycloak\"";
+    for (from, to, fault) in [
+        (preset, &*format!("{preset}\njwks_uri = 'https://other.example/k'"), "exequatur approve"),
+        (preset, &format!("{preset}\njwks_file = '/etc/exequatur/pin'"), "write `jwks_files."),
+        (preset, &format!("{preset}\nbearer_token_file = 'pin'"), "write `bearer_token_files."),
+    ] {
+        let served = serve(from, to);
+        assert!(served.upstreams.is_empty() && served.policy.upstreams.is_empty(), "{to}");
+        assert!(served.faults.concat().contains(fault), "{:?}", served.faults);
+    }
+    for (from, to, fault) in [
+        ("claims = [\"roles\"]", "claims = [\"domain\"]", "exequatur approve"),
+        ("api.eu-central.example", "api.us-east.example", "`us-east` has it too"),
+    ] {
+        let served = serve(from, to);
+        assert!(served.policy.resources.is_empty(), "{to}");
+        assert!(served.faults.concat().contains(fault), "{:?}", served.faults);
+    }
+    let served = serve("\"planted.jwks\"", "\"https://other.example/keys\"");
+    assert!(served.policy.clients.is_empty(), "{:?}", served.faults);
+}

@@ -1,0 +1,151 @@
+//! The copy of a region's files for its stand-ins: providers, claim rules, conditions, resources and
+//! clients. It has no comments, transfers, paths or machine settings.
+//!
+//! The home region writes it, so the stand-in selects the same keys from it again, and takes the
+//! rest from the federation document.
+
+use std::collections::BTreeMap;
+
+use exequatur_core::region::RegionId;
+use serde::{Deserialize, Serialize};
+use toml::{Table, Value};
+
+use super::{
+    FileContent,
+    scalar::Format,
+    schema::{Field, Kind, Mark, REGION, find},
+};
+use crate::revision::{Fingerprint, RevisionContent};
+
+/// The value of a key that names something of the home region, such as a file with a secret.
+const WITHHELD: &str = "withheld";
+/// The machine settings with which a stand-in compiles a copy. It uses none of them.
+const MACHINE: &str = r#"
+    listen = { peer = "127.0.0.1:2", mtls = "127.0.0.1:1", tls = { certificate = "none", private_key = "none" } }
+    keys = { provider = "software", software = { file = "none", passphrase_file = "none" } }
+    store = { url = "sqlite:none" }
+"#;
+
+/// What a stand-in needs of a region's files.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StandInCopy {
+    /// The tables as JSON, with sorted keys.
+    tables: serde_json::Value,
+    /// The texts of the public files, by names that are their digests.
+    files: BTreeMap<String, String>,
+}
+
+/// A walk through the tables of a file.
+struct Selection<'c> {
+    /// The files that the tables name.
+    named: &'c BTreeMap<String, String>,
+    /// The files of the copy.
+    files: BTreeMap<String, String>,
+}
+
+impl StandInCopy {
+    /// Makes the copy of files that compile.
+    #[must_use]
+    pub fn new(content: &RevisionContent) -> Self {
+        let file: Table = content.region.parse().unwrap_or_default();
+        let algorithm = file.get("keys").and_then(|it| it.get("access_token")?.get("algorithm"));
+        let rsa = algorithm.filter(|it| matches!(it.as_str(), Some("PS256" | "RS256"))).cloned();
+        let mut selection = Selection { named: &content.files, files: BTreeMap::new() };
+        let mut tables = selection.root(file);
+        let resources = tables.get_mut("resource").and_then(Value::as_array_mut);
+        for resource in resources.into_iter().flatten().filter_map(Value::as_table_mut) {
+            // Services of the home region may support only its algorithm.
+            if let Some(rsa) = &rsa {
+                resource.entry("algorithm").or_insert_with(|| rsa.clone());
+            }
+            let is_region = |to: &Value| to.as_str().is_some_and(|to| RegionId::new(to).is_ok());
+            let calls = resource.get_mut("calls").and_then(Value::as_array_mut);
+            calls
+                .into_iter()
+                .for_each(|it| it.retain(|call| !call.get("to").is_some_and(is_region)));
+        }
+        let mut tables = serde_json::to_value(tables).unwrap_or_default();
+        tables.sort_all_objects();
+        Self { tables, files: selection.files }
+    }
+
+    /// Returns the copy as the file of a region, with the files that it names.
+    pub(super) fn region_file(
+        &self,
+        name: &RegionId,
+        jurisdiction: &str,
+        issuer: &str,
+    ) -> RevisionContent {
+        let mut selection = Selection { named: &self.files, files: BTreeMap::new() };
+        let mut file = selection.root(Table::try_from(&self.tables).unwrap_or_default());
+        let region = [("name", name.as_str()), ("jurisdiction", jurisdiction), ("issuer", issuer)];
+        let region = region.into_iter().map(|(key, text)| (key.to_owned(), text.into()));
+        file.insert("region".to_owned(), Value::Table(region.collect()));
+        file.extend(MACHINE.parse::<Table>().unwrap_or_default());
+        RevisionContent { region: file.to_string(), files: selection.files }
+    }
+}
+
+impl Selection<'_> {
+    fn root(&mut self, mut file: Table) -> Table {
+        file.retain(|key, _| find(&REGION, key).is_some_and(|it| it.marks.contains(&Mark::InCopy)));
+        self.table(&mut file, &REGION);
+        file
+    }
+
+    fn table(&mut self, table: &mut Table, fields: &[Field]) {
+        table.retain(|key, value| {
+            // The compilation refuses a key of a later release.
+            let Some(field) = find(fields, key) else { return true };
+            let is_left_out =
+                field.marks.iter().any(|it| [Mark::Machine, Mark::NotInCopy].contains(it));
+            if is_left_out && field.is_required {
+                *value = WITHHELD.into();
+            }
+            if !is_left_out {
+                self.value(value, &field.kind, key == "file");
+            }
+            !is_left_out || field.is_required
+        });
+    }
+
+    fn value(&mut self, value: &mut Value, kind: &Kind, is_condition: bool) {
+        match (value, kind.format()) {
+            (Value::Table(table), _) => self.table(table, kind.table().unwrap_or_default()),
+            (Value::Array(items), _) => {
+                items.iter_mut().for_each(|item| self.value(item, kind.item(), is_condition));
+            }
+            (Value::String(policies), Some(Format::Lines)) => {
+                *policies = without_comments(policies);
+            }
+            (Value::String(url), Some(Format::PolicyFile)) if url.contains("://") => {}
+            (
+                Value::String(path),
+                Some(Format::PolicyFile | Format::File(FileContent::Authorities)),
+            ) => {
+                let text = self.named.get(path).cloned().unwrap_or_default();
+                let text = if is_condition { without_comments(&text) } else { text };
+                *path = Fingerprint::new(text.as_bytes()).to_string();
+                self.files.insert(path.clone(), text);
+            }
+            (Value::String(path), Some(Format::File(_))) => WITHHELD.clone_into(path),
+            _ => {}
+        }
+    }
+}
+
+/// Removes the comments of Cedar policies: `//` outside of a string, to the end of its line.
+fn without_comments(policies: &str) -> String {
+    let (mut kept, mut characters) = (String::new(), policies.chars().peekable());
+    let mut is_in_string = false;
+    while let Some(character) = characters.next() {
+        if character == '/' && !is_in_string && characters.peek() == Some(&'/') {
+            while characters.next_if(|next| !['\n', '\r'].contains(next)).is_some() {}
+            continue;
+        }
+        kept.push(character);
+        is_in_string ^= character == '"';
+        kept.extend((character == '\\').then(|| characters.next()).flatten());
+    }
+    kept
+}

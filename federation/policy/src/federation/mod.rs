@@ -1,0 +1,26 @@
+//! What the regions of a federation share.
+//!
+//! Each region's file describes only that region. The [document](FederationDocument) has what all regions
+//! have approved of these descriptions. A region acts only on what both its own file and the document
+//! allow. [`crate::agreement`] has the rules by which the document [changes](DocumentChange).
+
+mod change;
+mod document;
+#[cfg(test)]
+mod tests;
+mod users;
+
+pub use change::DocumentChange;
+pub use document::{
+    DocumentError, FederationDocument, RTT_MS_MAX, RegionDescription, RegionProfile, RegionRoles,
+};
+pub use users::Users;
+
+/// Returns a text of another region in a form that is safe on a terminal: one line of ASCII.
+fn printable(text: &str) -> String {
+    let escaped = |c: char| match c {
+        ' '..='~' => c.to_string(),
+        _ => c.escape_unicode().to_string(),
+    };
+    text.chars().map(escaped).collect()
+}

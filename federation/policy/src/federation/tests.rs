@@ -1,0 +1,105 @@
+//! Changes of the document of the examples.
+
+use exequatur_core::region::{Jurisdiction, RegionId, RegionNumber};
+
+use super::*;
+use crate::config::tests::federation;
+
+fn name(text: &str) -> RegionId {
+    RegionId::new(text).unwrap()
+}
+
+fn claim(from: &str, values: &[&str], missing: bool) -> Users {
+    let values = values.iter().map(ToString::to_string).collect();
+    Users::Claim { from: from.to_owned(), values, missing }
+}
+
+fn profile(region: &str, edit: impl FnOnce(&mut RegionProfile)) -> DocumentChange {
+    let mut profile = federation().regions[&name(region)].profile.clone();
+    edit(&mut profile);
+    DocumentChange::Profile(name(region), profile)
+}
+
+#[test]
+fn canonical_form_reads_back() {
+    let document = federation();
+    assert_eq!(FederationDocument::parse(&document.canonical()).unwrap(), document);
+    let unknown = document.canonical().replacen("\"version\"", "\"\\u001b\":1,\"version\"", 1);
+    let error = FederationDocument::parse(&unknown).unwrap_err().to_string();
+    assert!(error.contains(r"unknown field `\u{1b}`"), "{error}");
+}
+
+#[test]
+fn users_overlap_unless_one_claim_separates_them() {
+    let eu = claim("/region", &["eu"], true);
+    for (other, overlaps) in [
+        (claim("/region", &["us"], false), false),
+        (claim("/region", &["us", "eu"], false), true),
+        (claim("/region", &["us"], true), true),
+        (claim("/country", &["us"], false), true),
+        (Users::All, true),
+    ] {
+        assert_eq!((eu.overlaps(&other), other.overlaps(&eu)), (overlaps, overlaps), "{other:?}");
+    }
+}
+
+#[test]
+fn next_document_must_have_exactly_one_change() {
+    let document = federation();
+    let change = profile("us-east", |it| it.max_rtt_ms = 400);
+    let next = change.apply(&document).unwrap().unwrap();
+    assert_eq!(DocumentChange::between(&document, &next).as_ref(), Some(&change));
+    assert_eq!(change.apply(&next), Ok(None));
+
+    let hidden: [fn(&mut FederationDocument); 4] = [
+        |it| it.version += 1,
+        |it| it.retired = 9,
+        |it| it.name.push('x'),
+        |it| it.regions.get_mut(&name("eu-central")).unwrap().roles.witness ^= true,
+    ];
+    for hide in hidden {
+        let mut wider = next.clone();
+        hide(&mut wider);
+        assert_eq!(DocumentChange::between(&document, &wider), None);
+    }
+}
+
+#[test]
+fn only_fewer_users_need_no_approval() {
+    let needs = |change: DocumentChange| change.needs_approval(&federation());
+    assert!(!needs(profile("us-east", |it| it.users.clear())));
+    assert!(needs(profile("us-east", |it| drop(it.users.insert("other".into(), Users::All)))));
+    assert!(needs(profile("us-east", |it| it.issuer.push('x'))));
+    assert!(needs(profile("us-east", |it| it.jurisdiction = Jurisdiction::new("CA").unwrap())));
+    assert!(needs(DocumentChange::Remove(name("us-east"))));
+}
+
+#[test]
+fn region_cannot_take_the_issuer_of_another() {
+    let change = profile("us-east", |it| it.issuer = "https://eu-central.id.example".to_owned());
+    let error = change.apply(&federation()).unwrap_err();
+    assert!(matches!(error, DocumentError::Shared { what: "issuer", .. }), "{error}");
+}
+
+#[test]
+fn number_of_a_removed_region_is_not_used_again() {
+    let next = DocumentChange::Remove(name("ap-southeast")).apply(&federation()).unwrap().unwrap();
+    assert_eq!(next.next_number([].into_iter()), RegionNumber::new(4));
+}
+
+#[test]
+fn other_jurisdiction_ends_a_stand_in() {
+    let mut document = federation();
+    let home = name("eu-central");
+    document.regions.get_mut(&home).unwrap().roles.stand_ins = [name("us-east")].into();
+    let change = profile("us-east", |it| it.jurisdiction = Jurisdiction::new("CA").unwrap());
+    assert!(change.apply(&document).unwrap().unwrap().regions[&home].roles.stand_ins.is_empty());
+}
+
+#[test]
+fn words_are_lines_of_ascii() {
+    let users = claim("/a\n", &["\u{1b}[2K\u{202e}"], false);
+    let change = profile("us-east", |it| drop(it.users.insert("\r".to_owned(), users)));
+    let words = change.describe(&federation()).concat();
+    assert!(words.contains("us-east gets") && words.bytes().all(|it| (32..127).contains(&it)));
+}

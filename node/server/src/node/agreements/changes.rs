@@ -1,0 +1,185 @@
+//! Reads the changes of the federation document that regions have staged, and stages the one that this
+//! region agrees to.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    sync::Arc,
+};
+
+use exequatur_cluster::consensus::{SharedLedger, control::ControlError};
+use exequatur_core::region::{RegionId, RegionNumber};
+use exequatur_ledger::PolicyVersion;
+use exequatur_membership::LoadedConfig;
+use exequatur_platform::{clock::every, failpoint, sync::lock};
+use exequatur_policy::{
+    agreement::{ChangeFacts, Proposal},
+    federation::{DocumentChange, FederationDocument},
+};
+
+use super::{AgreementKeeper, POLL_INTERVAL};
+
+/// What the node knows about staged documents.
+#[derive(Default)]
+pub(super) struct Staging {
+    /// Each one that it has found, with the change that leads to it if there is a valid one.
+    found: Vec<(PolicyVersion, Option<DocumentChange>)>,
+    /// The reason why the region has not staged what it agrees to.
+    pub(super) fault: Option<String>,
+}
+
+/// The state of the federation, from which [`ChangeFacts`] borrow.
+pub(super) struct FederationView {
+    pub(super) configured: Arc<LoadedConfig>,
+    staged: BTreeMap<RegionId, DocumentChange>,
+    active: BTreeSet<RegionId>,
+}
+
+impl FederationView {
+    pub(super) fn facts(&self) -> ChangeFacts<'_> {
+        ChangeFacts {
+            compiled: &self.configured.compiled,
+            staged: &self.staged,
+            active: &self.active,
+        }
+    }
+}
+
+impl AgreementKeeper {
+    /// Returns what each region has staged in the ledger.
+    fn staged(&self) -> BTreeMap<RegionNumber, PolicyVersion> {
+        let ledger = self.consensus.ledger();
+        let staged = |region| Some((region, ledger.config(region)?.staged.as_ref()?.policy));
+        ledger.regions().filter_map(|(region, _)| staged(region)).collect()
+    }
+
+    /// Returns the state of the federation, without the staged documents that the node has not found yet.
+    pub(super) fn federation_view(&self) -> FederationView {
+        let (configured, ledger, staged) =
+            (self.configured(), self.consensus.ledger(), self.staged());
+        let (document, staging) = (&configured.compiled.federation, lock(&self.staging));
+        let change = |(region, policy): (RegionNumber, PolicyVersion)| {
+            let is_next =
+                |known: &PolicyVersion| *known == policy && known.version > document.version;
+            let (_, change) = staging.found.iter().find(|(known, _)| is_next(known))?;
+            Some((document.region(region)?.0.clone(), change.clone()?))
+        };
+        let staged = staged.into_iter().filter_map(change).collect();
+        let active = document.regions.iter().filter(|(_, region)| ledger.is_active(region.number));
+        let active = active.map(|(name, _)| name.clone()).collect();
+        drop(staging);
+        FederationView { configured, staged, active }
+    }
+
+    /// Keeps the region's staged document up to date. Never returns.
+    pub(super) async fn stage_changes(&self) -> Infallible {
+        let (mut due, mut agreements) = (every(POLL_INTERVAL), self.agreements.subscribe());
+        let (mut configured, mut published) =
+            (self.serving.active.settings.configured.subscribe(), self.consensus.published());
+        loop {
+            let staged = self.staged();
+            self.find_staged(&staged).await;
+            let outcome = Box::pin(self.stage()).await;
+            lock(&self.staging).fault = outcome.err();
+            let other_staged = async {
+                while self.staged() == staged {
+                    SharedLedger::follow(&mut published).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                _ = due.tick() => {}
+                Ok(()) = agreements.changed() => {}
+                Ok(()) = configured.changed() => {}
+                () = other_staged => {}
+            }
+        }
+    }
+
+    /// Gets the staged documents that follow the one in force, and derives their changes.
+    async fn find_staged(&self, staged: &BTreeMap<RegionNumber, PolicyVersion>) {
+        let (configured, active) = (self.configured(), &self.serving.active);
+        let document = &configured.compiled.federation;
+        lock(&self.staging).found.retain(|(known, _)| staged.values().any(|it| it == known));
+        for policy in staged.values().filter(|it| it.version == document.version.saturating_add(1))
+        {
+            let is_found = lock(&self.staging).found.iter().any(|(known, _)| known == policy);
+            if !is_found
+                && let Some(next) =
+                    active.documents.find(self.serving.store.as_ref(), *policy).await
+            {
+                let change = DocumentChange::between(document, &next.document);
+                lock(&self.staging).found.push((*policy, change));
+            }
+        }
+    }
+
+    /// Returns the document that the region must stage, unless the ledger has that.
+    fn document_to_stage(&self) -> Option<FederationDocument> {
+        let ((_, progress), view) = (self.in_force()?, self.federation_view());
+        let (document, own) = (&view.configured.compiled.federation, self.consensus.own().region);
+        let announced = self.consensus.ledger().config(own).and_then(|row| row.own);
+        // A machine that is behind must not undo what another one has staged.
+        if progress.revision > 0 && announced.is_some_and(|it| it.version > progress.revision) {
+            return None;
+        }
+        let next = self.change_to_stage(&view);
+        let next = next.and_then(|change| change.apply(document).ok().flatten());
+        let is_staged = self.staged().remove(&own) == next.as_ref().map(FederationDocument::policy);
+        (!is_staged).then(|| next.unwrap_or_else(|| document.clone()))
+    }
+
+    fn change_to_stage(&self, view: &FederationView) -> Option<DocumentChange> {
+        let agreed = self.agreements().change_to_stage(&view.facts());
+        failpoint!(
+            "change-not-approved",
+            agreed.clone().or_else(|| view.staged.values().next().cloned())
+        );
+        agreed
+    }
+
+    async fn stage(&self) -> Result<(), String> {
+        if self.document_to_stage().is_none() {
+            return Ok(());
+        }
+        // An operator of another machine may have decided just now.
+        self.change(|_, _| Ok(())).await.map_err(|error| error.to_string())?;
+        self.find_staged(&self.staged()).await;
+        let Some(document) = self.document_to_stage() else { return Ok(()) };
+        self.check_revision(&document).await?;
+        self.serving.active.documents.stage(self.serving.store.as_ref(), &document).await
+    }
+
+    /// Checks that the revision in force compiles with a document.
+    pub(super) async fn check_revision(&self, document: &FederationDocument) -> Result<(), String> {
+        let (configured, document) = (self.configured(), document.clone());
+        let compiled = self
+            .serving
+            .active
+            .builder
+            .run_blocking(move || configured.recompile(Some(document)).map(drop));
+        compiled.await.map_err(|fault| {
+            format!("the region file would not be valid after it, so change that first: {fault}")
+        })
+    }
+
+    /// Returns the proposal that a region leaves the federation.
+    ///
+    /// # Errors
+    /// The federation has no such other region, or the region still has nodes.
+    pub fn removal(&self, region: &RegionId) -> Result<Proposal, ControlError> {
+        let (number, ledger) = (self.consensus.region_number(region)?, self.consensus.ledger());
+        if number == self.consensus.own().region {
+            return Err(ControlError::Configuration(format!(
+                "`{region}` is this region: run the command in one that stays"
+            )));
+        }
+        if let Some((node, _)) = ledger.members().find(|(_, member)| member.region == number) {
+            return Err(ControlError::Configuration(format!(
+                "`{region}` still has node {node}: stop its nodes, and remove each with `exequatur node remove`"
+            )));
+        }
+        let change = DocumentChange::Remove(region.clone());
+        Ok(self.agreements().open_change(&self.federation_view().facts(), &change).proposal)
+    }
+}

@@ -1,0 +1,212 @@
+//! Invites other regions, and answers their requests to join.
+
+use std::time::Duration;
+
+use exequatur_cluster::{consensus::control::ControlError, identity::federation_digest};
+use exequatur_core::region::RegionId;
+use exequatur_ledger::membership::{
+    HostFederation, JoinAnswer, NewRegion, RegionInvitation, RegionInvite, RegionRequest,
+    RegionRequestError, Registration,
+};
+use exequatur_platform::clock::within;
+use exequatur_policy::{
+    agreement::{Agreements, INVITE_TTL, InvitedRegion, Proposal},
+    config::{shared_rules, with_users},
+};
+use tokio::time::sleep;
+
+use super::{AgreementKeeper, unchanged};
+
+/// The time that an invite waits until the document has the region's own file, and the ledger its address.
+const CURRENT_MAX: Duration = Duration::from_secs(8);
+/// The interval at which that is checked.
+const CURRENT_LOOK: Duration = Duration::from_millis(50);
+
+fn refused(text: impl Into<String>) -> ControlError {
+    ControlError::Configuration(text.into())
+}
+
+impl AgreementKeeper {
+    /// Records an invite, and returns it.
+    ///
+    /// # Errors
+    /// The region could not join, or the node cannot record, sign or save the invite.
+    pub async fn invite(
+        &self,
+        operator: &str,
+        invited: &InvitedRegion,
+    ) -> Result<RegionInvite, ControlError> {
+        if !self.has_peers() {
+            return Err(refused(
+                "other regions could not reach this node: set `listen.peer` in the region file, and run `exequatur apply`",
+            ));
+        }
+        let own = self.consensus.own().region;
+        let has_address =
+            || self.registry.reachable().iter().any(|known| known.node.region() == own);
+        let is_described = || {
+            let compiled = self.in_force().map(|(configured, _)| configured);
+            compiled.is_some_and(|it| {
+                let known = it.compiled.federation.region(own).map(|(_, known)| &known.profile);
+                it.compiled.federation.regions.len() > 1
+                    || known == Some(&it.compiled.description.profile)
+            })
+        };
+        let current = async {
+            while !has_address() || !is_described() {
+                sleep(CURRENT_LOOK).await;
+            }
+        };
+        if within(CURRENT_MAX, current).await.is_err() {
+            return Err(if has_address() {
+                unchanged(
+                    "the federation document does not have the region's file yet: see `exequatur status`",
+                )
+            } else {
+                refused(
+                    "other regions would not know where to reach this node: set `cluster.address` in the region file, and restart the node",
+                )
+            });
+        }
+        self.change(|_, _| Ok(())).await?;
+        let view = self.federation_view();
+        let region = self.agreements().check_invite(&view.facts(), invited).map_err(refused)?;
+        let invite = self.sign_invite(region).await?;
+        let RegionInvitation { region, expires_at, .. } = &invite.invitation;
+        let kept = self.change(|agreements, _| {
+            // Another machine may have given the number away.
+            if agreements.check_invite(&view.facts(), invited)? != *region {
+                return Err(
+                    "another region was invited meanwhile: run the command again".to_owned()
+                );
+            }
+            agreements.invite(&invited.name, region.clone(), *expires_at);
+            Ok(())
+        });
+        let NewRegion { name, jurisdiction, issuer, users, .. } = region;
+        let words =
+            [format!("{name} ({jurisdiction}) with the issuer {issuer} and the users {users:?}")];
+        self.recorded(operator, format!("invite of {name}"), &words, kept).await?;
+        Ok(invite)
+    }
+
+    async fn sign_invite(&self, region: NewRegion) -> Result<RegionInvite, ControlError> {
+        let (configured, expires_at) =
+            (self.configured(), self.serving.state.clock.now().plus(INVITE_TTL));
+        let known = self.consensus.ledger().id().zip(configured.compiled.description.identity);
+        let (ledger, identity) =
+            known.ok_or_else(|| unchanged("the ledger is not initialized yet"))?;
+        let invitation = RegionInvitation {
+            approval: self
+                .sealed
+                .sign(&region.approval_bytes(ledger, expires_at))
+                .await
+                .map_err(unchanged)?,
+            identity,
+            federation: configured.compiled.federation.canonical(),
+            rules: with_users(&shared_rules(&configured.content.region), &region.users),
+            nodes: self.registry.reachable(),
+            region,
+            expires_at,
+        };
+        let signature = self.sealed.sign(&invitation.signing_bytes()).await.map_err(unchanged)?;
+        let invite = RegionInvite { invitation, signature };
+        // A larger frame cannot be read again.
+        let too_large = "the providers and claim rules of this region do not fit into an invite of 64 KiB: shorten their comments";
+        RegionInvite::open(&invite.seal()).map_err(|_| refused(too_large))
+    }
+
+    /// Ends the invite for a region.
+    ///
+    /// # Errors
+    /// There is none, or the node cannot record or save that.
+    pub async fn withdraw_invite(
+        &self,
+        operator: &str,
+        region: &RegionId,
+    ) -> Result<(), ControlError> {
+        let withdrawn = self.change(|agreements, _| {
+            let none = || format!("this region has no open invite for `{region}`");
+            agreements.withdraw_invite(region).then_some(()).ok_or_else(none)
+        });
+        self.recorded(operator, format!("end of the invite of {region}"), &[], withdrawn).await
+    }
+
+    /// Returns the request of a region that has this fingerprint.
+    ///
+    /// # Errors
+    /// There is none.
+    pub async fn request(
+        &self,
+        region: &RegionId,
+        fingerprint: &str,
+    ) -> Result<Proposal, ControlError> {
+        self.change(|_, _| Ok(())).await?;
+        let agreements = self.agreements();
+        let known =
+            self.configured().compiled.federation.regions.get(region).and_then(|it| it.identity);
+        if known.is_some_and(|key| exequatur_ledger::membership::fingerprint(&key) == fingerprint) {
+            return Err(refused(format!("`{region}` has joined already with this fingerprint")));
+        }
+        let change = agreements.request(region, fingerprint).ok_or_else(|| {
+            refused(format!(
+                "no request of `{region}` has this fingerprint: compare it with the one that `exequatur \
+                 init` has printed there, and see whether `exequatur run` there reaches this region"
+            ))
+        })?;
+        Ok(agreements.open_change(&self.federation_view().facts(), change).proposal)
+    }
+
+    /// Answers a request to join. Anyone can send one, so only a valid one with news reaches the database.
+    pub(super) async fn take_request(&self, request: RegionRequest) -> JoinAnswer {
+        let (Some((configured, _)), Some(ledger)) = (self.in_force(), self.consensus.ledger().id())
+        else {
+            return JoinAnswer::Unavailable(
+                "the node lacks the revision or the document in force".to_owned(),
+            );
+        };
+        let (document, applicant) = (&configured.compiled.federation, &request.applicant);
+        let mut nodes: Vec<Registration> = self.registry.reachable();
+        // The machines of a region that returns may have their old addresses.
+        nodes.retain(|known| known.node.region() != applicant.region.number);
+        let checked = request.check(&HostFederation {
+            federation: federation_digest(&document.name),
+            ledger,
+            genesis: self.registry.genesis(),
+            identities: &document.identities(),
+            nodes: &nodes,
+            now: self.serving.state.clock.now(),
+        });
+        let is_admitted =
+            document.identities().get(&applicant.region.number) == Some(&applicant.identity);
+        match checked {
+            Ok(()) | Err(RegionRequestError::Expired { .. }) if is_admitted => {
+                return JoinAnswer::Admitted { document: document.canonical(), nodes };
+            }
+            // The approvals of other regions may take longer than the invite lasts.
+            Ok(()) | Err(RegionRequestError::Expired { .. })
+                if self.agreements().has_approved_request(applicant) =>
+            {
+                return JoinAnswer::Pending;
+            }
+            Err(error) => return JoinAnswer::Refused(error.to_string()),
+            Ok(()) => {}
+        }
+        let (known, busy) = (self.agreements(), "the node answers another request to join");
+        let mut next = Agreements::clone(&known);
+        if next.receive_request(&configured.compiled, applicant).is_ok() && next == *known {
+            return JoinAnswer::Pending;
+        }
+        let Ok(_turn) = self.applicants.try_acquire() else {
+            return JoinAnswer::Unavailable(busy.to_owned());
+        };
+        match self
+            .change(|agreements, facts| agreements.receive_request(facts.compiled, applicant))
+            .await
+        {
+            Ok(()) => JoinAnswer::Pending,
+            Err(ControlError::Configuration(reason)) => JoinAnswer::Refused(reason),
+            Err(_) => JoinAnswer::Unavailable("the node cannot save the request now".to_owned()),
+        }
+    }
+}

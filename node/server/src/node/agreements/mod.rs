@@ -1,0 +1,380 @@
+//! Keeps the region's agreements with other regions, and carries them out.
+//!
+//! The note `agreements` in the database has them, encrypted. Any machine may change it, by comparing
+//! and swapping. Each one follows it, tells the other regions, and builds the revision in force again
+//! when the approvals change. [`exequatur_policy::agreement`] has the rules.
+
+mod changes;
+mod joining;
+mod operators;
+mod package;
+mod peers;
+
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use exequatur_audit::{AuditRecord, Event};
+use exequatur_cluster::{
+    consensus::{Consensus, control::ControlError},
+    identity::ReceiverKey,
+};
+use exequatur_core::region::RegionId;
+use exequatur_membership::{ClusterPart, LoadedConfig, Registry};
+use exequatur_platform::{clock::every, error_chain::with_causes, sync::lock};
+use exequatur_policy::{
+    agreement::{AgreementFacts, Agreements, Approved, Link, Progress, SignedStatement},
+    operator::Action,
+    revision::Fingerprint,
+};
+use exequatur_store::Note;
+use exequatur_verify::jose::base64url;
+use tokio::sync::{Mutex as AsyncMutex, Semaphore, watch};
+
+use self::{changes::Staging, peers::Contact};
+use super::{
+    background_tasks::TaskParts,
+    sealed_store::{SealedError, SealedStore, local, with_deadline},
+};
+
+pub(super) use package::{Package, RegionSecrets};
+
+/// The name of the note.
+const NOTE: &[u8] = b"agreements";
+/// The interval at which the note is read.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The time limit to read or write it.
+const NOTE_MAX: Duration = Duration::from_secs(2);
+/// The number of attempts to replace it while other machines do the same.
+const ATTEMPTS: usize = 4;
+
+/// What is approved with each region, and the package that it has sent.
+pub(super) type Approvals = BTreeMap<RegionId, (Approved, Option<Arc<Package>>)>;
+
+/// Keeps the agreements of a node's region.
+pub struct AgreementKeeper {
+    serving: TaskParts,
+    consensus: Arc<Consensus>,
+    registry: Arc<Registry>,
+    sealed: SealedStore,
+    secrets: Arc<RegionSecrets>,
+    receiver: Option<ReceiverKey>,
+    /// The revision of the latest note that this node has seen. It is locked during a change.
+    revision: AsyncMutex<u64>,
+    /// The content of that note.
+    agreements: watch::Sender<Arc<Agreements>>,
+    /// The last package for each region.
+    packages: Mutex<BTreeMap<RegionId, Outgoing>>,
+    /// The last attempt to tell each region.
+    contacts: Mutex<BTreeMap<RegionId, Contact>>,
+    /// The reason why the node could not follow the agreements last time.
+    fault: Mutex<Option<String>>,
+    staging: Mutex<Staging>,
+    /// Lets one request to join at a time use the database.
+    applicants: Semaphore,
+}
+
+/// A package for another region.
+#[derive(Clone)]
+struct Outgoing {
+    /// The binding, the digest of the configuration, and whether it is for a border and a stand-in.
+    basis: (Fingerprint, [u8; 32], bool, bool),
+    id: Fingerprint,
+    package: Arc<Package>,
+}
+
+fn unchanged(cause: impl std::fmt::Display) -> ControlError {
+    ControlError::Local(format!("the agreements cannot be changed now: {cause}"))
+}
+
+/// Returns the id under which a revision of the note is encrypted, so that none can replace another.
+fn note_id(revision: u64) -> Fingerprint {
+    Fingerprint::new(&[NOTE, &revision.to_be_bytes()].concat())
+}
+
+impl AgreementKeeper {
+    pub(super) fn new(
+        serving: &TaskParts,
+        cluster: &ClusterPart,
+        sealed: SealedStore,
+        secrets: &Arc<RegionSecrets>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            serving: serving.clone(),
+            consensus: Arc::clone(&cluster.consensus),
+            registry: Arc::clone(&cluster.registry),
+            sealed,
+            secrets: Arc::clone(secrets),
+            receiver: secrets.receiver_key(),
+            revision: AsyncMutex::default(),
+            agreements: watch::Sender::default(),
+            packages: Mutex::default(),
+            contacts: Mutex::default(),
+            fault: Mutex::default(),
+            staging: Mutex::default(),
+            applicants: Semaphore::new(1),
+        })
+    }
+
+    fn configured(&self) -> Arc<LoadedConfig> {
+        Arc::clone(&self.serving.active.settings.configured.borrow())
+    }
+
+    fn agreements(&self) -> Arc<Agreements> {
+        Arc::clone(&self.agreements.borrow())
+    }
+
+    fn has_peers(&self) -> bool {
+        *self.registry.has_peers().borrow()
+    }
+
+    /// Reads the agreements before the node serves, so that a restart closes no border.
+    pub(super) async fn begin(self: &Arc<Self>) {
+        if self.has_peers() {
+            // The next attempt reports the cause.
+            let _unread = self.read(&mut *self.revision.lock().await).await.is_err();
+            let _unbuilt = self.serving.active.rebuild().await.is_err();
+        }
+        self.consensus.agree_with(Arc::<Self>::downgrade(self));
+    }
+
+    /// Follows the note and the configuration, and tells the other regions. Never returns.
+    pub(super) async fn run(self: Arc<Self>) -> Infallible {
+        // The sender lives as long as `self`.
+        let _gone = self.registry.has_peers().wait_for(|has_peers| *has_peers).await.is_err();
+        let follow = async {
+            let mut due = every(POLL_INTERVAL);
+            let mut revisions = self.serving.active.settings.announcement.subscribe();
+            loop {
+                let settled = self.change(|_, _| Ok(())).await;
+                *lock(&self.fault) = settled.err().map(|error| error.to_string());
+                tokio::select! {
+                    biased;
+                    _ = due.tick() => {}
+                    Ok(()) = revisions.changed() => {}
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            never = follow => never,
+            never = self.tell_regions() => never,
+            never = self.stage_changes() => never,
+        }
+    }
+
+    /// Reads the note, and serves by it unless this node has `known` a later one. Returns its revision.
+    async fn read(&self, known: &mut u64) -> Result<u64, SealedError> {
+        let notes = with_deadline(NOTE_MAX, self.sealed.store.notes()).await?;
+        let note = notes.into_iter().find(|note| note.name == NOTE);
+        let stored = note.as_ref().map_or(0, |note| note.revision);
+        if let Some(Note { revision, value, .. }) =
+            note.filter(|note| note.revision >= (*known).max(1))
+        {
+            // One that no node has written approves nothing, and the next change replaces it.
+            if let Some(bytes) = self.sealed.open(note_id(revision), &value) {
+                let read: Agreements = serde_json::from_slice(&bytes).map_err(local)?;
+                *known = revision;
+                self.publish(read).await?;
+            } else {
+                self.sealed.store.report_row("note");
+            }
+        }
+        Ok(stored)
+    }
+
+    /// Lets the node serve by these agreements.
+    async fn publish(&self, agreements: Agreements) -> Result<(), SealedError> {
+        let sender = &self.serving.active.builder.approvals;
+        let (before, mut approvals) = (Arc::clone(&sender.borrow()), Approvals::new());
+        for (region, link) in &agreements.links {
+            let mut approved = link.approved();
+            let known = before.get(region).filter(|(known, _)| known.package == approved.package);
+            let package = match (known, approved.package) {
+                (Some((_, package)), _) => package.clone(),
+                (None, None) => None,
+                (None, Some(id)) => match self.sealed.read(id).await {
+                    Ok(bytes) => serde_json::from_slice(&bytes).ok().map(Arc::new),
+                    // The other region sends it again.
+                    Err(SealedError::Missing) => None,
+                    Err(error) => return Err(error),
+                },
+            };
+            approved.package = approved.package.filter(|_| package.is_some());
+            approvals.insert(region.clone(), (approved, package));
+        }
+        let terms = |all: &Approvals| {
+            all.iter().map(|(region, (it, _))| (region.clone(), it.clone())).collect::<Vec<_>>()
+        };
+        if terms(&approvals) != terms(&before) {
+            sender.send_replace(Arc::new(approvals));
+        }
+        super::active::send_if_changed(&self.agreements, Arc::new(agreements));
+        Ok(())
+    }
+
+    /// Returns the configuration in force and the progress of this machine, unless it lacks the
+    /// revision or the document in force.
+    fn in_force(&self) -> Option<(Arc<LoadedConfig>, Progress)> {
+        let announced = (*self.serving.active.settings.announcement.borrow())?;
+        let (configured, policy) = (self.configured(), self.consensus.ledger().policy());
+        let compiled = &configured.compiled;
+        let is_in_force = announced.digest.0 == compiled.policy.own_digest
+            && compiled.federation.policy() == policy;
+        let (revision, policy) =
+            (announced.revision.unwrap_or_default(), (self.consensus.epoch(), policy.version));
+        is_in_force
+            .then(|| (configured, Progress { revision, policy, secrets: self.secrets.count() }))
+    }
+
+    /// Reads the agreements, settles them, applies a change, and saves them if they differ then.
+    async fn change(
+        &self,
+        change: impl Fn(&mut Agreements, &AgreementFacts<'_>) -> Result<(), String>,
+    ) -> Result<(), ControlError> {
+        let failed = |error: SealedError| unchanged(with_causes(&error));
+        let mut known = self.revision.lock().await;
+        for _ in 0..ATTEMPTS {
+            let stored = self.read(&mut known).await.map_err(failed)?;
+            let before = self.agreements();
+            let in_force = self.in_force().filter(|(_, progress)| before.is_current(*progress));
+            let behind = "this node lacks the latest revision, document or secret of its region";
+            let (configured, progress) = in_force.ok_or_else(|| unchanged(behind))?;
+            let facts = AgreementFacts {
+                compiled: &configured.compiled,
+                progress,
+                now: self.serving.state.clock.now(),
+            };
+            let mut next = Agreements::clone(&before);
+            next.settle(&facts);
+            change(&mut next, &facts).map_err(ControlError::Configuration)?;
+            next.settle(&facts);
+            for (region, link) in &mut next.links {
+                self.renew_statement(&configured, &facts, region, link).await?;
+            }
+            if next == *before && stored == *known {
+                return Ok(());
+            }
+            if let Some(revision) = self.write(&next, stored, *known).await.map_err(failed)? {
+                *known = revision;
+                return self.publish(next).await.map_err(failed);
+            }
+        }
+        Err(unchanged("other machines change them all the time"))
+    }
+
+    /// Replaces the note with the revision `stored`. Returns the new revision, or `None` if another
+    /// machine was faster.
+    async fn write(
+        &self,
+        agreements: &Agreements,
+        stored: u64,
+        known: u64,
+    ) -> Result<Option<u64>, SealedError> {
+        // A database that has lost the note may have lost the packages too.
+        if stored != known {
+            let approvals = Arc::clone(&self.serving.active.builder.approvals.borrow());
+            for package in approvals.values().filter_map(|(_, package)| package.as_ref()) {
+                self.sealed.write(&package.encode()).await?;
+            }
+        }
+        let revision = stored.max(known).saturating_add(1);
+        let value =
+            self.sealed.seal(note_id(revision), &serde_json::to_vec(agreements).map_err(local)?)?;
+        let note = Note { name: NOTE.to_vec(), revision, value };
+        let is_saved =
+            with_deadline(NOTE_MAX, self.sealed.store.replace_note(note, stored)).await?;
+        Ok(is_saved.then_some(revision))
+    }
+
+    /// Signs the next statement for a region, if the last one is out of date. A package that it names
+    /// for the first time is recorded before.
+    async fn renew_statement(
+        &self,
+        configured: &LoadedConfig,
+        facts: &AgreementFacts<'_>,
+        region: &RegionId,
+        link: &mut Link,
+    ) -> Result<(), ControlError> {
+        let key = self.receiver.as_ref().map(|key| base64url(key.public())).unwrap_or_default();
+        let outgoing = self.outgoing(configured, region, link);
+        let Some(statement) =
+            link.next_statement(facts, region, key, outgoing.as_ref().map(|it| it.id))
+        else {
+            return Ok(());
+        };
+        if !statement.fits() {
+            return Err(unchanged(format_args!(
+                "the borders with `{region}` have too many clients, claims or scopes"
+            )));
+        }
+        let named = link.sent.as_ref().and_then(|last| last.statement().package);
+        let signature = self.sealed.sign(&statement.signing_bytes()).await.map_err(unchanged)?;
+        link.sent = Some(statement.signed(signature));
+        if let Some(Outgoing { package, .. }) = outgoing.filter(|it| Some(it.id) != named) {
+            let what = format!("{} to {region}", package.names());
+            self.record_hand_over(Action::ShareKey.as_str(), &what, link).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the package for what both regions have approved, if they have approved anything.
+    fn outgoing(
+        &self,
+        configured: &LoadedConfig,
+        region: &RegionId,
+        link: &Link,
+    ) -> Option<Outgoing> {
+        let terms = Some(link.outgoing()).filter(|terms| !terms.is_empty())?;
+        let basis = (
+            link.binding,
+            configured.compiled.policy.own_digest,
+            terms.has_border(),
+            terms.stand_in.is_some(),
+        );
+        let mut packages = lock(&self.packages);
+        if packages.get(region).is_none_or(|known| known.basis != basis) {
+            let package = Arc::new(self.secrets.package(configured, link.binding, &terms));
+            packages.insert(
+                region.clone(),
+                Outgoing { basis, id: Fingerprint::new(&package.encode()), package },
+            );
+        }
+        packages.get(region).cloned()
+    }
+
+    /// Records a hand-over with the statements of both regions that approve it.
+    async fn record_hand_over(
+        &self,
+        action: &'static str,
+        what: &str,
+        link: &Link,
+    ) -> Result<(), ControlError> {
+        let statements = link.sent.iter().chain(&link.received).map(SignedStatement::id);
+        let statements: Vec<String> = statements.map(|id| id.to_string()).collect();
+        let reason = Some(format!("approved by the statements {}", statements.join(" and ")));
+        self.record(Event::OperatorActing {
+            operator: "node".to_owned(),
+            action,
+            target: Some(what.to_owned()),
+            reason,
+        })
+        .await
+    }
+
+    async fn record(&self, event: Event) -> Result<(), ControlError> {
+        let state = &self.serving.state;
+        if state.audit.halted().is_some() {
+            return Err(unchanged("the audit log is halted"));
+        }
+        state
+            .audit
+            .record_only(&AuditRecord::new(state.clock.now(), None, event))
+            .await
+            .map(drop)
+            .map_err(unchanged)
+    }
+}

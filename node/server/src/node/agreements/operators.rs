@@ -1,0 +1,296 @@
+//! Shows operators what is not settled, and takes their decisions.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use exequatur_audit::Event;
+use exequatur_cluster::consensus::control::ControlError;
+use exequatur_core::region::RegionId;
+use exequatur_operator::manage::{ApplyOutcome, Decision, OpenAgreement, Subject};
+use exequatur_platform::{clock::within, sync::lock};
+use exequatur_policy::{
+    agreement::{Awaited, Link, OpenChange, Proposal, Terms},
+    federation::DocumentChange,
+    operator::Action,
+};
+use tokio::time::sleep;
+
+use super::{AgreementKeeper, Approvals};
+
+/// The time for which an apply waits until the stand-ins have their copy.
+const COPY_MAX: Duration = Duration::from_secs(5);
+/// The interval at which that is checked.
+const COPY_LOOK: Duration = Duration::from_millis(50);
+/// The maximum number of characters of a proposal's words in the audit log.
+const WORDS_MAX: usize = 2_000;
+
+impl AgreementKeeper {
+    /// Returns what is not settled with other regions: requests to join, changes of the document, borders.
+    pub async fn open_agreements(&self) -> Vec<OpenAgreement> {
+        let mut open = self.open_changes();
+        open.extend(self.open_borders().await);
+        open
+    }
+
+    fn open_changes(&self) -> Vec<OpenAgreement> {
+        if !self.has_peers() {
+            return Vec::new();
+        }
+        let (agreements, view) = (self.agreements(), self.federation_view());
+        let request = |region| {
+            let (proposal, awaited, waits_for, fault) = Default::default();
+            OpenAgreement { region, subject: Subject::Request, proposal, awaited, waits_for, fault }
+        };
+        let change = |OpenChange { region, proposal, waits_for, rejected_by, fault }| {
+            let (awaited, waits_for) = match (rejected_by.is_empty(), waits_for.is_empty()) {
+                (false, _) => (Some(Awaited::Rejected), rejected_by),
+                (true, false) => (Some(Awaited::Approval), waits_for),
+                (true, true) => (proposal.is_approved.then_some(Awaited::Delivery), waits_for),
+            };
+            let fault = fault
+                .or_else(|| lock(&self.staging).fault.clone().filter(|_| proposal.is_approved));
+            OpenAgreement {
+                region,
+                subject: Subject::Document,
+                proposal: Some(proposal),
+                awaited,
+                waits_for,
+                fault,
+            }
+        };
+        let requests = agreements.applicants(&view.facts()).into_iter().map(request);
+        requests.chain(agreements.open_changes(&view.facts()).into_iter().map(change)).collect()
+    }
+
+    async fn open_borders(&self) -> Vec<OpenAgreement> {
+        let (agreements, served) = (self.agreements(), self.serving.active.prepared().await);
+        let compiled = &served.configured.compiled;
+        let open = |region: &RegionId| {
+            let (proposal, link) =
+                (agreements.proposal(compiled, region), agreements.link(compiled, region));
+            let is_on_its_way =
+                |link| !self.is_told(region, link) || !is_served(&served.approvals, region, link);
+            let awaited = link.and_then(|link| {
+                link.awaited().or_else(|| is_on_its_way(link).then_some(Awaited::Delivery))
+            });
+            let untold = lock(&self.contacts).get(region).and_then(|it| it.outcome.clone().err());
+            let fault = lock(&self.fault).clone().or(untold);
+            (proposal.is_some() || awaited.is_some()).then(|| OpenAgreement {
+                region: region.clone(),
+                subject: Subject::Border,
+                proposal,
+                awaited,
+                waits_for: BTreeSet::from_iter(awaited.map(|_| region.clone())),
+                fault,
+            })
+        };
+        compiled.federation.regions.keys().filter_map(open).collect()
+    }
+
+    /// Returns whether the other region has confirmed this one's latest statement.
+    fn is_told(&self, region: &RegionId, link: &Link) -> bool {
+        let (sent, contacts) = (link.sent.as_ref().map(|it| it.id()), lock(&self.contacts));
+        contacts.get(region).is_some_and(|it| Some(it.statement) == sent && it.outcome == Ok(true))
+    }
+
+    /// Records and carries out an operator's decision.
+    ///
+    /// # Errors
+    /// The proposal has changed, the region's file does not consent to it, or the node cannot record or
+    /// save the decision.
+    pub async fn decide(&self, operator: &str, decision: &Decision) -> Result<(), ControlError> {
+        let (Decision { region, id, approves }, view) = (decision, self.federation_view());
+        let removal = DocumentChange::Remove(region.clone());
+        let proposes =
+            removal.id(&view.configured.compiled.federation) == *id && self.removal(region).is_ok();
+        let change = self.agreements().find_change(&view.facts(), *id);
+        if let Some(change) =
+            change.or(proposes.then_some(removal)).filter(|it| it.region() == region)
+        {
+            return self.decide_change(operator, &change, *approves).await;
+        }
+        let checked =
+            self.agreements().check_decision(&self.configured().compiled, region, *id, *approves);
+        let Proposal { words, .. } = checked.map_err(ControlError::Configuration)?;
+        let target =
+            format!("{} of {id} with {region}", if *approves { "approval" } else { "rejection" });
+        let decided =
+            self.change(|agreements, facts| agreements.decide(facts, region, *id, *approves));
+        self.recorded(operator, target, &words, decided).await
+    }
+
+    async fn decide_change(
+        &self,
+        operator: &str,
+        change: &DocumentChange,
+        approves: bool,
+    ) -> Result<(), ControlError> {
+        let view = self.federation_view();
+        let (facts, document) = (view.facts(), &view.configured.compiled.federation);
+        if approves && let Ok(Some(next)) = change.apply(document) {
+            self.check_revision(&next).await.map_err(ControlError::Configuration)?;
+        }
+        let Proposal { id, words, .. } = self.agreements().open_change(&facts, change).proposal;
+        let proposes = matches!(change, DocumentChange::Remove(_))
+            && !facts.staged.values().any(|it| it == change);
+        let decided = self.change(|agreements, facts| {
+            if change.id(&facts.compiled.federation) != id {
+                return Err(
+                    "the federation has changed meanwhile: run `exequatur approve`".to_owned()
+                );
+            }
+            agreements.decide_change(facts, change, proposes, approves)
+        });
+        let target = format!(
+            "{} of {id} about {}",
+            if approves { "approval" } else { "rejection" },
+            change.region()
+        );
+        self.recorded(operator, target, &words, decided).await
+    }
+
+    /// Records an operator's action before it begins, and its outcome.
+    pub(super) async fn recorded(
+        &self,
+        operator: &str,
+        target: String,
+        words: &[String],
+        action: impl Future<Output = Result<(), ControlError>>,
+    ) -> Result<(), ControlError> {
+        let words = words.iter().map(|line| line.trim()).collect::<Vec<_>>().join("; ");
+        let (operator, name, target) =
+            (operator.to_owned(), Action::Approve.as_str(), Some(target));
+        let reason = Some(words.chars().take(WORDS_MAX).collect());
+        self.record(Event::OperatorActing {
+            operator: operator.clone(),
+            action: name,
+            target: target.clone(),
+            reason,
+        })
+        .await?;
+        let done = action.await;
+        let outcome = match &done {
+            Ok(()) => "done",
+            Err(ControlError::Configuration(_)) => "refused",
+            Err(_) => "deadline",
+        };
+        if let Err(error) =
+            self.record(Event::OperatorActed { operator, action: name, target, outcome }).await
+        {
+            tracing::error!(%error, outcome, "cannot record the outcome of an operator's action in the audit log");
+        }
+        done
+    }
+
+    /// Returns the regions for which the next apply approves what it sends. With this region itself, it
+    /// approves what the file says about the region.
+    pub(in crate::node) fn approved_regions(&self) -> Vec<RegionId> {
+        let (agreements, compiled) = (self.agreements(), &self.configured().compiled);
+        let regions = compiled.federation.regions.keys();
+        let is_approved = |region: &&RegionId| {
+            if **region == compiled.policy.region {
+                self.unapproved_profile().is_none()
+            } else {
+                agreements.has_approved(compiled, region)
+            }
+        };
+        regions.filter(is_approved).cloned().collect()
+    }
+
+    /// Returns the change of the region's own entry that waits for an operator here, and for other regions.
+    fn unapproved_profile(&self) -> Option<DocumentChange> {
+        let view = self.federation_view();
+        let (compiled, facts) = (&view.configured.compiled, view.facts());
+        let change = DocumentChange::Profile(
+            compiled.policy.region.clone(),
+            compiled.description.profile.clone(),
+        );
+        let waits = change.needs_approval(&compiled.federation)
+            && !self.agreements().open_change(&facts, &change).proposal.is_approved;
+        waits.then_some(change)
+    }
+
+    /// Approves what an operator's revision sends to some regions, waits for the stand-ins, and adds
+    /// the result to the outcome.
+    pub(in crate::node) async fn complete_apply(
+        &self,
+        operator: &str,
+        regions: &[RegionId],
+        outcome: &mut ApplyOutcome,
+    ) {
+        if !self.has_peers() {
+            return;
+        }
+        let in_force =
+            self.in_force().filter(|(_, progress)| progress.revision == outcome.revision);
+        let own = self
+            .unapproved_profile()
+            .filter(|it| in_force.is_some() && regions.contains(it.region()));
+        if let Some(change) = own
+            && let Err(error) = self.decide_change(operator, &change, true).await
+        {
+            outcome.pending.push(format!(
+                "the other regions are not asked to approve the file, because {error}"
+            ));
+        }
+        for region in regions {
+            let proposal = in_force
+                .as_ref()
+                .and_then(|(it, _)| self.agreements().proposal(&it.compiled, region));
+            let Some(terms) = proposal.and_then(|proposal| proposal.outgoing) else { continue };
+            if let Err(error) = self.offer(operator, region, &terms).await {
+                outcome.pending.push(format!("nothing is proposed to {region}, because {error}. Run `exequatur approve {region}`"));
+            }
+        }
+        let is_settled = self.change(|_, _| Ok(())).await.is_ok();
+        let copies = || {
+            let agreements = self.agreements();
+            let stand_ins =
+                agreements.links.iter().filter(|(_, link)| link.outgoing().stand_in.is_some());
+            stand_ins
+                .map(|(region, link)| (region.clone(), is_settled && self.is_told(region, link)))
+                .collect::<Vec<_>>()
+        };
+        let copied = async {
+            while is_settled && !copies().iter().all(|(_, has_it)| *has_it) {
+                sleep(COPY_LOOK).await;
+            }
+        };
+        let _late = within(COPY_MAX, copied).await.is_err();
+        for (region, has_it) in copies() {
+            if has_it {
+                outcome.copied_to.push(region);
+            } else {
+                outcome.pending.push(format!("{region} has not confirmed its copy, and cannot stand in until it has. The nodes keep trying"));
+            }
+        }
+        outcome.agreements = self.open_agreements().await;
+        outcome
+            .agreements
+            .retain(|open| open.unapproved().is_some() || open.awaited != Some(Awaited::Delivery));
+    }
+
+    async fn offer(
+        &self,
+        operator: &str,
+        region: &RegionId,
+        terms: &Terms,
+    ) -> Result<(), ControlError> {
+        let policy = &self.configured().compiled.policy;
+        let offered =
+            self.change(|agreements, facts| agreements.offer(facts, region, terms.clone()));
+        let target = format!("offer {} to {region}", terms.id());
+        self.recorded(operator, target, &terms.describe(&policy.region, region, policy), offered)
+            .await
+    }
+}
+
+/// Returns whether the node serves requests with the keys and the copy that a link needs.
+fn is_served(approvals: &Approvals, region: &RegionId, link: &Link) -> bool {
+    let Some((approved, package)) = approvals.get(region).filter(|(it, _)| *it == link.approved())
+    else {
+        return false;
+    };
+    let has_theirs =
+        package.as_ref().map_or(approved.receives.is_empty(), |it| it.covers(&approved.receives));
+    has_theirs && (approved.key.is_some() || !link.outgoing().has_border())
+}

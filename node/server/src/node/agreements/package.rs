@@ -1,0 +1,180 @@
+//! The secrets and the copy that one region sends to another, and the keys that follow from them.
+
+use std::collections::BTreeMap;
+
+use exequatur_cluster::identity::{ReceiverKey, derive_key};
+use exequatur_exchange::seal::{DigestKey, KeyVersion, ReaderKey, Versions};
+use exequatur_issuance::{
+    key_plan::RegionKeysError,
+    secrets::{DIGEST, PAIRWISE, TRAILER, all_versions},
+};
+use exequatur_keystore::KeyStore;
+use exequatur_membership::LoadedConfig;
+use exequatur_policy::{
+    agreement::Terms, config::StandInCopy, revision::Fingerprint, subject::PairwiseKey,
+};
+use serde::{Deserialize, Serialize};
+use zeroize::{Zeroize as _, Zeroizing};
+
+/// A secret that is wiped when dropped.
+#[derive(Clone, Serialize, Deserialize)]
+struct Secret([u8; 32]);
+
+/// The versions of a secret.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct SecretVersions(BTreeMap<u16, Secret>);
+
+/// The region's secrets as of the start of the node. A new version takes effect with a restart, once
+/// every machine has it.
+pub(in crate::node) struct RegionSecrets {
+    pairwise: Secret,
+    digests: SecretVersions,
+    trailers: SecretVersions,
+}
+
+/// What another region needs for the approved terms.
+#[derive(Serialize, Deserialize)]
+pub(in crate::node) struct Package {
+    /// The keys of the sender's trailers for the receiver.
+    border: SecretVersions,
+    pub(in crate::node) stand_in: Option<StandInPackage>,
+}
+
+/// What a stand-in needs.
+#[derive(Serialize, Deserialize)]
+pub(in crate::node) struct StandInPackage {
+    pairwise: Secret,
+    digests: SecretVersions,
+    /// The digest of the configuration that the home region announces in the ledger.
+    pub(in crate::node) configuration: Fingerprint,
+    pub(in crate::node) copy: StandInCopy,
+}
+
+impl Drop for Secret {
+    fn drop(&mut self) {
+        self.0.zeroize();
+    }
+}
+
+impl SecretVersions {
+    fn read(keys: &dyn KeyStore, name: &str) -> Result<Self, RegionKeysError> {
+        let found = all_versions(keys, name, |bytes| Secret(*bytes))?.into_iter();
+        Ok(Self(found.map(|(version, secret)| (version.number(), secret)).collect()))
+    }
+
+    fn keys<K>(&self, key: fn(&[u8; 32]) -> K) -> Option<Versions<K>> {
+        let keys = self
+            .0
+            .iter()
+            .filter_map(|(version, it)| Some((KeyVersion::new(*version)?, key(&it.0))));
+        Versions::new(keys.collect())
+    }
+
+    fn names(&self, name: &'static str) -> impl Iterator<Item = String> {
+        self.0.keys().map(move |version| format!("{name}{version}"))
+    }
+}
+
+impl RegionSecrets {
+    pub(in crate::node) fn read(keys: &dyn KeyStore) -> Result<Self, RegionKeysError> {
+        let pairwise =
+            keys.secret(PAIRWISE)?.ok_or(RegionKeysError::SecretMissing { name: PAIRWISE })?;
+        let (digests, trailers) =
+            (SecretVersions::read(keys, DIGEST)?, SecretVersions::read(keys, TRAILER)?);
+        Ok(Self { pairwise: Secret(*pairwise.expose()), digests, trailers })
+    }
+
+    pub(in crate::node) fn pairwise(&self) -> PairwiseKey {
+        PairwiseKey::new(&self.pairwise.0)
+    }
+
+    /// Returns the number of all versions, which only grows.
+    pub(super) fn count(&self) -> usize {
+        self.digests.0.len() + self.trailers.0.len()
+    }
+
+    pub(super) fn receiver_key(&self) -> Option<ReceiverKey> {
+        ReceiverKey::derive(&self.trailers.0.get(&1)?.0)
+    }
+
+    /// Returns the keys for the region of a binding, up to a version. Each comes from the region's own
+    /// key of that version, so no further secret has to be stored or backed up.
+    fn border(&self, binding: Fingerprint, newest: u16) -> SecretVersions {
+        let derive = |own: &Secret| Secret(*derive_key(&own.0, "border", &binding.0));
+        SecretVersions(
+            self.trailers
+                .0
+                .range(..=newest)
+                .map(|(version, own)| (*version, derive(own)))
+                .collect(),
+        )
+    }
+
+    /// Returns the same as keys that seal.
+    pub(in crate::node) fn border_keys(
+        &self,
+        binding: Fingerprint,
+        newest: u16,
+    ) -> Option<Versions<ReaderKey>> {
+        self.border(binding, newest).keys(ReaderKey::new)
+    }
+
+    /// Returns the package for terms that both regions have approved.
+    pub(super) fn package(
+        &self,
+        configured: &LoadedConfig,
+        binding: Fingerprint,
+        terms: &Terms,
+    ) -> Package {
+        let stand_in = terms.stand_in.as_ref().map(|_| StandInPackage {
+            pairwise: self.pairwise.clone(),
+            digests: self.digests.clone(),
+            configuration: Fingerprint(configured.compiled.policy.own_digest),
+            copy: StandInCopy::new(&configured.content),
+        });
+        Package {
+            border: self.border(binding, if terms.has_border() { u16::MAX } else { 0 }),
+            stand_in,
+        }
+    }
+}
+
+impl Package {
+    pub(super) fn encode(&self) -> Zeroizing<Vec<u8>> {
+        // Its maps have texts and numbers as keys.
+        Zeroizing::new(serde_json::to_vec(self).unwrap_or_default())
+    }
+
+    /// Returns the newest version of the border key.
+    pub(super) fn newest_key(&self) -> Option<u16> {
+        self.border.0.keys().next_back().copied()
+    }
+
+    pub(in crate::node) fn border_keys(&self) -> Option<Versions<ReaderKey>> {
+        self.border.keys(ReaderKey::new)
+    }
+
+    /// Returns whether the package has all that some terms need.
+    pub(super) fn covers(&self, terms: &Terms) -> bool {
+        (self.newest_key().is_some() || !terms.has_border())
+            && (self.stand_in.is_some() || terms.stand_in.is_none())
+    }
+
+    /// Names the content for the audit log.
+    pub(super) fn names(&self) -> String {
+        let of_stand_in = self.stand_in.iter().flat_map(|it| {
+            [PAIRWISE.to_owned()]
+                .into_iter()
+                .chain(it.digests.names(DIGEST))
+                .chain(["copy".to_owned()])
+        });
+        self.border.names("border").chain(of_stand_in).take(100).collect::<Vec<_>>().join(", ")
+    }
+}
+
+impl StandInPackage {
+    /// Returns the home region's keys for pseudonyms and for digests.
+    pub(in crate::node) fn keys(&self) -> Option<(PairwiseKey, Versions<DigestKey>)> {
+        Some((PairwiseKey::new(&self.pairwise.0), self.digests.keys(DigestKey::new)?))
+    }
+}

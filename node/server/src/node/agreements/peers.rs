@@ -1,0 +1,256 @@
+//! Tells other regions this one's statements, delivers packages, and takes theirs.
+//!
+//! A statement goes to every node of the other region, again and again until all that answer have it.
+//! Its package goes to one of them, and the others read it from their database.
+
+use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
+
+use exequatur_cluster::{
+    consensus::{AgreeFuture, AgreeRequest, AgreeResponder, AgreeResponse, control::ControlError},
+    identity::seal_for,
+};
+use exequatur_core::region::{RegionId, RegionNumber};
+use exequatur_ledger::membership::{JoinAnswer, RegionRequest};
+use exequatur_platform::{clock::every, sync::lock};
+use exequatur_policy::{
+    agreement::{Link, SignedStatement},
+    revision::Fingerprint,
+    url::sanitise,
+};
+use exequatur_verify::jose::from_base64url;
+use futures_util::{
+    StreamExt as _,
+    future::{BoxFuture, join_all},
+    stream::FuturesUnordered,
+};
+use tokio::time::Instant;
+
+use super::{AgreementKeeper, Outgoing, Package, unchanged};
+
+/// The pause before a statement is repeated that a node has not confirmed.
+const TELL_AGAIN: Duration = Duration::from_millis(250);
+/// The pause after an attempt that has failed.
+const AFTER_FAULT: Duration = Duration::from_secs(2);
+/// The interval at which a confirmed statement is repeated, because a database may lose it.
+const REPEAT_EVERY: Duration = Duration::from_secs(15);
+/// The action in the record of a package that has arrived.
+const TAKE_KEY: &str = "take_key";
+
+/// An attempt to tell a region.
+pub(super) struct Contact {
+    pub(super) statement: Fingerprint,
+    at: Instant,
+    /// Whether every node that answers has the statement and its package, or the fault.
+    pub(super) outcome: Result<bool, String>,
+}
+
+impl Contact {
+    fn is_due(&self, statement: &SignedStatement) -> bool {
+        let pause = match self.outcome {
+            Ok(true) => REPEAT_EVERY,
+            Ok(false) => TELL_AGAIN,
+            Err(_) => AFTER_FAULT,
+        };
+        self.statement != statement.id() || self.at.elapsed() >= pause
+    }
+}
+
+/// Returns `info` for HPKE, so that a package opens only between its two regions, in its direction.
+fn route(binding: Fingerprint, from: &RegionId) -> Vec<u8> {
+    [b"exequatur package\0".as_slice(), &binding.0, from.as_str().as_bytes()].concat()
+}
+
+impl AgreeResponder for AgreementKeeper {
+    fn answer(&self, from: RegionNumber, request: AgreeRequest) -> AgreeFuture<'_> {
+        let refused = |error: ControlError| AgreeResponse {
+            refusal: Some(error.to_string()),
+            ..AgreeResponse::default()
+        };
+        Box::pin(async move { self.take(from, request).await.unwrap_or_else(refused) })
+    }
+
+    fn answer_applicant(&self, request: RegionRequest) -> BoxFuture<'_, JoinAnswer> {
+        Box::pin(self.take_request(request))
+    }
+}
+
+impl AgreementKeeper {
+    /// Tells each region when it is due. One that does not answer delays no other.
+    pub(super) async fn tell_regions(&self) -> Infallible {
+        let (mut attempts, mut busy) = (FuturesUnordered::new(), BTreeSet::new());
+        let (mut due, mut changes) = (every(TELL_AGAIN), self.agreements.subscribe());
+        loop {
+            let agreements = Arc::clone(&changes.borrow_and_update());
+            for (region, link) in &agreements.links {
+                let Some(statement) = link.sent.clone() else { continue };
+                let is_due =
+                    lock(&self.contacts).get(region).is_none_or(|it| it.is_due(&statement));
+                if is_due && busy.insert(region.clone()) {
+                    let (region, link) = (region.clone(), link.clone());
+                    attempts.push(async move {
+                        let outcome = Box::pin(self.tell(&region, &link, &statement)).await;
+                        (region, Contact { statement: statement.id(), at: Instant::now(), outcome })
+                    });
+                }
+            }
+            tokio::select! {
+                biased;
+                Some((region, contact)) = attempts.next() => {
+                    busy.remove(&region);
+                    lock(&self.contacts).insert(region, contact);
+                }
+                Ok(()) = changes.changed() => {}
+                _ = due.tick(), if !agreements.links.is_empty() => {}
+            }
+        }
+    }
+
+    /// Sends a statement to all nodes of a region. Returns whether those that answer have all of it.
+    async fn tell(
+        &self,
+        region: &RegionId,
+        link: &Link,
+        statement: &SignedStatement,
+    ) -> Result<bool, String> {
+        let (configured, _) =
+            self.in_force().ok_or("this node lacks the revision or the document in force")?;
+        let number = self.consensus.region_number(region).map_err(|error| error.to_string())?;
+        if configured.compiled.binding(region) != Some(link.binding) {
+            return Ok(false);
+        }
+        let request = AgreeRequest { statement: statement.clone().into(), package: None };
+        let nodes = self.consensus.region_nodes(number);
+        let answers =
+            join_all(nodes.iter().map(|node| self.consensus.agree(*node, request.clone()))).await;
+        let answers: Vec<_> =
+            nodes.iter().zip(answers).filter_map(|(node, it)| Some((*node, it.ok()?))).collect();
+        if answers.is_empty() {
+            return Err("none of its nodes answers".to_owned());
+        }
+        let named = statement.statement().package;
+        let outgoing = self.outgoing(&configured, region, link).filter(|it| Some(it.id) == named);
+        let needs = answers.iter().find(|(_, answer)| answer.needs_package);
+        if let Some(((node, _), Outgoing { package, .. })) = needs.zip(outgoing.as_ref()) {
+            let key =
+                link.theirs().and_then(|theirs| from_base64url(&theirs.key)).unwrap_or_default();
+            let sealed = seal_for(
+                &key,
+                &route(link.binding, &configured.compiled.policy.region),
+                &package.encode(),
+            );
+            let package = Some(sealed.ok_or("its public key is not valid")?.into());
+            let answer = self.consensus.agree(*node, AgreeRequest { package, ..request }).await;
+            return answer
+                .map_err(|it| it.to_string())?
+                .refusal
+                .map_or(Ok(false), |it| Err(sanitise(&it)));
+        }
+        self.conclude(
+            region,
+            link,
+            outgoing,
+            answers.into_iter().map(|(_, answer)| answer).collect(),
+        )
+        .await
+    }
+
+    /// Acts on the answers of a region's nodes. Returns whether they have all that was sent.
+    async fn conclude(
+        &self,
+        region: &RegionId,
+        link: &Link,
+        outgoing: Option<Outgoing>,
+        answers: Vec<AgreeResponse>,
+    ) -> Result<bool, String> {
+        if let Some(later) =
+            answers.iter().find_map(|it| SignedStatement::try_from(it.later.clone()?).ok())
+        {
+            let overtaken = self.change(|agreements, facts| {
+                agreements.overtake(facts.compiled, region, &later);
+                Ok(())
+            });
+            return overtaken.await.map(|()| false).map_err(|error| error.to_string());
+        }
+        if !answers.iter().all(|answer| answer.has_package) {
+            return answers
+                .iter()
+                .find_map(|it| it.refusal.as_deref())
+                .map_or(Ok(false), |it| Err(sanitise(it)));
+        }
+        let key = outgoing.and_then(|outgoing| outgoing.package.newest_key());
+        if key > link.key {
+            let confirmed = self.change(|agreements, _| {
+                let same = agreements.links.get_mut(region).filter(|it| it.sent == link.sent);
+                same.into_iter().for_each(|link| link.key = key);
+                Ok(())
+            });
+            confirmed.await.map_err(|error| error.to_string())?;
+        }
+        Ok(true)
+    }
+
+    /// Keeps the statement of another region, and its package if it has sent that.
+    async fn take(
+        &self,
+        from: RegionNumber,
+        request: AgreeRequest,
+    ) -> Result<AgreeResponse, ControlError> {
+        let configured = self.configured();
+        let unknown = || unchanged("this region does not know the region that asks");
+        let (region, _) = configured.compiled.federation.region(from).ok_or_else(unknown)?;
+        let statement = SignedStatement::try_from(request.statement).map_err(unchanged)?;
+        let link = || self.agreements().link(&configured.compiled, region).cloned();
+        if link().is_none_or(|link| link.received.as_ref() != Some(&statement)) {
+            self.change(|agreements, facts| agreements.receive(facts.compiled, region, &statement))
+                .await?;
+        }
+        let link = link().ok_or_else(unknown)?;
+        if link.received.as_ref() != Some(&statement) {
+            return Ok(AgreeResponse {
+                later: link.received.map(String::from),
+                ..AgreeResponse::default()
+            });
+        }
+        // The other region has yet to learn that this one has withdrawn its approval.
+        let named = statement.statement().package;
+        let is_wanted = named.is_some() && !link.approved().receives.is_empty();
+        let has = |approvals: &super::Approvals| {
+            approvals.get(region).and_then(|(it, _)| it.package) == named
+        };
+        let mut needs_package = is_wanted && !has(&self.serving.active.builder.approvals.borrow());
+        if let Some(sealed) = request.package.filter(|_| needs_package) {
+            self.keep_package(region, &link, &sealed).await?;
+            needs_package = false;
+        }
+        let has_package = named.is_none() || has(&self.serving.active.prepared().await.approvals);
+        Ok(AgreeResponse { needs_package, has_package, ..AgreeResponse::default() })
+    }
+
+    /// Decrypts, records and stores the package that the other region's statement names.
+    async fn keep_package(
+        &self,
+        region: &RegionId,
+        link: &Link,
+        sealed: &[u8],
+    ) -> Result<(), ControlError> {
+        let named = link.theirs().and_then(|theirs| theirs.package);
+        let bytes =
+            self.receiver.as_ref().and_then(|key| key.open(&route(link.binding, region), sealed));
+        let bytes = bytes.filter(|bytes| Some(Fingerprint::new(bytes)) == named);
+        let bytes = bytes.ok_or_else(|| {
+            unchanged("the package is for another key, or is not that of the statement")
+        })?;
+        // The error of the parser could quote a secret.
+        let package: Package = serde_json::from_slice(&bytes)
+            .map_err(|_| unchanged("this release cannot read the package"))?;
+        self.record_hand_over(TAKE_KEY, &format!("{} from {region}", package.names()), link)
+            .await?;
+        self.sealed.write(&bytes).await.map_err(unchanged)?;
+        self.change(|agreements, _| {
+            let same = agreements.links.get_mut(region).filter(|it| it.received == link.received);
+            same.into_iter().for_each(|link| link.package = named);
+            Ok(())
+        })
+        .await
+    }
+}

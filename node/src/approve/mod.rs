@@ -1,0 +1,315 @@
+//! `exequatur approve`: approves or rejects a new region, a border or a stand-in.
+
+mod consent;
+
+use std::{
+    io::{self, Write},
+    time::Duration,
+};
+
+use clap::Args;
+use exequatur_core::region::RegionId;
+use exequatur_operator::{
+    ManageRequest,
+    manage::{Decision, OpenAgreement, Subject},
+};
+use exequatur_policy::{
+    agreement::{Awaited, Proposal, Terms},
+    client::ClientId,
+};
+use serde_json::json;
+use tokio::time::sleep;
+
+use crate::{
+    CliError, Exit, Format, Output,
+    connection::Connection,
+    editor::{Edited, Editor},
+    operator::{confirm, warn},
+    plan::compile_for_node,
+    run::runtime,
+};
+
+/// The interval at which the command asks whether keys and copies have arrived, and how often it does.
+const ASK_EVERY: Duration = Duration::from_millis(250);
+const ASKS_MAX: usize = 60;
+/// The number of hexadecimal digits that identify a proposal.
+const ID_DIGITS: usize = 16;
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+A border or a stand-in is open once both regions have approved it. A new region, and a change of a
+region's users, issuer or jurisdiction, needs every active region. The region whose file changes
+approves with `exequatur apply`, and the others with this command. It shows the terms and asks.
+
+For a border or a stand-in, it adds `[[import]]` or `[[stand_in]]` to the region file, and applies
+that. Keys and the stand-in's copy then arrive by themselves. To withdraw such an approval, remove its
+table and apply the file. What a first start or `run --watch` has put in force needs this command in
+the region of the file too. A proposal ends after 7 days.
+
+Exit codes: 0 done, 1 error here, 2 the node cannot be reached or cannot do it now, 3 refused,
+4 approved by all, but not confirmed yet.
+
+Examples:
+  exequatur approve
+  exequatur approve us-east --fingerprint 3f1c-52aa-90b4-6e17-c8d2-0b5f-7a39-e164
+  exequatur approve eu-central
+  exequatur approve eu-central --proposal 4f1c9a0be2d37586
+  exequatur approve eu-central --reject")]
+pub(super) struct Approve {
+    /// The region that the proposal is about. Without it, the command lists what waits, and changes nothing.
+    #[arg(value_name = "REGION", value_parser = |name: &str| RegionId::new(name).map_err(|it| it.to_string()))]
+    region: Option<RegionId>,
+    /// Reject the proposal, or end an invite. What is in force stays.
+    #[arg(long, requires = "region")]
+    reject: bool,
+    /// The fingerprint of a region that this one has invited, as `exequatur init` has printed it there.
+    #[arg(long, value_name = "FINGERPRINT", requires = "region", conflicts_with = "proposal")]
+    fingerprint: Option<String>,
+    /// Decide only about the proposal with this id, without asking.
+    #[arg(long, value_name = "ID", requires = "region")]
+    proposal: Option<String>,
+    /// Do not ask. This approves whatever the other region proposes now.
+    #[arg(long, requires = "region", conflicts_with = "proposal")]
+    yes: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// An operator's decision about one proposal.
+#[derive(Clone, Copy)]
+pub(super) struct Deciding<'a> {
+    pub(super) connection: &'a Connection,
+    pub(super) region: &'a RegionId,
+    pub(super) approves: bool,
+    /// True if the operator must confirm the words.
+    pub(super) asks: bool,
+}
+
+impl Approve {
+    pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+        let Some(region) = &self.region else { return self.list(output) };
+        let (connection, open) = (&self.connection, open_with(&self.connection, region)?);
+        let proposal = match &self.fingerprint {
+            Some(fingerprint) => {
+                connection.manage(&ManageRequest::Request(region.clone(), fingerprint.clone()))?
+            }
+            None => match self.select(&open) {
+                Some(proposal) => proposal.clone(),
+                None if self.reject
+                    && self.proposal.is_none()
+                    && open.iter().all(|it| it.subject != Subject::Border) =>
+                {
+                    connection.manage::<()>(&ManageRequest::WithdrawInvite(region.clone()))?;
+                    let ended = json!({ "region": region, "approved": false });
+                    return output.result(&ended, |out| {
+                        writeln!(out, "the invite for {region} is no longer valid")
+                    });
+                }
+                None => {
+                    return Err(CliError::new(Exit::Refused, self.describe_absence(region, &open)));
+                }
+            },
+        };
+        let asks = !self.yes && self.proposal.is_none();
+        Deciding { connection, region, approves: !self.reject, asks }.run(&proposal, output)
+    }
+
+    fn list(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+        let all: Vec<OpenAgreement> = self.connection.manage(&ManageRequest::Agreements)?;
+        output.result(&json!({ "agreements": all }), |out| {
+            for open in &all {
+                write_open(open, out)?;
+                open.proposal.iter().try_for_each(|proposal| write_proposal(proposal, out))?;
+            }
+            if all.is_empty() { writeln!(out, "nothing waits for an approval") } else { Ok(()) }
+        })
+    }
+
+    /// Returns the proposal that the operator means. One without a decision comes first.
+    fn select<'o>(&self, open: &'o [OpenAgreement]) -> Option<&'o Proposal> {
+        let proposals = open.iter().filter_map(|open| open.proposal.as_ref());
+        let is_meant = |it: &&Proposal| {
+            self.proposal.as_ref().is_none_or(|id| *id == short_id(it) || *id == it.id.to_string())
+        };
+        let proposals = proposals.filter(is_meant).filter(|it| self.reject || !it.is_approved);
+        proposals.min_by_key(|it| (it.is_rejected, it.is_approved))
+    }
+
+    fn describe_absence(&self, region: &RegionId, open: &[OpenAgreement]) -> String {
+        if let Some(id) = &self.proposal {
+            format!(
+                "nothing was changed: no proposal {id} waits for `{region}`. `exequatur approve` lists what does"
+            )
+        } else if open.iter().any(|open| open.subject == Subject::Request) {
+            format!(
+                "`{region}` asks to join: get its fingerprint from its operators, and add --fingerprint"
+            )
+        } else {
+            format!(
+                "nothing waits for an approval with `{region}`: `exequatur approve` lists what does"
+            )
+        }
+    }
+}
+
+/// Returns what is not settled about a region.
+fn open_with(connection: &Connection, region: &RegionId) -> Result<Vec<OpenAgreement>, CliError> {
+    let mut all: Vec<OpenAgreement> = connection.manage(&ManageRequest::Agreements)?;
+    all.retain(|open| open.region == *region);
+    Ok(all)
+}
+
+impl Deciding<'_> {
+    /// Shows the proposal, sends the decision, and reports what is still open.
+    pub(super) fn run(&self, proposal: &Proposal, output: &mut Output<'_>) -> Result<(), CliError> {
+        let (Self { connection, region, approves, asks }, is_text) =
+            (*self, output.format() == Format::Text);
+        if is_text {
+            output.text(|out| write_proposal(proposal, out))?;
+        }
+        if asks {
+            confirm(if approves { "Approve this?" } else { "Reject this?" })?;
+        }
+        let terms = proposal.incoming.as_ref().filter(|_| approves);
+        let lines = terms.map(|terms| self.consent(region, terms)).transpose()?.flatten();
+        if let Some(lines) = lines.as_ref().filter(|_| is_text) {
+            output.text(|out| {
+                write!(out, "\nadded to `{}`:\n{lines}\n", connection.files().config.display())
+            })?;
+        }
+        connection.manage::<()>(&ManageRequest::Decide(Decision {
+            region: region.clone(),
+            id: proposal.id,
+            approves,
+        }))?;
+        let open = self.wait_for_delivery()?;
+        let shown = json!({ "region": region, "approved": approves, "words": proposal.words, "lines": lines, "open": open });
+        let has_keys = proposal.incoming.is_some() || proposal.outgoing.is_some();
+        output.result(&shown, |out| match open.as_slice() {
+            _ if !approves => writeln!(out, "rejected"),
+            [] if has_keys => writeln!(out, "approved by both regions, and the keys have arrived"),
+            [] => writeln!(out, "approved by all active regions, and in force"),
+            open => writeln!(out, "approved here")
+                .and_then(|()| open.iter().try_for_each(|it| write_open(it, out))),
+        })?;
+        if open.iter().any(is_on_its_way) {
+            return Err(CliError::pending(
+                "the decision is not confirmed yet: the nodes keep trying",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Puts the tables in force that consent to the terms. Returns the lines, if any were missing.
+    fn consent(&self, region: &RegionId, terms: &Terms) -> Result<Option<String>, CliError> {
+        let configured = compile_for_node(self.connection)?;
+        let clients = terms.transfers.values().flat_map(|transfer| transfer.clients.values());
+        for client in clients
+            .filter(|id| !configured.compiled.policy.clients.contains_key(&ClientId::new(id)))
+        {
+            warn(&format!(
+                "this region has no client {client:?}: add it with the grant `jwt-bearer`"
+            ));
+        }
+        if consent::edit(&configured.content.region, region, terms)?.is_none() {
+            return Ok(None);
+        }
+        let editor = Editor::open(self.connection)?;
+        let Some(edit) = consent::edit(&editor.configured.content.region, region, terms)? else {
+            return Ok(None);
+        };
+        let unapproved =
+            |what: String| format!("{what}\nthen run `exequatur approve {region}` again");
+        match editor.apply(&edit)? {
+            Edited::Applied(_) => Ok(Some(edit.lines)),
+            Edited::Unwritten(remark) => Err(CliError::new(
+                Exit::Local,
+                unapproved(format!("{remark}, and apply them\n\n{}", edit.lines)),
+            )),
+            Edited::Written(remark) => Err(CliError::new(Exit::Remote, unapproved(remark))),
+            Edited::Unconfirmed(remark, error) => {
+                Err(CliError::new(error.exit, unapproved(format!("{error}\n{remark}"))))
+            }
+        }
+    }
+
+    /// Waits while keys, statements or a document are on their way. Returns what is open then.
+    fn wait_for_delivery(&self) -> Result<Vec<OpenAgreement>, CliError> {
+        let (runtime, mut open) = (runtime()?, Vec::new());
+        for _ in 0..ASKS_MAX {
+            runtime.block_on(async { sleep(ASK_EVERY).await });
+            open = open_with(self.connection, self.region)?;
+            if !open.iter().any(is_on_its_way) {
+                break;
+            }
+        }
+        Ok(open)
+    }
+}
+
+fn is_on_its_way(open: &OpenAgreement) -> bool {
+    open.awaited == Some(Awaited::Delivery)
+}
+
+fn short_id(proposal: &Proposal) -> String {
+    proposal.id.to_string().chars().take(ID_DIGITS).collect()
+}
+
+fn write_proposal(proposal: &Proposal, out: &mut dyn Write) -> io::Result<()> {
+    writeln!(out, "proposal {}:", short_id(proposal))?;
+    proposal.words.iter().try_for_each(|line| writeln!(out, "  {line}"))
+}
+
+/// Writes who has to do what, in a line each.
+pub(super) fn write_open(open: &OpenAgreement, out: &mut dyn Write) -> io::Result<()> {
+    let OpenAgreement { region, subject, awaited, waits_for, fault, .. } = open;
+    let what = match subject {
+        Subject::Border => format!("a border or a stand-in with {region}"),
+        Subject::Document => format!("a change of {region} in the federation document"),
+        Subject::Request => {
+            return writeln!(
+                out,
+                "{region} asks to join: run `exequatur approve {region} --fingerprint FINGERPRINT`"
+            );
+        }
+    };
+    let is_invalid =
+        *subject == Subject::Document && open.unapproved().is_some_and(|it| !it.is_rejected);
+    if let Some(fault) = fault.as_ref().filter(|_| is_invalid) {
+        return writeln!(
+            out,
+            "{what} cannot be approved until the file of {region} changes: {fault}"
+        );
+    }
+    let fault = fault.as_ref().map(|fault| format!(" ({fault})")).unwrap_or_default();
+    match open.unapproved() {
+        Some(Proposal { is_rejected: true, .. }) => {
+            writeln!(out, "this region has rejected {what}")?;
+        }
+        Some(_) => {
+            writeln!(out, "{what} waits for this region: run `exequatur approve {region}`{fault}")?;
+        }
+        None => {}
+    }
+    let others = waits_for.iter().map(RegionId::as_str).collect::<Vec<_>>().join(", ");
+    let what = if *subject == Subject::Border { "a border or a stand-in" } else { &what };
+    match awaited {
+        Some(Awaited::Approval) if *subject == Subject::Document => {
+            writeln!(
+                out,
+                "{what} waits for {others}: run `exequatur approve {region}` there{fault}"
+            )
+        }
+        Some(Awaited::Approval) => {
+            writeln!(out, "{what} waits for {others}: run `exequatur approve` there{fault}")
+        }
+        Some(Awaited::Rejected) => writeln!(out, "{others} has rejected {what}"),
+        Some(Awaited::Delivery) if others.is_empty() => {
+            writeln!(out, "{what} is not in force yet{fault}")
+        }
+        Some(Awaited::Delivery) => {
+            writeln!(out, "approvals, keys or a copy are not confirmed with {others}{fault}")
+        }
+        None => Ok(()),
+    }
+}

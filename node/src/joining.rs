@@ -1,0 +1,62 @@
+//! The first node of an invited region asks to join, and waits for the approvals.
+
+use std::time::Duration;
+
+use exequatur_ledger::membership::JoinAnswer;
+use exequatur_membership::{Joining, LoadedConfig, open_key_store};
+use exequatur_platform::seams::Seams;
+use exequatur_server::node::Host;
+use tokio::time::sleep;
+
+use crate::{CliError, Exit};
+
+/// The pause between two requests.
+const ASK_EVERY: Duration = Duration::from_millis(500);
+/// The maximum length of a text of another region.
+const SHOWN_CHARS_MAX: usize = 500;
+
+/// Returns a text of another region as one line of ASCII.
+pub(super) fn printable(text: &str) -> String {
+    text.chars().filter(|it| (' '..='~').contains(it)).take(SHOWN_CHARS_MAX).collect()
+}
+
+/// Returns the error for a request that the other region refuses.
+pub(super) fn refused(host: &str, reason: &str) -> CliError {
+    let reason = printable(reason);
+    CliError::new(Exit::Refused, format_args!("{host} refuses the request to join: {reason}"))
+}
+
+/// Returns the configuration with which the node starts, once its region belongs to the federation.
+pub(super) async fn wait_for_admission(
+    configured: LoadedConfig,
+    seams: &Seams,
+) -> Result<LoadedConfig, CliError> {
+    if !Joining::is_pending(&configured)? {
+        return Ok(configured);
+    }
+    let (keys, machine) = (open_key_store(&configured, seams)?, Host::new(seams.clone()));
+    let joining = Joining::open(&configured, keys.as_ref(), &machine).await?;
+    let ((host, _), region, mut logged) =
+        (joining.host(), &configured.compiled.policy.region, None);
+    loop {
+        let state = match joining.send().await? {
+            JoinAnswer::Admitted { document, nodes } => {
+                tracing::info!("the other regions have approved this one");
+                return Ok(joining.complete(&machine, &document, &nodes).await?);
+            }
+            JoinAnswer::Pending => format!(
+                "this node waits until all regions have approved {region}: run `exequatur approve {region} --fingerprint {}` in {host} first",
+                joining.fingerprint()
+            ),
+            JoinAnswer::Refused(reason) => return Err(refused(&host, &reason)),
+            JoinAnswer::Unavailable(cause) => format!(
+                "{host} has not taken the request to join, and this node tries again: {}",
+                printable(&cause)
+            ),
+        };
+        if logged.replace(state.clone()).as_ref() != Some(&state) {
+            tracing::warn!("{state}");
+        }
+        sleep(ASK_EVERY).await;
+    }
+}

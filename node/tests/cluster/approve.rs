@@ -1,0 +1,107 @@
+//! A border and a stand-in open when both regions have approved them, and as far as they have.
+
+use std::fs;
+
+use exequatur_testkit::jwt::payload_of;
+
+use super::{
+    lab::{Plan, canary::Canary, files::REGIONS, wait_for, wait_until},
+    long::borders::add_transfer_rule,
+    revocation::World,
+    stand_in::prepare,
+};
+
+const HOME: usize = 0;
+const OTHER: usize = 1;
+const THIRD: usize = 2;
+const OPERATOR: &str = "Qz4OperatorMarker";
+const COMMENT: &str = "Qz4CommentMarker";
+
+impl World {
+    /// Waits until a proposal of the home region with this text has arrived. Returns its id and words.
+    fn proposal(&self, text: &str) -> (String, Vec<String>) {
+        wait_for("a proposal", || {
+            let listed = self.lab.sites[OTHER].node.json(&["approve"]).ok()?;
+            let proposal = &listed["agreements"][0]["proposal"];
+            let words: Vec<String> = serde_json::from_value(proposal["words"].clone()).ok()?;
+            words.concat().contains(text).then(|| (proposal["id"].as_str().unwrap().into(), words))
+        })
+    }
+
+    fn approve(&self, id: &str) {
+        let said =
+            self.lab.sites[OTHER].exequatur(&["approve", REGIONS[HOME].name, "--proposal", id]);
+        assert!(matches!(said.code, Some(0 | 4)), "{said:?}");
+    }
+
+    /// Returns the grant of a user, once the home region gives one with or without `email_domain`.
+    fn grant_with(&self, has_claim: bool) -> String {
+        wait_for("a grant", || {
+            let grant = self.ask_for_grant("ada").json["access_token"].as_str()?.to_owned();
+            (payload_of(&grant).to_string().contains("email_domain") == has_claim).then_some(grant)
+        })
+    }
+}
+
+#[test]
+fn a_border_carries_only_what_both_regions_have_approved() {
+    let mut world = World::form_with(Plan::PRODUCT, |_| ());
+    world.lab.sites[HOME].node.environment.push(("EXEQUATUR_OPERATOR".into(), OPERATOR.into()));
+    let (lab, home) = (&world.lab, REGIONS[HOME].name);
+    let (with, without) = ("claims      = [\"email_domain\"]", "claims      = []");
+    add_transfer_rule(lab, HOME, "support", OTHER);
+    lab.edit(HOME, |text| format!("{}# {COMMENT}\n", text.replace(with, without)));
+    prepare(lab);
+    let applied = lab.sites[HOME].node.apply().unwrap();
+    let (first, words) = world.proposal("may stand in");
+    assert!(words.iter().all(|line| applied.contains(line.trim())), "{applied}\n{words:#?}");
+    assert_eq!(world.ask_for_grant("ada").error_id(), "transfer_not_allowed");
+    let nothing = lab.sites[THIRD].exequatur(&["approve", home, "--yes"]).refused(3);
+    assert!(nothing.contains("nothing waits"), "{nothing}");
+
+    world.approve(&first);
+    assert_eq!(world.redeem(OTHER, &world.grant_with(false)).status, 200);
+    world.wait_for_status("us-east is ready to stand in");
+    for (region, action) in [(HOME, "share_key"), (OTHER, "take_key")] {
+        let records = lab.sites[region].exequatur(&["audit", "show", "--output", "json"]).done();
+        assert!(records.contains(action) && records.contains("approved by the statements"));
+    }
+
+    // A further claim waits, also if an operator repeats the earlier approval or rejects it.
+    lab.edit(HOME, |text| text.replace(without, with));
+    lab.apply(HOME);
+    let (second, _) = world.proposal("`email_domain`");
+    let stale = lab.sites[OTHER].exequatur(&["approve", home, "--proposal", &first]).refused(3);
+    assert!(stale.contains("nothing was changed"), "{stale}");
+    lab.sites[OTHER].exequatur(&["approve", home, "--reject", "--yes"]);
+    wait_until("the rejection", || {
+        lab.sites[HOME].exequatur(&["approve"]).out.contains("has rejected")
+    });
+    assert_eq!(world.redeem(OTHER, &world.grant_with(false)).status, 200);
+    world.approve(&second);
+    assert_eq!(world.redeem(OTHER, &world.grant_with(true)).status, 200);
+
+    // A grant that is on its way gives no token after the receiver has withdrawn its purpose.
+    let grant = world.grant_with(true);
+    lab.edit(OTHER, |text| text.replace("purposes = [\"support\"]", "purposes = [\"billing\"]"));
+    lab.apply(OTHER);
+    assert_eq!(world.redeem(OTHER, &grant).error_id(), "import_not_allowed");
+
+    // The receiver withdraws by removing its tables.
+    lab.edit(OTHER, |text| text.split_once("[[import]]").unwrap().0.to_owned());
+    lab.apply(OTHER);
+    wait_until("a closed border", || {
+        world.ask_for_grant("ada").error_id() == "transfer_not_allowed"
+    });
+    assert_eq!(world.ask_stand_in("ada", home).status, 404);
+
+    let canary = Canary::new([OPERATOR, COMMENT]);
+    for region in [OTHER, THIRD] {
+        let site = &lab.sites[region];
+        let mut hits = canary.search_files(site.directory());
+        hits.extend(canary.search("audit", site.exequatur(&["audit", "show"]).done().as_bytes()));
+        assert_eq!(hits, [].into());
+    }
+    assert!(fs::read_to_string(lab.sites[HOME].path("region.toml")).unwrap().contains(COMMENT));
+    world.lab.finish();
+}

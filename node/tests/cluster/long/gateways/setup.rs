@@ -1,0 +1,81 @@
+//! `make bench-setup`: counts the tutorial, and measures how long a service behind the documented nginx
+//! is unavailable in its drill and after a real loss.
+
+use std::{env, fs, time::Duration};
+
+use exequatur_platform::clock::{Clock as _, SystemClock};
+use exequatur_testkit::{
+    http::HttpRequest,
+    wait::{pause, wait_until},
+};
+use serde_json::json;
+
+use super::{
+    super::super::tutorial::{CREDENTIALS, HOME, Load, STAND_IN, Tutorial, exchange},
+    Gateway, Page, start_service,
+};
+
+/// The time from the loss of the region until an operator evacuates it.
+const DECISION: Duration = Duration::from_secs(25);
+
+/// Returns the longest time in seconds, from `start` on, in which no call succeeded.
+fn outage(start: Duration, successes: &[Duration]) -> f64 {
+    let later = successes.iter().copied().filter(|at| *at > start);
+    let gaps = later
+        .clone()
+        .zip([start].into_iter().chain(later))
+        .map(|(at, last)| at.saturating_sub(last));
+    (gaps.max().unwrap().as_secs_f64() * 10.0).round() / 10.0
+}
+
+#[test]
+fn service_is_served_in_the_drill_and_after_a_loss() {
+    let (mut tutorial, failures) = Tutorial::set_up();
+    let (host, service) = (tutorial.host, start_service());
+    let page =
+        Page::without_tls([HOME, STAND_IN].map(|port| (host, port).into()), CREDENTIALS, &service);
+    let gateway = Gateway::start("nginx", page);
+    let (address, now) = (gateway.address, || SystemClock::start().moment().boottime);
+    // The client keeps its token until the gateway refuses it.
+    let mut token = String::new();
+    let mut call = move || {
+        let request = HttpRequest::new("GET", "/orders?x=1");
+        let answer = request.header("Authorization", &format!("Bearer {token}")).try_send(address);
+        let status = answer.map_or(0, |answer| answer.status);
+        if status == 401 {
+            token = exchange(host).unwrap_or_default();
+        }
+        (status == 200).then(&now)
+    };
+    wait_until("the service", || call().is_some());
+
+    let (client, start) = (Load::start(call.clone()), now());
+    let report = tutorial.run_drill();
+    let successes: Vec<_> = client.stop().into_iter().flatten().chain([now()]).collect();
+    let in_drill = outage(start, &successes);
+
+    wait_until("the service", || call().is_some());
+    drop(tutorial.jobs.remove(&tutorial.path("eu")).unwrap());
+    let killed = now();
+    while now() < killed + DECISION {
+        assert_eq!(call(), None, "the service is served without its region");
+        pause();
+    }
+    let (client, start) = (Load::start(call.clone()), now());
+    let said = tutorial.run("cd ../us && exequatur region evacuate eu-central");
+    assert_eq!(said.code, Some(0), "{said:?}");
+    wait_until("the service", || call().is_some());
+    let successes: Vec<_> = client.stop().into_iter().flatten().chain([now()]).collect();
+    let after_loss = outage(start, &successes);
+
+    assert_ne!(report["verdict"], "invalid", "{report:#}");
+    let mut figures = json!(tutorial.effort);
+    figures["verdict"] = report["verdict"].clone();
+    figures["drill_outage_s"] = json!(in_drill);
+    figures["evacuation_outage_s"] = json!(after_loss);
+    figures["api_outage_s"] = json!(in_drill.max(after_loss));
+    if let Some(file) = env::var_os("EXEQUATUR_FIGURES") {
+        let failures: String = failures.iter().flat_map(|it| ["failed: ", it, "\n"]).collect();
+        fs::write(file, format!("{failures}{figures}\n")).unwrap();
+    }
+}
