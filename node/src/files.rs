@@ -93,7 +93,7 @@ impl Files {
     fn with_saved_document(&self, region: SourceFile) -> Result<Sources, CliError> {
         let directory = node_directory(&region).map(|it| resolve(&parent(&self.config), &it));
         let document = match directory.as_deref().map(saved_document).transpose() {
-            // Commands that need the node's directory say whose it is.
+            // A command that needs the node's directory reports its owner.
             Err(SavedDocumentError::Unread(PrivateFileError::Denied { .. })) => None,
             found => found?.flatten(),
         };
