@@ -24,7 +24,11 @@ const PATH: &str = "/for/eu-central";
 
 /// Lets the stand-in serve the region's users. The lab's operators approve that.
 pub(super) fn prepare(lab: &Lab) {
-    lab.edit(HOME, |text| text.replacen("\n[listen]", "stand_ins.us-east = \"US\"\n\n[listen]", 1));
+    name_stand_in(lab, HOME);
+}
+
+fn name_stand_in(lab: &Lab, node: usize) {
+    lab.edit(node, |text| text.replacen("\n[listen]", "stand_ins.us-east = \"US\"\n\n[listen]", 1));
 }
 
 impl World {
@@ -377,7 +381,10 @@ mod long {
     #[test]
     fn a_region_that_is_lost_in_a_drill_comes_back_by_itself() {
         let home = REGIONS[HOME].name;
-        let mut world = World::form_after(prepare);
+        let mut world = World::form_after(|lab| {
+            prepare(lab);
+            name_stand_in(lab, THIRD);
+        });
         world.exchange(HOME, "ada");
         wait_until("a stand-in that is ready", || {
             world.ask_stand_in("ada", home).error_id() == "stand_in_not_asked"
