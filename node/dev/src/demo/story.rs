@@ -100,7 +100,7 @@ pub(crate) fn journey(page: &mut Page<'_>, journey: &Journey, mint_url: &str) ->
 pub(crate) fn federation(page: &mut Page<'_>, output: &StoryResult) -> io::Result<()> {
     let StoryResult { entry, failover, .. } = output;
     page.heading("11  All regions replicate the logout in their ledger")?;
-    page.note(&format!("exequatur cluster entry {}", entry.index))?;
+    page.note(&format!("exequatur node debug entry {}", entry.index))?;
     page.gap()?;
     let words = format!(
         "Entry {} revokes the tokens of the user from step 9. Its {} bytes contain digests of the \
