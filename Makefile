@@ -2,7 +2,7 @@
 # Longer logic is in .ci/*.sh.
 
 .DEFAULT_GOAL := help
-BENCHMARKS := bench-apply bench-exchange bench-federation bench-keys
+BENCHMARKS := bench-apply bench-exchange bench-federation bench-keys bench-store
 .PHONY: help demo test test-long check fix fuzz $(BENCHMARKS) bench-setup cluster-campaign release test-release keep-release sim-campaign sim-mutants sim-scale drill drills interop
 
 help: ## this list
@@ -88,6 +88,7 @@ bench-exchange: ## one node: exchanges, introspections, start, memory; BASE=COMM
 bench-apply: ## three machines on PostgreSQL under load: failed requests during 100 applies, and how long a change takes
 bench-federation: ## three regions: revocations a second, when others refuse, and the loss of the leader
 bench-keys: ## keys in SoftHSM2 and other modules: what the pool of sessions costs, and a key that ends under load
+bench-store: ## PostgreSQL 2 ms away, and SQLite: exchanges a second, and bytes, WAL and CPU time for a token
 
 bench-setup: ## the tutorial: commands, files and lines from one region to a drill, and the outage of a service behind nginx
 	EXEQUATUR_FIGURES=$(CURDIR)/target/bench-setup.json .ci/test.sh --long gateways::setup

@@ -109,13 +109,27 @@ fn core_seconds(process: u32) -> Option<f64> {
     Some((TICK * ticks(&stat)?).as_secs_f64())
 }
 
-/// Returns the user and system time from a line of `/proc/PID/stat`: the sum of the 14th and 15th
-/// field. The second field is a name in parentheses, which may contain any character.
+/// Returns the CPU time of a process and of its children so far, also of those that have ended.
+pub(super) fn family_seconds(process: u32) -> Option<f64> {
+    let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
+    let ended = field(&stat, 16)?.checked_add(field(&stat, 17)?)?;
+    let all = fs::read_dir("/proc").ok()?.flatten();
+    let all = all.filter_map(|entry| fs::read_to_string(entry.path().join("stat")).ok());
+    let children = all.filter(|stat| field(stat, 4) == Some(process));
+    let running: u32 = children.filter_map(|stat| ticks(&stat)).sum();
+    Some((TICK * (ticks(&stat)? + ended + running)).as_secs_f64())
+}
+
+/// Returns the user and system time from a line of `/proc/PID/stat`.
 fn ticks(stat: &str) -> Option<u32> {
+    field(stat, 14)?.checked_add(field(stat, 15)?)
+}
+
+/// Returns a field of `/proc/PID/stat` by its number in proc(5). The second field is a name in
+/// parentheses, which may contain any character.
+fn field(stat: &str, number: usize) -> Option<u32> {
     let (_, after_name) = stat.rsplit_once(')')?;
-    let mut fields = after_name.split_whitespace().skip(11);
-    let mut time = || fields.next()?.parse::<u32>().ok();
-    time()?.checked_add(time()?)
+    after_name.split_whitespace().nth(number.checked_sub(3)?)?.parse().ok()
 }
 
 /// Returns the median time to append a block to a file in `directory` and to sync it, in

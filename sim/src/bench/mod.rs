@@ -13,6 +13,7 @@ mod keys;
 pub(crate) mod machine;
 mod pace;
 mod report;
+mod store;
 
 use std::{path::PathBuf, time::Duration};
 
@@ -54,6 +55,9 @@ pub(crate) enum Bench {
     /// Measure signing with SoftHSM2 and other PKCS#11 libraries, and count requests that fail
     /// while a key is revoked.
     Keys(keys::Arguments),
+    /// Measure the region's database: exchanges when it is 2 ms away, and its bytes, WAL and CPU time
+    /// for a token.
+    Store(store::Arguments),
     /// Run the floor as a server. `exchange` starts it.
     #[command(hide = true)]
     Floor(floor::Arguments),
@@ -96,6 +100,7 @@ impl Bench {
             Self::Exchange(it) => execute(&it.options, async |run| it.measure(run).await),
             Self::Federation(it) => execute(&it.options, async |run| it.measure(run).await),
             Self::Keys(it) => execute(&it.options, async |run| it.measure(run).await),
+            Self::Store(it) => execute(&it.options, async |run| it.measure(run).await),
             Self::Floor(it) => it.serve(),
         };
         done.map_err(|error| with_causes(&*error))

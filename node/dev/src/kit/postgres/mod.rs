@@ -42,11 +42,23 @@ impl PostgresServer {
     /// # Errors
     /// PostgreSQL is not installed, or one of its programs failed.
     pub fn start_primary() -> io::Result<Self> {
+        Self::start_with("fsync = off\nwal_log_hints = on\nwal_keep_size = 256MB")
+    }
+
+    /// Does the same with PostgreSQL's defaults, so that each commit waits for the disk.
+    ///
+    /// # Errors
+    /// PostgreSQL is not installed, or one of its programs failed.
+    pub fn start_durable() -> io::Result<Self> {
+        Self::start_with("")
+    }
+
+    fn start_with(settings: &str) -> io::Result<Self> {
         let server = Self::reserve()?;
         let options = ["-U", USER, "-E", "UTF8", "--locale=C.UTF-8", "--auth=trust", "--no-sync"];
         server.run("initdb", &options)?;
         server.configure("listen_addresses = '127.0.0.1'\nunix_socket_directories = ''")?;
-        server.configure("fsync = off\nwal_log_hints = on\nwal_keep_size = 256MB")?;
+        server.configure(settings)?;
         server.configure("wal_sender_timeout = 0\nwal_receiver_timeout = 0")?;
         server.configure("wal_retrieve_retry_interval = 100ms")?;
         server.start()?;

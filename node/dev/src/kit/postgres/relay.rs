@@ -9,9 +9,12 @@ use tokio::{
     net::{TcpListener, TcpStream},
     runtime::{Builder, Runtime},
     sync::{mpsc, watch},
-    task::JoinSet,
+    task::{JoinSet, spawn_blocking},
     time::{Instant, timeout},
 };
+
+/// Shorter delays are slept by a thread, because the timer of tokio is up to 2 ms late.
+const EXACT_BELOW: Duration = Duration::from_millis(5);
 
 /// Carries connections to a server. Dropping it ends them, and loses the bytes that are delayed.
 #[derive(Debug)]
@@ -130,7 +133,10 @@ async fn carry(mut client: TcpStream, mut route: watch::Receiver<Route>) -> io::
                 if rest.is_zero() {
                     break;
                 }
-                if let Ok(Err(dropped)) = timeout(rest, route.changed()).await {
+                if rest < EXACT_BELOW {
+                    #[expect(clippy::disallowed_methods, reason = "no timer is as exact")]
+                    spawn_blocking(move || std::thread::sleep(rest)).await?;
+                } else if let Ok(Err(dropped)) = timeout(rest, route.changed()).await {
                     return Err(io::Error::other(dropped));
                 }
             }
