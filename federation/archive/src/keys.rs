@@ -94,6 +94,11 @@ impl Keys {
         self.logs.keys().collect()
     }
 
+    pub(crate) fn anchored_size(&self, log: &LogPath) -> u64 {
+        let sizes = self.anchored.iter().filter(|(of, _)| of == log);
+        sizes.map(|(_, it)| it.records).max().unwrap_or_default()
+    }
+
     /// Returns the latest time at which a log had anchored no more than `size` records.
     pub(crate) fn unchanged_at(&self, log: &LogPath, size: u64) -> Option<UnixTime> {
         let sizes = self.anchored.iter().filter(|(of, it)| of == log && it.records <= size);

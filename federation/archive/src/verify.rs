@@ -60,7 +60,8 @@ pub struct ProvenRecord<'a> {
 pub struct Findings {
     /// The logs.
     pub logs: Vec<LogFindings>,
-    /// Logs that the keys name for a region of the bundle, and that the bundle lacks.
+    /// Logs that the keys name for a region of the bundle, and that the bundle lacks, and logs that
+    /// have no checkpoint.
     pub missing_logs: Vec<LogPath>,
     /// The regions that the keys name, and of which the bundle has no log.
     pub other_regions: BTreeSet<String>,
@@ -76,7 +77,9 @@ pub struct LogFindings {
     pub path: LogPath,
     /// The number of records that the checkpoint states.
     pub size: u64,
-    /// Its root, in hexadecimal digits.
+    /// The greatest size that the keys state for the log, or 0.
+    pub anchored: u64,
+    /// The root of the checkpoint, in hexadecimal digits.
     pub root: String,
     /// The time of each cosignature, by region.
     pub cosigners: BTreeMap<String, UnixTime>,
@@ -184,11 +187,21 @@ impl Verifier<'_> {
             }
         }
         let mut unmatched: BTreeSet<&str> = self.earlier.iter().map(|note| origin(note)).collect();
+        // An archive gets the tiles of a new log before its first checkpoint.
+        let is_signed = |name: &&str| *name == CHECKPOINT || name.starts_with(HEADS);
+        let mut missing = BTreeSet::new();
+        for (log, names) in logs.extract_if(.., |_, names| !names.iter().any(is_signed)) {
+            findings.unverified_files += names.len() as u64;
+            missing.insert(log);
+        }
         for (log, names) in &logs {
             let fail = |fault| VerifyError::Log { log: log.clone(), fault };
             let (note, head) = read_newest_head(files, log, names).map_err(fail)?;
             let tiles = names.iter().filter_map(|name| Tile::parse(name, head.size));
             let tiles: BTreeSet<Tile> = tiles.collect();
+            if names.iter().any(|name| name.starts_with(HEADS)) {
+                check_leaves(&tiles, head.size).map_err(fail)?;
+            }
             findings.unverified_files += names.len().saturating_sub(tiles.len() + 1) as u64;
             unmatched.remove(origin(&note));
             let found = self.verify_log(files, log, (&note, &head), &tiles, read);
@@ -204,9 +217,10 @@ impl Verifier<'_> {
             if logs.keys().all(|log| log.region != named.region) {
                 findings.other_regions.insert(named.region.clone());
             } else if !logs.contains_key(named) {
-                findings.missing_logs.push(named.clone());
+                missing.insert(named.clone());
             }
         }
+        findings.missing_logs.extend(missing);
         Ok(findings)
     }
 
@@ -226,6 +240,7 @@ impl Verifier<'_> {
         let mut found = LogFindings {
             path: log.clone(),
             size: head.size,
+            anchored: self.keys.map_or(0, |keys| keys.anchored_size(log)),
             root: head.root.to_string(),
             cosigners,
             witnesses,
@@ -323,6 +338,14 @@ impl LogFindings {
         (self.first_at, self.last_at) = (self.first_at.or(Some(at)), Some(at));
         Some(at)
     }
+}
+
+/// Checks that an archive has every tile of level 0 after its first one.
+fn check_leaves(tiles: &BTreeSet<Tile>, size: u64) -> Result<(), Fault> {
+    let leaves = tiles.iter().filter(|tile| tile.level == Some(0));
+    let mut next = leaves.filter_map(|tile| Tile::new(Some(0), tile.index + 1, size));
+    let missing = next.find(|tile| !tiles.contains(tile));
+    missing.map_or(Ok(()), |tile| Err(Fault::Missing { file: tile.to_string() }))
 }
 
 fn origin(note: &str) -> &str {

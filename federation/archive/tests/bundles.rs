@@ -208,7 +208,7 @@ fn an_old_bundle_covers_a_later_period_only_if_the_keys_show_that_its_log_has_no
         let rows = rows().into_iter().map(|row| KeyRow { anchored, ..row }).collect();
         let log = verify_with(&SHORT.bundle(0..9, 9), rows, &[]).unwrap().logs.remove(0);
         assert_eq!(log.covers(at(0), Some(at(500))), expected, "{records} {keys_at}");
-        assert!(log.covers(at(0), None));
+        assert!(log.covers(at(0), None) && log.anchored == records);
     }
 }
 
@@ -220,6 +220,18 @@ fn an_older_checkpoint_does_not_hide_the_later_head_of_an_archive() {
     assert_eq!(verify(&files).unwrap().logs[0].size, 300);
     files.insert(format!("{LOG}/heads/301"), files[&format!("{LOG}/checkpoint")].clone());
     assert_eq!(verify(&files).unwrap_err(), "`heads/301` is malformed");
+}
+
+#[test]
+fn an_archive_may_have_an_unfinished_log_but_no_hole_in_its_hashes() {
+    let mut files = SHORT.bundle(0..600, 600);
+    files.retain(|path, _| !path.contains("entries"));
+    files.insert(format!("{LOG}/heads/600"), files[&format!("{LOG}/checkpoint")].clone());
+    files.insert("us/0000000000000001/tile/0/000".to_owned(), vec![]);
+    let found = verify(&files).unwrap();
+    assert_eq!((found.logs.len(), found.missing_logs.len(), found.has_gaps()), (1, 1, true));
+    files.remove(&format!("{LOG}/tile/0/001"));
+    assert_eq!(verify(&files).unwrap_err(), "`tile/0/001` is missing");
 }
 
 #[test]

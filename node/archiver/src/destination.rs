@@ -39,7 +39,7 @@ pub(crate) enum DestinationError {
     #[error("`{}` is no folder: create it, or mount it", .0.display())]
     NoFolder(PathBuf),
     #[error(
-        "the server refuses access to `{0}`: check `credentials_file`, `s3.region` and the clock, and \
+        "the server refuses access to `{0}`: check the bucket, `credentials_file`, `s3.region` and the clock, and \
          grant `s3:GetObject`, `s3:PutObject` and `s3:ListBucket`"
     )]
     Denied(String),

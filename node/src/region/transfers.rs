@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use exequatur_core::region::RegionId;
-use exequatur_policy::config::CompiledConfig;
+use exequatur_policy::config::{ArchiveContent, CompiledConfig};
 use serde::Serialize;
 
 use crate::{CliError, Output, files::CheckedFiles, output::count_with_noun};
@@ -36,6 +36,16 @@ struct Borders<'a> {
     logouts_to: BTreeSet<&'a str>,
     /// The regions that may introspect tokens. They get no claims of users.
     introspected_in: BTreeSet<&'a str>,
+    /// The archives that get audit records, which are pseudonymous personal data.
+    archives: Vec<ArchiveEntry<'a>>,
+}
+
+#[derive(Serialize)]
+struct ArchiveEntry<'a> {
+    name: &'a str,
+    jurisdiction: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    legal_basis: Option<&'static str>,
 }
 
 /// A region that may serve the users of another one. One of both is the region of the register.
@@ -116,7 +126,13 @@ impl<'a> Borders<'a> {
         let logouts =
             policy.upstreams.values().flat_map(|upstream| upstream.forward_logouts.keys());
         let readers = policy.resources.values().flat_map(|resource| &resource.introspect_in);
+        let archives = compiled.settings.audit.archives.iter();
+        let archives = archives.filter(|it| it.content == ArchiveContent::Records).map(|it| {
+            let legal_basis = it.legal_basis.map(|code| code.as_str());
+            ArchiveEntry { name: &it.name, jurisdiction: it.jurisdiction.as_str(), legal_basis }
+        });
         Self {
+            archives: archives.collect(),
             region: policy.region.as_str(),
             transfers: transfers.collect(),
             imports: imports.collect(),
@@ -141,7 +157,11 @@ impl<'a> Borders<'a> {
             out,
             "- Regions that may introspect tokens, without claims of users: {}",
             names(&self.introspected_in)
-        )
+        )?;
+        self.archives.iter().try_for_each(|ArchiveEntry { name, jurisdiction, legal_basis }| {
+            let basis = legal_basis.map(|code| format!(" ({code})")).unwrap_or_default();
+            writeln!(out, "- The archive `{name}` in {jurisdiction} gets audit records{basis}")
+        })
     }
 
     fn write_stand_ins(&self, out: &mut dyn std::io::Write) -> std::io::Result<()> {

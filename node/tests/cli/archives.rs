@@ -49,6 +49,8 @@ fn records_leave_the_jurisdiction_only_with_a_legal_basis() {
         assert_eq!(answer.code == Some(0), error.is_none(), "{keys}: {said}");
         assert!(said.contains(error.unwrap_or_default()), "{keys}: {said}");
     }
+    let register = Audited::with(&table("a", "file:a", &basis("consent"))).run("region transfers");
+    assert!(register.done().contains("`a` in US gets audit records (consent)"));
 }
 
 #[test]
@@ -63,6 +65,8 @@ fn a_folder_gets_records_or_only_hashes_once_it_exists() {
     audited.wait_for_archive("hashes", size, ":");
     assert_eq!(audited.verify("hashes").json()["logs"][0]["proven"], json!([]));
     audited.shell(r#"test -z "$(find hashes -name entries)""#);
+    audited.shell("cp -r hashes holed; rm holed/*/*/tile/0/002");
+    assert!(audited.verify("holed").failed(3).contains("`tile/0/002` is missing"));
     audited.wait_for_fault("is no folder: create it");
 
     audited.shell("mkdir records");

@@ -73,7 +73,7 @@ pub(super) fn archive(
             "records are pseudonymous personal data, and need a legal basis to go from {here} to {}",
             there.value
         );
-        let hint = "add one, as in `legal_basis = { code = \"standard-clauses\" }`, or archive only \
+        let hint = "name one for another jurisdiction, as in `legal_basis = { code = \"standard-clauses\" }`, or archive only \
                     hashes";
         report.error(&table.content.location, message, Some(hint.to_owned()));
     }
@@ -98,7 +98,9 @@ fn target(table: &At<ArchiveTable>, report: &mut Report<'_>) -> Option<ArchiveTa
     let place = to.value.strip_prefix("s3://").map(|place| place.trim_end_matches('/'));
     let hint = match (folder, place.filter(|it| it.split('/').all(is_part)), table.s3.at()) {
         (Some(path), _, None) if !path.is_empty() => {
-            return Some(ArchiveTarget::Folder(path.to_owned()));
+            return Some(ArchiveTarget::Folder(
+                path.strip_suffix('/').filter(|it| !it.is_empty()).unwrap_or(path).to_owned(),
+            ));
         }
         (_, Some(place), Some(s3)) => {
             let (name, prefix) = place.split_once('/').unwrap_or((place, ""));

@@ -278,6 +278,9 @@ def _proven(log: _Log, names: list[str], earlier: Sequence[Checkpoint]) -> tuple
         level, index = -1 if match[1] == "entries" else int(match[1]), int(re.sub("[x/]", "", match[2]))
         if (width := log.width(max(level, 0), index)) and match[3] == (str(width) if width < 256 else None):
             tiles.append((level, index, (256 * index + width) << 8 * max(level, 0)))
+    if any(name.startswith("heads/") for name in names):
+        for index in range(min((index for level, index, _ in tiles if level == 0), default=size), (size + 255) >> 8):
+            log.tile(0, index)
     proven: list[dict[str, int]] = []
     losses = []
     for level, index, end in sorted(tiles):
@@ -302,6 +305,8 @@ def verify(bundle: Bundle, keys: list[Key], earlier: list[Checkpoint], quorum: i
     for parts in (name.split("/", 2) for name in sorted(bundle.files)):
         if len(parts) == 3 and _LOG.fullmatch(parts[1]):
             folders.setdefault(f"{parts[0]}/{parts[1]}", []).append(parts[2])
+    unsigned = {key for key, names in folders.items() if not any(re.match(r"checkpoint\Z|heads/", it) for it in names)}
+    folders = {folder: names for folder, names in folders.items() if folder not in unsigned}
     _require(folders, "the bundle has no log")
     logs, origins, incomplete = [], set(), False
     unverified = len(bundle.files) - ("README" in bundle.files)
@@ -321,6 +326,7 @@ def verify(bundle: Bundle, keys: list[Key], earlier: list[Checkpoint], quorum: i
         _require(old.origin in origins, f"no log has the origin {old.origin} of an earlier checkpoint")
     regions = {report["region"] for report in logs}
     named = sorted({(key.region, key.log) for key in keys if key.log and key.region in regions})
+    named = sorted({*named, *(tuple(folder.split("/")) for folder in unsigned)})
     missing = [{"region": region, "log": number} for region, number in named if f"{region}/{number}" not in folders]
     return {"logs": logs, "missing_logs": missing, "unverified_files": unverified}, incomplete or bool(missing)
 

@@ -107,6 +107,10 @@ impl Verdict {
             proven.extend(facts.iter().map(|fact| format!("{}: {fact}", log.path)));
             lacking
                 .extend(log.absent.iter().map(|it| format!("{}: {}", log.path, name_records(it))));
+            if log.anchored > log.size {
+                let later = name_records(&(log.size..log.anchored));
+                lacking.push(format!("{}: {later}, which the keys say that the log has", log.path));
+            }
         }
         lacking.extend(findings.missing_logs.iter().map(|log| format!("{log}: the whole log")));
         lacking.extend(findings.other_regions.iter().map(|name| format!("the logs of {name}")));
