@@ -14,9 +14,11 @@ use crate::{
 
 const WAITING: &str = "SELECT pid::text FROM pg_stat_activity WHERE datname = current_database() \
      AND state = 'idle' AND query LIKE 'SELECT pg_try_advisory_lock(%'";
-const QUEUED: &str = "SELECT pid::text FROM pg_locks WHERE locktype = 'advisory' AND NOT granted";
+const QUEUED: &str = "SELECT pid::text FROM pg_locks WHERE locktype = 'advisory' AND NOT granted \
+     AND database = (SELECT oid FROM pg_database WHERE datname = current_database())";
 const CUT: &str = "SELECT pg_terminate_backend(pid)::text FROM pg_locks \
-     WHERE locktype = 'advisory' AND granted";
+     WHERE locktype = 'advisory' AND granted \
+     AND database = (SELECT oid FROM pg_database WHERE datname = current_database())";
 
 async fn wait_for_row(fixture: &Fixture, query: &'static str) {
     while fixture.texts(query).await.is_empty() {
