@@ -16,7 +16,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("Change it", &["plan", "apply", "keys"]),
     ("Keep it running", &["status", "revoke", "node"]),
     ("Work with other regions", &["region", "approve", "drill"]),
-    ("Look things up", &["audit", "help"]),
+    ("Look things up", &["audit", "subject", "help"]),
 ];
 
 /// Words that users try, each with the command that does the job. A word that is the name of a

@@ -29,6 +29,7 @@ mod revoke;
 mod revoked;
 mod run;
 mod status;
+mod subject;
 mod token;
 
 use std::{fmt, io::Write, path::Path, process::ExitCode};
@@ -111,7 +112,10 @@ enum Command {
     /// Test how a running federation copes with a failure, and write the report.
     #[command(subcommand)]
     Drill(drill::Drill),
-    /// Read, export and verify the audit log.
+    /// List or erase what all regions have of one person.
+    #[command(subcommand)]
+    Subject(subject::Subject),
+    /// Read, export, verify and hold the audit log.
     #[command(subcommand)]
     Audit(audit::Audit),
     /// Explain a command or an error id, and write completions and man pages.
@@ -212,6 +216,7 @@ pub fn main(out: &mut dyn Write, err: &mut dyn Write) -> ExitCode {
     operator::set_given_name(cli.operator);
     let mut output = Output::new(cli.output, out);
     let result = match cli.command {
+        Command::Subject(command) => command.run(&mut output),
         Command::Audit(command) => command.run(&mut output),
         Command::Node(command) => command.run(&mut output),
         Command::Config(command) => command.run(&mut output),

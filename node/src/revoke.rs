@@ -344,7 +344,7 @@ impl Lift {
 
 /// Reads a value from a file or standard input into `text`, and returns it without the end of its
 /// line.
-fn value<'a>(from: &Path, text: &'a mut Zeroizing<String>) -> Result<&'a str, CliError> {
+pub(super) fn value<'a>(from: &Path, text: &'a mut Zeroizing<String>) -> Result<&'a str, CliError> {
     let name = from.display();
     let unread = |error| CliError::unread(from, error);
     if from == Path::new("-") {

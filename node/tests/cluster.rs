@@ -58,6 +58,7 @@ mod cluster {
         mod rolling;
         mod rules;
         mod stale;
+        mod subjects;
         mod updates;
     }
 }

@@ -7,7 +7,9 @@ use std::{
     ops::Range,
 };
 
-use exequatur_audit::{Frontier, SealedRecord, TILE_WIDTH, read_bundle, write_bundle};
+use exequatur_audit::{
+    Entry, LogTile, SealedRecord, TILE_HEIGHT as HEIGHT, TILE_WIDTH, read_bundle, write_bundle,
+};
 use flate2::{Compression, bufread::GzDecoder, write::GzEncoder};
 use serde::Serialize;
 
@@ -22,8 +24,6 @@ pub const FILE_BYTES_MAX: u64 = 17 << 20;
 
 /// The levels of a tree with up to 2^64 leaves.
 pub(crate) const LEVELS: Range<u32> = 0..8;
-/// The height of a tile's tree.
-const HEIGHT: u32 = TILE_WIDTH.ilog2();
 
 /// The folder of a log: `REGION/LOG`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -41,6 +41,17 @@ pub struct Tile {
     pub(crate) level: Option<u32>,
     pub(crate) index: u64,
     pub(crate) width: u64,
+    /// True for a file of records of which some were deleted.
+    pub(crate) is_thinned: bool,
+}
+
+/// What one tile of a log gives for a file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FilePart {
+    /// Bytes of this file. It is another one than the requested file if some records were deleted.
+    Bytes(Tile, Vec<u8>),
+    /// There is no such file, because all of its content was deleted.
+    Deleted,
 }
 
 impl LogPath {
@@ -64,7 +75,7 @@ impl Tile {
     pub(crate) fn new(level: Option<u32>, index: u64, size: u64) -> Option<Self> {
         let count = size.checked_shr(level.unwrap_or(0).checked_mul(HEIGHT)?)?;
         let width = count.checked_sub(index.checked_mul(TILE_WIDTH)?)?.min(TILE_WIDTH);
-        (width > 0).then_some(Self { level, index, width })
+        (width > 0).then_some(Self { level, index, width, is_thinned: false })
     }
 
     /// Returns the partial tile of hashes of a level, if a log of `size` records has one.
@@ -73,33 +84,39 @@ impl Tile {
     }
 
     /// Returns the tiles that prove some records of a log of `size` records. Without `has_records`,
-    /// these are only tiles of hashes.
+    /// these are only tiles of hashes. Each file of records comes just before that of its leaves.
     pub fn proving(
         records: Range<u64>,
         size: u64,
         has_records: bool,
     ) -> impl Iterator<Item = Self> {
-        let levels = has_records.then_some(None).into_iter().chain(LEVELS.map(Some));
-        levels.flat_map(move |level| {
-            let index = |record: u64| (record >> (level.unwrap_or(0) * HEIGHT)) / TILE_WIDTH;
+        LEVELS.flat_map(move |level| {
+            let index = |record: u64| (record >> (level * HEIGHT)) / TILE_WIDTH;
             let last = records.end.checked_sub(1).filter(|_| !records.is_empty());
             let indexes = index(records.start)..last.map_or(0, |last| index(last) + 1);
-            let partial = level.and_then(|level| Self::partial(level, size));
-            let partial = partial.filter(|tile| !indexes.contains(&tile.index));
-            indexes.filter_map(move |index| Self::new(level, index, size)).chain(partial)
+            let partial = Self::partial(level, size).filter(|tile| !indexes.contains(&tile.index));
+            let levels =
+                (has_records && level == 0).then_some(None).into_iter().chain([Some(level)]);
+            let tiles =
+                move |index| levels.clone().filter_map(move |it| Self::new(it, index, size));
+            indexes.flat_map(tiles).chain(partial)
         })
     }
 
     /// Reads the path of a tile below the folder of its log, if a log of `size` records has it.
     pub(crate) fn parse(path: &str, size: u64) -> Option<Self> {
-        let (level, rest) = path.strip_prefix("tile/")?.split_once('/')?;
-        let level = if level == "entries" { None } else { Some(level.parse().ok()?) };
+        let (kind, rest) = path.strip_prefix("tile/")?.split_once('/')?;
+        let level =
+            if matches!(kind, "entries" | "kept") { None } else { Some(kind.parse().ok()?) };
         let digits = rest.split(".p/").next()?.replace(['x', '/'], "");
-        Self::new(level, digits.parse().ok()?, size).filter(|tile| tile.to_string() == path)
+        let tile = Self::new(level, digits.parse().ok()?, size)?;
+        let is_thinned = kind == "kept" && tile.width == TILE_WIDTH;
+        Some(Self { is_thinned, ..tile }).filter(|tile| tile.to_string() == path)
     }
 
     /// Returns the numbers of the records below the tile.
-    pub(crate) fn records(self) -> Range<u64> {
+    #[must_use]
+    pub fn records(self) -> Range<u64> {
         let (first, shift) = (self.index * TILE_WIDTH, self.level.unwrap_or(0) * HEIGHT);
         first << shift..(first + self.width) << shift
     }
@@ -112,24 +129,28 @@ impl Tile {
         (1..=count).map(move |part| (start + part * ((end - start) / count) - 1) / TILE_WIDTH)
     }
 
-    /// Returns the part of the file that one of its [sources](Self::sources) gives. `base` is the tree
-    /// before the records of that source. Returns `None` if records are missing or too long.
+    /// Returns the part of the file that one of its [sources](Self::sources) gives, or `None` if records
+    /// are missing or too long.
     #[must_use]
-    pub fn part(self, mut base: Frontier, records: &[SealedRecord]) -> Option<Vec<u8>> {
-        let own = records.get(..usize::try_from(self.width).ok()?);
-        match self.level {
-            None => {
-                let mut file = GzEncoder::new(Vec::new(), Compression::fast());
-                let bundle = write_bundle(own?.iter().map(SealedRecord::to_entry))?;
-                file.write_all(&bundle).and_then(|()| file.finish()).ok()
-            }
-            Some(0) => Some(own?.iter().flat_map(|record| record.leaf).collect()),
-            Some(level) => {
-                let (last, others) = records.split_last()?;
-                others.iter().for_each(|record| base.push(record.leaf));
-                Some(base.completed_subtree(last.leaf, level * HEIGHT)?.into())
-            }
+    pub fn part(self, source: &LogTile) -> Option<FilePart> {
+        if let Some(level @ 1..) = self.level {
+            return Some(FilePart::Bytes(self, source.subtree(level * HEIGHT)?.into()));
         }
+        let Some(entries) = source.content.entries() else { return Some(FilePart::Deleted) };
+        let entries = entries.get(..usize::try_from(self.width).ok()?)?;
+        if self.level.is_some() {
+            return Some(FilePart::Bytes(self, entries.iter().flat_map(Entry::leaf).collect()));
+        }
+        let records = entries.iter().map(Entry::record);
+        let is_thinned = records.clone().any(|record| record.is_none());
+        if is_thinned && (self.width < TILE_WIDTH || records.clone().all(|it| it.is_none())) {
+            return Some(FilePart::Deleted);
+        }
+        let bundle =
+            write_bundle(records.map(|it| it.map_or_else(Vec::new, SealedRecord::to_entry)))?;
+        let mut file = GzEncoder::new(Vec::new(), Compression::fast());
+        let file = file.write_all(&bundle).and_then(|()| file.finish()).ok()?;
+        Some(FilePart::Bytes(Self { is_thinned, ..self }, file))
     }
 
     /// Returns whether two files of this tile have the same content, however it is compressed.
@@ -139,13 +160,18 @@ impl Tile {
         one == other || records(one).is_some_and(|one| Some(one) == records(other))
     }
 
-    /// Returns the records in a file of this tile, or `None` if it is malformed.
-    pub(crate) fn read_records(self, file: &[u8]) -> Option<Vec<SealedRecord>> {
+    /// Returns the records in a file of this tile, with `None` for each deleted one. Returns `None` if it
+    /// is malformed.
+    pub(crate) fn read_records(self, file: &[u8]) -> Option<Vec<Option<SealedRecord>>> {
         let (mut decoder, mut bundle) = (GzDecoder::new(file), Vec::new());
         (&mut decoder).take(FILE_BYTES_MAX).read_to_end(&mut bundle).ok()?;
         let entries = read_bundle(&bundle)?;
         let is_whole = decoder.get_ref().is_empty() && entries.len() as u64 == self.width;
-        is_whole.then(|| entries.into_iter().map(SealedRecord::from_entry).collect())?
+        let read = |entry: &[u8]| match entry {
+            [] if self.is_thinned => Some(None),
+            entry => SealedRecord::from_entry(entry).map(Some),
+        };
+        is_whole.then(|| entries.into_iter().map(read).collect())?
     }
 
     /// Returns the hashes in a file of this tile, or `None` if it has another length.
@@ -160,6 +186,7 @@ impl fmt::Display for Tile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.level {
             Some(level) => write!(f, "tile/{level}/")?,
+            None if self.is_thinned => f.write_str("tile/kept/")?,
             None => f.write_str("tile/entries/")?,
         }
         for group in (1..=self.index.checked_ilog(1_000).unwrap_or(0)).rev() {

@@ -9,7 +9,7 @@ mod tree;
 mod verify;
 
 pub use keys::{AnchoredSize, KeyList, KeyRow, Keys, KeysError};
-pub use layout::{CHECKPOINT, FILE_BYTES_MAX, HEADS, LogPath, README, Tile};
+pub use layout::{CHECKPOINT, FILE_BYTES_MAX, FilePart, HEADS, LogPath, README, Tile};
 pub use verify::{
     Fault, Findings, LogFindings, ProvenRecord, RecordedLoss, Repository, Verifier, VerifyError,
 };

@@ -7,9 +7,10 @@ use std::{
     ops::Range,
 };
 
-use exequatur_audit::Gap;
+use exequatur_audit::{Gap, Pruning, TILE_WIDTH};
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_ledger::{TreeHead, read_checkpoint};
+use rangemap::RangeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::{CHECKPOINT, FILE_BYTES_MAX, HEADS, Keys, LogPath, README, Tile, tree::Tree};
@@ -89,8 +90,12 @@ pub struct LogFindings {
     pub continues: u64,
     /// The numbers of the proven records. `end` is the first number after a range.
     pub proven: Vec<Range<u64>>,
+    /// The numbers of the records that the bundle lacks, and that a proven record names as deleted.
+    pub deleted: Vec<Range<u64>>,
     /// The numbers of the other records.
     pub absent: Vec<Range<u64>>,
+    /// The number of records from before the first head of an archive, of which it has no leaves.
+    pub without_leaves: u64,
     /// The time of the first proven record.
     pub first_at: Option<UnixTime>,
     /// The time of the last proven record.
@@ -99,6 +104,12 @@ pub struct LogFindings {
     pub complete_until: Option<UnixTime>,
     /// The losses that proven records report.
     pub losses: Vec<RecordedLoss>,
+    /// The time of the first record in the last range of `proven`.
+    #[serde(skip)]
+    unbroken_since: Option<UnixTime>,
+    /// The deletions that proven records report.
+    #[serde(skip)]
+    prunings: Vec<Pruning>,
 }
 
 /// A record which says that a log has lost records, or may have.
@@ -198,14 +209,15 @@ impl Verifier<'_> {
             let fail = |fault| VerifyError::Log { log: log.clone(), fault };
             let (note, head) = read_newest_head(files, log, names).map_err(fail)?;
             let tiles = names.iter().filter_map(|name| Tile::parse(name, head.size));
-            let tiles: BTreeSet<Tile> = tiles.collect();
-            if names.iter().any(|name| name.starts_with(HEADS)) {
-                check_leaves(&tiles, head.size).map_err(fail)?;
-            }
+            let all: BTreeSet<Tile> = tiles.collect();
+            let is_needed =
+                |it: &Tile| !it.is_thinned || !all.contains(&Tile { is_thinned: false, ..*it });
+            let tiles: BTreeSet<Tile> = all.iter().copied().filter(is_needed).collect();
+            let without_leaves = check_leaves(&tiles, names, head.size).map_err(fail)?;
             findings.unverified_files += names.len().saturating_sub(tiles.len() + 1) as u64;
             unmatched.remove(origin(&note));
             let found = self.verify_log(files, log, (&note, &head), &tiles, read);
-            findings.logs.push(found.map_err(fail)?);
+            findings.logs.push(LogFindings { without_leaves, ..found.map_err(fail)? });
         }
         if logs.is_empty() {
             return Err(VerifyError::Empty);
@@ -221,6 +233,7 @@ impl Verifier<'_> {
             }
         }
         findings.missing_logs.extend(missing);
+        findings.explain_absences();
         Ok(findings)
     }
 
@@ -246,16 +259,18 @@ impl Verifier<'_> {
             witnesses,
             continues: self.compare_with_earlier(&mut tree, note, head.size)?,
             proven: Vec::new(),
+            deleted: Vec::new(),
             absent: Vec::new(),
+            without_leaves: 0,
             first_at: None,
             last_at: None,
             complete_until: seen_at.map(|at| at.minus(COVERED_AFTER)),
             losses: Vec::new(),
+            unbroken_since: None,
+            prunings: Vec::new(),
         };
-        let mut next = 0;
         // Files of records sort before those of hashes.
         for tile in tiles {
-            let records = tile.records();
             let hashes = tree.hashes(tile.level.unwrap_or(0), tile.index)?;
             if tile.level.is_some() {
                 continue;
@@ -263,15 +278,13 @@ impl Verifier<'_> {
             let file = tile.to_string();
             let entries = tile.read_records(&read_file(files, log, &file)?);
             let entries = entries.ok_or(Fault::Malformed { file })?;
-            for (seq, (entry, leaf)) in records.clone().zip(entries.iter().zip(hashes)) {
+            for (seq, (entry, leaf)) in tile.records().zip(entries.iter().zip(hashes)) {
+                let Some(entry) = entry else { continue };
                 let at = (entry.leaf == leaf).then(|| found.add(seq, &entry.record)).flatten();
                 let at = at.ok_or(Fault::Record { seq })?;
                 read(ProvenRecord { log, seq, at, json: &entry.record });
             }
-            found.absent.extend(Some(next..records.start).filter(|gap| !gap.is_empty()));
-            next = records.end;
         }
-        found.absent.extend(Some(next..head.size).filter(|gap| !gap.is_empty()));
         Ok(found)
     }
 
@@ -299,28 +312,51 @@ impl Verifier<'_> {
 }
 
 impl Findings {
+    /// Sorts the records that each log lacks into those that its region has named as deleted, and others.
+    fn explain_absences(&mut self) {
+        let mut named = BTreeMap::<LogPath, RangeSet<u64>>::new();
+        for log in &mut self.logs {
+            for Pruning { of_log, records, .. } in log.prunings.drain(..) {
+                let of = LogPath { region: log.path.region.clone(), log: of_log };
+                named.entry(of).or_default().extend(records);
+            }
+        }
+        for log in &mut self.logs {
+            let named = named.remove(&log.path).unwrap_or_default();
+            let proven: RangeSet<u64> = log.proven.iter().cloned().collect();
+            let lacking: RangeSet<u64> = proven.gaps(&(0..log.size)).collect();
+            log.deleted = lacking.intersection(&named).collect();
+            log.absent = lacking.iter().flat_map(|records| named.gaps(records)).collect();
+        }
+    }
+
     /// Returns whether records or logs are missing that a reader would expect: the bundle reports a
     /// loss, has a gap between its records or after the earlier checkpoint, or lacks a log.
     #[must_use]
     pub fn has_gaps(&self) -> bool {
-        let has_gap = |log: &LogFindings| {
-            let follows = |it: &Range<u64>| it.start > 0 || (1..it.end).contains(&log.continues);
-            !log.losses.is_empty() || log.absent.iter().any(|it| follows(it) && it.end < log.size)
-        };
-        !self.missing_logs.is_empty() || self.logs.iter().any(has_gap)
+        let is_incomplete = |log: &LogFindings| !log.losses.is_empty() || log.has_gap();
+        !self.missing_logs.is_empty() || self.logs.iter().any(is_incomplete)
     }
 }
 
 impl LogFindings {
+    /// Returns whether records are absent between proven ones, or between the earlier checkpoint and them.
+    #[must_use]
+    pub fn has_gap(&self) -> bool {
+        let Some((first, last)) = self.proven.first().zip(self.proven.last()) else { return false };
+        let start = if self.continues > 0 { self.continues.min(first.start) } else { first.start };
+        self.absent.iter().any(|it| it.end > start && it.start < last.start)
+    }
+
     /// Returns whether the bundle has every record from one second to before another. Without `end`,
     /// the period reaches to the checkpoint.
     ///
-    /// Its first record must be before the period or begin the log. Its last one must be after the
-    /// period, or end a log that is known not to have grown until then.
+    /// Its last range of records must begin before the period, or with the log. It must end after the
+    /// period, or with a log that is known not to have grown until then.
     #[must_use]
     pub fn covers(&self, start: UnixTime, end: Option<UnixTime>) -> bool {
-        let [records] = self.proven.as_slice() else { return false };
-        (records.start == 0 || self.first_at < Some(start))
+        let Some(records) = self.proven.last() else { return false };
+        (records.start == 0 || self.unbroken_since < Some(start))
             && (end.is_some() && self.last_at >= end
                 || records.end == self.size && self.complete_until >= end)
     }
@@ -331,21 +367,36 @@ impl LogFindings {
         if matches!(&*event, "log_continued" | "records_lost") {
             self.losses.push(RecordedLoss { record: seq, ..serde_json::from_slice(json).ok()? });
         }
-        match self.proven.last_mut() {
-            Some(last) if last.end == seq => last.end += 1,
-            _ => self.proven.push(seq..seq + 1),
+        if event == "records_pruned" {
+            self.prunings.extend(Pruning::read(json));
+        }
+        if let Some(last) = self.proven.last_mut().filter(|last| last.end == seq) {
+            last.end += 1;
+        } else {
+            self.proven.push(seq..seq + 1);
+            self.unbroken_since = Some(at);
         }
         (self.first_at, self.last_at) = (self.first_at.or(Some(at)), Some(at));
         Some(at)
     }
 }
 
-/// Checks that an archive has every tile of level 0 after its first one.
-fn check_leaves(tiles: &BTreeSet<Tile>, size: u64) -> Result<(), Fault> {
+/// Checks that an archive has the leaves of all records after its first head. Returns the number of
+/// earlier records whose leaves it lacks: the region may have deleted them before it began the archive.
+fn check_leaves(tiles: &BTreeSet<Tile>, names: &[&str], size: u64) -> Result<u64, Fault> {
+    let Some(first) = names.iter().filter_map(head_size).min() else { return Ok(0) };
+    let mut later = (first / TILE_WIDTH..).map_while(|index| Tile::new(Some(0), index, size));
+    if let Some(tile) = later.find(|tile| !tiles.contains(tile)) {
+        return Err(Fault::Missing { file: tile.to_string() });
+    }
     let leaves = tiles.iter().filter(|tile| tile.level == Some(0));
-    let mut next = leaves.filter_map(|tile| Tile::new(Some(0), tile.index + 1, size));
-    let missing = next.find(|tile| !tiles.contains(tile));
-    missing.map_or(Ok(()), |tile| Err(Fault::Missing { file: tile.to_string() }))
+    Ok(size - leaves.map(|tile| tile.width).sum::<u64>())
+}
+
+/// Reads the name of a file below `heads/`.
+fn head_size(name: &&str) -> Option<u64> {
+    let digits = name.strip_prefix(HEADS)?;
+    digits.parse::<u64>().ok().filter(|size| size.to_string() == digits)
 }
 
 fn origin(note: &str) -> &str {
@@ -359,11 +410,7 @@ fn read_newest_head(
     log: &LogPath,
     names: &[&str],
 ) -> Result<(String, TreeHead), Fault> {
-    let size = |name: &&str| {
-        let digits = name.strip_prefix(HEADS)?;
-        digits.parse::<u64>().ok().filter(|size| size.to_string() == digits)
-    };
-    let Some(newest) = names.iter().filter_map(size).max() else {
+    let Some(newest) = names.iter().filter_map(head_size).max() else {
         return read_head(files, log, CHECKPOINT);
     };
     let file = format!("{HEADS}{newest}");

@@ -6,9 +6,9 @@ use std::{collections::BTreeMap, ops::Range, sync::LazyLock};
 
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use exequatur_archive::{
-    AnchoredSize, Findings, KeyRow, Keys, KeysError, Tile, Verifier, VerifyError,
+    AnchoredSize, FilePart, Findings, KeyRow, Keys, KeysError, Tile, Verifier, VerifyError,
 };
-use exequatur_audit::{Frontier, Salts, SealedRecord, seal};
+use exequatur_audit::{Entry, Frontier, LogTile, Salts, SealedRecord, TileContent, seal};
 use exequatur_core::time::UnixTime;
 use exequatur_verify::jose::{base64_padded, sha256};
 use proptest::prelude::*;
@@ -20,6 +20,8 @@ const ORIGIN: &str = "exequatur/0/1/7";
 const WITNESSES: [&str; 4] = ["eu", "us", "ap", "sa"];
 const LOSS: &str = r#"{"at":700,"event":"records_lost","of_log":"0000000000000008",
     "cause":"failover","lost_records":2,"lost_from":1,"lost_until":2}"#;
+const PRUNED: &str = r#"{"at":590,"event":"records_pruned","of_log":"0000000000000007",
+    "records":[{"start":270,"end":280}],"requests_before":280,"changes_before":0}"#;
 
 /// The records of a log, whose times are their numbers, and the tree before each tile.
 struct Log {
@@ -34,8 +36,11 @@ impl Log {
         let (mut tree, mut log) = (Frontier::empty(), Self { records: vec![], bases: vec![] });
         for at in 0..size {
             log.bases.extend(at.is_multiple_of(256).then(|| tree.clone()));
-            let json =
-                if at == 700 { LOSS.into() } else { format!(r#"{{"at":{at},"event":"e"}}"#) };
+            let json = match at {
+                590 => PRUNED.into(),
+                700 => LOSS.into(),
+                _ => format!(r#"{{"at":{at},"event":"e"}}"#),
+            };
             log.records.push(seal(
                 json.into(),
                 None,
@@ -68,7 +73,12 @@ impl Log {
     fn bundle(&self, records: Range<u64>, size: u64) -> Files {
         let file = |tile: Tile| {
             let parts = tile.sources().map(|index| self.source(index));
-            let bytes = parts.flat_map(|(base, records)| tile.part(base, records).unwrap());
+            let bytes = parts.flat_map(|(base, records)| {
+                match tile.part(&LogTile::new(base, records.to_vec())).unwrap() {
+                    FilePart::Bytes(_, bytes) => bytes,
+                    FilePart::Deleted => Vec::new(),
+                }
+            });
             (format!("{LOG}/{tile}"), bytes.collect())
         };
         let checkpoint = (format!("{LOG}/checkpoint"), self.checkpoint(size, &["us", "ap"]).into());
@@ -231,7 +241,36 @@ fn an_archive_may_have_an_unfinished_log_but_no_hole_in_its_hashes() {
     let found = verify(&files).unwrap();
     assert_eq!((found.logs.len(), found.missing_logs.len(), found.has_gaps()), (1, 1, true));
     files.remove(&format!("{LOG}/tile/0/001"));
+    assert_eq!(verify(&files).unwrap().logs[0].without_leaves, 256);
+    files.insert(format!("{LOG}/heads/511"), SHORT.checkpoint(511, &[]).into());
     assert_eq!(verify(&files).unwrap_err(), "`tile/0/001` is missing");
+}
+
+#[test]
+fn a_record_that_is_left_out_is_a_gap_unless_a_proven_one_names_it() {
+    for (left_out, has_gaps) in [(270..280, false), (270..281, true), (256..512, true)] {
+        let (mut files, (base, records)) = (SHORT.bundle(0..600, 600), SHORT.source(1));
+        let entries = (256..).zip(records).map(|(seq, record)| match left_out.contains(&seq) {
+            true => Entry::Deleted(record.leaf),
+            false => Entry::Record(record.clone()),
+        });
+        let thinned = LogTile { base, content: TileContent::Entries(entries.collect()) };
+        let tile = Tile::proving(256..257, 600, true).next().unwrap();
+        if let Some(FilePart::Bytes(kept, file)) = tile.part(&thinned) {
+            files.insert(format!("{LOG}/{kept}"), file.clone());
+            assert_eq!(verify(&files).unwrap().unverified_files, 1);
+            files.insert(format!("{LOG}/{tile}"), file);
+            assert_eq!(verify(&files).unwrap_err(), "`tile/entries/001` is malformed");
+        }
+        files.remove(&format!("{LOG}/{tile}"));
+        let found = verify(&files).unwrap();
+        assert_eq!(
+            (found.has_gaps(), found.logs[0].deleted.first()),
+            (has_gaps, Some(&(270..280)))
+        );
+        assert!(!found.logs[0].covers(UnixTime::from_seconds(275), None));
+        assert!(found.logs[0].covers(UnixTime::from_seconds(513), None));
+    }
 }
 
 #[test]

@@ -35,6 +35,8 @@ pub enum EventKind {
     LogContinued,
     /// The log of another node has lost records, or may have.
     RecordsLost,
+    /// Records are about to be deleted.
+    RecordsPruned,
     /// A drill has ended.
     DrillEnded,
     /// A revision of the configuration was put in force.
@@ -51,7 +53,7 @@ pub enum EventKind {
 
 impl EventKind {
     /// All kinds.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 23] = [
         Self::TokenAuthorized,
         Self::SigningFailed,
         Self::TokenWithheld,
@@ -68,6 +70,7 @@ impl EventKind {
         Self::OperatorRefused,
         Self::LogContinued,
         Self::RecordsLost,
+        Self::RecordsPruned,
         Self::DrillEnded,
         Self::RevisionApplied,
         Self::RulesWithdrawn,
@@ -96,6 +99,7 @@ impl EventKind {
             Self::OperatorRefused => "operator_refused",
             Self::LogContinued => "log_continued",
             Self::RecordsLost => "records_lost",
+            Self::RecordsPruned => "records_pruned",
             Self::DrillEnded => "drill_ended",
             Self::RevisionApplied => "revision_applied",
             Self::RulesWithdrawn => "rules_withdrawn",

@@ -12,7 +12,9 @@ mod incident;
 mod leaf;
 mod loss;
 mod ocsf;
+mod person;
 mod record;
+mod retention;
 mod tile;
 mod tree;
 
@@ -22,6 +24,11 @@ pub use growth::Growth;
 pub use incident::Incident;
 pub use leaf::{LeafError, PersonalPart, Salts, SealedRecord, seal};
 pub use loss::{Continuity, Gap, Halt, Loss, LossCause, LossEvidence};
-pub use record::{AuditRecord, AuthorizedToken, Border, Event, PersonalActor, PersonalData};
-pub use tile::{TILE_WIDTH, read_bundle, write_bundle};
+pub use person::{
+    Crossing, Guest, PersonName, PersonRole, PersonalActor, PersonalData, SearchCursor,
+    SubjectPage, SubjectQuery, SubjectRecord,
+};
+pub use record::{AuditRecord, AuthorizedToken, Border, Event};
+pub use retention::{Hold, Holds, Pruning, RecordClass, RecordFacts, Retained, Retention};
+pub use tile::{Entry, LogTile, TILE_HEIGHT, TILE_WIDTH, TileContent, read_bundle, write_bundle};
 pub use tree::{Frontier, FrontierError};

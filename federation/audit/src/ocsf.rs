@@ -172,9 +172,10 @@ fn classify_event(event: &ExportedEvent) -> (Class, u32, u32, u32) {
         EventKind::KeyMade => (EntityManagement, CREATE, MEDIUM, SUCCESS),
         EventKind::KeyDestroyed => (EntityManagement, DELETE, MEDIUM, SUCCESS),
         EventKind::NodeStarted => (ApplicationLifecycle, START, INFORMATIONAL, SUCCESS),
-        EventKind::DrillEnded | EventKind::RevisionApplied | EventKind::RulesWithdrawn => {
-            (ApplicationLifecycle, OTHER, INFORMATIONAL, SUCCESS)
-        }
+        EventKind::DrillEnded
+        | EventKind::RecordsPruned
+        | EventKind::RevisionApplied
+        | EventKind::RulesWithdrawn => (ApplicationLifecycle, OTHER, INFORMATIONAL, SUCCESS),
         EventKind::LogContinued | EventKind::RecordsLost => {
             (ApplicationLifecycle, OTHER, HIGH, SUCCESS)
         }
@@ -184,7 +185,8 @@ fn classify_event(event: &ExportedEvent) -> (Class, u32, u32, u32) {
 /// Returns the activity of an operator's action.
 fn operator_activity(action: &str) -> u32 {
     match action {
-        "remove" => DELETE,
+        "remove" | "erase_subject" => DELETE,
+        "report_subject" => READ,
         "approve" => ACTIVATE,
         "drain" => DEACTIVATE,
         _ => UPDATE,

@@ -8,7 +8,7 @@ use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_verify::jose::KeyId;
 use serde::Serialize;
 
-use super::Loss;
+use super::{Loss, PersonName, PersonalData, Pruning};
 
 /// The usual size of the public part as JSON.
 const RECORD_BYTES: usize = 768;
@@ -206,6 +206,8 @@ pub enum Event {
         #[serde(flatten)]
         loss: Loss,
     },
+    /// Records are about to be deleted, because their period has ended.
+    RecordsPruned(Pruning),
     /// A drill has ended.
     DrillEnded {
         /// The name of the drill.
@@ -354,35 +356,6 @@ pub struct Border {
     pub legal_basis: &'static str,
 }
 
-/// The part of a record that names a person.
-#[derive(Serialize)]
-pub struct PersonalData {
-    /// The provider or region that names the person.
-    pub issuer: String,
-    /// The person's id at that issuer.
-    pub subject: String,
-    /// `sub` of the token.
-    pub regional_subject: String,
-    /// The party that acted for the person.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub actor: Option<PersonalActor>,
-}
-
-/// The party of an actor token.
-#[derive(Serialize)]
-pub struct PersonalActor {
-    /// The provider that names the actor.
-    pub issuer: String,
-    /// The actor's id at that provider.
-    pub subject: String,
-}
-
-impl std::fmt::Debug for PersonalData {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("PersonalData(redacted)")
-    }
-}
-
 impl AuditRecord {
     /// Creates a record without a personal part.
     #[must_use]
@@ -394,6 +367,12 @@ impl AuditRecord {
     #[must_use]
     pub fn with_personal(self, personal: Option<PersonalData>) -> Self {
         Self { personal, ..self }
+    }
+
+    /// Returns the names of the persons in the record.
+    #[must_use]
+    pub fn persons(&self) -> Vec<PersonName> {
+        self.personal.iter().flat_map(PersonalData::names).map(|(name, _)| name).collect()
     }
 
     /// Returns the time of the event.

@@ -1,8 +1,94 @@
 //! Tiles of a log, and the entry bundles in which their records are written (C2SP `tlog-tiles`,
 //! section "Log entries"): each entry after its length in two bytes, most significant first.
 
+use crate::{Frontier, SealedRecord};
+
 /// The number of records in a full tile.
 pub const TILE_WIDTH: u64 = 256;
+/// The height of the tree of a full tile.
+pub const TILE_HEIGHT: u32 = TILE_WIDTH.ilog2();
+
+/// Up to 256 records of a log, from a multiple of 256 on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogTile {
+    /// The tree before the first record.
+    pub base: Frontier,
+    /// What remains of the records.
+    pub content: TileContent,
+}
+
+/// What remains of the records of a tile.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TileContent {
+    /// Each record, or its leaf.
+    Entries(Vec<Entry>),
+    /// The root of a full tile whose records and leaves were all deleted.
+    Root([u8; 32]),
+}
+
+/// A record, or the leaf that remains of it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Entry {
+    /// A record.
+    Record(SealedRecord),
+    /// The leaf of a record that was deleted.
+    Deleted([u8; 32]),
+}
+
+impl Entry {
+    /// Returns the leaf hash.
+    #[must_use]
+    pub const fn leaf(&self) -> [u8; 32] {
+        match self {
+            Self::Record(SealedRecord { leaf, .. }) | Self::Deleted(leaf) => *leaf,
+        }
+    }
+
+    /// Returns the record, unless it was deleted.
+    #[must_use]
+    pub const fn record(&self) -> Option<&SealedRecord> {
+        if let Self::Record(record) = self { Some(record) } else { None }
+    }
+}
+
+impl TileContent {
+    /// Returns the entries, or `None` if only the root remains.
+    #[must_use]
+    pub fn entries(&self) -> Option<&[Entry]> {
+        if let Self::Entries(entries) = self { Some(entries) } else { None }
+    }
+
+    /// Returns the root of the tile, or `None` if it is not full.
+    #[must_use]
+    pub fn root(&self) -> Option<[u8; 32]> {
+        match self {
+            Self::Root(root) => Some(*root),
+            Self::Entries(entries) => {
+                let mut tree = Frontier::empty();
+                entries.iter().for_each(|entry| tree.push(entry.leaf()));
+                (tree.size() == TILE_WIDTH).then(|| tree.root())
+            }
+        }
+    }
+}
+
+impl LogTile {
+    /// Creates a tile of which no record was deleted.
+    #[must_use]
+    pub fn new(base: Frontier, records: impl IntoIterator<Item = SealedRecord>) -> Self {
+        Self {
+            base,
+            content: TileContent::Entries(records.into_iter().map(Entry::Record).collect()),
+        }
+    }
+
+    /// Returns the root of the subtree that ends with this tile and has this height, which is at least
+    /// [`TILE_HEIGHT`]. Returns `None` if there is no such subtree.
+    #[must_use]
+    pub fn subtree(&self, height: u32) -> Option<[u8; 32]> {
+        self.base.completed_subtree(self.content.root()?, TILE_HEIGHT..height)
+    }
+}
 
 /// Writes a bundle. Returns `None` if an entry has more than 65,535 bytes, or if there are more
 /// than [`TILE_WIDTH`] entries.

@@ -41,16 +41,21 @@ impl Frontier {
 
     /// Adds a leaf hash to the right of all others.
     pub fn push(&mut self, leaf: [u8; 32]) {
-        let mut node = leaf;
+        self.push_subtree(leaf, 0);
+    }
+
+    /// Adds `2^height` leaves by their root. The size must be a multiple of that number.
+    pub fn push_subtree(&mut self, root: [u8; 32], height: u32) {
+        let mut node = root;
         // Merge equally large subtrees at the right edge, like the carry when a binary number is
         // incremented.
-        for _ in 0..self.size.trailing_ones() {
+        for _ in 0..(self.size >> height).trailing_ones() {
             if let Some(left) = self.peaks.pop() {
                 node = parent(left, node);
             }
         }
         self.peaks.push(node);
-        self.size += 1;
+        self.size += 1 << height;
     }
 
     /// Returns the Merkle tree hash of all leaves. The hash of an empty tree is that of the empty
@@ -62,12 +67,16 @@ impl Frontier {
         from_right.fold(last, |right, left| parent(left, right))
     }
 
-    /// Returns the root of the subtree of this height that the next leaf completes, if it does.
-    #[must_use]
-    pub fn completed_subtree(&self, leaf: [u8; 32], height: u32) -> Option<[u8; 32]> {
-        let left = self.peaks.iter().rev().zip(0..height);
-        let root = left.fold(leaf, |right, (left, _)| parent(*left, right));
-        (self.size.trailing_ones() >= height).then_some(root)
+    /// Returns the root of the subtree of the height `end` that the next subtree of the height `start`
+    /// completes, if it does.
+    pub(super) fn completed_subtree(
+        &self,
+        next: [u8; 32],
+        heights: Range<u32>,
+    ) -> Option<[u8; 32]> {
+        let is_completed = (self.size >> heights.start).trailing_ones() as usize >= heights.len();
+        let left = self.peaks.iter().rev().zip(heights);
+        is_completed.then(|| left.fold(next, |right, (left, _)| parent(*left, right)))
     }
 
     /// Returns the root of the subtree of `width` leaves that begins at leaf `start`, if it is one

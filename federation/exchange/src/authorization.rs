@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use exequatur_audit::Guest;
 use exequatur_core::{
     oauth::{TOKEN_TYPE_IDENTITY_ASSERTION, TokenType},
     refusal::Refusal,
@@ -69,6 +70,8 @@ pub struct Authorization {
     pub replays: Vec<Replay>,
     /// The origin of the token.
     pub origin: Origin,
+    /// The subject's names for their home region, if that is another one.
+    pub(crate) guest: Option<Guest>,
     /// The subject to store, if the service that receives the token may exchange it.
     pub stored: Option<Box<StoredSubject>>,
     /// The refresh token for the client, if it gets one.

@@ -114,6 +114,7 @@ impl IssueContext<'_> {
             data_scope,
             key: self.key.clone(),
             replays: self.client.replay().into_iter().chain(of_proof).collect(),
+            guest: crate::guest::guest(self, &origin),
             origin,
             stored,
             continuation: None,

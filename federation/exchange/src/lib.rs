@@ -29,6 +29,7 @@ pub mod decision;
 pub mod foreign;
 pub mod gateway;
 pub mod grants;
+pub mod guest;
 pub mod introspection;
 mod issue;
 mod party;

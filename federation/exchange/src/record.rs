@@ -120,7 +120,7 @@ struct Source {
 impl Source {
     fn new(policy: &RegionPolicy, authorization: &Authorization) -> Self {
         let token = &authorization.token;
-        let regional_subject = token.subject.clone();
+        let (regional_subject, guest) = (token.subject.clone(), authorization.guest.clone());
         let exchanged = match &authorization.origin {
             Origin::Exchange(exchanged) => exchanged,
             Origin::Own => return Self::default(),
@@ -131,6 +131,7 @@ impl Source {
                     subject: subject.value.to_owned(),
                     regional_subject,
                     actor: None,
+                    guest,
                 });
                 return Self {
                     parent_token_id: Some(parent.clone()),
@@ -147,7 +148,13 @@ impl Source {
                 return Self {
                     parent: Some(*digest),
                     from: Some(region.clone()),
-                    personal: Some(PersonalData { issuer, subject, regional_subject, actor: None }),
+                    personal: Some(PersonalData {
+                        issuer,
+                        subject,
+                        regional_subject,
+                        actor: None,
+                        guest,
+                    }),
                     ..Self::default()
                 };
             }
@@ -177,6 +184,7 @@ impl Source {
                     issuer: policy.issuer_of_subjects(token.issuer()).to_owned(),
                     subject: party.value().to_owned(),
                 }),
+                guest,
             }),
         }
     }

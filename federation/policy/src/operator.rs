@@ -70,6 +70,12 @@ pub enum Action {
     ShareKey,
     /// Approves or rejects a border or a stand-in.
     Approve,
+    /// Add or end a hold of audit records.
+    Hold,
+    /// List what the federation has of one person.
+    ReportSubject,
+    /// Erase what the federation has of one person.
+    EraseSubject,
 }
 
 /// An authenticated operator with a role.
@@ -173,7 +179,10 @@ impl Role {
                 | Action::Apply
                 | Action::ReadPersonalData
                 | Action::ShareKey
-                | Action::Approve,
+                | Action::Approve
+                | Action::Hold
+                | Action::ReportSubject
+                | Action::EraseSubject,
             ) => false,
         }
     }
@@ -181,7 +190,7 @@ impl Role {
 
 impl Action {
     /// All actions.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 22] = [
         Self::Status,
         Self::Remove,
         Self::TransferLeader,
@@ -201,6 +210,9 @@ impl Action {
         Self::ReadPersonalData,
         Self::ShareKey,
         Self::Approve,
+        Self::Hold,
+        Self::ReportSubject,
+        Self::EraseSubject,
     ];
 
     /// Returns the name for audit records.
@@ -226,6 +238,9 @@ impl Action {
             Self::ReadPersonalData => "read_personal_data",
             Self::ShareKey => "share_key",
             Self::Approve => "approve",
+            Self::Hold => "hold",
+            Self::ReportSubject => "report_subject",
+            Self::EraseSubject => "erase_subject",
         }
     }
 }
@@ -381,6 +396,9 @@ mod tests {
             (Action::ReadPersonalData, false, true),
             (Action::ShareKey, false, true),
             (Action::Approve, false, true),
+            (Action::Hold, false, true),
+            (Action::ReportSubject, false, true),
+            (Action::EraseSubject, false, true),
         ];
         assert_eq!(table.map(|(action, ..)| action), Action::ALL);
         for (action, viewer, operator) in table {

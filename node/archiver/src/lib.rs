@@ -10,7 +10,8 @@ mod destination;
 
 use std::{collections::BTreeMap, convert::Infallible, path::PathBuf, sync::Arc, time::Duration};
 
-use exequatur_archive::{CHECKPOINT, HEADS, LogPath, Tile, Verifier, VerifyError};
+use exequatur_archive::{CHECKPOINT, FilePart, HEADS, LogPath, Tile, Verifier, VerifyError};
+use exequatur_audit::LogTile;
 use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_ledger::{FinalHead, read_checkpoint};
 use exequatur_platform::{
@@ -55,13 +56,31 @@ enum ArchiveError {
         "`{0}` exists with other content: find out who has written it, and name another place in `to`"
     )]
     Conflict(String),
-    #[error("records of `{0}` are missing in the database: run `exequatur audit verify`")]
-    Missing(String),
+    #[error(
+        "the database does not know the checkpoint `{0}`: verify the archive, and name another place in `to`"
+    )]
+    Unknown(String),
     #[error(
         "the database, its checkpoint and that of the archive do not match: run `exequatur audit \
          verify`, and verify the archive"
     )]
     Mismatch(#[from] VerifyError),
+}
+
+/// The error for an archive that cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot tell what the archive `{name}` has")]
+pub struct UnreadArchive {
+    name: String,
+    source: ArchiveError,
+}
+
+/// Makes the files of a log from the database.
+pub struct TileReader<'a> {
+    store: &'a dyn Store,
+    log: LogId,
+    /// The tile that was read last, by its index. So records and their leaves are of the same moment.
+    last: Option<(u64, LogTile)>,
 }
 
 /// One log on its way into an archive.
@@ -107,11 +126,41 @@ impl Archiver {
         std::future::pending().await
     }
 
+    /// Returns the number of records at the beginning of a log that every archive has.
+    ///
+    /// # Errors
+    /// An archive or the database cannot be read.
+    pub async fn archived(&self, log: LogId) -> Result<u64, UnreadArchive> {
+        let mut least = u64::MAX;
+        for archive in &self.archives {
+            let unread = |source| UnreadArchive { name: archive.name.clone(), source };
+            least = least.min(self.archived_in(archive, log).await.map_err(unread)?);
+        }
+        Ok(least)
+    }
+
+    async fn archived_in(&self, archive: &AuditArchive, log: LogId) -> Result<u64, ArchiveError> {
+        let path = format!("{}/{log}/{CHECKPOINT}", self.region);
+        let Some(note) = self.open(archive)?.read(&path).await? else { return Ok(0) };
+        let archived = read_checkpoint(&String::from_utf8_lossy(&note));
+        let size = archived.map_or(0, |(_, head)| head.size);
+        // Only a checkpoint that the database knows shows that the archive has this very log.
+        let known = self.store.final_head(log, Some(size.saturating_sub(1))).await?;
+        // A failover may have lost the last heads of a log that nobody continues.
+        let is_ahead = archived.is_some() && log != self.store.log();
+        let is_known = known.map_or(is_ahead, |head| read_checkpoint(&head.note) == archived);
+        if is_known { Ok(size) } else { Err(ArchiveError::Unknown(path)) }
+    }
+
+    fn open(&self, archive: &AuditArchive) -> Result<Destination, DestinationError> {
+        let (directory, proxy) = (&*self.directory, self.proxy.as_ref());
+        let egress = Egress { directory, proxy, ca_file: None, ca_pem: None, bearer_token: None };
+        Destination::open(&archive.to, egress)
+    }
+
     /// Archives this node's log, and those that no node writes. A log that fails holds back no other.
     async fn archive(&self, archive: &AuditArchive) -> Result<(), ArchiveError> {
-        let (directory, proxy, store) = (&*self.directory, self.proxy.as_ref(), &*self.store);
-        let egress = Egress { directory, proxy, ca_file: None, ca_pem: None, bearer_token: None };
-        let to = Destination::open(&archive.to, egress)?;
+        let (to, store) = (self.open(archive)?, &*self.store);
         let (abandoned, mut outcome) = (self.clock.now().minus(ABANDONED_AFTER), Ok(()));
         for stored in store.audit_logs().await? {
             if stored.log == store.log() || stored.last_recorded_at < abandoned {
@@ -162,7 +211,7 @@ impl LogCopy<'_> {
         mut earlier: Option<String>,
     ) -> Result<(), ArchiveError> {
         let checkpoint = (format!("{}/{CHECKPOINT}", self.path), head.note.clone().into_bytes());
-        let mut files = BTreeMap::new();
+        let (mut files, mut reader) = (BTreeMap::new(), TileReader::new(self.store, self.log));
         while from < head.size {
             let end = (from + 1).next_multiple_of(STEP_RECORDS).min(head.size);
             // The tiles of higher levels are the same for many steps.
@@ -170,16 +219,13 @@ impl LogCopy<'_> {
             let mut new = Vec::new();
             for tile in Tile::proving(from..end, head.size, self.has_records) {
                 let path = format!("{}/{tile}", self.path);
-                let file = match known.remove(&path) {
-                    Some(file) => file,
-                    None => {
-                        let file = tile_file(self.store, self.log, tile).await?;
-                        let file = file.ok_or_else(|| ArchiveError::Missing(path.clone()))?;
-                        new.push((tile, path.clone(), file.clone()));
-                        file
-                    }
-                };
-                files.insert(path, file);
+                if let Some(file) = known.remove(&path) {
+                    files.insert(path, file);
+                } else if let Some((tile, file)) = reader.file(tile).await? {
+                    let path = format!("{}/{tile}", self.path);
+                    new.push((tile, path.clone(), file.clone()));
+                    files.insert(path, file);
+                }
             }
             let earlier = earlier.take();
             Verifier { earlier: earlier.as_slice(), ..Verifier::default() }
@@ -197,20 +243,31 @@ impl LogCopy<'_> {
     }
 }
 
-/// Returns the file of a tile of a log, which is not verified, or `None` if the log lacks its records.
-///
-/// # Errors
-/// The database fails, or has a row that cannot be read.
-pub async fn tile_file(
-    store: &dyn Store,
-    log: LogId,
-    tile: Tile,
-) -> Result<Option<Vec<u8>>, StoreError> {
-    let mut file = Vec::new();
-    for source in tile.sources() {
-        let (base, records) = store.tile(log, source).await?;
-        let Some(part) = tile.part(base, &records) else { return Ok(None) };
-        file.extend(part);
+impl<'a> TileReader<'a> {
+    /// Creates a reader of a log.
+    #[must_use]
+    pub const fn new(store: &'a dyn Store, log: LogId) -> Self {
+        Self { store, log, last: None }
     }
-    Ok(Some(file))
+
+    /// Returns the file of a tile, which is not verified, or `None` if its content was deleted. The file
+    /// is of another tile if only some of its records were.
+    ///
+    /// # Errors
+    /// The database fails, or records are missing or unreadable.
+    pub async fn file(&mut self, mut tile: Tile) -> Result<Option<(Tile, Vec<u8>)>, StoreError> {
+        let mut file = Vec::new();
+        for index in tile.sources() {
+            let source = match self.last.take().filter(|(last, _)| *last == index) {
+                Some((_, source)) => source,
+                None => self.store.tile(self.log, index).await?,
+            };
+            let part = tile.part(&source).ok_or(StoreError::Altered { records: tile.records() })?;
+            self.last = Some((index, source));
+            let FilePart::Bytes(of, bytes) = part else { return Ok(None) };
+            tile = of;
+            file.extend(bytes);
+        }
+        Ok(Some((tile, file)))
+    }
 }

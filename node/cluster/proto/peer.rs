@@ -478,7 +478,14 @@ pub struct AgreeRequest {
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub package: ::core::option::Option<::prost::bytes::Bytes>,
 }
-/// What that node has of it.
+/// A request about one person, or its answer.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SubjectMessage {
+    /// JSON, which is personal data.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub json: ::prost::bytes::Bytes,
+}
+/// What a node has of the statement of another region.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AgreeResponse {
     /// The reason why the node has not taken the request.
@@ -883,6 +890,28 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("exequatur.peer.v1.Peer", "Agree"));
             self.inner.unary(req, path, codec).await
         }
+        /// Reports or erases what the region has of a user of the caller's region.
+        pub async fn subject(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SubjectMessage>,
+        ) -> std::result::Result<tonic::Response<super::SubjectMessage>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/exequatur.peer.v1.Peer/Subject",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("exequatur.peer.v1.Peer", "Subject"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Exchanges what the ledger does not contain: addresses of nodes, and texts of policies.
         pub async fn gossip(
             &mut self,
@@ -1011,6 +1040,11 @@ pub mod peer_server {
             &self,
             request: tonic::Request<super::AgreeRequest>,
         ) -> std::result::Result<tonic::Response<super::AgreeResponse>, tonic::Status>;
+        /// Reports or erases what the region has of a user of the caller's region.
+        async fn subject(
+            &self,
+            request: tonic::Request<super::SubjectMessage>,
+        ) -> std::result::Result<tonic::Response<super::SubjectMessage>, tonic::Status>;
         /// Exchanges what the ledger does not contain: addresses of nodes, and texts of policies.
         async fn gossip(
             &self,
@@ -1645,6 +1679,49 @@ pub mod peer_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AgreeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/exequatur.peer.v1.Peer/Subject" => {
+                    #[allow(non_camel_case_types)]
+                    struct SubjectSvc<T: Peer>(pub Arc<T>);
+                    impl<T: Peer> tonic::server::UnaryService<super::SubjectMessage>
+                    for SubjectSvc<T> {
+                        type Response = super::SubjectMessage;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SubjectMessage>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Peer>::subject(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SubjectSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -1,11 +1,14 @@
 //! Stored data of tokens: the data that a token does not contain itself. It is encrypted and saved
 //! with the token's audit record, and decrypted for introspection and for refresh tokens. It never
 //! leaves the region.
+//!
+//! The plaintext is the number of persons that the data is about, their names, and a JSON object.
 
 mod lookups;
 
 use std::{sync::Arc, time::Duration};
 
+use exequatur_audit::{AuditRecord, PersonName};
 use exequatur_core::time::UnixTime;
 use exequatur_exchange::{
     authorization::Authorization,
@@ -88,10 +91,11 @@ impl StoredTokens {
         &self,
         token: &UnsignedToken,
         opaque: Option<&OpaqueToken>,
+        record: &AuditRecord,
     ) -> Result<Option<StoredToken>, StoredTokenError> {
         let Some(content) = token.to_stored() else { return Ok(None) };
         let id = stored_id(token, opaque);
-        Ok(Some(self.sealed(id, token.expires, &content)?))
+        Ok(Some(self.sealed(id, token.expires, &content, record)?))
     }
 
     /// Encrypts the data of a login, to save under its next refresh token.
@@ -99,8 +103,9 @@ impl StoredTokens {
         &self,
         login: &StoredLogin,
         refresh_token: &OpaqueToken,
+        record: &AuditRecord,
     ) -> Result<StoredToken, StoredTokenError> {
-        self.sealed(refresh_token.stored_id(), login.until(), &login.to_stored())
+        self.sealed(refresh_token.stored_id(), login.until(), &login.to_stored(), record)
     }
 
     /// Encrypts the data about the subject of a token, which the service that receives the token
@@ -109,19 +114,25 @@ impl StoredTokens {
         &self,
         authorization: &Authorization,
         opaque: Option<&OpaqueToken>,
+        record: &AuditRecord,
     ) -> Result<Option<StoredToken>, StoredTokenError> {
         let Some(subject) = &authorization.stored else { return Ok(None) };
         let id = stored_subject_id(&authorization.signing_input, opaque);
-        Ok(Some(self.sealed(id, authorization.token.expires, &subject.to_stored())?))
+        Ok(Some(self.sealed(id, authorization.token.expires, &subject.to_stored(), record)?))
     }
 
     fn sealed(
         &self,
         id: [u8; 32],
         expires_at: UnixTime,
-        content: &Map<String, Value>,
+        members: &Map<String, Value>,
+        record: &AuditRecord,
     ) -> Result<StoredToken, StoredTokenError> {
-        let content = Zeroizing::new(serde_json::to_vec(content)?);
+        let persons = record.persons();
+        let mut content =
+            Zeroizing::new(vec![u8::try_from(persons.len()).map_err(|_| SealError::Failed)?]);
+        content.extend(persons.iter().flat_map(|name| name.0));
+        serde_json::to_writer(&mut *content, members)?;
         let sealed = self.keys.own.seal_stored(&id, draw(self.entropy.as_ref())?, &content)?;
         Ok(StoredToken { id, expires_at, sealed })
     }
@@ -167,6 +178,15 @@ impl StoredTokens {
                 self.store.report_row("stored_token");
             }
         })?;
-        Ok(Some(serde_json::from_slice(&content)?))
+        let (_, json) = split_stored(&content).ok_or(UnsealError::Malformed)?;
+        Ok(Some(serde_json::from_slice(json)?))
     }
+}
+
+/// Splits the plaintext of stored data into the persons that it is about, and its JSON.
+#[must_use]
+pub fn split_stored(content: &[u8]) -> Option<(Vec<PersonName>, &[u8])> {
+    let (count, rest) = content.split_first()?;
+    let (names, json) = rest.split_at_checked(usize::from(*count) * size_of::<PersonName>())?;
+    Some((names.as_chunks().0.iter().copied().map(PersonName).collect(), json))
 }

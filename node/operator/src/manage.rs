@@ -7,6 +7,7 @@ use std::{
     path::PathBuf,
 };
 
+use exequatur_audit::{Hold, SubjectPage, SubjectQuery};
 use exequatur_cluster::consensus::control::ActionFuture;
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_exchange::comparison::Comparison;
@@ -52,6 +53,10 @@ pub enum ManageRequest {
     Federation,
     /// Lists the revisions, the oldest first: [`RevisionList`].
     History,
+    /// Adds or ends a hold: `bool`, which is false if the region has no such client as it names.
+    Hold(HoldChange),
+    /// Lists the holds: `BTreeMap<String, Hold>`.
+    Holds,
     /// Invites a region: the frame of the invite in base64url, as a `String`.
     Invite(InvitedRegion),
     /// Asks every node what works: [`Overview`].
@@ -68,11 +73,62 @@ pub enum ManageRequest {
     SecretUses(String),
     /// Returns a revision, by default the one in force: [`ShownRevision`].
     Show(Option<u64>),
+    /// Carries out one step of a report or an erasure in one region: [`SubjectAnswer`].
+    Subject(Box<SubjectRequest>),
     /// Withdraws the candidate that is being tried, for this reason: `Option<ApplyOutcome>`, which is
     /// `None` if there is none.
     Withdraw(Option<String>),
     /// Ends the invite for a region, with its requests: `()`.
     WithdrawInvite(RegionId),
+}
+
+/// The beginning or the end of a hold.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HoldChange {
+    /// The name of the hold.
+    pub name: String,
+    /// The records to hold, or `None` to end the hold.
+    pub hold: Option<Hold>,
+    /// The reason, as one line.
+    pub reason: Option<String>,
+}
+
+/// A request about a user of the node's region.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SubjectRequest {
+    /// The name of the `[[upstream]]`.
+    pub upstream: String,
+    /// The provider's tenant, if it has several.
+    pub tenant: Option<String>,
+    /// The user's id at the provider. It is neither logged nor recorded, and stays in the region.
+    pub value: String,
+    /// The other region that is searched, or `None` for the node's own.
+    pub region: Option<RegionId>,
+    /// The step.
+    pub query: SubjectQuery,
+}
+
+impl std::fmt::Debug for SubjectRequest {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SubjectRequest").field("region", &self.region).finish_non_exhaustive()
+    }
+}
+
+/// What a step has found, and where else the user's data may be.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct SubjectAnswer {
+    /// The findings.
+    pub page: SubjectPage,
+    /// The node's region.
+    pub home: RegionId,
+    /// All regions of the federation.
+    pub regions: BTreeSet<RegionId>,
+    /// The regions that may stand in for the node's region.
+    pub stand_ins: BTreeSet<RegionId>,
+    /// The names of its archives that get records.
+    pub archives: Vec<String>,
+    /// The names of its audit streams.
+    pub streams: Vec<String>,
 }
 
 /// An operator's decision about a proposal.
@@ -355,7 +411,11 @@ impl ManageRequest {
             | Self::WithdrawInvite(_) => Action::Approve,
             Self::Agreements | Self::Blocks | Self::Overview | Self::Probe => Action::Status,
             Self::DrillCall(_) => Action::BeginDrill,
+            Self::Hold(_) => Action::Hold,
+            Self::Subject(request) if request.query.erases => Action::EraseSubject,
+            Self::Subject(_) => Action::ReportSubject,
             Self::Federation
+            | Self::Holds
             | Self::History
             | Self::Plan(_)
             | Self::SecretUses(_)

@@ -16,7 +16,7 @@ use exequatur_platform::{
     net::listener::RemotePeer,
     rate::{ClientRate, ClientRateLimiter},
 };
-use exequatur_policy::operator::{Action, Operator, Roles};
+use exequatur_policy::operator::{Action, Operator, Role, Roles};
 use http::{StatusCode, Version, header};
 use tokio::{
     sync::{mpsc, oneshot},
@@ -330,7 +330,7 @@ impl wire::admin_server::Admin for AdminService {
         match answered.await {
             Ok(reply) => Ok(Response::new(wire::ManageReply { reply: reply.to_string().into() })),
             Err(unmet @ ActionFailure { cause: Cause::NotPermitted | Cause::Refused, .. })
-                if matches!(action, Action::Apply | Action::Approve) =>
+                if !Role::Viewer.may(action) && action != Action::BeginDrill =>
             {
                 Err(self.refuse(&operator, action, None, unmet).await.into())
             }

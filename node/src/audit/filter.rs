@@ -5,14 +5,13 @@ use std::ops::Range;
 use clap::{Args, builder::PossibleValuesParser};
 use exequatur_audit::EventKind;
 use exequatur_core::time::UnixTime;
-use exequatur_store::{LogId, PAGE_RECORDS_MAX, Store, StoredRecord};
+use exequatur_store::{LogId, PAGE_RECORDS_MAX, Store, StoredRecord, read_records};
 use serde::Deserialize;
 
 use super::{
     super::CliError,
     Log,
     period::{Moment, period},
-    show::range,
 };
 
 #[derive(Debug, Args)]
@@ -74,7 +73,7 @@ impl Filter {
         let mut found = Vec::new();
         while !unread.is_empty() && found.len() < count {
             let start = unread.end.saturating_sub(PAGE_RECORDS_MAX.into()).max(unread.start);
-            let page = range(store, start, unread.end - start).await?;
+            let page = read_records(store, start..unread.end).await?;
             found.extend(page.into_iter().filter(|record| self.selects(period, record)));
             unread.end = start;
         }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use exequatur_core::{fixed::FixedBytes, oauth::TYP_INCIDENT, time::UnixTime};
 use exequatur_ledger::KeyThumbprint;
-use exequatur_store::{Store, StoredRecord, verify_each};
+use exequatur_store::{StoredRecord, verify_each};
 use exequatur_verify::jose::{KeyId, base64url};
 use serde::Serialize;
 
@@ -15,7 +15,9 @@ use super::{
         keys::{refuse_existing, thumbprint, write},
         run::system_seams,
     },
-    Log, statement,
+    Log,
+    deletions::Deletions,
+    statement,
     verify::verify_error,
 };
 
@@ -47,6 +49,8 @@ struct Report {
     log: String,
     records: u64,
     root: String,
+    /// The number of records that were deleted after their period. Their tokens are not counted.
+    deleted_records: u64,
     #[serde(flatten)]
     incident: exequatur_audit::Incident,
 }
@@ -58,10 +62,8 @@ impl Incident {
             refuse_existing(path)?;
         }
         let kid = KeyId::new(&base64url(self.kid.bytes()));
-        let report = self.log.read(async |store| {
-            let iss = configured.compiled.policy.issuer.clone();
-            summarise_log(store, kid, iss, system_seams().clock.now()).await
-        })?;
+        let (iss, iat) = (configured.compiled.policy.issuer.clone(), system_seams().clock.now());
+        let report = self.summarise_log(kid, iss, iat)?;
         if let Some(path) = &self.write {
             write(path, statement::sign(&configured, TYP_INCIDENT, &report)?.as_bytes())?;
         }
@@ -69,6 +71,9 @@ impl Incident {
             writeln!(out, "tokens issued under the key: {}", report.incident.tokens())?;
             for (client, tokens) in report.incident.clients() {
                 writeln!(out, "  {tokens:>8}  {client}")?;
+            }
+            if let deleted @ 1.. = report.deleted_records {
+                writeln!(out, "not counted: the tokens among {deleted} records that were deleted")?;
             }
             match report.incident.valid_until() {
                 Some(until) if until > report.iat => {
@@ -80,22 +85,23 @@ impl Incident {
             }
         })
     }
-}
 
-/// Reads and verifies the whole log up to its current end.
-async fn summarise_log(
-    store: &dyn Store,
-    kid: KeyId,
-    iss: String,
-    iat: UnixTime,
-) -> Result<Report, CliError> {
-    let mut incident = exequatur_audit::Incident::new(kid);
-    // The node writes only JSON, so a log with other records does not match its tree.
-    let note = |stored: &StoredRecord| {
-        incident.note(&serde_json::from_slice(&stored.sealed.record).unwrap_or_default());
-    };
-    let head = verify_each(store, None, note).await.map_err(|error| verify_error(&error))?.head;
-    let (log, records, root) =
-        (store.log().to_string(), head.size, FixedBytes(head.root).to_string());
-    Ok(Report { iss, iat, log, records, root, incident })
+    /// Reads and verifies the whole log up to its current end.
+    fn summarise_log(&self, kid: KeyId, iss: String, iat: UnixTime) -> Result<Report, CliError> {
+        let mut incident = exequatur_audit::Incident::new(kid);
+        let (log, verified, deletions) = self.log.read(async |store| {
+            let mut deletions = Deletions::new(store.log());
+            // The node writes only JSON, so a log with other records does not match its tree.
+            let note = |stored: &StoredRecord| {
+                incident.note(&serde_json::from_slice(&stored.sealed.record).unwrap_or_default());
+                deletions.note(stored, u64::MAX);
+            };
+            let verified =
+                verify_each(store, None, note).await.map_err(|error| verify_error(&error))?;
+            Ok((store.log().to_string(), verified, deletions))
+        })?;
+        let deleted_records = deletions.check(&verified.deleted, self.log.files(), || Ok(None))?;
+        let (records, root) = (verified.head.size, FixedBytes(verified.head.root).to_string());
+        Ok(Report { iss, iat, log, records, root, deleted_records, incident })
+    }
 }

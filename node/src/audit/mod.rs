@@ -1,11 +1,13 @@
 //! `exequatur audit`: reads the region's audit logs while the node runs. Each verb has its own
-//! file. Only `new-origin` changes something. It asks the node to do it.
+//! file. Only `hold` and `new-origin` change something. They ask the node to do it.
 
 mod bundle;
 mod chain;
 mod checkpoint;
+mod deletions;
 mod evidence;
 mod filter;
+mod hold;
 mod incident;
 mod logs;
 mod new_origin;
@@ -24,7 +26,7 @@ use exequatur_core::time::UnixTime;
 use exequatur_issuance::{audit::PersonalKeys, secrets::own_keys};
 use exequatur_membership::{location, log_binding, node_id};
 use exequatur_store::{
-    Binding, LogId, OpenError, OpenMode, PAGE_RECORDS_MAX, Store, StoredRecord, open,
+    Binding, LogId, OpenError, OpenMode, PAGE_RECORDS_MAX, Store, StoredRecord, open, read_records,
 };
 
 use super::{
@@ -60,6 +62,9 @@ Examples:
     Verify(verify::Verify),
     /// Make a report for auditors from a bundle.
     Evidence(evidence::Evidence),
+    /// Keep records from being deleted or erased.
+    #[command(subcommand)]
+    Hold(hold::HoldCommand),
     /// Report which tokens were signed with a key that may have been stolen.
     Incident(incident::Incident),
     /// Record a loss of audit records for which the node has halted, and issue tokens again.
@@ -111,6 +116,7 @@ impl Audit {
                 Some(Part::Keys(keys)) => keys.run(output),
                 None => bundle.run(output),
             },
+            Self::Hold(hold) => hold.run(output),
             Self::Incident(incident) => incident.run(output),
             Self::NewOrigin(origin) => origin.run(output),
             Self::Show(show) => show.run(output),
@@ -192,7 +198,7 @@ pub(super) fn newest<T>(
         let mut end = store.audit_tail().await?.size();
         while end > 0 {
             let start = end.saturating_sub(PAGE_RECORDS_MAX.into());
-            let page = show::range(store, start, end.saturating_sub(start)).await?;
+            let page = read_records(store, start..end).await?;
             let mut recent = page.iter().rev().take_while(|record| record.recorded_at >= since);
             if let Some(found) = recent.find_map(&mut find) {
                 return Ok(Some(found));

@@ -1,7 +1,7 @@
 //! Finds the record in which a node has said that a log lacks records.
 
 use exequatur_audit::Loss;
-use exequatur_store::{LogId, RecordId, Store, StoredLog};
+use exequatur_store::{LogId, RecordId, Store, StoredLog, read_records};
 use serde::{Deserialize, Serialize};
 
 use super::super::CliError;
@@ -44,7 +44,7 @@ pub(super) fn place(logs: &[StoredLog], log: LogId) -> Option<RecordId> {
 
 /// Reads a record of the opened log. Returns `None` if it is none about a loss.
 pub(super) async fn read(store: &dyn Store, seq: u64) -> Result<Option<RecordedLoss>, CliError> {
-    let record = store.audit_page(seq, 1).await?.pop().filter(|record| record.seq == seq);
+    let record = read_records(store, seq..seq.saturating_add(1)).await?.pop();
     let event = record.and_then(|record| serde_json::from_slice(&record.sealed.record).ok());
     Ok(event.map(|event| {
         let (LossEvent::LogContinued { predecessor: log, loss }

@@ -6,7 +6,7 @@ use clap::Args;
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_issuance::audit::PersonalKeys;
 use exequatur_server::node::rfc3339;
-use exequatur_store::{LogId, PAGE_RECORDS_MAX, Store, StoredRecord};
+use exequatur_store::{LogId, PAGE_RECORDS_MAX, Store, StoredRecord, read_records};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -185,7 +185,9 @@ impl Show {
                         "no token of the chain was found: in another region, it has another `txn`"
                     }
                     (None, None) if self.filter.is_set() => "no record matches",
-                    (None, None) => "no records in this range",
+                    (None, None) => {
+                        "no records in this range: they do not exist yet, or were deleted"
+                    }
                 };
                 writeln!(out, "{text}")?;
             }
@@ -195,7 +197,7 @@ impl Show {
 
     async fn records(&self, store: &dyn Store) -> Result<Vec<StoredRecord>, CliError> {
         if let (Some(from), Some(count)) = (self.from, self.count) {
-            return range(store, from, count).await;
+            return Ok(read_records(store, from..from.saturating_add(count)).await?);
         }
         let tail = store.audit_tail().await?;
         match &self.request_id {
@@ -203,7 +205,9 @@ impl Show {
                 let is_of = |record: &StoredRecord| has_request_id(record, id);
                 search(store, tail.size(), REQUEST_MAX, None, is_of).await
             }
-            None => range(store, tail.size().saturating_sub(self.last), self.last).await,
+            None => {
+                Ok(read_records(store, tail.size().saturating_sub(self.last)..tail.size()).await?)
+            }
         }
     }
 
@@ -219,26 +223,6 @@ impl Show {
             Ok(())
         })?;
         Ok(found)
-    }
-}
-
-/// Returns `count` records from the number `from`.
-pub(super) async fn range(
-    store: &dyn Store,
-    mut from: u64,
-    count: u64,
-) -> Result<Vec<StoredRecord>, CliError> {
-    let mut records: Vec<StoredRecord> = Vec::new();
-    loop {
-        let left = count.saturating_sub(records.len() as u64);
-        let limit = u32::try_from(left).unwrap_or(PAGE_RECORDS_MAX).min(PAGE_RECORDS_MAX);
-        if limit == 0 {
-            return Ok(records);
-        }
-        let page = store.audit_page(from, limit).await?;
-        let Some(last) = page.last() else { return Ok(records) };
-        from = last.seq.saturating_add(1);
-        records.extend(page);
     }
 }
 
@@ -260,7 +244,7 @@ async fn search(
     let mut found: Vec<StoredRecord> = Vec::new();
     while end > 0 {
         let start = end.saturating_sub(u64::from(PAGE_RECORDS_MAX));
-        let mut page = range(store, start, end.saturating_sub(start)).await?;
+        let mut page = read_records(store, start..end).await?;
         let oldest = page.first().map(|record| record.recorded_at);
         page.retain(&is_meant);
         page.append(&mut found);

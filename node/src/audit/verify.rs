@@ -17,17 +17,18 @@ use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::{LogName, TreeHead, read_checkpoint};
 use exequatur_platform::error_chain::with_causes;
 use exequatur_server::node::rfc3339;
-use exequatur_store::{Head, LogId, RecordId, VerifiedLog, VerifyError, verify};
+use exequatur_store::{Head, LogId, RecordId, VerifiedLog, VerifyError, verify, verify_each};
 use exequatur_verify::jose::{base64url, from_base64url};
 use serde::Serialize;
 
 use super::{
     super::{
         CliError, Exit, Output,
-        connection::{Connection, RemoteArguments},
+        connection::{Connection, RemoteArguments, within_rate},
     },
     Log,
     bundle::{Trust, read_note},
+    deletions::Deletions,
     recorded_loss::{self, RecordedLoss},
     signed_file,
 };
@@ -83,6 +84,8 @@ struct VerifyOutput {
     records: u64,
     root: String,
     without_personal: u64,
+    /// The number of records that were deleted, as records say.
+    deleted: u64,
     /// Number of records under the root that the log was compared with. Absent without `--anchored`
     /// and `--checkpoint`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -99,6 +102,7 @@ struct VerifyOutput {
 struct Findings {
     id: LogId,
     log: VerifiedLog,
+    deletions: Deletions,
     /// The number of records under the head that the log matches, and the error if it does not.
     anchored: Result<u64, VerifyError>,
     loss: Option<RecordId>,
@@ -144,7 +148,9 @@ impl Verify {
             Err(_) if loss.is_some() => 0,
             Err(error) => return Err(verify_error(&error)),
         };
+        let anchors = || self.anchored.then(|| self.known()).transpose();
         let verified = VerifyOutput {
+            deleted: found.deletions.check(&found.log.deleted, self.log.files(), anchors)?,
             records: found.log.head.size,
             root: FixedBytes(found.log.head.root).to_string(),
             without_personal: found.log.without_personal,
@@ -180,15 +186,20 @@ impl Verify {
                 None => logs.and_then(|logs| anchor(logs, id)),
             };
             let loss = recorded_loss::place(&store.audit_logs().await?, id);
-            let (log, anchored) = match verify(store, anchor.as_ref()).await {
+            let mut deletions = Deletions::new(id);
+            let trusted = if self.anchored { anchor.map_or(0, |head| head.size) } else { u64::MAX };
+            let verified =
+                verify_each(store, anchor.as_ref(), |it| deletions.note(it, trusted)).await;
+            let (log, anchored) = match verified {
                 Ok(log) => (log, Ok(anchor.map_or(0, |head| head.size))),
                 Err(error @ VerifyError::Anchor { .. }) => {
+                    deletions = Deletions::new(id);
                     (verify(store, None).await.map_err(|error| verify_error(&error))?, Err(error))
                 }
                 Err(error) => return Err(verify_error(&error)),
             };
             let continues = recorded_loss::read(store, 0).await?;
-            Ok(Findings { id, log, anchored, loss, continues })
+            Ok(Findings { id, log, deletions, anchored, loss, continues })
         })
     }
 
@@ -252,7 +263,8 @@ impl Verify {
         };
         let selected = Log { files: self.log.files.clone(), log: Some(log) };
         match selected.read(async |store| Ok(verify(store, Some(&intact)).await))? {
-            Ok(_) => Ok(()),
+            // The loss is older than the period of its records.
+            Ok(_) | Err(VerifyError::AnchorDeleted { .. }) => Ok(()),
             Err(VerifyError::Anchor { size }) => Err(tampering_error(format_args!(
                 "{at} records a loss, but the first {size} records are not those that the node wrote"
             ))),
@@ -263,7 +275,7 @@ impl Verify {
     /// Returns the roots of this region's logs that the federation has stored.
     fn known(&self) -> Result<Vec<AuditLogStatus>, CliError> {
         let node = Connection::local(self.log.files());
-        let mut status = node.ask(async |node| node.status().await)?;
+        let mut status = node.ask(async |node| within_rate(async || node.status().await).await)?;
         status.audit_logs.retain(|log| log.region == status.region);
         Ok(status.audit_logs)
     }
@@ -291,6 +303,12 @@ impl VerifyOutput {
         writeln!(out, "root              {}", self.root)?;
         let without = self.without_personal;
         writeln!(out, "without personal  {without} (it was erased, or the event has none)")?;
+        if let deleted @ 1.. = self.deleted {
+            writeln!(
+                out,
+                "deleted           {deleted} (after their period, as the region has recorded)"
+            )?;
+        }
         if let Some(anchored) = self.anchored {
             writeln!(out, "anchored          {anchored}")?;
         }
@@ -301,7 +319,7 @@ impl VerifyOutput {
     }
 }
 
-fn anchor(logs: &[AuditLogStatus], log: LogId) -> Option<Head> {
+pub(super) fn anchor(logs: &[AuditLogStatus], log: LogId) -> Option<Head> {
     let found = logs.iter().find(|known| known.log == log.0)?;
     Some(Head { size: found.anchored, root: *found.root.bytes() })
 }
@@ -310,10 +328,16 @@ pub(super) fn verify_error(error: &VerifyError) -> CliError {
     if let VerifyError::Store(error) = error {
         return CliError::local(error);
     }
+    if matches!(error, VerifyError::AnchorDeleted { .. }) {
+        return CliError::new(
+            Exit::Local,
+            format_args!("{error}: give a later checkpoint, or verify an archive"),
+        );
+    }
     tampering_error(with_causes(error))
 }
 
-fn tampering_error(how: impl Display) -> CliError {
+pub(super) fn tampering_error(how: impl Display) -> CliError {
     let text = format_args!(
         "the audit log was changed: {how}. Keep a copy of the database, and find out who has written \
          to it. A backup may have the true records"

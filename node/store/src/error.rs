@@ -57,6 +57,15 @@ pub enum StoreError {
         /// The numbers of the records. More may follow.
         records: Range<u64>,
     },
+    /// Records of an audit log are missing, and only their hashes remain.
+    #[error("{} of the audit log: deleted", name_records(records))]
+    Deleted {
+        /// The numbers of the records, within one tile. More may follow.
+        records: Range<u64>,
+    },
+    /// The holds are no longer those by which a change was decided. The rest of it was not made.
+    #[error("a hold of audit records has begun or ended meanwhile: try again")]
+    HoldsChanged,
     /// The database refused a statement.
     #[error("the region's database refused a statement (`{code}`)")]
     Refused {

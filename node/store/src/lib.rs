@@ -22,12 +22,14 @@ mod notes;
 mod open;
 mod outbox;
 mod postgres;
+mod retention;
 mod row_mac;
 mod segment;
 mod sqlite;
 mod statements;
 mod streams;
 mod verify;
+mod walk;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,10 +60,12 @@ pub use outbox::{
     OutboxState, StoredRow,
 };
 pub use postgres::{FoundingLock, Hold, RegionNodes};
+pub use retention::{HOLDS_NOTE, PersonIndex, PersonRecords, RetentionStore};
 pub use row_mac::{RowKey, RowMac};
 pub use segment::{format, tip};
 pub use streams::{StreamPosition, StreamStore};
 pub use verify::{Head, VerifiedLog, VerifyError, verify, verify_each};
+pub use walk::{advance, read_records};
 
 /// The maximum number of records in a page. With 2 KiB per record, a page has about 1 MiB.
 pub const PAGE_RECORDS_MAX: u32 = 512;
@@ -112,7 +116,8 @@ pub trait Store: AuditLogStore + NoteStore + StreamStore + Send + Sync + 'static
     /// at most `limit` and [`PAGE_RECORDS_MAX`]. Only an empty result is the end.
     ///
     /// # Errors
-    /// Returns [`StoreError::Altered`] if the record `from` is missing or unreadable.
+    /// Returns [`StoreError::Altered`] if the record `from` is missing or unreadable, and
+    /// [`StoreError::Deleted`] if only its hash remains.
     fn audit_page(
         &self,
         from: u64,
@@ -165,9 +170,8 @@ pub trait Store: AuditLogStore + NoteStore + StreamStore + Send + Sync + 'static
         record: Option<u64>,
     ) -> BoxFuture<'_, Result<Option<FinalHead>, StoreError>>;
 
-    /// Erases the personal parts and their salts in all logs, of the records from before a second.
-    /// Returns the number of these records. The tree remains verifiable.
-    fn erase_personal(&self, before: UnixTime) -> BoxFuture<'_, Result<u64, StoreError>>;
+    /// Returns the part that packs, erases and deletes records.
+    fn retention(&self) -> &dyn RetentionStore;
 
     /// Returns the region's tokens that expire at `now` or later, in order of expiry, starting
     /// after the given token: at most [`ISSUED_PAGE`]. An empty result is the end. The pages have
@@ -242,8 +246,8 @@ pub trait Store: AuditLogStore + NoteStore + StreamStore + Send + Sync + 'static
     /// call, or 0.
     fn reopen_outbox(&self, epoch: u32, index: u64) -> BoxFuture<'_, Result<u32, StoreError>>;
 
-    /// Deletes everything that expired before `now`, a few rows at a time. Records from before `now`
-    /// whose tokens are deleted are packed into tiles.
+    /// Deletes everything that expired before `now`, a few rows at a time. The newest final head of a
+    /// log stays.
     fn purge(&self, now: UnixTime) -> BoxFuture<'_, Result<PurgeCounts, StoreError>>;
 
     /// Reserves a random status list id permanently. Returns false if the id was already taken:
@@ -412,8 +416,6 @@ pub struct PurgeCounts {
     pub outbox: u64,
     /// The number of issued tokens that this node had read.
     pub issued: u64,
-    /// The number of tiles that were packed.
-    pub tiles: u64,
     /// The number of separately stored token data.
     pub stored_tokens: u64,
     /// The number of final heads of audit logs.

@@ -11,15 +11,15 @@ use sqlx::AssertSqlSafe;
 use super::{
     AppendItem, AppendResult, Claim, IssuedToken, LEAVES_PAGE, LogId, OUTBOX_PAGE, OpenMode,
     OutboxChanges, OutboxKey, OutboxMoment, OutboxQuery, OutboxState, PAGE_RECORDS_MAX,
-    PurgeCounts, StatusList, Store, StoreError, StoredEdge, StoredRecord, StoredRegistration,
-    StoredRow, TokenData,
+    PurgeCounts, RetentionStore, StatusList, Store, StoreError, StoredEdge, StoredRecord,
+    StoredRegistration, StoredRow, TokenData,
     backend::{
         Backend,
         Value::{Bytes, Number, Optional},
-        delete_expired, log, page, seq, time,
+        change_all, delete_expired, log, page, seq, time,
     },
     column,
-    segment::{Parts, erase_personal, pack, read_page},
+    segment::{Parts, read_page},
 };
 
 /// The maximum number of ids in a query for stored data.
@@ -170,8 +170,8 @@ impl<B: Backend> Store for B {
         Box::pin(async move { Ok(page(self, text, values, column::to_final_head).await?.pop()) })
     }
 
-    fn erase_personal(&self, before: UnixTime) -> BoxFuture<'_, Result<u64, StoreError>> {
-        Box::pin(erase_personal(self, before))
+    fn retention(&self) -> &dyn RetentionStore {
+        self
     }
 
     fn issued(
@@ -323,15 +323,19 @@ impl<B: Backend> Store for B {
     }
 
     fn purge(&self, now: UnixTime) -> BoxFuture<'_, Result<PurgeCounts, StoreError>> {
+        let old_heads = format!(
+            "DELETE FROM final_head WHERE (log, size) IN (SELECT log, size FROM final_head head \
+             WHERE expires_at < $2 AND size < (SELECT max(size) FROM final_head WHERE log = head.log) \
+             LIMIT $1{})",
+            B::SKIP_LOCKED
+        );
         Box::pin(async move {
             Ok(PurgeCounts {
                 issued: self.live().purge(now).await,
                 replays: delete_expired(self, "replay", "key", now).await?,
                 outbox: delete_expired(self, "outbox", "receipt, position", now).await?,
                 stored_tokens: delete_expired(self, "stored_token", "id", now).await?,
-                final_heads: delete_expired(self, "final_head", "log, size", now).await?,
-                // This comes last, because it needs space.
-                tiles: pack(self, now).await?,
+                final_heads: change_all(self, old_heads.into(), vec![time(now)]).await?,
             })
         })
     }

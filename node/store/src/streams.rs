@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use exequatur_audit::{Frontier, PublicRecord, SealedRecord};
+use exequatur_audit::{LogTile, PublicRecord};
 use exequatur_core::time::UnixTime;
 use futures_util::future::BoxFuture;
 
@@ -40,22 +40,18 @@ pub trait StreamStore: Send + Sync {
     /// starting with a position: at most [`PAGE_RECORDS_MAX`].
     ///
     /// # Errors
-    /// Returns [`StoreError::Altered`] if the first record is missing or unreadable.
+    /// As for [`Store::audit_page`](crate::Store::audit_page).
     fn public_records(
         &self,
         from: StreamPosition,
     ) -> BoxFuture<'_, Result<Vec<PublicRecord>, StoreError>>;
 
-    /// Returns the tree before the record `256 * index` of a log, and up to 256 records from there on,
-    /// without personal parts. Neither is verified.
+    /// Returns the tile of a log that begins with the record `256 * index`, without personal parts. It is
+    /// not verified.
     ///
     /// # Errors
     /// Returns [`StoreError::Altered`] if the first record is missing or unreadable.
-    fn tile(
-        &self,
-        log: LogId,
-        index: u64,
-    ) -> BoxFuture<'_, Result<(Frontier, Vec<SealedRecord>), StoreError>>;
+    fn tile(&self, log: LogId, index: u64) -> BoxFuture<'_, Result<LogTile, StoreError>>;
 
     /// Returns numbers of records of a log, among which are all of a period. Some at the ends may be of
     /// other times. The range ends with a later record, or with the log.
@@ -104,11 +100,7 @@ impl<B: Backend> StreamStore for B {
         Box::pin(read_page(self, from.log, (from.next, PAGE_RECORDS_MAX), Parts::Public, public))
     }
 
-    fn tile(
-        &self,
-        log: LogId,
-        index: u64,
-    ) -> BoxFuture<'_, Result<(Frontier, Vec<SealedRecord>), StoreError>> {
+    fn tile(&self, log: LogId, index: u64) -> BoxFuture<'_, Result<LogTile, StoreError>> {
         Box::pin(read_tile(self, log, index))
     }
 

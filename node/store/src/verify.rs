@@ -7,8 +7,9 @@
 use std::ops::Range;
 
 use exequatur_audit::{Frontier, LeafError};
+use rangemap::RangeSet;
 
-use super::{PAGE_RECORDS_MAX, Store, StoreError, StoredRecord, error::name_records, tip};
+use super::{PAGE_RECORDS_MAX, Store, StoreError, StoredRecord, advance, error::name_records, tip};
 
 /// The Merkle tree of an audit log at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,12 +27,14 @@ impl From<&Frontier> for Head {
 }
 
 /// The result of a successful verification.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifiedLog {
     /// The tree on which records and database agree.
     pub head: Head,
     /// The number of records without a personal part, because it was erased or never existed.
     pub without_personal: u64,
+    /// The records of which only hashes remain. The caller must find the records that permit this.
+    pub deleted: RangeSet<u64>,
 }
 
 /// The first error that was found in a log.
@@ -49,6 +52,8 @@ pub enum VerifyError {
     Replaced { among: Range<u64> },
     #[error("the first {size} records do not match the root that the federation knows")]
     Anchor { size: u64 },
+    #[error("the hashes that give the root of the first {size} records were deleted")]
+    AnchorDeleted { size: u64 },
     #[error("the database has records from {seq} on, which are not in the tree")]
     Added { seq: u64 },
 }
@@ -83,13 +88,32 @@ pub async fn verify_each(
 ) -> Result<VerifiedLog, VerifyError> {
     let stored = store.audit_tail().await?;
     let mut computed = Frontier::empty();
-    let (mut without_personal, mut row_start) = (0, 0);
+    let (mut without_personal, mut row_start, mut deleted) = (0, 0, RangeSet::new());
+    let check_anchor = |tree: &Frontier| match anchor {
+        Some(&Head { size, root }) if size == tree.size() && root != tree.root() => {
+            Err(VerifyError::Anchor { size })
+        }
+        _ => Ok(()),
+    };
     while computed.size() < stored.size() {
         let left = stored.size() - computed.size();
         let limit = u32::try_from(left).unwrap_or(PAGE_RECORDS_MAX);
         let page = match store.audit_page(computed.size(), limit).await {
             Err(StoreError::Altered { records }) => {
                 return Err(extend_damage(store, records, stored.size()).await);
+            }
+            Err(StoreError::Deleted { records }) => {
+                let within = anchor.map(|it| it.size).filter(|it| *it > records.start);
+                let size = within.map_or(records.end, |size| size.min(records.end));
+                match advance(store, store.log(), &mut computed, size).await {
+                    Err(StoreError::Deleted { .. }) if within == Some(size) => {
+                        return Err(VerifyError::AnchorDeleted { size });
+                    }
+                    advanced => advanced?,
+                }
+                deleted.insert(records.start..size);
+                check_anchor(&computed)?;
+                continue;
             }
             page => page?,
         };
@@ -108,11 +132,7 @@ pub async fn verify_each(
                 }
                 row_start = computed.size();
             }
-            if let Some(anchor) = anchor.filter(|anchor| anchor.size == computed.size())
-                && anchor.root != computed.root()
-            {
-                return Err(VerifyError::Anchor { size: anchor.size });
-            }
+            check_anchor(&computed)?;
         }
     }
     if let Some(among) = stored.first_difference(&computed) {
@@ -122,7 +142,7 @@ pub async fn verify_each(
         return Err(VerifyError::Anchor { size: anchor.size });
     }
     check_no_extra_records(store, stored.size()).await?;
-    Ok(VerifiedLog { head: Head::from(&computed), without_personal })
+    Ok(VerifiedLog { head: Head::from(&computed), without_personal, deleted })
 }
 
 /// Returns the error for unreadable records, with those that follow them in later pages.
@@ -141,7 +161,7 @@ async fn extend_damage(store: &dyn Store, mut records: Range<u64>, size: u64) ->
 async fn check_no_extra_records(store: &dyn Store, size: u64) -> Result<(), VerifyError> {
     let is_end = match store.audit_page(size, 1).await {
         Ok(page) => page.is_empty(),
-        Err(StoreError::Altered { .. }) => false,
+        Err(StoreError::Altered { .. } | StoreError::Deleted { .. }) => false,
         Err(error) => return Err(error.into()),
     };
     if is_end || size < store.audit_tail().await?.size() {

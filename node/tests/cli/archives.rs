@@ -7,11 +7,11 @@ use serde_json::json;
 
 use crate::bundles::Audited;
 
-fn table(name: &str, to: &str, keys: &str) -> String {
+pub(crate) fn table(name: &str, to: &str, keys: &str) -> String {
     format!("\n[[audit.archive]]\nname = \"{name}\"\nto = \"{to}\"\nevery = \"1s\"\n{keys}\n")
 }
 
-const RECORDS: &str = "jurisdiction = \"EU\"\ncontent = \"records\"";
+pub(crate) const RECORDS: &str = "jurisdiction = \"EU\"\ncontent = \"records\"";
 
 impl Audited {
     /// Waits until the archive in a folder has a log of this size.
@@ -23,7 +23,7 @@ impl Audited {
         });
     }
 
-    fn wait_for_fault(&self, reason: &str) {
+    pub(crate) fn wait_for_fault(&self, reason: &str) {
         wait_until(reason, || self.run("status").out.contains(reason));
     }
 }
@@ -65,7 +65,11 @@ fn a_folder_gets_records_or_only_hashes_once_it_exists() {
     audited.wait_for_archive("hashes", size, ":");
     assert_eq!(audited.verify("hashes").json()["logs"][0]["proven"], json!([]));
     audited.shell(r#"test -z "$(find hashes -name entries)""#);
-    audited.shell("cp -r hashes holed; rm holed/*/*/tile/0/002");
+    audited.shell("cp -r hashes holed; cd holed/*/*; find heads -type f -delete");
+    audited
+        .shell(&format!("cd holed/*/*; cp ../../../hashes/*/*/heads/{size} heads; rm tile/0/002"));
+    assert_eq!(audited.verify("holed").json()["logs"][0]["without_leaves"], 256);
+    audited.shell("cd holed/*/*; touch heads/767");
     assert!(audited.verify("holed").failed(3).contains("`tile/0/002` is missing"));
     audited.wait_for_fault("is no folder: create it");
 

@@ -103,7 +103,9 @@ impl Audited {
         let both = format!("{arguments}: {}{}", first.err, second.err);
         assert_eq!((first.code, record(&first.err)), (second.code, record(&second.err)), "{both}");
         if !first.out.is_empty() {
-            for member in ["size", "root", "continues", "proven", "absent"] {
+            for member in
+                ["size", "root", "continues", "proven", "deleted", "absent", "without_leaves"]
+            {
                 assert_eq!(first.json()["logs"][0][member], second.json()["logs"][0][member]);
             }
         }

@@ -29,6 +29,7 @@ mod new_region;
 mod region;
 mod releases;
 mod resource;
+mod retention;
 mod revisions;
 mod stand_in;
 mod status;

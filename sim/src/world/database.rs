@@ -5,6 +5,7 @@
 mod failover;
 mod logs;
 mod notes;
+mod retention;
 mod row;
 mod streams;
 mod tables;
@@ -23,8 +24,8 @@ use exequatur_ledger::FinalHead;
 use exequatur_store::{
     AppendItem, AppendResult, Claim, ISSUED_PAGE, IssuedToken, LEAVES_PAGE, LogId, OUTBOX_PAGE,
     OutboxChanges, OutboxKey, OutboxMoment, OutboxQuery, OutboxState, PAGE_RECORDS_MAX,
-    PurgeCounts, RegionNodes, ServerIdentity, StatusList, Store, StoreError, StoredEdge,
-    StoredRecord, StoredRegistration, StoredRow, TokenData,
+    PurgeCounts, RegionNodes, RetentionStore, ServerIdentity, StatusList, Store, StoreError,
+    StoredEdge, StoredRecord, StoredRegistration, StoredRow, TokenData,
 };
 use futures_util::future::BoxFuture;
 
@@ -268,12 +269,8 @@ impl Store for Connection {
         })
     }
 
-    fn erase_personal(&self, before: UnixTime) -> BoxFuture<'_, Result<u64, StoreError>> {
-        self.change(move |tables| {
-            let records = tables.logs.values_mut().flat_map(|log| &mut log.records);
-            let due = records.filter(|record| record.recorded_at < before);
-            Ok(due.filter_map(|record| record.sealed.personal.take()).count() as u64)
-        })
+    fn retention(&self) -> &dyn RetentionStore {
+        self
     }
 
     fn issued(

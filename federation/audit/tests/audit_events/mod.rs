@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use exequatur_audit::{
     AuditRecord, AuthorizedToken, Border, Event, EventKind, ExportedEvent, Gap, Loss, LossCause,
-    PublicRecord,
+    Pruning, PublicRecord,
 };
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_verify::jose::KeyId;
@@ -45,6 +45,7 @@ pub(crate) fn kind(event: &Event) -> EventKind {
         Event::OperatorRefused { .. } => EventKind::OperatorRefused,
         Event::LogContinued { .. } => EventKind::LogContinued,
         Event::RecordsLost { .. } => EventKind::RecordsLost,
+        Event::RecordsPruned(_) => EventKind::RecordsPruned,
         Event::DrillEnded { .. } => EventKind::DrillEnded,
         Event::RevisionApplied { .. } => EventKind::RevisionApplied,
         Event::RulesWithdrawn { .. } => EventKind::RulesWithdrawn,
@@ -183,6 +184,12 @@ fn node_events() -> Vec<Event> {
     vec![
         Event::LogContinued { predecessor: "2316b439ae664495".to_owned(), loss: loss.clone() },
         Event::RecordsLost { of_log: "2316b439ae664495".to_owned(), loss },
+        Event::RecordsPruned(Pruning {
+            of_log: "2316b439ae664495".to_owned(),
+            records: vec![0..17, 18..256],
+            requests_before: UnixTime::from_seconds(2),
+            changes_before: UnixTime::from_seconds(1),
+        }),
         Event::DrillEnded { drill: "hsm", why: "over", figures: serde_json::Value::Null },
         Event::RevisionApplied {
             revision: 2,

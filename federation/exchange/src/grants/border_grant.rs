@@ -27,6 +27,7 @@ use crate::{
         scope,
     },
     context::IssueContext,
+    guest::border_sector,
     party::Pseudonyms,
     sealing,
     token::{Authentication, TokenKind},
@@ -90,10 +91,9 @@ pub(crate) fn permit<'o>(
     Ok(freshness)
 }
 
-/// Returns the sector of the pseudonyms at the destination of a rule. Sectors of resources contain
-/// no colon, so no service of this region gets these pseudonyms.
+/// Returns the sector of the pseudonyms at the destination of a rule.
 pub(crate) fn sector(rule: &TransferRule) -> String {
-    format!("border:{}", rule.to)
+    border_sector(&rule.to)
 }
 
 /// Returns the content of a grant that follows from its rule. `ends` is the expiry time of the

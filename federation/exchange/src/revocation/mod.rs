@@ -20,7 +20,7 @@ pub use lists::{ListStamp, ListView};
 pub(crate) use logout_retention::logout_reach;
 pub use order::{
     BLOCK_MAX, OrderError, RevocationMode, RevocationTarget, RevokedParty, SESSION_CUTOFF_LIFETIME,
-    TOKENS_CUTOFF_LIFETIME, order,
+    TOKENS_CUTOFF_LIFETIME, order, subject,
 };
 pub use pending::PendingRevocations;
 pub use reach::{homes, may_return};

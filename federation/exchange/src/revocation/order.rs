@@ -442,7 +442,11 @@ fn session<'a>(
     Ok(session)
 }
 
-fn subject<'a>(
+/// Returns a person or a service of a provider.
+///
+/// # Errors
+/// The region has no such upstream or tenant.
+pub fn subject<'a>(
     policy: &'a RegionPolicy,
     party: RevokedParty<'a>,
 ) -> Result<Subject<'a>, OrderError> {

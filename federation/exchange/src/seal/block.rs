@@ -35,7 +35,7 @@ pub struct KeyVersion(u16);
 
 /// A key that seals trailers for one reader. It is wiped when dropped, and never printed.
 #[derive(Clone)]
-pub struct ReaderKey(Zeroizing<[u8; 32]>);
+pub struct ReaderKey(pub(super) Zeroizing<[u8; 32]>);
 
 /// The token that a trailer belongs to.
 #[derive(Clone, Copy, Debug)]

@@ -7,6 +7,7 @@
 use std::fmt;
 
 use aws_lc_rs::hmac;
+use exequatur_audit::PersonName;
 use exequatur_core::{fixed::FixedBytes, region::RegionNumber};
 use exequatur_ledger::trailer::{DIGEST_BYTES, SessionDigest, SubjectDigest};
 use exequatur_policy::subject::Subject;
@@ -20,6 +21,12 @@ impl DigestKey {
     #[must_use]
     pub fn new(bytes: &[u8; 32]) -> Self {
         Self(hmac::Key::new(hmac::HMAC_SHA256, bytes))
+    }
+
+    /// Derives a key for one purpose from a secret that has others too.
+    pub(super) fn derive(secret: &[u8; 32], purpose: &[u8]) -> Self {
+        let derived = hmac::sign(&Self::new(secret).0, purpose);
+        Self(hmac::Key::new(hmac::HMAC_SHA256, derived.as_ref()))
     }
 
     /// Returns the digest of a person for one reader.
@@ -47,6 +54,14 @@ impl DigestKey {
     #[must_use]
     pub fn unnamed_session(&self, reader: RegionNumber, subject: &Subject<'_>) -> SessionDigest {
         SessionDigest::from_fixed(self.digest("unnamed session", reader, subject))
+    }
+
+    /// Returns the tag of a person in one tile of an audit log. Tags of different tiles are unrelated.
+    #[must_use]
+    pub fn tile_tag(&self, person: &PersonName, log: u64, first_seq: u64) -> [u8; 4] {
+        let [a, b, c, d, ..] =
+            self.tag(&[b"tile", &person.0, &log.to_be_bytes(), &first_seq.to_be_bytes()]);
+        [a, b, c, d]
     }
 
     /// Returns the tag that authenticates a nonce of the region with this time.

@@ -12,7 +12,7 @@
 use aws_lc_rs::aead::{Aad, NONCE_LEN, Nonce};
 use zeroize::Zeroizing;
 
-use super::{KeyVersion, ReaderKey, SealError, UnsealError, Versions, block::TAG_BYTES};
+use super::{DigestKey, KeyVersion, ReaderKey, SealError, UnsealError, Versions, block::TAG_BYTES};
 
 const VERSION: u8 = 1;
 const HEAD_BYTES: usize = 3;
@@ -44,6 +44,12 @@ impl Versions<ReaderKey> {
         let tag = key.seal_in_place_separate_tag(unique, Aad::from(head), body);
         end.copy_from_slice(tag.map_err(|_| SealError::Failed)?.as_ref());
         Ok(std::mem::take(&mut *sealed))
+    }
+
+    /// Returns the key for the tags of persons. It comes from the first version, which every node has.
+    #[must_use]
+    pub fn tag_key(&self) -> DigestKey {
+        DigestKey::derive(&self.all().last().unwrap_or(self.newest().1).0, b"exequatur person tag")
     }
 
     /// Opens the data stored under `id`.

@@ -137,10 +137,16 @@ pub(super) struct StoreTable {
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct AuditTable {
-    /// How long personal data in audit records is kept. The audit log stays verifiable after its
+    /// How long the personal part of an audit record is kept. The audit log stays verifiable after its
     /// removal.
     #[schemars(extend("default" = "400d"))]
     pub(super) keep: Key<Period>,
+    /// How long whole records are kept. They are deleted only after every archive and stream has them.
+    #[schemars(extend("default" = {}))]
+    pub(super) records: Key<RecordsTable>,
+    /// The period for which the law demands that logs are kept. `exequatur subject erase` leaves younger
+    /// records as they are, and no other period may be shorter.
+    pub(super) minimum: Key<Period>,
     /// What a node does when the database has lost audit records that no node can save again. It
     /// records the loss, ends the affected tokens and all stored logins, and issues ("continue").
     /// Or it issues nothing until `exequatur audit new-origin` does that.
@@ -151,6 +157,17 @@ pub(super) struct AuditTable {
     pub(super) stream: Key<List<StreamTable>>,
     /// Copies the audit logs with their proofs to a folder or a bucket, where auditors verify them.
     pub(super) archive: Key<List<ArchiveTable>>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct RecordsTable {
+    /// The period of tokens, refusals, authentications, logouts, and revocations by clients.
+    #[schemars(extend("default" = "400d"))]
+    pub(super) requests: Key<Period>,
+    /// The period of changes of keys and rules, of drills, and of what operators do; at least
+    /// `requests`. The default is seven years.
+    #[schemars(extend("default" = "2557d"))]
+    pub(super) changes: Key<Period>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -287,7 +304,30 @@ pub(super) fn audit(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<Au
         archives.push(new);
     }
     let on_loss = table.on_loss.cloned()?;
-    Some(Audit { keep: table.keep.duration()?.value, on_loss, streams, archives })
+    let records = table.records.at()?;
+    let [keep, requests, changes, minimum] =
+        [&table.keep, &records.requests, &records.changes, &table.minimum].map(Key::duration);
+    let (keep, requests, changes) = (keep?, requests?, changes?);
+    let mut check_order = |(name, short): (&str, &At<Ttl>), (long_name, long): (&str, &At<Ttl>)| {
+        if long.value < short.value {
+            let message = format!("`audit.{long_name}` is shorter than `audit.{name}`");
+            let hint = format!("raise `{long_name}`, or lower `{name}`");
+            report.error(&long.location, message, Some(hint));
+        }
+    };
+    let named_requests = ("records.requests", &requests);
+    check_order(named_requests, ("records.changes", &changes));
+    // A personal part goes with its record.
+    if table.keep.is_set {
+        check_order(("keep", &keep), named_requests);
+    }
+    if let Some(minimum) = &minimum {
+        check_order(("minimum", minimum), ("keep", &keep));
+        check_order(("minimum", minimum), named_requests);
+    }
+    let (keep, minimum) = (keep.value.min(requests.value), minimum.map(|it| it.value));
+    let (requests, changes) = (requests.value, changes.value);
+    Some(Audit { keep, requests, changes, minimum, on_loss, streams, archives })
 }
 
 fn audit_stream(table: &At<StreamTable>, report: &mut Report<'_>) -> Option<AuditStream> {

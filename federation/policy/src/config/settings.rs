@@ -188,6 +188,12 @@ pub enum StoreEngine {
 pub struct Audit {
     /// The time for which personal data in audit records is kept.
     pub keep: Ttl,
+    /// The time for which the records of requests are kept.
+    pub requests: Ttl,
+    /// The time for which the records of changes are kept.
+    pub changes: Ttl,
+    /// The time in which no personal data is erased on request.
+    pub minimum: Option<Ttl>,
     /// What the node does about records that the database has lost.
     pub on_loss: OnLoss,
     /// The copies of its events for other systems.

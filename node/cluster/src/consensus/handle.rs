@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use exequatur_core::{fixed::Digest, region::RegionNumber, time::UnixTime};
 use exequatur_keystore::Signer;
 use exequatur_ledger::{
@@ -28,7 +29,7 @@ use tokio::{
 use super::{
     AgreeRequest, AgreeResponder, AgreeResponse, FederationMap, GossipCall, LeaderContact,
     LogStore, MembersCheck, ProbeReply, Raft, RaftId, ReadIndexError, Snapshots, StandInAnswer,
-    StandInQuestion, StandInResponder,
+    StandInQuestion, StandInResponder, SubjectResponder,
     check::CheckFuture,
     control::{ActionFuture, ControlError},
     gossip::GossipFuture,
@@ -77,6 +78,7 @@ pub struct Consensus {
     /// Answers the questions of other regions.
     pub(super) stands_in: OnceLock<Weak<dyn StandInResponder>>,
     pub(super) agrees: OnceLock<Weak<dyn AgreeResponder>>,
+    pub(super) subjects: OnceLock<Weak<dyn SubjectResponder>>,
     /// See [`ConsensusParts::place`](super::ConsensusParts::place).
     pub(super) place: watch::Receiver<Duration>,
 }
@@ -100,6 +102,8 @@ pub(super) trait RemoteNodes: Send + Sync {
     fn ask(&self, node: NodeId, question: StandInQuestion) -> ActionFuture<'_, StandInAnswer>;
 
     fn agree(&self, node: NodeId, request: AgreeRequest) -> ActionFuture<'_, AgreeResponse>;
+    /// Sends a request about a user of this region to a node of another one.
+    fn subject(&self, node: NodeId, request: Bytes) -> ActionFuture<'_, Bytes>;
 
     /// Exchanges what the ledger does not contain.
     fn gossip(&self, node: NodeId, call: GossipCall) -> GossipFuture<'_>;

@@ -38,6 +38,7 @@ mod stand_in;
 mod start;
 mod state_machine;
 mod status;
+mod subjects;
 mod type_config;
 
 pub use admission::RetryDelay;
@@ -74,6 +75,7 @@ pub use state_machine::{
     LedgerView, Overlay, RestoreError, SNAPSHOT_LOG_BYTES, SharedLedger, SnapshotBuilder,
     StateMachine, StateMachineParts,
 };
+pub use subjects::SubjectResponder;
 pub use type_config::{Outcomes, RaftId, RaftMember, TypeConfig};
 
 /// Raft with this node's state machine.

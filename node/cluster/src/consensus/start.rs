@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use exequatur_core::fixed::Digest;
 use exequatur_keystore::Signer;
 use exequatur_ledger::{
@@ -163,6 +164,10 @@ impl RequestHandler for LeaderService {
         self.0.answer_statement(from.region, request).await
     }
 
+    async fn subject(&self, from: CertifiedNode, request: Bytes) -> Result<Bytes, ControlError> {
+        self.0.answer_subject(from.region, request).await
+    }
+
     fn gossip(&self, from: CertifiedNode, call: GossipCall) -> GossipAnswer {
         let election = self.0.contact.election_after(from.node);
         GossipAnswer { election, ..self.0.map.gossip.answer(from.region, call) }
@@ -197,6 +202,10 @@ impl<C: PeerConnector> RemoteNodes for (Forwarder<C>, Duration) {
 
     fn agree(&self, node: NodeId, request: AgreeRequest) -> ActionFuture<'_, AgreeResponse> {
         Box::pin(self.0.agree(node, request))
+    }
+
+    fn subject(&self, node: NodeId, request: Bytes) -> ActionFuture<'_, Bytes> {
+        Box::pin(self.0.subject(node, request))
     }
 
     fn gossip(&self, node: NodeId, call: GossipCall) -> GossipFuture<'_> {
@@ -258,6 +267,7 @@ pub async fn start<C: PeerConnector>(
         reported: ReportedProblems::default(),
         stands_in: OnceLock::new(),
         agrees: OnceLock::new(),
+        subjects: OnceLock::new(),
         place: parts.place,
     });
     let maintenance = Maintenance { consensus: Arc::clone(&consensus), genesis: parts.genesis };

@@ -9,15 +9,15 @@ use std::{
     },
 };
 
-use exequatur_audit::{Frontier, PublicRecord, SealedRecord};
+use exequatur_audit::{Frontier, LogTile, PublicRecord};
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_ledger::FinalHead;
 use exequatur_store::{
     AppendItem, AppendResult, AuditLogState, AuditLogStore, Binding, Claim, IssuedToken, Location,
     LogClaim, LogId, Note, NoteStore, OpenMode, OutboxChanges, OutboxKey, OutboxMoment,
-    OutboxQuery, OutboxState, PurgeCounts, RecordId, Restoration, RestoreOutcome, StatusList,
-    Store, StoreError, StoredEdge, StoredLog, StoredRecord, StoredRegistration, StoredRow,
-    StreamPosition, StreamStore, TokenData, create, open,
+    OutboxQuery, OutboxState, PurgeCounts, RecordId, Restoration, RestoreOutcome, RetentionStore,
+    StatusList, Store, StoreError, StoredEdge, StoredLog, StoredRecord, StoredRegistration,
+    StoredRow, StreamPosition, StreamStore, TokenData, create, open,
 };
 use futures_util::future::BoxFuture;
 use tempfile::TempDir;
@@ -145,11 +145,7 @@ impl StreamStore for FaultyStore {
         })
     }
 
-    fn tile(
-        &self,
-        log: LogId,
-        index: u64,
-    ) -> BoxFuture<'_, Result<(Frontier, Vec<SealedRecord>), StoreError>> {
+    fn tile(&self, log: LogId, index: u64) -> BoxFuture<'_, Result<LogTile, StoreError>> {
         self.real.tile(log, index)
     }
 
@@ -282,8 +278,8 @@ impl Store for FaultyStore {
         self.real.final_head(of, record)
     }
 
-    fn erase_personal(&self, before: UnixTime) -> BoxFuture<'_, Result<u64, StoreError>> {
-        self.real.erase_personal(before)
+    fn retention(&self) -> &dyn RetentionStore {
+        self.real.retention()
     }
 
     fn issued(

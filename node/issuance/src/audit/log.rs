@@ -430,6 +430,8 @@ impl From<&AuditFault> for RecordError {
                 | StoreError::NotDurable { .. }
                 | StoreError::Damaged { .. }
                 | StoreError::Altered { .. }
+                | StoreError::Deleted { .. }
+                | StoreError::HoldsChanged
                 | StoreError::Refused { .. },
             )
             | AuditFault::Deadline

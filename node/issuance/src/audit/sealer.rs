@@ -8,7 +8,7 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use exequatur_audit::{Continuity, Frontier, Growth};
+use exequatur_audit::{Continuity, Frontier, Growth, TILE_WIDTH};
 use exequatur_cluster::{
     consensus::{Answer, Consensus, ProposeError},
     identity::{LedgerSignError, sign_for_ledger},
@@ -22,7 +22,7 @@ use exequatur_platform::{
     clock::{Clock, next_tick},
     failpoint,
 };
-use exequatur_store::{LEAVES_PAGE, LogId, Store, StoreError, StoredEdge};
+use exequatur_store::{LEAVES_PAGE, LogId, Store, StoreError, StoredEdge, advance};
 use tokio::time::{timeout, timeout_at};
 
 use super::AuditLog;
@@ -245,8 +245,19 @@ impl Sealer {
     async fn extend(&self, edge: &mut Frontier, size: u64) -> Result<(), SealError> {
         while edge.size() < size {
             let missing = (size - edge.size()).min(LEAVES_PAGE.into());
-            for leaf in self.leaves(edge.size(), missing).await? {
-                edge.push(leaf);
+            match self.leaves(edge.size(), missing).await {
+                Ok(leaves) => leaves.into_iter().for_each(|leaf| edge.push(leaf)),
+                Err(SealError::Store(StoreError::Deleted { records })) => {
+                    let (store, end) =
+                        (self.parts.store.as_ref(), records.end.next_multiple_of(TILE_WIDTH));
+                    match advance(store, store.log(), edge, end.min(size)).await {
+                        Err(StoreError::Altered { .. } | StoreError::Deleted { .. }) => {
+                            return Err(SealError::Contradiction);
+                        }
+                        advanced => advanced?,
+                    }
+                }
+                Err(error) => return Err(error),
             }
         }
         Ok(())

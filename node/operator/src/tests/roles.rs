@@ -1,6 +1,8 @@
 //! Tests of every role with every method, over both transports.
 
 use crate::ManageRequest;
+use crate::manage::{HoldChange, SubjectRequest};
+use exequatur_audit::SubjectQuery;
 use exequatur_cluster::consensus::control::RegionChange;
 use exequatur_core::{fixed::FixedBytes, region::RegionId, time::Ttl};
 use exequatur_exchange::revocation::{RevocationMode, RevocationTarget};
@@ -56,6 +58,17 @@ async fn call(client: &mut AdminClient, action: Action) -> Option<Cause> {
                 }))
                 .await
                 .map(drop)
+        }
+        Action::Hold => {
+            let change = HoldChange { name: "case".to_owned(), hold: None, reason: None };
+            client.manage::<Value>(&ManageRequest::Hold(change)).await.map(drop)
+        }
+        Action::ReportSubject | Action::EraseSubject => {
+            let query =
+                SubjectQuery { erases: action == Action::EraseSubject, ..SubjectQuery::default() };
+            let (upstream, value) = ("global".to_owned(), "ada".to_owned());
+            let request = SubjectRequest { upstream, tenant: None, value, region: None, query };
+            client.manage::<Value>(&ManageRequest::Subject(request.into())).await.map(drop)
         }
         Action::SetRegion => client.set_region(id(), &evacuation()).await.map(drop),
         Action::Entry => client.entry(Some(3)).await.map(|entry| assert_eq!(entry.id.index, 3)),

@@ -21,12 +21,13 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, utils
 _FILE_BYTES_MAX, _HEADER_BYTES_MAX = 17 << 20, 1 << 16
 _P256_ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 _LOG = re.compile("[0-9a-f]{16}")
-_TILE = re.compile(r"tile/(entries|[0-7])/((?!x000)(?:x[0-9]{3}/){0,6}[0-9]{3})(?:\.p/([1-9][0-9]{0,2}))?")
+_TILE = re.compile(r"tile/(entries|kept|[0-7])/((?!x000)(?:x[0-9]{3}/){0,6}[0-9]{3})(?:\.p/([1-9][0-9]{0,2}))?")
 _HEAD = re.compile("heads/(0|[1-9][0-9]*)")
 _BODY = re.compile(r"([^\x00-\x1f]+)\n([1-9][0-9]{0,18})\n(\S+)\n")
 _SIGNATURE = re.compile(r"\u2014 ([^\s+]+) (\S+)")
 _LOSSES = {"log_continued": "predecessor", "records_lost": "of_log"}
 _Json = dict[str, Any]
+_Spans = list[tuple[int, int]]  # ranges of records: the start and the end
 
 
 class Refused(Exception):
@@ -189,7 +190,8 @@ class Checkpoint:
 class _Log:
     def __init__(self, bundle: Bundle, folder: str, names: list[str]):
         self._bundle, self._folder = bundle, folder
-        newest = max((int(match[1]) for match in map(_HEAD.fullmatch, names) if match), default=None)
+        self.heads = [int(match[1]) for match in map(_HEAD.fullmatch, names) if match]
+        newest = max(self.heads, default=None)
         path = f"{folder}/checkpoint" if newest is None else f"{folder}/heads/{newest}"
         self.checkpoint = Checkpoint(bundle.read(path), path, Refused)
         _require(newest in (None, self.checkpoint.size), f"{path} has another size")
@@ -223,10 +225,10 @@ class _Log:
                 so_far = [_tree(self.tile(level, index)[:width] + so_far)]
         return so_far[0]
 
-    def records(self, index: int) -> Iterator[tuple[int, _Json]]:
+    def records(self, kind: str, index: int) -> Iterator[tuple[int, _Json]]:
         """Yields the proven records of a file with their numbers."""
         leaves = self.tile(0, index)
-        path = self._path("entries", index, len(leaves))
+        path = self._path(kind, index, len(leaves))
         member = zlib.decompressobj(wbits=31)
         try:
             data = member.decompress(self._bundle.read(path), _FILE_BYTES_MAX)
@@ -237,6 +239,8 @@ class _Log:
         for number, leaf in enumerate(leaves, 256 * index):
             start = end + 2
             end = start + int.from_bytes(data[end:start])
+            if kind == "kept" and start == end <= len(data):
+                continue
             entry = data[start:end]
             if end > len(data) or sha256(b"\x00" + entry).digest() != leaf or not (record := _record(entry)):
                 raise Refused(f"record {number} was changed")
@@ -253,6 +257,27 @@ def _record(entry: bytes) -> _Json | None:
     return record if valid else None
 
 
+def _pruned(record: _Json) -> _Spans:
+    """Returns the ranges that a `records_pruned` names: none if any part of it is malformed."""
+    match record:
+        case {"of_log": str(), "records": list(items), "requests_before": requests, "changes_before": changes}:
+            spans: list[Any] = [(it.get("start"), it.get("end")) if type(it) is dict else (0, 0) for it in items]
+            valid = all(type(start) is type(end) is int and 0 <= start < end for start, end in spans)
+            if valid and type(requests) is type(changes) is int:
+                return spans
+    return []
+
+
+def _others(spans: _Spans, size: int) -> _Spans:
+    """Returns the sorted and coalesced ranges of the numbers below `size` that are in none of the ranges."""
+    others, position = [], 0
+    for start, end in sorted([*spans, (size, size)]):
+        if position < start <= size:
+            others.append((position, start))
+        position = max(position, end)
+    return others
+
+
 def _signed(checkpoint: Checkpoint, region: str, log: str, keys: Sequence[Key], quorum: int | None) -> _Json:
     own = [key for key in keys if (key.region, key.log, key.name) == (region, log, checkpoint.origin)]
     _require(list(checkpoint.signers(own)), "no key of the log has signed the checkpoint")
@@ -265,38 +290,39 @@ def _signed(checkpoint: Checkpoint, region: str, log: str, keys: Sequence[Key], 
     return head | {"cosigners": cosigners, "witnesses": witnesses}
 
 
-def _proven(log: _Log, names: list[str], earlier: Sequence[Checkpoint]) -> tuple[_Json, int, bool]:
-    """Returns what the tiles prove, how many files are tiles, and whether files are missing between others."""
+def _proven(log: _Log, names: list[str], earlier: Sequence[Checkpoint], pruned: dict[str, _Spans]) -> tuple[_Json, int]:
+    """Returns what the tiles prove and how many files are tiles. Adds the ranges that records name to `pruned`."""
     size = log.checkpoint.size
     _require(log.root(size) == log.checkpoint.root, "the tiles do not give the root of the checkpoint")
     for old in earlier:
         _require(old.size <= size, f"the log is shorter than the earlier checkpoint of size {old.size}")
         _require(log.root(old.size) == old.root, f"the log does not continue the earlier checkpoint of size {old.size}")
     continues = max((old.size for old in earlier), default=0)
-    tiles: list[tuple[int, int, int]] = []  # the level (-1 for records), the index and the end
+    tiles: dict[tuple[int, int], str] = {}  # the kind, by the level (-1 for records) and the index
     for match in filter(None, map(_TILE.fullmatch, names)):
-        level, index = -1 if match[1] == "entries" else int(match[1]), int(re.sub("[x/]", "", match[2]))
+        level, index = int(match[1]) if match[1].isdigit() else -1, int(re.sub("[x/]", "", match[2]))
         if (width := log.width(max(level, 0), index)) and match[3] == (str(width) if width < 256 else None):
-            tiles.append((level, index, (256 * index + width) << 8 * max(level, 0)))
+            if match[1] != "kept" or (width == 256 and (level, index) not in tiles):
+                tiles[level, index] = match[1]
+    without_leaves = 0
     if any(name.startswith("heads/") for name in names):
-        for index in range(min((index for level, index, _ in tiles if level == 0), default=size), (size + 255) >> 8):
+        for index in range(min(log.heads, default=size) >> 8, (size + 255) >> 8):
             log.tile(0, index)
-    proven: list[dict[str, int]] = []
+        without_leaves = size - sum(log.width(0, index) for level, index in tiles if level == 0)
+    proven: _Spans = []
     losses = []
-    for level, index, end in sorted(tiles):
+    for (level, index), kind in sorted(tiles.items()):
         if level >= 0:
             log.tile(level, index)
             continue
-        for number, record in log.records(index):
+        for number, record in log.records(kind, index):
             if record["event"] in _LOSSES:
                 of_log = record.get(_LOSSES[record["event"]])
                 losses.append({"record": number, "of_log": of_log if type(of_log) in (int, str) else None})
-        start = proven.pop()["start"] if proven and proven[-1]["end"] == 256 * index else 256 * index
-        proven.append({"start": start, "end": end})
-    edges = [0, *(edge for span in proven for edge in span.values()), size]
-    absent = [{"start": start, "end": end} for start, end in zip(edges[::2], edges[1::2]) if start < end]
-    gap = any((span["start"] > 0 or 0 < continues < span["end"]) and span["end"] < size for span in absent)
-    return {"continues": continues, "proven": proven, "absent": absent, "losses": losses}, len(tiles), gap
+            elif record["event"] == "records_pruned" and (spans := _pruned(record)):
+                pruned.setdefault(record["of_log"], []).extend(spans)
+            proven.append((proven.pop()[0] if proven and proven[-1][1] == number else number, number + 1))
+    return {"continues": continues, "proven": proven, "losses": losses, "without_leaves": without_leaves}, len(tiles)
 
 
 def verify(bundle: Bundle, keys: list[Key], earlier: list[Checkpoint], quorum: int | None) -> tuple[_Json, bool]:
@@ -309,19 +335,27 @@ def verify(bundle: Bundle, keys: list[Key], earlier: list[Checkpoint], quorum: i
     folders = {folder: names for folder, names in folders.items() if folder not in unsigned}
     _require(folders, "the bundle has no log")
     logs, origins, incomplete = [], set(), False
+    pruned: dict[str, dict[str, _Spans]] = {}  # by the region and the log
     unverified = len(bundle.files) - ("README" in bundle.files)
     for folder, names in folders.items():
         region, number = folder.split("/")
         try:
             log = _Log(bundle, folder, names)
             head = _signed(log.checkpoint, region, number, keys, quorum)
-            content, tiles, gap = _proven(log, names, [old for old in earlier if old.origin == log.checkpoint.origin])
+            own = [old for old in earlier if old.origin == log.checkpoint.origin]
+            content, tiles = _proven(log, names, own, pruned.setdefault(region, {}))
         except Refused as error:
             raise Refused(f"{folder}: {error}") from error
         logs.append(head | content)
         origins.add(log.checkpoint.origin)
         unverified -= tiles + 1
-        incomplete |= gap or bool(content["losses"])
+    for report in logs:  # A later log may name the deleted records of an earlier one.
+        proven, size, continues = report["proven"], report["size"], report["continues"]
+        absent = _others(proven + pruned[report["region"]].get(report["log"], []), size)
+        gap = proven and any(min(proven[0][0], continues or size) < end < proven[-1][1] for _, end in absent)
+        incomplete |= bool(gap or report["losses"])
+        for key, spans in (("proven", proven), ("deleted", _others(proven + absent, size)), ("absent", absent)):
+            report[key] = [{"start": start, "end": end} for start, end in spans]
     for old in earlier:
         _require(old.origin in origins, f"no log has the origin {old.origin} of an earlier checkpoint")
     regions = {report["region"] for report in logs}

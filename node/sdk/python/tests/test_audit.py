@@ -112,7 +112,7 @@ class Audit(unittest.TestCase):
     def test_a_whole_bundle_is_proven(self):
         log = {"region": "eu", "log": LOG, "size": 600, "root": tree(leaves(ENTRIES)).hex(), "continues": 0}
         log |= {"cosigners": {"ap": 77, "us": 77}, "witnesses": 3, "absent": [], "losses": []}
-        log |= {"proven": [{"start": 0, "end": 600}]}
+        log |= {"proven": [{"start": 0, "end": 600}], "deleted": [], "without_leaves": 0}
         report = self.check(0, build() | {EU + "tile/0/002.p/5": b"", EU + "tile/0/x000/001": b""})
         self.assertEqual(report, {"logs": [log], "missing_logs": [], "unverified_files": 2})
         for size in (1, 256, 257):

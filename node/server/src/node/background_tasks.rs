@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use exequatur_archiver::Archiver;
 use exequatur_exchange::verified::takes_logouts;
 use exequatur_issuance::{
     audit::{StreamParts, audit_streams},
@@ -14,12 +13,14 @@ use exequatur_platform::{
     seams::Seams,
     telemetry::health::{Condition, Health},
 };
+use exequatur_retention::PersonalReader;
 use exequatur_revocation::ViewReport;
 use exequatur_store::Store;
 
 use super::{
     active::ActiveRevision,
     maintenance::{Conditions, Maintenance, RevisionView},
+    retention::apply_periods,
     tasks::Tasks,
 };
 use crate::facade::SharedState;
@@ -50,6 +51,7 @@ pub(super) fn region_tasks(serving: &TaskParts) -> Tasks {
             move || RevisionView::from(&*active)
         }),
         conditions: Conditions::register(health),
+        persons: PersonalReader::new(active.facade.load().personal_keys().clone()),
         revocations: Arc::clone(&state.revocations),
         indexes: Arc::clone(&state.indexes),
         metrics: Arc::clone(&state.metrics),
@@ -58,6 +60,7 @@ pub(super) fn region_tasks(serving: &TaskParts) -> Tasks {
         directory: resolve(&configured.directory, &configured.compiled.settings.cluster.directory),
     };
     parts.spawn(maintenance.run());
+    parts.forever(apply_periods(serving.clone()));
     if store.is_shared() {
         parts.forever(Arc::clone(&state.view_age).watch_pauses());
     }
@@ -119,18 +122,10 @@ fn revision_tasks(serving: &TaskParts, view: &Condition) -> Tasks {
     if let Some(condition) = health.optional_condition("stand_ins", has_homes) {
         parts.forever(facade.report_stand_ins(condition));
     }
-    let configured = Arc::clone(&active.settings.configured.borrow());
-    let (settings, region) = (&configured.compiled.settings, &configured.compiled.policy.region);
-    let archives = settings.audit.archives.clone();
-    if let Some(condition) = health.optional_condition("audit_archives", !archives.is_empty()) {
-        let archiver = Archiver {
-            archives,
-            store: Arc::clone(&serving.store),
-            region: region.clone(),
-            directory: configured.directory.clone(),
-            proxy: settings.proxy.clone(),
-            clock: Arc::clone(&serving.seams.clock),
-        };
+    let archiver = serving.archiver();
+    if let Some(condition) =
+        health.optional_condition("audit_archives", !archiver.archives.is_empty())
+    {
         parts.forever(archiver.run(condition));
     }
     parts

@@ -3,7 +3,7 @@
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use exequatur_core::time::{Ttl, UnixTime};
+use exequatur_core::time::UnixTime;
 use exequatur_exchange::revocation::RevocationStatus;
 use exequatur_issuance::audit::{AuditLog, BATCH_MAX, COUNT_INTERVAL, CountedRefusals, CounterKey};
 use exequatur_ledger::{LOGOUTS_PER_REGION_MAX, Ledger};
@@ -18,11 +18,11 @@ use exequatur_platform::{
     },
 };
 use exequatur_providers::{Introspector, IssuerStatus, KeySets};
+use exequatur_retention::PersonalReader;
 use exequatur_revocation::{SharedView, StatusIndexes};
-use exequatur_store::{Store, StoreError};
+use exequatur_store::Store;
 use futures_util::{StreamExt as _, stream};
 use prometheus_client::metrics::counter::Counter;
-use tokio::task::{JoinError, JoinSet};
 
 use super::{active::ActiveRevision, status_lists::draw_list};
 
@@ -30,8 +30,6 @@ use super::{active::ActiveRevision, status_lists::draw_list};
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval at which expired rows are deleted.
 const PURGE_INTERVAL: Duration = Duration::from_secs(60);
-/// The interval at which expired personal data is erased from the audit log.
-const ERASE_INTERVAL: Duration = Duration::from_secs(3_600);
 /// The interval at which free memory is returned to the operating system.
 const GIVE_BACK_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -56,18 +54,12 @@ impl Conditions {
 pub(super) struct RevisionView {
     issuer_keys: Arc<KeySets>,
     introspectors: Vec<Arc<Introspector>>,
-    /// How long personal data is kept; `None` while the revision in force is missing.
-    keep: Option<Ttl>,
 }
 
 impl From<&ActiveRevision> for RevisionView {
     fn from(active: &ActiveRevision) -> Self {
         let facade = active.facade.load();
-        Self {
-            issuer_keys: Arc::clone(&facade.keys),
-            introspectors: facade.introspectors(),
-            keep: facade.check_revision().is_ok().then(|| active.settings.node.borrow().audit.keep),
-        }
+        Self { issuer_keys: Arc::clone(&facade.keys), introspectors: facade.introspectors() }
     }
 }
 
@@ -76,6 +68,7 @@ pub(super) struct Maintenance {
     pub(super) audit: AuditLog,
     pub(super) counted: Arc<CountedRefusals>,
     pub(super) revision: Box<dyn Fn() -> RevisionView + Send + Sync>,
+    pub(super) persons: PersonalReader,
     pub(super) revocations: Arc<SharedView>,
     pub(super) indexes: Arc<StatusIndexes>,
     pub(super) metrics: Arc<Metrics>,
@@ -109,10 +102,11 @@ impl Maintenance {
         let mut purge = every(PURGE_INTERVAL);
         loop {
             purge.tick().await;
-            if let Some(before) = self.deletable_before()
-                && let Err(error) = self.store.purge(before).await
-            {
+            let Some(before) = self.deletable_before() else { continue };
+            if let Err(error) = self.store.purge(before).await {
                 tracing::warn!(%error, "cannot delete expired rows from the database");
+            } else if let Err(error) = self.store.retention().pack(before, &self.persons).await {
+                tracing::warn!(%error, "cannot pack audit records");
             }
         }
     }
@@ -122,7 +116,7 @@ impl Maintenance {
         let mut counted = (self.revision)().issuer_keys;
         loop {
             look.tick().await;
-            let RevisionView { issuer_keys, introspectors, .. } = (self.revision)();
+            let RevisionView { issuer_keys, introspectors } = (self.revision)();
             fetches.update(&counted.status());
             let status = issuer_keys.status();
             if !Arc::ptr_eq(&counted, &issuer_keys) {
@@ -138,30 +132,15 @@ impl Maintenance {
         let mut count = every(COUNT_INTERVAL);
         let mut purge = every(PURGE_INTERVAL);
         let mut give_back = every(GIVE_BACK_INTERVAL);
-        let mut erasing = JoinSet::new();
-        // Do not erase data immediately after the start, because the machine's clock may still be
-        // wrong.
-        let mut erase_at = self.seams.clock.monotonic() + ERASE_INTERVAL;
         loop {
             tokio::select! {
-                _ = look.tick() => {
-                    self.provide_list().await;
-                    if erasing.is_empty()
-                        && self.seams.clock.monotonic() >= erase_at
-                        && let Some(keep) = (self.revision)().keep
-                        && let Some(before) = self.deletable_before()
-                    {
-                        erase_at = self.seams.clock.monotonic() + ERASE_INTERVAL;
-                        erasing.spawn(erase(Arc::clone(&self.store), before.minus(keep)));
-                    }
-                }
+                _ = look.tick() => self.provide_list().await,
                 _ = count.tick() => flush_counts(&self.counted, &self.audit).await,
                 _ = purge.tick() => {
                     self.purge().await;
                     let used = logouts_used(&self.revocations.ledger().load().ledger);
                     self.metrics.ledger_logouts_used_ratio.set(used);
                 }
-                Some(erased) = erasing.join_next() => log_erased(erased),
                 _ = give_back.tick() => memory::release_free_memory(),
             }
         }
@@ -252,26 +231,6 @@ fn report_keys(condition: &Condition, status: &[IssuerStatus]) {
         condition.show(Some(issuer.to_string()));
     } else {
         report_providers(condition, &faults);
-    }
-}
-
-/// Erases old personal data. The log remains verifiable.
-async fn erase(store: Arc<dyn Store>, before: UnixTime) -> Result<u64, StoreError> {
-    store.erase_personal(before).await
-}
-
-fn log_erased(erased: Result<Result<u64, StoreError>, JoinError>) {
-    match erased {
-        Ok(Ok(0)) => {}
-        Ok(Ok(records)) => {
-            tracing::info!(records, "erased expired personal data from the audit log");
-        }
-        Ok(Err(error)) => {
-            tracing::warn!(%error, "cannot erase expired personal data from the audit log");
-        }
-        Err(error) => {
-            tracing::error!(%error, "cannot erase expired personal data from the audit log");
-        }
     }
 }
 

@@ -7,15 +7,15 @@ use exequatur_core::time::UnixTime;
 use exequatur_ledger::{CutRow, Ledger};
 use exequatur_operator::{
     ManageRequest, Manager,
-    manage::{ApplyOutcome, Block, Blocks, Overview, Probe},
+    manage::{ApplyOutcome, Block, Blocks, HoldChange, Overview, Probe},
 };
-use exequatur_policy::{operator::Operator, region_policy::RegionPolicy};
+use exequatur_policy::{client::ClientId, operator::Operator, region_policy::RegionPolicy};
 use exequatur_verify::jose::base64url;
 use serde_json::{Value, json};
 
 use super::{
     AgreementKeeper, background_tasks::TaskParts, overview::FederationWatch,
-    revisions::RevisionsHandle,
+    retention::control_error, revisions::RevisionsHandle, subjects::SubjectService,
 };
 
 /// Answers what needs no database itself, and passes the rest to the task that follows revisions.
@@ -23,6 +23,7 @@ pub(super) struct NodeManager {
     pub(super) serving: TaskParts,
     pub(super) federation: Arc<FederationWatch>,
     pub(super) agreements: Arc<AgreementKeeper>,
+    pub(super) subjects: Arc<SubjectService>,
     pub(super) revisions: Option<RevisionsHandle>,
 }
 
@@ -44,6 +45,13 @@ impl Manager for NodeManager {
                 ManageRequest::DrillCall(call) => json!(drills.add_probe_call(call)),
                 ManageRequest::Federation => {
                     json!(active.settings.configured.borrow().compiled.federation)
+                }
+                ManageRequest::Hold(change) => json!(self.set_hold(operator.name(), change).await?),
+                ManageRequest::Holds => {
+                    json!(self.serving.custodian()?.holds().await.map_err(control_error)?.by_name)
+                }
+                ManageRequest::Subject(request) => {
+                    json!(self.subjects.serve(operator.name(), *request).await?)
                 }
                 ManageRequest::Invite(region) => json!(base64url(
                     &self.agreements.invite(operator.name(), &region).await?.seal()
@@ -99,6 +107,20 @@ impl NodeManager {
         regions.retain(|_| before.is_some_and(|before| before + 1 == outcome.revision));
         self.agreements.complete_apply(operator, &regions, &mut outcome).await;
         Ok(outcome)
+    }
+
+    /// Returns false if the hold names a client that no served region has now.
+    async fn set_hold(&self, operator: &str, change: HoldChange) -> Result<bool, ControlError> {
+        let (HoldChange { name, hold, reason }, facade) =
+            (change, self.serving.active.facade.load());
+        let client = hold.as_ref().and_then(|hold| hold.client.as_deref()).map(ClientId::new);
+        self.serving
+            .custodian()?
+            .set_hold(operator, &name, hold, reason)
+            .await
+            .map_err(control_error)?;
+        let mut served = std::iter::once(&facade).chain(facade.stand_ins());
+        Ok(client.is_none_or(|id| served.any(|it| it.policy().clients.contains_key(&id))))
     }
 
     fn blocks(&self) -> Blocks {

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use super::{
     ConfigurationTasks, anchoring::AnchorTask, background_tasks::TaskParts, control::OperatorsView,
     health_exchange::HealthExchange, key_store_watch::KeyStoreWatch, manager::NodeManager,
-    overview::FederationWatch, revoking::OperatorsRevoker, tasks::Tasks,
+    overview::FederationWatch, revoking::OperatorsRevoker, subjects::SubjectService, tasks::Tasks,
 };
 use crate::facade::Neighbours;
 
@@ -109,8 +109,10 @@ impl Member {
             agreements,
             serving: serving.clone(),
             federation,
+            subjects: SubjectService::new(serving, Arc::clone(consensus)),
             revisions: revisions.as_ref().map(|it| it.handle()),
         };
+        parts.spawn(keep_alive(Arc::clone(&manager.subjects)));
         if let Some(revisions) = revisions {
             parts.forever(revisions.run());
         }
@@ -154,11 +156,13 @@ fn answer_neighbours(parts: &mut Tasks, serving: &TaskParts, consensus: &Consens
     let (facade, drills) = (serving.active.facade.clone(), Arc::clone(&serving.drills));
     let answers: Arc<dyn StandInResponder> = Arc::new(Neighbours::new(facade, drills));
     consensus.answer_with(&answers);
-    parts.spawn(async move {
-        std::future::pending::<()>().await;
-        // Consensus does not keep the answers alive.
-        drop(answers);
-    });
+    parts.spawn(keep_alive(answers));
+}
+
+/// Keeps a part that answers other regions until the node stops. Consensus does not.
+async fn keep_alive<T: ?Sized>(responder: Arc<T>) {
+    std::future::pending::<()>().await;
+    drop(responder);
 }
 
 /// Starts the operator service. Its tasks do not end before the other tasks of the node.

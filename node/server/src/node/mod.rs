@@ -23,6 +23,7 @@ mod member;
 mod named_files;
 mod offline_record;
 mod overview;
+mod retention;
 mod revisions;
 mod revoking;
 mod sealed_store;
@@ -31,6 +32,7 @@ mod start_error;
 mod start_record;
 mod startup_state;
 mod status_lists;
+mod subjects;
 mod tasks;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};

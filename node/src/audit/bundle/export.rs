@@ -10,10 +10,10 @@ use std::{
 
 use clap::Args;
 use exequatur_archive::{CHECKPOINT, LogFindings, LogPath, README, Tile, Verifier};
-use exequatur_archiver::tile_file;
+use exequatur_archiver::TileReader;
 use exequatur_core::time::UnixTime;
 use exequatur_platform::error_chain::with_causes;
-use exequatur_store::Store;
+use exequatur_store::{Store, StoreError};
 use indicatif::ProgressBar;
 use serde::Serialize;
 
@@ -60,6 +60,7 @@ struct ExportOutput {
     logs: Vec<LogFindings>,
     /// The records that may belong to the period, and that no checkpoint covers.
     left_out: Vec<LeftOut>,
+    has_unexplained_gaps: bool,
 }
 
 #[derive(Serialize)]
@@ -88,6 +89,13 @@ impl Bundle {
             for log in &written.logs {
                 let has = describe_records(log).unwrap_or_else(|| "only hashes".to_owned());
                 writeln!(out, "  {}: {has}", log.path)?;
+            }
+            if written.has_unexplained_gaps {
+                writeln!(
+                    out,
+                    "records are missing between others, and the bundle does not say why. If they were \
+                     deleted, one without `--to` and `--log` does"
+                )?;
             }
             for LeftOut { log, records } in &written.left_out {
                 let count = count_with_noun(records.end - records.start, "record");
@@ -137,8 +145,10 @@ impl Bundle {
             return Err(CliError::new(Exit::Local, text));
         }
         let findings = Verifier::default().verify(&BundleFiles::open(path)?, &mut |_| {});
+        let logs = findings.map_err(|it| mismatch(&with_causes(&it)))?.logs;
         Ok(ExportOutput {
-            logs: findings.map_err(|it| mismatch(&with_causes(&it)))?.logs,
+            has_unexplained_gaps: logs.iter().any(LogFindings::has_gap),
+            logs,
             left_out,
         })
     }
@@ -152,13 +162,16 @@ impl BundleWriter<'_> {
         tiles: impl Fn() -> T,
     ) -> Result<(), CliError> {
         self.progress.inc_length(tiles().count() as u64);
+        let mut reader = TileReader::new(store, store.log());
         for tile in tiles() {
-            let (path, file) =
-                (format!("{log}/{tile}"), tile_file(store, store.log(), tile).await?);
-            self.add(
-                &path,
-                &file.ok_or_else(|| mismatch(&format!("records of `{path}` are missing")))?,
-            )?;
+            match reader.file(tile).await {
+                Ok(Some((tile, file))) => self.add(&format!("{log}/{tile}"), &file)?,
+                Ok(None) => {}
+                Err(StoreError::Altered { .. }) => {
+                    return Err(mismatch(&format!("records of `{log}/{tile}` are missing")));
+                }
+                Err(error) => return Err(error.into()),
+            }
             self.progress.inc(1);
         }
         Ok(())

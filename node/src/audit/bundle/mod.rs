@@ -105,8 +105,21 @@ impl Verdict {
                 format!("record {} says that log {} {}", loss.record, loss.of_log, loss.gap)
             }));
             proven.extend(facts.iter().map(|fact| format!("{}: {fact}", log.path)));
-            lacking
-                .extend(log.absent.iter().map(|it| format!("{}: {}", log.path, name_records(it))));
+            if !log.absent.is_empty() {
+                lacking.push(format!("{}: {}", log.path, name_ranges(&log.absent)));
+            }
+            if !log.deleted.is_empty() {
+                let deleted = name_ranges(&log.deleted);
+                lacking.push(format!(
+                    "{}: {deleted}, which the region has recorded as deleted",
+                    log.path
+                ));
+            }
+            if log.without_leaves > 0 {
+                let count = count_with_noun(log.without_leaves, "record");
+                lacking
+                    .push(format!("{}: the leaves of {count} from before the archive", log.path));
+            }
             if log.anchored > log.size {
                 let later = name_records(&(log.size..log.anchored));
                 lacking.push(format!("{}: {later}, which the keys say that the log has", log.path));
@@ -160,13 +173,21 @@ fn describe_checkpoint(log: &LogFindings) -> String {
 
 /// Names the records that a bundle has of a log, if there are any.
 fn describe_records(log: &LogFindings) -> Option<String> {
-    let ranges: Vec<String> = log.proven.iter().map(name_records).collect();
     Some(format!(
         "{}, from {} to {}",
-        ranges.join(", "),
+        name_ranges(&log.proven),
         rfc3339(log.first_at?),
         rfc3339(log.last_at?)
     ))
+}
+
+/// Names each range, unless deletions have left many.
+fn name_ranges(ranges: &[Range<u64>]) -> String {
+    if let [first, _, _, .., last] = ranges {
+        let count: u64 = ranges.iter().map(|range| range.end - range.start).sum();
+        return format!("{count} of the {}", name_records(&(first.start..last.end)));
+    }
+    ranges.iter().map(name_records).collect::<Vec<_>>().join(", ")
 }
 
 fn name_records(records: &Range<u64>) -> String {

@@ -59,6 +59,7 @@ CREATE UNIQUE INDEX audit_log_predecessor ON audit_log (predecessor);
 -- The records of one batch, from `first_seq` on. They all belong to one tile of 256 records.
 -- `entries`, `times` and `personal` have their public parts, recording times and personal parts.
 -- `newest` is the latest of these times, and `personal_since` the earliest one of a personal part.
+-- It leaves out records that were found to be held, and then `held` is the revision of the holds.
 -- An erasure raises `revision`. `tip` is the beginning of the tree's root after the last record, and
 -- `base` the right edge before the first one if that begins a tile.
 --
@@ -72,6 +73,7 @@ CREATE TABLE audit_segment (
     tip BIGINT NOT NULL,
     newest BIGINT NOT NULL,
     personal_since BIGINT,
+    held BIGINT,
     live_until BIGINT,
     base BYTEA,
     times BYTEA NOT NULL,
@@ -83,11 +85,16 @@ CREATE TABLE audit_segment (
 
 CREATE INDEX audit_segment_base ON audit_segment (log, first_seq) WHERE base IS NOT NULL;
 
+CREATE INDEX audit_segment_held ON audit_segment (held) WHERE held IS NOT NULL;
+
 CREATE INDEX audit_segment_live ON audit_segment (live_until) WHERE live_until IS NOT NULL;
 
 CREATE INDEX audit_segment_personal ON audit_segment (personal_since) WHERE personal_since IS NOT NULL;
 
 -- The records of 256 consecutive numbers, packed from their segments once the tokens have expired.
+-- `tags` finds a person's records without decrypting others; it is null if a part could not be read.
+-- No request is older than `requests_since`, and no change older than the earlier of this and
+-- `changes_since`, unless it is held. Deleted records leave `hashes`: their leaves, or the tile's root.
 CREATE TABLE audit_tile (
     log BIGINT NOT NULL,
     first_seq BIGINT NOT NULL CHECK (first_seq BETWEEN 0 AND 4611686018427387904),
@@ -96,7 +103,12 @@ CREATE TABLE audit_tile (
     tip BIGINT NOT NULL,
     newest BIGINT NOT NULL,
     personal_since BIGINT,
+    requests_since BIGINT,
+    changes_since BIGINT,
+    held BIGINT,
+    tags BYTEA,
     base BYTEA,
+    hashes BYTEA,
     times BYTEA NOT NULL,
     entries BYTEA NOT NULL,
     personal BYTEA,
@@ -105,12 +117,21 @@ CREATE TABLE audit_tile (
 
 CREATE INDEX audit_tile_personal ON audit_tile (personal_since) WHERE personal_since IS NOT NULL;
 
+CREATE INDEX audit_tile_requests ON audit_tile (log, requests_since) WHERE requests_since IS NOT NULL;
+
+CREATE INDEX audit_tile_changes ON audit_tile (log, changes_since) WHERE changes_since IS NOT NULL;
+
+CREATE INDEX audit_tile_held ON audit_tile (held) WHERE held IS NOT NULL;
+
 -- These values are compressed or encrypted already.
 ALTER TABLE audit_segment ALTER COLUMN entries SET STORAGE EXTERNAL,
     ALTER COLUMN personal SET STORAGE EXTERNAL, ALTER COLUMN live SET STORAGE EXTERNAL;
 
 ALTER TABLE audit_tile ALTER COLUMN entries SET STORAGE EXTERNAL,
-    ALTER COLUMN personal SET STORAGE EXTERNAL;
+    ALTER COLUMN personal SET STORAGE EXTERNAL, ALTER COLUMN hashes SET STORAGE EXTERNAL;
+
+-- A search reads the tags of all tiles, so they stay in their rows.
+ALTER TABLE audit_tile ALTER COLUMN tags SET STORAGE PLAIN;
 
 -- Right edges of trees that were proposed as anchors. The next proof starts from the newest one that
 -- the ledger contains. After a loss, the newest one that remains shows that the rest is unchanged.

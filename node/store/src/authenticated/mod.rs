@@ -36,8 +36,9 @@ use futures_util::future::BoxFuture;
 use self::{alarm::Alarm, codes::Codes, notes::Timelines};
 use super::{
     AppendItem, AppendResult, Claim, IssuedToken, LogId, Note, OutboxChanges, OutboxKey,
-    OutboxMoment, OutboxQuery, OutboxState, PurgeCounts, StatusList, Store, StoreError, StoredEdge,
-    StoredRecord, StoredRegistration, StoredRow, TokenData, UNREADABLE_TRAILER,
+    OutboxMoment, OutboxQuery, OutboxState, PurgeCounts, RetentionStore, StatusList, Store,
+    StoreError, StoredEdge, StoredRecord, StoredRegistration, StoredRow, TokenData,
+    UNREADABLE_TRAILER,
 };
 use crate::RowKey;
 
@@ -302,8 +303,8 @@ impl Store for AuthenticatedStore {
         self.database.final_head(of, record)
     }
 
-    fn erase_personal(&self, before: UnixTime) -> BoxFuture<'_, Result<u64, StoreError>> {
-        self.database.erase_personal(before)
+    fn retention(&self) -> &dyn RetentionStore {
+        self.database.retention()
     }
 
     fn stored_tokens(

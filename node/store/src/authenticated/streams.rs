@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use exequatur_audit::{Frontier, PublicRecord, SealedRecord};
+use exequatur_audit::{LogTile, PublicRecord};
 use exequatur_core::time::UnixTime;
 use futures_util::future::BoxFuture;
 
@@ -35,11 +35,7 @@ impl StreamStore for AuthenticatedStore {
         self.database.public_records(from)
     }
 
-    fn tile(
-        &self,
-        log: LogId,
-        index: u64,
-    ) -> BoxFuture<'_, Result<(Frontier, Vec<SealedRecord>), StoreError>> {
+    fn tile(&self, log: LogId, index: u64) -> BoxFuture<'_, Result<LogTile, StoreError>> {
         self.database.tile(log, index)
     }
 

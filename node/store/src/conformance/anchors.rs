@@ -75,8 +75,10 @@ pub(super) async fn final_heads_are_found_by_record_until_they_expire(fixture: &
     }
     assert_eq!(store.purge(at(501)).await.unwrap().final_heads, 1);
     assert_eq!(store.final_head(store.log(), Some(3)).await.unwrap(), Some(head(9, "one")));
+    assert_eq!(store.purge(at(u64::MAX)).await.unwrap().final_heads, 0);
+    store.keep_final_head(head(11, "one"), at(0)).await.unwrap();
     assert_eq!(store.purge(at(u64::MAX)).await.unwrap().final_heads, 1);
-    assert_eq!(store.final_head(store.log(), None).await.unwrap(), Some(head(3, "one")));
+    assert_eq!(store.final_head(store.log(), Some(3)).await.unwrap(), Some(head(11, "one")));
 }
 
 pub(super) async fn continuation_log_receives_later_records(fixture: &Fixture) {

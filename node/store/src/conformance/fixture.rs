@@ -2,7 +2,7 @@
 
 use std::{fmt::Write as _, ops::Range, str::FromStr, sync::Arc};
 
-use exequatur_audit::{Frontier, Salts, seal};
+use exequatur_audit::{Frontier, PersonName, Retention, Salts, SealedRecord, seal};
 use exequatur_core::{fixed::FixedBytes, region::RegionId, time::UnixTime};
 use exequatur_ledger::{
     login_key,
@@ -17,8 +17,8 @@ use tempfile::TempDir;
 
 use crate::{
     AppendItem, AppendOutcome, Binding, ClaimStage, IssuedToken, Location, LogClaim, LogId,
-    LoginFiles, OpenError, OpenMode, ReplayEntry, RowMac, Store, StoreError, StoredToken, create,
-    open,
+    LoginFiles, OpenError, OpenMode, PersonIndex, RecordId, ReplayEntry, RowMac, Store, StoreError,
+    StoredToken, create, open,
 };
 
 /// The environment variable with the URL of the server on which tests create databases. The URL has
@@ -156,6 +156,33 @@ pub(super) fn item(n: u32) -> AppendItem {
         recorded_at: at(1_000 + u64::from(n)),
         ..AppendItem::default()
     }
+}
+
+/// Reads the personal parts of [`item`]. The records whose numbers end with the same two digits are of
+/// one person.
+pub(super) struct Persons;
+
+pub(super) const fn person(n: u8) -> PersonName {
+    PersonName([n; 32])
+}
+
+impl PersonIndex for Persons {
+    fn names(&self, record: &SealedRecord) -> Option<Vec<PersonName>> {
+        let text = str::from_utf8(&record.personal.as_ref()?.bytes).ok()?;
+        let number: u32 = text.strip_prefix("person ")?.parse().ok()?;
+        Some(vec![person((number % 100).try_into().ok()?)])
+    }
+
+    fn tag(&self, name: &PersonName, tile: RecordId) -> [u8; 4] {
+        let [.., a, b, c] = tile.seq.to_be_bytes();
+        [name.0[0], a, b, c]
+    }
+}
+
+/// Erases the personal parts from before a second, and returns their number.
+pub(super) async fn erase_before(store: &dyn Store, second: u64) -> u64 {
+    let rules = Retention { now: at(second), ..Retention::default() };
+    store.retention().erase_expired(&rules, &Persons).await.unwrap()
 }
 
 /// Returns the outcome of an item with a replay entry that exists already.

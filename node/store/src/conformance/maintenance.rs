@@ -14,8 +14,8 @@ use exequatur_ledger::{
 use exequatur_verify::status_list::{ListId, StatusReference};
 
 use super::fixture::{
-    Fixture, MAC, PERSON, append, at, binding, indexes_found, issuing, item, once, replayed,
-    stored, storing,
+    Fixture, MAC, PERSON, append, at, binding, erase_before, indexes_found, issuing, item, once,
+    replayed, stored, storing,
 };
 use crate::{
     AppendItem, AppendOutcome, ISSUED_PAGE, IssuedToken, OpenMode, PurgeCounts, ReplayEntry,
@@ -223,7 +223,7 @@ pub(super) async fn purge_spans_several_statements(fixture: &Fixture) {
 pub(super) async fn erasing_leaves_records_verifiable(fixture: &Fixture) {
     let store = fixture.created().await;
     append(&*store, vec![item(0), item(1)]).await;
-    assert_eq!(store.erase_personal(at(1_001)).await.unwrap(), 1);
+    assert_eq!(erase_before(&*store, 1_001).await, 1);
     let page = store.audit_page(0, 10).await.unwrap();
     assert_eq!(page[0].sealed.personal, None);
     assert_eq!(page[0].sealed.leaf, item(0).record.unwrap().leaf);
@@ -234,8 +234,8 @@ pub(super) async fn erasing_leaves_records_verifiable(fixture: &Fixture) {
 pub(super) async fn records_are_erased_by_time(fixture: &Fixture) {
     let store = fixture.created().await;
     append(&*store, (0..10).map(item).collect()).await;
-    assert_eq!(store.erase_personal(at(1_003)).await.unwrap(), 3);
-    assert_eq!(store.erase_personal(at(1_003)).await.unwrap(), 0);
+    assert_eq!(erase_before(&*store, 1_003).await, 3);
+    assert_eq!(erase_before(&*store, 1_003).await, 0);
     let page = store.audit_page(0, 10).await.unwrap();
     let left: Vec<u64> =
         page.iter().filter(|r| r.sealed.personal.is_some()).map(|r| r.seq).collect();
@@ -250,9 +250,9 @@ pub(super) async fn an_unreadable_personal_column_is_erased_with_its_newest_reco
     append(&*store, vec![item(0)]).await;
     fixture.set_column(0, "personal", b"?").await;
     let left = "SELECT 'row' FROM audit_segment WHERE personal IS NOT NULL";
-    assert_eq!(store.erase_personal(at(1_001)).await.unwrap(), 1);
+    assert_eq!(erase_before(&*store, 1_001).await, 1);
     assert_eq!(fixture.texts(left).await.len(), 1);
-    store.erase_personal(at(1_002)).await.unwrap();
+    erase_before(&*store, 1_002).await;
     assert_eq!(fixture.texts(left).await.len(), 0);
 }
 
@@ -265,8 +265,8 @@ pub(super) async fn erasure_by_time_covers_logs_of_removed_nodes(fixture: &Fixtu
     create(&fixture.location, &next).await.unwrap();
     let store = open(&fixture.location, &next, OpenMode::Write).await.unwrap();
     append(&*store, vec![item(0), item(1)]).await;
-    assert_eq!(store.erase_personal(at(1_001)).await.unwrap(), 2);
-    assert_eq!(store.erase_personal(at(1_002)).await.unwrap(), 2);
+    assert_eq!(erase_before(&*store, 1_001).await, 2);
+    assert_eq!(erase_before(&*store, 1_002).await, 2);
 }
 
 fn list(list_id: u64, drawn_at: u64) -> StatusList {

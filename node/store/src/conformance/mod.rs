@@ -15,6 +15,7 @@ mod outbox;
 mod packing;
 mod panics;
 mod restoring;
+mod retention;
 mod schema;
 mod sharing;
 mod streams;
@@ -105,6 +106,14 @@ on_both! {
         two_packers_and_a_reader_run_at_once,
         packing_can_be_interrupted_at_each_step,
         altered_segments_stay_and_hold_back_no_other_tile;
+    retention:
+        deleted_records_leave_the_tree_and_the_others,
+        a_hold_that_begins_meanwhile_stops_the_change,
+        held_rows_are_read_again_only_when_the_holds_change,
+        a_person_is_found_and_erased_while_records_are_packed,
+        two_erasures_at_once_bring_nothing_back,
+        what_cannot_be_read_is_counted,
+        stored_data_is_listed_and_deleted;
     panics:
         a_panic_of_the_driver_is_an_error_and_the_next_statement_works;
     notes:

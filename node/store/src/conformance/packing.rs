@@ -2,11 +2,13 @@
 
 use std::{sync::Arc, task::Poll};
 
+use exequatur_audit::LogTile;
 use exequatur_platform::failpoints::fail;
 use tokio::{runtime::Handle, task::block_in_place};
 
 use super::fixture::{
-    Fixture, MAC, append, at, continue_log, fill, indexes_found, issuing, item, once, replayed,
+    Fixture, MAC, Persons, append, at, continue_log, erase_before, fill, indexes_found, issuing,
+    item, once, replayed,
 };
 use crate::{
     AppendItem, AppendOutcome, IssuedToken, LogId, Store, StoredRecord, StreamPosition, verify,
@@ -49,23 +51,23 @@ pub(super) async fn a_batch_is_one_row_for_each_tile(fixture: &Fixture) {
 pub(super) async fn packing_changes_nothing_that_is_read(fixture: &Fixture) {
     let store = fixture.created().await;
     fill(&*store, 0..600).await;
-    store.erase_personal(at(1_007)).await.unwrap();
+    erase_before(&*store, 1_007).await;
     let read = async || {
         let public = store.public_records(StreamPosition::new(store.log(), 250)).await.unwrap();
         let leaves = store.audit_leaves(3, 590).await.unwrap();
         (records(&*store).await, public, leaves, verify(&*store, None).await.unwrap())
     };
     let before = read().await;
-    assert_eq!(store.purge(at(LATE)).await.unwrap().tiles, 2);
+    assert_eq!(store.retention().pack(at(LATE), &Persons).await.unwrap(), 2);
     assert_eq!(rows(fixture, "audit_tile").await, ["0+256", "256+256"]);
     assert_eq!(rows(fixture, "audit_segment").await, ["512+38", "550+50"]);
     assert!(read().await == before);
     // The tokens of an incomplete tile are deleted too.
     assert_eq!(indexes_found(&*fixture.reader().await).await, [0; 0]);
     fill(&*store, 600..768).await;
-    assert_eq!(store.purge(at(LATE)).await.unwrap().tiles, 1);
+    assert_eq!(store.retention().pack(at(LATE), &Persons).await.unwrap(), 1);
     assert_eq!(store.log_state().await.unwrap().stored.last_recorded_at, at(1_767));
-    assert_eq!(store.erase_personal(at(1_300)).await.unwrap(), 293);
+    assert_eq!(erase_before(&*store, 1_300).await, 293);
     assert_eq!(verify(&*store, None).await.unwrap().without_personal, 300);
 }
 
@@ -76,14 +78,14 @@ pub(super) async fn a_live_token_holds_back_only_its_own_tile(fixture: &Fixture)
     append(&*store, vec![AppendItem { issued, ..item(9) }]).await;
     fill(&*store, 10..768).await;
     // The last record of the third tile is from this second.
-    assert_eq!(store.purge(at(1_767)).await.unwrap().tiles, 1);
-    assert_eq!(store.purge(at(LATE)).await.unwrap().tiles, 1);
+    assert_eq!(store.retention().pack(at(1_767), &Persons).await.unwrap(), 1);
+    assert_eq!(store.retention().pack(at(LATE), &Persons).await.unwrap(), 1);
     assert_eq!(rows(fixture, "audit_tile").await, ["256+256", "512+256"]);
     assert_eq!(indexes_found(&*fixture.reader().await).await, [9]);
     assert_eq!(verify(&*store, None).await.unwrap().head.size, 768);
-    assert_eq!(store.purge(at(LATE + 1)).await.unwrap().tiles, 1);
+    assert_eq!(store.retention().pack(at(LATE + 1), &Persons).await.unwrap(), 1);
     // The clock jumps back.
-    assert_eq!(store.purge(at(0)).await.unwrap().tiles, 0);
+    assert_eq!(store.retention().pack(at(0), &Persons).await.unwrap(), 0);
     assert_eq!(verify(&*store, None).await.unwrap().head.size, 768);
 }
 
@@ -93,21 +95,22 @@ pub(super) async fn the_log_of_another_node_is_packed_five_minutes_later(fixture
     let position = StreamPosition { log: LogId(1), next: 9, mac: MAC };
     store.move_stream("soc", None, position).await.unwrap();
     continue_log(&*store, u64::MAX, MAC).await.unwrap();
-    assert_eq!(store.purge(at(1_255 + 300)).await.unwrap().tiles, 0);
-    assert_eq!(store.purge(at(1_256 + 300)).await.unwrap().tiles, 1);
+    assert_eq!(store.retention().pack(at(1_255 + 300), &Persons).await.unwrap(), 0);
+    assert_eq!(store.retention().pack(at(1_256 + 300), &Persons).await.unwrap(), 1);
     assert_eq!(store.abandoned_streams("soc", at(LATE)).await.unwrap(), [position]);
 }
 
 pub(super) async fn tiles_and_periods_are_read_from_both_tables(fixture: &Fixture) {
     let store = fixture.created().await;
     fill(&*store, 0..800).await;
-    assert_eq!(store.purge(at(1_600)).await.unwrap().tiles, 2);
+    assert_eq!(store.retention().pack(at(1_600), &Persons).await.unwrap(), 2);
     for (index, count) in [(1, 256), (2, 256), (3, 32)] {
-        let (mut tree, records) = store.tile(store.log(), index).await.unwrap();
-        assert_eq!((tree.size(), records.len()), (index * 256, count));
-        assert!(records.iter().all(|record| record.personal.is_none()));
-        records.iter().for_each(|record| tree.push(record.leaf));
-        let next = store.tile(store.log(), index + 1).await.map(|(base, _)| base);
+        let LogTile { base: mut tree, content } = store.tile(store.log(), index).await.unwrap();
+        let entries = content.entries().unwrap();
+        assert_eq!((tree.size(), entries.len()), (index * 256, count));
+        assert!(entries.iter().all(|entry| entry.record().unwrap().personal.is_none()));
+        entries.iter().for_each(|entry| tree.push(entry.leaf()));
+        let next = store.tile(store.log(), index + 1).await.map(|tile| tile.base);
         assert_eq!(tree, next.unwrap_or(store.audit_tail().await.unwrap()));
     }
     for (seconds, records) in [
@@ -128,10 +131,10 @@ pub(super) async fn packing_brings_back_no_part_that_was_erased_meanwhile(fixtur
     fill(&*store, 0..256).await;
     let eraser = Arc::clone(&store);
     let erase =
-        move || block_in_place(|| Handle::current().block_on(eraser.erase_personal(at(1_007))));
-    fail::cfg_callback("audit-pack", move || _ = erase().unwrap()).unwrap();
-    assert_eq!(store.purge(at(LATE)).await.unwrap().tiles, 0);
-    assert_eq!(store.purge(at(LATE)).await.unwrap().tiles, 1);
+        move || block_in_place(|| Handle::current().block_on(erase_before(&*eraser, 1_007)));
+    fail::cfg_callback("audit-pack", move || _ = erase()).unwrap();
+    assert_eq!(store.retention().pack(at(LATE), &Persons).await.unwrap(), 0);
+    assert_eq!(store.retention().pack(at(LATE), &Persons).await.unwrap(), 1);
     fail::remove("audit-pack");
     assert_eq!(verify(&*store, None).await.unwrap().without_personal, 7);
 }
@@ -145,8 +148,12 @@ pub(super) async fn two_packers_and_a_reader_run_at_once(fixture: &Fixture) {
             assert!(records(&*store).await == before);
         }
     };
-    let (one, other, ()) = tokio::join!(store.purge(at(LATE)), store.purge(at(LATE)), reading);
-    assert_eq!(one.unwrap().tiles + other.unwrap().tiles, 6);
+    let (one, other, ()) = tokio::join!(
+        store.retention().pack(at(LATE), &Persons),
+        store.retention().pack(at(LATE), &Persons),
+        reading
+    );
+    assert_eq!(one.unwrap() + other.unwrap(), 6);
     assert!(records(&*store).await == before);
 }
 
@@ -154,7 +161,7 @@ pub(super) async fn packing_can_be_interrupted_at_each_step(fixture: &Fixture) {
     let store = fixture.created().await;
     fill(&*store, 0..256).await;
     for steps in 1.. {
-        let (mut packing, mut left) = (store.purge(at(LATE)), steps);
+        let (mut packing, mut left) = (store.retention().pack(at(LATE), &Persons), steps);
         let interrupted = std::future::poll_fn(|cx| {
             left -= 1;
             let polled = packing.as_mut().poll(cx).map(|done| Some(done.unwrap()));
@@ -182,6 +189,6 @@ pub(super) async fn altered_segments_stay_and_hold_back_no_other_tile(fixture: &
     ] {
         assert_eq!(fixture.execute(change).await, 1);
     }
-    assert_eq!(store.purge(at(LATE)).await.unwrap().tiles, 1);
+    assert_eq!(store.retention().pack(at(LATE), &Persons).await.unwrap(), 1);
     assert_eq!(rows(fixture, "audit_tile").await, ["1024+256"]);
 }

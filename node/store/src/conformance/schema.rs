@@ -56,7 +56,7 @@ async fn both_databases_have_the_same_schema() {
             assert!(columns.len() > 20, "{columns:?}");
             let indexes = sorted(postgres.texts(POSTGRES_INDEXES).await);
             assert_eq!(sorted(sqlite.texts(SQLITE_INDEXES).await), indexes);
-            assert_eq!(indexes.len(), 11);
+            assert_eq!(indexes.len(), 15);
         })
         .await;
 }

@@ -2,7 +2,9 @@
 
 use exequatur_audit::{Frontier, LeafError};
 
-use super::fixture::{Fixture, append, at, fill, indexes_found, issuing, item};
+use super::fixture::{
+    Fixture, Persons, append, at, erase_before, fill, indexes_found, issuing, item,
+};
 use crate::{Head, Store, StoreError, VerifyError, format::write_entries, tip, verify};
 
 /// More than one page of records.
@@ -21,7 +23,7 @@ pub(super) async fn an_untouched_log_verifies_with_and_without_personal_parts(fi
     let before = verify(&*store, None).await.unwrap();
     assert_eq!((before.head.size, before.without_personal), (u64::from(RECORDS), 0));
     assert_eq!(before.head.root, store.audit_tail().await.unwrap().root());
-    store.erase_personal(at(1_007)).await.unwrap();
+    erase_before(&*store, 1_007).await;
     let after = verify(&*store, None).await.unwrap();
     assert_eq!((after.head, after.without_personal), (before.head, 7));
 }
@@ -58,7 +60,7 @@ pub(super) async fn a_changed_personal_part_is_found_and_named(fixture: &Fixture
 
 pub(super) async fn deleted_record_is_detected(fixture: &Fixture) {
     let store = filled(fixture).await;
-    assert_eq!(store.purge(at(1_256)).await.unwrap().tiles, 1);
+    assert_eq!(store.retention().pack(at(1_256), &Persons).await.unwrap(), 1);
     for (deletion, records) in [
         ("DELETE FROM audit_segment WHERE first_seq = 550", 550..600),
         ("DELETE FROM audit_segment WHERE first_seq = 300", 300..350),

@@ -6,12 +6,15 @@
 //! | `personal` | a bundle with the salt and the bytes of each personal part; empty for a record without one |
 //! | `live` | a bundle with each issued token |
 //! | `times` | the recording time of each record, in eight bytes |
+//! | `hashes` | the position in the tile and the leaf of each deleted record, or only the root of the tile |
+//! | `tags` | four bytes for each name of a person, sorted |
 //!
 //! A [bundle](write_bundle) follows a format byte: 0 if it is stored as it is, followed by its
 //! CRC-32, and 1 for a zlib stream (RFC 1950), which has a checksum of its own. Numbers have their most significant byte first.
 
 use std::{
     borrow::Cow,
+    collections::BTreeMap,
     io::{Read as _, Write as _},
 };
 
@@ -33,6 +36,53 @@ const BUNDLE_BYTES_MAX: u64 = TILE_WIDTH * (2 + u16::MAX as u64);
 /// The flags of a token.
 const ABROAD: u8 = 1;
 const HAS_KID: u8 = 2;
+
+/// What remains of the deleted records of a tile.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Hashes {
+    /// The leaves, by their position in the tile.
+    Leaves(BTreeMap<u8, [u8; 32]>),
+    /// The root of a tile that has no record left.
+    Root([u8; 32]),
+}
+
+impl Hashes {
+    /// Returns whether a record of the tile was deleted, by its number in the log.
+    pub(super) fn has(&self, seq: u64) -> bool {
+        match self {
+            Self::Leaves(leaves) => leaves.contains_key(&position(seq)),
+            Self::Root(_) => true,
+        }
+    }
+}
+
+/// Returns the position of a record in its tile.
+pub(super) const fn position(seq: u64) -> u8 {
+    let [.., last] = seq.to_be_bytes();
+    last
+}
+
+/// Returns the column `hashes`, which is empty if no record was deleted.
+#[must_use]
+pub fn write_hashes(hashes: &Hashes) -> Vec<u8> {
+    match hashes {
+        Hashes::Leaves(leaves) => {
+            leaves.iter().flat_map(|(at, leaf)| std::iter::once(*at).chain(*leaf)).collect()
+        }
+        Hashes::Root(root) => root.to_vec(),
+    }
+}
+
+/// Reads a column `hashes`. Returns `None` if it is malformed.
+#[must_use]
+pub fn read_hashes(column: &[u8]) -> Option<Hashes> {
+    if let Ok(root) = column.try_into() {
+        return Some(Hashes::Root(root));
+    }
+    let (parts, []) = column.as_chunks::<33>() else { return None };
+    let leaves: BTreeMap<_, _> = parts.iter().map(|[at, leaf @ ..]| (*at, *leaf)).collect();
+    (leaves.len() == parts.len()).then_some(Hashes::Leaves(leaves))
+}
 
 /// Returns the column `entries`, or `None` if the records do not fit into a bundle.
 #[must_use]

@@ -2,24 +2,26 @@
 //! its issued tokens. A segment never crosses a multiple of 256, so such a batch has several. When
 //! the tokens have expired, the segments of 256 records become one row of `audit_tile`.
 //!
-//! Leaves are not stored: they are computed from the records. Each row has the [tip] of the tree
+//! Leaves are computed from the records, and stored only for those that were deleted. Each row has the [tip] of the tree
 //! after its last record, which shows where a log was changed.
 
-mod erase;
+mod find;
 pub mod format;
 mod pack;
 mod read;
+mod rewrite;
 
 use exequatur_audit::{Frontier, PersonalPart, SealedRecord, TILE_WIDTH};
 use exequatur_core::time::UnixTime;
 
 pub(crate) use self::{
-    erase::erase_personal,
+    find::find_person,
     pack::{DELETE_SEGMENTS, INSERT_TILE, PackedTile, pack},
     read::{Parts, read_page, read_tile, records_between},
+    rewrite::{DUE_TILES, Rewriter},
 };
 #[cfg(test)]
-pub(crate) use self::{erase::select_due, pack::DUE, read::select_page};
+pub(crate) use self::{pack::DUE, read::select_page, rewrite::select_due};
 use crate::{
     AppendItem, IssuedToken, LogId, StoreError,
     backend::{

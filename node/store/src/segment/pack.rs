@@ -8,14 +8,15 @@ use exequatur_audit::{Frontier, TILE_WIDTH};
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_platform::failpoint;
 
-use super::{RecordRow, read::decode, tip};
+use super::{RecordRow, find::tags, read::decode, tip};
 use crate::{
-    LogId, OpenMode, StoreError, StoredRecord,
+    LogId, OpenMode, PersonIndex, StoreError, StoredRecord,
     backend::{
         Backend,
-        Value::{self, Number},
+        Value::{self, Number, Optional, OptionalBytes},
         change_all, log, time,
     },
+    column,
 };
 
 /// The time for which the segments of another node's log are left to that node.
@@ -39,10 +40,10 @@ pub(crate) const DELETE_SEGMENTS: &str = "DELETE FROM audit_segment \
      WHERE log = $1 AND first_seq >= $2 AND first_seq < $2 + 256 \
      RETURNING first_seq, tip, revision";
 
-/// Inserts [`RecordRow::into_values`], unless the tile exists.
+/// Inserts [`RecordRow::into_values`] and two more columns, unless the tile exists.
 pub(crate) const INSERT_TILE: &str = "INSERT INTO audit_tile (log, first_seq, records, base, tip, \
-     newest, personal_since, entries, times, personal) \
-     VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10) ON CONFLICT DO NOTHING";
+     newest, personal_since, entries, times, personal, requests_since, tags) \
+     VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12) ON CONFLICT DO NOTHING";
 
 /// The columns of [`SELECT_SEGMENTS`].
 type SegmentColumns = (i64, Option<Vec<u8>>, i64, i64, i64, Vec<u8>, Vec<u8>, Option<Vec<u8>>);
@@ -59,13 +60,18 @@ pub(crate) struct PackedTile {
 
 /// Packs the segments of all logs whose records and tokens are from before `before`, and deletes
 /// such tokens from the segments that remain. Returns the number of new tiles.
-pub(crate) async fn pack<B: Backend>(backend: &B, before: UnixTime) -> Result<u64, StoreError> {
+pub(crate) async fn pack<B: Backend>(
+    backend: &B,
+    before: UnixTime,
+    persons: &dyn PersonIndex,
+) -> Result<u64, StoreError> {
     let text = "SELECT log FROM audit_log ORDER BY log";
     let logs: Vec<(i64,)> = backend.rows(OpenMode::Read, text, Vec::new()).await?;
     let (own, others_before) = (backend.own_log(), before.minus(OTHERS_AFTER));
     let mut tiles = 0;
     for of in logs.into_iter().map(|(id,)| LogId(id.cast_unsigned())) {
-        tiles += pack_log(backend, of, if of == own { before } else { others_before }).await?;
+        let before = if of == own { before } else { others_before };
+        tiles += pack_log(backend, of, before, persons).await?;
     }
     let text = format!(
         "UPDATE audit_segment SET live = NULL, live_until = NULL WHERE (log, first_seq) IN \
@@ -77,7 +83,12 @@ pub(crate) async fn pack<B: Backend>(backend: &B, before: UnixTime) -> Result<u6
     Ok(tiles)
 }
 
-async fn pack_log(backend: &impl Backend, of: LogId, before: UnixTime) -> Result<u64, StoreError> {
+async fn pack_log(
+    backend: &impl Backend,
+    of: LogId,
+    before: UnixTime,
+    persons: &dyn PersonIndex,
+) -> Result<u64, StoreError> {
     let (mut tiles, mut after) = (0, -1);
     loop {
         let values = vec![log(of), Number(after), time(before)];
@@ -86,14 +97,19 @@ async fn pack_log(backend: &impl Backend, of: LogId, before: UnixTime) -> Result
             return Ok(tiles);
         }
         for (first_seq,) in due {
-            tiles += u64::from(pack_tile(backend, of, first_seq).await?);
+            tiles += u64::from(pack_tile(backend, of, first_seq, persons).await?);
             after = first_seq;
         }
     }
 }
 
 /// Returns false if the segments stay: they are damaged, or another node was faster.
-async fn pack_tile(backend: &impl Backend, of: LogId, first_seq: i64) -> Result<bool, StoreError> {
+async fn pack_tile(
+    backend: &impl Backend,
+    of: LogId,
+    first_seq: i64,
+    persons: &dyn PersonIndex,
+) -> Result<bool, StoreError> {
     let place = vec![log(of), Number(first_seq)];
     let rows: Vec<SegmentColumns> =
         backend.rows(OpenMode::Read, SELECT_SEGMENTS, place.clone()).await?;
@@ -102,27 +118,32 @@ async fn pack_tile(backend: &impl Backend, of: LogId, first_seq: i64) -> Result<
     }
     let segments = rows.iter().map(|(revision, _, first, _, tip, ..)| (*first, *tip, *revision));
     let segments = segments.collect();
-    let Some(tile) = join_segments(rows) else {
+    let Some((tile, records)) = join_segments(rows) else {
         tracing::error!(log = %of, from = first_seq,
             "audit records do not match their tree and are not packed: run `exequatur audit verify`");
         return Ok(false);
     };
     failpoint!("audit-pack");
-    let packed = PackedTile { place, segments, row: tile.into_values(of) };
+    let oldest = records.iter().map(|record| column::from_time(record.recorded_at)).min();
+    let mut row = tile.into_values(of);
+    row.extend([Optional(oldest), OptionalBytes(tags(persons, of, &records))]);
+    let packed = PackedTile { place, segments, row };
     backend.guard(backend.replace_segments(packed)).await
 }
 
-/// Returns the tile of segments, or `None` unless they have all its records and match the tree.
-fn join_segments(rows: Vec<SegmentColumns>) -> Option<RecordRow> {
+/// Returns the tile of segments and its records, or `None` unless they are complete and match the tree.
+fn join_segments(rows: Vec<SegmentColumns>) -> Option<(RecordRow, Vec<StoredRecord>)> {
     let mut base = Frontier::from_bytes(rows.first()?.1.as_ref()?).ok()?;
     let (mut tree, mut records) = (base.clone(), Vec::<StoredRecord>::new());
     for (_, _, first_seq, count, after, entries, times, personal) in rows {
-        for record in decode((first_seq, count, after, Some(entries), Some(times), personal))? {
+        let row = (first_seq, count, after, Some(entries), Some(times), personal, None);
+        for record in decode(row)?.records {
             (record.seq == tree.size()).then(|| tree.push(record.sealed.leaf))?;
             records.push(record);
         }
         (tip(&tree) == after).then_some(())?;
     }
-    let records: Vec<_> = records.iter().map(|it| (it.recorded_at, &it.sealed)).collect();
-    RecordRow::new(&mut base, &records).ok().filter(|_| records.len() as u64 == TILE_WIDTH)
+    let timed: Vec<_> = records.iter().map(|it| (it.recorded_at, &it.sealed)).collect();
+    let row = RecordRow::new(&mut base, &timed).ok()?;
+    (records.len() as u64 == TILE_WIDTH).then_some((row, records))
 }

@@ -2,11 +2,11 @@
 
 use std::ops::Range;
 
-use exequatur_audit::{Frontier, SealedRecord, TILE_WIDTH};
+use exequatur_audit::{Entry, Frontier, LogTile, TILE_WIDTH, TileContent};
 use exequatur_core::time::UnixTime;
 use sqlx::AssertSqlSafe;
 
-use super::format;
+use super::format::{self, Hashes};
 use crate::{
     LogId, OpenMode, StoreError, StoredRecord,
     backend::{Backend, log, seq, time},
@@ -20,39 +20,81 @@ pub(crate) enum Parts {
     All,
 }
 
-/// The columns `first_seq`, `records`, `tip`, `entries`, `times` and `personal`.
-pub(super) type RowColumns = (i64, i64, i64, NullableBytes, NullableBytes, NullableBytes);
-type NullableBytes = Option<Vec<u8>>;
+/// The columns `first_seq`, `records`, `tip`, `entries`, `times`, `personal` and `hashes`.
+pub(super) type RowColumns = (i64, i64, i64, Blob, Blob, Blob, Blob);
+pub(super) type Blob = Option<Vec<u8>>;
+
+/// A table of records.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Table {
+    Segments,
+    Tiles,
+}
+
+/// The content of a row.
+pub(super) struct RowContent {
+    /// The records that were not deleted.
+    pub(super) records: Vec<StoredRecord>,
+    pub(super) hashes: Hashes,
+}
+
+impl Table {
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Segments => "audit_segment",
+            Self::Tiles => "audit_tile",
+        }
+    }
+
+    /// Returns the expressions for [`RowColumns`].
+    pub(super) fn columns(self, parts: Parts) -> String {
+        const NULL: &str = "nullif(base, base)";
+        let personal = if matches!(parts, Parts::All) { "personal" } else { NULL };
+        let hashes = if self == Self::Tiles { "hashes" } else { NULL };
+        format!("first_seq, records, tip, entries, times, {personal}, {hashes}")
+    }
+}
+
+impl RowContent {
+    /// Returns the content of a row of `audit_tile`.
+    pub(super) fn into_tile(self) -> TileContent {
+        let mut leaves = match self.hashes {
+            Hashes::Leaves(leaves) => leaves,
+            Hashes::Root(root) => return TileContent::Root(root),
+        };
+        let mut records = self.records.into_iter().map(|record| Entry::Record(record.sealed));
+        let entry = |at| leaves.remove(&at).map(Entry::Deleted).or_else(|| records.next());
+        TileContent::Entries((0..=u8::MAX).map_while(entry).collect())
+    }
+}
 
 /// Returns the query for the rows of the log `$1` with records from `$3` to before `$4`. `$2` is the
 /// start of the tile of `$3`. One more row has no records, and tells how far the log reaches: by its
 /// size, or by rows beyond it.
 pub(crate) fn select_page(parts: Parts) -> String {
-    let personal = match parts {
-        Parts::Public => "nullif(times, times)",
-        Parts::All => "personal",
-    };
-    let rows = |table| {
+    let rows = |table: Table| {
         format!(
-            "SELECT first_seq, records, tip, entries, times, {personal} FROM {table} \
-             WHERE log = $1 AND first_seq >= $2 AND first_seq < $4 AND first_seq + records > $3"
+            "SELECT {} FROM {} \
+             WHERE log = $1 AND first_seq >= $2 AND first_seq < $4 AND first_seq + records > $3",
+            table.columns(parts),
+            table.name()
         )
     };
     format!(
-        "{} UNION ALL {} UNION ALL SELECT coalesce(max(reach), 0), 0, 0, NULL, NULL, NULL FROM \
+        "{} UNION ALL {} UNION ALL SELECT coalesce(max(reach), 0), 0, 0, NULL, NULL, NULL, NULL FROM \
          (SELECT size AS reach FROM audit_log WHERE log = $1 \
          UNION ALL SELECT max(first_seq) + 1 FROM audit_tile WHERE log = $1 \
          UNION ALL SELECT max(first_seq) + 1 FROM audit_segment WHERE log = $1) AS ends",
-        rows("audit_tile"),
-        rows("audit_segment")
+        rows(Table::Tiles),
+        rows(Table::Segments)
     )
 }
 
 /// Returns up to `limit` records of a log without a gap, starting with `from`. The page ends before
-/// records that are missing or unreadable.
+/// records that are missing, unreadable or deleted.
 ///
 /// # Errors
-/// Returns [`StoreError::Altered`] if the first record is such a one.
+/// Returns [`StoreError::Altered`] or [`StoreError::Deleted`] if the first record is such a one.
 pub(crate) async fn read_page<T>(
     backend: &impl Backend,
     of: LogId,
@@ -63,15 +105,19 @@ pub(crate) async fn read_page<T>(
     let wanted = from..from.saturating_add(limit.into());
     let values = vec![log(of), seq(from - from % TILE_WIDTH), seq(from), seq(wanted.end)];
     let rows = backend.rows(OpenMode::Read, AssertSqlSafe(select_page(parts)), values).await?;
-    let mut page = Vec::new();
-    if let Err(altered) = join_rows(rows, &wanted, |record| page.push(convert(record))) {
-        let start = altered.start.max(from);
-        page.truncate(usize::try_from(start - from).unwrap_or(usize::MAX));
-        if page.is_empty() {
-            return Err(StoreError::Altered { records: start..altered.end.max(start + 1) });
-        }
+    let mut found = Vec::new();
+    let joined = join_rows(rows, &wanted, |record| found.push((record.seq, convert(record))));
+    let end = joined.as_ref().map_or_else(|altered| altered.start.max(from), |end| *end);
+    let first = found.first().map_or(end, |(seq, _)| end.min(*seq));
+    if first > from {
+        let records = from..first.min((from + 1).next_multiple_of(TILE_WIDTH));
+        return Err(StoreError::Deleted { records });
     }
-    Ok(page)
+    if let Some(altered) = joined.err().filter(|_| end == from) {
+        return Err(StoreError::Altered { records: from..altered.end.max(from + 1) });
+    }
+    let page = found.into_iter().zip(from..end);
+    Ok(page.map_while(|((seq, record), next)| (seq == next).then_some(record)).collect())
 }
 
 /// Implements [`StreamStore::tile`](crate::StreamStore::tile).
@@ -79,16 +125,22 @@ pub(crate) async fn read_tile(
     backend: &impl Backend,
     of: LogId,
     index: u64,
-) -> Result<(Frontier, Vec<SealedRecord>), StoreError> {
-    let text = "SELECT base FROM audit_tile WHERE log = $1 AND first_seq = $2 \
-         UNION ALL SELECT base FROM audit_segment WHERE log = $1 AND first_seq = $2";
+) -> Result<LogTile, StoreError> {
+    let text = "SELECT base, entries, times, hashes FROM audit_tile WHERE log = $1 AND first_seq = $2 \
+         UNION ALL SELECT base, NULL, NULL, NULL FROM audit_segment WHERE log = $1 AND first_seq = $2";
     let first = index.saturating_mul(TILE_WIDTH);
-    let rows: Vec<(NullableBytes,)> =
+    let altered = |count| StoreError::Altered { records: first..first.saturating_add(count) };
+    let rows: Vec<(Blob, Blob, Blob, Blob)> =
         backend.rows(OpenMode::Read, text, vec![log(of), seq(first)]).await?;
-    let base = rows.first().and_then(|(base,)| Frontier::from_bytes(base.as_ref()?).ok());
-    let base = base.filter(|base| base.size() == first);
-    let base = base.ok_or(StoreError::Altered { records: first..first.saturating_add(1) })?;
-    Ok((base, read_page(backend, of, (first, 256), Parts::Public, |it| it.sealed).await?))
+    let [(base, entries, times, hashes)] = rows.try_into().map_err(|_| altered(1))?;
+    let base = base.and_then(|base| Frontier::from_bytes(&base).ok());
+    let base = base.filter(|base| base.size() == first).ok_or(altered(1))?;
+    if entries.is_none() {
+        let records = read_page(backend, of, (first, 256), Parts::Public, |it| it.sealed).await?;
+        return Ok(LogTile::new(base, records));
+    }
+    let content = decode((column::from_seq(first), 256, 0, entries, times, None, hashes));
+    Ok(LogTile { base, content: content.ok_or(altered(TILE_WIDTH))?.into_tile() })
 }
 
 /// Implements [`StreamStore::records_between`](crate::StreamStore::records_between). It reads the
@@ -114,13 +166,13 @@ pub(crate) async fn records_between(
     Ok(start.min(size)..end.min(size))
 }
 
-/// Passes the wanted records of the rows to `take` in order. Fails with the first records that are
-/// missing, unreadable, or in two rows.
+/// Passes the wanted records of the rows to `take` in order, and returns where they end. Fails with the
+/// first records that are missing, unreadable, or in two rows.
 fn join_rows(
     mut rows: Vec<RowColumns>,
     wanted: &Range<u64>,
     mut take: impl FnMut(StoredRecord),
-) -> Result<(), Range<u64>> {
+) -> Result<u64, Range<u64>> {
     let ends = rows.extract_if(.., |(_, records, ..)| *records == 0);
     let reach = ends.map(|(reach, ..)| reach.cast_unsigned()).max().unwrap_or_default();
     rows.sort_by_key(|(first_seq, ..)| *first_seq);
@@ -131,35 +183,36 @@ fn join_rows(
             return Err(next..range.start);
         }
         let records = decode(row).filter(|_| end.is_none_or(|end| end == range.start));
-        let records = records.ok_or_else(|| range.clone())?;
+        let records = records.ok_or_else(|| range.clone())?.records;
         records.into_iter().filter(|record| wanted.contains(&record.seq)).for_each(&mut take);
         end = Some(range.end);
     }
     let missing = end.unwrap_or(wanted.start)..reach.min(wanted.end);
-    if missing.is_empty() { Ok(()) } else { Err(missing) }
+    if missing.is_empty() { Ok(missing.start.min(wanted.end)) } else { Err(missing) }
 }
 
 fn records_of((first_seq, records, ..): &RowColumns) -> Range<u64> {
     first_seq.cast_unsigned()..first_seq.saturating_add(*records).cast_unsigned()
 }
 
-/// Returns the records of a row, or `None` if a column is malformed or has another number of them.
-pub(super) fn decode(row: RowColumns) -> Option<Vec<StoredRecord>> {
-    let (first_seq, count, tip, entries, times, personal) = row;
+/// Returns the content of a row, or `None` if a column is malformed or has another number of records.
+pub(super) fn decode(row: RowColumns) -> Option<RowContent> {
+    let all = records_of(&row);
+    let (_, _, tip, entries, times, personal, hashes) = row;
     let (entries, times) = (format::read_entries(&entries?)?, format::read_times(&times?)?);
+    let hashes = format::read_hashes(&hashes.unwrap_or_default())?;
     let parts = match personal {
         Some(personal) => format::read_personal(&personal)?,
         None => vec![None; entries.len()],
     };
-    if [entries.len(), times.len(), parts.len()] != [usize::try_from(count).ok()?; 3] {
+    let numbers: Vec<u64> = all.clone().take(257).filter(|seq| !hashes.has(*seq)).collect();
+    if [entries.len(), times.len(), parts.len()] != [numbers.len(); 3] {
         return None;
     }
-    let numbered = (column::to_seq(first_seq).ok()?..).zip(entries).zip(times).zip(parts);
+    let numbered = numbers.into_iter().zip(entries).zip(times).zip(parts);
     let records = numbered.map(|(((seq, mut sealed), recorded_at), personal)| {
         sealed.personal = personal;
-        StoredRecord { seq, recorded_at, sealed, tip: None }
+        StoredRecord { seq, recorded_at, sealed, tip: (seq + 1 == all.end).then_some(tip) }
     });
-    let mut records: Vec<StoredRecord> = records.collect();
-    records.last_mut()?.tip = Some(tip);
-    Some(records)
+    Some(RowContent { records: records.collect(), hashes })
 }

@@ -262,7 +262,7 @@ mod tests {
     use super::*;
     use crate::{
         AppendOutcome, Binding, Store,
-        segment::{DUE, Parts, select_due, select_page},
+        segment::{DUE, DUE_TILES, Parts, select_due, select_page},
     };
 
     /// Creates a new database and returns it with its directory.
@@ -289,7 +289,7 @@ mod tests {
     async fn a_full_database_saves_nothing_and_recovers_when_there_is_space() {
         let (_directory, store) = new_database().await;
         let limit = |pages: &'static str| sqlx::query(pages).execute(&store.writer);
-        limit("PRAGMA max_page_count = 40").await.unwrap();
+        limit("PRAGMA max_page_count = 50").await.unwrap();
 
         let mut saved = 0;
         let base = loop {
@@ -306,11 +306,11 @@ mod tests {
         // The limit applies to one connection, and a failed append closes its connection.
         assert_eq!(store.audit_tail().await.unwrap(), base);
         assert_eq!(store.audit_page(saved, 10).await.unwrap(), []);
-        limit("PRAGMA max_page_count = 40").await.unwrap();
+        limit("PRAGMA max_page_count = 50").await.unwrap();
         assert_eq!(store.append(&base, vec![large(2)]).await.unwrap_err(), StoreError::Full);
 
         // An empty append must fail too while the database is full.
-        limit("PRAGMA max_page_count = 40").await.unwrap();
+        limit("PRAGMA max_page_count = 50").await.unwrap();
         assert_eq!(store.append(&base, Vec::new()).await.unwrap_err(), StoreError::Full);
 
         store.append(&base, Vec::new()).await.unwrap();
@@ -352,9 +352,10 @@ mod tests {
                 .await
                 .unwrap();
         assert!(tables.iter().any(|table| table == "outbox"));
-        let built =
-            [select_page(Parts::All), select_due("audit_segment"), select_due("audit_tile")];
-        let fixed = [CHANGED, SqliteStore::MOMENT, SqliteStore::NEWS, DUE, DELETE_SEGMENTS];
+        let [(_, segments), (_, tiles)] = select_due();
+        let built = [select_page(Parts::All), segments, tiles];
+        let fixed =
+            [CHANGED, SqliteStore::MOMENT, SqliteStore::NEWS, DUE, DUE_TILES, DELETE_SEGMENTS];
         for text in store.statements.texts().chain(fixed).chain(built.iter().map(String::as_str)) {
             let explained = AssertSqlSafe(format!("EXPLAIN QUERY PLAN {text}"));
             let steps: Vec<(i64, i64, i64, String)> =

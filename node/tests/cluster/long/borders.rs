@@ -23,7 +23,7 @@ const ELSEWHERE: usize = 2;
 const RULE: &str = "support-abroad";
 
 /// One region lets its people out, another takes them in.
-fn open_the_border(lab: &Lab) {
+pub(super) fn open_the_border(lab: &Lab) {
     add_transfer_rule(lab, HOME, RULE, ABROAD);
     add_import_rule(lab, ABROAD, HOME);
 }
@@ -112,7 +112,7 @@ impl World {
     }
 
     /// Takes a person over the border: the grant and the token.
-    fn cross(&self, person: &str) -> (String, String) {
+    pub(super) fn cross(&self, person: &str) -> (String, String) {
         let reply = self.ask_for_grant(person);
         assert_eq!(reply.status, 200, "{reply:?}");
         let grant = text(&reply.json, "access_token");

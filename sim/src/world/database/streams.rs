@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use exequatur_audit::{Frontier, PublicRecord, SealedRecord, TILE_WIDTH};
+use exequatur_audit::{Frontier, LogTile, PublicRecord, SealedRecord, TILE_WIDTH};
 use exequatur_core::time::UnixTime;
 use exequatur_store::{LogId, PAGE_RECORDS_MAX, StoreError, StreamPosition, StreamStore};
 use futures_util::future::BoxFuture;
@@ -27,11 +27,7 @@ impl StreamStore for Connection {
         })
     }
 
-    fn tile(
-        &self,
-        log: LogId,
-        index: u64,
-    ) -> BoxFuture<'_, Result<(Frontier, Vec<SealedRecord>), StoreError>> {
+    fn tile(&self, log: LogId, index: u64) -> BoxFuture<'_, Result<LogTile, StoreError>> {
         self.transact(move |tables| {
             let (mut base, mut records) = (Frontier::empty(), Vec::new());
             for stored in tables.logs.get(&log).iter().flat_map(|log| &log.records) {
@@ -41,7 +37,7 @@ impl StreamStore for Connection {
                     records.push(SealedRecord { personal: None, ..stored.sealed.clone() });
                 }
             }
-            Ok((base, records))
+            Ok(LogTile::new(base, records))
         })
     }
 

@@ -148,7 +148,6 @@ impl Tables {
             issued: purged(tokens, self.issued.len()),
             stored_tokens: purged(stored_tokens, self.stored_tokens.len()),
             final_heads,
-            tiles: 0,
         }
     }
 }

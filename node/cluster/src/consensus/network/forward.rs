@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use exequatur_ledger::{Batch, StateDigest, membership::NodeId};
 use exequatur_platform::clock::every;
 use futures_util::future::join_all;
@@ -15,7 +16,7 @@ use crate::{
         control::ControlError,
         convert::{
             ForwardResponse,
-            proto::{Empty, peer_client::PeerClient},
+            proto::{Empty, SubjectMessage, peer_client::PeerClient},
             read_check, read_done, read_forwarded, read_gossip_answer, read_probed, read_stand_in,
             wire_gossip, wire_probe, wire_proposals, wire_question, wire_successor,
         },
@@ -28,6 +29,8 @@ const CONNECTED_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The time limit for a question about this region's users. It includes the setup of a connection.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(6);
+/// The time limit for one step of a search for a person, with its erasure.
+const SEARCHED_WITHIN: Duration = Duration::from_secs(40);
 
 /// Sends requests to the leader on another node.
 #[derive(Debug)]
@@ -216,6 +219,19 @@ impl<C: PeerConnector> Forwarder<C> {
         let answer =
             lane.call(ANSWERED_WITHIN, async |mut client| client.agree(request).await).await;
         answer.map_err(|error| {
+            ControlError::Local(error.refusal().map_or_else(|| error.to_string(), str::to_owned))
+        })
+    }
+
+    /// Sends a request about a user of this region to a node of another one.
+    ///
+    /// # Errors
+    /// The node does not answer, or refuses.
+    pub async fn subject(&self, node: NodeId, json: Bytes) -> Result<Bytes, ControlError> {
+        let (lane, request) = (self.lanes.lane(node, Purpose::Forward), SubjectMessage { json });
+        let answer =
+            lane.call(SEARCHED_WITHIN, async |mut client| client.subject(request).await).await;
+        answer.map(|answer| answer.json).map_err(|error| {
             ControlError::Local(error.refusal().map_or_else(|| error.to_string(), str::to_owned))
         })
     }

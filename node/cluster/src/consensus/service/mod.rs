@@ -14,6 +14,7 @@ mod tests;
 
 use std::{sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use exequatur_ledger::{
     Batch, StateDigest,
     membership::{CertifiedNode, NodeId},
@@ -102,6 +103,13 @@ pub trait RequestHandler: Send + Sync + 'static {
         from: CertifiedNode,
         request: proto::AgreeRequest,
     ) -> impl Future<Output = Result<proto::AgreeResponse, ControlError>> + Send;
+
+    /// Answers a request of another region about one of its users. Any node can do this.
+    fn subject(
+        &self,
+        from: CertifiedNode,
+        request: Bytes,
+    ) -> impl Future<Output = Result<Bytes, ControlError>> + Send;
 
     /// Takes what another node tells outside of the ledger, and returns what this node knows. Every
     /// node can do this.
@@ -402,6 +410,16 @@ where
         let from = self.gate.member(&request)?;
         let answer = self.leader.agree(from, request.into_inner()).await;
         answer.map(Response::new).map_err(|error| Status::failed_precondition(error.to_string()))
+    }
+
+    async fn subject(
+        &self,
+        request: Request<proto::SubjectMessage>,
+    ) -> Result<Response<proto::SubjectMessage>, Status> {
+        let from = self.gate.member(&request)?;
+        let answer = self.leader.subject(from, request.into_inner().json).await;
+        let json = answer.map_err(|error| Status::failed_precondition(error.to_string()))?;
+        Ok(Response::new(proto::SubjectMessage { json }))
     }
 
     async fn probe(

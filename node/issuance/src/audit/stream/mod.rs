@@ -247,6 +247,13 @@ impl StreamCopier {
                 at.next = records.end;
                 return Ok(true);
             }
+            // Only a stream that was removed for a time, or whose position was lost, is so far behind.
+            Err(StoreError::Deleted { records }) => {
+                tracing::warn!(log = %at.log, from = records.start, count = records.end - records.start,
+                    "audit records were deleted and are not copied");
+                at.next = records.end;
+                return Ok(false);
+            }
             records => records?,
         };
         if let Some(last) = records.last() {

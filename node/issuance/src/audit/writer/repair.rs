@@ -204,7 +204,9 @@ impl AuditWriter {
         while first + (leaves.len() as u64) < end {
             let from = first + leaves.len() as u64;
             let page = match timed(self.store.audit_leaves(from, LEAVES_PAGE)).await {
-                Err(AuditFault::Store(StoreError::Altered { .. })) => Vec::new(),
+                Err(AuditFault::Store(StoreError::Altered { .. } | StoreError::Deleted { .. })) => {
+                    Vec::new()
+                }
                 page => page?,
             };
             if page.is_empty() {

@@ -30,7 +30,7 @@ use exequatur_exchange::{
     verified::VerifiedToken,
 };
 use exequatur_issuance::{
-    audit::{AuditLog, CountedRefusals},
+    audit::{AuditLog, CountedRefusals, PersonalKeys},
     issuance_gate::IssuanceGate,
     issuer::Issuer,
     keyring::Signers,
@@ -227,6 +227,16 @@ impl Facade {
     pub(crate) fn check_revision(&self) -> Result<(), RefusalId> {
         let lacks = self.shared.lacks_revision.load(Ordering::Relaxed);
         if lacks { Err(refusal::REVISION_MISSING) } else { Ok(()) }
+    }
+
+    /// Returns the keys that encrypt the region's own data.
+    pub(crate) const fn personal_keys(&self) -> &PersonalKeys {
+        &self.seal.own
+    }
+
+    /// Returns the key for the pseudonyms of the region's users.
+    pub(crate) const fn pairwise(&self) -> &PairwiseKey {
+        &self.pairwise
     }
 
     /// Returns the part that signs.

@@ -180,14 +180,14 @@ fn audit_item(
     }
     let client = &client.client().id;
     let record = authorization_record(policy, client, authorization, &call.request_id);
-    let stored = shared.stored_tokens.seal(&authorization.token, opaque);
+    let stored = shared.stored_tokens.seal(&authorization.token, opaque, &record);
     let login = match &authorization.continuation {
         Some(Continuation { refresh_token, login: Some(login) }) => {
-            shared.stored_tokens.seal_login(login, refresh_token).map(Some)
+            shared.stored_tokens.seal_login(login, refresh_token, &record).map(Some)
         }
         _ => Ok(None),
     };
-    let subject = shared.stored_tokens.seal_subject(authorization, opaque);
+    let subject = shared.stored_tokens.seal_subject(authorization, opaque, &record);
     let stored = stored.and_then(|stored| Ok(stored.into_iter().chain(login?).chain(subject?)));
     let stored = stored.map_err(|_| refusal::INTERNAL_FAULT)?;
     let item = AuditItem::from_record(&record).map_err(|_| refusal::INTERNAL_FAULT)?;

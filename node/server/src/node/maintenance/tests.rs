@@ -1,7 +1,5 @@
 //! Tests the periodic work with a real database.
 
-use std::sync::atomic::{AtomicU32, Ordering};
-
 use exequatur_audit::{Salts, seal};
 use exequatur_cluster::consensus::SharedLedger;
 use exequatur_core::region::RegionNumber;
@@ -17,30 +15,26 @@ use crate::node::status_lists::EarlierLists;
 
 const NOW: UnixTime = UnixTime::from_seconds(1_800_000_000);
 const YEAR_2100: UnixTime = UnixTime::from_seconds(4_102_444_800);
-const KEEP: Ttl = Ttl::from_seconds(86_400);
 
-/// A wall clock that stands still. Its uptime advances so fast that erasing is always due.
-struct HurriedClock {
-    wall: UnixTime,
-    readings: AtomicU32,
-}
+/// A wall clock that stands still.
+struct StoppedClock(UnixTime);
 
-impl Clock for HurriedClock {
+impl Clock for StoppedClock {
     fn now(&self) -> UnixTime {
-        self.wall
+        self.0
     }
 
     fn monotonic(&self) -> Duration {
-        ERASE_INTERVAL * self.readings.fetch_add(1, Ordering::Relaxed)
+        Duration::ZERO
     }
 }
 
 async fn maintenance_of(ledger: SharedLedger, wall: UnixTime) -> (Maintenance, TempDir) {
-    let seams = Seams::with_clock(Arc::new(HurriedClock { wall, readings: AtomicU32::new(0) }));
+    let seams = Seams::with_clock(Arc::new(StoppedClock(wall)));
     let store: Arc<dyn Store> = FaultyStore::new().await;
     let personal = Versions::only(ReaderKey::new(&[2; 32]));
     let (audit, _writer) =
-        open_log(Arc::clone(&store), Arc::clone(&seams.entropy), personal).await.unwrap();
+        open_log(Arc::clone(&store), Arc::clone(&seams.entropy), personal.clone()).await.unwrap();
     let issuer_keys = KeySets::new([], KeyAges::STANDARD, Arc::clone(&seams.clock)).unwrap();
     let issuer_keys = Arc::new(issuer_keys);
     let directory = tempfile::tempdir().unwrap();
@@ -51,8 +45,8 @@ async fn maintenance_of(ledger: SharedLedger, wall: UnixTime) -> (Maintenance, T
         revision: Box::new(move || RevisionView {
             issuer_keys: Arc::clone(&issuer_keys),
             introspectors: Vec::new(),
-            keep: Some(KEEP),
         }),
+        persons: PersonalReader::new(personal),
         revocations: Arc::new(SharedView::new(RegionNumber::FIRST, ledger)),
         indexes: Arc::new(StatusIndexes::new(&list, Arc::clone(&seams.entropy))),
         metrics: Arc::new(Metrics::new()),
@@ -86,10 +80,6 @@ async fn is_replayed(store: &dyn Store, number: u8) -> bool {
     append(store, vec![again]).await == [AppendOutcome::Replayed { key: [number; 32] }]
 }
 
-async fn has_personal_data(store: &dyn Store, seq: u64) -> bool {
-    store.audit_page(seq, 1).await.unwrap()[0].sealed.personal.is_some()
-}
-
 #[tokio::test]
 async fn deletion_waits_for_local_and_common_time() {
     // Each case has the times of four regions, the resulting common time, and the node's clock.
@@ -102,18 +92,18 @@ async fn deletion_waits_for_local_and_common_time() {
         let (maintenance, _directory) = maintenance_of(ledger, wall).await;
         let database = Arc::clone(&maintenance.store);
         let store = database.as_ref();
-        append(store, vec![item(0, NOW.minus(KEEP).minus(KEEP)), item(1, NOW)]).await;
+        append(store, vec![item(0, UnixTime::from_seconds(1)), item(1, NOW)]).await;
         let old_item_deleted = async {
-            while has_personal_data(store, 0).await || is_replayed(store, 0).await {
+            while is_replayed(store, 0).await {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
-            (has_personal_data(store, 1).await, is_replayed(store, 1).await)
+            is_replayed(store, 1).await
         };
         let kept = tokio::select! {
             () = Box::pin(maintenance.run()) => panic!("the periodic work has ended"),
             kept = old_item_deleted => kept,
         };
-        assert_eq!(kept, (true, true), "common time {common}, own clock {wall}");
+        assert!(kept, "common time {common}, own clock {wall}");
     }
 }
 

@@ -85,11 +85,14 @@ impl Revisions {
             | ManageRequest::Decide(_)
             | ManageRequest::DrillCall(_)
             | ManageRequest::Federation
+            | ManageRequest::Hold(_)
+            | ManageRequest::Holds
             | ManageRequest::Invite(_)
             | ManageRequest::Overview
             | ManageRequest::Probe
             | ManageRequest::Removal(_)
             | ManageRequest::Request(..)
+            | ManageRequest::Subject(_)
             | ManageRequest::WithdrawInvite(_) => {
                 return Err(refused("the request is not about a revision"));
             }

@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use exequatur_core::{fixed::FixedBytes, time::UnixTime};
 use exequatur_ledger::{
     Batch, BatchBuilder, Command, DigestVerdict, Header, Ledger, Proposal, SnapshotHead,
@@ -120,6 +121,10 @@ impl RequestHandler for Proposer {
         _: crate::consensus::AgreeRequest,
     ) -> Result<crate::consensus::AgreeResponse, ControlError> {
         Ok(crate::consensus::AgreeResponse::default())
+    }
+
+    async fn subject(&self, _: CertifiedNode, request: Bytes) -> Result<Bytes, ControlError> {
+        Ok(request)
     }
 
     async fn stand_in(

@@ -1,0 +1,99 @@
+//! The holds of a region. They are one note in its database, which all nodes read.
+
+use exequatur_audit::{Hold, Holds};
+use exequatur_policy::operator::Action;
+use exequatur_store::{HOLDS_NOTE, Note, StoreError};
+use serde_json::json;
+
+use crate::{Custodian, RetentionError};
+
+/// The maximum number of holds. Each record is compared with each of them.
+const HOLDS_MAX: usize = 256;
+/// The maximum length of a name in bytes.
+const NAME_BYTES_MAX: usize = 64;
+/// The maximum length of a client or a reason in characters.
+const TEXT_CHARS_MAX: usize = 200;
+
+/// The reason why a hold was not added or ended.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages explain the variants")]
+pub enum HoldError {
+    #[error("the hold `{0}` exists: add one with another name, and then end this one")]
+    Exists(String),
+    #[error("the name of a hold has 1 to {NAME_BYTES_MAX} letters, digits, `-`, `_` and `.`")]
+    Name,
+    #[error("the hold ends before it begins: swap its ends")]
+    Period,
+    #[error("a client and a reason are one line of 1 to {TEXT_CHARS_MAX} characters")]
+    Text,
+    #[error("the region has {HOLDS_MAX} holds: replace some of them by a wider one")]
+    TooMany,
+    #[error("the region has no hold `{0}`: `exequatur audit hold list` shows them")]
+    Unknown(String),
+}
+
+impl Custodian {
+    /// Returns the holds.
+    ///
+    /// # Errors
+    /// The database fails, or this release cannot read them.
+    pub async fn holds(&self) -> Result<Holds, RetentionError> {
+        let note = self.store.notes().await?.into_iter().find(|note| note.name == HOLDS_NOTE);
+        let Some(Note { revision, value, .. }) = note else { return Ok(Holds::default()) };
+        let unread = |_| StoreError::Damaged { what: "this release cannot read the note `holds`" };
+        Ok(Holds { revision, by_name: serde_json::from_slice(&value).map_err(unread)? })
+    }
+
+    /// Adds a hold, or ends it if `hold` is `None`. It is in force on all nodes when this returns.
+    ///
+    /// # Errors
+    /// The request is not valid, or cannot be recorded or saved.
+    pub async fn set_hold(
+        &self,
+        operator: &str,
+        name: &str,
+        hold: Option<Hold>,
+        reason: Option<String>,
+    ) -> Result<(), RetentionError> {
+        let mut holds = self.holds().await?;
+        check(&holds, name, hold.as_ref(), reason.as_deref())?;
+        let target = match &hold {
+            Some(hold) => format!("add {name} {}", json!(hold)),
+            None => format!("end {name}"),
+        };
+        holds.by_name.remove(name);
+        holds.by_name.extend(hold.map(|hold| (name.to_owned(), hold)));
+        let (revision, value) = (holds.revision + 1, json!(holds.by_name).to_string().into_bytes());
+        let save = async {
+            let is_saved =
+                self.store.write_note(Note { name: HOLDS_NOTE.into(), revision, value }).await?;
+            is_saved.then_some(()).ok_or(StoreError::HoldsChanged)
+        };
+        self.act((operator, reason), (Action::Hold, target), save).await
+    }
+}
+
+fn check(
+    holds: &Holds,
+    name: &str,
+    hold: Option<&Hold>,
+    reason: Option<&str>,
+) -> Result<(), HoldError> {
+    let is_name = name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b));
+    if !is_name || !(1..=NAME_BYTES_MAX).contains(&name.len()) {
+        return Err(HoldError::Name);
+    }
+    let is_line = |text: &str| {
+        !text.contains(char::is_control) && (1..=TEXT_CHARS_MAX).contains(&text.chars().count())
+    };
+    if !reason.into_iter().chain(hold.and_then(|hold| hold.client.as_deref())).all(is_line) {
+        return Err(HoldError::Text);
+    }
+    match (hold, holds.by_name.contains_key(name)) {
+        (None, false) => Err(HoldError::Unknown(name.to_owned())),
+        (Some(_), true) => Err(HoldError::Exists(name.to_owned())),
+        (Some(hold), false) if hold.to.is_some_and(|to| to < hold.from) => Err(HoldError::Period),
+        (Some(_), false) if holds.by_name.len() >= HOLDS_MAX => Err(HoldError::TooMany),
+        (Some(_), false) | (None, true) => Ok(()),
+    }
+}

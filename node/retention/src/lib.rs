@@ -1,0 +1,118 @@
+//! Ends the life of a region's audit records: erases personal parts and deletes records after their
+//! periods, keeps the holds that prevent this, and finds and erases one person's data.
+//!
+//! [`exequatur_audit::Retention`] has the rules, and [`exequatur_store::RetentionStore`] changes the
+//! rows. Deletions, holds and requests about persons are recorded before they take effect.
+
+mod holds;
+mod persons;
+mod prune;
+mod subject;
+#[cfg(test)]
+mod tests;
+
+use std::{sync::Arc, time::Duration};
+
+use exequatur_archiver::UnreadArchive;
+use exequatur_audit::{AuditRecord, Event, Retention};
+use exequatur_core::time::UnixTime;
+use exequatur_issuance::audit::{AuditLog, RecordError};
+use exequatur_platform::clock::Clock;
+use exequatur_policy::{config::Audit, operator::Action};
+use exequatur_store::{LogId, Store, StoreError};
+
+pub use self::{holds::HoldError, persons::PersonalReader};
+
+/// The longest interval between two searches for what is due.
+const INTERVAL_MAX: u32 = 3_600;
+
+/// The parts of a node that retention uses, with the settings of one moment.
+pub struct Custodian {
+    /// The database, whose rows are authenticated.
+    pub store: Arc<dyn Store>,
+    /// The log in which actions are recorded.
+    pub audit: AuditLog,
+    /// The clock for those records.
+    pub clock: Arc<dyn Clock>,
+    /// The keys for personal parts.
+    pub persons: PersonalReader,
+    /// The periods and the streams.
+    pub settings: Audit,
+    /// A time that has certainly passed, or `None` while the clocks of the regions differ.
+    pub past: Option<UnixTime>,
+}
+
+/// The reason why records were not found, erased or deleted.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages explain the variants")]
+pub enum RetentionError {
+    #[error(transparent)]
+    Archive(#[from] UnreadArchive),
+    #[error("the clock of this node differs from those of other regions: see `exequatur status`")]
+    Clock,
+    #[error(transparent)]
+    Hold(#[from] HoldError),
+    #[error("log {0} does not match its tree: run `exequatur audit verify --log {0}`")]
+    Mismatch(LogId),
+    #[error("no final checkpoint covers the record of the deletion: see `exequatur status`")]
+    NotFinal,
+    #[error("the audit log cannot record the action")]
+    Record(#[from] RecordError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// Returns the interval at which a node looks for what is due: a tenth of the shortest period, and at
+/// most an hour.
+#[must_use]
+pub fn interval(settings: &Audit) -> Duration {
+    Duration::from_secs((settings.keep.seconds() / 10).clamp(1, INTERVAL_MAX).into())
+}
+
+impl Custodian {
+    /// Erases the personal parts that are due in all logs, and returns their number.
+    ///
+    /// # Errors
+    /// The clocks differ, the database fails, or the holds have changed.
+    pub async fn erase_expired(&self) -> Result<u64, RetentionError> {
+        let rules = self.rules(self.past.ok_or(RetentionError::Clock)?).await?;
+        Ok(self.store.retention().erase_expired(&rules, &self.persons).await?)
+    }
+
+    async fn rules(&self, now: UnixTime) -> Result<Retention, RetentionError> {
+        let Audit { keep: personal, requests, changes, minimum, .. } = self.settings;
+        Ok(Retention { now, personal, requests, changes, minimum, holds: self.holds().await? })
+    }
+
+    async fn record(&self, event: Event) -> Result<(), RetentionError> {
+        self.audit.record_only(&AuditRecord::new(self.clock.now(), None, event)).await?;
+        Ok(())
+    }
+
+    /// Records an action of an operator, carries it out, and records its outcome.
+    async fn act(
+        &self,
+        (operator, reason): (&str, Option<String>),
+        (action, target): (Action, String),
+        effect: impl Future<Output = Result<(), StoreError>>,
+    ) -> Result<(), RetentionError> {
+        let (operator, action, target) = (operator.to_owned(), action.as_str(), Some(target));
+        let acting = Event::OperatorActing {
+            operator: operator.clone(),
+            action,
+            target: target.clone(),
+            reason,
+        };
+        self.record(acting).await?;
+        let done = effect.await;
+        let outcome = if done.is_ok() { "done" } else { "failed" };
+        if self.record(Event::OperatorActed { operator, action, target, outcome }).await.is_err() {
+            tracing::error!(
+                action,
+                outcome,
+                "cannot record the outcome of an action in the audit log"
+            );
+        }
+        Ok(done?)
+    }
+}

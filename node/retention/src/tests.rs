@@ -1,0 +1,259 @@
+//! Tests with a real database and writer. The tests of the program have archives and several regions.
+
+use exequatur_archiver::Archiver;
+use exequatur_audit::{
+    AuthorizedToken, Frontier, Guest, Hold, PersonName, PersonRole, PersonalActor, PersonalData,
+    Retained, SubjectPage, SubjectQuery,
+};
+use exequatur_core::{region::RegionId, time::Ttl};
+use exequatur_exchange::seal::{ReaderKey, Versions};
+use exequatur_issuance::audit::{faulty::FaultyStore, open_log};
+use exequatur_ledger::FinalHead;
+use exequatur_platform::seams::Seams;
+use exequatur_policy::config::{AuditStream, OnLoss, StreamFormat, StreamTarget};
+use exequatur_store::{StoredEdge, StreamPosition, read_records, verify};
+use tokio::task::JoinSet;
+
+use super::*;
+
+const DAY: Ttl = Ttl::from_seconds(86_400);
+const ISSUER: &str = "https://login.example";
+
+const fn at(seconds: u64) -> UnixTime {
+    UnixTime::from_seconds(seconds)
+}
+
+struct Lab(Custodian, #[expect(dead_code, reason = "it ends the writer")] JoinSet<()>);
+
+impl Lab {
+    /// Returns a log of two tiles and a bit. Record `n` is from the second `n`, and of the user `n % 100`.
+    async fn new() -> Self {
+        let (store, seams): (Arc<dyn Store>, _) = (FaultyStore::new().await, Seams::system());
+        let keys = Versions::only(ReaderKey::new(&[2; 32]));
+        let (audit, writer) =
+            open_log(Arc::clone(&store), seams.entropy, keys.clone()).await.unwrap();
+        let mut tasks = JoinSet::new();
+        tasks.spawn(async move { writer.run().await.unwrap() });
+        for n in 0..520 {
+            audit.record_only(&token(n)).await.unwrap();
+        }
+        let (streams, archives, on_loss) = (Vec::new(), Vec::new(), OnLoss::Continue);
+        let settings = Audit {
+            keep: DAY,
+            requests: DAY,
+            changes: DAY,
+            minimum: None,
+            on_loss,
+            streams,
+            archives,
+        };
+        let (persons, past) = (PersonalReader::new(keys), Some(at(600).plus(DAY)));
+        assert_eq!(store.retention().pack(at(600), &persons).await, Ok(2));
+        let lab =
+            Self(Custodian { store, audit, clock: seams.clock, persons, settings, past }, tasks);
+        lab.finalise().await;
+        lab
+    }
+
+    /// Does what the sealer and the witnesses do.
+    async fn finalise(&self) {
+        let store = &self.0.store;
+        let edge = store.audit_tail().await.unwrap();
+        let head = FinalHead { size: edge.size(), anchored_at: at(0), note: String::new() };
+        store.keep_audit_edge(StoredEdge::new(store.log(), edge), 0).await.unwrap();
+        store.keep_final_head(head, at(0)).await.unwrap();
+    }
+
+    /// Prunes, and checks that nothing is deleted before its record is final.
+    async fn prune(&self) -> Result<u64, RetentionError> {
+        let Custodian { store, audit, clock, .. } = &self.0;
+        let (region, directory) = (RegionId::new("eu").unwrap(), ".".into());
+        let (store, clock) = (Arc::clone(store), Arc::clone(clock));
+        let archives =
+            Archiver { archives: Vec::new(), store, region, directory, proxy: None, clock };
+        let (before, size, mut log) = (self.deleted().await, audit.head().size, audit.clone());
+        let witnesses = async {
+            while log.head().size == size && log.changed().await {}
+            assert_eq!(self.deleted().await, before);
+            self.finalise().await;
+            std::future::pending().await
+        };
+        tokio::select! {
+            pruned = self.0.prune(&archives) => pruned,
+            never = witnesses => never,
+        }
+    }
+
+    async fn deleted(&self) -> Vec<(u64, u64)> {
+        let verified = verify(self.0.store.as_ref(), None).await.unwrap();
+        verified.deleted.iter().map(|range| (range.start, range.end)).collect()
+    }
+
+    async fn serve(&self, name: PersonName, erases: bool) -> Result<SubjectPage, RetentionError> {
+        let (mut all, mut query) =
+            (SubjectPage::default(), SubjectQuery { erases, ..SubjectQuery::default() });
+        loop {
+            all.extend(self.0.serve_subject("ops", &name, &query).await?);
+            query.after = all.next;
+            if all.next.is_none() {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Returns the records after those of [`Lab::new`].
+    async fn later_records(&self) -> String {
+        let records = read_records(self.0.store.as_ref(), 520..600).await.unwrap();
+        records.iter().map(|it| String::from_utf8_lossy(&it.sealed.record).into_owned()).collect()
+    }
+}
+
+/// User 7 acts for user 8, and user 9 is a guest.
+fn token(n: u64) -> AuditRecord {
+    let text = |text: &str| text.to_owned();
+    let token = AuthorizedToken {
+        token_id: n.to_string(),
+        home: None,
+        client: if n < 100 { "first" } else { "later" }.into(),
+        resource: text("orders"),
+        form: None,
+        scope: String::new(),
+        kid: None,
+        signing_input_sha256: String::new(),
+        parent_sha256: None,
+        parent_token_id: None,
+        txn: None,
+        actor_sha256: None,
+        refreshed: false,
+        upstream: None,
+        tenant: None,
+        service: false,
+        border: None,
+        claims: vec![text("roles")],
+        rules: Vec::new(),
+        expires: at(n),
+        stale: false,
+        policy_sha256: String::new(),
+    };
+    let home = RegionId::new("us").unwrap();
+    let personal = PersonalData {
+        issuer: text(ISSUER),
+        subject: format!("user-{}", n % 100),
+        regional_subject: format!("pseudonym-{}", n % 100),
+        actor: (n == 8).then(|| PersonalActor { issuer: text(ISSUER), subject: text("user-7") }),
+        guest: (n == 9).then(|| Guest { home, subject: text("visitor"), actor: None }),
+    };
+    AuditRecord::new(at(n), None, Event::TokenAuthorized(token.into()))
+        .with_personal(Some(personal))
+}
+
+fn hold(from: u64, to: u64, client: Option<&str>) -> Hold {
+    Hold { from: at(from), to: Some(at(to)), client: client.map(str::to_owned) }
+}
+
+#[tokio::test]
+async fn records_are_deleted_unless_they_are_held_or_not_streamed() {
+    let mut lab = Lab::new().await;
+    let (name, to, format) =
+        ("soc".to_owned(), StreamTarget::File("soc".to_owned()), StreamFormat::Json);
+    lab.0.settings.streams.push(AuditStream { name, to, format, events: None });
+    let (store, log) = (Arc::clone(&lab.0.store), lab.0.store.log());
+    store.move_stream("soc", None, StreamPosition::new(log, 511)).await.unwrap();
+    lab.0.set_hold("ops", "case", Some(hold(90, 110, Some("later"))), None).await.unwrap();
+    assert_eq!(lab.prune().await.unwrap(), 245);
+    assert_eq!(lab.deleted().await, [(0, 100), (111, 256)]);
+    assert!(
+        lab.later_records()
+            .await
+            .contains(r#""records":[{"start":0,"end":100},{"start":111,"end":256}]"#)
+    );
+
+    store.move_stream("soc", Some(511), StreamPosition::new(log, 512)).await.unwrap();
+    lab.0.set_hold("ops", "case", None, None).await.unwrap();
+    assert_eq!(lab.0.erase_expired().await.unwrap(), 11 + 256 + 8);
+    assert_eq!(lab.prune().await.unwrap(), 11 + 256);
+    assert_eq!((lab.deleted().await, lab.prune().await.unwrap()), (vec![(0, 512)], 0));
+}
+
+#[tokio::test]
+async fn nothing_goes_while_the_clocks_differ_or_the_log_is_not_the_regions() {
+    let mut lab = Lab::new().await;
+    let past = lab.0.past.take();
+    assert!(matches!(lab.prune().await, Err(RetentionError::Clock)));
+    assert!(matches!(lab.0.erase_expired().await, Err(RetentionError::Clock)));
+    lab.0.settings.minimum = Some(DAY);
+    let erased = lab.serve(PersonName::at_provider(ISSUER, "user-1"), true).await;
+    assert!(matches!(erased, Err(RetentionError::Clock)));
+
+    lab.0.past = past;
+    let mut other = Frontier::empty();
+    (0..520).for_each(|_| other.push([1; 32]));
+    lab.0.store.keep_audit_edge(StoredEdge::new(lab.0.store.log(), other), 0).await.unwrap();
+    assert!(matches!(lab.prune().await, Err(RetentionError::Mismatch(_))));
+    assert_eq!((lab.deleted().await, lab.later_records().await), (Vec::new(), String::new()));
+}
+
+#[tokio::test]
+async fn a_hold_and_the_minimum_period_win_over_an_erasure() {
+    let mut lab = Lab::new().await;
+    lab.0.settings.minimum = Some(Ttl::from_seconds(DAY.seconds() + 150));
+    lab.0.set_hold("ops", "case", Some(hold(100, 199, None)), None).await.unwrap();
+    let name = PersonName::at_provider(ISSUER, "user-7");
+    let erased = lab.serve(name, true).await.unwrap().records;
+    let actor = erased.iter().find(|record| record.role == PersonRole::Actor).unwrap();
+    assert!(
+        erased.len() == 7
+            && actor.seq == 8
+            && actor.regional_subject.is_none()
+            && actor.claims.is_empty()
+    );
+    let left = lab.serve(name, false).await.unwrap();
+    let why = |page: SubjectPage| {
+        Vec::from_iter(page.records.into_iter().map(|it| (it.seq, it.retained.unwrap())))
+    };
+    let minimum = (507, Retained::Minimum(at(657).plus(DAY)));
+    assert_eq!(
+        why(left.clone()),
+        [(107, Retained::Hold(Some("case".to_owned()))), minimum.clone()]
+    );
+    assert_eq!(why(left.for_home()), [(107, Retained::Hold(None)), minimum]);
+    let recorded = lab.later_records().await;
+    assert!(recorded.contains(r#""action":"erase_subject","target":"personal parts: "#));
+    assert!(!recorded.contains("user-") && !recorded.contains("pseudonym-"), "{recorded}");
+}
+
+#[tokio::test]
+async fn a_region_finds_only_its_own_guests() {
+    let lab = Lab::new().await;
+    for (home, pseudonym, records) in
+        [("us", "visitor", 1), ("ap", "visitor", 0), ("us", "user-9", 0)]
+    {
+        let name = PersonName::of_guest(&RegionId::new(home).unwrap(), pseudonym);
+        assert_eq!(
+            lab.serve(name, false).await.unwrap().records.len(),
+            records,
+            "{home} {pseudonym}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_hold_is_never_replaced_or_invented() {
+    let lab = Lab::new().await;
+    let custodian = &lab.0;
+    custodian.set_hold("ops", "case", Some(hold(1, 2, None)), None).await.unwrap();
+    for (name, hold, expected) in [
+        ("case", Some(hold(1, 1, None)), "exists"),
+        ("other", None, "has no hold `other`"),
+        ("other", Some(hold(2, 1, None)), "ends before it begins"),
+        ("other", Some(hold(1, 2, Some("a\nb"))), "one line"),
+        ("an other", Some(hold(1, 2, None)), "letters"),
+    ] {
+        let error = custodian.set_hold("ops", name, hold, None).await.unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+    assert_eq!(
+        custodian.holds().await.unwrap().by_name,
+        [("case".to_owned(), hold(1, 2, None))].into()
+    );
+}

@@ -1,0 +1,100 @@
+//! Erases personal parts and deletes records when they are due.
+
+use std::{convert::Infallible, sync::Arc, time::Duration};
+
+use exequatur_archiver::Archiver;
+use exequatur_cluster::consensus::control::ControlError;
+use exequatur_platform::{clock::every, error_chain::with_causes};
+use exequatur_retention::{Custodian, PersonalReader, RetentionError, interval};
+use exequatur_store::StoreError;
+
+use super::background_tasks::TaskParts;
+
+/// The interval at which the settings are read.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest pause after a failure.
+const RETRY_MAX: Duration = Duration::from_secs(600);
+
+impl TaskParts {
+    /// Returns the part that ends the life of records, with the revision in force.
+    pub(super) fn custodian(&self) -> Result<Custodian, ControlError> {
+        let facade = self.active.facade.load();
+        let lacks = "this node lacks the revision in force: see `exequatur status`";
+        facade.check_revision().map_err(|_| ControlError::Local(lacks.to_owned()))?;
+        Ok(Custodian {
+            store: Arc::clone(&self.store),
+            audit: self.state.audit.clone(),
+            clock: Arc::clone(&self.seams.clock),
+            persons: PersonalReader::new(facade.personal_keys().clone()),
+            settings: self.active.settings.configured.borrow().compiled.settings.audit.clone(),
+            past: self.state.revocations.deletable_before(self.seams.clock.now()),
+        })
+    }
+
+    /// Returns the part that copies the logs to the archives of the revision in force.
+    pub(super) fn archiver(&self) -> Archiver {
+        let configured = Arc::clone(&self.active.settings.configured.borrow());
+        Archiver {
+            archives: configured.compiled.settings.audit.archives.clone(),
+            store: Arc::clone(&self.store),
+            region: configured.compiled.policy.region.clone(),
+            directory: configured.directory.clone(),
+            proxy: configured.compiled.settings.proxy.clone(),
+            clock: Arc::clone(&self.seams.clock),
+        }
+    }
+}
+
+/// Returns the error for an operator.
+pub(super) fn control_error(error: RetentionError) -> ControlError {
+    if let RetentionError::Hold(error) = error {
+        return ControlError::Configuration(error.to_string());
+    }
+    ControlError::Local(with_causes(&error))
+}
+
+/// Applies the periods as long as the node runs. The first run waits too, because the machine's clock may
+/// be wrong after a start.
+pub(super) async fn apply_periods(serving: TaskParts) -> Infallible {
+    let (mut look, clock) = (every(LOOK_INTERVAL), &serving.seams.clock);
+    let (mut ran_at, mut pause_max) = (clock.monotonic(), Duration::MAX);
+    let mut revisions = serving.active.settings.configured.subscribe();
+    loop {
+        look.tick().await;
+        let pause = interval(&revisions.borrow_and_update().compiled.settings.audit);
+        if clock.monotonic() < ran_at + pause.min(pause_max) {
+            continue;
+        }
+        let Some(custodian) = serving.custodian().ok().filter(|it| it.past.is_some()) else {
+            continue;
+        };
+        let archives = serving.archiver();
+        let outcome = tokio::select! {
+            biased;
+            // The next revision may have longer periods, or another archive.
+            Ok(()) = revisions.changed() => continue,
+            outcome = erase_and_prune(&custodian, &archives) => outcome,
+        };
+        if matches!(outcome, Err(RetentionError::Store(StoreError::HoldsChanged))) {
+            continue;
+        }
+        (ran_at, pause_max) =
+            (clock.monotonic(), if outcome.is_ok() { Duration::MAX } else { RETRY_MAX });
+        let condition = serving.health.optional_condition("audit_retention", outcome.is_err());
+        if let (Err(error), Some(condition)) = (outcome, condition) {
+            let error = with_causes(&error);
+            tracing::warn!(error, "cannot delete old audit data: the node tries again");
+            condition.degraded(format!("old audit data is not deleted: {error}"));
+        }
+    }
+}
+
+async fn erase_and_prune(custodian: &Custodian, archives: &Archiver) -> Result<(), RetentionError> {
+    if let records @ 1.. = custodian.erase_expired().await? {
+        tracing::info!(records, "erased expired personal data from the audit log");
+    }
+    if let records @ 1.. = custodian.prune(archives).await? {
+        tracing::info!(records, "deleted expired records of the audit log");
+    }
+    Ok(())
+}

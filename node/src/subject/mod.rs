@@ -1,0 +1,142 @@
+//! `exequatur subject`: lists or erases what all regions have of one person. The id comes from a file or
+//! standard input, never from an argument.
+
+mod report;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+};
+
+use clap::{Args, Subcommand};
+use exequatur_audit::{SubjectPage, SubjectQuery};
+use exequatur_core::region::RegionId;
+use exequatur_operator::{
+    ManageRequest,
+    manage::{SubjectAnswer, SubjectRequest},
+};
+use indicatif::ProgressBar;
+use zeroize::Zeroizing;
+
+use self::report::{Reason, RegionReport, Report};
+use crate::{
+    CliError, Output,
+    connection::{Connection, region},
+    revoke::value,
+};
+
+#[derive(Debug, Subcommand)]
+#[command(after_help = "\
+Run the command in the person's home region. It also asks the regions to which this region's records
+say that the person went, and all stand-ins. They get a pseudonym, never the id. Each region records
+the request, without the person. The output ends with what the command does not reach.
+
+The file has the value of the claim that `subject` of the `[[upstream]]` names, as for `exequatur
+revoke subject`. An e-mail address or a name matches nobody.
+
+Exit codes: 0 done in every region that was asked, 1 error here, 2 the node cannot be reached or
+cannot do it now, 3 refused, 4 nothing was found, a region has not answered, or a hold or
+`audit.minimum` has prevented an erasure.
+
+Examples:
+  exequatur subject report --upstream global --from person.txt
+  exequatur subject erase --upstream global --from person.txt")]
+pub(super) enum Subject {
+    /// List a person's tokens, stored logins and border crossings.
+    Report(Person),
+    /// Erase the personal parts of a person's audit records, and their stored logins and claims.
+    Erase(Person),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Person {
+    /// Name of the `[[upstream]]`.
+    #[arg(long, value_name = "NAME")]
+    upstream: String,
+    /// Tenant at the provider, if it has several.
+    #[arg(long, value_name = "TENANT")]
+    tenant: Option<String>,
+    /// File with the person's id at the provider, or `-` for standard input.
+    #[arg(long, value_name = "FILE")]
+    from: PathBuf,
+    /// Also ask these regions, such as a former stand-in.
+    #[arg(long, value_name = "REGION", value_delimiter = ',', value_parser = region)]
+    also: Vec<RegionId>,
+    #[command(flatten)]
+    node: Connection,
+}
+
+impl Subject {
+    pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+        let (Self::Report(person) | Self::Erase(person)) = self;
+        let mut text = Zeroizing::new(String::new());
+        let report =
+            person.ask_all(value(&person.from, &mut text)?, matches!(self, Self::Erase(_)))?;
+        output.result(&report, |out| report.write(out))?;
+        report.check()
+    }
+}
+
+impl Person {
+    /// Asks the home region where the person went, and then those regions. The home region erases last,
+    /// and keeps what leads to regions that have not finished.
+    fn ask_all(&self, id: &str, erases: bool) -> Result<Report, CliError> {
+        let mut home = RegionReport::new(Reason::Home);
+        let scope = self.ask(id, None, SubjectQuery::default(), &mut home.found)?;
+        let mut others = BTreeMap::new();
+        others.extend(self.also.iter().map(|region| (region.clone(), Reason::Named)));
+        others.extend(scope.stand_ins.iter().map(|region| (region.clone(), Reason::StandIn)));
+        others.extend(home.crossings().filter_map(|(_, it)| Some((it.region()?, Reason::Visited))));
+        others.remove(&scope.home);
+        let (mut regions, mut unfinished) = (BTreeMap::new(), BTreeSet::new());
+        for (region, reason) in others {
+            let mut other = RegionReport::new(reason);
+            if !scope.regions.contains(&region) && reason != Reason::Named {
+                other.has_left = true;
+            } else {
+                let query = SubjectQuery { erases, ..SubjectQuery::default() };
+                other.fault = self
+                    .ask(id, Some(&region), query, &mut other.found)
+                    .err()
+                    .map(|it| it.to_string());
+            }
+            unfinished.extend((!other.is_finished(erases)).then(|| region.clone()));
+            regions.insert(region, other);
+        }
+        if erases {
+            home.found = SubjectPage::default();
+            let query = SubjectQuery { after: None, erases, unfinished };
+            home.fault = self.ask(id, None, query, &mut home.found).err().map(|it| it.to_string());
+        }
+        regions.insert(scope.home.clone(), home);
+        Ok(Report::new(erases, &scope, regions))
+    }
+
+    /// Runs all steps in one region. `found` has the results of those before a failure.
+    fn ask(
+        &self,
+        id: &str,
+        region: Option<&RegionId>,
+        mut query: SubjectQuery,
+        found: &mut SubjectPage,
+    ) -> Result<SubjectAnswer, CliError> {
+        let progress = ProgressBar::new_spinner().with_message("searching");
+        loop {
+            let request = SubjectRequest {
+                upstream: self.upstream.clone(),
+                tenant: self.tenant.clone(),
+                value: id.to_owned(),
+                region: region.cloned(),
+                query: query.clone(),
+            };
+            let mut answer: SubjectAnswer =
+                self.node.manage(&ManageRequest::Subject(request.into()))?;
+            found.extend(std::mem::take(&mut answer.page));
+            query.after = found.next.take();
+            if query.after.is_none() {
+                return Ok(answer);
+            }
+            progress.tick();
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! Tests of holds, of the deletion of records, and of the search for one person.
+
+use std::{collections::BTreeSet, ops::Range, sync::Arc};
+
+use exequatur_audit::{Frontier, Hold, Holds, Retention, Salts, SearchCursor, TileContent, seal};
+use exequatur_core::time::Ttl;
+use exequatur_ledger::FinalHead;
+use exequatur_platform::failpoints::fail;
+use rangemap::RangeSet;
+use tokio::{runtime::Handle, task::block_in_place};
+
+use super::fixture::{Fixture, Persons, append, at, fill, item, person, storing};
+use crate::{
+    AppendItem, HOLDS_NOTE, Head, Note, RecordId, Store, StoreError, StreamPosition, VerifyError,
+    advance, read_records, verify,
+};
+
+/// The only change among the records of [`packed`].
+const CHANGE: u32 = 300;
+
+/// Returns a log of four tiles and six more records, and the tree after each record.
+async fn packed(fixture: &Fixture) -> (Arc<dyn Store>, Vec<Frontier>) {
+    let store = fixture.created().await;
+    let record = |n: u32| {
+        let event = if n == CHANGE { "key_made" } else { "refused" };
+        let json = format!(r#"{{"at":{},"event":"{event}"}}"#, 1_000 + n).into_bytes();
+        let salts = Salts { record: [7; 32], personal: [9; 32] };
+        AppendItem {
+            record: Some(seal(json, Some(format!("person {n}").into()), &salts)),
+            ..item(n)
+        }
+    };
+    let (items, mut trees): (Vec<_>, _) =
+        ((0..1_030).map(record).collect(), vec![Frontier::empty()]);
+    for item in &items {
+        let mut tree = trees.last().unwrap().clone();
+        tree.push(item.record.as_ref().unwrap().leaf);
+        trees.push(tree);
+    }
+    append(&*store, items).await;
+    assert_eq!(store.retention().pack(at(9_000), &Persons).await, Ok(4));
+    (store, trees)
+}
+
+/// Returns rules by which personal parts and requests from before a second are due, and no change is.
+fn before(second: u64) -> Retention {
+    Retention { now: at(second), changes: Ttl::from_seconds(9_000), ..Retention::default() }
+}
+
+async fn hold(store: &dyn Store, revision: u64, seconds: Option<Range<u64>>) -> Holds {
+    let note = Note { name: HOLDS_NOTE.into(), revision, value: Vec::new() };
+    assert!(store.write_note(note).await.unwrap());
+    let hold =
+        seconds.map(|it| Hold { from: at(it.start), to: Some(at(it.end - 1)), client: None });
+    Holds { revision, by_name: hold.map(|hold| ("case".to_owned(), hold)).into_iter().collect() }
+}
+
+/// Returns the numbers of a person's records, and what could not be read. `between` runs after each step.
+async fn find(store: &dyn Store, number: u8, between: impl AsyncFn()) -> (BTreeSet<u64>, u64) {
+    let (mut found, mut unreadable, mut after) = (BTreeSet::new(), 0, SearchCursor::START);
+    while !matches!(after, SearchCursor::StoredToken(_)) {
+        let step = store.retention().find_person(&person(number), after, &Persons).await.unwrap();
+        found.extend(step.records.iter().map(|(_, record)| record.seq));
+        (unreadable, after) = (unreadable + step.unreadable, step.next);
+        between().await;
+    }
+    (found, unreadable)
+}
+
+pub(super) async fn deleted_records_leave_the_tree_and_the_others(fixture: &Fixture) {
+    let (store, trees) = packed(fixture).await;
+    let (log, rows, rules) = (store.log(), store.retention(), before(1_800));
+    let head = FinalHead { size: 600, anchored_at: at(0), note: String::new() };
+    store.keep_final_head(head, at(9_000)).await.unwrap();
+    assert_eq!(rows.due_tiles(log, 1_023, &rules).await.unwrap(), [0, 256, 512]);
+    let records = RangeSet::from([0..300, 301..800]);
+    for seq in rows.due_tiles(log, 1_024, &rules).await.unwrap() {
+        rows.delete_records(RecordId { log, seq }, &records, &rules, &Persons).await.unwrap();
+    }
+    assert_eq!(rows.due_tiles(log, 1_024, &rules).await.unwrap(), [0; 0]);
+    assert_eq!(rows.due_tiles(log, 1_024, &before(10_301)).await.unwrap(), [256, 768]);
+    assert!(matches!(store.tile(log, 0).await.unwrap().content, TileContent::Root(_)));
+
+    let left = read_records(&*store, 0..802).await.unwrap();
+    let left: Vec<_> = left.iter().map(|it| (it.seq, it.recorded_at, it.sealed.verify())).collect();
+    assert_eq!(left, [300, 800, 801].map(|seq| (seq, at(1_000 + seq), Ok(()))));
+    let page = store.public_records(StreamPosition::new(log, 260)).await;
+    assert_eq!(page, Err(StoreError::Deleted { records: 260..300 }));
+    assert_eq!(find(&*store, 0, async || {}).await, ([300, 800, 900, 1_000].into(), 0));
+
+    for size in [256, 299, 600, 768, 1_030] {
+        let verified = verify(&*store, Some(&Head::from(&trees[size]))).await.unwrap();
+        assert_eq!((verified.head.size, &verified.deleted), (1_030, &records));
+        let mut tree = Frontier::empty();
+        advance(&*store, log, &mut tree, size as u64).await.unwrap();
+        assert_eq!(tree, trees[size]);
+    }
+    let other = Head { size: 600, ..Head::from(&trees[599]) };
+    assert_eq!(verify(&*store, Some(&other)).await, Err(VerifyError::Anchor { size: 600 }));
+    let within = verify(&*store, Some(&Head::from(&trees[9]))).await;
+    assert_eq!(within, Err(VerifyError::AnchorDeleted { size: 9 }));
+    fixture.execute("UPDATE audit_tile SET hashes = substr(base, 9) WHERE first_seq = 512").await;
+    assert!(matches!(verify(&*store, None).await, Err(VerifyError::Replaced { .. })));
+}
+
+pub(super) async fn a_hold_that_begins_meanwhile_stops_the_change(fixture: &Fixture) {
+    let (store, _) = packed(fixture).await;
+    let (log, rows, rules, holder) =
+        (store.log(), store.retention(), before(9_000), Arc::clone(&store));
+    fail::cfg_callback("audit-rewrite", move || {
+        let note = Note { name: HOLDS_NOTE.into(), revision: 1, value: Vec::new() };
+        block_in_place(|| Handle::current().block_on(holder.write_note(note))).unwrap();
+    })
+    .unwrap();
+    let (tile, all) = (RecordId { log, seq: 0 }, std::iter::once(0..256).collect());
+    let changed = Err(StoreError::HoldsChanged);
+    assert_eq!(rows.delete_records(tile, &all, &rules, &Persons).await, changed);
+    assert_eq!(rows.erase_parts(log, &[1].into(), &rules, &Persons).await, changed);
+    assert_eq!(rows.erase_expired(&rules, &Persons).await.map(drop), changed);
+    fail::remove("audit-rewrite");
+    let verified = verify(&*store, None).await.unwrap();
+    assert!(verified.deleted.is_empty() && verified.without_personal == 0);
+}
+
+pub(super) async fn held_rows_are_read_again_only_when_the_holds_change(fixture: &Fixture) {
+    let (store, _) = packed(fixture).await;
+    let (log, rows) = (store.log(), store.retention());
+    let rules = Retention { holds: hold(&*store, 1, Some(1_700..2_027)).await, ..before(9_000) };
+    assert_eq!(rows.erase_expired(&rules, &Persons).await, Ok(703));
+    assert_eq!(rows.due_tiles(log, 1_024, &rules).await.unwrap(), [0, 256, 512]);
+    fail::cfg("audit-rewrite", "panic").unwrap();
+    assert_eq!(rows.erase_expired(&rules, &Persons).await, Ok(0));
+    fail::remove("audit-rewrite");
+    assert_eq!(find(&*store, 25, async || {}).await, ([725, 825, 925, 1_025].into(), 0));
+
+    let rules = Retention { holds: hold(&*store, 2, None).await, ..rules };
+    assert_eq!(rows.erase_expired(&rules, &Persons).await, Ok(327));
+    assert_eq!(rows.due_tiles(log, 1_024, &rules).await.unwrap(), [0, 256, 512, 768]);
+}
+
+pub(super) async fn a_person_is_found_and_erased_while_records_are_packed(fixture: &Fixture) {
+    let store = fixture.created().await;
+    fill(&*store, 0..7_000).await;
+    let (rows, expected) = (store.retention(), (0..70).map(|n| n * 100 + 7).collect());
+    let pack = async || _ = rows.pack(at(7_900), &Persons).await.unwrap();
+    assert_eq!(find(&*store, 7, pack).await, (BTreeSet::clone(&expected), 0));
+    rows.erase_parts(store.log(), &expected, &before(0), &Persons).await.unwrap();
+    assert_eq!(find(&*store, 7, async || {}).await, (BTreeSet::new(), 0));
+    assert_eq!(find(&*store, 8, async || {}).await.0.len(), 70);
+    assert_eq!(verify(&*store, None).await.unwrap().without_personal, 70);
+    let tags = fixture.texts("SELECT DISTINCT '' || length(tags) FROM audit_tile").await;
+    assert_eq!(tags, ["396"]);
+}
+
+pub(super) async fn two_erasures_at_once_bring_nothing_back(fixture: &Fixture) {
+    let (store, _) = packed(fixture).await;
+    let other = Arc::clone(&store);
+    let is_first = std::sync::atomic::AtomicBool::new(true);
+    fail::cfg_callback("audit-rewrite", move || {
+        if is_first.swap(false, std::sync::atomic::Ordering::SeqCst) {
+            let erase = async {
+                other.retention().erase_parts(other.log(), &[2].into(), &before(0), &Persons).await
+            };
+            block_in_place(|| Handle::current().block_on(erase)).unwrap();
+        }
+    })
+    .unwrap();
+    store.retention().erase_parts(store.log(), &[1].into(), &before(0), &Persons).await.unwrap();
+    fail::remove("audit-rewrite");
+    assert_eq!(verify(&*store, None).await.unwrap().without_personal, 2);
+}
+
+pub(super) async fn what_cannot_be_read_is_counted(fixture: &Fixture) {
+    let store = fixture.created().await;
+    let record = seal(
+        b"{}".to_vec(),
+        Some(b"of a newer key".to_vec()),
+        &Salts { record: [1; 32], personal: [1; 32] },
+    );
+    append(&*store, vec![AppendItem { record: Some(record), ..item(0) }]).await;
+    fill(&*store, 1..350).await;
+    assert_eq!(store.retention().pack(at(9_000), &Persons).await, Ok(1));
+    fixture.set_column(300, "personal", b"?").await;
+    assert_eq!(find(&*store, 7, async || {}).await, ([7, 107, 207].into(), 2));
+    assert_eq!(find(&*store, 200, async || {}).await, (BTreeSet::new(), 2));
+}
+
+pub(super) async fn stored_data_is_listed_and_deleted(fixture: &Fixture) {
+    let store = fixture.created().await;
+    append(&*store, (0..100).map(storing).collect()).await;
+    let ids: Vec<[u8; 32]> = (1..99).map(|n| [n; 32]).collect();
+    store.retention().delete_stored(&ids).await.unwrap();
+    let after = async |id| store.retention().stored_after(id).await.unwrap();
+    assert_eq!(after(None).await, [storing(0).stored_tokens, storing(99).stored_tokens].concat());
+    assert_eq!((after(Some([0; 32])).await.len(), after(Some([99; 32])).await.len()), (1, 0));
+}

@@ -1,0 +1,154 @@
+//! One person's data is reported and erased from their home region, in a region that they have visited and
+//! at a stand-in that has served them.
+
+use serde_json::Value;
+
+use super::{
+    super::{
+        lab::{files::REGIONS, wait_for, wait_until},
+        revocation::World,
+    },
+    borders::{allow_billing_call, open_the_border},
+    logins::keep,
+};
+use crate::harness::site::CommandOutput;
+
+const HOME: usize = 0;
+const VISITED: usize = 1;
+const THIRD: usize = 2;
+/// The id, which every personal claim of the person contains.
+const MARKER: &str = "marker-7f3a";
+const ARCHIVE: &str = r#"
+[[audit.archive]]
+name = "local"
+to = "file:archive"
+jurisdiction = "EU"
+content = "records"
+every = "1s"
+"#;
+
+impl World {
+    /// Searches the archive, a bundle and its report for the marker, once they have the crossings.
+    fn check_copies(&self) {
+        let shell =
+            |line: &str| self.lab.sites[HOME].shell(&format!("PATH=$PATH:/usr/bin:/bin; {line}"));
+        wait_until("the crossings in the archive", || {
+            shell("find archive -type f -exec zcat -f {} + | grep -aq set_region").code == Some(0)
+        });
+        shell("exequatur audit export keys --output json >keys.json").done();
+        shell("exequatur audit export --out all.tar && mkdir all && tar -xf all.tar -C all").done();
+        shell(
+            "exequatur audit evidence all.tar --keys keys.json --out all/report.html --output json >all/report.json",
+        );
+        let all = shell("find archive all -type f -exec zcat -f {} + | tr -cd ' -~'").done();
+        assert!(all.contains("standard-clauses") && all.contains("<html") && !all.contains(MARKER));
+    }
+
+    fn subject(&self, person: &str, verb: &str, more: &[&str]) -> CommandOutput {
+        let site = &self.lab.sites[HOME];
+        std::fs::write(site.path("person"), person).unwrap();
+        let answer = site.exequatur(
+            &[&["subject", verb, "--upstream", "global", "--from", "person"], more].concat(),
+        );
+        assert!(!format!("{}{}", answer.out, answer.err).contains(MARKER));
+        answer
+    }
+
+    /// Returns the personal parts that a region can read.
+    fn personal_parts(&self, node: usize) -> Vec<String> {
+        let show = ["audit", "show", "--last", "10000", "--personal", "--output", "json"];
+        let shown: Value =
+            serde_json::from_str(&self.lab.sites[node].exequatur(&show).done()).unwrap();
+        let records = shown["records"].as_array().unwrap().iter();
+        assert!(records.clone().all(|it| !it["record"].to_string().contains(MARKER)));
+        records
+            .filter(|it| !it["personal"].is_null())
+            .map(|it| it["personal"].to_string())
+            .collect()
+    }
+
+    fn serve_at_stand_in(&self, persons: [&str; 2]) {
+        let (home, site) = (REGIONS[HOME].name, &self.lab.sites[HOME]);
+        site.exequatur(&["region", "evacuate", home, "--stand-in", "us-east"]).done();
+        for person in persons {
+            wait_until("a token of the stand-in", || self.ask_stand_in(person, home).status == 200);
+        }
+        site.exequatur(&["region", "return", home]).refused(4);
+        self.lab.sites[VISITED].exequatur(&["region", "return", home]).done();
+    }
+}
+
+#[test]
+fn a_person_is_reported_and_erased_in_every_region_that_has_served_them() {
+    let mut world = World::form_after(|lab| {
+        open_the_border(lab);
+        super::super::stand_in::prepare(lab);
+        keep(lab, HOME);
+        lab.edit(HOME, |text| text.to_owned() + ARCHIVE);
+        std::fs::create_dir(lab.sites[HOME].path("archive")).unwrap();
+        allow_billing_call(lab, VISITED, "");
+    });
+    let [(_, refresh_token), (_, others)] = [MARKER, "grace"].map(|person| {
+        world.cross(person);
+        world.exchange_and_keep(HOME, person)
+    });
+    world.serve_at_stand_in([MARKER, "grace"]);
+
+    let report = world.subject(MARKER, "report", &[]).done();
+    for part in [
+        "eu-central (this region): 2 records, 1 refresh token, the stored claims of 0 tokens",
+        "1 token for us-east by orders-gateway; across a border for `support` (standard-clauses)",
+        "us-east (visited): 2 records, 0 refresh tokens, the stored claims of 1 token",
+        "`--also` asks the other regions: ap-southeast",
+        "write-ahead logs",
+    ] {
+        assert!(report.contains(part), "{part}: {report}");
+    }
+    world.check_copies();
+    assert!(world.subject("nobody", "erase", &[]).refused(4).contains("nothing was found"));
+    let asked = ["audit", "show", "--event", "operator_acting", "--last", "99"];
+    assert!(
+        world.lab.sites[VISITED]
+            .exequatur(&asked)
+            .done()
+            .contains("operator=region:eu-central  action=report_subject")
+    );
+    assert!(!world.lab.sites[THIRD].exequatur(&asked).done().contains("_subject"));
+
+    // A region is away, and then holds its records. The home region remembers the visit meanwhile.
+    world.lab.stop(VISITED);
+    let away = world.subject(MARKER, "erase", &[]);
+    assert!(away.out.contains("kept 1 record: they lead to a region"), "{}", away.out);
+    assert!(away.refused(4).contains("incomplete in: eu-central, us-east"));
+    world.lab.start(VISITED);
+    let hold =
+        |words: &[&str]| world.lab.sites[VISITED].exequatur(&[&["audit", "hold"], words].concat());
+    wait_until("a hold", || hold(&["add", "secret-case", "--from", "2020-01-01"]).code == Some(0));
+    let held = wait_for("an answer", || {
+        Some(world.subject(MARKER, "erase", &[])).filter(|it| it.out.contains("hold"))
+    });
+    assert!(
+        held.out.contains("kept 2 records: a hold of that region")
+            && !held.out.contains("secret-case")
+    );
+    held.refused(4);
+    hold(&["end", "secret-case"]).done();
+    let erased = world.subject(MARKER, "erase", &[]).done();
+    assert!(
+        erased.contains("us-east (visited): erased the personal part of 2 records"),
+        "{erased}"
+    );
+
+    world.subject(MARKER, "report", &["--also", "us-east,ap-southeast"]).refused(4);
+    for node in [HOME, VISITED] {
+        let parts = world.personal_parts(node);
+        assert!(parts.len() == 2 && !parts.concat().contains(MARKER), "{parts:?}");
+        world.lab.sites[node].exequatur(&["audit", "verify"]).done();
+    }
+    let refresh = |token: &str| {
+        let form = [("grant_type", "refresh_token"), ("refresh_token", token)];
+        world.ask_until(HOME, "/token", &form, |reply| reply.status != 503).status
+    };
+    assert_eq!((refresh(&refresh_token), refresh(&others)), (400, 200));
+    world.lab.finish();
+}

@@ -1,0 +1,77 @@
+//! The methods of the simulated database that end the life of records. It has no tiles, so it deletes no
+//! records, and no operator of a world asks about a person.
+
+use std::{collections::BTreeSet, future::ready};
+
+use exequatur_audit::{PersonName, RecordFacts, Retention, SearchCursor};
+use exequatur_core::time::UnixTime;
+use exequatur_store::{
+    LogId, PersonIndex, PersonRecords, RecordId, RetentionStore, StoreError, StoredToken,
+};
+use futures_util::future::BoxFuture;
+use rangemap::RangeSet;
+
+use super::Connection;
+
+type Answer<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
+
+fn refuse<'a, T: Send + 'a>() -> Answer<'a, T> {
+    Box::pin(ready(Err(StoreError::Refused { code: "not simulated".to_owned() })))
+}
+
+impl RetentionStore for Connection {
+    fn pack(&self, _: UnixTime, _: &dyn PersonIndex) -> Answer<'_, u64> {
+        Box::pin(ready(Ok(0)))
+    }
+
+    fn erase_expired(&self, rules: &Retention, _: &dyn PersonIndex) -> Answer<'_, u64> {
+        let rules = rules.clone();
+        self.change(move |tables| {
+            let records = tables.logs.values_mut().flat_map(|log| &mut log.records);
+            let due = records
+                .filter(|it| rules.erases(&RecordFacts::read(&it.sealed.record, it.recorded_at)));
+            Ok(due.filter_map(|record| record.sealed.personal.take()).count() as u64)
+        })
+    }
+
+    fn due_tiles(&self, _: LogId, _: u64, _: &Retention) -> Answer<'_, Vec<u64>> {
+        Box::pin(ready(Ok(Vec::new())))
+    }
+
+    fn erase_parts(
+        &self,
+        _: LogId,
+        _: &BTreeSet<u64>,
+        _: &Retention,
+        _: &dyn PersonIndex,
+    ) -> Answer<'_, ()> {
+        refuse()
+    }
+
+    fn delete_records(
+        &self,
+        _: RecordId,
+        _: &RangeSet<u64>,
+        _: &Retention,
+        _: &dyn PersonIndex,
+    ) -> Answer<'_, ()> {
+        refuse()
+    }
+
+    fn find_person(
+        &self,
+        _: &PersonName,
+        _: SearchCursor,
+        _: &dyn PersonIndex,
+    ) -> Answer<'_, PersonRecords> {
+        refuse()
+    }
+
+    fn stored_after(&self, _: Option<[u8; 32]>) -> Answer<'_, Vec<StoredToken>> {
+        refuse()
+    }
+
+    fn delete_stored(&self, _: &[[u8; 32]]) -> Answer<'_, ()> {
+        refuse()
+    }
+}
