@@ -2,7 +2,7 @@
 # Longer logic is in .ci/*.sh.
 
 .DEFAULT_GOAL := help
-BENCHMARKS := bench-apply bench-exchange bench-federation bench-keys bench-store
+BENCHMARKS := bench-apply bench-audit bench-exchange bench-federation bench-keys bench-store
 .PHONY: help demo test test-long check fix fuzz $(BENCHMARKS) bench-setup cluster-campaign release test-release keep-release sim-campaign sim-mutants sim-scale drill drills interop
 
 help: ## this list
@@ -86,6 +86,7 @@ $(BENCHMARKS): bench-%:
 
 bench-exchange: ## one node: exchanges, introspections, start, memory; BASE=COMMIT, here and below, compares with that commit
 bench-apply: ## three machines on PostgreSQL under load: failed requests during 100 applies, and how long a change takes
+bench-audit: ## what archive and retention cost, a million records verified, one person's found and erased; 30 minutes
 bench-federation: ## three regions: revocations a second, when others refuse, and the loss of the leader
 bench-keys: ## keys in SoftHSM2 and other modules: what the pool of sessions costs, and a key that ends under load
 bench-store: ## PostgreSQL 2 ms away, and SQLite: exchanges a second, and bytes, WAL and CPU time for a token

@@ -6,6 +6,7 @@
 //! report. No test depends on a number from here.
 
 mod apply;
+mod audit;
 mod exchange;
 mod federation;
 mod floor;
@@ -46,6 +47,8 @@ pub(crate) enum Bench {
     /// Measure changes of the configuration on three machines under load: failed requests, the time
     /// until a new client gets tokens, and a plan of 5,000 clients.
     Apply(apply::Arguments),
+    /// Measure what archive and retention cost, the verifier of bundles, and the search for one person.
+    Audit(audit::Arguments),
     /// Measure one node: token exchanges, compared with a server that does only the cryptography
     /// (the floor), introspections, start and memory.
     Exchange(exchange::Arguments),
@@ -97,6 +100,7 @@ impl Bench {
     pub(crate) fn run(&self) -> Result<(), String> {
         let done = match self {
             Self::Apply(it) => execute(&it.options, async |run| it.measure(run).await),
+            Self::Audit(it) => execute(&it.options, async |run| it.measure(run).await),
             Self::Exchange(it) => execute(&it.options, async |run| it.measure(run).await),
             Self::Federation(it) => execute(&it.options, async |run| it.measure(run).await),
             Self::Keys(it) => execute(&it.options, async |run| it.measure(run).await),

@@ -28,7 +28,7 @@ const RUN_WINDOWS: u32 = 15;
 const LIFETIME: u64 = 30;
 /// The time after which the database has nothing left to do for a token: its lifetime, ten minutes
 /// until it may be deleted, and two turns of the node's maintenance.
-const SETTLED: Duration = Duration::from_secs(LIFETIME + 600 + 2 * 60);
+pub(super) const SETTLED: Duration = Duration::from_secs(LIFETIME + 600 + 2 * 60);
 /// The time limit for sending all `--tokens`.
 const FILL_MAX: Duration = Duration::from_secs(600);
 
@@ -229,7 +229,7 @@ async fn start_regions(
 }
 
 /// Sends each request once, and returns the exchanges per second.
-async fn fill(lab: &Lab, requests: &Requests) -> Result<f64, LabError> {
+pub(super) async fn fill(lab: &Lab, requests: &Requests) -> Result<f64, LabError> {
     let pace = Pace { rounds: 1, window: FILL_MAX, warm_up: Duration::ZERO };
     let load = pace.load(traffic("tokens", CONNECTIONS), lab.public(0), requests.clone());
     let window = load::run(&load).await?;
@@ -254,7 +254,7 @@ async fn restart(lab: &mut Lab) -> Result<(f64, f64), LabError> {
     Ok((bytes.len() as f64, memory.iter().sum()))
 }
 
-fn single_node(run: &Run) -> Setup {
+pub(super) fn single_node(run: &Run) -> Setup {
     let resource = format!("[[resource]]\nttl = \"{LIFETIME}s\"");
     let tables = service_tables(&run.parties.client, &[], None).replace("[[resource]]", &resource);
     Setup { tables: Some(tables), core: Some(NODE_CORE), ..Setup::default() }
@@ -264,6 +264,6 @@ fn long_pace(run: &Run) -> Pace {
     Pace::new(run.pace.rounds.min(RUNS), run.pace.window * RUN_WINDOWS)
 }
 
-const fn traffic(row: &'static str, connections: u16) -> Traffic {
+pub(super) const fn traffic(row: &'static str, connections: u16) -> Traffic {
     Traffic { row, connections, expected: TOKEN }
 }
