@@ -341,8 +341,7 @@ impl Findings {
 
 impl LogFindings {
     /// Returns whether records are absent between proven ones, or between the earlier checkpoint and them.
-    #[must_use]
-    pub fn has_gap(&self) -> bool {
+    fn has_gap(&self) -> bool {
         let Some((first, last)) = self.proven.first().zip(self.proven.last()) else { return false };
         let start = if self.continues > 0 { self.continues.min(first.start) } else { first.start };
         self.absent.iter().any(|it| it.end > start && it.start < last.start)

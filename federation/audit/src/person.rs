@@ -108,6 +108,8 @@ pub struct SubjectRecord {
     pub log: String,
     /// The number of the record.
     pub seq: u64,
+    /// The home region of the person, if it is another one.
+    pub home: Option<RegionId>,
     /// The role of the person.
     pub role: PersonRole,
     /// The person's `sub` in the token. Other regions do not learn it.

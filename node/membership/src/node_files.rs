@@ -10,7 +10,7 @@ use exequatur_policy::{
     config::FILE_BYTES_MAX,
     federation::{DocumentError, FederationDocument},
 };
-use exequatur_store::HEAD_FILE;
+use exequatur_store::{HEAD_FILE, HOLDS_FILE};
 
 /// The file with the last federation document that the node has applied.
 const DOCUMENT_FILE: &str = "federation.json";
@@ -19,7 +19,7 @@ pub(crate) const INVITE_FILE: &str = "region.invite";
 /// The file with the last status lists of the node.
 pub const LISTS_FILE: &str = "status-lists";
 /// The files that a new directory takes over from the previous one.
-pub(crate) const KEPT: [&str; 3] = [DOCUMENT_FILE, HEAD_FILE, LISTS_FILE];
+pub(crate) const KEPT: [&str; 4] = [DOCUMENT_FILE, HEAD_FILE, HOLDS_FILE, LISTS_FILE];
 
 /// The reason why a node's copy of the federation document cannot be used.
 #[derive(Debug, thiserror::Error)]

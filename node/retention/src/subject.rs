@@ -176,6 +176,7 @@ impl Custodian {
         Some(SubjectRecord {
             log: log.to_string(),
             seq: stored.seq,
+            home: personal.guest.map(|guest| guest.home),
             role,
             regional_subject: is_subject.then_some(personal.regional_subject),
             retained: retained.or(is_trace.then_some(Retained::Crossing)),

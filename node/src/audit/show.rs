@@ -25,7 +25,7 @@ const REQUEST_MAX: Ttl = Ttl::from_seconds(120);
 /// first one, and an access token is valid for an hour at most.
 const CHAIN_MAX: Ttl = Ttl::from_seconds(3_720);
 /// The members of a record that the text form shows, in this order.
-const MEMBERS: [&str; 28] = [
+const MEMBERS: [&str; 29] = [
     "client",
     "operator",
     "upstream",
@@ -50,6 +50,7 @@ const MEMBERS: [&str; 28] = [
     "txn",
     "predecessor",
     "of_log",
+    "records",
     "lost_records",
     "version",
     "revision",

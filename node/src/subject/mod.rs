@@ -20,7 +20,7 @@ use zeroize::Zeroizing;
 
 use self::report::{Reason, RegionReport, Report};
 use crate::{
-    CliError, Output,
+    CliError, Exit, Output,
     connection::{Connection, region},
     revoke::value,
 };
@@ -83,6 +83,12 @@ impl Person {
     fn ask_all(&self, id: &str, erases: bool) -> Result<Report, CliError> {
         let mut home = RegionReport::new(Reason::Home);
         let scope = self.ask(id, None, SubjectQuery::default(), &mut home.found)?;
+        if let Some(unknown) = self.also.iter().find(|region| !scope.regions.contains(*region)) {
+            let text = format_args!(
+                "`--also` takes regions, and the federation has no `{unknown}`: `exequatur status` lists them"
+            );
+            return Err(CliError::new(Exit::Local, text));
+        }
         let mut others = BTreeMap::new();
         others.extend(self.also.iter().map(|region| (region.clone(), Reason::Named)));
         others.extend(scope.stand_ins.iter().map(|region| (region.clone(), Reason::StandIn)));
@@ -91,7 +97,7 @@ impl Person {
         let (mut regions, mut unfinished) = (BTreeMap::new(), BTreeSet::new());
         for (region, reason) in others {
             let mut other = RegionReport::new(reason);
-            if !scope.regions.contains(&region) && reason != Reason::Named {
+            if !scope.regions.contains(&region) {
                 other.has_left = true;
             } else {
                 let query = SubjectQuery { erases, ..SubjectQuery::default() };

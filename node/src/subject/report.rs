@@ -142,6 +142,15 @@ impl Report {
         let what = if self.erased { "the erasure" } else { "the report" };
         let incomplete =
             with_names(&format!("{what} is incomplete in"), unfinished.map(|(name, _)| name));
+        let asked = self.regions.values().filter(|region| region.reason == Reason::Home);
+        let homes =
+            asked.flat_map(|it| &it.found.records).filter_map(|record| record.home.as_ref());
+        if let Some(text) = with_names(
+            "this region has stood in for the person's home: run the command also in",
+            homes,
+        ) {
+            return Err(CliError::new(Exit::Degraded, text));
+        }
         let text = match incomplete {
             Some(text) => format!("{text}. Nothing continues by itself: repeat the command when the causes have ended"),
             None if self.regions.values().all(|region| region.found.is_empty()) => {
@@ -236,7 +245,9 @@ impl RegionReport {
                 Retained::Minimum(_) => {
                     format!("`audit.minimum` wins over an erasure, until {}", rfc3339(last))
                 }
-                Retained::Crossing => "they lead to a region that has not finished".to_owned(),
+                Retained::Crossing => {
+                    "the trace of a visit to a region that has not finished".to_owned()
+                }
             };
             format!("{kept} {}: {why}", count_with_noun(count, "record"))
         });

@@ -43,7 +43,7 @@ use exequatur_verify::status_list::{ListId, StatusReference};
 use futures_util::future::{BoxFuture, TryFutureExt as _};
 
 pub use anchors::{LEAVES_PAGE, StoredEdge};
-pub use authenticated::{AuthenticatedStore, HEAD_FILE, HeadFile};
+pub use authenticated::{AuthenticatedStore, HEAD_FILE, HOLDS_FILE, NoteFiles};
 pub use batch::{AdmittedBatch, admit, admit_again};
 pub use error::{CopyError, HoldError, OpenError, StoreError};
 pub use logs::{

@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 
-use exequatur_audit::{Frontier, LeafError};
+use exequatur_audit::{Frontier, LeafError, TILE_WIDTH};
 use rangemap::RangeSet;
 
 use super::{PAGE_RECORDS_MAX, Store, StoreError, StoredRecord, advance, error::name_records, tip};
@@ -50,6 +50,8 @@ pub enum VerifyError {
     /// The records do not match the tree.
     #[error("{}: not what the tree contains", name_records(among))]
     Replaced { among: Range<u64> },
+    #[error("the row of record {seq} has another tree before it than the records give")]
+    Base { seq: u64 },
     #[error("the first {size} records do not match the root that the federation knows")]
     Anchor { size: u64 },
     #[error("the hashes that give the root of the first {size} records were deleted")]
@@ -95,6 +97,7 @@ pub async fn verify_each(
         }
         _ => Ok(()),
     };
+    let mut wrong_base = None;
     while computed.size() < stored.size() {
         let left = stored.size() - computed.size();
         let limit = u32::try_from(left).unwrap_or(PAGE_RECORDS_MAX);
@@ -103,6 +106,7 @@ pub async fn verify_each(
                 return Err(extend_damage(store, records, stored.size()).await);
             }
             Err(StoreError::Deleted { records }) => {
+                check_base(store, &computed, &mut wrong_base).await?;
                 let within = anchor.map(|it| it.size).filter(|it| *it > records.start);
                 let size = within.map_or(records.end, |size| size.min(records.end));
                 match advance(store, store.log(), &mut computed, size).await {
@@ -124,6 +128,7 @@ pub async fn verify_each(
             let seq = record.seq;
             record.sealed.verify().map_err(|source| VerifyError::Changed { seq, source })?;
             without_personal += u64::from(record.sealed.personal.is_none());
+            check_base(store, &computed, &mut wrong_base).await?;
             computed.push(record.sealed.leaf);
             read(&record);
             if let Some(expected) = record.tip {
@@ -142,7 +147,28 @@ pub async fn verify_each(
         return Err(VerifyError::Anchor { size: anchor.size });
     }
     check_no_extra_records(store, stored.size()).await?;
+    // A changed record makes the later trees differ too, so this comes last.
+    if let Some(seq) = wrong_base {
+        return Err(VerifyError::Base { seq });
+    }
     Ok(VerifiedLog { head: Head::from(&computed), without_personal, deleted })
+}
+
+/// Compares a tree with the one that the next tile has before it, from which proofs are made. `wrong` is
+/// the first record of the first tile that differs.
+async fn check_base(
+    store: &dyn Store,
+    tree: &Frontier,
+    wrong: &mut Option<u64>,
+) -> Result<(), StoreError> {
+    if wrong.is_none() && tree.size().is_multiple_of(TILE_WIDTH) {
+        match store.tile(store.log(), tree.size() / TILE_WIDTH).await {
+            Ok(tile) if tile.base == *tree => {}
+            Ok(_) | Err(StoreError::Altered { .. }) => *wrong = Some(tree.size()),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
 }
 
 /// Returns the error for unreadable records, with those that follow them in later pages.

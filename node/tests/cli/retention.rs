@@ -109,6 +109,9 @@ mod long {
         audited.python(FORGE);
         let forged = audited.run("audit verify").failed(1).to_owned();
         assert!(forged.contains("records 256 to 511 were deleted, and no record"), "{forged}");
+        let exported = audited.run("audit export --out forged.tar");
+        assert!(exported.failed(4).contains("lacks the record that permits this"));
+        audited.verify("forged.tar").failed(4);
         audited.python(RESTORE);
 
         audited.run("audit hold end case").done();
@@ -145,6 +148,11 @@ mod long {
             fs::read_to_string(&file).unwrap() + &table("later", "file:later", RECORDS),
         )
         .unwrap();
+        let shorter =
+            fs::read_to_string(&file).unwrap().replace("requests = \"2s\"", "requests = \"1s\"");
+        fs::write(&file, shorter).unwrap();
+        let plan = audited.run("plan");
+        assert!((plan.out + &plan.err).contains("`audit.records.requests` becomes shorter"));
         audited.run("apply --yes").done();
         wait_until("the later archive", || {
             audited.run("audit verify later --keys keys.json").code == Some(0)

@@ -31,6 +31,9 @@ fn check(column: &[u8]) {
         let written = format::write_tokens(&tokens.iter().collect::<Vec<_>>());
         assert_eq!(written.and_then(|column| format::read_tokens(&column)), Some(tokens));
     }
+    if let Some(hashes) = format::read_hashes(column) {
+        assert_eq!(format::read_hashes(&format::write_hashes(&hashes)), Some(hashes));
+    }
     if let Some(times) = format::read_times(column) {
         assert_eq!(format::write_times(&times), column);
     }

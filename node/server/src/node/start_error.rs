@@ -56,8 +56,8 @@ pub enum StartError {
     ListsFile(#[source] exequatur_platform::private_file::PrivateFileError),
     #[error("cannot compare the audit log with the database")]
     AuditLog(#[from] exequatur_issuance::audit::AuditFault),
-    #[error("cannot read this node's note of the revision in force")]
-    HeadFile(#[source] exequatur_platform::private_file::PrivateFileError),
+    #[error("cannot read this node's note of the revision in force, or of the holds")]
+    NoteFiles(#[source] exequatur_platform::private_file::PrivateFileError),
     #[error(transparent)]
     Egress(#[from] EgressError),
     #[error(transparent)]

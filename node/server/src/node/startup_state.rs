@@ -21,7 +21,7 @@ use exequatur_revocation::{
     CreatedList, Feed, IssuedAt, Outbox, OutboxParts, OutboxSender, Publisher, PublisherParts,
     SharedView, StatusIndexes, ViewAge,
 };
-use exequatur_store::{AuthenticatedStore, HeadFile, RowKey, Store};
+use exequatur_store::{AuthenticatedStore, NoteFiles, RowKey, Store};
 
 use super::{
     Machine, StartError,
@@ -137,8 +137,8 @@ pub(super) async fn open_region<M: Machine>(
     let binding = log_binding(&compiled.policy.region, consensus.own().node);
     let place = location(&compiled.settings, directory);
     let files = resolve(directory, &compiled.settings.cluster.directory);
-    let file = HeadFile::open(&files, Arc::clone(&machine.seams().blocking));
-    let (file, key) = (file.map_err(StartError::HeadFile)?, early.row_key.clone());
+    let file = NoteFiles::open(&files, &machine.seams().blocking);
+    let (file, key) = (file.map_err(StartError::NoteFiles)?, early.row_key.clone());
     let database = machine.open_database(&place, &binding).await?;
     let health = Health::metered(metrics.conditions.clone());
     let store = AuthenticatedStore::new(database, key, file, health.condition("database_rows"));

@@ -8,7 +8,7 @@ use exequatur_cluster::consensus::{
     Consensus, SubjectResponder,
     control::{ActionFuture, ControlError},
 };
-use exequatur_core::region::{RegionId, RegionNumber};
+use exequatur_core::region::RegionNumber;
 use exequatur_exchange::{
     guest,
     revocation::{self, RevokedParty},
@@ -68,12 +68,14 @@ impl SubjectService {
                 custodian.serve_subject(operator, &name, &query).await.map_err(control_error)?
             }
             Some(host) => {
+                // The record must not name what is no region: it could be a person's id.
+                let number = self.consensus.region_number(&host)?;
                 let pseudonym = guest::pseudonym(facade.pairwise(), &host, &user);
                 custodian
                     .record_forwarding(operator, &host, &query)
                     .await
                     .map_err(control_error)?;
-                self.ask(&host, &GuestRequest { pseudonym, query }).await?
+                self.ask(number, &GuestRequest { pseudonym, query }).await?
             }
         };
         let (archives, streams) =
@@ -94,10 +96,10 @@ impl SubjectService {
     /// Asks the nodes of a region in the order in which they show that they run.
     async fn ask(
         &self,
-        host: &RegionId,
+        host: RegionNumber,
         request: &GuestRequest,
     ) -> Result<SubjectPage, ControlError> {
-        let nodes = self.consensus.region_nodes(self.consensus.region_number(host)?).into_iter();
+        let nodes = self.consensus.region_nodes(host).into_iter();
         let probe = async |node| self.consensus.ask_summary(node).await.map(|_| node);
         let mut running: FuturesUnordered<_> = nodes.map(probe).collect();
         let mut fault = "none of its nodes answers".to_owned();

@@ -1,6 +1,7 @@
 //! `exequatur audit export`: writes the records of a period with their proofs into a tar file.
 
 use std::{
+    collections::BTreeMap,
     fs::{self, File},
     io::{self, BufWriter},
     ops::Range,
@@ -60,7 +61,9 @@ struct ExportOutput {
     logs: Vec<LogFindings>,
     /// The records that may belong to the period, and that no checkpoint covers.
     left_out: Vec<LeftOut>,
-    has_unexplained_gaps: bool,
+    /// A log that lacks records of the period, which no record of the bundle names as deleted.
+    #[serde(skip)]
+    unexplained: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -90,13 +93,6 @@ impl Bundle {
                 let has = describe_records(log).unwrap_or_else(|| "only hashes".to_owned());
                 writeln!(out, "  {}: {has}", log.path)?;
             }
-            if written.has_unexplained_gaps {
-                writeln!(
-                    out,
-                    "records are missing between others, and the bundle does not say why. If they were \
-                     deleted, one without `--to` and `--log` does"
-                )?;
-            }
             for LeftOut { log, records } in &written.left_out {
                 let count = count_with_noun(records.end - records.start, "record");
                 writeln!(
@@ -105,7 +101,13 @@ impl Bundle {
                 )?;
             }
             Ok(())
-        })
+        })?;
+        let Some(log) = written.unexplained else { return Ok(()) };
+        let text = format_args!(
+            "records of log {log} were deleted, and the bundle lacks the record that permits this. Export \
+             without `--to` and `--log`, or check it with `exequatur audit verify --log {log}`"
+        );
+        Err(CliError::new(Exit::Degraded, text))
     }
 
     /// Writes the bundle, and reads it again to compare it with its checkpoints.
@@ -118,7 +120,7 @@ impl Bundle {
         let region = self.log.files().load_or_copy()?.compiled.policy.region.to_string();
         let (tar, progress) = (tar::Builder::new(BufWriter::new(file)), progress_bar("writing"));
         let (mut bundle, mut left_out) = (BundleWriter { path, tar, progress }, Vec::new());
-        let mut has_checkpoint = false;
+        let mut exported = BTreeMap::new();
         bundle.add(README, README_TEXT.as_bytes())?;
         self.log.read_each(async |store| {
             let log = LogPath { region: region.clone(), log: store.log().to_string() };
@@ -132,25 +134,28 @@ impl Bundle {
                     .add_tiles(store, &log, || Tile::proving(wide.clone(), size, !self.hashes_only))
                     .await?;
                 bundle.add(&format!("{log}/{CHECKPOINT}"), head.note.as_bytes())?;
-                has_checkpoint = true;
+                exported.insert(log.log.clone(), wide);
             }
             let records = records.start.max(size)..records.end;
             left_out.extend((!records.is_empty()).then_some(LeftOut { log: log.log, records }));
             Ok(())
         })?;
         bundle.finish().map_err(|error| unwritten(path, &error))?;
-        if !has_checkpoint {
+        if exported.is_empty() {
             let text = "no log has a final checkpoint yet: `exequatur status` shows how many \
                         records are anchored and witnessed";
             return Err(CliError::new(Exit::Local, text));
         }
         let findings = Verifier::default().verify(&BundleFiles::open(path)?, &mut |_| {});
         let logs = findings.map_err(|it| mismatch(&with_causes(&it)))?.logs;
-        Ok(ExportOutput {
-            has_unexplained_gaps: logs.iter().any(LogFindings::has_gap),
-            logs,
-            left_out,
-        })
+        let lacks_some = |log: &&LogFindings| {
+            let wanted = exported.get(&log.path.log).filter(|_| !self.hashes_only);
+            wanted.is_some_and(|it| {
+                log.absent.iter().any(|gap| gap.start < it.end && it.start < gap.end)
+            })
+        };
+        let unexplained = logs.iter().find(lacks_some).map(|log| log.path.log.clone());
+        Ok(ExportOutput { logs, left_out, unexplained })
     }
 }
 

@@ -106,7 +106,12 @@ impl Verdict {
             }));
             proven.extend(facts.iter().map(|fact| format!("{}: {fact}", log.path)));
             if !log.absent.is_empty() {
-                lacking.push(format!("{}: {}", log.path, name_ranges(&log.absent)));
+                let unnamed = if log.deleted.is_empty() {
+                    ""
+                } else {
+                    ", which no record in it names as deleted"
+                };
+                lacking.push(format!("{}: {}{unnamed}", log.path, name_ranges(&log.absent)));
             }
             if !log.deleted.is_empty() {
                 let deleted = name_ranges(&log.deleted);

@@ -76,7 +76,8 @@ impl Evidence {
             let text = format_args!(
                 "the bundle may lack records of the period from log {log}: get a bundle and keys that \
                  were both exported at least a minute after the period, and give the same `--from` and \
-                 `--to` as the export, which must not have `--hashes-only`"
+                 `--to` as the export, which must not have `--hashes-only`. If the region has deleted the \
+                 records, use its archive"
             );
             return Err(CliError::new(Exit::Degraded, text));
         }

@@ -16,9 +16,9 @@
 
 mod alarm;
 mod codes;
-mod head_file;
 mod lists;
 mod logs;
+mod note_files;
 mod notes;
 mod streams;
 
@@ -42,7 +42,7 @@ use super::{
 };
 use crate::RowKey;
 
-pub use head_file::{HEAD_FILE, HeadFile};
+pub use note_files::{HEAD_FILE, HOLDS_FILE, NoteFiles};
 
 /// The number of outcomes of revocations that are remembered for rows that are saved again.
 const SETTLED_MAX: usize = 65_536;
@@ -55,7 +55,7 @@ pub struct AuthenticatedStore {
     alarm: Alarm,
     /// The latest revision of each note that this node has seen.
     known: Mutex<BTreeMap<Vec<u8>, Note>>,
-    file: Arc<HeadFile>,
+    files: NoteFiles,
     timelines: Mutex<Timelines>,
     /// The status lists that this node has seen.
     lists: Mutex<BTreeMap<u64, StatusList>>,
@@ -69,16 +69,16 @@ impl AuthenticatedStore {
     pub fn new(
         database: Arc<dyn Store>,
         key: RowKey,
-        file: HeadFile,
+        files: NoteFiles,
         condition: Condition,
     ) -> Self {
-        let known = file.at_start().map(|note| (note.name.clone(), note.clone()));
+        let known = files.at_start().map(|note| (note.name.clone(), note.clone()));
         Self {
             database,
             codes: Codes(key),
             alarm: Alarm::new(condition),
-            known: Mutex::new(known.into_iter().collect()),
-            file: Arc::new(file),
+            known: Mutex::new(known.collect()),
+            files,
             timelines: Mutex::default(),
             lists: Mutex::default(),
             settled: Mutex::default(),

@@ -62,16 +62,13 @@ impl AuthenticatedStore {
     }
 
     async fn remember(&self, note: Note) {
-        let kept = (note.name == HEAD_NOTE).then(|| note.clone());
         {
             let mut known = lock(&self.known);
             if known.get(&note.name).is_none_or(|known| known.revision < note.revision) {
-                known.insert(note.name.clone(), note);
+                known.insert(note.name.clone(), note.clone());
             }
         }
-        if let Some(note) = kept {
-            self.file.keep(note).await;
-        }
+        self.files.keep(&note).await;
     }
 }
 

@@ -12,9 +12,9 @@ use super::{
     outbox::{claim, key, leaving, outstanding, row},
 };
 use crate::{
-    AuthenticatedStore, HEAD_NOTE, HeadFile, IssuedToken, LogId, Note, NoteStore as _, OUTBOX_PAGE,
-    RowKey, STATUS_LISTS_MAX, StatusList, Store, StoreError, StoredRow, StreamPosition,
-    StreamStore as _, format::write_tokens,
+    AuthenticatedStore, HEAD_NOTE, HOLDS_NOTE, IssuedToken, LogId, Note, NoteFiles, NoteStore as _,
+    OUTBOX_PAGE, RowKey, STATUS_LISTS_MAX, StatusList, Store, StoreError, StoredRow,
+    StreamPosition, StreamStore as _, format::write_tokens,
 };
 
 /// A node that has just started.
@@ -30,7 +30,7 @@ impl Node {
     }
 
     fn start(database: &Arc<dyn Store>, directory: Arc<TempDir>) -> Self {
-        let file = HeadFile::open(directory.path(), Arc::new(BlockingPool)).unwrap();
+        let file = NoteFiles::open(directory.path(), &(Arc::new(BlockingPool) as _)).unwrap();
         let (health, key) = (Health::new(), RowKey::new(&[1; 32]));
         let condition = health.condition("rows");
         let store = AuthenticatedStore::new(Arc::clone(database), key, file, condition);
@@ -231,6 +231,15 @@ pub(super) async fn a_note_that_was_forged_repeated_or_deleted_is_restored(fixtu
         assert!(node.reports("region_note"), "{change}");
     }
     assert!(writer.store.write_note(head(3, "next")).await.unwrap());
+}
+
+pub(super) async fn a_restart_does_not_forget_the_holds(fixture: &Fixture) {
+    let (database, node) = reverted(fixture).await;
+    let holds = Note { name: HOLDS_NOTE.into(), revision: 1, value: b"case".into() };
+    assert!(node.store.write_note(holds.clone()).await.unwrap());
+    assert_eq!(fixture.execute("DELETE FROM region_note WHERE revision = 1").await, 1);
+    let node = node.restart(&database);
+    assert!(node.store.notes().await.unwrap().contains(&holds) && node.reports("region_note"));
 }
 
 pub(super) async fn a_restart_does_not_forget_the_revision_in_force(fixture: &Fixture) {

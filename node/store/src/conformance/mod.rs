@@ -131,6 +131,7 @@ on_both! {
         stream_with_altered_position_restarts,
         a_forged_continuation_of_the_log_is_refused,
         a_note_that_was_forged_repeated_or_deleted_is_restored,
+        a_restart_does_not_forget_the_holds,
         a_restart_does_not_forget_the_revision_in_force,
         forged_rollout_note_is_not_treated_as_absent;
     tampering:
@@ -140,6 +141,7 @@ on_both! {
         deleted_record_is_detected,
         a_changed_record_with_matching_tips_is_located_by_the_tree,
         an_overlapping_row_is_detected,
+        a_changed_tree_before_a_tile_is_named,
         record_outside_the_tree_is_detected,
         a_row_beyond_the_end_hides_no_token_and_is_named_when_in_the_way,
         a_log_that_was_replaced_with_its_tree_differs_from_its_anchor;

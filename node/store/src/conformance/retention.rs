@@ -99,6 +99,8 @@ pub(super) async fn deleted_records_leave_the_tree_and_the_others(fixture: &Fixt
     assert_eq!(verify(&*store, Some(&other)).await, Err(VerifyError::Anchor { size: 600 }));
     let within = verify(&*store, Some(&Head::from(&trees[9]))).await;
     assert_eq!(within, Err(VerifyError::AnchorDeleted { size: 9 }));
+    fixture.execute("UPDATE audit_tile SET base = NULL WHERE first_seq = 768").await;
+    assert_eq!(verify(&*store, None).await, Err(VerifyError::Base { seq: 768 }));
     fixture.execute("UPDATE audit_tile SET hashes = substr(base, 9) WHERE first_seq = 512").await;
     assert!(matches!(verify(&*store, None).await, Err(VerifyError::Replaced { .. })));
 }
@@ -149,7 +151,15 @@ pub(super) async fn a_person_is_found_and_erased_while_records_are_packed(fixtur
     assert_eq!(find(&*store, 8, async || {}).await.0.len(), 70);
     assert_eq!(verify(&*store, None).await.unwrap().without_personal, 70);
     let tags = fixture.texts("SELECT DISTINCT '' || length(tags) FROM audit_tile").await;
-    assert_eq!(tags, ["396"]);
+    assert_eq!(tags, ["400"]);
+    for forged in [
+        "substr(tags, 41)",
+        "(SELECT tags FROM audit_tile WHERE first_seq = 0)",
+        "substr(tags, 1, 0)",
+    ] {
+        fixture.execute(&format!("UPDATE audit_tile SET tags = {forged}")).await;
+        assert_eq!(find(&*store, 8, async || {}).await.0.len(), 70, "{forged}");
+    }
 }
 
 pub(super) async fn two_erasures_at_once_bring_nothing_back(fixture: &Fixture) {

@@ -149,3 +149,11 @@ pub(super) async fn a_log_that_was_replaced_with_its_tree_differs_from_its_ancho
     let error = verify(&*store, Some(&longer)).await.unwrap_err();
     assert_eq!(error, VerifyError::Anchor { size: 11 });
 }
+
+pub(super) async fn a_changed_tree_before_a_tile_is_named(fixture: &Fixture) {
+    let store = filled(fixture).await;
+    let mut other = Frontier::empty();
+    (0..256).for_each(|_| other.push([1; 32]));
+    fixture.set_column(256, "base", &other.to_bytes()).await;
+    assert_eq!(verify(&*store, None).await, Err(VerifyError::Base { seq: 256 }));
+}

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use exequatur_audit::{PersonName, SearchCursor, TILE_WIDTH};
+use exequatur_audit::{PersonName, SearchCursor};
+use exequatur_verify::jose::sha256;
 use sqlx::AssertSqlSafe;
 
 use super::read::{Blob, Parts, RowColumns, Table, decode};
@@ -32,15 +33,29 @@ struct Search<'a> {
 /// Returns the column `tags` of a tile with these records, or `None` if a personal part cannot be read.
 pub(super) fn tags(
     persons: &dyn PersonIndex,
-    log: LogId,
+    tile: RecordId,
     records: &[StoredRecord],
 ) -> Option<Vec<u8>> {
     let mut tags = BTreeSet::new();
     for record in records.iter().filter(|record| record.sealed.personal.is_some()) {
-        let tile = RecordId { log, seq: record.seq - record.seq % TILE_WIDTH };
         tags.extend(persons.names(&record.sealed)?.iter().map(|name| persons.tag(name, tile)));
     }
-    Some(tags.into_iter().flatten().collect())
+    let tags: Vec<u8> = tags.into_iter().flatten().collect();
+    Some([tags.as_slice(), &code(persons, tile, &tags)].concat())
+}
+
+/// Returns the code that follows the tags of a tile. Without it, a writer of the database could hide
+/// records from a search. An older column is no danger, because a tile only loses tags.
+fn code(persons: &dyn PersonIndex, tile: RecordId, tags: &[u8]) -> [u8; 4] {
+    persons.tag(&PersonName(sha256(&[b"tags ", tags].concat())), tile)
+}
+
+/// Returns whether a column `tags` is authentic, and lacks a name.
+fn excludes(persons: &dyn PersonIndex, tile: RecordId, column: &[u8], name: &PersonName) -> bool {
+    column.split_last_chunk().is_some_and(|(tags, found)| {
+        *found == code(persons, tile, tags)
+            && !tags.as_chunks().0.contains(&persons.tag(name, tile))
+    })
 }
 
 /// Implements [`RetentionStore::find_person`](crate::RetentionStore::find_person).
@@ -113,10 +128,7 @@ impl Search<'_> {
                 return Ok(());
             }
             let tile = RecordId { log: LogId(log.cast_unsigned()), seq: first_seq.cast_unsigned() };
-            let is_tagged = |tags: Vec<u8>| {
-                !tags.is_empty() && tags.as_chunks().0.contains(&self.persons.tag(self.name, tile))
-            };
-            if tags.is_none_or(is_tagged) {
+            if !tags.is_some_and(|tags| excludes(self.persons, tile, &tags, self.name)) {
                 let (text, values) =
                     (AssertSqlSafe(select.clone()), vec![Number(log), Number(first_seq)]);
                 let row = backend.rows(OpenMode::Read, text, values).await?;

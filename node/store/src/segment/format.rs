@@ -7,7 +7,7 @@
 //! | `live` | a bundle with each issued token |
 //! | `times` | the recording time of each record, in eight bytes |
 //! | `hashes` | the position in the tile and the leaf of each deleted record, or only the root of the tile |
-//! | `tags` | four bytes for each name of a person, sorted |
+//! | `tags` | four bytes for each name of a person, sorted, and a code of four bytes over them |
 //!
 //! A [bundle](write_bundle) follows a format byte: 0 if it is stored as it is, followed by its
 //! CRC-32, and 1 for a zlib stream (RFC 1950), which has a checksum of its own. Numbers have their most significant byte first.

@@ -10,7 +10,7 @@ use exequatur_platform::failpoint;
 
 use super::{RecordRow, find::tags, read::decode, tip};
 use crate::{
-    LogId, OpenMode, PersonIndex, StoreError, StoredRecord,
+    LogId, OpenMode, PersonIndex, RecordId, StoreError, StoredRecord,
     backend::{
         Backend,
         Value::{self, Number, Optional, OptionalBytes},
@@ -125,8 +125,9 @@ async fn pack_tile(
     };
     failpoint!("audit-pack");
     let oldest = records.iter().map(|record| column::from_time(record.recorded_at)).min();
-    let mut row = tile.into_values(of);
-    row.extend([Optional(oldest), OptionalBytes(tags(persons, of, &records))]);
+    let (mut row, first) =
+        (tile.into_values(of), RecordId { log: of, seq: first_seq.cast_unsigned() });
+    row.extend([Optional(oldest), OptionalBytes(tags(persons, first, &records))]);
     let packed = PackedTile { place, segments, row };
     backend.guard(backend.replace_segments(packed)).await
 }

@@ -19,7 +19,7 @@ use super::{
     too_long,
 };
 use crate::{
-    HOLDS_NOTE, LogId, OpenMode, PersonIndex, StoreError, StoredRecord,
+    HOLDS_NOTE, LogId, OpenMode, PersonIndex, RecordId, StoreError, StoredRecord,
     backend::{
         Backend,
         Value::{self, Bytes, Number, Optional, OptionalBytes},
@@ -227,10 +227,11 @@ impl<B: Backend> Rewriter<'_, B> {
             ("personal", OptionalBytes(personal_columns(&times, &parts)?.map(|(_, it)| it))),
         ];
         if place.table == Table::Tiles {
+            let first = RecordId { log: place.log, seq: place.first_seq.cast_unsigned() };
             columns.extend([
                 ("requests_since", since(&|_, class| class == RecordClass::Request)),
                 ("changes_since", since(&|_, class| class == RecordClass::Change)),
-                ("tags", OptionalBytes(tags(self.persons, place.log, records))),
+                ("tags", OptionalBytes(tags(self.persons, first, records))),
             ]);
         }
         if has_deleted {

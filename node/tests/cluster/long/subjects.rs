@@ -78,6 +78,35 @@ impl World {
     }
 }
 
+fn check_report(world: &World) {
+    let report = world.subject(MARKER, "report", &[]).done();
+    for part in [
+        "eu-central (this region): 2 records, 1 refresh token, the stored claims of 0 tokens",
+        "1 token for us-east by orders-gateway; across a border for `support` (standard-clauses)",
+        "us-east (visited): 2 records, 0 refresh tokens, the stored claims of 1 token",
+        "`--also` asks the other regions: ap-southeast",
+        "write-ahead logs",
+    ] {
+        assert!(report.contains(part), "{part}: {report}");
+    }
+    world.check_copies();
+    assert!(world.subject("nobody", "erase", &[]).refused(4).contains("nothing was found"));
+    assert!(world.subject(MARKER, "erase", &["--also", "ada"]).refused(1).contains("has no `ada`"));
+    let stand_in = &world.lab.sites[VISITED];
+    std::fs::write(stand_in.path("person"), MARKER).unwrap();
+    let there =
+        stand_in.exequatur(&["subject", "report", "--upstream", "global", "--from", "person"]);
+    assert!(there.refused(4).contains("run the command also in: eu-central"));
+    let asked = ["audit", "show", "--event", "operator_acting", "--last", "99"];
+    assert!(
+        world.lab.sites[VISITED]
+            .exequatur(&asked)
+            .done()
+            .contains("operator=region:eu-central  action=report_subject")
+    );
+    assert!(!world.lab.sites[THIRD].exequatur(&asked).done().contains("_subject"));
+}
+
 #[test]
 fn a_person_is_reported_and_erased_in_every_region_that_has_served_them() {
     let mut world = World::form_after(|lab| {
@@ -94,31 +123,12 @@ fn a_person_is_reported_and_erased_in_every_region_that_has_served_them() {
     });
     world.serve_at_stand_in([MARKER, "grace"]);
 
-    let report = world.subject(MARKER, "report", &[]).done();
-    for part in [
-        "eu-central (this region): 2 records, 1 refresh token, the stored claims of 0 tokens",
-        "1 token for us-east by orders-gateway; across a border for `support` (standard-clauses)",
-        "us-east (visited): 2 records, 0 refresh tokens, the stored claims of 1 token",
-        "`--also` asks the other regions: ap-southeast",
-        "write-ahead logs",
-    ] {
-        assert!(report.contains(part), "{part}: {report}");
-    }
-    world.check_copies();
-    assert!(world.subject("nobody", "erase", &[]).refused(4).contains("nothing was found"));
-    let asked = ["audit", "show", "--event", "operator_acting", "--last", "99"];
-    assert!(
-        world.lab.sites[VISITED]
-            .exequatur(&asked)
-            .done()
-            .contains("operator=region:eu-central  action=report_subject")
-    );
-    assert!(!world.lab.sites[THIRD].exequatur(&asked).done().contains("_subject"));
+    check_report(&world);
 
     // A region is away, and then holds its records. The home region remembers the visit meanwhile.
     world.lab.stop(VISITED);
     let away = world.subject(MARKER, "erase", &[]);
-    assert!(away.out.contains("kept 1 record: they lead to a region"), "{}", away.out);
+    assert!(away.out.contains("kept 1 record: the trace of a visit"), "{}", away.out);
     assert!(away.refused(4).contains("incomplete in: eu-central, us-east"));
     world.lab.start(VISITED);
     let hold =

@@ -174,6 +174,8 @@ impl Revisions {
             within(PROVIDERS_MAX, join_all(new.map(|keys| keys.refresh_due()))).await.is_err();
         let unusable = providers().flat_map(|keys| keys.status()).filter(|issuer| !issuer.usable);
         warnings.extend(unusable.map(|issuer| issuer.to_string()));
+        let before = &self.served.prepared.configured.compiled.settings.audit;
+        warnings.extend(configured.compiled.settings.audit.shortened_periods(before));
         self.checked = candidate;
         Ok(warnings)
     }

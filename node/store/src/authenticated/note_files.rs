@@ -1,5 +1,5 @@
-//! The node's own copy of the note that names the revision in force. With it, an old note in the
-//! database brings back no earlier revision after a restart.
+//! The node's own copies of the notes that name the revision in force and the holds. With them, an old or
+//! missing note in the database brings back no earlier revision and ends no hold after a restart.
 //!
 //! ```text
 //! revision u64 | value
@@ -20,16 +20,21 @@ use exequatur_platform::{
     sync::lock,
 };
 
-use crate::{HEAD_NOTE, Note};
+use crate::{HEAD_NOTE, HOLDS_NOTE, Note};
 
-/// The name of the file in the node's directory.
+/// The name of the file with the revision in force, in the node's directory.
 pub const HEAD_FILE: &str = "head";
+/// The name of the file with the holds.
+pub const HOLDS_FILE: &str = "holds";
 
 /// The maximum size of the file.
 const BYTES_MAX: usize = 1_024 * 1_024;
 
-/// The file with the latest such note that a node has seen.
-pub struct HeadFile {
+/// The files with the latest such notes that a node has seen.
+pub struct NoteFiles([Arc<NoteFile>; 2]);
+
+struct NoteFile {
+    name: &'static [u8],
     path: PathBuf,
     blocking: Arc<dyn BlockingExecutor>,
     at_start: Option<Note>,
@@ -39,19 +44,43 @@ pub struct HeadFile {
     has_failed: Mutex<bool>,
 }
 
-impl HeadFile {
-    /// Reads the file in a node's directory, if there is one.
+impl NoteFiles {
+    /// Reads those of the files that a node's directory has.
     ///
     /// # Errors
-    /// The file cannot be read, or has an impossible length.
+    /// A file cannot be read, or has an impossible length.
     pub fn open(
         directory: &Path,
+        blocking: &Arc<dyn BlockingExecutor>,
+    ) -> Result<Self, PrivateFileError> {
+        let open = |name, file| NoteFile::open(name, directory.join(file), Arc::clone(blocking));
+        Ok(Self([open(HEAD_NOTE, HEAD_FILE)?, open(HOLDS_NOTE, HOLDS_FILE)?].map(Arc::new)))
+    }
+
+    pub(super) fn at_start(&self) -> impl Iterator<Item = &Note> {
+        self.0.iter().filter_map(|file| file.at_start.as_ref())
+    }
+
+    /// Saves a note that has a file, and is later than the one in it. A failure is only logged, because a
+    /// full disk must not prevent a rollback. The next read of the notes tries again.
+    pub(super) async fn keep(&self, note: &Note) {
+        if let Some(file) = self.0.iter().find(|file| file.name == note.name && file.lacks(note)) {
+            let (blocking, file, note) =
+                (Arc::clone(&file.blocking), Arc::clone(file), note.clone());
+            let _stopping = blocking::run(blocking, move || file.write(&note)).await.is_err();
+        }
+    }
+}
+
+impl NoteFile {
+    fn open(
+        name: &'static [u8],
+        path: PathBuf,
         blocking: Arc<dyn BlockingExecutor>,
     ) -> Result<Self, PrivateFileError> {
-        let path = directory.join(HEAD_FILE);
         let at_start = match private_file::read(&path, size_of::<u64>(), BYTES_MAX) {
             Ok(bytes) => bytes.split_first_chunk().map(|(revision, value)| Note {
-                name: HEAD_NOTE.to_vec(),
+                name: name.to_vec(),
                 revision: u64::from_be_bytes(*revision),
                 value: value.to_vec(),
             }),
@@ -59,21 +88,7 @@ impl HeadFile {
             Err(error) => return Err(error),
         };
         let next = at_start.as_ref().map_or(0, |note| note.revision.saturating_add(1)).into();
-        Ok(Self { path, blocking, at_start, next, has_failed: Mutex::default() })
-    }
-
-    pub(super) const fn at_start(&self) -> Option<&Note> {
-        self.at_start.as_ref()
-    }
-
-    /// Saves a note that is later than the one in the file. A failure is only logged, because a
-    /// full disk must not prevent a rollback. The next read of the notes tries again.
-    pub(super) async fn keep(self: &Arc<Self>, note: Note) {
-        if self.lacks(&note) {
-            let file = Arc::clone(self);
-            let written = blocking::run(Arc::clone(&self.blocking), move || file.write(&note));
-            let _stopping = written.await.is_err();
-        }
+        Ok(Self { name, path, blocking, at_start, next, has_failed: Mutex::default() })
     }
 
     fn lacks(&self, note: &Note) -> bool {
@@ -91,7 +106,7 @@ impl HeadFile {
             Ok(()) => self.next.store(note.revision.saturating_add(1), Ordering::Release),
             Err(error) if !*has_failed => tracing::error!(
                 error = with_causes(error),
-                "cannot note the revision in force on this machine: the node tries again"
+                "cannot note the revision in force or the holds on this machine: the node tries again"
             ),
             Err(_) => {}
         }
