@@ -78,6 +78,7 @@ pub const STEPS: &[&str] = &[
     "anchor-flush", "anchor-vote", "anchor-voted", "append-take", "applied", "apply",
     "apply-committed", "apply-recorded",
     "audit-anchor", "audit-anchored", "audit-append", "audit-appended", "audit-edge", "audit-pack",
+    "audit-rewrite",
     "certificates-swap", "cosign", "duty", "forward-answer", "forward-take", "key-activate", "key-destroy", "key-make", "leader-write",
     "leader-written", "list-draw", "list-publish", "list-sign", "log-answer", "log-cut",
     "log-open", "log-purge", "log-shortened", "log-sync", "log-synced", "log-write", "outbox-claim", "outbox-send",

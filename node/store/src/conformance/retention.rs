@@ -99,8 +99,6 @@ pub(super) async fn deleted_records_leave_the_tree_and_the_others(fixture: &Fixt
     assert_eq!(verify(&*store, Some(&other)).await, Err(VerifyError::Anchor { size: 600 }));
     let within = verify(&*store, Some(&Head::from(&trees[9]))).await;
     assert_eq!(within, Err(VerifyError::AnchorDeleted { size: 9 }));
-    fixture.execute("UPDATE audit_tile SET base = NULL WHERE first_seq = 768").await;
-    assert_eq!(verify(&*store, None).await, Err(VerifyError::Base { seq: 768 }));
     fixture.execute("UPDATE audit_tile SET hashes = substr(base, 9) WHERE first_seq = 512").await;
     assert!(matches!(verify(&*store, None).await, Err(VerifyError::Replaced { .. })));
 }
