@@ -50,6 +50,8 @@ pub use self::{
 
 /// The interval at which the state of Raft is checked.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// The time after which a node without a ledger suspects that its federation has no quorum.
+const JOINED_WITHIN: Duration = Duration::from_secs(20);
 
 /// The time limit to transfer leadership, which takes three round trips between regions.
 pub const HAND_OVER_MAX: Duration = Duration::from_millis(1_500);
@@ -250,7 +252,7 @@ impl ClusterPart {
     pub async fn report(consensus: Arc<Consensus>, condition: Condition) {
         let mut look = every(LOOK_INTERVAL);
         let mut draining = consensus.draining();
-        let mut logged = None;
+        let (mut logged, began) = (None, tokio::time::Instant::now());
         loop {
             tokio::select! {
                 // Load balancers must notice at once that the node is about to stop.
@@ -258,7 +260,9 @@ impl ClusterPart {
                 _ = look.tick() => {}
             }
             let state = if consensus.ledger().id().is_none() {
-                Some("this node has no ledger yet: it takes a few seconds to join, and its log names any fault".to_owned())
+                let lacks = "this node has no ledger yet: it takes a few seconds to join, and its log names any fault";
+                let is_late = began.elapsed() >= JOINED_WITHIN;
+                Some(if is_late { format!("{lacks}. {RECOVER_ADVICE}") } else { lacks.to_owned() })
             } else if consensus.present_leader().is_none() {
                 Some(format!("no leader is known: too few voters can be reached. {RECOVER_ADVICE}"))
             } else {
