@@ -402,8 +402,8 @@ fn origin(note: &str) -> &str {
     note.split('\n').next().unwrap_or_default()
 }
 
-/// Reads the checkpoint. Whoever replaces that of an archive by an older one cannot remove the later
-/// head, if the archive is locked.
+/// Reads the newest head. In a locked archive, an attacker can replace `checkpoint` by an older one, but
+/// cannot remove a later head.
 fn read_newest_head(
     files: &dyn Repository,
     log: &LogPath,

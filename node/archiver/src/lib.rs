@@ -146,7 +146,7 @@ impl Archiver {
         let size = archived.map_or(0, |(_, head)| head.size);
         // Only a checkpoint that the database knows shows that the archive has this very log.
         let known = self.store.final_head(log, Some(size.saturating_sub(1))).await?;
-        // A failover may have lost the last heads of a log that nobody continues.
+        // A failover may have lost the last heads of a log that has no writer.
         let is_ahead = archived.is_some() && log != self.store.log();
         let is_known = known.map_or(is_ahead, |head| read_checkpoint(&head.note) == archived);
         if is_known { Ok(size) } else { Err(ArchiveError::Unknown(path)) }

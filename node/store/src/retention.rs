@@ -27,8 +27,8 @@ pub trait PersonIndex: Send + Sync {
     /// Returns the names in the personal part of a record, or `None` if it cannot be read.
     fn names(&self, record: &SealedRecord) -> Option<Vec<PersonName>>;
 
-    /// Returns the tag of a name in the tile that begins with a record. Without the key, nobody can tell
-    /// whose it is, or which tags of other tiles are the same person's.
+    /// Returns the tag of a name in the tile that begins with a record. Without the key, a tag reveals
+    /// no name, and cannot be linked to the tags of other tiles.
     fn tag(&self, name: &PersonName, tile: RecordId) -> [u8; 4];
 }
 
