@@ -13,6 +13,7 @@ pub mod doctor;
 mod key_store_error;
 pub mod pkcs11;
 pub mod recovery;
+mod remote;
 pub mod software;
 
 use std::{fmt, future::Future, path::PathBuf, pin::Pin, sync::Arc};
@@ -24,6 +25,10 @@ use serde::{Deserialize, Serialize};
 use zeroize::{Zeroize, ZeroizeOnDrop};
 
 pub use key_store_error::KeyStoreError;
+pub use remote::DEADLINE_DEFAULT;
+
+/// The message that a key signs to prove that its private and public key match.
+const PROOF: &[u8] = b"exequatur pairwise test";
 
 /// The purpose of a key. Each purpose has its own keys, so that a signature for one purpose never
 /// verifies for another.
@@ -198,8 +203,8 @@ pub enum Outage {
     /// The device reported a failure, and again in a new session.
     #[error("the device reported a failure")]
     DeviceFailed,
-    /// The slot is available, but does not contain the key.
-    #[error("the key is not in the slot")]
+    /// The device is available, but does not contain the key.
+    #[error("the key is not in the key store")]
     KeyAbsent,
     /// The device works, but so many calls wait for it that this one would miss its deadline.
     #[error("it signs more slowly than requests arrive")]

@@ -27,14 +27,12 @@ use self::{
     sealed_file::{Content, SealedFile, StoredKey, StoredSecret},
 };
 use super::{
-    Custody, Defect, HeldKey, KeyStore, KeyStoreError, KeyStoreHealth, Purpose, Revision, Secret32,
-    SignError, SignFuture, Signer, checked_secret_name,
+    Custody, Defect, HeldKey, KeyStore, KeyStoreError, KeyStoreHealth, PROOF, Purpose, Revision,
+    Secret32, SignError, SignFuture, Signer, checked_secret_name,
 };
 
 /// One in this number of signatures is verified before it is returned.
 const VERIFY_ONE_IN: u64 = 256;
-/// The message that a key signs to prove that its private and public key match.
-const PROOF: &[u8] = b"exequatur pairwise test";
 
 /// The location of a software key store.
 #[derive(Clone, Debug)]

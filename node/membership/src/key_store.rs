@@ -4,8 +4,8 @@ use std::{num::NonZeroU8, sync::Arc};
 
 use exequatur_issuance::key_plan::RegionKeysError;
 use exequatur_keystore::{
-    KeyStore,
-    pkcs11::{DEADLINE_DEFAULT, Pkcs11Config, Pkcs11KeyStore, SESSIONS_DEFAULT},
+    DEADLINE_DEFAULT, KeyStore,
+    pkcs11::{Pkcs11Config, Pkcs11KeyStore, SESSIONS_DEFAULT},
     software::{SoftwareConfig, SoftwareKeyStore},
 };
 use exequatur_platform::seams::Seams;

@@ -12,8 +12,8 @@ use std::{
 
 use exequatur_core::time::UnixTime;
 use exequatur_keystore::{
-    KeyStore as _, KeyStoreError, Outage, Purpose, SignError, Signer,
-    pkcs11::{DEADLINE_DEFAULT, Pkcs11Config, Pkcs11KeyStore, Pkcs11OpenError},
+    DEADLINE_DEFAULT, KeyStore as _, KeyStoreError, Outage, Purpose, SignError, Signer,
+    pkcs11::{Pkcs11Config, Pkcs11KeyStore, Pkcs11OpenError},
 };
 use exequatur_platform::clock::{Clock, SystemClock};
 use exequatur_verify::jose::Algorithm;

@@ -17,8 +17,9 @@ use std::{
 
 use exequatur_core::{region::RegionId, slot::SlotName};
 use exequatur_keystore::{
+    DEADLINE_DEFAULT,
     doctor::{Check, DoctorReport, Examination, ExpectedKeys, examine_pkcs11},
-    pkcs11::{DEADLINE_DEFAULT, Pkcs11Config, Pkcs11KeyStore, Pkcs11OpenError, SESSIONS_DEFAULT},
+    pkcs11::{Pkcs11Config, Pkcs11KeyStore, Pkcs11OpenError, SESSIONS_DEFAULT},
 };
 use exequatur_platform::{
     clock::{Clock, SystemClock},

@@ -17,8 +17,8 @@ use aws_lc_rs::{
 use exequatur_core::{region::RegionNumber, time::UnixTime};
 use exequatur_issuance::secrets::{DIGEST, PAIRWISE, TRAILER};
 use exequatur_keystore::{
-    Custody, Defect, HeldKey, KeyStore, KeyStoreError, KeyStoreHealth, Outage, Purpose, Records,
-    Secret32, SignError, SignFuture, Signer, pkcs11::DEADLINE_DEFAULT,
+    Custody, DEADLINE_DEFAULT, Defect, HeldKey, KeyStore, KeyStoreError, KeyStoreHealth, Outage,
+    Purpose, Records, Secret32, SignError, SignFuture, Signer,
 };
 use exequatur_verify::jose::{Algorithm, KeyId, PublicKey, sha256};
 

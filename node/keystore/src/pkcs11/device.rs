@@ -1,45 +1,75 @@
-//! The interface between the worker pool and the device: the operations of a session and their
-//! errors. The pool's tests replace the device with a test double.
+//! The operations of a session in a slot, their errors, and which of them are tried again. The pool's
+//! tests replace the slot with a test double.
 
-use exequatur_verify::jose::Algorithm;
+use std::sync::Arc;
 
-use super::super::{Defect, KeyStoreError, Outage, SignError};
+use crate::{
+    Defect, KeyStoreError, Outage, SignError,
+    remote::{Input, KeyReference, OpenSession, Request, SigningSession},
+};
 
 /// A slot in which sessions are opened.
-pub(super) trait Device: Send + Sync {
+pub(crate) trait Device: Send + Sync {
     /// Opens a session. Only the worker that requested it uses it.
     fn connect(&self) -> Result<Box<dyn Connection>, DeviceError>;
 }
 
 /// A session.
-pub(super) trait Connection {
+pub(crate) trait Connection {
     /// Signs `input` with `key`. The signature has the JOSE format.
     fn sign(&mut self, key: &KeyReference, input: &Input) -> Result<Vec<u8>, DeviceError>;
 }
 
-/// Identifies a key in a slot, for any session.
-#[derive(Clone, Debug)]
-pub(super) struct KeyReference {
-    /// The label (`CKA_LABEL`).
-    pub(super) label: String,
-    /// The id (`CKA_ID`): the bytes of the RFC 7638 thumbprint.
-    pub(super) id: [u8; 32],
-    /// The only algorithm that the key is used with.
-    pub(super) algorithm: Algorithm,
+/// The session of a worker, which is replaced after a failure.
+struct WorkerSession {
+    device: Arc<dyn Device>,
+    connection: Option<Box<dyn Connection>>,
 }
 
-/// The input for the device. ECDSA and RSA mechanisms sign any bytes without hashing them, so they
-/// must receive digests only.
-pub(super) enum Input {
-    /// The SHA-256 digest of the message.
-    Digest([u8; 32]),
-    /// The whole message. Ed25519 hashes it twice itself.
-    Message(Vec<u8>),
+/// Returns the sessions of a pool in this slot.
+pub(crate) fn sessions(device: Arc<dyn Device>) -> OpenSession {
+    Box::new(move || {
+        Box::new(WorkerSession { connection: device.connect().ok(), device: Arc::clone(&device) })
+    })
+}
+
+impl SigningSession for WorkerSession {
+    fn sign(&mut self, requests: &[Request]) -> Vec<Result<Vec<u8>, SignError>> {
+        let signatures = requests.iter().map(|Request { key, input }| {
+            sign(&*self.device, &mut self.connection, key, input).map_err(|error| {
+                tracing::warn!(key = %key.label, %error, "the HSM failed to sign");
+                error.into()
+            })
+        });
+        signatures.collect()
+    }
+}
+
+/// Signs `input`. A temporary failure causes one retry with a new session.
+fn sign(
+    device: &dyn Device,
+    connection: &mut Option<Box<dyn Connection>>,
+    key: &KeyReference,
+    input: &Input,
+) -> Result<Vec<u8>, DeviceError> {
+    let mut attempt = || {
+        let session = match connection.take() {
+            Some(session) => session,
+            None => device.connect()?,
+        };
+        // A session is not used again after a failure.
+        let session = connection.insert(session);
+        session.sign(key, input).inspect_err(|_| *connection = None)
+    };
+    match attempt() {
+        Err(error) if error.may_pass() => attempt(),
+        outcome => outcome,
+    }
 }
 
 /// The reason why a device operation failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum DeviceError {
+pub(crate) enum DeviceError {
     /// The device reported a failure, or the session, a handle or the login was lost.
     #[error("{0}")]
     Failed(String),

@@ -15,9 +15,10 @@ use exequatur_verify::jose::{Algorithm, PublicKey, from_base64url};
 
 use super::{
     super::{KeyStoreError, Purpose},
-    device::{DeviceError, KeyReference},
+    device::DeviceError,
     mechanisms, return_code,
 };
+use crate::remote::KeyReference;
 
 /// The prefix of all labels of this service.
 const LABEL_PREFIX: &str = "exequatur ";

@@ -15,10 +15,8 @@ use cryptoki::{
 };
 use exequatur_verify::jose::Algorithm;
 
-use super::{
-    context::EnteredSession,
-    device::{DeviceError, Input},
-};
+use super::{context::EnteredSession, device::DeviceError};
+use crate::remote::Input;
 
 /// The DER encoding of the named curve P-256 (RFC 5480 section 2.1.1.1).
 const P256: &[u8] = &[0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07];

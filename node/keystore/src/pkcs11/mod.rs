@@ -1,18 +1,13 @@
 //! The key store for production: keys in an HSM, accessed through PKCS#11 (OASIS PKCS#11 2.40).
 //!
-//! ```text
-//! Signer::sign ─ breaker ─ queue ─ worker thread with a session ─ device ─ verified ─ released
-//! ```
-//!
 //! A missing key, a key that could leave the device, a missing slot or a wrong PIN prevents the
 //! start, and the error names the label. The node never uses a software key instead. If the device
 //! fails while the node runs, signing fails until the device is available again. The terms of
 //! PKCS#11 (slot, session, mechanism, object, PIN) and the `cryptoki` crate are used only in this
 //! folder and in `exequatur-pkcs11-calls`.
 
-mod breaker;
 mod context;
-mod device;
+pub(crate) mod device;
 mod inspect;
 mod keys;
 mod libraries;
@@ -24,7 +19,6 @@ mod records;
 mod return_code;
 mod revision;
 mod secrets;
-mod session_pool;
 mod signer;
 mod slot;
 mod speed;
@@ -36,7 +30,7 @@ use std::{
     path::PathBuf,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -44,7 +38,7 @@ use std::{
 use cryptoki::object::{Attribute, ObjectClass};
 use exequatur_core::{region::RegionId, slot::SlotName, time::UnixTime};
 use exequatur_platform::{
-    clock::{Clock, RunningClock},
+    clock::Clock,
     entropy::{Entropy, draw},
     sync::lock,
 };
@@ -52,17 +46,17 @@ use exequatur_verify::jose::{Algorithm, KeyId, PublicKey, from_base64url};
 
 use self::{
     context::{Access, EnteredSession, Module},
-    device::{DeviceError, KeyReference},
+    device::DeviceError,
     keys::FoundKey,
     records::SlotRecords,
     secrets::SealedSecrets,
-    session_pool::{PoolSettings, SessionPool},
-    signer::{Pkcs11Signer, SignerState, SlotDevice},
+    signer::SlotDevice,
     slot::OpenSlot,
 };
 use super::{
-    Custody, HeldKey, KeyStore, KeyStoreError, KeyStoreHealth, Purpose, Records, Revision,
+    Custody, HeldKey, KeyStore, KeyStoreError, KeyStoreHealth, PROOF, Purpose, Records, Revision,
     Secret32, Signer, checked_secret_name,
+    remote::{Input, KeyReference, PoolSettings, RemoteSigner, SignerState},
 };
 
 pub(super) use inspect::{check_reachable, mechanisms_checked};
@@ -73,11 +67,6 @@ pub(super) use trial::{Trial, TrialKey};
 /// The default number of sessions. A fast device needs four to be busy with one node. With SoftHSM,
 /// more threads than cores are not faster.
 pub const SESSIONS_DEFAULT: NonZeroU8 = NonZeroU8::MIN.saturating_add(3);
-/// The default deadline of a call. A network HSM answers in about 10 ms, and a client waits for a
-/// few seconds.
-pub const DEADLINE_DEFAULT: Duration = Duration::from_secs(2);
-/// The message that a key signs to prove that its private and public key match.
-const PROOF: &[u8] = b"exequatur pairwise test";
 
 /// The location and settings of the HSM.
 #[derive(Clone, Debug)]
@@ -109,7 +98,7 @@ pub struct Pkcs11KeyStore {
     entropy: Arc<dyn Entropy>,
     machinery: Arc<SignerState>,
     /// The signer of every key that was returned to a caller.
-    signers: Mutex<Vec<Arc<Pkcs11Signer>>>,
+    signers: Mutex<Vec<Arc<RemoteSigner>>>,
     keys_in_making: AtomicUsize,
 }
 
@@ -130,14 +119,10 @@ impl Pkcs11KeyStore {
             PoolSettings { workers: usize::from(config.sessions.get()), deadline: config.deadline };
         let device =
             Arc::new(SlotDevice { slot: Arc::clone(&slot), copies: config.session_copies });
-        // A pause of the whole machine is not time that a call spent in the device.
-        let running = Arc::new(RunningClock::new(Arc::clone(&clock), settings.deadline / 4));
-        let pool =
-            SessionPool::start(device, running, settings).map_err(Pkcs11OpenError::Thread)?;
+        let machinery = SignerState::start(device::sessions(device), clock, settings)
+            .map_err(Pkcs11OpenError::Thread)?;
         let (region, path) = (config.region, config.secrets_file);
         let secrets = SealedSecrets { slot: Arc::clone(&slot), region: region.clone(), path };
-        let (made, rejected) = (AtomicU64::new(0), AtomicU64::new(0));
-        let machinery = Arc::new(SignerState { pool, clock, made, rejected });
         let library = config.module;
         let (signers, keys_in_making) = (Mutex::default(), AtomicUsize::new(0));
         Ok(Self { slot, library, region, secrets, entropy, machinery, signers, keys_in_making })
@@ -174,7 +159,7 @@ impl Pkcs11KeyStore {
         let (label, algorithm) = (&key.label, key.algorithm);
         let concerning = |error: DeviceError| error.into_key_store_error(label, self.slot.label());
         let handle = keys::find_again(session, key).map_err(concerning)?;
-        let input = signer::input(algorithm, PROOF);
+        let input = Input::new(algorithm, PROOF);
         let proof = mechanisms::sign(session, handle, algorithm, &input).map_err(concerning)?;
         if public.verify(algorithm, PROOF, &proof) {
             return Ok(());
@@ -224,7 +209,7 @@ impl Pkcs11KeyStore {
     }
 
     fn signer(&self, key: KeyReference, public: PublicKey) -> Arc<dyn Signer> {
-        let signer = Arc::new(Pkcs11Signer::new(key, public, Arc::clone(&self.machinery)));
+        let signer = Arc::new(RemoteSigner::new(key, public, Arc::clone(&self.machinery)));
         lock(&self.signers).push(Arc::clone(&signer));
         signer
     }
@@ -391,15 +376,9 @@ impl KeyStore for Pkcs11KeyStore {
     }
 
     fn health(&self) -> KeyStoreHealth {
-        let SignerState { pool, made, rejected, .. } = &*self.machinery;
-        KeyStoreHealth {
-            available: lock(&self.signers).iter().all(|signer| signer.is_available()),
-            workers_hung: pool.workers_hung(),
-            deadlines_passed: pool.deadlines_passed(),
-            signatures_rejected: rejected.load(Ordering::Relaxed),
-            signatures_made: made.load(Ordering::Relaxed),
-            keys_in_making: self.keys_in_making.load(Ordering::Relaxed),
-        }
+        let available = lock(&self.signers).iter().all(|signer| signer.is_available());
+        let keys_in_making = self.keys_in_making.load(Ordering::Relaxed);
+        KeyStoreHealth { keys_in_making, ..self.machinery.health(available) }
     }
 }
 

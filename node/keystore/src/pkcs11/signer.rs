@@ -1,135 +1,19 @@
-//! Signs with a key in a slot, through the session pool and a circuit breaker. Verifies every
-//! signature before it returns it.
+//! Signs in the sessions of a slot, with its keys or with copies of them.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use cryptoki::{
     object::{Attribute, ObjectHandle},
     session::Session,
 };
-use exequatur_platform::clock::Clock;
-use exequatur_verify::jose::{Algorithm, KeyId, PublicKey, sha256};
 
 use super::{
-    super::{Outage, SignError, SignFuture, Signer},
-    breaker::Breaker,
     context::{Access, LiveSession},
-    device::{Connection, Device, DeviceError, Input, KeyReference},
+    device::{Connection, Device, DeviceError},
     keys, mechanisms,
-    session_pool::SessionPool,
     slot::OpenSlot,
 };
-
-/// The state that all signers of a key store share.
-pub(super) struct SignerState {
-    pub(super) pool: SessionPool,
-    pub(super) clock: Arc<dyn Clock>,
-    pub(super) made: AtomicU64,
-    pub(super) rejected: AtomicU64,
-}
-
-/// A private key in the HSM, with the public key that was read when the key was found.
-pub(super) struct Pkcs11Signer {
-    key: Arc<KeyReference>,
-    key_id: KeyId,
-    public_key: PublicKey,
-    breaker: Breaker,
-    machinery: Arc<SignerState>,
-}
-
-impl Pkcs11Signer {
-    pub(super) fn new(
-        key: KeyReference,
-        public_key: PublicKey,
-        machinery: Arc<SignerState>,
-    ) -> Self {
-        let key_id = public_key.thumbprint();
-        Self { key: Arc::new(key), key_id, public_key, breaker: Breaker::default(), machinery }
-    }
-
-    /// Returns the label, id and algorithm of the key.
-    pub(super) fn key(&self) -> &KeyReference {
-        &self.key
-    }
-
-    /// Returns whether calls are allowed.
-    pub(super) fn is_available(&self) -> bool {
-        self.breaker.is_closed()
-    }
-
-    async fn sign_guarded(&self, message: &[u8]) -> Result<Vec<u8>, SignError> {
-        let SignerState { pool, clock, made, .. } = &*self.machinery;
-        if !self.breaker.admits(clock.monotonic()) {
-            return Err(SignError::Unavailable(Outage::BreakerOpen));
-        }
-        let input = input(self.key.algorithm, message);
-        let outcome = match pool.sign(Arc::clone(&self.key), input).await {
-            Ok(signature) => {
-                made.fetch_add(1, Ordering::Relaxed);
-                self.verified(message, signature)
-            }
-            Err(error) => Err(error),
-        };
-        match outcome {
-            Ok(_) => self.breaker.succeeded(),
-            // Waiting is caused by load and not by the device, and a defect is not an outage.
-            Err(SignError::Unavailable(Outage::Overloaded) | SignError::Unusable(_)) => {}
-            Err(SignError::Unavailable(_) | SignError::Rejected) => {
-                self.breaker.failed(clock.monotonic());
-            }
-        }
-        outcome
-    }
-
-    fn verified(&self, message: &[u8], signature: Vec<u8>) -> Result<Vec<u8>, SignError> {
-        if self.public_key.verify(self.key.algorithm, message, &signature) {
-            return Ok(signature);
-        }
-        self.machinery.rejected.fetch_add(1, Ordering::Relaxed);
-        tracing::error!(
-            key = %self.key.label,
-            kid = %self.key_id,
-            "the HSM's signature does not verify and was discarded: the slot signs with another key"
-        );
-        Err(SignError::Rejected)
-    }
-}
-
-impl Signer for Pkcs11Signer {
-    fn key_id(&self) -> &KeyId {
-        &self.key_id
-    }
-
-    fn algorithm(&self) -> Algorithm {
-        self.key.algorithm
-    }
-
-    fn public_key(&self) -> &PublicKey {
-        &self.public_key
-    }
-
-    fn sign<'a>(&'a self, message: &'a [u8]) -> SignFuture<'a> {
-        Box::pin(self.sign_guarded(message))
-    }
-
-    fn is_overloaded(&self) -> bool {
-        self.machinery.pool.is_overloaded()
-    }
-}
-
-/// Returns the input that the device needs to sign a message.
-pub(super) fn input(algorithm: Algorithm, message: &[u8]) -> Input {
-    match algorithm {
-        Algorithm::EdDsa => Input::Message(message.to_vec()),
-        Algorithm::Es256 | Algorithm::Ps256 | Algorithm::Rs256 => Input::Digest(sha256(message)),
-    }
-}
+use crate::remote::{Input, KeyReference};
 
 /// The maximum time that a copy exists after its key was destroyed.
 const COPY_CHECKED_EVERY: Duration = Duration::from_secs(60);

@@ -16,10 +16,10 @@ use futures_util::{StreamExt as _, stream};
 use super::{
     super::SignError,
     PROOF,
-    device::{Device as _, DeviceError, KeyReference},
-    session_pool::{PoolSettings, SessionPool},
-    signer::{self, SlotDevice},
+    device::{self, Device as _, DeviceError},
+    signer::SlotDevice,
 };
+use crate::remote::{Input, KeyReference, PoolSettings, SessionPool};
 
 /// The time of a measurement. It ends with the signature that is being made then.
 const MEASURED_FOR: Duration = Duration::from_millis(250);
@@ -36,7 +36,7 @@ pub(super) fn measure_sessions(
     sessions: u8,
     clock: &dyn Clock,
 ) -> Result<f64, DeviceError> {
-    let input = signer::input(key.algorithm, PROOF);
+    let input = Input::new(key.algorithm, PROOF);
     let all_ready = Barrier::new(usize::from(sessions));
     let sign = || -> Result<(u32, Duration), DeviceError> {
         // A session finds the key, and copies it if necessary, at the first signature.
@@ -80,10 +80,11 @@ pub(super) fn measure_pool(
     let settings = PoolSettings { workers: usize::from(sessions), deadline: PATIENCE };
     let no_thread =
         |error: io::Error| format!("cannot start the threads of the session pool: {error}");
-    let pool = SessionPool::start(device, Arc::clone(clock), settings).map_err(no_thread)?;
+    let pool = SessionPool::start(device::sessions(device), Arc::clone(clock), settings)
+        .map_err(no_thread)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
     let key = Arc::new(key.clone());
-    let sign = || pool.sign(Arc::clone(&key), signer::input(key.algorithm, PROOF));
+    let sign = || pool.sign(Arc::clone(&key), Input::new(key.algorithm, PROOF));
     let measured = runtime.map_err(no_thread)?.block_on(async {
         // At its first call, a worker opens its session. A failure that lasts shows below.
         let first = stream::iter((0..sessions).map(|_| sign()));

@@ -22,8 +22,9 @@ use super::{
     super::{KeyStoreError, Secret32},
     context::EnteredSession,
     device::DeviceError,
-    keys, mechanisms, signer,
+    keys, mechanisms,
 };
+use crate::remote::Input;
 
 const TAG_BITS: u64 = 128;
 const KEY_BYTES: u64 = 32;
@@ -164,7 +165,7 @@ impl StoreKey {
     ) -> Result<LessSafeKey, DeviceError> {
         let failed = |why: &str| DeviceError::Failed(why.to_owned());
         let Self::Signing(private, public) = self else { return Err(failed("it seals itself")) };
-        let input = signer::input(Algorithm::Rs256, name);
+        let input = Input::new(Algorithm::Rs256, name);
         let signature = mechanisms::sign(session, *private, Algorithm::Rs256, &input)?;
         let signature = Zeroizing::new(signature);
         if !public.verify(Algorithm::Rs256, name, &signature) {

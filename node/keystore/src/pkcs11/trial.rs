@@ -15,13 +15,14 @@ use super::{
     super::{Records as _, Secret32},
     PROOF, Pkcs11KeyStore, SlotRecords,
     context::{Access, EnteredSession},
-    device::{DeviceError, KeyReference},
+    device::DeviceError,
     keys, mechanisms,
     signer::{self, SlotDevice},
     slot::OpenSlot,
     speed,
     store_key::StoreKey,
 };
+use crate::remote::{Input, KeyReference};
 
 /// The objects of an examination.
 pub(in super::super) struct Trial {
@@ -183,7 +184,7 @@ fn usable_key(
         step("set the id and the label of a key", named)?;
     }
     step("use a key that was just made", keys::check_attributes(session, private))?;
-    let input = signer::input(algorithm, PROOF);
+    let input = Input::new(algorithm, PROOF);
     let signature = step("sign", mechanisms::sign(session, private, algorithm, &input))?;
     if !key.verify(algorithm, PROOF, &signature) {
         return Err("the public key does not verify a signature of its private key".to_owned());

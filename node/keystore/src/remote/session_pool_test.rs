@@ -18,7 +18,8 @@ use futures_util::future::join_all;
 use super::*;
 use crate::{
     Defect, Signer as _,
-    pkcs11::signer::{Pkcs11Signer, SignerState},
+    pkcs11::device::{Connection, Device, DeviceError, sessions},
+    remote::{RemoteSigner, SignerState},
 };
 
 /// A short deadline, because tests with a hanging device wait for it.
@@ -99,7 +100,7 @@ fn key(algorithm: Algorithm) -> KeyReference {
 fn pool(double: &Arc<FakeDevice>, clock: &Arc<HandClock>, deadline: Duration) -> SessionPool {
     let settings = PoolSettings { workers: 1, deadline };
     let clock: Arc<dyn Clock> = Arc::<HandClock>::clone(clock);
-    SessionPool::start(Arc::new(Arc::clone(double)), clock, settings).unwrap()
+    SessionPool::start(sessions(Arc::new(Arc::clone(double))), clock, settings).unwrap()
 }
 
 async fn sign(pool: &SessionPool, message: &[u8]) -> Result<Vec<u8>, SignError> {
@@ -194,7 +195,8 @@ async fn machine_pause_does_not_count_as_device_time() {
     let all: Arc<dyn Clock> = Arc::<HandClock>::clone(&clock);
     let running = Arc::new(RunningClock::new(all, DEADLINE / 4));
     let settings = PoolSettings { workers: 1, deadline: DEADLINE };
-    let pool = SessionPool::start(Arc::new(Arc::clone(&double)), running, settings).unwrap();
+    let pool =
+        SessionPool::start(sessions(Arc::new(Arc::clone(&double))), running, settings).unwrap();
     let (is_inside, let_go) = double.then_hangs();
     let mut call = pin!(sign(&pool, b"message"));
     started(&mut call).await;
@@ -387,12 +389,12 @@ fn ed25519() -> (Ed25519KeyPair, PublicKey) {
 }
 
 /// Returns a signer for this device that expects the public key `public`.
-fn signer(double: &Arc<FakeDevice>, clock: &Arc<HandClock>, public: PublicKey) -> Pkcs11Signer {
+fn signer(double: &Arc<FakeDevice>, clock: &Arc<HandClock>, public: PublicKey) -> RemoteSigner {
     let pool = pool(double, clock, NO_DEADLINE);
     let clock: Arc<dyn Clock> = Arc::<HandClock>::clone(clock);
     let machinery =
         SignerState { pool, clock, made: AtomicU64::new(0), rejected: AtomicU64::new(0) };
-    Pkcs11Signer::new(key(Algorithm::EdDsa), public, Arc::new(machinery))
+    RemoteSigner::new(key(Algorithm::EdDsa), public, Arc::new(machinery))
 }
 
 #[tokio::test]

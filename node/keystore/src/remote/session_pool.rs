@@ -1,6 +1,6 @@
 //! Worker threads with one session each, a bounded queue, and a deadline for each call.
 //!
-//! PKCS#11 calls block, a session belongs to one thread, and a device may never answer. The calls
+//! Calls to a device block, a session belongs to one thread, and a device may never answer. The calls
 //! therefore run on the threads of the pool. The deadline of a call limits its time in the device.
 //! When a call misses it, its worker is stuck in the library and cannot be stopped. The pool
 //! *abandons* the worker and starts another one, so that it does not run out of workers. If the
@@ -29,10 +29,8 @@ use exequatur_platform::{
 };
 use tokio::sync::oneshot;
 
-use super::{
-    super::{Outage, SignError},
-    device::{Connection, Device, DeviceError, Input, KeyReference},
-};
+use super::session::{Input, KeyReference, OpenSession, Request};
+use crate::{Outage, SignError};
 
 /// The maximum number of calls that wait for a worker. A node serves as many requests at the same
 /// time, so usually the expected waiting time limits the queue.
@@ -53,20 +51,20 @@ const CLOSE_WAIT: Duration = Duration::from_secs(1);
 
 /// The size and limits of a pool.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct PoolSettings {
+pub(crate) struct PoolSettings {
     /// The number of workers, and thus of sessions in use at the same time.
-    pub(super) workers: usize,
+    pub(crate) workers: usize,
     /// The maximum time of a call in the device, and the maximum time that it waits for a worker.
-    pub(super) deadline: Duration,
+    pub(crate) deadline: Duration,
 }
 
 /// A pool of threads that sign. Dropping it stops all workers that are not stuck.
-pub(super) struct SessionPool {
+pub(crate) struct SessionPool {
     shared: Arc<PoolCore>,
 }
 
 struct PoolCore {
-    device: Arc<dyn Device>,
+    open: OpenSession,
     clock: Arc<dyn Clock>,
     settings: PoolSettings,
     state: Mutex<State>,
@@ -105,8 +103,7 @@ struct BusyPeriod {
 
 struct Call {
     number: u64,
-    key: Arc<KeyReference>,
-    input: Input,
+    request: Request,
     reply: oneshot::Sender<Answer>,
 }
 
@@ -118,7 +115,7 @@ struct Ticket {
     returns: u64,
 }
 
-type Signature = Result<Vec<u8>, DeviceError>;
+type Signature = Result<Vec<u8>, SignError>;
 
 /// The result of a call.
 struct Answer {
@@ -134,13 +131,13 @@ struct Answers(Vec<(oneshot::Sender<Answer>, Signature)>);
 impl SessionPool {
     /// Starts the workers. Each worker opens its own session. `clock` measures the time of calls in
     /// the device.
-    pub(super) fn start(
-        device: Arc<dyn Device>,
+    pub(crate) fn start(
+        open: OpenSession,
         clock: Arc<dyn Clock>,
         settings: PoolSettings,
     ) -> io::Result<Self> {
         let shared = Arc::new(PoolCore {
-            device,
+            open,
             clock,
             settings,
             state: Mutex::default(),
@@ -158,7 +155,7 @@ impl SessionPool {
     }
 
     /// Lets a worker sign `input` with `key`.
-    pub(super) async fn sign(
+    pub(crate) async fn sign(
         &self,
         key: Arc<KeyReference>,
         input: Input,
@@ -172,7 +169,7 @@ impl SessionPool {
             match within_parts(patience, &mut answer, passed).await {
                 Ok(Ok(Answer { signature, others })) => {
                     drop(others);
-                    return signature.map_err(SignError::from);
+                    return signature;
                 }
                 Ok(Err(_closed)) => return Err(SignError::Unavailable(Outage::DeviceFailed)),
                 Err(_elapsed) => patience = self.shared.patience(ticket)?,
@@ -182,17 +179,17 @@ impl SessionPool {
 
     /// Returns whether half of the calls wait that the queue accepts. The other half is for calls
     /// that do not depend on the number of requests, such as those for the ledger.
-    pub(super) fn is_overloaded(&self) -> bool {
+    pub(crate) fn is_overloaded(&self) -> bool {
         self.shared.is_filled(&mut lock(&self.shared.state), 2)
     }
 
     /// Returns the number of workers that are currently stuck in the device.
-    pub(super) fn workers_hung(&self) -> usize {
+    pub(crate) fn workers_hung(&self) -> usize {
         lock(&self.shared.state).workers.values().filter(|w| w.abandoned).count()
     }
 
     /// Returns the number of calls that missed their deadline.
-    pub(super) fn deadlines_passed(&self) -> u64 {
+    pub(crate) fn deadlines_passed(&self) -> u64 {
         self.shared.deadlines_passed.load(Ordering::Relaxed)
     }
 }
@@ -261,7 +258,11 @@ impl PoolCore {
         }
         let ticket = Ticket { number: state.next_number, returns: state.returns };
         state.next_number = ticket.number.saturating_add(1);
-        state.queue.push_back(Call { number: ticket.number, key, input, reply });
+        state.queue.push_back(Call {
+            number: ticket.number,
+            request: Request { key, input },
+            reply,
+        });
         let someone_waits = state.waiting > 0;
         drop(state);
         if someone_waits {
@@ -378,7 +379,7 @@ fn start_worker(shared: &Arc<PoolCore>, state: &mut State) -> io::Result<()> {
     let of_worker = Arc::clone(shared);
     // The caller holds the lock on the state, so the entry exists when the worker first looks for
     // it.
-    thread::Builder::new().name(format!("hsm-{id}")).spawn(move || {
+    thread::Builder::new().name(format!("signer-{id}")).spawn(move || {
         work(&of_worker, id);
         lock(&of_worker.state).workers.remove(&id);
         of_worker.gone.notify_all();
@@ -403,51 +404,23 @@ fn replace_stuck_workers(shared: &Arc<PoolCore>) {
     let threads_max = settings.workers.saturating_add(WORKERS_HUNG_MAX);
     while state.active_workers() < settings.workers && state.workers.len() < threads_max {
         if let Err(error) = start_worker(shared, &mut state) {
-            tracing::error!(%error, "no thread can be started to replace one stuck in the HSM");
+            tracing::error!(%error, "no thread can be started to replace one stuck in the key store");
             return;
         }
         tracing::error!(
             hung = state.workers.len().saturating_sub(settings.workers),
-            "a call to the HSM did not return: its thread was abandoned and replaced"
+            "a call to the key store did not return: its thread was abandoned and replaced"
         );
     }
 }
 
 /// The main loop of a worker. It handles calls until the pool closes or the worker is replaced.
 fn work(shared: &PoolCore, id: u64) {
-    let mut connection = shared.device.connect().ok();
+    let mut session = (shared.open)();
     while let Some(calls) = shared.next_calls(id) {
-        let mut answers = Answers(Vec::with_capacity(calls.len()));
-        for Call { key, input, reply, .. } in calls {
-            let signature = sign(&*shared.device, &mut connection, &key, &input);
-            if let Err(error) = &signature {
-                tracing::warn!(key = %key.label, %error, "the HSM failed to sign");
-            }
-            answers.0.push((reply, signature));
-        }
-        answers.send();
-    }
-}
-
-/// Signs `input`. A temporary failure causes one retry with a new session.
-fn sign(
-    device: &dyn Device,
-    connection: &mut Option<Box<dyn Connection>>,
-    key: &KeyReference,
-    input: &Input,
-) -> Result<Vec<u8>, DeviceError> {
-    let mut attempt = || {
-        let session = match connection.take() {
-            Some(session) => session,
-            None => device.connect()?,
-        };
-        // A session is not used again after a failure.
-        let session = connection.insert(session);
-        session.sign(key, input).inspect_err(|_| *connection = None)
-    };
-    match attempt() {
-        Err(error) if error.may_pass() => attempt(),
-        outcome => outcome,
+        let (requests, replies): (Vec<_>, Vec<_>) =
+            calls.into_iter().map(|call| (call.request, call.reply)).unzip();
+        Answers(replies.into_iter().zip(session.sign(&requests)).collect()).send();
     }
 }
 

@@ -1,0 +1,23 @@
+//! Signs with keys outside the process. This part is the same for every kind of such key store, which
+//! it calls the *device*.
+//!
+//! ```text
+//! Signer::sign ─ breaker ─ queue ─ worker thread with a session ─ device ─ verified ─ released
+//! ```
+
+mod breaker;
+mod session;
+mod session_pool;
+mod signer;
+
+use std::time::Duration;
+
+pub(crate) use self::{
+    session::{Input, KeyReference, OpenSession, Request, SigningSession},
+    session_pool::{PoolSettings, SessionPool},
+    signer::{RemoteSigner, SignerState},
+};
+
+/// The default deadline of a call. A device in the network answers in about 10 ms, and a client waits
+/// for a few seconds.
+pub const DEADLINE_DEFAULT: Duration = Duration::from_secs(2);

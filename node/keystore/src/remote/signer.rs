@@ -1,0 +1,142 @@
+//! Signs through the session pool and a circuit breaker. Verifies every signature before it returns it.
+
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use exequatur_platform::clock::{Clock, RunningClock};
+use exequatur_verify::jose::{Algorithm, KeyId, PublicKey};
+
+use super::{
+    breaker::Breaker,
+    session::{Input, KeyReference, OpenSession},
+    session_pool::{PoolSettings, SessionPool},
+};
+use crate::{KeyStoreHealth, Outage, SignError, SignFuture, Signer};
+
+/// The state that all signers of a key store share.
+pub(crate) struct SignerState {
+    pub(super) pool: SessionPool,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(super) made: AtomicU64,
+    pub(super) rejected: AtomicU64,
+}
+
+impl SignerState {
+    /// Starts the workers.
+    pub(crate) fn start(
+        open: OpenSession,
+        clock: Arc<dyn Clock>,
+        settings: PoolSettings,
+    ) -> io::Result<Arc<Self>> {
+        // A pause of the whole machine is not time that a call spent in the device.
+        let running = Arc::new(RunningClock::new(Arc::clone(&clock), settings.deadline / 4));
+        let pool = SessionPool::start(open, running, settings)?;
+        Ok(Arc::new(Self { pool, clock, made: AtomicU64::new(0), rejected: AtomicU64::new(0) }))
+    }
+
+    /// Returns the health of the key store. `available` is false if the breaker of a key is open.
+    pub(crate) fn health(&self, available: bool) -> KeyStoreHealth {
+        KeyStoreHealth {
+            available,
+            workers_hung: self.pool.workers_hung(),
+            deadlines_passed: self.pool.deadlines_passed(),
+            signatures_rejected: self.rejected.load(Ordering::Relaxed),
+            signatures_made: self.made.load(Ordering::Relaxed),
+            keys_in_making: 0,
+        }
+    }
+}
+
+/// A private key in a device, with the public key that was read when the key was found.
+pub(crate) struct RemoteSigner {
+    key: Arc<KeyReference>,
+    key_id: KeyId,
+    public_key: PublicKey,
+    breaker: Breaker,
+    machinery: Arc<SignerState>,
+}
+
+impl RemoteSigner {
+    pub(crate) fn new(
+        key: KeyReference,
+        public_key: PublicKey,
+        machinery: Arc<SignerState>,
+    ) -> Self {
+        let key_id = public_key.thumbprint();
+        Self { key: Arc::new(key), key_id, public_key, breaker: Breaker::default(), machinery }
+    }
+
+    /// Returns the label, id and algorithm of the key.
+    pub(crate) fn key(&self) -> &KeyReference {
+        &self.key
+    }
+
+    /// Returns whether calls are allowed.
+    pub(crate) fn is_available(&self) -> bool {
+        self.breaker.is_closed()
+    }
+
+    async fn sign_guarded(&self, message: &[u8]) -> Result<Vec<u8>, SignError> {
+        let SignerState { pool, clock, made, .. } = &*self.machinery;
+        if !self.breaker.admits(clock.monotonic()) {
+            return Err(SignError::Unavailable(Outage::BreakerOpen));
+        }
+        let input = Input::new(self.key.algorithm, message);
+        let outcome = match pool.sign(Arc::clone(&self.key), input).await {
+            Ok(signature) => {
+                made.fetch_add(1, Ordering::Relaxed);
+                self.verified(message, signature)
+            }
+            Err(error) => Err(error),
+        };
+        match outcome {
+            Ok(_) => self.breaker.succeeded(),
+            // Waiting is caused by load and not by the device, and a defect is not an outage.
+            Err(SignError::Unavailable(Outage::Overloaded) | SignError::Unusable(_)) => {}
+            Err(SignError::Unavailable(_) | SignError::Rejected) => {
+                self.breaker.failed(clock.monotonic());
+            }
+        }
+        outcome
+    }
+
+    fn verified(&self, message: &[u8], signature: Vec<u8>) -> Result<Vec<u8>, SignError> {
+        if self.public_key.verify(self.key.algorithm, message, &signature) {
+            return Ok(signature);
+        }
+        self.machinery.rejected.fetch_add(1, Ordering::Relaxed);
+        tracing::error!(
+            key = %self.key.label,
+            kid = %self.key_id,
+            "a signature does not verify and was discarded: the key store signs with another key"
+        );
+        Err(SignError::Rejected)
+    }
+}
+
+impl Signer for RemoteSigner {
+    fn key_id(&self) -> &KeyId {
+        &self.key_id
+    }
+
+    fn algorithm(&self) -> Algorithm {
+        self.key.algorithm
+    }
+
+    fn public_key(&self) -> &PublicKey {
+        &self.public_key
+    }
+
+    fn sign<'a>(&'a self, message: &'a [u8]) -> SignFuture<'a> {
+        Box::pin(self.sign_guarded(message))
+    }
+
+    fn is_overloaded(&self) -> bool {
+        self.machinery.pool.is_overloaded()
+    }
+}
