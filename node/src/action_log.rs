@@ -1,7 +1,7 @@
 //! The audit record that precedes what a command does by itself: the hand-over of a key, or a reading
 //! of personal data.
 
-use exequatur_keystore::KeyStore;
+use exequatur_keystore::Secrets;
 use exequatur_membership::LoadedConfig;
 use exequatur_operator::OperatorRequestId;
 use exequatur_policy::operator::{Action, UnnamedOperator};
@@ -16,15 +16,15 @@ use super::{
 
 const NO_KEY: &str = "no key was handed over";
 
-/// The log of this machine's node, and the key store that it needs.
+/// The log of this machine's node, and the secrets that it needs.
 pub(super) struct ActionLog<'a> {
     pub(super) connection: &'a Connection,
     pub(super) configured: &'a LoadedConfig,
-    pub(super) store: &'a dyn KeyStore,
+    pub(super) secrets: &'a Secrets,
 }
 
 impl ActionLog<'_> {
-    /// Records that secrets are about to leave the key store.
+    /// Records that secrets are about to leave the region.
     pub(super) fn record_share(&self, secrets: &str, to: &str) -> Result<(), CliError> {
         self.record(Action::ShareKey, &format!("{secrets} to {to}")).map_err(unrecorded(NO_KEY))
     }
@@ -36,12 +36,12 @@ impl ActionLog<'_> {
 
     /// Asks the node for the record, or writes it if the node is stopped.
     fn record(&self, action: Action, target: &str) -> Result<(), CliError> {
-        let Self { connection, configured, store } = *self;
+        let Self { connection, configured, secrets } = *self;
         let seams = system_seams();
         if !is_node_running(configured)? {
             let person = person().ok_or(UnnamedOperator)?;
             let record =
-                record_offline(configured, store, &seams, &person, action, target.to_owned());
+                record_offline(configured, secrets, &seams, &person, action, target.to_owned());
             return Ok(runtime()?.block_on(record)?);
         }
         let own = configured.compiled.policy.region.as_str();

@@ -10,7 +10,7 @@ use clap::Args;
 use exequatur_keystore::Purpose;
 use exequatur_ledger::membership::JoinAnswer;
 use exequatur_membership::{
-    FoundingGuard, InitialisedIdentity, Joining, LoadedConfig, has_database,
+    FoundingGuard, InitialisedIdentity, Joining, LoadedConfig, check_unused_ledger, has_database,
 };
 use exequatur_platform::seams::Seams;
 use exequatur_policy::config::KeyProvider;
@@ -33,8 +33,8 @@ use super::{
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Creates what is missing and keeps what exists, so you can run it again. `exequatur run` needs all
-of it. On a further machine of a region, copy the region file and the keys of the first one, and set
-`listen.peer` on both: the machine then joins the others.
+of it. On a further machine of a region, use the region file and the key store of the first one, and
+set `listen.peer` on both: the machine then joins the others.
 
 With --invite, the region joins the federation of another one. The command writes a region file if
 there is none, sends the request to join, and prints the fingerprint for `exequatur approve`.
@@ -48,7 +48,7 @@ pub(super) struct Init {
     /// The invite of another region, whose federation this region joins.
     #[arg(long, value_name = "FILE")]
     invite: Option<PathBuf>,
-    /// Create a new secret for pseudonyms, although the region has a database. Every user gets a
+    /// Create new secrets, because those of the region are permanently lost. Every user gets a
     /// new `sub`, so services no longer recognise them.
     #[arg(long)]
     renames_every_subject: bool,
@@ -56,6 +56,10 @@ pub(super) struct Init {
     /// lost. If one of them starts again, it ends at once.
     #[arg(long)]
     others_lost: bool,
+    /// Begin an empty database, although this machine's node has run, because the region's database
+    /// and its backups are permanently lost. Users keep their `sub`. The audit log records the loss.
+    #[arg(long)]
+    database_lost: bool,
     /// Name of a witness of the key ceremony, for its record. Can be given several times.
     #[arg(long = "witness", value_name = "NAME", value_parser = name)]
     witnesses: Vec<String>,
@@ -146,15 +150,15 @@ impl Init {
                 runtime.block_on(beginning.invited(&configured, invite, seams.clock.now()))?;
         }
         let database_exists = runtime.block_on(has_database(&configured, &host))?;
+        if !database_exists && !self.database_lost {
+            check_unused_ledger(&configured)?;
+        }
         let new_pairwise = if self.renames_every_subject {
             NewPairwise::RenamesEverySubject
         } else {
             NewPairwise::WithNewDatabase { database_exists }
         };
-        let keys = initialise_key_store(&configured, new_pairwise, &seams)?;
-        if keys.is_empty() && !database_exists {
-            beginning.refuse_copied_keys(&configured)?;
-        }
+        let keys = runtime.block_on(initialise_key_store(&configured, new_pairwise, &seams))?;
         let ceremony = self.ceremony(&configured, &keys, &seams)?;
         let store = key_store(&configured)?;
         let made =
@@ -184,7 +188,7 @@ impl Init {
         output: &mut Output<'_>,
     ) -> Result<(), CliError> {
         let new_pairwise = NewPairwise::WithNewDatabase { database_exists: true };
-        let keys = initialise_key_store(configured, new_pairwise, seams)?;
+        let keys = runtime()?.block_on(initialise_key_store(configured, new_pairwise, seams))?;
         let ceremony = self.ceremony(configured, &keys, seams)?;
         output.result(&serde_json::json!({ "keys": keys, "ceremony": ceremony }), |out| {
             write_keys(&keys, out)?;
@@ -205,7 +209,7 @@ impl Init {
         made: &[String],
         seams: &Seams,
     ) -> Result<Option<Ceremony>, CliError> {
-        let (settings, directory) = (&configured.compiled.settings, &configured.directory);
+        let (settings, directory) = (&configured.compiled.settings, &configured.state);
         let region = &configured.compiled.policy.region;
         let is_due = !made.is_empty()
             || !self.witnesses.is_empty()

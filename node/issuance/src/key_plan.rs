@@ -16,7 +16,7 @@ pub enum RegionKeysError {
     KeyStore(#[from] KeyStoreError),
     #[error(transparent)]
     Pkcs11(#[from] exequatur_keystore::pkcs11::Pkcs11OpenError),
-    #[error("the key store has no secret `{name}`: run `exequatur init`")]
+    #[error("the region has no secret `{name}`: run `exequatur init`")]
     SecretMissing { name: &'static str },
 }
 

@@ -15,7 +15,7 @@ use exequatur_verify::jose::{Algorithm, KeyId};
 
 use super::{
     Custody, HeldKey, KeyStore, KeyStoreError, KeyStoreHealth, Purpose, Records, Revision,
-    Secret32, Signer, software,
+    SecretWrapper, Signer, software,
 };
 
 /// A key store with additional keys in memory.
@@ -72,20 +72,8 @@ impl KeyStore for DelegatingKeyStore {
         if keys.len() < before { Ok(()) } else { self.inner.destroy(key) }
     }
 
-    fn secrets(&self) -> Result<Vec<String>, KeyStoreError> {
-        self.inner.secrets()
-    }
-
-    fn secret(&self, name: &str) -> Result<Option<Secret32>, KeyStoreError> {
-        self.inner.secret(name)
-    }
-
-    fn create_secret(&self, name: &str) -> Result<Secret32, KeyStoreError> {
-        self.inner.create_secret(name)
-    }
-
-    fn keep_secret(&self, name: &str, secret: &Secret32) -> Result<(), KeyStoreError> {
-        self.inner.keep_secret(name, secret)
+    fn wrapper(&self) -> &dyn SecretWrapper {
+        self.inner.wrapper()
     }
 
     fn check(&self) -> Result<(), KeyStoreError> {

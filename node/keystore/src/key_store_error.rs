@@ -4,15 +4,13 @@ use std::path::PathBuf;
 
 use exequatur_platform::{entropy::EntropyError, private_file::PrivateFileError};
 
-use super::{Defect, SECRET_NAME_BYTES_MAX};
+use super::Defect;
 
 /// The reason why a key or secret was not found or created. `key` is the label that an operator
 /// sees.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
 pub enum KeyStoreError {
-    #[error("`{key}` already exists and was not changed")]
-    AlreadyExists { key: String },
     #[error("{count} objects have the label `{key}`: delete or relabel all but the right one")]
     Ambiguous { key: String, count: usize },
     #[error(transparent)]
@@ -33,11 +31,6 @@ pub enum KeyStoreError {
     )]
     Missing { path: PathBuf },
     #[error(
-        "`{name}` is not a valid name for a secret: use 1 to {SECRET_NAME_BYTES_MAX} characters \
-         of a-z, 0-9 and `_`"
-    )]
-    NameMalformed { name: String },
-    #[error(
         "`{key}` is an AES key, but the library in `module` offers no AES-GCM (CKM_AES_GCM) for \
          slot `{slot}`: use the HSM's own library, or p11-kit 0.25.5 or newer on both sides"
     )]
@@ -57,19 +50,12 @@ pub enum KeyStoreError {
     #[error("`{key}` is invalid: {detail}")]
     NotItself { key: String, detail: &'static str },
     #[error(
-        "`{}` cannot be decrypted: it was changed, or encrypted with another passphrase or key, or \
-         for another region. Use the passphrase or HSM slot that belongs to it, or restore both \
+        "`{}` cannot be decrypted: it was changed, or encrypted with another passphrase, or \
+         for another region. Use the passphrase that belongs to it, or restore both \
          from the same backup",
         path.display()
     )]
     Sealed { path: PathBuf },
-    #[error(
-        "`{}` cannot be decrypted: its key, `{key}`, is not in slot `{slot}`. Configure the slot \
-         that has the key. If that slot is lost, restore the secrets from a copy with `exequatur \
-         keys restore`",
-        path.display()
-    )]
-    SecretsOfAnotherSlot { path: PathBuf, key: String, slot: String },
     #[error("nothing was created: slot `{slot}` {reason}")]
     SlotClosed { slot: String, reason: &'static str },
     /// The slot is locked after wrong PINs, or after power failures of a TPM.
@@ -86,4 +72,9 @@ pub enum KeyStoreError {
     Unavailable { detail: String },
     #[error("the key store does not support {algorithm} keys: {detail}")]
     Unsupported { algorithm: &'static str, detail: String },
+    #[error(
+        "the key store can no longer decrypt the region's secrets, so no node can start: restore its \
+         wrapping key, or run `exequatur keys restore`"
+    )]
+    WrappingKeyLost,
 }

@@ -1,4 +1,7 @@
-//! Signing keys and secrets: created, checked and used in an HSM (PKCS#11) or in an encrypted file.
+//! Signing keys: created, checked and used in an HSM (PKCS#11) or in an encrypted file.
+//!
+//! A key store has three interfaces: [`KeyStore`] for signing keys, [`SecretWrapper`] for the key that
+//! protects the region's [`Secrets`], and optionally [`Records`].
 //!
 //! A region configures one key store, and there is no fallback to the other kind. If the key store
 //! cannot be opened, the node does not start. If it fails later, only issuance stops. Missing keys
@@ -12,20 +15,23 @@ pub mod delegated;
 pub mod doctor;
 mod key_store_error;
 pub mod pkcs11;
+mod records;
 pub mod recovery;
 mod remote;
+mod secrets;
 pub mod software;
 
-use std::{fmt, future::Future, path::PathBuf, pin::Pin, sync::Arc};
+use std::{fmt, future::Future, pin::Pin, sync::Arc};
 
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_ledger::KeyPurpose;
 use exequatur_verify::jose::{Algorithm, KeyId, PublicKey};
 use serde::{Deserialize, Serialize};
-use zeroize::{Zeroize, ZeroizeOnDrop};
 
 pub use key_store_error::KeyStoreError;
+pub use records::Records;
 pub use remote::DEADLINE_DEFAULT;
+pub use secrets::{Secret32, SecretWrapper, Secrets};
 
 /// The message that a key signs to prove that its private and public key match.
 const PROOF: &[u8] = b"exequatur pairwise test";
@@ -257,7 +263,7 @@ impl HeldKey {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Revision(Vec<Vec<u8>>);
 
-/// Stores a region's keys and encrypted secrets.
+/// Stores a region's signing keys.
 ///
 /// Every method may block on a file or a device. Call these methods at startup, from the command
 /// line, or on a thread for blocking work.
@@ -323,31 +329,6 @@ pub trait KeyStore: Send + Sync {
     /// See [`KeyStoreError`]. A missing key is an error.
     fn destroy(&self, key: &KeyId) -> Result<(), KeyStoreError>;
 
-    /// Returns the names of all secrets.
-    fn secrets(&self) -> Result<Vec<String>, KeyStoreError>;
-
-    /// Moves secrets aside that cannot be decrypted because their device is lost, so that copies
-    /// can replace them. Returns their new path, if there are any.
-    fn put_lost_secrets_aside(&self) -> Result<Option<PathBuf>, KeyStoreError> {
-        Ok(None)
-    }
-
-    /// Returns the secret with this name, or `None` if there is none. This method never creates a
-    /// secret.
-    fn secret(&self, name: &str) -> Result<Option<Secret32>, KeyStoreError>;
-
-    /// Generates and stores a secret with this name.
-    ///
-    /// # Errors
-    /// See [`KeyStoreError`]. An existing secret is an error and stays unchanged.
-    fn create_secret(&self, name: &str) -> Result<Secret32, KeyStoreError>;
-
-    /// Stores a secret that was generated elsewhere.
-    ///
-    /// # Errors
-    /// See [`KeyStoreError`]. An existing secret is an error and stays unchanged.
-    fn keep_secret(&self, name: &str, secret: &Secret32) -> Result<(), KeyStoreError>;
-
     /// Checks again that every key that was found or created still exists, is unchanged, and cannot
     /// leave the key store. Call this method at startup and once an hour.
     ///
@@ -367,30 +348,13 @@ pub trait KeyStore: Send + Sync {
     /// Returns the location and protection of the keys.
     fn custody(&self) -> Custody;
 
+    /// Returns the key that protects the region's secrets.
+    fn wrapper(&self) -> &dyn SecretWrapper;
+
     /// Returns the device's storage for small records, or `None` if there is no device.
     fn records(&self) -> Option<Arc<dyn Records>> {
         None
     }
-}
-
-/// Stores small records in a device, so that they are not lost or restored together with a disk.
-/// It does not interpret their content.
-pub trait Records: Send + Sync {
-    /// Returns the label of the device's slot.
-    fn slot(&self) -> &str;
-
-    /// Returns the records with this label. There is one, or two after a crash during
-    /// [`Self::write`].
-    ///
-    /// # Errors
-    /// The device does not answer.
-    fn read(&self, label: &str) -> Result<Vec<Vec<u8>>, KeyStoreError>;
-
-    /// Replaces the record with this label.
-    ///
-    /// # Errors
-    /// The device does not answer, or does not support data objects.
-    fn write(&self, label: &str, bytes: &[u8]) -> Result<(), KeyStoreError>;
 }
 
 /// The location of a key store's keys, and their protection.
@@ -420,43 +384,6 @@ pub struct KeyStoreHealth {
     pub keys_in_making: usize,
 }
 
-/// A secret of 256 bits. It is wiped when dropped and never printed.
-#[derive(Clone, Zeroize, ZeroizeOnDrop)]
-pub struct Secret32([u8; 32]);
-
-impl Secret32 {
-    /// Creates a secret from bytes.
-    #[must_use]
-    pub const fn from_bytes(bytes: [u8; 32]) -> Self {
-        Self(bytes)
-    }
-
-    /// Returns the bytes. Do not copy them.
-    #[must_use]
-    pub const fn expose(&self) -> &[u8; 32] {
-        &self.0
-    }
-}
-
-impl fmt::Debug for Secret32 {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Secret32(redacted)")
-    }
-}
-
-/// The maximum length of a secret's name in bytes. Files and error messages contain the name.
-const SECRET_NAME_BYTES_MAX: usize = 64;
-
-/// Refuses names that are not safe in a file, a label or a message.
-fn checked_secret_name(name: &str) -> Result<(), KeyStoreError> {
-    let plain = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_';
-    if (1..=SECRET_NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(plain) {
-        return Ok(());
-    }
-    let name = name.chars().take(SECRET_NAME_BYTES_MAX).collect();
-    Err(KeyStoreError::NameMalformed { name })
-}
-
 #[cfg(test)]
 mod tests {
 
@@ -467,22 +394,6 @@ mod tests {
         for purpose in Purpose::ALL {
             let json = serde_json::to_string(&purpose).unwrap();
             assert_eq!(json, format!("\"{purpose}\""));
-        }
-    }
-
-    #[test]
-    fn a_secret_is_never_printed() {
-        let secret = Secret32::from_bytes([0xa5; 32]);
-        assert_eq!(format!("{secret:?}"), "Secret32(redacted)");
-    }
-
-    #[test]
-    fn refuses_secret_names_unsafe_in_labels() {
-        for name in ["", "Pairwise", "a b", "a/b", "a-b", "é", &"a".repeat(65)] {
-            assert!(checked_secret_name(name).is_err(), "{name}");
-        }
-        for name in ["pairwise", "border_eu_central", "trailer2", &"a".repeat(64)] {
-            assert!(checked_secret_name(name).is_ok(), "{name}");
         }
     }
 }

@@ -5,19 +5,15 @@
 //! the exclusive or of two shares, and one share alone reveals nothing about it. Each key encrypts
 //! one copy, so the nonce can be constant.
 
-use std::collections::BTreeMap;
-
-use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use exequatur_core::region::RegionId;
 use exequatur_platform::entropy::{Entropy, EntropyError, draw};
 use exequatur_verify::jose::{base64url, from_base64url};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use zeroize::Zeroizing;
 
-use super::{KeyStore, KeyStoreError, Secret32};
+use super::{Secret32, Secrets};
 
-/// The maximum size in bytes of a copy or a share. A copy of all secrets that a key store can
-/// contain fits.
+/// The maximum size in bytes of a copy or a share. A copy of all secrets fits.
 pub const DOCUMENT_BYTES_MAX: usize = 64 * 1_024;
 
 const VERSION: u8 = 1;
@@ -47,17 +43,13 @@ pub struct RestoredSecrets {
 pub enum RecoveryError {
     #[error(transparent)]
     Entropy(#[from] EntropyError),
-    #[error(transparent)]
-    Store(#[from] KeyStoreError),
-    #[error("the key store has no secrets: create them with `exequatur init`")]
-    Nothing,
     #[error("{0} was not written by `exequatur keys back-up`, or is damaged")]
     Malformed(&'static str),
     #[error("it was created for region `{found}`, but this is `{expected}`")]
     OtherRegion { found: String, expected: RegionId },
     #[error("the shares do not decrypt this copy: give both that were written with it")]
     OtherShares,
-    #[error("`{name}` in the key store differs from the copy: nothing was changed")]
+    #[error("the region's secret `{name}` differs from the copy: nothing was changed")]
     Differs { name: String },
 }
 
@@ -82,32 +74,17 @@ struct Share {
     share: String,
 }
 
-/// Encrypts all secrets of a key store, and checks that the copy can be decrypted.
+/// Encrypts all secrets, and checks that the copy can be decrypted.
 pub fn back_up(
-    store: &dyn KeyStore,
+    secrets: &Secrets,
     region: &RegionId,
     entropy: &dyn Entropy,
 ) -> Result<BackUp, RecoveryError> {
-    let mut secrets = BTreeMap::new();
-    for name in store.secrets()? {
-        let secret = store.secret(&name)?.ok_or(RecoveryError::Nothing)?;
-        secrets.insert(name, Zeroizing::new(base64url(secret.expose())));
-    }
-    if secrets.is_empty() {
-        return Err(RecoveryError::Nothing);
-    }
     let copy = base64url(&draw::<16>(entropy)?);
     let halves = [Zeroizing::new(draw::<32>(entropy)?), Zeroizing::new(draw::<32>(entropy)?)];
     let unsealable = || RecoveryError::Malformed("the copy");
-    // The buffer has its final size from the start, because a growing buffer would leave copies in
-    // memory.
-    let mut body = Zeroizing::new(Vec::with_capacity(DOCUMENT_BYTES_MAX));
-    let plain: BTreeMap<&str, &str> =
-        secrets.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-    serde_json::to_writer(&mut *body, &plain).map_err(|_| unsealable())?;
-    let key = key(&halves).ok_or_else(unsealable)?;
-    key.seal_in_place_append_tag(nonce(), Aad::from(context(region.as_str(), &copy)), &mut *body)
-        .map_err(|_| unsealable())?;
+    let body = secrets.encrypt(&key(&halves), &context(region.as_str(), &copy));
+    let body = body.ok_or_else(unsealable)?;
     let shares = halves.each_ref().map(|half| {
         let share = Zeroizing::new(base64url(&**half));
         // Region names and base64url need no escapes. Formatting the text directly leaves no copies
@@ -118,59 +95,46 @@ pub fn back_up(
         );
         Zeroizing::new(text.into_bytes())
     });
-    let (region, sealed) = (region.to_string(), base64url(&body));
-    let sealed = SealedCopy { version: VERSION, region, copy, sealed };
+    let sealed =
+        SealedCopy { version: VERSION, region: region.to_string(), copy, sealed: base64url(&body) };
     let sealed = serde_json::to_vec(&sealed).map_err(|_| unsealable())?;
-    let made = BackUp { sealed, shares, names: secrets.keys().cloned().collect() };
+    let made =
+        BackUp { sealed, shares, names: secrets.iter().map(|(name, _)| name.to_owned()).collect() };
     let [first, second] = &made.shares;
     // Check that the copy can be decrypted before relying on it.
-    let again = open(&made.sealed, [first, second], None)?;
-    if again.keys().eq(made.names.iter()) { Ok(made) } else { Err(unsealable()) }
+    open(region, &made.sealed, [first, second])?;
+    Ok(made)
 }
 
-/// The decrypted secrets of a copy.
-pub struct OpenCopy(BTreeMap<String, Secret32>);
-
-impl OpenCopy {
-    /// Decrypts a copy of this region with its two shares, in any order.
-    pub fn new(
-        region: &RegionId,
-        sealed: &[u8],
-        shares: [&[u8]; 2],
-    ) -> Result<Self, RecoveryError> {
-        open(sealed, shares, Some(region)).map(Self)
-    }
-}
-
-/// Restores the secrets of a copy into a key store and keeps the existing ones. Changes nothing
-/// unless all can be restored.
-pub fn restore(
-    store: &dyn KeyStore,
-    OpenCopy(secrets): OpenCopy,
-) -> Result<RestoredSecrets, RecoveryError> {
-    let mut missing = Vec::new();
+/// Adds those secrets of a copy to `secrets` that it lacks.
+///
+/// # Errors
+/// Both have a secret with different values. Nothing is changed then.
+pub fn restore(secrets: &mut Secrets, copy: &Secrets) -> Result<RestoredSecrets, RecoveryError> {
     let mut outcome = RestoredSecrets::default();
-    for (name, secret) in secrets {
-        match store.secret(&name)? {
-            None => missing.push((name, secret)),
+    for (name, secret) in copy.iter() {
+        let name = name.to_owned();
+        match secrets.get(&name) {
+            None => outcome.restored.push(name),
             Some(known) if known.expose() == secret.expose() => outcome.present.push(name),
             Some(_) => return Err(RecoveryError::Differs { name }),
         }
     }
-    for (name, secret) in missing {
-        store.keep_secret(&name, &secret)?;
-        outcome.restored.push(name);
+    for (name, secret) in copy.iter() {
+        secrets.add(name, secret.clone());
     }
     Ok(outcome)
 }
 
-/// Decrypts a copy and returns its secrets by name. Refuses a copy of another region than
-/// `expected`.
-fn open(
+/// Decrypts a copy with its two shares, in any order.
+///
+/// # Errors
+/// A file is damaged, the shares belong to another copy, or the copy to another region than `expected`.
+pub fn open(
+    expected: &RegionId,
     sealed: &[u8],
     shares: [&[u8]; 2],
-    expected: Option<&RegionId>,
-) -> Result<BTreeMap<String, Secret32>, RecoveryError> {
+) -> Result<Secrets, RecoveryError> {
     let copy: SealedCopy = read(sealed, "the copy")?;
     let mut halves = [Zeroizing::new([0; 32]), Zeroizing::new([0; 32])];
     for (half, share) in halves.iter_mut().zip(shares) {
@@ -184,25 +148,13 @@ fn open(
         let bytes = bytes.and_then(|bytes| <[u8; 32]>::try_from(bytes.as_slice()).ok());
         **half = bytes.ok_or(RecoveryError::Malformed("a share"))?;
     }
-    if let Some(expected) = expected.filter(|expected| expected.as_str() != copy.region) {
+    if expected.as_str() != copy.region {
         let (found, expected) = (copy.region, expected.clone());
         return Err(RecoveryError::OtherRegion { found, expected });
     }
-    let malformed = || RecoveryError::Malformed("the copy");
-    let mut body = from_base64url(&copy.sealed).map(Zeroizing::new).ok_or_else(malformed)?;
-    let opener = key(&halves).ok_or_else(malformed)?;
-    let context = Aad::from(context(&copy.region, &copy.copy));
-    let plain = opener.open_in_place(nonce(), context, &mut body);
-    let plain = plain.map_err(|_| RecoveryError::OtherShares)?;
-    let secrets: BTreeMap<String, String> =
-        serde_json::from_slice(plain).map_err(|_| malformed())?;
-    let secret = |(name, value): (String, String)| {
-        let value = Zeroizing::new(value);
-        let bytes = from_base64url(&value).map(Zeroizing::new)?;
-        let bytes = <[u8; 32]>::try_from(bytes.as_slice()).ok()?;
-        Some((name, Secret32::from_bytes(bytes)))
-    };
-    secrets.into_iter().map(secret).collect::<Option<_>>().ok_or_else(malformed)
+    let body = from_base64url(&copy.sealed).ok_or(RecoveryError::Malformed("the copy"))?;
+    Secrets::decrypt(&key(&halves), &context(&copy.region, &copy.copy), &body)
+        .ok_or(RecoveryError::OtherShares)
 }
 
 fn read<T: DeserializeOwned>(text: &[u8], what: &'static str) -> Result<T, RecoveryError> {
@@ -210,100 +162,76 @@ fn read<T: DeserializeOwned>(text: &[u8], what: &'static str) -> Result<T, Recov
 }
 
 /// Combines two shares into the key.
-fn key([first, second]: &[Zeroizing<[u8; 32]>; 2]) -> Option<LessSafeKey> {
+fn key([first, second]: &[Zeroizing<[u8; 32]>; 2]) -> Secret32 {
     let mut key = Zeroizing::new([0; 32]);
     for (byte, (one, other)) in key.iter_mut().zip(first.iter().zip(second.iter())) {
         *byte = one ^ other;
     }
-    UnboundKey::new(&AES_256_GCM, &*key).ok().map(LessSafeKey::new)
+    Secret32::from_bytes(*key)
 }
 
-fn context(region: &str, copy: &str) -> Vec<u8> {
-    format!("exequatur recovery {VERSION} {region} {copy}").into_bytes()
-}
-
-fn nonce() -> Nonce {
-    Nonce::assume_unique_for_key([0; NONCE_LEN])
+fn context(region: &str, copy: &str) -> String {
+    format!("exequatur recovery {VERSION} {region} {copy}")
 }
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use exequatur_platform::entropy::SystemEntropy;
 
     use super::*;
-    use crate::software::{SoftwareConfig, SoftwareKeyStore};
 
     fn region(name: &str) -> RegionId {
         RegionId::new(name).unwrap()
     }
 
-    fn store(directory: &Path, name: &str) -> SoftwareKeyStore {
-        let config = SoftwareConfig {
-            region: region("eu-central"),
-            key_file: directory.join(name),
-            passphrase_file: directory.join("passphrase"),
-        };
-        SoftwareKeyStore::initialise(config, std::sync::Arc::new(SystemEntropy::default())).unwrap()
+    fn secrets(values: &[(&str, u8)]) -> Secrets {
+        let mut secrets = Secrets::default();
+        for (name, byte) in values {
+            secrets.add(name, Secret32::from_bytes([*byte; 32]));
+        }
+        secrets
+    }
+
+    fn copy() -> BackUp {
+        let secrets = secrets(&[("pairwise", 1), ("digest1", 2)]);
+        back_up(&secrets, &region("eu-central"), &SystemEntropy::default()).unwrap()
     }
 
     fn shares(made: &BackUp) -> [&[u8]; 2] {
         made.shares.each_ref().map(|share| share.as_slice())
     }
 
-    fn restore_from_copy(
-        store: &dyn KeyStore,
-        region: &RegionId,
-        sealed: &[u8],
-        shares: [&[u8]; 2],
-    ) -> Result<RestoredSecrets, RecoveryError> {
-        restore(store, OpenCopy::new(region, sealed, shares)?)
-    }
-
     #[test]
-    fn an_empty_key_store_gets_every_secret_back() {
-        let directory = tempfile::tempdir().unwrap();
-        let (lost, next) = (store(directory.path(), "lost"), store(directory.path(), "next"));
-        let entropy = SystemEntropy::default();
-        let eu = region("eu-central");
-        assert!(matches!(back_up(&lost, &eu, &entropy), Err(RecoveryError::Nothing)));
-        let pairwise = lost.create_secret("pairwise").unwrap();
-        lost.create_secret("digest1").unwrap();
-        let made = back_up(&lost, &eu, &entropy).unwrap();
+    fn a_copy_restores_every_secret() {
+        let (made, mut next) = (copy(), Secrets::default());
         let names = ["digest1", "pairwise"].map(str::to_owned).to_vec();
         assert_eq!(made.names, names);
         let [first, second] = shares(&made);
-        let outcome = restore_from_copy(&next, &eu, &made.sealed, [second, first]).unwrap();
+        let opened = open(&region("eu-central"), &made.sealed, [second, first]).unwrap();
+        let outcome = restore(&mut next, &opened).unwrap();
         assert_eq!(outcome, RestoredSecrets { restored: names.clone(), present: Vec::new() });
-        assert_eq!(next.secret("pairwise").unwrap().unwrap().expose(), pairwise.expose());
-        let again = restore_from_copy(&next, &eu, &made.sealed, [first, second]).unwrap();
+        assert_eq!(next.get("pairwise").unwrap().expose(), &[1; 32]);
+        let again = restore(&mut next, &opened).unwrap();
         assert_eq!(again, RestoredSecrets { restored: Vec::new(), present: names });
     }
 
     #[test]
     fn restore_needs_both_shares_and_overwrites_nothing() {
-        let directory = tempfile::tempdir().unwrap();
-        let (lost, next) = (store(directory.path(), "lost"), store(directory.path(), "next"));
-        let (entropy, eu) = (SystemEntropy::default(), region("eu-central"));
-        lost.create_secret("digest1").unwrap();
-        lost.create_secret("pairwise").unwrap();
-        let [one, two] = [(); 2].map(|()| back_up(&lost, &eu, &entropy).unwrap());
+        let (eu, one, two) = (region("eu-central"), copy(), copy());
         let ([first, second], [other, _]) = (shares(&one), shares(&two));
         for wrong in [[first, first], [second, second], [first, other], [other, second]] {
-            let refused = restore_from_copy(&next, &eu, &one.sealed, wrong).unwrap_err();
+            let refused = open(&eu, &one.sealed, wrong).unwrap_err();
             assert!(matches!(refused, RecoveryError::OtherShares), "{refused}");
         }
-        let refused = restore_from_copy(&next, &region("us-east"), &one.sealed, [first, second]);
+        let refused = open(&region("us-east"), &one.sealed, [first, second]);
         assert!(matches!(refused, Err(RecoveryError::OtherRegion { .. })));
         for file in [b"".as_slice(), b"{}", first] {
-            let refused = restore_from_copy(&next, &eu, file, [first, second]);
+            let refused = open(&eu, file, [first, second]);
             assert!(matches!(refused, Err(RecoveryError::Malformed("the copy"))));
         }
-        assert!(next.secrets().unwrap().is_empty());
-        next.create_secret("pairwise").unwrap();
-        let refused = restore_from_copy(&next, &eu, &one.sealed, [first, second]).unwrap_err();
-        assert!(matches!(refused, RecoveryError::Differs { .. }), "{refused}");
-        assert_eq!(next.secrets().unwrap(), ["pairwise"], "not even what was missing");
+        let mut next = secrets(&[("pairwise", 3)]);
+        let refused = restore(&mut next, &open(&eu, &one.sealed, [first, second]).unwrap());
+        assert!(matches!(refused, Err(RecoveryError::Differs { .. })));
+        assert!(next.get("digest1").is_none(), "not even what was missing");
     }
 }

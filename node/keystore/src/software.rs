@@ -16,7 +16,10 @@ use std::{
     },
 };
 
-use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::{
+    aead::{Aad, LessSafeKey, NONCE_LEN, Nonce},
+    rand::SystemRandom,
+};
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_platform::entropy::{Entropy, draw};
 use exequatur_verify::jose::{Algorithm, KeyId, PublicKey, base64url, from_base64url};
@@ -24,11 +27,11 @@ use zeroize::Zeroizing;
 
 use self::{
     key::PrivateKey,
-    sealed_file::{Content, SealedFile, StoredKey, StoredSecret},
+    sealed_file::{Content, SealedFile, StoredKey},
 };
 use super::{
     Custody, Defect, HeldKey, KeyStore, KeyStoreError, KeyStoreHealth, PROOF, Purpose, Revision,
-    Secret32, SignError, SignFuture, Signer, checked_secret_name,
+    Secret32, SecretWrapper, SignError, SignFuture, Signer,
 };
 
 /// One in this number of signatures is verified before it is returned.
@@ -104,6 +107,12 @@ impl SoftwareKeyStore {
 }
 
 impl SoftwareKeyStore {
+    fn wrapping_key(&self) -> Result<LessSafeKey, KeyStoreError> {
+        let key = Secret32::from_base64url(&self.file.load()?.wrapping_key);
+        let damaged = || KeyStoreError::Sealed { path: self.file.path.clone() };
+        key.and_then(|key| key.aes_key()).ok_or_else(damaged)
+    }
+
     fn held_in(&self, content: &Content, purpose: Purpose) -> Result<Vec<HeldKey>, KeyStoreError> {
         let fitting = content.keys.iter().filter(|stored| stored.purpose == purpose);
         let held = fitting
@@ -157,40 +166,8 @@ impl KeyStore for SoftwareKeyStore {
         })
     }
 
-    fn secrets(&self) -> Result<Vec<String>, KeyStoreError> {
-        Ok(self.file.load()?.secrets.iter().map(|secret| secret.name.clone()).collect())
-    }
-
-    fn secret(&self, name: &str) -> Result<Option<Secret32>, KeyStoreError> {
-        checked_secret_name(name)?;
-        let content = self.file.load()?;
-        let Some(stored) = content.secrets.iter().find(|s| s.name == name) else {
-            return Ok(None);
-        };
-        let bytes = from_base64url(&stored.value).map(Zeroizing::new);
-        let bytes = bytes.and_then(|bytes| <[u8; 32]>::try_from(bytes.as_slice()).ok());
-        let detail = "it is not 32 bytes long";
-        let key = || name.to_owned();
-        let bytes = bytes.ok_or_else(|| KeyStoreError::NotItself { key: key(), detail })?;
-        Ok(Some(Secret32::from_bytes(bytes)))
-    }
-
-    fn create_secret(&self, name: &str) -> Result<Secret32, KeyStoreError> {
-        let secret = Secret32::from_bytes(draw(&*self.entropy)?);
-        self.keep_secret(name, &secret)?;
-        Ok(secret)
-    }
-
-    fn keep_secret(&self, name: &str, secret: &Secret32) -> Result<(), KeyStoreError> {
-        checked_secret_name(name)?;
-        self.file.update(&*self.entropy, |content| {
-            if content.secrets.iter().any(|s| s.name == name) {
-                return Err(KeyStoreError::AlreadyExists { key: name.to_owned() });
-            }
-            let value = base64url(secret.expose());
-            content.secrets.push(StoredSecret { name: name.to_owned(), value });
-            Ok(())
-        })
+    fn wrapper(&self) -> &dyn SecretWrapper {
+        self
     }
 
     fn check(&self) -> Result<(), KeyStoreError> {
@@ -204,6 +181,24 @@ impl KeyStore for SoftwareKeyStore {
 
     fn custody(&self) -> Custody {
         Custody { kept_in: format!("file `{}`", self.file.path.display()), attributes: &[] }
+    }
+}
+
+impl SecretWrapper for SoftwareKeyStore {
+    fn wrap_secret(&self, secret: &Secret32) -> Result<Vec<u8>, KeyStoreError> {
+        let (iv, mut body) = (draw(&*self.entropy)?, Zeroizing::new(*secret.expose()));
+        let tag = self
+            .wrapping_key()?
+            .seal_in_place_separate_tag(Nonce::assume_unique_for_key(iv), Aad::empty(), &mut *body)
+            .map_err(|_| KeyStoreError::Unavailable { detail: "encryption failed".to_owned() })?;
+        Ok([iv.as_slice(), body.as_slice(), tag.as_ref()].concat())
+    }
+
+    fn unwrap_secret(&self, wrapped: &[u8]) -> Result<Option<Secret32>, KeyStoreError> {
+        let Some((iv, body)) = wrapped.split_first_chunk::<NONCE_LEN>() else { return Ok(None) };
+        let (nonce, mut body) = (Nonce::assume_unique_for_key(*iv), Zeroizing::new(body.to_vec()));
+        let opened = self.wrapping_key()?.open_in_place(nonce, Aad::empty(), &mut body);
+        Ok(opened.ok().and_then(|bytes| Secret32::from_slice(bytes)))
     }
 }
 

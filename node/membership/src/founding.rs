@@ -109,13 +109,11 @@ pub enum InitialiseError {
     #[error(transparent)]
     KeyStore(#[from] KeyStoreError),
     #[error(
-        "the key store has the keys of a region that has begun, but its database is not on this \
-         machine, and machines cannot share an SQLite database. To run the region on several \
-         machines, move it to PostgreSQL with `exequatur node copy-store`, and copy the region file to \
-         this machine again. If the database is permanently lost, or `init` was interrupted, add \
-         `--others-lost`"
+        "this machine's node has run, but the database in `store.url` is empty: name the region's \
+         database, or restore it. `exequatur node copy-store` moves an SQLite database to PostgreSQL. \
+         If the database is permanently lost, add `--database-lost`"
     )]
-    NotShared,
+    EmptyDatabase,
     #[error(transparent)]
     Open(#[from] OpenError),
     #[error(transparent)]
@@ -183,17 +181,6 @@ impl FoundingGuard {
             Box::pin(with_invitation(configured, &invite.invitation, None)).await?;
         }
         Ok(Self { invite: Some(invite), ..self })
-    }
-
-    /// Refuses to begin a region with an SQLite database if its keys exist, but nothing else. They
-    /// were probably copied from the machine with the database.
-    ///
-    /// # Errors
-    /// The keys belong to another machine.
-    pub fn refuse_copied_keys(&self, configured: &LoadedConfig) -> Result<(), InitialiseError> {
-        let membership = Membership::from_config(configured)?;
-        let may_begin = self.is_shared || self.others_lost;
-        if may_begin || membership.has_files()? { Ok(()) } else { Err(InitialiseError::NotShared) }
     }
 
     /// Does the same as [`initialise_node`].
@@ -499,6 +486,16 @@ async fn take(
             Err(_late) => return Err(PlacementError::InUse.into()),
         }
     }
+}
+
+/// Checks that this machine may begin a new database. Its ledger would otherwise know of audit records
+/// and tokens that the database lacks.
+///
+/// # Errors
+/// The machine's node has run.
+pub fn check_unused_ledger(configured: &LoadedConfig) -> Result<(), InitialiseError> {
+    let has_run = Membership::from_config(configured)?.has_started()?;
+    if has_run { Err(InitialiseError::EmptyDatabase) } else { Ok(()) }
 }
 
 /// Returns true if the region's database exists, with any logs and of any version.

@@ -37,7 +37,6 @@ impl From<&LoadedConfig> for KeyStoreConfig {
                     module: resolve(directory, module),
                     slot: slot.clone(),
                     pin_file: resolve(directory, pin_file),
-                    secrets_file: directory.join(format!("{region}.secrets")),
                     sessions: sessions.unwrap_or(SESSIONS_DEFAULT),
                     session_copies: *session_copies,
                     deadline: DEADLINE_DEFAULT,

@@ -17,6 +17,7 @@ mod new_region;
 mod node_files;
 mod proposals;
 mod registry;
+mod secrets;
 
 pub use cluster::{
     CONSENSUS_MAX, ClusterPart, HAND_OVER_MAX, NextEpoch, PeerPort, RecoverError, Survivor,
@@ -29,7 +30,8 @@ pub use configured::{
 };
 pub use document_follower::{DocumentFollower, KnownDocument, KnownDocuments};
 pub use founding::{
-    FoundingGuard, InitialiseError, InitialisedNode, has_database, initialise_node,
+    FoundingGuard, InitialiseError, InitialisedNode, check_unused_ledger, has_database,
+    initialise_node,
 };
 pub use identity::{
     IdentityError, InitialisedIdentity, Membership, OpenIdentity, initialise_identity, node_id,
@@ -41,3 +43,4 @@ pub use new_region::{Joining, NewRegionFault};
 pub use node_files::{LISTS_FILE, SavedDocumentError, saved_document};
 pub use proposals::{OwnConfiguration, RequiredProposals};
 pub use registry::{RegisterError, Registry, addresses, own_address, registrations};
+pub use secrets::{SecretsError, StoredSecrets};

@@ -12,14 +12,17 @@ use exequatur_cluster::{
 };
 use exequatur_core::region::RegionId;
 use exequatur_issuance::key_plan::RegionKeysError;
-use exequatur_keystore::KeyStore;
+use exequatur_keystore::{KeyStore, Secrets};
 use exequatur_platform::{net::listener::Listener, seams::Seams, telemetry::metrics::Metrics};
 use exequatur_store::{
     Binding, FoundingLock, Hold, Location, OpenError, RegionNodes, SharingMode, Store,
 };
 use tokio::runtime::Runtime;
 
-use crate::{cluster_error::ClusterError, configured::LoadedConfig, founding::InitialiseError};
+use crate::{
+    cluster_error::ClusterError, configured::LoadedConfig, founding::InitialiseError,
+    secrets::SecretsError,
+};
 
 /// The machine that consensus runs on. A simulator provides its own.
 pub trait MemberMachine: Send + Sync + 'static {
@@ -43,6 +46,13 @@ pub trait MemberMachine: Send + Sync + 'static {
 
     /// Opens the key store that the settings name.
     fn open_keys(&self, configured: &LoadedConfig) -> Result<Arc<dyn KeyStore>, RegionKeysError>;
+
+    /// Returns the region's secrets for the start of a node.
+    fn open_secrets(
+        &self,
+        configured: &LoadedConfig,
+        keys: &dyn KeyStore,
+    ) -> impl Future<Output = Result<Secrets, SecretsError>>;
 
     /// Takes the lock that one machine has while it begins to use the region's database, if the
     /// database has one.

@@ -18,8 +18,10 @@ const DOCUMENT_FILE: &str = "federation.json";
 pub(crate) const INVITE_FILE: &str = "region.invite";
 /// The file with the last status lists of the node.
 pub const LISTS_FILE: &str = "status-lists";
+/// The file with the sealed secrets with which the node has started.
+pub(crate) const SECRETS_FILE: &str = "sealed-secrets";
 /// The files that a new directory takes over from the previous one.
-pub(crate) const KEPT: [&str; 4] = [DOCUMENT_FILE, HEAD_FILE, HOLDS_FILE, LISTS_FILE];
+pub(crate) const KEPT: [&str; 5] = [DOCUMENT_FILE, HEAD_FILE, HOLDS_FILE, LISTS_FILE, SECRETS_FILE];
 
 /// The reason why a node's copy of the federation document cannot be used.
 #[derive(Debug, thiserror::Error)]

@@ -206,19 +206,6 @@ impl Replacement {
         }
     }
 
-    /// Renames the file, in case it is still needed. Earlier renamed files are kept.
-    pub fn move_aside(self) -> Result<PathBuf, PrivateFileError> {
-        let names = std::iter::once("lost".to_owned())
-            .chain((2_u32..).map(|number| format!("lost{number}")));
-        let mut free =
-            names.map(|name| self.path.with_added_extension(name)).filter(|path| !path.exists());
-        // The iterator never ends, so there is always a free name.
-        let aside = free.next().unwrap_or_else(|| self.path.with_added_extension("lost"));
-        let renamed = fs::rename(&self.path, &aside);
-        renamed.map_err(|source| PrivateFileError::from_io(&self.path, "renamed", source))?;
-        Ok(aside)
-    }
-
     /// Replaces the whole content. After a crash, the file has either the old or the new content.
     pub fn commit(self, bytes: &[u8]) -> Result<(), PrivateFileError> {
         self.replace(bytes)
@@ -400,19 +387,6 @@ mod tests {
         let path = directory.path().join("secret");
         write(&path, &[7; 100]);
         assert_eq!(read(&path, 1, 1 << 20).unwrap().capacity(), 101);
-    }
-
-    #[test]
-    fn moving_aside_overwrites_no_earlier_file() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("secrets");
-        for (content, name) in [("first", "lost"), ("second", "lost2"), ("third", "lost3")] {
-            write(&path, content.as_bytes());
-            let aside = Replacement::begin(&path).unwrap().move_aside().unwrap();
-            assert_eq!(aside, path.with_added_extension(name));
-            assert_eq!(fs::read_to_string(aside).unwrap(), content);
-        }
-        assert_eq!(fs::read_to_string(path.with_added_extension("lost")).unwrap(), "first");
     }
 
     #[test]

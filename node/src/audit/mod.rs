@@ -30,7 +30,7 @@ use exequatur_store::{
 };
 
 use super::{
-    CliError, Exit, Files, Output, action_log::ActionLog, connection::Connection, keys::key_store,
+    CliError, Exit, Files, Output, action_log::ActionLog, connection::Connection, keys::secrets,
     run::runtime,
 };
 
@@ -133,11 +133,10 @@ impl Log {
     /// Records that the personal data of these records is read, and returns the keys for it.
     fn personal_keys(&self, records: &str) -> Result<PersonalKeys, CliError> {
         let (configured, connection) = (self.files.load_or_copy()?, Connection::local(&self.files));
-        let store = key_store(&configured)?;
-        let log =
-            ActionLog { connection: &connection, configured: &configured, store: store.as_ref() };
+        let secrets = secrets(&configured)?;
+        let log = ActionLog { connection: &connection, configured: &configured, secrets: &secrets };
         log.record_reading(records)?;
-        own_keys(store.as_ref()).map_err(|e| CliError::local(&e))
+        own_keys(&secrets).map_err(|e| CliError::local(&e))
     }
 
     /// Opens the database for reading, lets `then` read, and closes it.

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::{
     super::action_log::ActionLog,
     super::{CliError, Output, connection::Connection, run::system_seams},
-    key_store, refuse_existing,
+    refuse_existing, secrets,
 };
 
 #[derive(Debug, Args)]
@@ -37,14 +37,11 @@ impl BackUp {
         let configured = self.connection.files().load_or_copy()?;
         let paths = || std::iter::once(&self.copy).chain(&self.shares);
         paths().try_for_each(|path| refuse_existing(path))?;
-        let store = key_store(&configured)?;
+        let secrets = secrets(&configured)?;
         let region = &configured.compiled.policy.region;
-        let made = recovery::back_up(store.as_ref(), region, system_seams().entropy.as_ref())?;
-        let log = ActionLog {
-            connection: &self.connection,
-            configured: &configured,
-            store: store.as_ref(),
-        };
+        let made = recovery::back_up(&secrets, region, system_seams().entropy.as_ref())?;
+        let log =
+            ActionLog { connection: &self.connection, configured: &configured, secrets: &secrets };
         log.record_share("all secrets", "a backup")?;
         let documents =
             std::iter::once(&made.sealed).chain(made.shares.iter().map(|share| &**share));

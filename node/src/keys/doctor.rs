@@ -8,10 +8,14 @@ use std::{
 
 use clap::Args;
 use exequatur_keystore::doctor::{Advice, Check, Speed};
+use exequatur_membership::StoredSecrets;
 use exequatur_server::node::{examine_key_store, probe_key_store};
 use serde::Serialize;
 
-use crate::{CliError, Exit, Files, Format, Output, run::system_seams};
+use crate::{
+    CliError, Exit, Files, Format, Output,
+    run::{runtime, system_seams},
+};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -61,7 +65,9 @@ impl Doctor {
                 written = output.text(|out| write_line(out, check));
             }
         };
-        let report = examine_key_store(&self.files.load_or_copy()?, &system_seams(), &mut progress);
+        let configured = self.files.load_or_copy()?;
+        let stored = runtime()?.block_on(StoredSecrets::read(&configured));
+        let report = examine_key_store(&configured, stored, &system_seams(), &mut progress);
         written?;
         let examined = DoctorOutput {
             healthy: report.is_healthy(),

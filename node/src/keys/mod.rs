@@ -15,12 +15,15 @@ use std::{fs::OpenOptions, io::Write as _, path::Path, sync::Arc};
 
 use clap::Subcommand;
 use exequatur_core::fixed::FixedBytes;
-use exequatur_keystore::KeyStore;
+use exequatur_keystore::{KeyStore, Secrets};
 use exequatur_ledger::KeyThumbprint;
-use exequatur_membership::{LoadedConfig, open_key_store};
+use exequatur_membership::{LoadedConfig, StoredSecrets, open_key_store};
 use exequatur_verify::jose::from_base64url;
 
-use super::{CliError, Exit, Files, Output, run::system_seams};
+use super::{
+    CliError, Exit, Files, Output,
+    run::{runtime, system_seams},
+};
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
@@ -71,6 +74,11 @@ pub(super) fn thumbprint(text: &str) -> Result<KeyThumbprint, String> {
 
 pub(super) fn key_store(configured: &LoadedConfig) -> Result<Arc<dyn KeyStore>, CliError> {
     open_key_store(configured, &system_seams()).map_err(|e| CliError::local(&e))
+}
+
+pub(super) fn secrets(configured: &LoadedConfig) -> Result<Secrets, CliError> {
+    let store = key_store(configured)?;
+    Ok(runtime()?.block_on(StoredSecrets::read(configured))?.open(store.as_ref())?)
 }
 
 /// Creates the error for a key that is not in the key store.

@@ -1,19 +1,34 @@
 //! `exequatur keys rotate digest` and `trailer`: create a new version of a secret of this region.
 
-use exequatur_issuance::secrets::{DIGEST, next_version};
+use exequatur_issuance::secrets::{DIGEST, VERSIONS_MAX, next_version};
+use exequatur_keystore::Secret32;
+use exequatur_membership::StoredSecrets;
 use serde_json::json;
 
 use super::key_store;
-use crate::{CliError, Files, Output};
+use crate::{
+    CliError, Exit, Files, Output,
+    run::{runtime, system_seams},
+};
 
 pub(super) fn renew(
     name: &'static str,
     files: &Files,
     output: &mut Output<'_>,
 ) -> Result<(), CliError> {
-    let store = key_store(&files.load_or_copy()?)?;
-    let (_, secret) = next_version(store.as_ref(), name)?;
-    store.create_secret(&secret)?;
+    let (configured, runtime, entropy) =
+        (files.load_or_copy()?, runtime()?, system_seams().entropy);
+    let store = key_store(&configured)?;
+    let stored = runtime.block_on(StoredSecrets::read(&configured))?;
+    let mut secrets = stored.open(store.as_ref())?;
+    let secret = next_version(&secrets, name).ok_or_else(|| {
+        CliError::new(
+            Exit::Local,
+            format_args!("`{name}` has {VERSIONS_MAX} versions, and can have no more"),
+        )
+    })?;
+    secrets.add(&secret, Secret32::generate(entropy.as_ref())?);
+    runtime.block_on(stored.replace(&secrets, store.as_ref(), entropy.as_ref()))?;
     let restart = if name == DIGEST {
         "all nodes at once\nuntil then, nodes without it cannot revoke all tokens of a user or session: \
          repeat the revocations that they accept meanwhile"
@@ -22,6 +37,6 @@ pub(super) fn renew(
     };
     output.result(&json!({ "secret": secret }), |out| {
         writeln!(out, "made secret {secret}")?;
-        writeln!(out, "copy it to every node of the region, then restart {restart}")
+        writeln!(out, "make a new backup with `exequatur keys back-up`, and restart {restart}")
     })
 }

@@ -3,21 +3,22 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use exequatur_keystore::recovery::{
-    DOCUMENT_BYTES_MAX, OpenCopy, RecoveryError, RestoredSecrets, restore,
-};
+use exequatur_keystore::recovery::{self, DOCUMENT_BYTES_MAX, RecoveryError};
+use exequatur_membership::StoredSecrets;
 use exequatur_platform::private_file::{self, PrivateFileError};
 use exequatur_server::node::open_or_create_key_store;
-use serde::Serialize;
 
-use crate::{CliError, Exit, Files, Output, run::system_seams};
+use crate::{
+    CliError, Exit, Files, Output,
+    run::{runtime, system_seams},
+};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Use this command when the region's HSM or key file is lost. Users keep their `sub`, and
-revocations stay in force. Secrets that the key store already has are not changed. Secrets that
-only the lost slot can decrypt are moved to another file, not deleted. Next, run `exequatur init`
-to create signing keys.
+Use this command when the region's key store is lost. The configured key store seals the secrets, and
+the region's database stores them: every machine then needs this key store. Users keep their `sub`,
+and revocations stay in force. Secrets that the key store can already decrypt are not changed. The
+others stay in the database, unused. Next, run `exequatur init` to create signing keys.
 
 Example:
   exequatur keys restore eu-central.backup --shares first.share second.share --config region.toml")]
@@ -29,14 +30,6 @@ pub(in super::super) struct Restore {
     shares: Vec<PathBuf>,
     #[command(flatten)]
     files: Files,
-}
-
-#[derive(Serialize)]
-struct RestoreOutput {
-    #[serde(flatten)]
-    restored: RestoredSecrets,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    put_aside: Option<PathBuf>,
 }
 
 impl Restore {
@@ -61,34 +54,21 @@ impl Restore {
             return Err(self.refused(&RecoveryError::OtherShares));
         };
         let region = &configured.compiled.policy.region;
-        // Decrypt the backup before any file is moved.
-        let opened = OpenCopy::new(region, &copy, [first, second]);
-        let opened = opened.map_err(|error| self.refused(&error))?;
-        let store = open_or_create_key_store(&configured, &system_seams())?;
-        let put_aside = store.put_lost_secrets_aside()?;
-        let restored = restore(store.as_ref(), opened).map_err(|error| match &put_aside {
-            None => CliError::local(&error),
-            Some(aside) => {
-                let aside = aside.display();
-                let text = format_args!(
-                    "{error}; secrets that only the lost slot can decrypt were moved to `{aside}`"
-                );
-                CliError::new(Exit::Local, text)
-            }
-        })?;
-        let done = RestoreOutput { restored, put_aside };
+        let copy = recovery::open(region, &copy, [first, second]);
+        let copy = copy.map_err(|error| self.refused(&error))?;
+        let (seams, runtime) = (system_seams(), runtime()?);
+        let stored = runtime.block_on(StoredSecrets::read_or_empty(&configured))?;
+        let store = open_or_create_key_store(&configured, &seams)?;
+        let mut secrets = stored.open_or_empty(store.as_ref())?;
+        let done = recovery::restore(&mut secrets, &copy)?;
+        if !done.restored.is_empty() {
+            runtime.block_on(stored.replace(&secrets, store.as_ref(), seams.entropy.as_ref()))?;
+        }
         output.result(&done, |out| {
-            if let Some(path) = &done.put_aside {
-                writeln!(
-                    out,
-                    "moved secrets that only the lost slot can decrypt to `{}`",
-                    path.display()
-                )?;
-            }
             let listed = |names: &[String]| {
                 if names.is_empty() { "nothing".to_owned() } else { names.join(", ") }
             };
-            writeln!(out, "restored {}", listed(&done.restored.restored))?;
+            writeln!(out, "restored {}", listed(&done.restored))?;
             writeln!(out, "next, run `exequatur init` to create signing keys")
         })
     }

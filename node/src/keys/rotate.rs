@@ -33,8 +33,7 @@ federation document, and only a new invite replaces it.
 
 The secret `trailer` encrypts what the region writes into its tokens for itself, and `digest` makes
 the digests of users and sessions. Nodes read secrets when they start, use the newest version, and
-still read the others. Copy the secrets (the key file, or with pkcs11 the `.secrets` file) to every
-node of the region, and restart the nodes one by one. Until a node has the new version, it answers
+still read the others. Restart the nodes one by one. Until a node has the new version, it answers
 503 `seal_key_missing` for tokens of nodes that have it. After `digest`, restart all nodes at once:
 a node without it cannot revoke the others' tokens by user or session. The region's stand-ins
 then get it by themselves.

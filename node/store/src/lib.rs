@@ -24,6 +24,7 @@ mod outbox;
 mod postgres;
 mod retention;
 mod row_mac;
+mod secrets;
 mod segment;
 mod sqlite;
 mod statements;
@@ -52,8 +53,8 @@ pub use logs::{
 };
 pub use notes::{HEAD_NOTE, Note, NoteStore};
 pub use open::{
-    Binding, Location, LogId, LoginFiles, OpenMode, SharingMode, check_free, copy, create, enter,
-    hold, local_address, open, registered,
+    Binding, Location, LogId, LoginFiles, OpenMode, SharingMode, add_secrets, check_free, copy,
+    create, enter, hold, local_address, newest_secrets, open, registered,
 };
 pub use outbox::{
     Claim, Lease, OUTBOX_PAGE, OutboxChanges, OutboxKey, OutboxMoment, OutboxQuery, OutboxRow,
@@ -62,6 +63,7 @@ pub use outbox::{
 pub use postgres::{FoundingLock, Hold, RegionNodes};
 pub use retention::{HOLDS_NOTE, PersonIndex, PersonRecords, RetentionStore};
 pub use row_mac::{RowKey, RowMac};
+pub use secrets::SealedSecrets;
 pub use segment::{format, tip};
 pub use streams::{StreamPosition, StreamStore};
 pub use verify::{Head, VerifiedLog, VerifyError, verify, verify_each};

@@ -19,7 +19,8 @@ use sqlx::{
 };
 
 use super::{
-    CopyError, FoundingLock, Hold, OpenError, Store, error::OLDER_TABLES, postgres, sqlite,
+    CopyError, FoundingLock, Hold, OpenError, SealedSecrets, Store, error::OLDER_TABLES, postgres,
+    sqlite,
 };
 
 /// The location of the region's database. `Debug` does not show the URL.
@@ -172,6 +173,40 @@ pub fn registered<'a>(
     })
 }
 
+/// Returns the newest generation of the region's secrets, if the database has any.
+///
+/// # Errors
+/// Returns [`OpenError::Missing`] if the database has no tables. Returns other errors if it belongs to
+/// another region, or does not respond.
+pub fn newest_secrets<'a>(
+    location: &'a Location,
+    region: &'a RegionId,
+) -> BoxFuture<'a, Result<Option<SealedSecrets>, OpenError>> {
+    Box::pin(async move {
+        match location {
+            Location::Sqlite { path } => sqlite::newest_secrets(path, region).await,
+            Location::Postgres { url, files } => postgres::newest_secrets(url, files, region).await,
+        }
+    })
+}
+
+/// Saves a generation of secrets, and creates the tables if there are none. Returns false and changes
+/// nothing if the generation exists.
+///
+/// # Errors
+/// The database cannot be written.
+pub fn add_secrets<'a>(
+    location: &'a Location,
+    secrets: &'a SealedSecrets,
+) -> LocalBoxFuture<'a, Result<bool, OpenError>> {
+    Box::pin(async move {
+        match location {
+            Location::Sqlite { path } => sqlite::add_secrets(path, secrets).await,
+            Location::Postgres { url, files } => postgres::add_secrets(url, files, secrets).await,
+        }
+    })
+}
+
 /// Copies a region's database from an SQLite file to an empty PostgreSQL database, and returns the
 /// number of rows. The node must be stopped. `binding` is that of its log.
 ///
@@ -295,16 +330,16 @@ pub(super) fn not_migrated(
 
 /// Checks that the database belongs to the configured region.
 pub(super) fn check_region(
-    binding: &Binding,
+    region: &RegionId,
     remembered: Option<String>,
     location: &str,
 ) -> Result<(), OpenError> {
     match remembered {
         None => Err(OpenError::Missing { location: location.to_owned() }),
-        Some(got) if got == binding.region.as_str() => Ok(()),
+        Some(got) if got == region.as_str() => Ok(()),
         Some(got) => Err(OpenError::OtherRegion {
             location: location.to_owned(),
-            expected: binding.region.clone(),
+            expected: region.clone(),
             got,
         }),
     }

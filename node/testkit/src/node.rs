@@ -53,7 +53,7 @@ pub fn database(directory: &Path) -> Location {
 pub fn initialise(directory: &Path, seams: &Seams) {
     let configured = configuration(directory);
     let new = NewPairwise::WithNewDatabase { database_exists: false };
-    initialise_key_store(&configured, new, seams).unwrap();
+    runtime().block_on(initialise_key_store(&configured, new, seams)).unwrap();
     runtime().block_on(initialise_node(&configured, &Host::new(seams.clone()))).unwrap();
 }
 

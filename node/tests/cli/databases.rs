@@ -46,6 +46,10 @@ fn a_region_moves_from_sqlite_to_postgresql() {
     let running = region.run(&copy).failed(1).to_owned();
     assert!(running.contains("is in use by another process: stop that process"), "{running}");
     assert_eq!(node.terminate().code(), Some(0));
+    region.file("region.toml", &REGION.replace("sqlite:region.db", &url));
+    let empty = region.run(&["init"]).failed(1).to_owned();
+    assert!(empty.contains("is empty") && empty.contains("node copy-store"), "{empty}");
+    region.file("region.toml", REGION);
     let said = region.run(&copy).done();
     assert!(said.contains(&format!("[store]\nurl = \"{url}\"\n")), "{said}");
     let moved = REGION.replace("sqlite:region.db", &url);

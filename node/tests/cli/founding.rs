@@ -132,6 +132,8 @@ fn key_store_without_the_identity_in_the_document_is_refused() {
     let strange = Federation::form(1);
     copy_keys(&strange.site(0).node, &federation.site(0).node).unwrap();
     let message = federation.run(0, &["init"]).failed(1).to_owned();
+    assert!(message.starts_with("error: the key store cannot decrypt"), "{message}");
+    let message = federation.run(0, &["init", "--renames-every-subject"]).failed(1).to_owned();
     assert!(message.starts_with("error: the federation has the identity p256:"), "{message}");
 }
 

@@ -118,8 +118,10 @@ fn a_start_that_fails_for_another_reason_does_not_touch_the_database() {
     let address = taken.local_addr().unwrap();
     let region = Region::new();
     region.run(&["init"]).done();
-    // Without a database, whichever comes first is what the start complains of.
-    std::fs::remove_file(region.path("region.db")).unwrap();
+    let database = || {
+        ["region.db", "region.db-wal"].map(|it| std::fs::read(region.path(it)).unwrap_or_default())
+    };
+    let before = database();
     let public = format!("public     = \"{address}\"");
     region.file("region.toml", &REGION.replace("public     = \"127.0.0.1:0\"", &public));
     let message = region.run(&["run", "--log-level", "off"]).failed(1).to_owned();
@@ -127,6 +129,7 @@ fn a_start_that_fails_for_another_reason_does_not_touch_the_database() {
         format!("error: cannot listen on `{address}` (`listen.public`): Address already in use");
     assert!(message.starts_with(&expected), "{message}");
     assert_eq!(message.matches("in use").count(), 1, "{message}");
+    assert!(database() == before);
 }
 
 #[test]
@@ -143,7 +146,7 @@ fn the_doctor_says_which_check_fails() {
     );
     let json = region.run(&["keys", "doctor", "--output", "json"]).json();
     assert_eq!(json["healthy"], true);
-    assert_eq!(json["checks"].as_array().unwrap().len(), 11, "{json}");
+    assert_eq!(json["checks"].as_array().unwrap().len(), 9, "{json}");
 }
 
 #[test]

@@ -21,7 +21,7 @@ fn new_secret_version_keeps_the_first() {
         assert!(message.starts_with(&format!("made secret {secret}\n")), "{message}");
         assert_eq!(message.contains("repeat the revocations"), name == "digest", "{message}");
     }
-    assert!(federation.run(0, &["keys", "doctor"]).done().contains("ok    secret trailer1"));
+    assert!(federation.run(0, &["keys", "doctor"]).done().contains("trailer1, trailer2"));
 }
 
 #[test]

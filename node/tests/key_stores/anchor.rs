@@ -200,9 +200,13 @@ softhsm_test!(
     init_stores_identity_and_anchor_in_the_slot,
     |lab| {
         let configured = configured(lab);
-        let made = initialise_key_store(&configured, NewPairwise::RenamesEverySubject, &seams());
-        assert!(made.unwrap().iter().any(|key| key.starts_with("identity ES256 ")));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let made = runtime.block_on(initialise_key_store(
+            &configured,
+            NewPairwise::RenamesEverySubject,
+            &seams(),
+        ));
+        assert!(made.unwrap().iter().any(|key| key.starts_with("identity ES256 ")));
         let membership = Membership::from_config(&configured).unwrap();
         let (keys, entropy) = (open_key_store(&configured, &seams()).unwrap(), seams().entropy);
         let made = initialise_identity(&membership, keys.as_ref(), entropy.as_ref());

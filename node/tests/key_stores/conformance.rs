@@ -2,8 +2,9 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use exequatur_core::time::UnixTime;
-use exequatur_keystore::{KeyStore, KeyStoreError, Purpose, Secret32, Signer};
+use exequatur_core::{region::RegionId, time::UnixTime};
+use exequatur_keystore::{KeyStore, KeyStoreError, Purpose, Secret32, Secrets, Signer};
+use exequatur_platform::entropy::SystemEntropy;
 use exequatur_verify::jose::Algorithm;
 use tokio::task::JoinSet;
 
@@ -12,6 +13,8 @@ const CONCURRENT: usize = 64;
 
 /// When keys were made, where that does not matter.
 pub(crate) const MADE_AT: UnixTime = UnixTime::from_seconds(1_781_524_800);
+
+pub(crate) const SECRET: Secret32 = Secret32::from_bytes([0x5a; 32]);
 
 /// Opens the same key store again.
 pub(crate) type KeyStoreOpener<'a> = &'a dyn Fn() -> Box<dyn KeyStore>;
@@ -27,8 +30,7 @@ pub(crate) fn conforms(open: KeyStoreOpener<'_>, algorithms: &[Algorithm]) {
     keys_of_different_purposes_differ(open, algorithms);
     audit_head_key_prefers_ed25519(open, algorithms);
     many_signatures_are_made_at_once(open);
-    secret_is_generated_once_and_persists(open);
-    names_of_secrets_are_checked(open);
+    sealed_secrets_open_only_unchanged(open);
     open().check().unwrap();
     assert!(open().health().available);
 }
@@ -50,7 +52,7 @@ fn searching_makes_nothing(open: KeyStoreOpener<'_>) {
                 assert!(store.find(purpose, algorithm).unwrap().is_none());
             }
         }
-        assert!(store.secret("pairwise").unwrap().is_none());
+        assert!(store.wrapper().unwrap_secret(&[7; 60]).unwrap().is_none());
         store.check().unwrap();
     }
 }
@@ -182,37 +184,25 @@ fn many_signatures_are_made_at_once(open: KeyStoreOpener<'_>) {
     assert_eq!(signatures.into_iter().collect::<BTreeSet<_>>().len(), CONCURRENT);
 }
 
-fn secret_is_generated_once_and_persists(open: KeyStoreOpener<'_>) {
+fn sealed_secrets_open_only_unchanged(open: KeyStoreOpener<'_>) {
+    let [region, other] = ["eu-central", "us-east"].map(|name| RegionId::new(name).unwrap());
+    let (mut secrets, entropy) = (Secrets::default(), SystemEntropy::default());
+    secrets.add("pairwise", SECRET);
+    let [sealed, again] =
+        [(); 2].map(|()| secrets.seal(open().wrapper(), &region, 7, &entropy).unwrap());
+    assert_ne!(sealed, again);
     let store = open();
-    let pairwise = store.create_secret("pairwise").unwrap();
-    let digest = store.create_secret("residency_digest").unwrap();
-    let mut names = open().secrets().unwrap();
-    names.sort();
-    assert_eq!(names, ["pairwise", "residency_digest"]);
-    assert!(store.put_lost_secrets_aside().unwrap().is_none(), "they open");
-    assert_ne!(pairwise.expose(), digest.expose());
-    assert_ne!(pairwise.expose(), &[0; 32]);
-    assert!(matches!(store.create_secret("pairwise"), Err(KeyStoreError::AlreadyExists { .. })));
-    let taken = Secret32::from_bytes([0x5a; 32]);
-    store.keep_secret("border1_2_1", &taken).unwrap();
-    let other = Secret32::from_bytes([0x5b; 32]);
-    let again = store.keep_secret("border1_2_1", &other);
-    assert!(matches!(again, Err(KeyStoreError::AlreadyExists { .. })));
-    for store in [store, open()] {
-        assert_eq!(store.secret("border1_2_1").unwrap().unwrap().expose(), &[0x5a; 32]);
-        let found = store.secret("pairwise").unwrap().unwrap();
-        assert_eq!(found.expose(), pairwise.expose());
-        assert!(store.secret("residency_trailer").unwrap().is_none());
-    }
-}
-
-fn names_of_secrets_are_checked(open: KeyStoreOpener<'_>) {
-    let store = open();
-    for name in ["", "Pairwise", "../pairwise", "a b"] {
-        assert!(matches!(store.secret(name), Err(KeyStoreError::NameMalformed { .. })));
-        assert!(matches!(store.create_secret(name), Err(KeyStoreError::NameMalformed { .. })));
-        let secret = Secret32::from_bytes([1; 32]);
-        let kept = store.keep_secret(name, &secret);
-        assert!(matches!(kept, Err(KeyStoreError::NameMalformed { .. })));
+    let unseal = |region, generation, sealed: &[u8]| {
+        Secrets::open(store.wrapper(), region, generation, sealed).unwrap()
+    };
+    let opened = unseal(&region, 7, &sealed).unwrap();
+    assert_eq!(opened.get("pairwise").unwrap().expose(), SECRET.expose());
+    opened.check(store.wrapper()).unwrap();
+    assert!(unseal(&other, 7, &sealed).is_none() && unseal(&region, 8, &sealed).is_none());
+    for position in (0..sealed.len()).step_by(20) {
+        let mut changed = sealed.clone();
+        changed[position] ^= 1;
+        assert!(unseal(&region, 7, &changed).is_none(), "byte {position}");
+        assert!(unseal(&region, 7, &sealed[..position]).is_none(), "{position} bytes");
     }
 }

@@ -20,7 +20,7 @@ use exequatur_verify::jose::Algorithm;
 use tokio::task::JoinSet;
 
 use super::{
-    conformance::{MADE_AT, signs},
+    conformance::{MADE_AT, SECRET, signs},
     pkcs11::{outcome, refusal},
     softhsm::{Lab, softhsm_test},
 };
@@ -220,19 +220,20 @@ softhsm_test!(a_token_with_an_unreadable_clock_is_used, |lab| {
 
 softhsm_test!(
     missing_aes_gcm_is_not_reported_as_tampering,
-    |lab| drop(lab.open().create_secret("pairwise").unwrap()),
+    |lab| std::fs::write(lab.path("wrapped"), lab.open().wrapper().wrap_secret(&SECRET).unwrap())
+        .unwrap(),
     |lab| {
         lab.break_calls("C_GetMechanismList wrong");
         let store = lab.try_open(lab.faulty()).unwrap();
+        let wrapped = std::fs::read(lab.path("wrapped")).unwrap();
         for error in [
-            store.secret("pairwise").unwrap_err(),
-            store.create_secret("digest1").unwrap_err(),
-            store.put_lost_secrets_aside().unwrap_err(),
+            store.wrapper().unwrap_secret(&wrapped).unwrap_err(),
+            store.wrapper().wrap_secret(&SECRET).unwrap_err(),
         ] {
             assert!(matches!(error, KeyStoreError::NoAesGcm { .. }), "{error}");
         }
         lab.break_calls("");
-        assert!(store.secret("pairwise").unwrap().is_some());
+        assert!(store.wrapper().unwrap_secret(&wrapped).unwrap().is_some());
     },
 );
 
@@ -311,10 +312,9 @@ softhsm_test!(failed_key_creation_reports_why_and_keeps_keys, |lab| {
     let made = device.store.create_preferring(Purpose::Audit, Algorithm::EdDsa, MADE_AT).unwrap();
     assert_eq!(made.algorithm(), Algorithm::Es256);
     lab.break_calls("C_GenerateKey return=CKR_DEVICE_MEMORY");
-    let secret = device.store.create_secret("pairwise");
+    let secret = device.store.wrapper().wrap_secret(&SECRET);
     assert!(matches!(secret, Err(KeyStoreError::SlotClosed { .. })));
     lab.break_calls("");
-    assert!(device.store.secret("pairwise").unwrap().is_none());
     assert_eq!(device.outcome(), Ok(()));
     device.store.check().unwrap();
 });

@@ -5,15 +5,13 @@ use std::{fs, os::unix::fs::PermissionsExt as _};
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
 use exequatur_core::{region::RegionId, slot::SlotName};
 use exequatur_keystore::{
-    Defect, KeyStore, KeyStoreError, Outage, Purpose, Secret32, SignError, Signer,
+    Defect, KeyStore, KeyStoreError, Outage, Purpose, Secrets, SignError, Signer,
     pkcs11::{Pkcs11Config, Pkcs11OpenError},
-    recovery::{OpenCopy, back_up, restore},
 };
-use exequatur_policy::subject::{PairwiseKey, Subject};
 use exequatur_verify::jose::{Algorithm, KeyId, PublicKey, from_base64url};
 
 use super::{
-    conformance::{MADE_AT, conforms, signs},
+    conformance::{MADE_AT, SECRET, conforms, signs},
     softhsm::{Lab, PIN, SLOT, softhsm_test},
 };
 
@@ -54,65 +52,21 @@ softhsm_test!(
     |lab| {
         let store = lab.open();
         let key = store.create(Purpose::AccessToken, Algorithm::Es256, MADE_AT).unwrap();
-        let secret = store.create_secret("pairwise").unwrap();
+        let wrapped = store.wrapper().wrap_secret(&SECRET).unwrap();
         fs::write(lab.path("kid"), key.key_id().as_str()).unwrap();
-        fs::write(lab.path("secret"), secret.expose()).unwrap();
+        fs::write(lab.path("wrapped"), wrapped).unwrap();
     },
     |lab| {
         let store = lab.open();
         let key = store.find(Purpose::AccessToken, Algorithm::Es256).unwrap().unwrap();
         assert_eq!(key.key_id().as_str(), fs::read_to_string(lab.path("kid")).unwrap());
         signs(&*key, b"message");
-        let secret = store.secret("pairwise").unwrap().unwrap();
-        assert_eq!(secret.expose().as_slice(), fs::read(lab.path("secret")).unwrap());
+        let wrapped = fs::read(lab.path("wrapped")).unwrap();
+        let secret = store.wrapper().unwrap_secret(&wrapped).unwrap().unwrap();
+        assert_eq!(secret.expose(), SECRET.expose());
         store.check().unwrap();
     },
 );
-
-softhsm_test!(
-    pseudonyms_survive_the_loss_of_the_slot,
-    |lab| {
-        let store = lab.open();
-        let pairwise = store.create_secret("pairwise").unwrap();
-        fs::write(lab.path("sub"), subject(&pairwise)).unwrap();
-        let made = back_up(&store, &region(), &*Lab::entropy()).unwrap();
-        for (name, file) in ["first", "second"].into_iter().zip(&made.shares) {
-            fs::write(lab.path(name), &**file).unwrap();
-        }
-        fs::write(lab.path("copy"), &made.sealed).unwrap();
-    },
-    |lab| {
-        // The HSM is gone with all that was in it; another has a slot of the same label.
-        fs::remove_dir_all(lab.tokens()).unwrap();
-        fs::create_dir(lab.tokens()).unwrap();
-        lab.make_slot(SLOT);
-    },
-    |lab| {
-        let store = lab.open();
-        let lost = store.secret("pairwise").unwrap_err();
-        assert!(matches!(lost, KeyStoreError::SecretsOfAnotherSlot { .. }), "{lost}");
-        assert!(lost.to_string().contains("`exequatur keys restore`"), "{lost}");
-        let aside = store.put_lost_secrets_aside().unwrap().unwrap();
-        assert!(aside.exists() && store.secrets().unwrap().is_empty());
-        let [copy, first, second] =
-            ["copy", "first", "second"].map(|n| fs::read(lab.path(n)).unwrap());
-        let copy = OpenCopy::new(&region(), &copy, [&first, &second]).unwrap();
-        let outcome = restore(&store, copy).unwrap();
-        assert_eq!(outcome.restored, ["pairwise"]);
-        let pairwise = store.secret("pairwise").unwrap().unwrap();
-        assert_eq!(subject(&pairwise), fs::read_to_string(lab.path("sub")).unwrap());
-    },
-);
-
-fn region() -> RegionId {
-    RegionId::new("eu-central").unwrap()
-}
-
-/// What Ada is called in tokens.
-fn subject(pairwise: &Secret32) -> String {
-    let ada = Subject { issuer: "https://login.example.com", tenant: None, value: "ada" };
-    PairwiseKey::new(pairwise.expose()).subject("default", &ada)
-}
 
 softhsm_test!(sessions_sign_with_copies_of_their_own, |lab| {
     let config = Pkcs11Config { session_copies: true, ..lab.config() };
@@ -262,40 +216,12 @@ softhsm_test!(recreated_key_with_same_label_is_not_used, |lab| {
     store.check().unwrap();
 });
 
-softhsm_test!(
-    a_secret_opens_only_under_its_own_name_and_unchanged,
-    |lab| {
-        let store = lab.open();
-        let pairwise = store.create_secret("pairwise").unwrap();
-        store.create_secret("residency_digest").unwrap();
-        let path = lab.config().secrets_file;
-        let file = fs::read_to_string(&path).unwrap();
-        let swapped = file
-            .replace("\"pairwise\"", "\"x\"")
-            .replace("\"residency_digest\"", "\"pairwise\"")
-            .replace("\"x\"", "\"residency_digest\"");
-        assert_ne!(swapped, file);
-        for changed in [swapped, file.replace("\"version\": 1", "\"version\": 2"), "{}".to_owned()]
-        {
-            fs::write(&path, changed).unwrap();
-            let error = store.secret("pairwise").unwrap_err();
-            assert!(matches!(error, KeyStoreError::Sealed { .. }), "{error}");
-        }
-        fs::write(&path, file).unwrap();
-        assert_eq!(store.secret("pairwise").unwrap().unwrap().expose(), pairwise.expose());
-    },
-    |lab| {
-        // The wrapping key is lost: nothing is made in its place.
-        lab.delete_objects();
-        let store = lab.open();
-        for error in [
-            store.secret("pairwise").unwrap_err(),
-            store.create_secret("another").unwrap_err(),
-            store.check().unwrap_err(),
-        ] {
-            assert!(matches!(error, KeyStoreError::SecretsOfAnotherSlot { .. }), "{error}");
-            assert!(error.to_string().contains("exequatur eu-central store"), "{error}");
-        }
-        assert!(lab.objects().is_empty());
-    },
-);
+softhsm_test!(a_lost_wrapping_key_is_reported_and_not_replaced, |lab| {
+    let (store, region) = (lab.open(), lab.config().region);
+    let sealed = Secrets::default().seal(store.wrapper(), &region, 1, &*Lab::entropy()).unwrap();
+    let open = || Secrets::open(store.wrapper(), &region, 1, &sealed).unwrap();
+    let secrets = open().unwrap();
+    lab.delete_objects();
+    assert!(matches!(secrets.check(store.wrapper()), Err(KeyStoreError::WrappingKeyLost)));
+    assert!(open().is_none() && lab.objects().is_empty());
+});

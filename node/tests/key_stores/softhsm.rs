@@ -94,7 +94,7 @@ pub(crate) fn run(test: &str, phases: &[fn(&Lab)]) {
 }
 
 impl Lab {
-    /// One for another device than SoftHSM: its PIN, and a place for secrets.
+    /// One for another device than SoftHSM: its PIN.
     pub(crate) fn at(directory: &Path) -> Self {
         let place = SoftHsm::at(directory);
         if !place.path("pin").exists() {
@@ -109,7 +109,6 @@ impl Lab {
             module: MODULE.into(),
             slot: SlotName::new(SLOT).unwrap(),
             pin_file: self.path("pin"),
-            secrets_file: self.path("secrets.json"),
             sessions: SESSIONS_DEFAULT,
             session_copies: false,
             // SoftHSM on a busy machine is slower than any HSM.

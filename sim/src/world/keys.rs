@@ -15,10 +15,10 @@ use aws_lc_rs::{
     signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _},
 };
 use exequatur_core::{region::RegionNumber, time::UnixTime};
-use exequatur_issuance::secrets::{DIGEST, PAIRWISE, TRAILER};
+use exequatur_issuance::secrets::SECRETS;
 use exequatur_keystore::{
     Custody, DEADLINE_DEFAULT, Defect, HeldKey, KeyStore, KeyStoreError, KeyStoreHealth, Outage,
-    Purpose, Records, Secret32, SignError, SignFuture, Signer,
+    Purpose, Records, Secret32, SecretWrapper, Secrets, SignError, SignFuture, Signer,
 };
 use exequatur_verify::jose::{Algorithm, KeyId, PublicKey, sha256};
 
@@ -131,6 +131,16 @@ impl Keys {
         &self.device
     }
 
+    /// Returns the region's secrets. A world derives them, and does not store them.
+    pub(crate) fn secrets(&self) -> Secrets {
+        let mut secrets = Secrets::default();
+        for name in SECRETS {
+            let label = format!("{name} of region {}", self.region);
+            secrets.add(name, Secret32::from_bytes(self.bytes(&label)));
+        }
+        secrets
+    }
+
     fn bytes(&self, label: &str) -> [u8; 32] {
         sha256(format!("{} {label}", self.seed).as_bytes())
     }
@@ -177,22 +187,8 @@ impl KeyStore for Keys {
         Ok(())
     }
 
-    fn secrets(&self) -> Result<Vec<String>, KeyStoreError> {
-        Ok(vec![PAIRWISE.to_owned(), format!("{DIGEST}1"), format!("{TRAILER}1")])
-    }
-
-    fn secret(&self, name: &str) -> Result<Option<Secret32>, KeyStoreError> {
-        let own = [PAIRWISE.to_owned(), format!("{DIGEST}1"), format!("{TRAILER}1")];
-        let label = format!("{name} of region {}", self.region);
-        Ok(own.iter().any(|own| own == name).then(|| Secret32::from_bytes(self.bytes(&label))))
-    }
-
-    fn create_secret(&self, name: &str) -> Result<Secret32, KeyStoreError> {
-        Err(KeyStoreError::AlreadyExists { key: name.to_owned() })
-    }
-
-    fn keep_secret(&self, name: &str, _: &Secret32) -> Result<(), KeyStoreError> {
-        Err(KeyStoreError::AlreadyExists { key: name.to_owned() })
+    fn wrapper(&self) -> &dyn SecretWrapper {
+        self
     }
 
     fn check(&self) -> Result<(), KeyStoreError> {
@@ -212,6 +208,16 @@ impl KeyStore for Keys {
 
     fn records(&self) -> Option<Arc<dyn Records>> {
         self.is_hsm.then(|| -> Arc<dyn Records> { Arc::<Device>::clone(&self.device) })
+    }
+}
+
+impl SecretWrapper for Keys {
+    fn wrap_secret(&self, _: &Secret32) -> Result<Vec<u8>, KeyStoreError> {
+        Err(KeyStoreError::Unavailable { detail: "a world stores no secrets".to_owned() })
+    }
+
+    fn unwrap_secret(&self, _: &[u8]) -> Result<Option<Secret32>, KeyStoreError> {
+        Ok(None)
     }
 }
 

@@ -14,9 +14,11 @@ use exequatur_cluster::{
 };
 use exequatur_core::region::RegionId;
 use exequatur_issuance::key_plan::RegionKeysError;
-use exequatur_keystore::KeyStore;
+use exequatur_keystore::{KeyStore, Secrets};
 use exequatur_ledger::membership::CertifiedNode;
-use exequatur_membership::{ClusterError, InitialiseError, LoadedConfig, MemberMachine, PeerLinks};
+use exequatur_membership::{
+    ClusterError, InitialiseError, LoadedConfig, MemberMachine, PeerLinks, SecretsError,
+};
 use exequatur_operator::{AdminEndpoint, AdminListenError, AdminListener};
 use exequatur_platform::{clock::Clock, seams::Seams, telemetry::metrics::Metrics};
 use exequatur_providers::{DocumentFetcher, Egress, EgressError};
@@ -88,6 +90,14 @@ impl MemberMachine for SimulatedHost {
 
     fn open_keys(&self, _: &LoadedConfig) -> Result<Arc<dyn KeyStore>, RegionKeysError> {
         Ok(Arc::<super::keys::Keys>::clone(&self.region.keys))
+    }
+
+    async fn open_secrets(
+        &self,
+        _: &LoadedConfig,
+        _: &dyn KeyStore,
+    ) -> Result<Secrets, SecretsError> {
+        Ok(self.region.keys.secrets())
     }
 
     async fn enter_database(&self, _: &Location) -> Result<Option<FoundingLock>, OpenError> {

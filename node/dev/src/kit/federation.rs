@@ -156,19 +156,13 @@ pub fn add_machine(first: &Node, new: &Node) -> Result<(), KitError> {
     new.init().map(drop)
 }
 
-/// Copies the files with a region's keys and secrets to another of its machines.
+/// Copies a region's key file, if it has one, to another of its machines.
 ///
 /// # Errors
 /// A file cannot be copied.
 pub fn copy_keys(from: &Node, to: &Node) -> Result<(), KitError> {
-    let entries = fs::read_dir(&from.directory).map_err(KitError::at(&from.directory))?;
-    for entry in entries {
-        let name = entry.map_err(KitError::at(&from.directory))?.file_name();
-        let name = name.to_string_lossy();
-        if name == "keys.sealed" || name == "passphrase" || name.ends_with(".secrets") {
-            let copy = to.path(&name);
-            fs::copy(from.path(&name), &copy).map_err(KitError::at(&copy))?;
-        }
+    for name in ["keys.sealed", "passphrase"].into_iter().filter(|name| from.path(name).exists()) {
+        fs::copy(from.path(name), to.path(name)).map_err(KitError::at(&to.path(name)))?;
     }
     Ok(())
 }

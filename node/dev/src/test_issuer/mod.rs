@@ -181,7 +181,7 @@ async fn start(
     seams: &Seams,
 ) -> Result<Node, TestIssuerError> {
     let new = NewPairwise::WithNewDatabase { database_exists: false };
-    Scope::new(seed, "keys").run(|| initialise_key_store(&configured, new, seams))?;
+    Scope::new(seed, "keys").run_async(initialise_key_store(&configured, new, seams)).await?;
     initialise_node(&configured, &Host::new(seams.clone())).await.map_err(Box::new)?;
     let starting = Node::start(configured, seams.clone());
     let node = Scope::new(seed, "node").run_async(starting).await?;

@@ -41,7 +41,8 @@ impl Scope {
     }
 
     /// Runs a function in this scope.
-    pub(super) fn run<T>(self, work: impl FnOnce() -> T) -> T {
+    #[cfg(test)]
+    fn run<T>(self, work: impl FnOnce() -> T) -> T {
         SCOPE.sync_scope(self, work)
     }
 

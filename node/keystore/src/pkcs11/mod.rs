@@ -18,12 +18,12 @@ mod probe;
 mod records;
 mod return_code;
 mod revision;
-mod secrets;
 mod signer;
 mod slot;
 mod speed;
 mod store_key;
 mod trial;
+mod wrapper;
 
 use std::{
     num::NonZeroU8,
@@ -37,11 +37,7 @@ use std::{
 
 use cryptoki::object::{Attribute, ObjectClass};
 use exequatur_core::{region::RegionId, slot::SlotName, time::UnixTime};
-use exequatur_platform::{
-    clock::Clock,
-    entropy::{Entropy, draw},
-    sync::lock,
-};
+use exequatur_platform::{clock::Clock, entropy::Entropy, sync::lock};
 use exequatur_verify::jose::{Algorithm, KeyId, PublicKey, from_base64url};
 
 use self::{
@@ -49,13 +45,12 @@ use self::{
     device::DeviceError,
     keys::FoundKey,
     records::SlotRecords,
-    secrets::SealedSecrets,
     signer::SlotDevice,
     slot::OpenSlot,
 };
 use super::{
     Custody, HeldKey, KeyStore, KeyStoreError, KeyStoreHealth, PROOF, Purpose, Records, Revision,
-    Secret32, Signer, checked_secret_name,
+    SecretWrapper, Signer,
     remote::{Input, KeyReference, PoolSettings, RemoteSigner, SignerState},
 };
 
@@ -79,8 +74,6 @@ pub struct Pkcs11Config {
     pub slot: SlotName,
     /// The file with the PIN, readable by its owner only.
     pub pin_file: PathBuf,
-    /// The file with the secrets, encrypted by a key of the HSM.
-    pub secrets_file: PathBuf,
     /// The number of sessions, and thus of concurrent calls.
     pub sessions: NonZeroU8,
     /// True if each session signs with its own copies of the keys.
@@ -94,7 +87,6 @@ pub struct Pkcs11KeyStore {
     slot: Arc<OpenSlot>,
     library: PathBuf,
     region: RegionId,
-    secrets: SealedSecrets,
     entropy: Arc<dyn Entropy>,
     machinery: Arc<SignerState>,
     /// The signer of every key that was returned to a caller.
@@ -121,11 +113,9 @@ impl Pkcs11KeyStore {
             Arc::new(SlotDevice { slot: Arc::clone(&slot), copies: config.session_copies });
         let machinery = SignerState::start(device::sessions(device), clock, settings)
             .map_err(Pkcs11OpenError::Thread)?;
-        let (region, path) = (config.region, config.secrets_file);
-        let secrets = SealedSecrets { slot: Arc::clone(&slot), region: region.clone(), path };
-        let library = config.module;
+        let (region, library) = (config.region, config.module);
         let (signers, keys_in_making) = (Mutex::default(), AtomicUsize::new(0));
-        Ok(Self { slot, library, region, secrets, entropy, machinery, signers, keys_in_making })
+        Ok(Self { slot, library, region, entropy, machinery, signers, keys_in_making })
     }
 
     fn family(&self, purpose: Purpose) -> String {
@@ -224,7 +214,7 @@ impl Pkcs11KeyStore {
         self.in_session(&family, Access::Write, |session| {
             self.refuse_unsupported(&family, algorithm)?;
             if libraries::needs_first_object(&self.library) {
-                self.secrets.prepare(session)?;
+                self.ensure_store_key(session)?;
             }
             let made_at = HeldKey::next_creation_time(&self.held_in(session, &family)?, now);
             let label = keys::label(&family, algorithm, made_at);
@@ -317,28 +307,8 @@ impl KeyStore for Pkcs11KeyStore {
         Ok(())
     }
 
-    fn secrets(&self) -> Result<Vec<String>, KeyStoreError> {
-        self.secrets.names()
-    }
-
-    fn put_lost_secrets_aside(&self) -> Result<Option<PathBuf>, KeyStoreError> {
-        self.secrets.move_aside_if_lost()
-    }
-
-    fn secret(&self, name: &str) -> Result<Option<Secret32>, KeyStoreError> {
-        checked_secret_name(name)?;
-        self.secrets.open(name)
-    }
-
-    fn create_secret(&self, name: &str) -> Result<Secret32, KeyStoreError> {
-        let secret = Secret32::from_bytes(draw(&*self.entropy)?);
-        self.keep_secret(name, &secret)?;
-        Ok(secret)
-    }
-
-    fn keep_secret(&self, name: &str, secret: &Secret32) -> Result<(), KeyStoreError> {
-        checked_secret_name(name)?;
-        self.secrets.keep(name, secret, &*self.entropy)
+    fn wrapper(&self) -> &dyn SecretWrapper {
+        self
     }
 
     fn check(&self) -> Result<(), KeyStoreError> {
@@ -357,7 +327,7 @@ impl KeyStore for Pkcs11KeyStore {
                 self.prove(session, key, &public)
             })?;
         }
-        self.secrets.check()
+        Ok(())
     }
 
     fn failing(&self) -> Vec<Arc<dyn Signer>> {

@@ -1,9 +1,9 @@
 //! The key in a slot that encrypts the region's secrets.
 //!
 //! If the slot supports AES-GCM (NIST SP 800-38D), the device encrypts the secrets. Otherwise, as
-//! with a TPM, the device signs the name of the secret with an RSA key (RSASSA-PKCS1-v1_5, RFC 8017
+//! with a TPM, the device signs a fixed name with an RSA key (RSASSA-PKCS1-v1_5, RFC 8017
 //! section 8.2). This signature is always the same, and only a user of the device can create it.
-//! HKDF-SHA-256 (RFC 5869) derives the AES-256 key for this secret from the signature. The RSA key
+//! HKDF-SHA-256 (RFC 5869) derives the AES-256 key from the signature. The RSA key
 //! signs nothing else.
 
 use aws_lc_rs::{

@@ -1,4 +1,4 @@
-//! The file of the software key store: private keys and secrets, encrypted with a passphrase.
+//! The file of the software key store: its keys, encrypted with a passphrase.
 //!
 //! ```text
 //! "EXQKEYS" version(1) salt(32) AES-256-GCM(JSON) tag(16)
@@ -24,7 +24,7 @@ use exequatur_verify::jose::{Algorithm, base64url};
 use serde::{Deserialize, Serialize};
 use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
 
-use super::super::{KeyStoreError, Purpose};
+use super::super::{KeyStoreError, Purpose, Secret32};
 
 /// The minimum length of a passphrase in bytes. 256 random bits need 32 bytes, or more as text.
 const PASSPHRASE_BYTES_MIN: usize = 32;
@@ -49,11 +49,12 @@ pub(super) struct SealedFile {
 }
 
 /// The decrypted content of the file.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, Zeroize, ZeroizeOnDrop)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Content {
     pub(super) keys: Vec<StoredKey>,
-    pub(super) secrets: Vec<StoredSecret>,
+    /// The AES-256 key that protects the region's secrets, as base64url.
+    pub(super) wrapping_key: String,
 }
 
 /// A private key in PKCS#8 format (RFC 5958), as base64url.
@@ -71,15 +72,6 @@ pub(super) struct StoredKey {
     pub(super) pkcs8: String,
 }
 
-/// A secret of 32 bytes in base64url.
-#[derive(Serialize, Deserialize, Zeroize, ZeroizeOnDrop)]
-#[serde(deny_unknown_fields)]
-pub(super) struct StoredSecret {
-    #[zeroize(skip)]
-    pub(super) name: String,
-    pub(super) value: String,
-}
-
 impl SealedFile {
     /// Creates an empty key file and, if there is none, the passphrase file.
     pub(super) fn initialise(&self, entropy: &dyn Entropy) -> Result<(), KeyStoreError> {
@@ -91,7 +83,12 @@ impl SealedFile {
             let text = Zeroizing::new(base64url(&*bits) + "\n");
             Replacement::begin(&self.passphrase_path)?.commit(text.as_bytes())?;
         }
-        self.save(Replacement::begin(&self.path)?, &Content::default(), entropy)
+        let wrapping_key = base64url(Secret32::generate(entropy)?.expose());
+        self.save(
+            Replacement::begin(&self.path)?,
+            &Content { keys: Vec::new(), wrapping_key },
+            entropy,
+        )
     }
 
     /// Reads and decrypts the file.

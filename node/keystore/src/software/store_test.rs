@@ -85,8 +85,7 @@ fn the_file_opens_neither_for_another_region_nor_under_another_passphrase() {
 #[test]
 fn a_changed_byte_anywhere_in_the_file_is_noticed() {
     let directory = tempfile::tempdir().unwrap();
-    let store = SoftwareKeyStore::initialise(config(&directory), entropy()).unwrap();
-    store.create_secret("pairwise").unwrap();
+    SoftwareKeyStore::initialise(config(&directory), entropy()).unwrap();
     let path = directory.path().join("keys");
     let whole = fs::read(&path).unwrap();
     for position in 0..whole.len() {
@@ -103,12 +102,12 @@ fn a_changed_byte_anywhere_in_the_file_is_noticed() {
 }
 
 #[test]
-fn the_file_holds_no_key_or_secret_in_clear() {
+fn the_file_holds_no_key_in_clear() {
     let directory = tempfile::tempdir().unwrap();
     let store = SoftwareKeyStore::initialise(config(&directory), entropy()).unwrap();
-    let secret = store.create_secret("pairwise").unwrap();
+    let secret = Secret32::from_base64url(&store.file.load().unwrap().wrapping_key).unwrap();
     let file = fs::read(directory.path().join("keys")).unwrap();
-    for canary in [secret.expose().as_slice(), base64url(secret.expose()).as_bytes(), b"pairwise"] {
+    for canary in [secret.expose().as_slice(), base64url(secret.expose()).as_bytes(), b"wrapping"] {
         assert!(!file.windows(canary.len()).any(|w| w == canary));
     }
 }

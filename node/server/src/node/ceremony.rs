@@ -4,6 +4,7 @@
 use std::{
     ffi::OsStr,
     fs,
+    os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
 };
 
@@ -90,12 +91,14 @@ impl CeremonyRecord {
         files.any(|file| begins(&file.file_name()))
     }
 
-    /// Writes the record to a new file next to the region file. Returns the file's path and its
+    /// Writes the record to a new file in the directory. Returns the file's path and its
     /// SHA-256 in hexadecimal digits, as `sha256sum` prints it.
     pub fn keep(&self, directory: &Path) -> Result<(PathBuf, String), PrivateFileError> {
         let name = format!("{}{}.json", prefix(&self.region), self.at.replace(':', "-"));
         let path = directory.join(name);
         let text = format!("{:#}\n", json!(self)).into_bytes();
+        let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(directory);
+        created.map_err(|error| PrivateFileError::from_io(directory, "created", error))?;
         Replacement::begin(&path)?.commit(&text)?;
         let checksum = FixedBytes(sha256(&text)).to_string();
         Ok((path, checksum))

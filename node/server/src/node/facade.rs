@@ -14,7 +14,7 @@ use exequatur_issuance::{
     keyring::HeldKeys,
     secrets::seal_keys,
 };
-use exequatur_keystore::KeyStore;
+use exequatur_keystore::{KeyStore, Secrets};
 use exequatur_ledger::KeyPurpose;
 use exequatur_membership::{LoadedConfig, resolve};
 use exequatur_platform::{
@@ -49,7 +49,9 @@ type ServedKeys = (PairwiseKey, SealKeys);
 
 /// Prepares revisions on this machine.
 pub(super) struct RevisionBuilder {
-    keys: Arc<dyn KeyStore>,
+    pub(super) keys: Arc<dyn KeyStore>,
+    /// The secrets of the start. A new version takes effect with a restart.
+    pub(super) secrets: Secrets,
     fetchers: Box<Fetchers>,
     clock: Arc<dyn Clock>,
     blocking: Arc<dyn BlockingExecutor>,
@@ -93,11 +95,16 @@ impl PreparedRevision {
 }
 
 impl RevisionBuilder {
-    pub(super) fn new<M: Machine>(keys: Arc<dyn KeyStore>, machine: &Arc<M>) -> Self {
+    pub(super) fn new<M: Machine>(
+        keys: Arc<dyn KeyStore>,
+        secrets: Secrets,
+        machine: &Arc<M>,
+    ) -> Self {
         let (clock, machine) = (Arc::clone(&machine.seams().clock), Arc::clone(machine));
         let blocking = Arc::clone(&machine.seams().blocking);
         Self {
             keys,
+            secrets,
             fetchers: Box::new(move |egress| machine.fetcher(egress)),
             clock,
             blocking,
@@ -141,16 +148,9 @@ impl RevisionBuilder {
         earlier: Option<&PreparedRevision>,
     ) -> Result<PreparedRevision, StartError> {
         let (compiled, keys) = (&configured.compiled, self.keys.as_ref());
-        // Load keys before secrets: if both are missing, the error then names what `init` creates
-        // first.
         let held = held_keys(keys, &compiled.settings)?;
-        let (mut secrets, mut seal) =
-            (Arc::new(RegionSecrets::read(keys)?), seal_keys(keys, compiled.policy.region_number)?);
-        // A new version of a secret takes effect with a restart, once every machine has it.
-        if let Some(PreparedRevision { secrets: known, own, .. }) = earlier {
-            (secrets, seal.digest, seal.own) =
-                (Arc::clone(known), own.seal.digest.clone(), own.seal.own.clone());
-        }
+        let secrets = Arc::new(RegionSecrets::read(&self.secrets)?);
+        let mut seal = seal_keys(&self.secrets, compiled.policy.region_number)?;
         let approvals = Arc::clone(&self.approvals.borrow());
         let preparation =
             Preparation { builder: self, configured: &configured, earlier, held: &held };

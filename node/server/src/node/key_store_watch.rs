@@ -5,7 +5,7 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use exequatur_keystore::KeyStore;
+use exequatur_keystore::{KeyStore, Secrets};
 use exequatur_platform::{
     blocking::{self, BlockingExecutor},
     clock::every,
@@ -28,6 +28,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Watches the key store.
 pub(super) struct KeyStoreWatch {
     pub(super) keys: Arc<dyn KeyStore>,
+    pub(super) secrets: Secrets,
     pub(super) facade: ActiveFacade,
     pub(super) blocking: Arc<dyn BlockingExecutor>,
     pub(super) condition: Condition,
@@ -79,8 +80,9 @@ impl KeyStoreWatch {
 
     /// Reads the keys back, and returns a description of their fault, if there is one.
     async fn check(&self) -> Option<String> {
-        let keys = Arc::clone(&self.keys);
-        match blocking::run(Arc::clone(&self.blocking), move || keys.check()).await {
+        let (keys, secrets) = (Arc::clone(&self.keys), self.secrets.clone());
+        let check = move || keys.check().and_then(|()| secrets.check(keys.wrapper()));
+        match blocking::run(Arc::clone(&self.blocking), check).await {
             Ok(checked) => checked.err().map(|error| with_causes(&error)),
             Err(_) => Some("the check of the keys was interrupted".to_owned()),
         }

@@ -5,17 +5,19 @@ use std::sync::Arc;
 
 use exequatur_issuance::{
     key_plan::{RegionKeysError, key_plan},
-    secrets::{PAIRWISE, SECRETS},
+    secrets::SECRETS,
 };
 use exequatur_keystore::{
-    KeyStore, Purpose,
+    KeyStore, Purpose, Secret32,
     delegated::DelegatingKeyStore,
     doctor::{self, Check, DoctorReport, Examination},
     pkcs11::{self, ProbeStep},
     software::SoftwareKeyStore,
 };
-use exequatur_membership::{KeyStoreConfig, LoadedConfig, open_key_store};
-use exequatur_platform::seams::Seams;
+use exequatur_membership::{
+    KeyStoreConfig, LoadedConfig, SecretsError, StoredSecrets, open_key_store,
+};
+use exequatur_platform::{error_chain::with_causes, seams::Seams};
 
 use super::{StartError, check_file_access};
 
@@ -38,35 +40,27 @@ pub(super) fn open_running_key_store(
     Ok(Arc::new(store))
 }
 
-/// Opens the key store to restore secrets into it. If a software key store is missing, it is
-/// created first.
+/// Opens the key store. If the file of a software key store is missing, it is created first.
 pub fn open_or_create_key_store(
     configured: &LoadedConfig,
     seams: &Seams,
 ) -> Result<Arc<dyn KeyStore>, StartError> {
-    make_key_file(&KeyStoreConfig::from(configured), seams)?;
-    Ok(open_key_store(configured, seams)?)
-}
-
-/// Creates the encrypted file of a software key store if there is none.
-fn make_key_file(provider: &KeyStoreConfig, seams: &Seams) -> Result<(), StartError> {
-    match provider {
-        // If the file cannot be accessed, opening it returns the error.
-        KeyStoreConfig::Software(config) if !config.key_file.try_exists().unwrap_or(true) => {
-            SoftwareKeyStore::initialise(config.clone(), Arc::clone(&seams.entropy))?;
-            Ok(())
-        }
-        KeyStoreConfig::Pkcs11(_) | KeyStoreConfig::Software(_) => Ok(()),
+    // If the file cannot be accessed, opening it returns the error.
+    if let KeyStoreConfig::Software(config) = KeyStoreConfig::from(configured)
+        && !config.key_file.try_exists().unwrap_or(true)
+    {
+        SoftwareKeyStore::initialise(config, Arc::clone(&seams.entropy))?;
     }
+    Ok(open_key_store(configured, seams)?)
 }
 
 /// Specifies if `init` may create the secret from which users' pseudonyms are derived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NewPairwise {
-    /// Creates the secret in every case. The `sub` of every user changes.
+    /// Creates the secret if it is lost. The `sub` of every user changes.
     RenamesEverySubject,
-    /// Creates the secret only if the region has no database yet. Otherwise the secret was lost and
-    /// must be restored.
+    /// Creates the secret only if the region has neither a database nor an identity key yet.
+    /// Otherwise the secret was lost and must be restored.
     WithNewDatabase {
         /// True if the region has a database.
         database_exists: bool,
@@ -79,25 +73,24 @@ pub enum NewPairwise {
 ///
 /// # Errors
 /// A part cannot be created, or was lost. Parts that were created before remain.
-pub fn initialise_key_store(
+pub async fn initialise_key_store(
     configured: &LoadedConfig,
     new_pairwise: NewPairwise,
     seams: &Seams,
 ) -> Result<Vec<String>, StartError> {
     check_file_access(configured)?;
-    let lost_if_missing = new_pairwise == NewPairwise::WithNewDatabase { database_exists: true };
-    let provider = KeyStoreConfig::from(configured);
-    if let KeyStoreConfig::Software(config) = &provider
-        && lost_if_missing
+    let stored = StoredSecrets::read_or_empty(configured).await?;
+    if let KeyStoreConfig::Software(config) = KeyStoreConfig::from(configured)
+        && let Some(generation) = stored.generation()
+        && new_pairwise != NewPairwise::RenamesEverySubject
         && !config.key_file.try_exists().unwrap_or(true)
     {
-        return Err(StartError::PairwiseLost);
+        return Err(SecretsError::Undecryptable { generation }.into());
     }
-    make_key_file(&provider, seams)?;
-    let store = open_key_store(configured, seams)?;
-    if lost_if_missing && store.secret(PAIRWISE)?.is_none() {
-        return Err(StartError::PairwiseLost);
-    }
+    let store = open_or_create_key_store(configured, seams)?;
+    // INVARIANT: the secrets are saved before the identity key is created. That key without secrets
+    // then shows a loss, and never an interrupted `init`.
+    let secrets = initialise_secrets(stored, store.as_ref(), new_pairwise, seams).await?;
     let mut made = Vec::new();
     for (purpose, algorithm) in key_plan(&configured.compiled.settings) {
         let held = store.held(purpose)?;
@@ -115,13 +108,36 @@ pub fn initialise_key_store(
             made.push(format!("{purpose} {} {}", algorithm.as_str(), spare.key_id()));
         }
     }
-    for name in SECRETS {
-        if store.secret(name)?.is_none() {
-            store.create_secret(name)?;
-            made.push(format!("secret {name}"));
-        }
-    }
+    made.extend(secrets.into_iter().map(|name| format!("secret {name}")));
     Ok(made)
+}
+
+/// Creates the secrets that are missing, and returns their names.
+async fn initialise_secrets(
+    stored: StoredSecrets<'_>,
+    store: &dyn KeyStore,
+    new_pairwise: NewPairwise,
+    seams: &Seams,
+) -> Result<Vec<&'static str>, StartError> {
+    let may_create = match new_pairwise {
+        NewPairwise::RenamesEverySubject => true,
+        NewPairwise::WithNewDatabase { database_exists } => {
+            !database_exists
+                && stored.generation().is_none()
+                && store.held(Purpose::Identity)?.is_empty()
+        }
+    };
+    let mut secrets = if may_create { stored.open_or_empty(store)? } else { stored.open(store)? };
+    let missing: Vec<_> = SECRETS.into_iter().filter(|name| secrets.get(name).is_none()).collect();
+    for name in &missing {
+        secrets.add(name, Secret32::generate(seams.entropy.as_ref())?);
+    }
+    if missing.is_empty() {
+        stored.synchronise().await?;
+    } else {
+        stored.replace(&secrets, store, seams.entropy.as_ref()).await?;
+    }
+    Ok(missing)
 }
 
 /// Examines the key store in the settings. The keys and secrets of the region do not change. With
@@ -130,6 +146,7 @@ pub fn initialise_key_store(
 #[must_use]
 pub fn examine_key_store(
     configured: &LoadedConfig,
+    stored: Result<StoredSecrets<'_>, SecretsError>,
     seams: &Seams,
     progress: &mut dyn FnMut(&Check),
 ) -> DoctorReport {
@@ -145,14 +162,12 @@ pub fn examine_key_store(
         }
     }
     if examination.report().is_healthy() {
-        let store = open_key_store(configured, seams).map_err(|error| error.to_string());
-        for name in SECRETS {
-            let secret = store.as_ref().map_err(Clone::clone);
-            let secret = secret.and_then(|s| s.secret(name).map_err(|error| error.to_string()));
-            let missing = || "missing: run `exequatur init` to create it".to_owned();
-            let secret = secret.and_then(|secret| secret.ok_or_else(missing));
-            examination.check(format!("secret {name}"), secret, |_| "present".to_owned());
-        }
+        let open =
+            || Ok::<_, StartError>(stored?.open(open_key_store(configured, seams)?.as_ref())?);
+        examination.check("secrets", open().map_err(|error| with_causes(&error)), |secrets| {
+            let names: Vec<_> = secrets.iter().map(|(name, _)| name).collect();
+            format!("the key store decrypts {}", names.join(", "))
+        });
     }
     examination.into_report()
 }

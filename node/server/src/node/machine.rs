@@ -15,8 +15,11 @@ use exequatur_cluster::{
 };
 use exequatur_core::region::RegionId;
 use exequatur_issuance::key_plan::RegionKeysError;
-use exequatur_keystore::KeyStore;
-use exequatur_membership::{ClusterError, InitialiseError, LoadedConfig, MemberMachine, PeerLinks};
+use exequatur_keystore::{KeyStore, Secrets};
+use exequatur_membership::{
+    ClusterError, InitialiseError, LoadedConfig, MemberMachine, PeerLinks, SecretsError,
+    StoredSecrets,
+};
 use exequatur_operator::{AdminEndpoint, AdminListenError, AdminListener};
 use exequatur_platform::{
     net::{
@@ -90,6 +93,17 @@ impl MemberMachine for Host {
 
     fn open_keys(&self, configured: &LoadedConfig) -> Result<Arc<dyn KeyStore>, RegionKeysError> {
         open_running_key_store(configured, &self.seams)
+    }
+
+    async fn open_secrets(
+        &self,
+        configured: &LoadedConfig,
+        keys: &dyn KeyStore,
+    ) -> Result<Secrets, SecretsError> {
+        let stored = StoredSecrets::read(configured).await?;
+        let secrets = stored.open(keys)?;
+        stored.synchronise().await?;
+        Ok(secrets)
     }
 
     async fn enter_database(&self, location: &Location) -> Result<Option<FoundingLock>, OpenError> {

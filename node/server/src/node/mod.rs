@@ -188,7 +188,7 @@ impl Node {
 impl<M: Machine> Node<M> {
     /// Builds a node: opens the data that `init` created, and opens the listeners.
     ///
-    /// Files and keys are loaded first, so that a node with a fault in them does not wait for
+    /// Files, keys and secrets are loaded first, so that a node with a fault in them does not wait for
     /// another node to stop. Then the node waits until it may use the database and, if it has
     /// yielded its epoch, until the next one begins, before it opens any listener. The database is
     /// opened last, because that takes the log over from a process that may still write to it.
@@ -199,9 +199,10 @@ impl<M: Machine> Node<M> {
         let (seams, metrics) = (machine.seams().clone(), Arc::new(Metrics::new()));
         let keys = machine.open_keys(&configured)?;
         let configured = with_own_identity(configured, keys.as_ref())?;
-        let builder = Arc::new(RevisionBuilder::new(Arc::clone(&keys), &machine));
+        let secrets = Box::pin(machine.open_secrets(&configured, keys.as_ref())).await?;
+        let builder = Arc::new(RevisionBuilder::new(Arc::clone(&keys), secrets, &machine));
         let starting = StartingRevision::prepare(configured, &builder)?;
-        let early = EarlyParts::new(&starting.prepared, keys.as_ref(), &metrics, &seams)?;
+        let early = EarlyParts::new(&starting.prepared, &builder, &metrics, &seams)?;
         let configured = Arc::clone(&starting.prepared.configured);
         let (settings, directory) = (&configured.compiled.settings, &configured.directory);
         let live = RevisionSettings::new(&starting.prepared);

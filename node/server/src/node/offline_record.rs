@@ -10,7 +10,7 @@ use exequatur_issuance::{
     key_plan::RegionKeysError,
     secrets::own_keys,
 };
-use exequatur_keystore::KeyStore;
+use exequatur_keystore::Secrets;
 use exequatur_membership::{IdentityError, LoadedConfig, location, log_binding, node_id, resolve};
 use exequatur_platform::seams::Seams;
 use exequatur_policy::operator::{Action, Person};
@@ -46,7 +46,7 @@ pub fn is_node_running(configured: &LoadedConfig) -> Result<bool, OfflineRecordE
 /// durable. Call this only while the node is stopped: it takes the log over from its writer.
 pub async fn record_offline(
     configured: &LoadedConfig,
-    keys: &dyn KeyStore,
+    secrets: &Secrets,
     seams: &Seams,
     operator: &Person,
     action: Action,
@@ -59,7 +59,7 @@ pub async fn record_offline(
         reason: None,
     };
     let record = AuditRecord::new(seams.clock.now(), None, event);
-    let personal = own_keys(keys)?;
+    let personal = own_keys(secrets)?;
     let place = location(&configured.compiled.settings, &configured.directory);
     let binding = log_binding(&configured.compiled.policy.region, node_id(configured)?);
     let store = open(&place, &binding, OpenMode::Write).await?;

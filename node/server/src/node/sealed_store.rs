@@ -9,7 +9,7 @@ use exequatur_issuance::{
     key_plan::{IDENTITY_ALGORITHM, RegionKeysError},
     secrets::revision_key,
 };
-use exequatur_keystore::{KeyStore, Purpose, Signer};
+use exequatur_keystore::{KeyStore, Purpose, Secrets, Signer};
 use exequatur_ledger::{IdentityKey, Signature};
 use exequatur_platform::{
     clock::within,
@@ -52,9 +52,9 @@ pub(super) struct SealedStore {
 }
 
 impl SealingKeys {
-    pub(super) fn read(keys: &dyn KeyStore) -> Result<Self, RegionKeysError> {
+    pub(super) fn read(keys: &dyn KeyStore, secrets: &Secrets) -> Result<Self, RegionKeysError> {
         let identity = keys.find(Purpose::Identity, IDENTITY_ALGORITHM)?;
-        Ok(Self { seal: revision_key(keys)?, identity })
+        Ok(Self { seal: revision_key(secrets)?, identity })
     }
 }
 

@@ -2,7 +2,7 @@
 
 use exequatur_issuance::key_plan::RegionKeysError;
 use exequatur_keystore::KeyStoreError;
-use exequatur_membership::{ClusterError, RegisterError};
+use exequatur_membership::{ClusterError, RegisterError, SecretsError};
 use exequatur_platform::{entropy::EntropyError, private_file::ForeignFiles};
 use exequatur_providers::{DuplicateIssuer, EgressError, IntrospectorError, UrlError};
 use exequatur_store::{OpenError, StoreError};
@@ -42,14 +42,8 @@ pub enum StartError {
     KeyStore(#[from] KeyStoreError),
     #[error(transparent)]
     Listen(#[from] ListenError),
-    #[error(
-        "the region has a database, but its key store has no secret `pairwise`: copy the key file \
-         and its passphrase from another machine of the region, or restore the key file, or with \
-         pkcs11 the `.secrets` file next to the region file and its slot, or a copy with `exequatur \
-         keys restore`; `exequatur init --renames-every-subject` creates a new secret, which changes \
-         the `sub` of every user"
-    )]
-    PairwiseLost,
+    #[error(transparent)]
+    Secrets(#[from] SecretsError),
     #[error(transparent)]
     Register(#[from] RegisterError),
     #[error("cannot read the file in which this node notes its starts")]

@@ -9,7 +9,6 @@ use exequatur_issuance::{
     secrets::row_key,
     stored_tokens::StoredTokens,
 };
-use exequatur_keystore::KeyStore;
 use exequatur_membership::{
     ClusterPart, LoadedConfig, location, log_binding, own_address, resolve,
 };
@@ -27,14 +26,14 @@ use super::{
     Machine, StartError,
     active::RevisionSettings,
     anchoring::AnchorTask,
-    facade::PreparedRevision,
+    facade::{PreparedRevision, RevisionBuilder},
     losses::loss_parts,
     sealed_store::SealingKeys,
     status_lists::{EarlierLists, draw_list},
 };
 use crate::facade::SharedState;
 
-/// The parts that need no database. Any fault in them stops the start before the database is taken
+/// The parts that need no open log. Any fault in them stops the start before the database is taken
 /// over from another running node.
 pub(super) struct EarlyParts {
     prepared: Arc<PreparedRevision>,
@@ -47,7 +46,7 @@ pub(super) struct EarlyParts {
 impl EarlyParts {
     pub(super) fn new(
         prepared: &Arc<PreparedRevision>,
-        keys: &dyn KeyStore,
+        builder: &RevisionBuilder,
         metrics: &Metrics,
         seams: &Seams,
     ) -> Result<Self, StartError> {
@@ -55,8 +54,8 @@ impl EarlyParts {
         Ok(Self {
             feed: Arc::new(Feed::new(&prepared.own.policy.issuer, entropy, meters)?),
             prepared: Arc::clone(prepared),
-            row_key: row_key(keys)?,
-            sealing_keys: SealingKeys::read(keys)?,
+            row_key: row_key(&builder.secrets)?,
+            sealing_keys: SealingKeys::read(builder.keys.as_ref(), &builder.secrets)?,
         })
     }
 

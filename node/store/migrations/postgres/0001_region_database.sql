@@ -30,6 +30,12 @@ CREATE TABLE region_note (
     value BYTEA NOT NULL
 );
 
+-- The region's secrets, sealed by its key store. Each change adds a row with all of them.
+CREATE TABLE sealed_secrets (
+    generation BIGINT NOT NULL PRIMARY KEY CHECK (generation > 0),
+    sealed BYTEA NOT NULL
+);
+
 -- The headers and contents of the configuration's revisions, by the SHA-256 of their plaintext.
 CREATE TABLE config_object (
     digest BYTEA NOT NULL PRIMARY KEY,

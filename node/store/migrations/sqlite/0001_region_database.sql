@@ -30,6 +30,12 @@ CREATE TABLE region_note (
     value BLOB NOT NULL
 ) STRICT, WITHOUT ROWID;
 
+-- The region's secrets, sealed by its key store. Each change adds a row with all of them.
+CREATE TABLE sealed_secrets (
+    generation INTEGER NOT NULL PRIMARY KEY CHECK (generation > 0),
+    sealed BLOB NOT NULL
+) STRICT;
+
 -- The headers and contents of the configuration's revisions, by the SHA-256 of their plaintext.
 CREATE TABLE config_object (
     digest BLOB NOT NULL PRIMARY KEY,

@@ -2,6 +2,7 @@
 //! role; this module creates the tables under PostgreSQL's advisory lock.
 
 use exequatur_audit::Frontier;
+use exequatur_core::region::RegionId;
 use sqlx::{AssertSqlSafe, Connection, PgConnection};
 
 use super::{Pool, PostgresStore, classify, route::Route};
@@ -12,6 +13,7 @@ use crate::{
     live::LiveTokens,
     logs::OwnLog,
     open::{check_region, check_schema, migrator, not_migrated},
+    secrets::{self, SealedSecrets},
 };
 
 const MIGRATIONS: &[(i64, &str, &str)] =
@@ -67,6 +69,52 @@ pub(crate) async fn open(
     Ok(PostgresStore { pool: Pool::new(route), own, live: LiveTokens::default() })
 }
 
+/// Implements [`store::newest_secrets`](crate::newest_secrets) for PostgreSQL.
+pub(crate) async fn newest_secrets(
+    url: &str,
+    files: &LoginFiles,
+    region: &RegionId,
+) -> Result<Option<SealedSecrets>, OpenError> {
+    let route = Route::shared(url, files, OpenMode::Read).await?;
+    let (location, mut connection) = (route.location(), route.open().await?);
+    let error = |e| to_open_error(&location, e);
+    if !has_tables(&mut connection).await.map_err(error)? {
+        return Err(OpenError::Missing { location });
+    }
+    let name = sqlx::query_scalar("SELECT name FROM region").fetch_optional(&mut *connection).await;
+    // `init` saves the secrets before the name.
+    if let name @ Some(_) = name.map_err(error)? {
+        check_region(region, name, &location)?;
+    }
+    let row =
+        sqlx::query_as(secrets::SELECT).fetch_optional(&mut *connection).await.map_err(error)?;
+    connection.close().await.map_err(error)?;
+    Ok(row.map(SealedSecrets::from_row))
+}
+
+/// Implements [`store::add_secrets`](crate::add_secrets) for PostgreSQL.
+pub(crate) async fn add_secrets(
+    url: &str,
+    files: &LoginFiles,
+    row: &SealedSecrets,
+) -> Result<bool, OpenError> {
+    let route = Route::shared(url, files, OpenMode::Write).await?;
+    let (location, mut connection) = (route.location(), route.open().await?);
+    let error = |e| to_open_error(&location, e);
+    // Only the start of a node may change tables that exist.
+    if !has_tables(&mut connection).await.map_err(error)? {
+        migrate(&mut connection, &location).await?;
+    }
+    let insert = sqlx::query(secrets::INSERT).bind(row.generation.cast_signed()).bind(&row.sealed);
+    let added = insert.execute(&mut *connection).await.map_err(error)?;
+    connection.close().await.map_err(error)?;
+    Ok(added.rows_affected() == 1)
+}
+
+async fn has_tables(connection: &mut PgConnection) -> Result<bool, sqlx::Error> {
+    sqlx::query_scalar("SELECT to_regclass('region') IS NOT NULL").fetch_one(connection).await
+}
+
 pub(super) async fn migrate(
     connection: &mut PgConnection,
     location: &str,
@@ -92,7 +140,7 @@ async fn bind(
         .fetch_optional(&mut *tx)
         .await
         .map_err(error)?;
-    check_region(binding, region, location)?;
+    check_region(&binding.region, region, location)?;
     let made = sqlx::query(
         "INSERT INTO audit_log (log, writer_epoch, size, frontier) VALUES ($1, 0, 0, $2) \
          ON CONFLICT DO NOTHING",
@@ -113,18 +161,14 @@ async fn check(
     location: &str,
 ) -> Result<LogId, OpenError> {
     let error = |e| to_open_error(location, e);
-    let made: bool = sqlx::query_scalar("SELECT to_regclass('region') IS NOT NULL")
-        .fetch_one(&mut *connection)
-        .await
-        .map_err(error)?;
-    if !made {
+    if !has_tables(connection).await.map_err(error)? {
         return Err(OpenError::Missing { location: location.to_owned() });
     }
     let region = sqlx::query_scalar("SELECT name FROM region")
         .fetch_optional(&mut *connection)
         .await
         .map_err(error)?;
-    check_region(binding, region, location)?;
+    check_region(&binding.region, region, location)?;
     if access == OpenMode::Write {
         migrate(connection, location).await?;
         check_synchronous(connection, location).await?;

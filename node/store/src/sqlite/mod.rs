@@ -28,7 +28,7 @@ use super::{
     segment::{DELETE_SEGMENTS, INSERT_TILE, PackedTile},
 };
 
-pub(super) use open::{check_free, create, open, registered};
+pub(super) use open::{add_secrets, check_free, create, newest_secrets, open, registered};
 
 /// A region's database in an SQLite file.
 pub(super) struct SqliteStore {

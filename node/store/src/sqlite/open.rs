@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use exequatur_core::region::RegionId;
 use exequatur_platform::private_file::PrivateFileError;
 use sqlx::{
     ConnectOptions, Connection, SqliteConnection, SqlitePool,
@@ -22,6 +23,7 @@ use crate::{
     live::LiveTokens,
     logs::OwnLog,
     open::{check_region, check_schema, migrator, not_migrated},
+    secrets::{self, SealedSecrets},
 };
 
 const MIGRATIONS: &[(i64, &str, &str)] =
@@ -91,7 +93,7 @@ pub(crate) async fn open(
     access: OpenMode,
 ) -> Result<SqliteStore, OpenError> {
     let location = path.display().to_string();
-    if !path.try_exists().map_err(|error| PrivateFileError::from_io(path, "read", error))? {
+    if !exists(path)? {
         return Err(missing_file_error(path));
     }
     let lock = match access {
@@ -131,21 +133,72 @@ pub(crate) async fn open(
 /// Implements [`store::registered`](crate::registered) for SQLite.
 pub(crate) async fn registered(path: &Path) -> Result<Vec<Vec<u8>>, OpenError> {
     let error = |e| to_open_error(&path.display().to_string(), e);
-    if !path.try_exists().map_err(|error| PrivateFileError::from_io(path, "read", error))? {
+    if !exists(path)? {
         return Ok(Vec::new());
     }
     let mut connection = options(path).read_only(true).connect().await.map_err(error)?;
     // An interrupted `init` leaves a file without tables.
-    let exists = "SELECT count(*) FROM sqlite_master WHERE name = 'registration'";
-    let tables: i64 = sqlx::query_scalar(exists).fetch_one(&mut connection).await.map_err(error)?;
     let mut documents = Vec::new();
-    if tables > 0 {
+    if has_tables(&mut connection).await.map_err(error)? {
         let text = "SELECT document FROM registration WHERE length(document) > 0 ORDER BY node";
         let found = sqlx::query_scalar(text).fetch_all(&mut connection).await;
         documents = found.map_err(error)?;
     }
     connection.close().await.map_err(error)?;
     Ok(documents)
+}
+
+/// Implements [`store::newest_secrets`](crate::newest_secrets) for SQLite.
+pub(crate) async fn newest_secrets(
+    path: &Path,
+    region: &RegionId,
+) -> Result<Option<SealedSecrets>, OpenError> {
+    let location = path.display().to_string();
+    let error = |e| to_open_error(&location, e);
+    if !exists(path)? {
+        return Err(missing_file_error(path));
+    }
+    let mut connection = options(path).read_only(true).connect().await.map_err(error)?;
+    if !has_tables(&mut connection).await.map_err(error)? {
+        return Err(OpenError::Missing { location });
+    }
+    let name = sqlx::query_scalar("SELECT name FROM region").fetch_optional(&mut connection).await;
+    // `init` saves the secrets before the name.
+    if let name @ Some(_) = name.map_err(error)? {
+        check_region(region, name, &location)?;
+    }
+    let row =
+        sqlx::query_as(secrets::SELECT).fetch_optional(&mut connection).await.map_err(error)?;
+    connection.close().await.map_err(error)?;
+    Ok(row.map(SealedSecrets::from_row))
+}
+
+/// Implements [`store::add_secrets`](crate::add_secrets) for SQLite. A running node keeps its
+/// [`FileLock`], which guards only the log.
+pub(crate) async fn add_secrets(path: &Path, row: &SealedSecrets) -> Result<bool, OpenError> {
+    let location = path.display().to_string();
+    let error = |e| to_open_error(&location, e);
+    if !exists(path)? {
+        open_private(path)?;
+    }
+    let mut connection = writer_options(path).connect().await.map_err(error)?;
+    // Only the start of a node may change tables that exist.
+    if !has_tables(&mut connection).await.map_err(error)? {
+        migrate(&mut connection, &location).await?;
+    }
+    let insert = sqlx::query(secrets::INSERT).bind(row.generation.cast_signed()).bind(&row.sealed);
+    let added = insert.execute(&mut connection).await.map_err(error)?;
+    connection.close().await.map_err(error)?;
+    Ok(added.rows_affected() == 1)
+}
+
+fn exists(path: &Path) -> Result<bool, PrivateFileError> {
+    path.try_exists().map_err(|error| PrivateFileError::from_io(path, "read", error))
+}
+
+async fn has_tables(connection: &mut SqliteConnection) -> Result<bool, sqlx::Error> {
+    let text = "SELECT count(*) > 0 FROM sqlite_schema WHERE name = 'region'";
+    sqlx::query_scalar(text).fetch_one(connection).await
 }
 
 impl FileLock {
@@ -266,7 +319,7 @@ async fn bind(
         .fetch_optional(&mut *tx)
         .await
         .map_err(error)?;
-    check_region(binding, region, location)?;
+    check_region(&binding.region, region, location)?;
     let made = sqlx::query(
         "INSERT INTO audit_log (log, writer_epoch, size, frontier) VALUES (?1, 0, 0, ?2) \
          ON CONFLICT DO NOTHING",
@@ -288,19 +341,14 @@ async fn check(
 ) -> Result<LogId, OpenError> {
     let error = |e| to_open_error(location, e);
     let mut connection = writer.acquire().await.map_err(error)?;
-    let made: bool =
-        sqlx::query_scalar("SELECT count(*) > 0 FROM sqlite_schema WHERE name = 'region'")
-            .fetch_one(&mut *connection)
-            .await
-            .map_err(error)?;
-    if !made {
+    if !has_tables(&mut connection).await.map_err(error)? {
         return Err(OpenError::Missing { location: location.to_owned() });
     }
     let region = sqlx::query_scalar("SELECT name FROM region")
         .fetch_optional(&mut *connection)
         .await
         .map_err(error)?;
-    check_region(binding, region, location)?;
+    check_region(&binding.region, region, location)?;
     if access == OpenMode::Write {
         migrate(&mut connection, location).await?;
     } else {

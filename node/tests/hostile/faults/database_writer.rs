@@ -37,7 +37,7 @@ print(row[0] if row else '')";
 /// Makes rows of the outbox pending, with a lease that has ended.
 const PENDING: &str = "SET state = 0, decided_at = NULL, lease_until = 0";
 
-fn sql(lab: &Lab, statements: &[&str]) -> String {
+pub(super) fn sql(lab: &Lab, statements: &[&str]) -> String {
     let mut command = Command::new("python3");
     command.args(["-c", SQL]).arg(lab.directory().join("region.db")).args(statements);
     process::run_to_end(&mut command).trim().to_owned()

@@ -9,6 +9,7 @@ mod lost_machine;
 mod metrics;
 mod program;
 mod rotation;
+mod secrets;
 mod silent_library;
 mod softhsm;
 mod storage_full;

@@ -49,7 +49,7 @@ pub(in super::super) fn check(regions: &[Arc<Region>], shared: &WorldState) -> V
 
 /// Decrypts the personal data in a region's audit logs.
 fn named(region: &Region) -> Vec<u8> {
-    let Ok(keys) = own_keys(region.keys.as_ref()) else { return Vec::new() };
+    let Ok(keys) = own_keys(&region.keys.secrets()) else { return Vec::new() };
     let records = region.database.records().into_iter().flat_map(|(_, records)| records);
     let opened = records.filter_map(|record| {
         let sealed = record.sealed.personal?;

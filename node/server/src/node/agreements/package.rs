@@ -8,7 +8,7 @@ use exequatur_issuance::{
     key_plan::RegionKeysError,
     secrets::{DIGEST, PAIRWISE, TRAILER, all_versions},
 };
-use exequatur_keystore::KeyStore;
+use exequatur_keystore::Secrets;
 use exequatur_membership::LoadedConfig;
 use exequatur_policy::{
     agreement::Terms, config::StandInCopy, revision::Fingerprint, subject::PairwiseKey,
@@ -57,9 +57,9 @@ impl Drop for Secret {
 }
 
 impl SecretVersions {
-    fn read(keys: &dyn KeyStore, name: &str) -> Result<Self, RegionKeysError> {
-        let found = all_versions(keys, name, |bytes| Secret(*bytes))?.into_iter();
-        Ok(Self(found.map(|(version, secret)| (version.number(), secret)).collect()))
+    fn read(secrets: &Secrets, name: &str) -> Self {
+        let found = all_versions(secrets, name, |bytes| Secret(*bytes)).into_iter();
+        Self(found.map(|(version, secret)| (version.number(), secret)).collect())
     }
 
     fn keys<K>(&self, key: fn(&[u8; 32]) -> K) -> Option<Versions<K>> {
@@ -76,11 +76,11 @@ impl SecretVersions {
 }
 
 impl RegionSecrets {
-    pub(in crate::node) fn read(keys: &dyn KeyStore) -> Result<Self, RegionKeysError> {
+    pub(in crate::node) fn read(secrets: &Secrets) -> Result<Self, RegionKeysError> {
         let pairwise =
-            keys.secret(PAIRWISE)?.ok_or(RegionKeysError::SecretMissing { name: PAIRWISE })?;
+            secrets.get(PAIRWISE).ok_or(RegionKeysError::SecretMissing { name: PAIRWISE })?;
         let (digests, trailers) =
-            (SecretVersions::read(keys, DIGEST)?, SecretVersions::read(keys, TRAILER)?);
+            (SecretVersions::read(secrets, DIGEST), SecretVersions::read(secrets, TRAILER));
         Ok(Self { pairwise: Secret(*pairwise.expose()), digests, trailers })
     }
 

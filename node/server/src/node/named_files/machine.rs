@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use exequatur_membership::{
-    LoadedConfig, MemberMachine as _, admin_socket, check_peer_certificate, location, log_binding,
-    node_id,
+    LoadedConfig, MemberMachine as _, SecretsError, StoredSecrets, admin_socket,
+    check_peer_certificate, location, log_binding, node_id,
 };
 use exequatur_operator::check_socket_path;
 use exequatur_platform::{error_chain::with_causes, seams::Seams};
@@ -26,7 +26,7 @@ pub async fn check_machine(
     let settings = &configured.compiled.settings;
     let fault =
         |key, value, message| FileFault { key, value, kind: FileFaultKind::Unusable, message };
-    let mut faults = Vec::new();
+    let (mut faults, database) = (Vec::new(), open_database(configured).await);
     if files.is_empty()
         && let (Some(tls), Ok(node)) = (&settings.cluster.tls, node_id(configured))
         && let Err(error) = check_peer_certificate(configured, node, Arc::clone(&seams.clock)).await
@@ -34,7 +34,9 @@ pub async fn check_machine(
         faults.push(fault("certificate", tls.certificate.clone(), with_causes(&error)));
     }
     if files.is_empty()
-        && let Err(error) = load_keys(configured, seams)
+        && let Err(error) = load_keys(configured, seams).await
+        // A fault of the database is reported below.
+        && !(database.is_err() && matches!(error, StartError::Secrets(SecretsError::Database(_))))
     {
         let (key, value) = faulty_setting(configured, &error);
         faults.push(fault(key, value.to_owned(), with_causes(&error)));
@@ -57,7 +59,7 @@ pub async fn check_machine(
             faults.push(fault(key, address.to_string(), message));
         }
     }
-    if let Err(error) = open_database(configured).await {
+    if let Err(error) = database {
         let url = match &settings.store.engine {
             StoreEngine::Postgres(url) => url.clone(),
             StoreEngine::Sqlite(path) => format!("sqlite:{path}"),
@@ -68,10 +70,11 @@ pub async fn check_machine(
 }
 
 /// Loads keys and secrets as a node does at its start. This changes nothing and takes no lock.
-fn load_keys(configured: &LoadedConfig, seams: Seams) -> Result<(), StartError> {
+async fn load_keys(configured: &LoadedConfig, seams: Seams) -> Result<(), StartError> {
     let host = Arc::new(Host::new(seams));
     let keys = host.open_keys(configured)?;
-    RevisionBuilder::new(keys, &host).prepare(configured.clone(), None).map(drop)
+    let secrets = StoredSecrets::read(configured).await?.open(keys.as_ref())?;
+    RevisionBuilder::new(keys, secrets, &host).prepare(configured.clone(), None).map(drop)
 }
 
 /// Returns the key and the value in the region file at which an error of [`load_keys`] is shown.

@@ -1,0 +1,65 @@
+//! Wraps secrets with the [`StoreKey`] of a slot: a random IV, and then AES-256-GCM with the key's label
+//! as associated data.
+
+use aws_lc_rs::aead::NONCE_LEN;
+use exequatur_platform::entropy::draw;
+
+use super::{
+    Pkcs11KeyStore,
+    context::{Access, EnteredSession},
+    device::DeviceError,
+    keys,
+    store_key::StoreKey,
+};
+use crate::{KeyStoreError, Secret32, SecretWrapper};
+
+impl SecretWrapper for Pkcs11KeyStore {
+    fn wrap_secret(&self, secret: &Secret32) -> Result<Vec<u8>, KeyStoreError> {
+        let (label, iv) = (keys::store_label(&self.region), draw(&*self.entropy)?);
+        self.in_session(&label, Access::Write, |session| {
+            let sealed =
+                self.ensure_store_key(session)?.seal(session, label.as_bytes(), iv, secret);
+            Ok([iv.as_slice(), &sealed.map_err(|error| self.store_key_error(error))?].concat())
+        })
+    }
+
+    fn unwrap_secret(&self, wrapped: &[u8]) -> Result<Option<Secret32>, KeyStoreError> {
+        let Some((iv, body)) = wrapped.split_first_chunk::<NONCE_LEN>() else { return Ok(None) };
+        let label = keys::store_label(&self.region);
+        self.in_session(&label, Access::Read, |session| {
+            let Some(key) = self.store_key(session)? else { return Ok(None) };
+            let opened = key.unseal(session, label.as_bytes(), *iv, body);
+            let opened = opened.map_err(|error| self.store_key_error(error))?;
+            Ok(opened.and_then(|bytes| Secret32::from_slice(&bytes)))
+        })
+    }
+}
+
+impl Pkcs11KeyStore {
+    /// Returns the wrapping key, and creates it if there is none. The session must have write access.
+    pub(super) fn ensure_store_key(
+        &self,
+        session: &EnteredSession<'_>,
+    ) -> Result<StoreKey, KeyStoreError> {
+        if let Some(key) = self.store_key(session)? {
+            return Ok(key);
+        }
+        let (listed, label) = (self.slot.mechanisms(), keys::store_label(&self.region));
+        let made = listed.and_then(|listed| StoreKey::create(session, &listed, &label));
+        made.map_err(|error| self.store_key_error(error))
+    }
+
+    fn store_key(&self, session: &EnteredSession<'_>) -> Result<Option<StoreKey>, KeyStoreError> {
+        let (slot, label) = (self.slot.label(), keys::store_label(&self.region));
+        let Some(key) = StoreKey::find(session, slot, &label)? else { return Ok(None) };
+        let listed = self.slot.mechanisms().map_err(|error| self.store_key_error(error))?;
+        if !key.is_supported(&listed) {
+            return Err(KeyStoreError::NoAesGcm { key: label, slot: slot.to_owned() });
+        }
+        Ok(Some(key))
+    }
+
+    fn store_key_error(&self, error: DeviceError) -> KeyStoreError {
+        error.into_key_store_error(&keys::store_label(&self.region), self.slot.label())
+    }
+}

@@ -1,0 +1,150 @@
+//! Reads and changes the region's secrets, which its database stores sealed.
+//!
+//! A restored backup, a failover or a writer of the database can remove the newest generation. A node
+//! without it would not find the tokens of a revoked user. So each node keeps the sealed generation with
+//! which it has started. The newer of the two counts, and a start returns it to the database.
+
+use exequatur_keystore::{KeyStore, KeyStoreError, Secrets};
+use exequatur_platform::{entropy::Entropy, private_file::PrivateFileError};
+use exequatur_store::{Location, OpenError, SealedSecrets, add_secrets, newest_secrets};
+
+use crate::{
+    configured::{LoadedConfig, location},
+    identity::node_id,
+    node_files::{self, SECRETS_FILE},
+};
+
+/// The newest generation of the region's secrets that this machine can find.
+pub struct StoredSecrets<'c> {
+    configured: &'c LoadedConfig,
+    database: Location,
+    newest: Option<SealedSecrets>,
+    /// True if only the node's directory has it.
+    is_only_here: bool,
+}
+
+/// The reason why the region's secrets cannot be read or changed.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum SecretsError {
+    #[error("another command has changed the region's secrets meanwhile: run this one again")]
+    Conflict,
+    #[error("cannot use this node's copy of the region's sealed secrets")]
+    Copy(#[from] PrivateFileError),
+    #[error(transparent)]
+    Database(#[from] OpenError),
+    #[error(transparent)]
+    KeyStore(#[from] KeyStoreError),
+    #[error(
+        "the region has begun, but the database in `store.url` lacks its secrets: name the region's \
+         database, or restore it. Machines cannot share an SQLite database: move it to PostgreSQL with \
+         `exequatur node copy-store`. If it is lost, {RECOVERY}"
+    )]
+    Missing,
+    #[error(
+        "the key store cannot decrypt the region's secrets: another key store has sealed them, or \
+         generation {generation} in the table `sealed_secrets` was changed. Configure the key store of \
+         the region's other machines, or copy or restore the key file and its passphrase. If it is \
+         lost, {RECOVERY}"
+    )]
+    Undecryptable { generation: u64 },
+}
+
+const RECOVERY: &str = "run `exequatur keys restore`. Without a backup, `exequatur init \
+     --renames-every-subject` creates new secrets, which changes the `sub` of every user";
+
+impl<'c> StoredSecrets<'c> {
+    /// Reads the database and the node's directory, and changes nothing.
+    ///
+    /// # Errors
+    /// The database does not exist, or one of the two cannot be read.
+    pub async fn read(configured: &'c LoadedConfig) -> Result<Self, SecretsError> {
+        let database = location(&configured.compiled.settings, &configured.directory);
+        Self::new(configured, newest_secrets(&database, &configured.compiled.policy.region).await?)
+    }
+
+    /// Does the same as [`Self::read`], but accepts a database without tables.
+    pub async fn read_or_empty(configured: &'c LoadedConfig) -> Result<Self, SecretsError> {
+        match Self::read(configured).await {
+            Err(SecretsError::Database(OpenError::Missing { .. })) => Self::new(configured, None),
+            read => read,
+        }
+    }
+
+    fn new(configured: &'c LoadedConfig, row: Option<SealedSecrets>) -> Result<Self, SecretsError> {
+        let file = node_files::read(&configured.node_directory(), SECRETS_FILE)?;
+        let copy =
+            file.as_deref().and_then(<[u8]>::split_first_chunk).map(|(generation, sealed)| {
+                SealedSecrets {
+                    generation: u64::from_be_bytes(*generation),
+                    sealed: sealed.to_vec(),
+                }
+            });
+        let newer = copy.filter(|it| row.as_ref().is_none_or(|row| row.generation < it.generation));
+        let database = location(&configured.compiled.settings, &configured.directory);
+        Ok(Self { configured, database, is_only_here: newer.is_some(), newest: newer.or(row) })
+    }
+
+    /// Returns the number of the generation, or `None` if there are no secrets.
+    #[must_use]
+    pub fn generation(&self) -> Option<u64> {
+        self.newest.as_ref().map(|newest| newest.generation)
+    }
+
+    /// Decrypts the secrets. This may block.
+    ///
+    /// # Errors
+    /// There are none, or the key store cannot decrypt them.
+    pub fn open(&self, keys: &dyn KeyStore) -> Result<Secrets, SecretsError> {
+        let SealedSecrets { generation, sealed } =
+            self.newest.as_ref().ok_or(SecretsError::Missing)?;
+        Secrets::open(keys.wrapper(), &self.configured.compiled.policy.region, *generation, sealed)?
+            .ok_or(SecretsError::Undecryptable { generation: *generation })
+    }
+
+    /// Does the same as [`Self::open`] for a command that replaces lost secrets. The result is empty if
+    /// there are none, or if they belong to another key store.
+    pub fn open_or_empty(&self, keys: &dyn KeyStore) -> Result<Secrets, SecretsError> {
+        match self.open(keys) {
+            Err(SecretsError::Missing | SecretsError::Undecryptable { .. }) => {
+                Ok(Secrets::default())
+            }
+            opened => opened,
+        }
+    }
+
+    /// Saves `secrets` as the next generation. Earlier ones stay in the database.
+    ///
+    /// # Errors
+    /// The key store or the database fails, or another process has saved that generation.
+    pub async fn replace(
+        self,
+        secrets: &Secrets,
+        keys: &dyn KeyStore,
+        entropy: &dyn Entropy,
+    ) -> Result<(), SecretsError> {
+        let generation = self.generation().map_or(1, |newest| newest.saturating_add(1));
+        let region = &self.configured.compiled.policy.region;
+        let sealed = secrets.seal(keys.wrapper(), region, generation, entropy)?;
+        let is_added = add_secrets(&self.database, &SealedSecrets { generation, sealed }).await?;
+        if is_added { Ok(()) } else { Err(SecretsError::Conflict) }
+    }
+
+    /// Gives the generation to the database or the node's directory, whichever lacks it. Call this only
+    /// after [`Self::open`] has authenticated it.
+    ///
+    /// # Errors
+    /// It cannot be written.
+    pub async fn synchronise(&self) -> Result<(), SecretsError> {
+        let Some(newest) = &self.newest else { return Ok(()) };
+        let (generation, directory) = (newest.generation, self.configured.node_directory());
+        if self.is_only_here {
+            add_secrets(&self.database, newest).await?;
+            tracing::warn!(generation, "the database lacked the newest secrets: saved them again");
+        } else if node_id(self.configured).is_ok() {
+            let bytes = [generation.to_be_bytes().as_slice(), &newest.sealed].concat();
+            node_files::write(&directory, SECRETS_FILE, &bytes)?;
+        }
+        Ok(())
+    }
+}
