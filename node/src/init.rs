@@ -69,7 +69,7 @@ pub(super) struct Init {
 struct InitOutput {
     region: String,
     keys: Vec<String>,
-    /// Present if keys were created in an HSM.
+    /// Present if keys were created in an HSM or in Vault.
     #[serde(skip_serializing_if = "Option::is_none")]
     ceremony: Option<Ceremony>,
     database: bool,
@@ -214,7 +214,7 @@ impl Init {
         let is_due = !made.is_empty()
             || !self.witnesses.is_empty()
             || !CeremonyRecord::exists(region, directory);
-        if !is_due || !matches!(settings.keys.provider, KeyProvider::Pkcs11 { .. }) {
+        if !is_due || matches!(settings.keys.provider, KeyProvider::Software { .. }) {
             return Ok(None);
         }
         let (store, now) = (key_store(configured)?, seams.clock.now());

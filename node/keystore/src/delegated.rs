@@ -91,6 +91,10 @@ impl KeyStore for DelegatingKeyStore {
         self.inner.failing()
     }
 
+    fn failure(&self) -> Option<String> {
+        self.inner.failure()
+    }
+
     fn custody(&self) -> Custody {
         self.inner.custody()
     }

@@ -1,5 +1,5 @@
 //! The checks of `exequatur keys doctor`. They find out if the key store is reachable, what it
-//! supports, which keys exist, and how fast they sign. In an HSM, they make keys and other objects
+//! supports, which keys exist, and how fast they sign. In an HSM or in Vault, they make keys and other objects
 //! as a node does, and destroy them again.
 
 use std::{fmt::Display, sync::Arc, time::Duration};
@@ -12,6 +12,7 @@ use super::{
     KeyStore, Purpose,
     pkcs11::{self, Pkcs11Config, Pkcs11KeyStore, Trial, TrialKey},
     software::{SoftwareConfig, SoftwareKeyStore},
+    transit::{TransitConfig, TransitKeyStore},
 };
 
 /// The numbers of sessions for which the signing speed is measured.
@@ -28,7 +29,7 @@ const GROWS: f64 = 1.5;
 const MEASURED_UNTIL: Duration = Duration::from_secs(15);
 
 /// The result of the trial of an algorithm.
-const KEY_TRIED: &str = "a new key pair was made, checked and signed with";
+pub(crate) const KEY_TRIED: &str = "a new key pair was made, checked and signed with";
 
 /// The result of a check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -152,12 +153,7 @@ pub fn examine_pkcs11(
     // Keys with a fallback do not require their preferred algorithm.
     let (preferred, required): (Vec<_>, Vec<_>) =
         expected.iter().copied().partition(|(purpose, _)| purpose.fallback().is_some());
-    let mut algorithms = Vec::new();
-    for (_, algorithm) in required {
-        if !algorithms.contains(&algorithm) {
-            algorithms.push(algorithm);
-        }
-    }
+    let algorithms = algorithms(&required);
     pkcs11::mechanisms_checked(examination, config, &algorithms, clock);
     let store = Pkcs11KeyStore::open(config.clone(), Arc::clone(entropy), Arc::clone(clock));
     let Some(store) = check_opens(examination, store) else { return };
@@ -309,6 +305,32 @@ fn grows(speeds: &[Speed], best: Speed) -> bool {
         speed.session_copies == best.session_copies && speed.sessions == best.sessions / 2
     });
     is_highest && half.is_some_and(|half| best.pool_per_s >= GROWS * half.pool_per_s)
+}
+
+/// Returns the algorithms of keys, each once.
+fn algorithms(keys: ExpectedKeys<'_>) -> Vec<Algorithm> {
+    let mut algorithms = Vec::new();
+    for (_, algorithm) in keys {
+        if !algorithms.contains(algorithm) {
+            algorithms.push(*algorithm);
+        }
+    }
+    algorithms
+}
+
+/// Examines a mount of Transit. This function blocks for about a second.
+pub fn examine_transit(
+    examination: &mut Examination<'_>,
+    config: &TransitConfig,
+    expected: ExpectedKeys<'_>,
+    entropy: &Arc<dyn Entropy>,
+    clock: &Arc<dyn Clock>,
+) {
+    let store = TransitKeyStore::open(config.clone(), Arc::clone(entropy), Arc::clone(clock));
+    if let Some(store) = check_opens(examination, store) {
+        store.run_trial(examination, &algorithms(expected));
+        keys_examined(examination, &store, "it is not exportable", expected);
+    }
 }
 
 /// Examines an encrypted key file.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use exequatur_platform::{entropy::EntropyError, private_file::PrivateFileError};
 
-use super::Defect;
+use super::{Defect, transit::TransitError};
 
 /// The reason why a key or secret was not found or created. `key` is the label that an operator
 /// sees.
@@ -64,6 +64,8 @@ pub enum KeyStoreError {
          unlocks by itself, other HSMs with their vendor's tool"
     )]
     SlotLocked { slot: String },
+    #[error(transparent)]
+    Transit(#[from] TransitError),
     /// An operator must solve a problem first.
     #[error(transparent)]
     Unusable(#[from] Defect),

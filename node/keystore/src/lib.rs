@@ -1,9 +1,9 @@
-//! Signing keys: created, checked and used in an HSM (PKCS#11) or in an encrypted file.
+//! Signing keys: created, checked and used in an HSM (PKCS#11), in Vault or in an encrypted file.
 //!
 //! A key store has three interfaces: [`KeyStore`] for signing keys, [`SecretWrapper`] for the key that
 //! protects the region's [`Secrets`], and optionally [`Records`].
 //!
-//! A region configures one key store, and there is no fallback to the other kind. If the key store
+//! A region configures one key store, and there is no fallback to another kind. If the key store
 //! cannot be opened, the node does not start. If it fails later, only issuance stops. Missing keys
 //! are never created implicitly: only `init` and key rotation call [`KeyStore::create`]. This crate
 //! does not know what is signed, when a key becomes active, or who requests a signature.
@@ -20,6 +20,7 @@ pub mod recovery;
 mod remote;
 mod secrets;
 pub mod software;
+pub mod transit;
 
 use std::{fmt, future::Future, pin::Pin, sync::Arc};
 
@@ -345,6 +346,11 @@ pub trait KeyStore: Send + Sync {
         Vec::new()
     }
 
+    /// Returns why such a key fails, if the store knows that without access to the device.
+    fn failure(&self) -> Option<String> {
+        None
+    }
+
     /// Returns the location and protection of the keys.
     fn custody(&self) -> Custody;
 
@@ -360,9 +366,9 @@ pub trait KeyStore: Send + Sync {
 /// The location of a key store's keys, and their protection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Custody {
-    /// The slot and its library, or the file.
+    /// The slot and its library, the mount, or the file.
     pub kept_in: String,
-    /// The PKCS#11 attributes that the device must report for a private key at each lookup. The
+    /// The attributes that the device must report for a private key at each lookup. The
     /// list is empty for keys in a file. Keys without all of these attributes are refused.
     pub attributes: &'static [&'static str],
 }

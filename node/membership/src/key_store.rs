@@ -1,15 +1,16 @@
 //! Opens the key store that the settings name. It has the region's identity key.
 
-use std::{num::NonZeroU8, sync::Arc};
+use std::{num::NonZeroU8, path::Path, sync::Arc};
 
 use exequatur_issuance::key_plan::RegionKeysError;
 use exequatur_keystore::{
     DEADLINE_DEFAULT, KeyStore,
     pkcs11::{Pkcs11Config, Pkcs11KeyStore, SESSIONS_DEFAULT},
     software::{SoftwareConfig, SoftwareKeyStore},
+    transit::{AuthMethod, BATCH_DEFAULT, CONNECTIONS_DEFAULT, TransitConfig, TransitKeyStore},
 };
 use exequatur_platform::seams::Seams;
-use exequatur_policy::config::KeyProvider;
+use exequatur_policy::config::{KeyProvider, Transit, TransitAuth};
 
 use crate::configured::{LoadedConfig, resolve};
 
@@ -19,6 +20,8 @@ pub enum KeyStoreConfig {
     Pkcs11(Pkcs11Config),
     /// An encrypted file.
     Software(SoftwareConfig),
+    /// Vault or OpenBao.
+    Transit(TransitConfig),
 }
 
 impl From<&LoadedConfig> for KeyStoreConfig {
@@ -42,7 +45,33 @@ impl From<&LoadedConfig> for KeyStoreConfig {
                     deadline: DEADLINE_DEFAULT,
                 })
             }
+            KeyProvider::Transit(Transit { addresses, mount, namespace, ca_file, auth }) => {
+                Self::Transit(TransitConfig {
+                    region: region.clone(),
+                    addresses: addresses.clone(),
+                    mount: mount.clone(),
+                    namespace: namespace.clone(),
+                    ca_file: ca_file.as_ref().map(|file| resolve(directory, file)),
+                    auth: auth_method(auth.clone(), directory),
+                    connections: CONNECTIONS_DEFAULT,
+                    batch: BATCH_DEFAULT,
+                    deadline: DEADLINE_DEFAULT,
+                })
+            }
         }
+    }
+}
+
+fn auth_method(auth: TransitAuth, directory: &Path) -> AuthMethod {
+    let path = |file: String| resolve(directory, &file);
+    match auth {
+        TransitAuth::AppRole { mount, role_id, secret_id_file } => {
+            AuthMethod::AppRole { mount, role_id, secret_id_file: path(secret_id_file) }
+        }
+        TransitAuth::Kubernetes { mount, role, token_file } => {
+            AuthMethod::Kubernetes { mount, role, token_file: path(token_file) }
+        }
+        TransitAuth::TokenFile(file) => AuthMethod::TokenFile(path(file)),
     }
 }
 
@@ -56,6 +85,9 @@ pub fn open_key_store(
         KeyStoreConfig::Software(config) => Arc::new(SoftwareKeyStore::open(config, entropy)?),
         KeyStoreConfig::Pkcs11(config) => {
             Arc::new(Pkcs11KeyStore::open(config, entropy, Arc::clone(&seams.clock))?)
+        }
+        KeyStoreConfig::Transit(config) => {
+            Arc::new(TransitKeyStore::open(config, entropy, Arc::clone(&seams.clock))?)
         }
     })
 }

@@ -15,7 +15,6 @@ mod issuer;
 mod keys;
 mod proxy;
 mod questions;
-mod roots;
 mod schedule;
 mod source;
 
@@ -23,12 +22,12 @@ pub use exequatur_policy::url::{RemoteUrl, UrlError};
 
 pub use discovery::{DiscoveryError, IssuerMetadata, discover, fetch_metadata};
 pub use egress::{Egress, EgressError, read_bearer_token};
+pub use exequatur_platform::net::roots::{RootsError, TrustRoots};
 pub use fetch::{DocumentFetcher, FetchError, FetchLimits, HttpFetcher, PostForm};
 pub use introspection::{IntrospectionError, Introspector, IntrospectorError};
 pub use issuer::KeyAges;
 pub use keys::{DuplicateIssuer, IssuerStatus, KeyRequest, KeySets, KeysError, Sender};
 pub use proxy::{Proxy, ProxyError};
-pub use roots::{RootsError, TrustRoots};
 pub use source::{IssuerSource, RefreshError, read_key_file};
 
 #[cfg(test)]

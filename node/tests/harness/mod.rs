@@ -11,3 +11,4 @@ pub(crate) mod repository;
 pub(crate) mod site;
 pub(crate) mod softhsm;
 pub(crate) mod tokens;
+pub(crate) mod vault;

@@ -13,3 +13,8 @@ mod software;
 mod long {
     mod tpm;
 }
+
+/// What `make interop` runs.
+mod interop {
+    mod transit;
+}

@@ -91,12 +91,8 @@ pub(super) fn archive(
 fn target(table: &At<ArchiveTable>, report: &mut Report<'_>) -> Option<ArchiveTarget> {
     let to = table.to.text()?;
     let folder = to.value.strip_prefix("file:").map(|path| path.strip_prefix("//").unwrap_or(path));
-    let is_part = |part: &str| {
-        part.starts_with(|c: char| c.is_ascii_alphanumeric())
-            && part.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
-    };
     let place = to.value.strip_prefix("s3://").map(|place| place.trim_end_matches('/'));
-    let hint = match (folder, place.filter(|it| it.split('/').all(is_part)), table.s3.at()) {
+    let hint = match (folder, place.filter(|it| uri::is_plain_path(it)), table.s3.at()) {
         (Some(path), _, None) if !path.is_empty() => {
             return Some(ArchiveTarget::Folder(
                 path.strip_suffix('/').filter(|it| !it.is_empty()).unwrap_or(path).to_owned(),

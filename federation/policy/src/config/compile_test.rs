@@ -278,6 +278,32 @@ fn slot_uri_is_accepted_without_a_pin() {
 }
 
 #[test]
+fn transit_needs_trusted_addresses_plain_paths_and_one_login() {
+    const TABLE: &str =
+        r#"transit = { addresses = ["https://v"], mount = "a/b/", token_file = "t" }"#;
+    let with = |table: &str| {
+        let region = REGION_FILE
+            .replace(r#"provider = "software""#, r#"provider = "transit""#)
+            .replace(r#"software = { file = "keys", passphrase_file = "passphrase" }"#, table);
+        compiled_with(&(region + UPSTREAM), FEDERATION)
+    };
+    let provider = with(TABLE).unwrap().settings.keys.provider;
+    assert!(matches!(provider, KeyProvider::Transit(transit) if transit.mount == "a/b"));
+    for (right, wrong, expected) in [
+        ("https://v", "http://v", "https"),
+        ("https://v", "https://v/v1", "has a path"),
+        (r#""https://v""#, "", "at least one"),
+        (r#""t""#, r#""hvs.4711""#, "is a token"),
+        ("a/b/", "a/../sys", "not a path in Vault"),
+        (r#", token_file = "t""#, "", "exactly one"),
+        (" }", r#", kubernetes = { role = "r", token_file = "k" } }"#, "exactly one"),
+    ] {
+        let found = rendered(&with(&TABLE.replace(right, wrong)).err().unwrap());
+        assert!(found.contains(expected) && !found.contains("4711"), "{wrong}: {found}");
+    }
+}
+
+#[test]
 fn full_example_parses_as_written() {
     let CompiledConfig { policy, settings, .. } = compiled_with(EXAMPLES[1], FEDERATION).unwrap();
     let rules: Vec<_> = policy.rules.iter().map(|r| (r.to.as_str(), &r.action)).collect();

@@ -103,7 +103,7 @@ burst = 1
 
     #[test]
     fn machine_settings_are_the_documented_keys() {
-        let expected = "listen keys.provider keys.software keys.pkcs11 keys.access_token.signing \
+        let expected = "listen keys.provider keys.software keys.pkcs11 keys.transit keys.access_token.signing \
                         store cluster admin limits.connections limits.requests_in_flight";
         assert_eq!(machine_keys().join(" "), expected);
     }

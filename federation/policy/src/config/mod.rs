@@ -44,6 +44,7 @@ mod settings;
 mod shared_rules;
 mod stand_in;
 mod transfer;
+mod transit;
 mod upstream;
 mod upstream_ids;
 mod upstream_keys;
@@ -86,7 +87,7 @@ pub use settings::{
     Admin, ArchiveContent, ArchiveTarget, Audit, AuditArchive, AuditStream, Bucket,
     ClusterSettings, EndpointLimits, KeyLocation, KeyProvider, Keys, Listen, NodeSettings, OnLoss,
     ProxySettings, StatusLists, StoreEngine, StoreSettings, StreamFormat, StreamTarget, TlsFiles,
-    Transport, UpstreamFetch, UpstreamIntrospection,
+    Transit, TransitAuth, Transport, UpstreamFetch, UpstreamIntrospection,
 };
 pub use shared_rules::{shared_rules, with_users};
 pub use stand_in::{ServedCopy, StandInRule};

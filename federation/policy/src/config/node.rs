@@ -20,6 +20,7 @@ use super::{
         Audit, AuditArchive, AuditStream, EndpointLimits, KeyProvider, Keys, OnLoss, StatusLists,
         StoreEngine, StoreSettings, StreamFormat, StreamTarget,
     },
+    transit::{TransitTable, transit},
 };
 use crate::client::Rate;
 
@@ -41,7 +42,7 @@ const OVERLAP_SECONDS_MAX: u32 = 30 * 86_400;
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct KeysTable {
     /// Where signing keys are stored. `software` is for development. The node never falls back from
-    /// one provider to the other.
+    /// one provider to another.
     #[schemars(transform = Mark::Machine)]
     pub(super) provider: Required<ProviderKind>,
     /// Needed with `provider = "software"`.
@@ -50,6 +51,9 @@ pub(super) struct KeysTable {
     /// Needed with `provider = "pkcs11"`.
     #[schemars(transform = Mark::Machine)]
     pub(super) pkcs11: Key<Pkcs11Table>,
+    /// Needed with `provider = "transit"`: keys in Vault or OpenBao.
+    #[schemars(transform = Mark::Machine)]
+    pub(super) transit: Key<TransitTable>,
     /// The key that signs access tokens.
     #[schemars(extend("default" = {}))]
     pub(super) access_token: Key<AccessTokenTable>,
@@ -64,6 +68,7 @@ pub(super) struct KeysTable {
 pub(super) enum ProviderKind {
     Pkcs11,
     Software,
+    Transit,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -394,11 +399,13 @@ pub(super) fn rate(key: &Key<RateTable>) -> Option<Rate> {
 
 fn key_provider(table: &KeysTable, report: &mut Report<'_>) -> Option<KeyProvider> {
     let provider = table.provider.at()?;
-    let (own, other): (&KeyState, &KeyState) = match provider.value {
-        ProviderKind::Pkcs11 => (&table.pkcs11, &table.software),
-        ProviderKind::Software => (&table.software, &table.pkcs11),
+    let tables: [&KeyState; 3] = [&table.pkcs11, &table.software, &table.transit];
+    let own: &KeyState = match provider.value {
+        ProviderKind::Pkcs11 => &table.pkcs11,
+        ProviderKind::Software => &table.software,
+        ProviderKind::Transit => &table.transit,
     };
-    if other.is_set {
+    for other in tables.into_iter().filter(|other| other.is_set && other.name != own.name) {
         let message = format!("`{}` is set, but the provider is `{}`", other.name, own.name);
         let hint = "remove the table that is not used: the node never falls back to it".to_owned();
         report.error(&other.location, message, Some(hint));
@@ -424,6 +431,7 @@ fn key_provider(table: &KeysTable, report: &mut Report<'_>) -> Option<KeyProvide
             let (file, passphrase_file) = (file.string()?, passphrase_file.string()?);
             Some(KeyProvider::Software { file, passphrase_file })
         }
+        ProviderKind::Transit => transit(table.transit.at()?, report).map(KeyProvider::Transit),
     }
 }
 

@@ -161,6 +161,32 @@ pub enum KeyProvider {
         /// The file with the passphrase.
         passphrase_file: String,
     },
+    /// Vault or OpenBao.
+    Transit(Transit),
+}
+
+/// A mount of the Transit secrets engine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Transit {
+    /// The URLs of the servers, without a path.
+    pub addresses: Vec<String>,
+    /// The path of the mount.
+    pub mount: String,
+    /// The namespace of the mount and of the auth method.
+    pub namespace: Option<String>,
+    /// The PEM file with the CAs of the servers.
+    pub ca_file: Option<String>,
+    /// The way to get a token.
+    pub auth: TransitAuth,
+}
+
+/// The way to get a token of Vault.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the fields are the keys of `[keys.transit]`")]
+pub enum TransitAuth {
+    AppRole { mount: String, role_id: String, secret_id_file: String },
+    Kubernetes { mount: String, role: String, token_file: String },
+    TokenFile(String),
 }
 
 /// The region's database.

@@ -13,6 +13,14 @@ pub(super) fn endpoint(text: &At<String>, report: &mut Report<'_>) -> Option<Rem
     checked(text, RemoteUrl::configured(&text.value), report)
 }
 
+/// Returns whether a relative path needs no escapes in a URL, and has no empty or dot segments.
+pub(super) fn is_plain_path(path: &str) -> bool {
+    path.split('/').all(|segment| {
+        segment.starts_with(|c: char| c.is_ascii_alphanumeric())
+            && segment.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
+    })
+}
+
 fn checked(
     text: &At<String>,
     parsed: Result<RemoteUrl, UrlError>,

@@ -17,6 +17,7 @@ pub mod postgres;
 mod process;
 mod region_file;
 mod softhsm;
+mod vault;
 mod wait;
 
 pub use self::{
@@ -32,5 +33,6 @@ pub use self::{
     process::{Output, Process, find_program, output, run},
     region_file::{REGIONS, Region, RegionFile},
     softhsm::{SOFTHSM2_CONF, Slot},
+    vault::Vault,
     wait::{PATIENCE, wait_for},
 };

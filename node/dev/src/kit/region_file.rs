@@ -53,6 +53,8 @@ pub struct RegionFile {
     pub tls: bool,
     /// The slot with the region's keys, or `None` for a key file.
     pub slot: Option<Slot>,
+    /// The lines of `[keys]` from [`Vault::add_region`](super::Vault::add_region), in place of both.
+    pub transit: Option<String>,
     /// The URL of the database.
     pub store: String,
     /// `iss` of the global issuer, whose name is `global`.
@@ -86,6 +88,7 @@ impl RegionFile {
             address: None,
             tls: false,
             slot: None,
+            transit: None,
             store: "sqlite:region.db".to_owned(),
             upstream: upstream.to_owned(),
             audience: AUDIENCE.to_owned(),
@@ -114,6 +117,9 @@ impl RegionFile {
     }
 
     fn write_keys(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        if let Some(lines) = &self.transit {
+            return writeln!(f, "\n[keys]\n{lines}");
+        }
         let Some(Slot { module, label, pin_file, .. }) = &self.slot else {
             let files = r#"{ file = "keys.sealed", passphrase_file = "passphrase" }"#;
             return writeln!(f, "\n[keys]\nprovider = \"software\"\nsoftware = {files}");

@@ -107,8 +107,11 @@ impl Pkcs11KeyStore {
         slot.log_in(&config.pin_file)?;
         let slot = Arc::new(slot);
         refuse_foreign_keys(&slot, &config.region)?;
-        let settings =
-            PoolSettings { workers: usize::from(config.sessions.get()), deadline: config.deadline };
+        let settings = PoolSettings {
+            workers: usize::from(config.sessions.get()),
+            batch: None,
+            deadline: config.deadline,
+        };
         let device =
             Arc::new(SlotDevice { slot: Arc::clone(&slot), copies: config.session_copies });
         let machinery = SignerState::start(device::sessions(device), clock, settings)

@@ -2,27 +2,23 @@
 //! that a slow device does not take longer than a fast one.
 
 use std::{
-    future::ready,
     io,
-    pin::pin,
     sync::{Arc, Barrier},
     thread,
     time::Duration,
 };
 
 use exequatur_platform::clock::Clock;
-use futures_util::{StreamExt as _, stream};
 
 use super::{
-    super::SignError,
     PROOF,
     device::{self, Device as _, DeviceError},
     signer::SlotDevice,
 };
-use crate::remote::{Input, KeyReference, PoolSettings, SessionPool};
+use crate::remote::{
+    Input, KeyReference, MEASURED_FOR, PoolSettings, SessionPool, measure, per_second,
+};
 
-/// The time of a measurement. It ends with the signature that is being made then.
-const MEASURED_FOR: Duration = Duration::from_millis(250);
 /// The number of requests per session that wait for a signature, as in a busy node.
 const WAITING: usize = 8;
 /// The deadline of the pool. It is long, because all requests wait for a slow device from the start.
@@ -77,34 +73,12 @@ pub(super) fn measure_pool(
     sessions: u8,
     clock: &Arc<dyn Clock>,
 ) -> Result<f64, String> {
-    let settings = PoolSettings { workers: usize::from(sessions), deadline: PATIENCE };
+    let settings = PoolSettings { workers: usize::from(sessions), batch: None, deadline: PATIENCE };
     let no_thread =
         |error: io::Error| format!("cannot start the threads of the session pool: {error}");
     let pool = SessionPool::start(device::sessions(device), Arc::clone(clock), settings)
         .map_err(no_thread)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
     let key = Arc::new(key.clone());
     let sign = || pool.sign(Arc::clone(&key), Input::new(key.algorithm, PROOF));
-    let measured = runtime.map_err(no_thread)?.block_on(async {
-        // At its first call, a worker opens its session. A failure that lasts shows below.
-        let first = stream::iter((0..sessions).map(|_| sign()));
-        first.buffer_unordered(settings.workers).for_each(|_| ready(())).await;
-        let waiting = settings.workers.saturating_mul(WAITING);
-        let mut signatures = pin!(stream::repeat_with(sign).buffer_unordered(waiting));
-        let started = clock.monotonic();
-        let (mut count, mut took) = (0_u32, Duration::ZERO);
-        while took < MEASURED_FOR
-            && let Some(signature) = signatures.next().await
-        {
-            signature?;
-            count = count.saturating_add(1);
-            took = clock.monotonic().saturating_sub(started);
-        }
-        Ok::<_, SignError>(per_second(count, took))
-    });
-    measured.map_err(|error| error.to_string())
-}
-
-fn per_second(count: u32, took: Duration) -> f64 {
-    f64::from(count) / took.max(Duration::from_micros(1)).as_secs_f64()
+    measure(sign, settings.workers, settings.workers.saturating_mul(WAITING), &**clock)
 }

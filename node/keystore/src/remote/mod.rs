@@ -9,6 +9,7 @@ mod breaker;
 mod session;
 mod session_pool;
 mod signer;
+mod speed;
 
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ pub(crate) use self::{
     session::{Input, KeyReference, OpenSession, Request, SigningSession},
     session_pool::{PoolSettings, SessionPool},
     signer::{RemoteSigner, SignerState},
+    speed::{MEASURED_FOR, measure, per_second},
 };
 
 /// The default deadline of a call. A device in the network answers in about 10 ms, and a client waits

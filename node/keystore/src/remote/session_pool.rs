@@ -14,6 +14,7 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     io,
+    num::NonZeroU8,
     ops::Range,
     sync::{
         Arc, Condvar, Mutex, PoisonError,
@@ -54,6 +55,9 @@ const CLOSE_WAIT: Duration = Duration::from_secs(1);
 pub(crate) struct PoolSettings {
     /// The number of workers, and thus of sessions in use at the same time.
     pub(crate) workers: usize,
+    /// The number of calls that the device answers with one request, or `None` if it signs one after the
+    /// other.
+    pub(crate) batch: Option<NonZeroU8>,
     /// The maximum time of a call in the device, and the maximum time that it waits for a worker.
     pub(crate) deadline: Duration,
 }
@@ -83,7 +87,7 @@ struct State {
     next_number: u64,
     /// Counts the times at which a worker came back from the device.
     returns: u64,
-    /// The mean time of recent signatures, or zero before the first one.
+    /// The mean time of recent signatures or batches, or zero before the first one.
     mean: Duration,
     closed: bool,
 }
@@ -239,10 +243,11 @@ impl PoolCore {
     }
 
     fn is_long(&self, state: &State, part: u32) -> bool {
-        let PoolSettings { workers, deadline } = self.settings;
-        let [queued, workers] =
-            [state.queue.len(), workers].map(|count| u32::try_from(count).unwrap_or(u32::MAX));
-        let wait = state.mean.saturating_mul(queued) / workers.max(1);
+        let PoolSettings { workers, batch, deadline } = self.settings;
+        let at_once = workers.saturating_mul(batch.map_or(1, |batch| batch.get().into()));
+        let [queued, at_once] =
+            [state.queue.len(), at_once].map(|count| u32::try_from(count).unwrap_or(u32::MAX));
+        let wait = state.mean.saturating_mul(queued) / at_once.max(1);
         queued >= QUEUE_CALLS_MAX / part || wait >= deadline / part
     }
 
@@ -310,7 +315,7 @@ impl PoolCore {
             if state.closed {
                 return None;
             }
-            let calls = state.take(self.settings.workers);
+            let calls = state.take(self.settings);
             if let (Some(first), Some(last)) = (calls.first(), calls.last()) {
                 let numbers = first.number..last.number.saturating_add(1);
                 let busy = BusyPeriod { since: self.clock.monotonic(), calls: numbers };
@@ -329,11 +334,11 @@ impl PoolCore {
 impl State {
     /// Removes the calls from the queue that a worker signs next. The result is empty if the queue
     /// is.
-    fn take(&mut self, workers: usize) -> Vec<Call> {
+    fn take(&mut self, PoolSettings { workers, batch, .. }: PoolSettings) -> Vec<Call> {
         let is_quick = !self.mean.is_zero() && self.mean < SHARED_BELOW;
         let share = self.queue.len().checked_div(workers).filter(|_| is_quick).unwrap_or_default();
-        let share = share.clamp(1, SHARE_MAX);
-        let mut taken = Vec::with_capacity(share);
+        let share = batch.map_or(share.clamp(1, SHARE_MAX), |batch| batch.get().into());
+        let mut taken = Vec::with_capacity(share.min(self.queue.len()));
         while taken.len() < share
             && let Some(call) = self.queue.pop_front()
         {
@@ -356,7 +361,8 @@ impl State {
             && !calls.is_empty()
         {
             self.returns = self.returns.saturating_add(1);
-            let signed = calls.end.saturating_sub(calls.start);
+            let signed =
+                if settings.batch.is_some() { 1 } else { calls.end.saturating_sub(calls.start) };
             let signed = u32::try_from(signed).unwrap_or(u32::MAX).max(1);
             // A call that was stuck for minutes does not make every later one look slow.
             let took = now.saturating_sub(since).min(settings.deadline) / signed;
@@ -420,7 +426,9 @@ fn work(shared: &PoolCore, id: u64) {
     while let Some(calls) = shared.next_calls(id) {
         let (requests, replies): (Vec<_>, Vec<_>) =
             calls.into_iter().map(|call| (call.request, call.reply)).unzip();
-        Answers(replies.into_iter().zip(session.sign(&requests)).collect()).send();
+        let answers = Answers(replies.into_iter().zip(session.sign(&requests)).collect());
+        // A whole batch must not wait for one caller, so each of its callers is answered directly.
+        if shared.settings.batch.is_some() { drop(answers) } else { answers.send() }
     }
 }
 

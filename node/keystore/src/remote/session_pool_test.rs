@@ -98,7 +98,7 @@ fn key(algorithm: Algorithm) -> KeyReference {
 
 /// Returns a pool with one worker.
 fn pool(double: &Arc<FakeDevice>, clock: &Arc<HandClock>, deadline: Duration) -> SessionPool {
-    let settings = PoolSettings { workers: 1, deadline };
+    let settings = PoolSettings { workers: 1, batch: None, deadline };
     let clock: Arc<dyn Clock> = Arc::<HandClock>::clone(clock);
     SessionPool::start(sessions(Arc::new(Arc::clone(double))), clock, settings).unwrap()
 }
@@ -194,7 +194,7 @@ async fn machine_pause_does_not_count_as_device_time() {
     let (double, clock) = (Arc::<FakeDevice>::default(), Arc::<HandClock>::default());
     let all: Arc<dyn Clock> = Arc::<HandClock>::clone(&clock);
     let running = Arc::new(RunningClock::new(all, DEADLINE / 4));
-    let settings = PoolSettings { workers: 1, deadline: DEADLINE };
+    let settings = PoolSettings { workers: 1, batch: None, deadline: DEADLINE };
     let pool =
         SessionPool::start(sessions(Arc::new(Arc::clone(&double))), running, settings).unwrap();
     let (is_inside, let_go) = double.then_hangs();

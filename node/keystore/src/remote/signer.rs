@@ -3,8 +3,8 @@
 use std::{
     io,
     sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
@@ -16,7 +16,7 @@ use super::{
     session::{Input, KeyReference, OpenSession},
     session_pool::{PoolSettings, SessionPool},
 };
-use crate::{KeyStoreHealth, Outage, SignError, SignFuture, Signer};
+use crate::{Defect, KeyStoreHealth, Outage, SignError, SignFuture, Signer};
 
 /// The state that all signers of a key store share.
 pub(crate) struct SignerState {
@@ -58,6 +58,8 @@ pub(crate) struct RemoteSigner {
     key_id: KeyId,
     public_key: PublicKey,
     breaker: Breaker,
+    exposure: OnceLock<&'static str>,
+    was_rejected: AtomicBool,
     machinery: Arc<SignerState>,
 }
 
@@ -68,7 +70,15 @@ impl RemoteSigner {
         machinery: Arc<SignerState>,
     ) -> Self {
         let key_id = public_key.thumbprint();
-        Self { key: Arc::new(key), key_id, public_key, breaker: Breaker::default(), machinery }
+        Self {
+            key: Arc::new(key),
+            key_id,
+            public_key,
+            breaker: Breaker::default(),
+            exposure: OnceLock::new(),
+            was_rejected: AtomicBool::new(false),
+            machinery,
+        }
     }
 
     /// Returns the label, id and algorithm of the key.
@@ -78,11 +88,28 @@ impl RemoteSigner {
 
     /// Returns whether calls are allowed.
     pub(crate) fn is_available(&self) -> bool {
-        self.breaker.is_closed()
+        self.breaker.is_closed() && self.exposure().is_none()
+    }
+
+    /// Ends all signing with the key, because this attribute lets it leave the device.
+    pub(crate) fn mark_exposed(&self, attribute: &'static str) {
+        self.exposure.get_or_init(|| attribute);
+    }
+
+    pub(crate) fn exposure(&self) -> Option<&'static str> {
+        self.exposure.get().copied()
+    }
+
+    /// Returns whether the last signature of the device was that of another key.
+    pub(crate) fn was_rejected(&self) -> bool {
+        self.was_rejected.load(Ordering::Relaxed)
     }
 
     async fn sign_guarded(&self, message: &[u8]) -> Result<Vec<u8>, SignError> {
         let SignerState { pool, clock, made, .. } = &*self.machinery;
+        if self.exposure().is_some() {
+            return Err(SignError::Unusable(Defect::KeyExposed));
+        }
         if !self.breaker.admits(clock.monotonic()) {
             return Err(SignError::Unavailable(Outage::BreakerOpen));
         }
@@ -106,7 +133,9 @@ impl RemoteSigner {
     }
 
     fn verified(&self, message: &[u8], signature: Vec<u8>) -> Result<Vec<u8>, SignError> {
-        if self.public_key.verify(self.key.algorithm, message, &signature) {
+        let is_valid = self.public_key.verify(self.key.algorithm, message, &signature);
+        self.was_rejected.store(!is_valid, Ordering::Relaxed);
+        if is_valid {
             return Ok(signature);
         }
         self.machinery.rejected.fetch_add(1, Ordering::Relaxed);

@@ -14,6 +14,7 @@ pub mod listener;
 pub mod loopback;
 mod media_type;
 mod protocol;
+pub mod roots;
 pub mod serve;
 mod streaming;
 pub mod target;

@@ -60,7 +60,7 @@ impl KeyStoreWatch {
                     signing_fault = tested.err().map(|_| "the key store makes no signatures");
                 }
                 let key_fault = lock(&key_fault).clone();
-                self.report(key_fault.or_else(|| signing_fault.map(str::to_owned)));
+                self.report(key_fault.or_else(|| signing_fault.map(|it| self.with_cause(it))));
             }
         };
         tokio::select! {
@@ -68,6 +68,10 @@ impl KeyStoreWatch {
             never = checking => never,
             never = reporting => never,
         }
+    }
+
+    fn with_cause(&self, fault: &str) -> String {
+        self.keys.failure().map_or_else(|| fault.to_owned(), |cause| format!("{fault}: {cause}"))
     }
 
     fn report(&self, fault: Option<String>) {

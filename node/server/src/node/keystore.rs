@@ -160,6 +160,9 @@ pub fn examine_key_store(
         KeyStoreConfig::Pkcs11(config) => {
             doctor::examine_pkcs11(&mut examination, &config, &expected, entropy, clock);
         }
+        KeyStoreConfig::Transit(config) => {
+            doctor::examine_transit(&mut examination, &config, &expected, entropy, clock);
+        }
     }
     if examination.report().is_healthy() {
         let open =
@@ -182,7 +185,7 @@ pub fn probe_key_store(
         KeyStoreConfig::Pkcs11(config) => {
             pkcs11::probe(config, &seams.entropy, &seams.clock, progress);
         }
-        KeyStoreConfig::Software(_) => {
+        KeyStoreConfig::Software(_) | KeyStoreConfig::Transit(_) => {
             progress(ProbeStep::Failure("the region file names no HSM".to_owned()));
         }
     }

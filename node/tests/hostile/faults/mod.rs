@@ -4,6 +4,10 @@
 
 mod database_writer;
 mod erasure;
+/// What `make interop` runs.
+mod interop {
+    mod vault;
+}
 mod key_files;
 mod lost_machine;
 mod metrics;

@@ -84,6 +84,7 @@ fn faulty_setting<'c>(configured: &'c LoadedConfig, error: &StartError) -> (&'st
         (Some(file), _) if matches!(error, StartError::Introspector(_)) => (file.key, &file.path),
         (_, KeyProvider::Pkcs11 { .. }) => ("provider", "pkcs11"),
         (_, KeyProvider::Software { .. }) => ("provider", "software"),
+        (_, KeyProvider::Transit(_)) => ("provider", "transit"),
     }
 }
 

@@ -1,5 +1,5 @@
-//! The CA certificates that authenticate a global issuer's host: those of the operating system and,
-//! if an upstream has a `ca_file`, those in that file. A server may also present a certificate of
+//! The CA certificates that authenticate a server: those of the operating system, and
+//! those in a `ca_file`. A server may also present a certificate of
 //! that file as its own, such as a self-signed one.
 
 use std::{
@@ -114,7 +114,7 @@ impl TrustRoots {
     }
 
     /// Returns the TLS settings of a client that verifies servers with these CA certificates.
-    pub(super) fn client_config(&self) -> Result<ClientConfig, RootsError> {
+    pub fn client_config(&self) -> Result<ClientConfig, RootsError> {
         let (provider, store) = (Arc::new(aws_lc_rs::default_provider()), self.store.clone());
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()

@@ -1,0 +1,49 @@
+//! Errors of requests to Vault, with instructions for the operator. None contains a credential.
+
+use std::path::PathBuf;
+
+use exequatur_platform::{net::roots::RootsError, private_file::PrivateFileError};
+
+/// The reason why Transit cannot be used. `said` is the server's own message.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages explain the variants")]
+pub enum TransitError {
+    #[error(transparent)]
+    Credential(#[from] PrivateFileError),
+    #[error("`{}` must contain one credential for Vault, without spaces or further lines", .0.display())]
+    CredentialMalformed(PathBuf),
+    #[error(
+        "Vault denies `{capability}` on `{path}`: add this capability to the node's policy, or correct \
+         `keys.transit.mount`"
+    )]
+    Denied { capability: &'static str, path: String },
+    #[error(
+        "`{key}` is refused because it has `{attribute}`, so it may exist outside Vault: {remedy}"
+    )]
+    Exposed { key: String, attribute: &'static str, remedy: String },
+    #[error("Vault answers {status} at `{path}`: {said}")]
+    Failed { path: String, status: u16, said: String },
+    #[error(
+        "the mount `{mount}` contains keys of region `{found}`, not of `{expected}`: give each region \
+         a mount of its own in `keys.transit.mount`"
+    )]
+    ForeignKeys { mount: String, expected: String, found: String },
+    #[error("Vault refuses the login at `{path}` ({said}): {remedy}")]
+    LoginRefused { path: String, said: String, remedy: String },
+    #[error("the answer at `{path}` is not that of Vault's Transit engine: check `keys.transit`")]
+    Malformed { path: String },
+    #[error(
+        "Vault has no Transit engine at `{mount}`: correct `keys.transit.mount`, or run `vault secrets \
+         enable -path={mount} transit`"
+    )]
+    NoMount { mount: String },
+    #[error("`{key}` was replaced by another key of the same name: {remedy}")]
+    Replaced { key: String, remedy: String },
+    #[error(transparent)]
+    Roots(#[from] RootsError),
+    #[error("cannot start the client for Vault: {0}")]
+    Setup(String),
+    /// The text has the fault of each address.
+    #[error("no server in `keys.transit.addresses` is available: {0}")]
+    Unavailable(String),
+}

@@ -1,0 +1,307 @@
+//! Gets a token of Vault, keeps it valid, and sends requests with it.
+//!
+//! Vault answers 403 both for a token that has ended and for a missing capability. Only the first is
+//! cured by a login, and each login makes Vault store a token. So a lookup of the token tells the two
+//! apart.
+
+use std::{
+    convert::Infallible,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use exequatur_platform::{clock::Clock, error_chain::with_causes, private_file, sync::lock};
+use exequatur_verify::jose::sha256;
+use reqwest::{StatusCode, header::HeaderValue};
+use serde::Deserialize;
+use serde_json::json;
+use zeroize::Zeroizing;
+
+use super::{
+    TransitError,
+    servers::{Call, Operation, Response, Servers},
+};
+
+const LOOKUP: &str = "auth/token/lookup-self";
+const RENEW: &str = "auth/token/renew-self";
+/// The maximum size of a file with a credential, in bytes.
+const CREDENTIAL_BYTES_MAX: usize = 16 * 1_024;
+/// The interval at which the token's age is read, and the pause after most refused logins.
+const PAUSE: Duration = Duration::from_secs(1);
+/// The pause after a refused secret ID, unless its file changes. By default, Vault locks a role for all
+/// machines after five failed logins, and forgets them after 15 minutes without another one.
+const APPROLE_PAUSE: Duration = Duration::from_secs(16 * 60);
+/// The age from which a token is replaced if it lacks a capability. Only a new token has the policies
+/// that its role has got since.
+const DENIED_AGE: Duration = Duration::from_secs(30);
+
+/// The way to get a token. Each file is read again at each login.
+#[derive(Clone, Debug)]
+pub enum AuthMethod {
+    /// The auth method `approle`.
+    AppRole {
+        /// Its path below `auth/`.
+        mount: String,
+        /// The role ID.
+        role_id: String,
+        /// The file with the secret ID.
+        secret_id_file: PathBuf,
+    },
+    /// The auth method `kubernetes`.
+    Kubernetes {
+        /// Its path below `auth/`.
+        mount: String,
+        /// The name of the role.
+        role: String,
+        /// The file with the token of a service account.
+        token_file: PathBuf,
+    },
+    /// A file with a token of Vault.
+    TokenFile(PathBuf),
+}
+
+/// The servers with a token.
+pub(super) struct Login {
+    servers: Servers,
+    method: AuthMethod,
+    clock: Arc<dyn Clock>,
+    token: Mutex<Option<Arc<Token>>>,
+    /// The last login, if it was refused. It is locked during a login.
+    refusal: tokio::sync::Mutex<Option<Refusal>>,
+}
+
+/// A token. Its times are readings of the monotonic clock.
+struct Token {
+    header: HeaderValue,
+    since: Duration,
+    /// Its lifetime from then on, or zero if it has no end.
+    ttl: Duration,
+    is_renewable: bool,
+}
+
+struct Refusal {
+    /// The SHA-256 of the credential.
+    credential: [u8; 32],
+    until: Duration,
+    said: String,
+}
+
+#[derive(Deserialize)]
+struct AuthBody<'a> {
+    #[serde(borrow)]
+    auth: Auth<'a>,
+}
+
+#[derive(Deserialize)]
+struct Auth<'a> {
+    client_token: &'a str,
+    lease_duration: u64,
+    renewable: bool,
+}
+
+#[derive(Deserialize)]
+struct Lookup {
+    ttl: u64,
+    #[serde(default)]
+    renewable: bool,
+}
+
+impl AuthMethod {
+    fn file(&self) -> &Path {
+        match self {
+            Self::AppRole { secret_id_file: file, .. }
+            | Self::Kubernetes { token_file: file, .. }
+            | Self::TokenFile(file) => file,
+        }
+    }
+
+    fn call(&self, credential: &str) -> Call {
+        let (mount, body) = match self {
+            Self::AppRole { mount, role_id, .. } => {
+                (mount, json!({ "role_id": role_id, "secret_id": credential }))
+            }
+            Self::Kubernetes { mount, role, .. } => {
+                (mount, json!({ "role": role, "jwt": credential }))
+            }
+            Self::TokenFile(_) => return Operation::Read.at(LOOKUP),
+        };
+        Operation::Update(body).at(format!("auth/{mount}/login"))
+    }
+
+    fn remedy(&self) -> String {
+        let file = self.file().display();
+        match self {
+            Self::AppRole { .. } => format!(
+                "write a valid secret ID to `{file}`, and check `role_id`, `namespace`, and that `vault \
+                 read sys/locked-users` does not list the role"
+            ),
+            Self::Kubernetes { role, .. } => format!(
+                "check `namespace`, and that the role `{role}` accepts the service account and the \
+                 audience of the token in `{file}`"
+            ),
+            Self::TokenFile(_) => format!(
+                "write a valid token with `read` on `{LOOKUP}` to `{file}`, and check `namespace`"
+            ),
+        }
+    }
+}
+
+impl Login {
+    pub(super) fn new(servers: Servers, method: AuthMethod, clock: Arc<dyn Clock>) -> Self {
+        Self { servers, method, clock, token: Mutex::default(), refusal: None.into() }
+    }
+
+    /// Sends a request, with a new token if the present one has ended.
+    pub(super) async fn send(&self, call: &Call) -> Result<Response, TransitError> {
+        let token = self.token().await?;
+        match self.send_with(call, &token).await {
+            Err(TransitError::Denied { .. }) if self.should_replace(&token).await? => {
+                self.send_with(call, &*self.replace(Some(&token)).await?).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Looks the token up and renews it, as a node does later. Returns its lifetime, or zero if it has
+    /// no end.
+    pub(super) async fn examine(&self) -> Result<Duration, TransitError> {
+        let token = self.token().await?;
+        self.send_with(&Operation::Read.at(LOOKUP), &token).await?.check()?;
+        if token.is_renewable { self.renew(&token).await } else { Ok(token.ttl) }
+    }
+
+    /// Renews or replaces the token after half of its lifetime.
+    pub(super) async fn keep_valid(&self) -> Infallible {
+        let mut logged = None;
+        loop {
+            tokio::time::sleep(PAUSE).await;
+            let is_due =
+                |token: &Arc<Token>| !token.ttl.is_zero() && self.age(token) >= token.ttl / 2;
+            let Some(token) = self.present().filter(is_due) else { continue };
+            let fault = self.refresh(token).await.err().map(|error| with_causes(&error));
+            if let Some(error) = fault.as_ref().filter(|_| fault != logged) {
+                tracing::warn!(error, "cannot renew the token for Vault");
+            }
+            logged = fault;
+        }
+    }
+
+    async fn refresh(&self, mut token: Arc<Token>) -> Result<(), TransitError> {
+        // The file may have another token by now.
+        if matches!(self.method, AuthMethod::TokenFile(_)) || !token.is_renewable {
+            token = self.replace(Some(&token)).await?;
+        }
+        if !token.is_renewable {
+            return Ok(());
+        }
+        let renewed = self.renew(&token).await;
+        // A shorter lifetime shows that the token is near its maximum.
+        if !renewed.as_ref().is_ok_and(|ttl| *ttl >= token.ttl) {
+            self.replace(self.present().as_ref()).await?;
+        }
+        renewed.map(drop)
+    }
+
+    /// Renews a token, and returns its new lifetime.
+    async fn renew(&self, token: &Token) -> Result<Duration, TransitError> {
+        let response = self.send_with(&Operation::Update(json!({})).at(RENEW), token).await?;
+        Ok(self.accept(&response)?.ttl)
+    }
+
+    async fn send_with(&self, call: &Call, token: &Token) -> Result<Response, TransitError> {
+        let response = self.servers.send(call, Some(&token.header)).await?;
+        if response.status == StatusCode::FORBIDDEN {
+            return Err(TransitError::Denied {
+                capability: call.operation.capability(),
+                path: call.path.clone(),
+            });
+        }
+        Ok(response)
+    }
+
+    async fn should_replace(&self, token: &Token) -> Result<bool, TransitError> {
+        if self.age(token) >= DENIED_AGE {
+            return Ok(true);
+        }
+        let lookup = self.servers.send(&Operation::Read.at(LOOKUP), Some(&token.header)).await?;
+        Ok(!lookup.status.is_success())
+    }
+
+    async fn token(&self) -> Result<Arc<Token>, TransitError> {
+        match self.present() {
+            Some(token) => Ok(token),
+            None => self.replace(None).await,
+        }
+    }
+
+    /// Logs in, unless another request has already replaced the token `old`.
+    async fn replace(&self, old: Option<&Arc<Token>>) -> Result<Arc<Token>, TransitError> {
+        let mut refusal = self.refusal.lock().await;
+        if let Some(new) = self.present().filter(|it| old.is_none_or(|old| !Arc::ptr_eq(old, it))) {
+            return Ok(new);
+        }
+        let credential = read_credential(self.method.file())?;
+        let (call, digest) = (self.method.call(&credential), sha256(credential.as_bytes()));
+        let refused = |said| TransitError::LoginRefused {
+            path: call.path.clone(),
+            said,
+            remedy: self.method.remedy(),
+        };
+        if let Some(last) = refusal.as_ref()
+            && last.credential == digest
+            && self.clock.monotonic() < last.until
+        {
+            return Err(refused(last.said.clone()));
+        }
+        let given = header(&credential).filter(|_| matches!(self.method, AuthMethod::TokenFile(_)));
+        let response = self.servers.send(&call, given.as_ref()).await?;
+        if !response.status.is_success() {
+            let may_lock = matches!(self.method, AuthMethod::AppRole { .. })
+                && response.status == StatusCode::BAD_REQUEST;
+            let until =
+                self.clock.monotonic().saturating_add(if may_lock { APPROLE_PAUSE } else { PAUSE });
+            let said = response.message().replace(credential.as_str(), "…");
+            *refusal = Some(Refusal { credential: digest, until, said: said.clone() });
+            return Err(refused(said));
+        }
+        let Some(given) = given else { return self.accept(&response) };
+        let Lookup { ttl, renewable } = response.data()?;
+        Ok(self.set(given, ttl, renewable))
+    }
+
+    /// Takes the token from the answer to a login or a renewal.
+    fn accept(&self, response: &Response) -> Result<Arc<Token>, TransitError> {
+        let AuthBody { auth } = response.json()?;
+        let header = header(auth.client_token).ok_or_else(|| response.malformed())?;
+        Ok(self.set(header, auth.lease_duration, auth.renewable))
+    }
+
+    fn set(&self, header: HeaderValue, seconds: u64, is_renewable: bool) -> Arc<Token> {
+        let (since, ttl) = (self.clock.monotonic(), Duration::from_secs(seconds));
+        Arc::clone(lock(&self.token).insert(Arc::new(Token { header, since, ttl, is_renewable })))
+    }
+
+    fn present(&self) -> Option<Arc<Token>> {
+        lock(&self.token).clone()
+    }
+
+    fn age(&self, token: &Token) -> Duration {
+        self.clock.monotonic().saturating_sub(token.since)
+    }
+}
+
+fn read_credential(file: &Path) -> Result<Zeroizing<String>, TransitError> {
+    let bytes = private_file::read(file, 0, CREDENTIAL_BYTES_MAX)?;
+    let bytes = bytes.trim_ascii();
+    if bytes.is_empty() || !bytes.iter().all(u8::is_ascii_graphic) {
+        return Err(TransitError::CredentialMalformed(file.to_owned()));
+    }
+    Ok(Zeroizing::new(String::from_utf8_lossy(bytes).into_owned()))
+}
+
+fn header(token: &str) -> Option<HeaderValue> {
+    let mut header = HeaderValue::from_str(token).ok()?;
+    header.set_sensitive(true);
+    Some(header)
+}

@@ -1,0 +1,359 @@
+//! Keys in the Transit secrets engine of Vault or OpenBao.
+//!
+//! A region has a mount of its own. Each signing key is one Transit key, of which only version 1 signs,
+//! because Transit cannot destroy a single version. Transit is no HSM: an administrator can make a key
+//! exportable. This store can only notice that afterwards, and then signs nothing more with the key.
+
+mod engine;
+mod error;
+mod key;
+mod login;
+mod servers;
+mod session;
+mod trial;
+
+use std::{
+    collections::BTreeMap,
+    num::NonZeroU8,
+    path::PathBuf,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use exequatur_core::{region::RegionId, time::UnixTime};
+use exequatur_platform::{
+    clock::Clock,
+    entropy::{Entropy, draw},
+    sync::lock,
+};
+use exequatur_verify::jose::{Algorithm, KeyId, from_base64url};
+
+use self::{
+    engine::Engine,
+    key::{ATTRIBUTES, KeyInfo, KeyName, key_type},
+    session::TransitSession,
+};
+use crate::{
+    Custody, HeldKey, KeyStore, KeyStoreError, KeyStoreHealth, PROOF, Purpose, Revision, Secret32,
+    SecretWrapper, Signer,
+    remote::{Input, KeyReference, PoolSettings, RemoteSigner, SignerState},
+};
+
+pub use error::TransitError;
+pub use login::AuthMethod;
+
+/// The default number of requests for signatures at the same time. While they are on their way, the next
+/// batch grows.
+pub const CONNECTIONS_DEFAULT: NonZeroU8 = NonZeroU8::MIN.saturating_add(1);
+/// The default for the maximum number of signatures in a request.
+pub const BATCH_DEFAULT: NonZeroU8 = NonZeroU8::MIN.saturating_add(127);
+/// The name and the type of the key that wraps secrets.
+const WRAPPING_KEY: &str = "wrapping";
+const WRAPPING_TYPE: &str = "aes256-gcm96";
+
+/// The location of a mount, and the way to it.
+#[derive(Clone, Debug)]
+pub struct TransitConfig {
+    /// The region that owns the keys.
+    pub region: RegionId,
+    /// The URLs of servers of one cluster, without a path.
+    pub addresses: Vec<String>,
+    /// The path of the mount, without a slash at its ends.
+    pub mount: String,
+    /// The namespace of the mount and of the auth method.
+    pub namespace: Option<String>,
+    /// The PEM file with the only CAs that are trusted, or `None` for those of the system.
+    pub ca_file: Option<PathBuf>,
+    /// The way to get a token.
+    pub auth: AuthMethod,
+    /// The number of requests for signatures at the same time.
+    pub connections: NonZeroU8,
+    /// The maximum number of signatures in a request.
+    pub batch: NonZeroU8,
+    /// The maximum time of a request, and the maximum time that a signature waits for one.
+    pub deadline: Duration,
+}
+
+/// A key store in a mount of Transit.
+pub struct TransitKeyStore {
+    config: TransitConfig,
+    engine: Arc<Engine>,
+    session: TransitSession,
+    entropy: Arc<dyn Entropy>,
+    signing: Arc<SignerState>,
+    /// Every key that was returned to a caller, by name.
+    known: Mutex<BTreeMap<String, (Purpose, Arc<RemoteSigner>)>>,
+    /// Locked from a listing until `known` matches it, so that no key gets two signers.
+    reading: Mutex<()>,
+}
+
+/// The keys of a purpose.
+#[derive(Default)]
+struct Reading {
+    held: Vec<HeldKey>,
+    /// What has happened to a known key. Such a key stays in `held` and makes no valid signature, so
+    /// that the node can still replace and destroy it.
+    fault: Option<KeyStoreError>,
+}
+
+impl TransitKeyStore {
+    /// Logs in, lists the mount and starts the workers. This function creates no keys.
+    ///
+    /// # Errors
+    /// Vault is not available or refuses a request, or the mount has keys of another region.
+    pub fn open(
+        config: TransitConfig,
+        entropy: Arc<dyn Entropy>,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Self, KeyStoreError> {
+        let engine = Arc::new(Engine::start(&config, Arc::clone(&clock))?);
+        let mut names = engine.list()?.into_iter().filter_map(|text| KeyName::parse(&text));
+        if let Some(other) = names.find(|name| name.region != config.region.as_str()) {
+            let (mount, expected) = (config.mount, config.region.to_string());
+            return Err(TransitError::ForeignKeys { mount, expected, found: other.region }.into());
+        }
+        let session = TransitSession { engine: Arc::clone(&engine), failures: Arc::default() };
+        let settings = PoolSettings {
+            workers: config.connections.get().into(),
+            batch: Some(config.batch),
+            deadline: config.deadline,
+        };
+        let shared = session.clone();
+        let signing =
+            SignerState::start(Box::new(move || Box::new(shared.clone())), clock, settings)
+                .map_err(|error| TransitError::Setup(error.to_string()))?;
+        Ok(Self {
+            config,
+            engine,
+            session,
+            entropy,
+            signing,
+            known: Mutex::default(),
+            reading: Mutex::default(),
+        })
+    }
+
+    fn read(&self, purpose: Purpose) -> Result<Reading, KeyStoreError> {
+        let _reading = lock(&self.reading);
+        let (mut reading, mut found) = (Reading::default(), Vec::new());
+        let names = self.engine.list()?.into_iter().filter_map(|text| KeyName::parse(&text));
+        for name in
+            names.filter(|it| it.purpose == purpose && it.region == self.config.region.as_str())
+        {
+            let Some(info) = self.engine.read(&name.text)? else { continue };
+            let known = lock(&self.known).get(&name.text).map(|(_, signer)| Arc::clone(signer));
+            let signer = match known {
+                Some(signer) => signer,
+                None => self.prove(&name.text, name.algorithm, &info)?,
+            };
+            if let Some(attribute) = info.exposure() {
+                signer.mark_exposed(attribute);
+            }
+            let is_replaced = info.public_key(name.algorithm).as_ref() != Some(signer.public_key());
+            reading.fault = reading.fault.or_else(|| self.fault(purpose, &signer, is_replaced));
+            lock(&self.known).insert(name.text.clone(), (purpose, Arc::clone(&signer)));
+            reading.held.push(HeldKey { signer, made_at: name.made_at });
+            found.push(name.text);
+        }
+        let mut known = lock(&self.known);
+        // Nodes destroy the last key of a purpose only when no service requires its algorithm.
+        if found.is_empty() && !Purpose::OF_SERVICES.contains(&purpose) {
+            let lost = known.iter().find(|(_, (of, _))| *of == purpose);
+            reading.fault = lost.map(|(name, _)| self.absent(name));
+        } else {
+            known.retain(|name, (of, _)| *of != purpose || found.contains(name));
+        }
+        HeldKey::sort(&mut reading.held);
+        Ok(reading)
+    }
+
+    /// Returns the signer of a key that cannot leave Vault, and whose public key verifies its signature.
+    fn prove(
+        &self,
+        name: &str,
+        algorithm: Algorithm,
+        info: &KeyInfo,
+    ) -> Result<Arc<RemoteSigner>, KeyStoreError> {
+        let invalid = |detail| KeyStoreError::NotItself { key: self.path(name), detail };
+        let unreadable = || invalid("it has no version 1 of the type in its name");
+        let public = info.public_key(algorithm).ok_or_else(unreadable)?;
+        let kid = public.thumbprint();
+        if let Some(attribute) = info.exposure() {
+            let mut remedy = remedy(KeyName::parse(name).map(|it| it.purpose), &kid);
+            remedy.push_str(". No node starts until the key is deleted from Vault");
+            return Err(TransitError::Exposed { key: self.path(name), attribute, remedy }.into());
+        }
+        let id = from_base64url(kid.as_str()).and_then(|id| id.try_into().ok());
+        let key =
+            KeyReference { label: name.to_owned(), id: id.ok_or_else(unreadable)?, algorithm };
+        let proof = self.engine.sign(&key, &[&Input::new(algorithm, PROOF)])?.pop().transpose()?;
+        if !proof.is_some_and(|proof| public.verify(algorithm, PROOF, &proof)) {
+            return Err(invalid("its public key does not verify its signature"));
+        }
+        Ok(Arc::new(RemoteSigner::new(key, public, Arc::clone(&self.signing))))
+    }
+
+    /// Creates a key, and reads it back.
+    fn generate(
+        &self,
+        name: &str,
+        algorithm: Algorithm,
+    ) -> Result<Arc<RemoteSigner>, KeyStoreError> {
+        self.engine.create(name, key_type(algorithm))?;
+        self.prove(name, algorithm, &self.engine.read(name)?.ok_or_else(|| self.absent(name))?)
+    }
+
+    /// Returns whether the mount has a wrapping key. One that could leave Vault is an error.
+    fn has_wrapping_key(&self) -> Result<bool, KeyStoreError> {
+        let Some(info) = self.engine.read(WRAPPING_KEY)? else { return Ok(false) };
+        let key = self.path(WRAPPING_KEY);
+        if let Some(attribute) = info.exposure() {
+            let remedy = "if you have a backup of the secrets, delete the key and run `exequatur keys \
+                          restore`. Otherwise restore an earlier snapshot of Vault";
+            return Err(TransitError::Exposed { key, attribute, remedy: remedy.to_owned() }.into());
+        }
+        if info.key_type != WRAPPING_TYPE {
+            return Err(KeyStoreError::NotItself { key, detail: "its type is not aes256-gcm96" });
+        }
+        Ok(true)
+    }
+
+    fn fault(
+        &self,
+        purpose: Purpose,
+        signer: &RemoteSigner,
+        is_replaced: bool,
+    ) -> Option<KeyStoreError> {
+        let (key, remedy) =
+            (self.path(&signer.key().label), remedy(Some(purpose), signer.key_id()));
+        match signer.exposure() {
+            Some(attribute) => Some(TransitError::Exposed { key, attribute, remedy }.into()),
+            None => is_replaced.then(|| TransitError::Replaced { key, remedy }.into()),
+        }
+    }
+
+    fn absent(&self, key: &str) -> KeyStoreError {
+        KeyStoreError::KeyAbsent {
+            key: key.to_owned(),
+            place: format!("the mount `{}`", self.config.mount),
+        }
+    }
+
+    fn path(&self, name: &str) -> String {
+        format!("{}/keys/{name}", self.config.mount)
+    }
+
+    fn known_name(&self, key: &KeyId) -> Option<String> {
+        lock(&self.known)
+            .iter()
+            .find(|(_, (_, it))| it.key_id() == key)
+            .map(|(name, _)| name.clone())
+    }
+}
+
+impl KeyStore for TransitKeyStore {
+    fn held(&self, purpose: Purpose) -> Result<Vec<HeldKey>, KeyStoreError> {
+        Ok(self.read(purpose)?.held)
+    }
+
+    fn revision(&self) -> Result<Option<Revision>, KeyStoreError> {
+        Ok(Some(Revision(self.engine.list()?.into_iter().map(String::into_bytes).collect())))
+    }
+
+    fn create(
+        &self,
+        purpose: Purpose,
+        algorithm: Algorithm,
+        now: UnixTime,
+    ) -> Result<Arc<dyn Signer>, KeyStoreError> {
+        let made_at = HeldKey::next_creation_time(&self.held(purpose)?, now);
+        let random = u32::from_be_bytes(draw(&*self.entropy)?);
+        let name = KeyName::new(self.config.region.as_str(), purpose, algorithm, made_at, random);
+        let _reading = lock(&self.reading);
+        let signer = self.generate(&name.text, algorithm)?;
+        lock(&self.known).insert(name.text, (purpose, Arc::clone(&signer)));
+        Ok(signer)
+    }
+
+    fn destroy(&self, key: &KeyId) -> Result<(), KeyStoreError> {
+        if self.known_name(key).is_none() {
+            Purpose::ALL.into_iter().try_for_each(|purpose| self.read(purpose).map(drop))?;
+        }
+        let _reading = lock(&self.reading);
+        let name = self.known_name(key).ok_or_else(|| self.absent(key.as_str()))?;
+        self.engine.delete(&name)?;
+        lock(&self.known).remove(&name);
+        Ok(())
+    }
+
+    fn check(&self) -> Result<(), KeyStoreError> {
+        // One fault must not hide that a key of another purpose is exposed.
+        let mut first = None;
+        for purpose in Purpose::ALL {
+            let fault = match self.read(purpose) {
+                Err(error @ KeyStoreError::Transit(TransitError::Unavailable(_))) => {
+                    return Err(error);
+                }
+                Err(error) => Some(error),
+                Ok(reading) => reading.fault,
+            };
+            first = first.or(fault);
+        }
+        first.map_or(Ok(()), Err)
+    }
+
+    fn health(&self) -> KeyStoreHealth {
+        // A request ends at its deadline, so no thread stays stuck.
+        KeyStoreHealth { workers_hung: 0, ..self.signing.health(self.failing().is_empty()) }
+    }
+
+    fn failing(&self) -> Vec<Arc<dyn Signer>> {
+        let known = lock(&self.known);
+        let failing = known.values().filter(|(_, signer)| !signer.is_available());
+        failing.map(|(_, signer)| Arc::clone(signer) as Arc<dyn Signer>).collect()
+    }
+
+    fn failure(&self) -> Option<String> {
+        let (known, failures) = (lock(&self.known), lock(&self.session.failures));
+        let (name, (purpose, signer)) = known.iter().find(|(_, (_, it))| !it.is_available())?;
+        let fault = || self.fault(*purpose, signer, signer.was_rejected()).map(|it| it.to_string());
+        failures.get(name).cloned().or_else(fault)
+    }
+
+    fn custody(&self) -> Custody {
+        let TransitConfig { addresses, mount, namespace, .. } = &self.config;
+        let namespace = namespace.as_ref().map(|it| format!("{it}/")).unwrap_or_default();
+        let kept_in = format!("Transit mount `{namespace}{mount}` of {}", addresses.join(", "));
+        Custody { kept_in, attributes: &ATTRIBUTES }
+    }
+
+    fn wrapper(&self) -> &dyn SecretWrapper {
+        self
+    }
+}
+
+impl SecretWrapper for TransitKeyStore {
+    fn wrap_secret(&self, secret: &Secret32) -> Result<Vec<u8>, KeyStoreError> {
+        if !self.has_wrapping_key()? {
+            self.engine.create(WRAPPING_KEY, WRAPPING_TYPE)?;
+        }
+        Ok(self.engine.encrypt(WRAPPING_KEY, secret)?.into_bytes())
+    }
+
+    fn unwrap_secret(&self, wrapped: &[u8]) -> Result<Option<Secret32>, KeyStoreError> {
+        match str::from_utf8(wrapped) {
+            Ok(text) if self.has_wrapping_key()? => Ok(self.engine.decrypt(WRAPPING_KEY, text)?),
+            Ok(_) | Err(_) => Ok(None),
+        }
+    }
+}
+
+/// Returns the next step for a key that can no longer be trusted.
+fn remedy(purpose: Option<Purpose>, kid: &KeyId) -> String {
+    if purpose == Some(Purpose::Identity) {
+        return "it is the region's identity, so move the region to a new mount with `exequatur keys \
+                restore` and `exequatur init`"
+            .to_owned();
+    }
+    format!("run `exequatur keys revoke -- {kid}` while a node runs")
+}

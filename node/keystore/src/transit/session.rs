@@ -1,0 +1,60 @@
+//! Sends the requests that a worker has taken as one batch for each key.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+};
+
+use exequatur_platform::{error_chain::with_causes, sync::lock};
+
+use super::{TransitError, engine::Engine};
+use crate::{
+    Outage, SignError,
+    remote::{Request, SigningSession},
+};
+
+/// The session of a worker. Its clones share everything.
+#[derive(Clone)]
+pub(super) struct TransitSession {
+    pub(super) engine: Arc<Engine>,
+    /// The cause for each key whose last batch has failed, by the key's name.
+    pub(super) failures: Arc<Mutex<BTreeMap<String, String>>>,
+}
+
+impl SigningSession for TransitSession {
+    fn sign(&mut self, requests: &[Request]) -> Vec<Result<Vec<u8>, SignError>> {
+        let mut results = vec![Err(SignError::Unavailable(Outage::DeviceFailed)); requests.len()];
+        let mut pending: Vec<_> = requests.iter().zip(&mut results).collect();
+        pending.sort_by_key(|(request, _)| request.key.id);
+        for batch in pending.chunk_by_mut(|(one, _), (other, _)| one.key.id == other.key.id) {
+            let Some(&(Request { key, .. }, _)) = batch.first() else { continue };
+            let inputs: Vec<_> = batch.iter().map(|(request, _)| &request.input).collect();
+            let (signatures, mut failure) = match self.engine.sign(key, &inputs) {
+                Ok(signatures) => (signatures, None),
+                Err(error) => (Vec::new(), Some(error)),
+            };
+            for ((_, result), signature) in batch.iter_mut().zip(signatures) {
+                match signature {
+                    Ok(signature) => **result = Ok(signature),
+                    Err(error) => failure = Some(error),
+                }
+            }
+            self.note(&key.label, failure.as_ref());
+        }
+        results
+    }
+}
+
+impl TransitSession {
+    /// Remembers how a key's last batch has ended, and logs each new cause.
+    fn note(&self, key: &str, failure: Option<&TransitError>) {
+        let mut failures = lock(&self.failures);
+        let before = failures.remove(key);
+        if let Some(error) = failure.map(|error| with_causes(error)) {
+            if before.as_ref() != Some(&error) {
+                tracing::warn!(key, error, "Vault failed to sign");
+            }
+            failures.insert(key.to_owned(), error);
+        }
+    }
+}

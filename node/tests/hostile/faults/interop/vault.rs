@@ -1,0 +1,197 @@
+//! A running node whose keys are in a real Vault, and the commands of `node/docs/vault.md`.
+
+use std::fs;
+
+use exequatur_testkit::{
+    Lab,
+    http::HttpRequest,
+    jwt::{header_of, payload_of},
+    region::Variation,
+    wait::retry,
+};
+use rustix::process::Signal;
+use serde_json::json;
+
+use super::super::{
+    exchange, outcome,
+    process::Process,
+    program::{self, ask, exequatur},
+    readiness, wait_until,
+};
+use crate::harness::{
+    markdown::blocks,
+    region::REGION,
+    repository::root,
+    vault::{MOUNT, Vault},
+};
+
+fn start() -> (Vault, Lab, Process) {
+    let vault = Vault::start(1);
+    let lab = program::lab(Variation { keys: Some(vault.keys.clone()), ..Variation::default() });
+    program::initialise(exequatur(&lab, "init"));
+    let node = program::run(&lab, exequatur(&lab, "run"));
+    (vault, lab, node)
+}
+
+fn token(lab: &Lab) -> String {
+    retry("a token", || match lab.send(&exchange(lab)) {
+        issued if issued.status == 200 => Ok(issued.member("access_token").to_owned()),
+        refused => Err((refused.body, readiness(lab).body)),
+    })
+}
+
+fn kid(token: &str) -> String {
+    header_of(token)["kid"].as_str().unwrap().to_owned()
+}
+
+fn publishes(lab: &Lab, kid: &str) -> bool {
+    HttpRequest::new("GET", "/jwks").send(lab.operations()).body.contains(kid)
+}
+
+fn run(lab: &Lab, words: &[&str]) -> String {
+    let (code, out, err) = ask(lab, words);
+    assert_eq!(code, Some(0), "{out}{err}");
+    out
+}
+
+/// Asks for tokens until the node reports a fault, and returns the report.
+fn reports(lab: &Lab, fault: &str) -> String {
+    retry(fault, || {
+        lab.send(&exchange(lab));
+        let said = readiness(lab).body;
+        if said.contains(fault) { Ok(said) } else { Err(said) }
+    })
+}
+
+fn recovers(lab: &Lab) -> String {
+    retry("a healthy node", || match ask(lab, &["status", "--output=text"]) {
+        (Some(0), ..) => Ok(()),
+        degraded => Err(degraded),
+    });
+    token(lab)
+}
+
+#[test]
+fn the_commands_of_the_guide_lead_to_a_region() {
+    let (vault, page) =
+        (Vault::start_empty(1), fs::read_to_string(root().join("node/docs/vault.md")).unwrap());
+    fs::copy(root().join("node/packaging/vault-policy.hcl"), vault.path("vault-policy.hcl"))
+        .unwrap();
+    fs::copy(vault.ca_file(), vault.path("vault-ca.pem")).unwrap();
+    let mut said = String::new();
+    for block in blocks(&page) {
+        let text =
+            block.lines.join("\n").replace("https://vault.example:8200", &vault.addresses[0]);
+        if block.language == "toml" {
+            let is_kept = |line: &&str| !line.contains("software") && *line != "[keys]";
+            let rest: Vec<_> = REGION.lines().filter(is_kept).collect();
+            fs::write(vault.path("region.toml"), format!("{}\n{text}", rest.join("\n"))).unwrap();
+        } else {
+            said += &vault.run(&text);
+        }
+    }
+    for expected in
+        ["recorded the ceremony", "it is not exportable", "copied digest1", "restored digest1"]
+    {
+        assert!(said.contains(expected), "{expected}: {said}");
+    }
+}
+
+#[test]
+fn a_sealed_vault_stops_only_issuing() {
+    let (vault, lab, _node) = start();
+    let [kept, revoked] = [token(&lab), token(&lab)];
+    vault.seal().unwrap();
+    reports(&lab, "Vault is sealed");
+    assert_eq!(outcome(&lab.send(&exchange(&lab))), (503, "signing_unavailable"));
+    assert_eq!(outcome(&lab.send(&lab.revoke(&revoked))), (200, ""));
+    assert!(lab.is_active(&kept) && !lab.is_active(&revoked) && publishes(&lab, &kid(&kept)));
+    vault.unseal(0).unwrap();
+    assert_eq!(kid(&recovers(&lab)), kid(&kept));
+    assert!(!lab.is_active(&revoked));
+}
+
+#[test]
+fn a_new_key_is_published_before_it_signs() {
+    let (vault, lab, _node) = start();
+    let before = kid(&token(&lab));
+    let said = run(&lab, &["keys", "rotate", "access_token"]);
+    assert!(publishes(&lab, said.split_whitespace().nth(2).unwrap()), "{said}");
+    assert_eq!((kid(&token(&lab)), vault.key_paths("access_token").len()), (before, 3));
+}
+
+#[test]
+fn a_snapshot_does_not_bring_a_revoked_key_back() {
+    let (vault, lab, mut node) = start();
+    let (stolen, path) = (token(&lab), vault.key_paths("access_token").remove(0));
+    let is_destroyed = || !vault.key_paths("access_token").contains(&path);
+    vault.run("vault operator raft snapshot save snapshot");
+    run(&lab, &["keys", "revoke", "--", &kid(&stolen)]);
+    for restarts in [false, true] {
+        wait_until("a destroyed key", is_destroyed);
+        node.pause();
+        vault.run("vault operator raft snapshot restore snapshot");
+        retry("a restored key", || vault.read(&path));
+        if restarts {
+            node.signal(Signal::KILL);
+            node.ended();
+            node = program::run(&lab, exequatur(&lab, "run"));
+        } else {
+            node.resume();
+        }
+        wait_until("a key that is destroyed again", || {
+            assert!(!publishes(&lab, &kid(&stolen)) && !lab.is_active(&stolen));
+            assert_ne!(kid(&token(&lab)), kid(&stolen));
+            is_destroyed()
+        });
+        recovers(&lab);
+    }
+}
+
+#[test]
+fn the_advised_revocation_ends_an_exportable_or_replaced_key() {
+    let (vault, lab, node) = start();
+    for (purpose, fault) in [
+        ("access_token", "replaced"),
+        ("access_token", "exportable"),
+        ("status_list", "exportable"),
+    ] {
+        token(&lab);
+        let path = vault.key_paths(purpose).remove(0);
+        if fault == "replaced" {
+            // The node must not see the moment without a key.
+            node.pause();
+            vault.delete(&path);
+            vault.write(&path, &json!({ "type": "ecdsa-p256" })).unwrap();
+            node.resume();
+        } else {
+            vault.allow(&path, fault);
+            // After any change of the list, the node reads all keys as it does hourly.
+            vault.write(&format!("{MOUNT}/keys/after-{}", purpose.len()), &json!({})).unwrap();
+        }
+        let said = reports(&lab, fault);
+        let advice = said.split_once("`exequatur keys revoke -- ").unwrap().1;
+        run(&lab, &["keys", "revoke", "--", advice.split_once('`').unwrap().0]);
+        wait_until("a destroyed key", || !vault.key_paths(purpose).contains(&path));
+        recovers(&lab);
+    }
+}
+
+#[test]
+fn deleted_keys_are_replaced_and_pseudonyms_stay() {
+    let (vault, lab, mut node) = start();
+    let before = token(&lab);
+    let [copy, first, second] =
+        ["copy", "first", "second"].map(|it| vault.path(it).display().to_string());
+    run(&lab, &["keys", "back-up", &copy, "--shares", &first, &second]);
+    vault.delete(&vault.key_paths("access_token")[0]);
+    assert_ne!(kid(&token(&lab)), kid(&before), "the spare signs");
+    vault.delete(&vault.key_paths("status_list")[0]);
+    run(&lab, &["keys", "rotate", "status_list"]);
+    recovers(&lab);
+    vault.delete(&vault.key_paths("wrapping")[0]);
+    run(&lab, &["keys", "restore", &copy, "--shares", &first, &second]);
+    node.terminate();
+    let _node = program::run(&lab, exequatur(&lab, "run"));
+    assert_eq!(payload_of(&token(&lab))["sub"], payload_of(&before)["sub"]);
+}
