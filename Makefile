@@ -88,7 +88,7 @@ bench-exchange: ## one node: exchanges, introspections, start, memory; BASE=COMM
 bench-apply: ## three machines on PostgreSQL under load: failed requests during 100 applies, and how long a change takes
 bench-audit: ## what archive and retention cost, a million records verified, one person's found and erased; 30 minutes
 bench-federation: ## three regions: revocations a second, when others refuse, and the loss of the leader
-bench-keys: ## keys in SoftHSM2 and other modules: what the pool of sessions costs, and a key that ends under load
+bench-keys: ## keys in PKCS#11 modules and in Vault: sessions, batches, a key that ends under load, a seal (needs micromamba)
 bench-store: ## PostgreSQL 2 ms away, and SQLite: exchanges a second, and bytes, WAL and CPU time for a token
 
 bench-setup: ## the tutorial: commands, files and lines from one region to a drill, and the outage of a service behind nginx

@@ -25,6 +25,7 @@ fi
 "${BUILD[@]}"
 if [[ $name == keys ]]; then
     cargo build --release --target-dir target -p exequatur-faulty-hsm
-    command=(.ci/hsms.sh "${command[@]}")
+    .ci/install.sh vault
+    command=(.ci/hsms.sh "${command[@]}" --vault target/conda/bin/vault)
 fi
 exec "${command[@]}"

@@ -16,6 +16,7 @@ use super::{
     machine::{LoadCore, NODE_CORE},
     pace::{Server, Traffic, rates},
     report::column,
+    transit,
 };
 use crate::{
     lab::{Keys, Lab, LabError, SLOT_LABEL, Setup},
@@ -43,6 +44,9 @@ pub(crate) struct Arguments {
     /// labelled `bench`. Can be repeated.
     #[arg(long = "module", value_name = "NAME=LIBRARY,PIN_FILE")]
     modules: Vec<Module>,
+    /// Also measure keys in Transit, with this program as the server. The base takes no part.
+    #[arg(long, value_name = "PROGRAM")]
+    vault: Option<PathBuf>,
 }
 
 /// A PKCS#11 library whose speed is measured.
@@ -84,7 +88,16 @@ impl Arguments {
             measure_slot(run, name, Keys::Slot(slot)).await?;
         }
         measure_slow_device(run).await?;
-        measure_rotation(run).await
+        let mut labs =
+            run.start(&Setup { regions: 3, keys: Keys::SoftHsm, ..Setup::default() }).await?;
+        measure_rotation(run, "rotation", &mut labs).await?;
+        drop(labs);
+        let Some(program) = &self.vault else { return Ok(()) };
+        let (vault, mut lab) = transit::start(run, program).await?;
+        transit::measure_batches(run, &vault).await?;
+        lab.start_all().await?;
+        measure_rotation(run, "transit_rotation", std::slice::from_mut(&mut lab)).await?;
+        transit::measure_seal(run, vault, &lab).await
     }
 }
 
@@ -151,9 +164,7 @@ async fn measure_slow_device(run: &mut Run) -> Result<(), LabError> {
 }
 
 /// Measures windows with and without the revocation of the signing key, in three regions.
-async fn measure_rotation(run: &mut Run) -> Result<(), LabError> {
-    let mut labs =
-        run.start(&Setup { regions: 3, keys: Keys::SoftHsm, ..Setup::default() }).await?;
+async fn measure_rotation(run: &mut Run, name: &str, labs: &mut [Lab]) -> Result<(), LabError> {
     let (pace, request) = (run.pace.stretch(STRETCH), run.exchange()?);
     let traffic = Traffic { row: "rotation", connections: CONNECTIONS / 2, expected: TOKEN };
     let rotate = async |lab: &mut Lab| {
@@ -174,11 +185,11 @@ async fn measure_rotation(run: &mut Run) -> Result<(), LabError> {
         tokio::time::sleep(CALM).await;
         Ok((quiet.refused + during.refused, during.per_second as f64 / quiet.per_second as f64))
     };
-    let rounds = pace.alternate(&mut labs, rotate).await?;
+    let rounds = pace.alternate(labs, rotate).await?;
     let failed = column(&rounds, |(failed, _)| *failed as f64);
     let failed: Vec<_> = failed.iter().map(|rounds| vec![rounds.iter().sum()]).collect();
-    run.report.add("rotation_failed_requests", &failed);
-    run.report.add("rotation_throughput_ratio", &column(&rounds, |(_, ratio)| *ratio));
+    run.report.add(&format!("{name}_failed_requests"), &failed);
+    run.report.add(&format!("{name}_throughput_ratio"), &column(&rounds, |(_, ratio)| *ratio));
     Ok(())
 }
 

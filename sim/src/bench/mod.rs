@@ -15,6 +15,7 @@ pub(crate) mod machine;
 mod pace;
 mod report;
 mod store;
+mod transit;
 
 use std::{path::PathBuf, time::Duration};
 
@@ -55,7 +56,7 @@ pub(crate) enum Bench {
     /// Measure three regions: revocations, the time until other regions refuse the token, and the
     /// loss of the leader.
     Federation(federation::Arguments),
-    /// Measure signing with SoftHSM2 and other PKCS#11 libraries, and count requests that fail
+    /// Measure signing with SoftHSM2, other PKCS#11 libraries and Vault, and count requests that fail
     /// while a key is revoked.
     Keys(keys::Arguments),
     /// Measure the region's database: exchanges when it is 2 ms away, and its bytes, WAL and CPU time

@@ -151,7 +151,7 @@ impl Pace {
 
 /// Returns the items in the order of a round. Every second round is reversed, so that a steady
 /// change of the machine's speed favours none.
-fn in_turn<T>(round: usize, items: impl Iterator<Item = T>) -> Vec<T> {
+pub(super) fn in_turn<T>(round: usize, items: impl Iterator<Item = T>) -> Vec<T> {
     let mut items: Vec<T> = items.collect();
     if !round.is_multiple_of(2) {
         items.reverse();

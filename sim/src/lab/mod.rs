@@ -61,6 +61,8 @@ pub(crate) enum Keys {
     SoftHsm,
     /// An existing slot without keys.
     Slot(Slot),
+    /// Mounts of Vault: the lines of `[keys]` for each region.
+    Transit(Vec<String>),
 }
 
 /// The way from one region to another.
@@ -340,9 +342,12 @@ fn create_nodes(
         if regions.len() == 1 && !setup.grows {
             file.peer = None;
         }
+        if let Keys::Transit(tables) = &setup.keys {
+            file.transit = tables.get(nodes.len()).cloned();
+        }
         let mut node = Node::new(directory.join(region.name), program, file)?;
         node.file.slot = match &setup.keys {
-            Keys::Software => None,
+            Keys::Software | Keys::Transit(_) => None,
             Keys::SoftHsm => Some(Slot::create(&node.directory, SLOT_LABEL)?),
             Keys::Slot(slot) => Some(slot.clone()),
         };
