@@ -60,12 +60,13 @@ impl Ownership {
     /// Returns true if the file may contain a secret: group and others have no access, or the file
     /// belongs to root and its group may only read it. Kubernetes and systemd provide secrets to a
     /// process without root's rights in the second way. PostgreSQL has the same rule for the key of
-    /// its server.
+    /// its server. The token of a Kubernetes service account belongs to the pod's user instead of
+    /// root, on a read-only mount.
     #[must_use]
     pub const fn is_private(self) -> bool {
         match self.mode & MODE_SHARED {
             0 => true,
-            MODE_GROUP_READS => self.owner == ROOT,
+            MODE_GROUP_READS => self.owner == ROOT || (self.read_only && self.owner == self.user),
             _ => false,
         }
     }
@@ -166,6 +167,15 @@ mod tests {
             (NODE, 0o601, false),
         ] {
             assert_eq!(file(owner, mode).is_private(), private, "{owner} {mode:04o}");
+        }
+    }
+
+    #[test]
+    fn a_projected_token_of_a_service_account_is_private() {
+        for (owner, mode, private) in
+            [(NODE, 0o640, true), (NODE, 0o644, false), (OTHER, 0o640, false)]
+        {
+            assert_eq!(Ownership { read_only: true, ..file(owner, mode) }.is_private(), private);
         }
     }
 
