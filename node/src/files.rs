@@ -13,7 +13,8 @@ use std::{
 use clap::Args;
 pub use exequatur_membership::Sources;
 use exequatur_membership::{
-    LoadedConfig, SavedDocumentError, admin_socket, read_text, resolve, saved_document,
+    LoadedConfig, SavedDocumentError, address_in_environment, admin_socket, read_text, resolve,
+    saved_document,
 };
 use exequatur_platform::private_file::PrivateFileError;
 use exequatur_policy::{
@@ -178,6 +179,7 @@ impl Files {
 /// # Errors
 /// Returns every finding if at least one of them is an error.
 pub fn compile(sources: Sources) -> Result<LoadedConfig, CliError> {
+    address_in_environment().map_err(|fault| CliError::new(Exit::Local, fault))?;
     sources.compile().map_err(|findings| CliError::new(Exit::Local, format_findings(&findings)))
 }
 

@@ -13,7 +13,7 @@ use exequatur_ledger::membership::NodeId;
 use exequatur_policy::{
     config::{
         CompiledConfig, Diagnostic, FILE_BYTES_MAX, FileContent, NamedFile, NodeSettings, Severity,
-        SourceFile, StoreEngine, compile, with_machine_settings,
+        SourceFile, StoreEngine, address_fault, compile, with_machine_settings,
     },
     federation::FederationDocument,
     revision::RevisionContent,
@@ -180,6 +180,22 @@ pub fn first_error(findings: &[Diagnostic]) -> String {
         let hint = hint.as_ref().map(|hint| format!(" ({hint})")).unwrap_or_default();
         format!("{file}, line {line}: {message}{hint}")
     })
+}
+
+/// Returns the host and port in the environment that override `cluster.address`.
+///
+/// # Errors
+/// The value is not an address. The text says why.
+pub fn address_in_environment() -> Result<Option<String>, String> {
+    const NAME: &str = "EXEQUATUR_CLUSTER_ADDRESS";
+    let Some(value) = std::env::var_os(NAME).filter(|it| !it.is_empty()) else { return Ok(None) };
+    let value = value.to_string_lossy();
+    match address_fault(&value) {
+        None => Ok(Some(value.into_owned())),
+        Some(fault) => {
+            Err(format!("{NAME} is `{value}`, and {fault}: write, for example, eu1.example:8445"))
+        }
+    }
 }
 
 /// Returns the path of the socket for operators in a state directory.

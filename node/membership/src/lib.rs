@@ -25,8 +25,8 @@ pub use cluster::{
 };
 pub use cluster_error::{ClusterError, ClusterFault};
 pub use configured::{
-    LoadedConfig, RegionSource, Sources, admin_socket, first_error, location, log_binding,
-    read_file, read_text, resolve,
+    LoadedConfig, RegionSource, Sources, address_in_environment, admin_socket, first_error,
+    location, log_binding, read_file, read_text, resolve,
 };
 pub use document_follower::{DocumentFollower, KnownDocument, KnownDocuments};
 pub use founding::{

@@ -35,7 +35,7 @@ use exequatur_store::{OpenError, Store, StoreError, StoredRegistration, local_ad
 use tokio::sync::watch;
 
 use crate::{
-    configured::{LoadedConfig, location},
+    configured::{LoadedConfig, address_in_environment, location},
     identity::OpenIdentity,
     known_regions::KnownRegions,
     machine::MemberMachine,
@@ -419,8 +419,10 @@ pub async fn own_address(
 /// Returns the address at which other nodes reach the peer port of this machine, if it is known.
 pub(crate) async fn reachable_at(configured: &LoadedConfig, peer: SocketAddr) -> Option<String> {
     let settings = &configured.compiled.settings;
-    if let Some(address) = &settings.cluster.address {
-        return Some(address.clone());
+    if let Some(address) =
+        address_in_environment().ok()?.or_else(|| settings.cluster.address.clone())
+    {
+        return Some(address);
     }
     if !peer.ip().is_unspecified() {
         return Some(peer.to_string());

@@ -38,7 +38,8 @@ pub(super) struct ClusterTable {
     #[schemars(extend("default" = "cluster.anchor"), transform = Mark::BesideDatabase)]
     pub(super) anchor: Key<String>,
     /// Host and port at which other machines and regions reach this one. The default is
-    /// `listen.peer`, or for `0.0.0.0` the address from which the machine reaches the database.
+    /// `listen.peer`, or for `0.0.0.0` the address from which the machine reaches the database. If
+    /// machines share one file, the environment variable `EXEQUATUR_CLUSTER_ADDRESS` overrides this key.
     pub(super) address: Key<String>,
     /// This node's certificate for other nodes, with the SAN URI
     /// `spiffe://FEDERATION/region/REGION/node/ID`. A CA in `region.ca` must have signed it.
@@ -120,20 +121,22 @@ pub(super) fn admin(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<Op
     Some(Some(Admin { tls, client_ca, roles: Roles::new(roles) }))
 }
 
-/// Reads a host and port. An IPv6 address needs brackets.
-fn address(text: At<String>, report: &mut Report<'_>) -> Option<String> {
-    let fault = match text.value.rsplit_once(':') {
+/// Returns why a text is not a host and port. An IPv6 address needs brackets.
+#[must_use]
+pub fn address_fault(text: &str) -> Option<&'static str> {
+    match text.rsplit_once(':') {
         Some((host, port)) if is_host(host) => {
             let digits = port.bytes().all(|b| b.is_ascii_digit());
-            let port = port.parse::<u16>().ok().filter(|port| digits && *port != 0);
-            if port.is_some() {
-                return Some(text.value);
-            }
-            "the port is not a number from 1 to 65535"
+            let is_port = digits && port.parse::<u16>().is_ok_and(|port| port != 0);
+            (!is_port).then_some("the port is not a number from 1 to 65535")
         }
-        Some(_) => "the host is neither a name nor an address",
-        None => "the port is missing",
-    };
+        Some(_) => Some("the host is neither a name nor an address"),
+        None => Some("the port is missing"),
+    }
+}
+
+fn address(text: At<String>, report: &mut Report<'_>) -> Option<String> {
+    let Some(fault) = address_fault(&text.value) else { return Some(text.value) };
     let message = format!("`{}` is not a valid node address: {fault}", text.value);
     let hint =
         "write, for example, eu1.example:8445, 192.0.2.7:8445 or [2001:db8::7]:8445".to_owned();

@@ -74,6 +74,7 @@ use crate::{
 };
 
 pub(crate) use self::{diagnostic::meant, scalar::is_name};
+pub use cluster::address_fault;
 pub use copy::StandInCopy;
 pub use diagnostic::{Diagnostic, Severity};
 pub use explain::{KeyDoc, explain, keys};
