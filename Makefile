@@ -47,7 +47,7 @@ cluster-campaign: ## the tests of faults on three processes, ROUNDS times each (
 release: ## packages for this machine's architecture in target/packages, with checksums and a bill of materials
 	.ci/release.sh
 
-test-release: ## builds a release twice, and runs the commands of node/docs/install.md in a new system (needs root)
+test-release: ## builds a release twice, and runs the commands of node/docs/install.md in a new system (needs root and micromamba)
 	.ci/test-release.sh $(ARGS)
 
 keep-release: ## keeps a region of this release, which later programs must open; after `make release`

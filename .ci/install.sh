@@ -142,6 +142,7 @@ install_release_tests() {
     command -v mmdebstrap >/dev/null || missing+=(mmdebstrap)
     command -v systemd-nspawn >/dev/null || missing+=(systemd-container)
     apt_install "${missing[@]}"
+    install_from_conda target/helm kubernetes-helm==3.19.0
 }
 
 install_shellcheck() {

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Builds the release of this machine's architecture: .ci/release.sh [--program FILE] [DIRECTORY]
 #
-# DIRECTORY (target/packages) then contains a tarball, a Debian package, a bill of materials (CycloneDX), the release
-# notes, a tarball with `exequatur-dev` and SHA256SUMS. The same sources give the same bytes, in any folder: times are that
-# of the last commit, or SOURCE_DATE_EPOCH. `--program` packages a program that is already built, and the `exequatur-dev`
-# beside it, for tests.
+# DIRECTORY (target/packages) then contains a tarball, a Debian package, a Helm chart, a bill of materials (CycloneDX),
+# the release notes, a tarball with `exequatur-dev` and SHA256SUMS. The same sources give the same bytes, in any folder:
+# times are that of the last commit, or SOURCE_DATE_EPOCH. `--program` packages a program that is already built, and the
+# `exequatur-dev` beside it, for tests.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -47,8 +47,8 @@ write_files() {
 
     cp "$FILES/debian/copyright" CHANGELOG.md LICENSE-* "$documents/"
     # The pages link to other files, so all of them keep their folders.
-    cp -r --parents README.md node/docs "$FILES/kubernetes" "$FILES/Containerfile" federation/docs region-configs \
-        "$documents/"
+    cp -r --dereference --parents README.md node/docs "$FILES"/{helm,Containerfile,vault-policy.hcl} federation/docs \
+        region-configs "$documents/"
     python3 "$FILES/components.py" licenses >"$documents/third-party-licenses"
     gzip -9n "$usr/share/man/man1"/* "$documents/third-party-licenses"
 
@@ -71,6 +71,13 @@ tarball() {
         --owner=0 --group=0 --numeric-owner \
         --transform="s,^usr,$name,;s,zsh/vendor-completions,zsh/site-functions," usr |
         gzip -9n >"$directory/$name.tar.gz"
+}
+
+# Writes the chart in the format of `helm package`.
+chart() {
+    tar --create --directory "$stage/usr/share/doc/exequatur/$FILES" --sort=name --format=gnu \
+        --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner --transform='s,^helm,exequatur,' helm |
+        gzip -9n >"$directory/exequatur-$version.tgz"
 }
 
 # Prints the libraries of Debian that the program needs, as `Depends` lists them.
@@ -137,6 +144,7 @@ write_files
 tarball "$stage" "exequatur-$suffix"
 write_dev_files "$work/dev"
 tarball "$work/dev" "exequatur-dev-$suffix"
+chart
 debian_package
 python3 "$FILES/components.py" bom >"$directory/exequatur-$version.cdx.json"
 notes >"$directory/exequatur-$version.md"

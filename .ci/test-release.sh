@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests a release: .ci/test-release.sh [--program FILE]. Needs root.
+# Tests a release: .ci/test-release.sh [--program FILE]. Needs root and micromamba.
 #
 # Two builds in two folders must give the same files. The Debian package is then installed in a new Debian system, which
 # systemd-nspawn boots without a network. There, the commands of node/docs/install.md get a token from a region whose
@@ -43,8 +43,15 @@ document = pathlib.Path(sys.argv[1]).read_text(encoding="utf-8")
 if error := JsonStrictValidator(SchemaVersion.V1_6).validate_str(document):
     sys.exit(f"{sys.argv[1]}: {error}")
 PYTHON
-    find node/packaging/kubernetes -name '*.yaml' ! -name kustomization.yaml -exec \
-        "$work/venv/bin/kubernetes-validate" --strict {} +
+    # `make interop` runs the chart. This shows that its package is complete, and that Helm 3 reads it.
+    target/helm/bin/helm template exequatur "$PACKAGES"/exequatur-*.tgz --values - >"$work/chart.yaml" <<'YAML'
+rules: "[region]"
+image: { repository: registry.example/exequatur }
+database: { url: postgres://exequatur@db.example/region }
+pkcs11: { module: /opt/vendor/libpkcs11.so, slot: exequatur }
+monitoring: { alerts: true }
+YAML
+    grep --quiet 'alert: ExequaturDown' "$work/chart.yaml"
 }
 
 # Writes the Debian package again under the next version, for the update.

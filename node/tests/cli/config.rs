@@ -31,36 +31,12 @@ fn valid_configuration_is_summarised() {
 }
 
 #[test]
-fn the_files_for_kubernetes_pass_the_check() {
-    let directory = root().join("node/packaging/kubernetes");
-    let config = directory.join("region.toml");
-    let text = exequatur(["config", "check", "--config", config.to_str().unwrap()]).done();
-    assert!(text.contains("\nok: region `eu-central` of federation `example`"), "{text}");
-    let manifests = fs::read_to_string(directory.join("kustomization.yaml")).unwrap();
-    let tag = concat!("newTag: ", env!("CARGO_PKG_VERSION"), "\n");
-    assert!(manifests.contains(tag), "the manifests have the image of another version");
-}
-
-#[test]
-fn the_changes_for_several_pods_pass_the_check() {
-    let directory = root().join("node/packaging/kubernetes");
-    let page = fs::read_to_string(root().join("node/docs/install.md")).unwrap();
-    let (_, section) = page.split_once("\n### Several pods\n").unwrap();
-    let (_, changes) = section.split_once("```toml\n[listen]\n").unwrap();
-    let (listen, tables) = changes.split_once("\n[store]\n").unwrap();
-    let (tables, _) = tables.split_once("```\n").unwrap();
-    let mut region = fs::read_to_string(directory.join("region.toml")).unwrap();
-    for (place, added) in [
-        ("[listen]\n", listen),
-        ("[store]\nurl = \"sqlite:/var/lib/exequatur/region.db\"\n", tables),
-    ] {
-        assert_eq!(region.matches(place).count(), 1, "{place}");
-        let table = place.lines().next().unwrap();
-        region = region.replace(place, &format!("{table}\n{added}"));
+fn the_chart_has_the_version_of_the_program() {
+    let chart = fs::read_to_string(root().join("node/packaging/helm/Chart.yaml")).unwrap();
+    for key in ["version", "appVersion"] {
+        let line = format!("\n{key}: {}\n", env!("CARGO_PKG_VERSION"));
+        assert!(chart.contains(&line), "{chart}");
     }
-    let several = Region::with(&region);
-    let text = several.run(&["config", "check"]).done();
-    assert!(text.contains("\nok: region `eu-central` of federation `example`"), "{text}");
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! Faults that keep machines from issuing, behind HAProxy with the configuration in
-//! `node/docs/production.md`, and with the probes in `node/packaging/kubernetes`.
+//! `node/docs/production.md`, and with the probes in `node/packaging/helm`.
 
 use std::{fs, net::SocketAddr};
 
@@ -132,7 +132,7 @@ impl BalancedRegion {
 
     /// Sends a probe of the pods to a machine.
     fn probe(&self, machine: usize, name: &str) -> Answer {
-        let manifest = root().join("node/packaging/kubernetes/statefulset.yaml");
+        let manifest = root().join("node/packaging/helm/templates/statefulset.yaml");
         let manifest = fs::read_to_string(manifest).unwrap();
         let (_, probe) = manifest.split_once(name).unwrap();
         let (_, path) = probe.split_once("httpGet: { path: ").unwrap();

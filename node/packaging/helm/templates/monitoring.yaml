@@ -1,0 +1,25 @@
+{{- if .Values.monitoring.serviceMonitor }}
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ .Release.Name }}
+  namespace: {{ quote .Release.Namespace }}
+  labels: {{ merge (include "exequatur.labels" . | fromYaml) .Values.monitoring.labels | toJson }}
+spec:
+  # The alerts expect the job `exequatur`, which is the value of this label.
+  jobLabel: app.kubernetes.io/name
+  selector:
+    matchLabels: {{- include "exequatur.selector" . | nindent 6 }}
+  endpoints:
+    - port: operations
+{{- end }}
+{{- if .Values.monitoring.alerts }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: {{ .Release.Name }}
+  namespace: {{ quote .Release.Namespace }}
+  labels: {{ merge (include "exequatur.labels" . | fromYaml) .Values.monitoring.labels | toJson }}
+spec: {{- .Files.Get "alerts.yml" | nindent 2 }}
+{{- end }}
