@@ -11,6 +11,7 @@ KINDS = {
     "services": "Services and gateways",
     "revocations": "After a key is revoked",
     "hsms": "HSMs",
+    "platforms": "Platforms",
 }
 HEAD = "| software | version | what was tried | result |\n|---|---|---|---|\n"
 

@@ -17,9 +17,9 @@ KEYCLOAK = types.SimpleNamespace(**runpy.run_path(pathlib.Path(__file__).parents
 class Imitation(http.server.ThreadingHTTPServer):
     """A provider in the manner of Keycloak. It uses https if it gets the directory of the sandbox's certificate."""
 
-    def __init__(self, certificates=None):
-        super().__init__(("127.0.0.1", 0), KEYCLOAK.Issuer)
-        host = "http://127.0.0.1"
+    def __init__(self, certificates=None, address="127.0.0.1"):
+        super().__init__((address, 0), KEYCLOAK.Issuer)
+        host = f"http://{address}"
         if certificates:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
             context.load_cert_chain(certificates / "tls.pem", certificates / "tls.key")

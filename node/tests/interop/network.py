@@ -13,16 +13,21 @@ AUTHORITY = pathlib.Path("/usr/local/share/ca-certificates/interop.crt")
 KEY = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -days 30"
 
 
+def certify(directory, authority, hosts):
+    """Writes `tls.pem` and `tls.key` for these hosts. `authority` is the directory of `prepare`."""
+    server = f"openssl req -x509 {KEY} -subj /CN={hosts[0]} -keyout tls.key -out tls.pem"
+    names = "subjectAltName=" + ",".join(f"DNS:{host}" for host in hosts)
+    extensions = ["-addext", "basicConstraints=critical,CA:FALSE", "-addext", names]
+    run(*server.split(), "-CA", authority / "ca.pem", "-CAkey", authority / "ca.key", *extensions, cwd=directory)
+
+
 def prepare(directory):
     """Gives the region and its provider names, and a certificate that every program of the sandbox accepts."""
     hosts = f"127.0.0.1 localhost {HOST} {PROVIDER_HOST} {platform.node()}\n"
     pathlib.Path("/etc/hosts").write_text(hosts)
     authority = f"openssl req -x509 {KEY} -subj /CN=interop -keyout ca.key -out ca.pem"
     run(*authority.split(), "-addext", "keyUsage=critical,keyCertSign", cwd=directory)
-    server = f"openssl req -x509 {KEY} -subj /CN={HOST} -keyout tls.key -out tls.pem -CA ca.pem -CAkey ca.key"
-    names = f"subjectAltName=DNS:{HOST},DNS:{PROVIDER_HOST}"
-    extensions = ["-addext", "basicConstraints=critical,CA:FALSE", "-addext", names]
-    run(*server.split(), *extensions, cwd=directory)
+    certify(directory, directory, [HOST, PROVIDER_HOST])
     shutil.copy(directory / "ca.pem", AUTHORITY)
     run("update-ca-certificates")
     os.environ |= dict.fromkeys(["REQUESTS_CA_BUNDLE", "SSL_CERT_FILE"], "/etc/ssl/certs/ca-certificates.crt")

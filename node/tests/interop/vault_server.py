@@ -10,9 +10,9 @@ API = "http://127.0.0.1:8200/v1"
 ROOT = "token-of-the-administrator"
 
 
-def start(directory):
+def start(directory, *more):
     options = ["-dev", "-dev-no-store-token", "-dev-root-token-id", ROOT, "-dev-listen-address", "127.0.0.1:8200"]
-    server = spawn(directory, CONDA / "vault", "server", *options)
+    server = spawn(directory, CONDA / "vault", "server", *options, *more)
     # The server mounts `secret` last.
     wait_for("Vault", lambda: request("GET", "sys/mounts/secret").ok, server)
 
