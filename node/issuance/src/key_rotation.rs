@@ -24,6 +24,7 @@ use exequatur_platform::{
     seams::Seams,
 };
 use exequatur_policy::config::{Keys, NodeSettings};
+use exequatur_store::Store;
 use exequatur_verify::jose::{Algorithm, KeyId};
 use tokio::{
     sync::{Mutex, mpsc, oneshot, watch},
@@ -34,6 +35,7 @@ use crate::{
     audit::AuditLog,
     key_plan::running_plan,
     keyring::{HeldKeys, KeyChange, KeyRing, RotationPlan, thumbprint},
+    revoked_keys::RevokedKeys,
 };
 
 /// The interval at which the ledger is checked for keys that another node of the region has
@@ -61,6 +63,8 @@ const IN_FLIGHT_GRACE: Duration = Duration::from_millis(500);
 pub struct KeyRotator {
     /// The keys that the node signs with.
     pub keys: Arc<KeyRing>,
+    /// Those that must never sign again.
+    pub revoked: RevokedKeys,
     audit: AuditLog,
     /// The key store that has them.
     pub store: Arc<dyn KeyStore>,
@@ -97,12 +101,14 @@ impl KeyRotator {
     pub fn new(
         keys: Arc<KeyRing>,
         audit: AuditLog,
+        database: Arc<dyn Store>,
         store: Arc<dyn KeyStore>,
         settings: watch::Receiver<Arc<NodeSettings>>,
         seams: &Seams,
     ) -> Self {
         let (sender, receiver) = mpsc::channel(REPLACEMENTS_MAX);
         Self {
+            revoked: RevokedKeys::new(Arc::clone(&keys), database),
             keys,
             audit,
             store,
@@ -126,8 +132,26 @@ impl KeyRotator {
         running_plan(&self.settings.borrow())
     }
 
-    /// Rotates keys periodically. Never returns.
+    /// Rotates keys periodically, and notes revoked ones in the database. Never returns.
     pub async fn run(&self) -> Infallible {
+        // A database that is away must not delay a rotation.
+        let noting = async {
+            let mut ticks = every(GLANCE_INTERVAL);
+            loop {
+                ticks.tick().await;
+                if let Err(error) = self.revoked.synchronise().await {
+                    tracing::debug!(%error, "the database does not have all revoked keys yet");
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            never = noting => never,
+            never = self.rotate() => never,
+        }
+    }
+
+    async fn rotate(&self) -> Infallible {
         let mut ticks = every(GLANCE_INTERVAL);
         let (mut logged, mut glances) = (false, GLANCES);
         let (mut looked_for, mut settings) = (BTreeMap::new(), self.settings.clone());

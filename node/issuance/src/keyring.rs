@@ -34,6 +34,8 @@ struct RingKey {
 /// The region's signing keys, with the state of each.
 pub struct KeyRing {
     held: ArcSwap<HeldKeys>,
+    /// The revoked keys that the database lists. An earlier ledger may have revoked them.
+    revoked: ArcSwap<BTreeSet<KeyThumbprint>>,
     /// The ledger, which contains the state of each key.
     ledger: SharedLedger,
     region: RegionNumber,
@@ -123,7 +125,13 @@ impl Signers {
         region: RegionNumber,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        let ring = KeyRing { held: ArcSwap::default(), ledger, region, clock };
+        let ring = KeyRing {
+            held: ArcSwap::default(),
+            revoked: ArcSwap::default(),
+            ledger,
+            region,
+            clock,
+        };
         ring.replace(held);
         Self(Arc::new(ring))
     }
@@ -163,6 +171,22 @@ impl Signers {
 }
 
 impl KeyRing {
+    /// Makes these keys count as revoked, also if the ledger has never known them.
+    pub(crate) fn set_revoked(&self, keys: BTreeSet<KeyThumbprint>) {
+        self.revoked.store(Arc::new(keys));
+    }
+
+    /// Returns the keys that the ledger has revoked besides those.
+    pub(crate) fn newly_revoked(&self) -> Vec<KeyThumbprint> {
+        let known = self.revoked.load();
+        self.ledger
+            .load()
+            .ledger
+            .revoked_keys(self.region)
+            .filter(|kid| !known.contains(kid))
+            .collect()
+    }
+
     /// Replaces the keys with those that the key store contains now, and returns the changes. A
     /// purpose without any key keeps its previous keys, because a device that is briefly
     /// unavailable may report no keys.
@@ -293,8 +317,13 @@ impl KeyRing {
         let held = self.held.load();
         let all =
             held.0.iter().flat_map(|(purpose, keys)| keys.iter().map(move |key| (purpose, key)));
-        all.filter_map(|(purpose, key)| OwnKey::new(*purpose, key.held.signer.public_key()))
-            .collect()
+        let (view, revoked) = (self.ledger.load(), self.revoked.load());
+        // What an earlier ledger has revoked must not be published in this one.
+        all.filter(|(_, key)| {
+            !revoked.contains(&key.kid) || view.ledger.key(self.region, key.kid).is_some()
+        })
+        .filter_map(|(purpose, key)| OwnKey::new(*purpose, key.held.signer.public_key()))
+        .collect()
     }
 
     /// Returns the key that signs for a purpose after `ended`: the next key, which has been
@@ -367,11 +396,20 @@ impl KeyRing {
         held: &'a HeldKeys,
         purpose: KeyPurpose,
     ) -> impl DoubleEndedIterator<Item = (KeyFacts, &'a RingKey)> + use<'a> {
-        let (view, region) = (self.ledger.load(), self.region);
+        let (view, region, revoked) = (self.ledger.load(), self.region, self.revoked.load());
         held.for_purpose(purpose).map(move |key| {
             let (row, made_at) = (view.ledger.key(region, key.kid), key.held.made_at);
             let since = row.map_or(made_at, |row| row.published_at);
-            (KeyFacts { state: row.map(|row| row.state), made_at, since, outdated: false }, key)
+            let earlier = || revoked.contains(&key.kid).then_some(KeyState::Revoked(made_at));
+            (
+                KeyFacts {
+                    state: row.map(|row| row.state).or_else(earlier),
+                    made_at,
+                    since,
+                    outdated: false,
+                },
+                key,
+            )
         })
     }
 

@@ -112,6 +112,16 @@ impl RevisionBuilder {
         }
     }
 
+    /// Reads the secrets, and creates the builder of a node that starts.
+    pub(super) async fn open<M: Machine>(
+        configured: &LoadedConfig,
+        keys: &Arc<dyn KeyStore>,
+        machine: &Arc<M>,
+    ) -> Result<Arc<Self>, StartError> {
+        let secrets = machine.open_secrets(configured, keys.as_ref()).await?;
+        Ok(Arc::new(Self::new(Arc::clone(keys), secrets, machine)))
+    }
+
     /// Compiles and prepares a content, with the machine settings and the document of `machine`.
     pub(super) async fn build(
         self: &Arc<Self>,

@@ -133,7 +133,7 @@ pub enum NodeFault {
     #[error("cannot record the start of the node in the audit log")]
     StartRecord(#[from] RecordError),
     /// The issued tokens cannot be read, so a status list could show revoked tokens as valid.
-    #[error("cannot read the unexpired tokens from the database")]
+    #[error("cannot read the unexpired tokens and the revoked keys from the database")]
     Issued(#[source] StoreError),
     /// Another node has taken the region's database.
     #[error(transparent)]
@@ -199,8 +199,7 @@ impl<M: Machine> Node<M> {
         let (seams, metrics) = (machine.seams().clone(), Arc::new(Metrics::new()));
         let keys = machine.open_keys(&configured)?;
         let configured = with_own_identity(configured, keys.as_ref())?;
-        let secrets = Box::pin(machine.open_secrets(&configured, keys.as_ref())).await?;
-        let builder = Arc::new(RevisionBuilder::new(Arc::clone(&keys), secrets, &machine));
+        let builder = Box::pin(RevisionBuilder::open(&configured, &keys, &machine)).await?;
         let starting = StartingRevision::prepare(configured, &builder)?;
         let early = EarlyParts::new(&starting.prepared, &builder, &metrics, &seams)?;
         let configured = Arc::clone(&starting.prepared.configured);
@@ -239,8 +238,8 @@ impl<M: Machine> Node<M> {
         let publisher = early.publisher(&state, &signers, &live, &seams);
         let DatabaseParts { writer, sender, anchoring, .. } = opened;
         let member = Member::new(issuance_gate.clone(), anchoring, sender, admin, &cluster);
-        let key_rotator =
-            KeyRotator::new(ring, state.audit.clone(), keys, live.node.subscribe(), &seams);
+        let (audit, database) = (state.audit.clone(), Arc::clone(&store));
+        let rotator = KeyRotator::new(ring, audit, database, keys, live.node.subscribe(), &seams);
         let parts = active::FacadeParts { shared: state.clone(), signers, issuance_gate };
         let (prepared, documents) =
             (Arc::clone(&starting.prepared), Arc::clone(&cluster.documents));
@@ -248,7 +247,7 @@ impl<M: Machine> Node<M> {
             active: Arc::new(ActiveRevision::new(prepared, live, parts, builder, documents)),
             state,
             store,
-            key_rotator: Arc::new(key_rotator),
+            key_rotator: Arc::new(rotator),
             health: Arc::new(health),
             drills,
             seams,
@@ -374,7 +373,7 @@ impl<M: Machine> Node<M> {
         let store = Arc::clone(&serving.store);
         let revision = tasks.begin().await;
         let mut cascade = build_cascade(&serving);
-        if let Err(error) = cascade.poll().await {
+        if let Err(error) = read_revocations(key_rotator, &mut cascade).await {
             cluster.stop().await;
             store.close().await;
             return Err(NodeFault::Issued(error));
@@ -438,6 +437,15 @@ impl<M: Machine> Node<M> {
             Ok(ended) => Err(writer_fault(ended)),
             Err(_) => Err(NodeFault::Ended { part: "the last write of the audit log" }),
         })
+    }
+}
+
+/// Reads what the node must know of the database before it publishes or verifies anything.
+async fn read_revocations(keys: &KeyRotator, cascade: &mut Cascade) -> Result<(), StoreError> {
+    match keys.revoked.synchronise().await {
+        // With a false note `head`, the node serves no clients until the notes can be read.
+        Ok(()) | Err(StoreError::Damaged { .. }) => cascade.poll().await.map(drop),
+        Err(error) => Err(error),
     }
 }
 
