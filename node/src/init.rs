@@ -10,7 +10,8 @@ use clap::Args;
 use exequatur_keystore::Purpose;
 use exequatur_ledger::membership::JoinAnswer;
 use exequatur_membership::{
-    FoundingGuard, InitialisedIdentity, Joining, LoadedConfig, check_unused_ledger, has_database,
+    FoundingGuard, InitialiseError, InitialisedIdentity, Joining, LoadedConfig,
+    check_unused_ledger, has_database,
 };
 use exequatur_platform::seams::Seams;
 use exequatur_policy::config::KeyProvider;
@@ -187,6 +188,9 @@ impl Init {
         seams: &Seams,
         output: &mut Output<'_>,
     ) -> Result<(), CliError> {
+        if key_store(configured)?.held(Purpose::Identity)?.is_empty() {
+            return Err(InitialiseError::OtherKeyStore.into());
+        }
         let new_pairwise = NewPairwise::WithNewDatabase { database_exists: true };
         let keys = runtime()?.block_on(initialise_key_store(configured, new_pairwise, seams))?;
         let ceremony = self.ceremony(configured, &keys, seams)?;
@@ -264,6 +268,14 @@ impl InitOutput {
             request.write_text(&self.region, out)?;
         } else if self.joins {
             writeln!(out, "this machine joins the others when it runs")?;
+        }
+        if self.has_new_log
+            && self.keys.iter().any(|key| key.starts_with(Purpose::Identity.as_str()))
+        {
+            writeln!(
+                out,
+                "the new identity key has signed no revision: once the node runs, it serves nothing until `exequatur apply`"
+            )?;
         }
         writeln!(out, "region `{}` is ready for `exequatur run`", self.region)
     }

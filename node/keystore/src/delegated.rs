@@ -4,9 +4,12 @@
 //! key, which never leaves the HSM, signs the command that adds them to the ledger. All other keys
 //! stay in the key store.
 
-use std::sync::{
-    Arc, Mutex,
-    atomic::{AtomicU64, Ordering},
+use std::{
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
 };
 
 use exequatur_core::time::UnixTime;
@@ -78,6 +81,10 @@ impl KeyStore for DelegatingKeyStore {
 
     fn check(&self) -> Result<(), KeyStoreError> {
         self.inner.check()
+    }
+
+    fn check_interval(&self) -> Duration {
+        self.inner.check_interval()
     }
 
     fn health(&self) -> KeyStoreHealth {

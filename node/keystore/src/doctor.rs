@@ -330,6 +330,8 @@ pub fn examine_transit(
     if let Some(store) = check_opens(examination, store) {
         store.run_trial(examination, &algorithms(expected));
         keys_examined(examination, &store, "it is not exportable", expected);
+        examination
+            .check("all keys", store.check(), |()| "no key of the region is refused".to_owned());
     }
 }
 

@@ -22,7 +22,7 @@ mod secrets;
 pub mod software;
 pub mod transit;
 
-use std::{fmt, future::Future, pin::Pin, sync::Arc};
+use std::{fmt, future::Future, pin::Pin, sync::Arc, time::Duration};
 
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_ledger::KeyPurpose;
@@ -32,7 +32,7 @@ use serde::{Deserialize, Serialize};
 pub use key_store_error::KeyStoreError;
 pub use records::Records;
 pub use remote::DEADLINE_DEFAULT;
-pub use secrets::{Secret32, SecretWrapper, Secrets};
+pub use secrets::{Differences, Secret32, SecretWrapper, Secrets};
 
 /// The message that a key signs to prove that its private and public key match.
 const PROOF: &[u8] = b"exequatur pairwise test";
@@ -273,7 +273,7 @@ pub trait KeyStore: Send + Sync {
     /// prove itself with a signature. This method never creates a key.
     ///
     /// # Errors
-    /// See [`KeyStoreError`]. A single invalid key causes an error.
+    /// See [`KeyStoreError`]. An invalid key causes an error here, or in [`Self::check`].
     fn held(&self, purpose: Purpose) -> Result<Vec<HeldKey>, KeyStoreError>;
 
     /// Returns a value that changes when any process creates or destroys a key. Reading it needs
@@ -331,11 +331,16 @@ pub trait KeyStore: Send + Sync {
     fn destroy(&self, key: &KeyId) -> Result<(), KeyStoreError>;
 
     /// Checks again that every key that was found or created still exists, is unchanged, and cannot
-    /// leave the key store. Call this method at startup and once an hour.
+    /// leave the key store. Call this method at startup and then at [`Self::check_interval`].
     ///
     /// # Errors
     /// The first key that fails the check.
     fn check(&self) -> Result<(), KeyStoreError>;
+
+    /// Returns the time between two checks.
+    fn check_interval(&self) -> Duration {
+        Duration::from_secs(3_600)
+    }
 
     /// Returns the health for readiness and metrics, without access to the device.
     fn health(&self) -> KeyStoreHealth;

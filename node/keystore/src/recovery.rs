@@ -49,7 +49,10 @@ pub enum RecoveryError {
     OtherRegion { found: String, expected: RegionId },
     #[error("the shares do not decrypt this copy: give both that were written with it")]
     OtherShares,
-    #[error("the region's secret `{name}` differs from the copy: nothing was changed")]
+    #[error(
+        "the region's secret `{name}` differs from the copy, which may be that of another installation: \
+         name this region's backup"
+    )]
     Differs { name: String },
 }
 

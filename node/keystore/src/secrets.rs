@@ -1,9 +1,5 @@
 //! The region's secrets, and the form in which its database stores them.
 //!
-//! ```text
-//! length(2) wrapped data key, AES-256-GCM(JSON) tag(16)
-//! ```
-//!
 //! All secrets are sealed together, so that a writer of the database cannot remove one of them. Each
 //! data key is random and encrypts once, so the nonce can be zero. The key store wraps it. The region's
 //! name and the number of the generation are authenticated.
@@ -13,7 +9,8 @@ use std::{collections::BTreeMap, fmt};
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use exequatur_core::region::RegionId;
 use exequatur_platform::entropy::{Entropy, EntropyError, draw};
-use exequatur_verify::jose::{base64url, from_base64url};
+use exequatur_verify::jose::{base64url, from_base64url, sha256};
+use serde::{Deserialize, Serialize};
 use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
 
 use crate::KeyStoreError;
@@ -90,6 +87,27 @@ pub struct Secrets {
     wrapped: Option<Vec<u8>>,
 }
 
+/// The sealed form, as JSON. All values are base64url.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Envelope {
+    /// A hash of each secret, by which a backup is recognised after the key store is lost.
+    fingerprints: BTreeMap<String, String>,
+    /// The wrapped data key.
+    key: String,
+    /// The secrets, encrypted with AES-256-GCM.
+    secrets: String,
+}
+
+/// The result of [`Secrets::compare`].
+#[derive(Debug, Default)]
+pub struct Differences {
+    /// The name of a secret that has two values.
+    pub conflict: Option<String>,
+    /// The names of the secrets that only the sealed ones have.
+    pub missing: Vec<String>,
+}
+
 impl Secrets {
     /// Returns the secret with this name.
     #[must_use]
@@ -123,9 +141,13 @@ impl Secrets {
         };
         let key = Secret32::generate(entropy)?;
         let wrapped = wrapper.wrap_secret(&key)?;
-        let length = u16::try_from(wrapped.len()).map_err(|_| failed())?;
         let body = self.encrypt(&key, &context(region, generation)).ok_or_else(failed)?;
-        let sealed = [length.to_be_bytes().as_slice(), &wrapped, &body].concat();
+        let envelope = Envelope {
+            fingerprints: self.fingerprints(),
+            key: base64url(&wrapped),
+            secrets: base64url(&body),
+        };
+        let sealed = serde_json::to_vec(&envelope).map_err(|_| failed())?;
         Self::open(wrapper, region, generation, &sealed)?.ok_or_else(failed)?;
         Ok(sealed)
     }
@@ -141,13 +163,39 @@ impl Secrets {
         generation: u64,
         sealed: &[u8],
     ) -> Result<Option<Self>, KeyStoreError> {
-        let parts = sealed
-            .split_first_chunk()
-            .and_then(|(length, rest)| rest.split_at_checked(u16::from_be_bytes(*length).into()));
-        let Some((wrapped, body)) = parts else { return Ok(None) };
-        let Some(key) = wrapper.unwrap_secret(wrapped)? else { return Ok(None) };
-        let opened = Self::decrypt(&key, &context(region, generation), body);
-        Ok(opened.map(|opened| Self { wrapped: Some(wrapped.to_vec()), ..opened }))
+        let parts = serde_json::from_slice(sealed).ok().and_then(|it: Envelope| {
+            Some((it.fingerprints, from_base64url(&it.key)?, from_base64url(&it.secrets)?))
+        });
+        let Some((fingerprints, wrapped, body)) = parts else { return Ok(None) };
+        let Some(key) = wrapper.unwrap_secret(&wrapped)? else { return Ok(None) };
+        let opened = Self::decrypt(&key, &context(region, generation), &body);
+        let opened = opened.filter(|opened| opened.fingerprints() == fingerprints);
+        Ok(opened.map(|opened| Self { wrapped: Some(wrapped), ..opened }))
+    }
+
+    /// Compares these secrets with sealed ones, without a key store. That guards against mistakes only,
+    /// because nothing authenticates `sealed`. A damaged value has no differences.
+    #[must_use]
+    pub fn compare(&self, sealed: &[u8]) -> Differences {
+        let (own, mut differences) = (self.fingerprints(), Differences::default());
+        let theirs = serde_json::from_slice(sealed).map(|it: Envelope| it.fingerprints);
+        for (name, fingerprint) in theirs.unwrap_or_default() {
+            match own.get(&name) {
+                None => differences.missing.push(name.escape_debug().to_string()),
+                Some(own) if *own != fingerprint => differences.conflict = Some(name),
+                Some(_) => {}
+            }
+        }
+        differences
+    }
+
+    fn fingerprints(&self) -> BTreeMap<String, String> {
+        let fingerprint = |secret: &Secret32| {
+            base64url(&sha256(&Zeroizing::new(
+                [b"exequatur fingerprint".as_slice(), secret.expose()].concat(),
+            )))
+        };
+        self.iter().map(|(name, secret)| (name.to_owned(), fingerprint(secret))).collect()
     }
 
     /// Checks that the key store could open these secrets again.

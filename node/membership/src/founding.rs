@@ -114,6 +114,11 @@ pub enum InitialiseError {
          If the database is permanently lost, add `--database-lost`"
     )]
     EmptyDatabase,
+    #[error(
+        "nodes of the region run with an identity key that this key store lacks: configure their key \
+         store, or restore the key. If it is lost, stop all nodes first"
+    )]
+    OtherKeyStore,
     #[error(transparent)]
     Open(#[from] OpenError),
     #[error(transparent)]
@@ -181,6 +186,26 @@ impl FoundingGuard {
             Box::pin(with_invitation(configured, &invite.invitation, None)).await?;
         }
         Ok(Self { invite: Some(invite), ..self })
+    }
+
+    /// Checks that no node with another key store uses the region's PostgreSQL database. It could not
+    /// start again after `keys` has sealed the secrets.
+    ///
+    /// # Errors
+    /// Such a node runs, or the database or the key store does not respond.
+    pub async fn check_key_store(
+        mut self,
+        configured: &LoadedConfig,
+        machine: &impl MemberMachine,
+        keys: &dyn KeyStore,
+    ) -> Result<(), InitialiseError> {
+        let KnownNodes { nodes, in_use } = self.known(configured, machine).await?;
+        if let Some(entrance) = self.entrance {
+            entrance.release().await;
+        }
+        let is_theirs =
+            own_identity(keys)?.is_some_and(|key| nodes.iter().any(|it| it.verify(&key)));
+        if in_use && !is_theirs { Err(InitialiseError::OtherKeyStore) } else { Ok(()) }
     }
 
     /// Does the same as [`initialise_node`].

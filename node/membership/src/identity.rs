@@ -83,7 +83,8 @@ pub enum IdentityError {
     #[error(
         "the federation has the identity {pinned} for `{region}`, but the key store has {ours}: \
          restore the key store. If it is lost, let another region run `exequatur region invite \
-         {region}`, and run `exequatur init --invite FILE --others-lost` here"
+         {region}`, and run `exequatur init --invite FILE --others-lost` here. Without \
+         other regions, run `exequatur init`"
     )]
     OtherRegionKey { region: RegionId, pinned: IdentityKey, ours: IdentityKey },
     #[error("the federation document has no region `{0}`")]

@@ -4,7 +4,9 @@
 //! without it would not find the tokens of a revoked user. So each node keeps the sealed generation with
 //! which it has started. The newer of the two counts, and a start returns it to the database.
 
-use exequatur_keystore::{KeyStore, KeyStoreError, Secrets};
+use std::path::PathBuf;
+
+use exequatur_keystore::{Differences, KeyStore, KeyStoreError, Secrets};
 use exequatur_platform::{entropy::Entropy, private_file::PrivateFileError};
 use exequatur_store::{Location, OpenError, SealedSecrets, add_secrets, newest_secrets};
 
@@ -19,7 +21,9 @@ pub struct StoredSecrets<'c> {
     configured: &'c LoadedConfig,
     database: Location,
     newest: Option<SealedSecrets>,
-    /// True if only the node's directory has it.
+    /// The generation in the other of the two places.
+    other: Option<SealedSecrets>,
+    /// True if only the node's directory has the newest one.
     is_only_here: bool,
 }
 
@@ -33,6 +37,13 @@ pub enum SecretsError {
     Copy(#[from] PrivateFileError),
     #[error(transparent)]
     Database(#[from] OpenError),
+    #[error(
+        "the secret `{name}` in the database is not the one that this node has used: the database has \
+         lost it, and it was made again. To accept the new one, remove `{}`, and repeat the revocations \
+         of users since the first was made",
+        copy.display()
+    )]
+    Diverged { name: String, copy: PathBuf },
     #[error(transparent)]
     KeyStore(#[from] KeyStoreError),
     #[error(
@@ -42,9 +53,9 @@ pub enum SecretsError {
     )]
     Missing,
     #[error(
-        "the key store cannot decrypt the region's secrets: another key store has sealed them, or \
-         generation {generation} in the table `sealed_secrets` was changed. Configure the key store of \
-         the region's other machines, or copy or restore the key file and its passphrase. If it is \
+        "the key store cannot decrypt the region's secrets: configure the key store of the region's \
+         other machines, or copy or restore the key file and its passphrase. If generation {generation} \
+         in the table `sealed_secrets` is forged or a mistake, delete its row. If the key store is \
          lost, {RECOVERY}"
     )]
     Undecryptable { generation: u64 },
@@ -80,9 +91,11 @@ impl<'c> StoredSecrets<'c> {
                     sealed: sealed.to_vec(),
                 }
             });
-        let newer = copy.filter(|it| row.as_ref().is_none_or(|row| row.generation < it.generation));
+        let generation = |it: &Option<SealedSecrets>| it.as_ref().map(|it| it.generation);
+        let is_only_here = generation(&row) < generation(&copy);
+        let (newest, other) = if is_only_here { (copy, row) } else { (row, copy) };
         let database = location(&configured.compiled.settings, &configured.directory);
-        Ok(Self { configured, database, is_only_here: newer.is_some(), newest: newer.or(row) })
+        Ok(Self { configured, database, newest, other, is_only_here })
     }
 
     /// Returns the number of the generation, or `None` if there are no secrets.
@@ -94,12 +107,31 @@ impl<'c> StoredSecrets<'c> {
     /// Decrypts the secrets. This may block.
     ///
     /// # Errors
-    /// There are none, or the key store cannot decrypt them.
+    /// There are none, the key store cannot decrypt them, or the two places disagree about one.
     pub fn open(&self, keys: &dyn KeyStore) -> Result<Secrets, SecretsError> {
-        let SealedSecrets { generation, sealed } =
-            self.newest.as_ref().ok_or(SecretsError::Missing)?;
-        Secrets::open(keys.wrapper(), &self.configured.compiled.policy.region, *generation, sealed)?
-            .ok_or(SecretsError::Undecryptable { generation: *generation })
+        let region = &self.configured.compiled.policy.region;
+        let open =
+            |it: &SealedSecrets| Secrets::open(keys.wrapper(), region, it.generation, &it.sealed);
+        let newest = self.newest.as_ref().ok_or(SecretsError::Missing)?;
+        let secrets =
+            open(newest)?.ok_or(SecretsError::Undecryptable { generation: newest.generation })?;
+        // Secrets of a lost key store were replaced on purpose.
+        if let Some(other) = &self.other
+            && let Some(name) = secrets.compare(&other.sealed).conflict
+            && open(other)?.is_some()
+        {
+            return Err(SecretsError::Diverged {
+                name,
+                copy: self.configured.node_directory().join(SECRETS_FILE),
+            });
+        }
+        Ok(secrets)
+    }
+
+    /// Compares `secrets` with the newest generation, even if no key store opens it.
+    #[must_use]
+    pub fn compare(&self, secrets: &Secrets) -> Differences {
+        self.newest.as_ref().map(|newest| secrets.compare(&newest.sealed)).unwrap_or_default()
     }
 
     /// Does the same as [`Self::open`] for a command that replaces lost secrets. The result is empty if

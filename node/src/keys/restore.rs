@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 use exequatur_keystore::recovery::{self, DOCUMENT_BYTES_MAX, RecoveryError};
-use exequatur_membership::StoredSecrets;
+use exequatur_membership::{FoundingGuard, StoredSecrets};
 use exequatur_platform::private_file::{self, PrivateFileError};
-use exequatur_server::node::open_or_create_key_store;
+use exequatur_server::node::{Host, open_or_create_key_store};
 
 use crate::{
     CliError, Exit, Files, Output,
@@ -18,7 +18,8 @@ use crate::{
 Use this command when the region's key store is lost. The configured key store seals the secrets, and
 the region's database stores them: every machine then needs this key store. Users keep their `sub`,
 and revocations stay in force. Secrets that the key store can already decrypt are not changed. The
-others stay in the database, unused. Next, run `exequatur init` to create signing keys.
+others stay in the database, unused. Next, run `exequatur init` to create signing keys. Exit code
+4 if the backup lacks a later version of a secret.
 
 Example:
   exequatur keys restore eu-central.backup --shares first.share second.share --config region.toml")]
@@ -58,9 +59,16 @@ impl Restore {
         let copy = copy.map_err(|error| self.refused(&error))?;
         let (seams, runtime) = (system_seams(), runtime()?);
         let stored = runtime.block_on(StoredSecrets::read_or_empty(&configured))?;
-        let store = open_or_create_key_store(&configured, &seams)?;
+        if let Some(name) = stored.compare(&copy).conflict {
+            return Err(self.refused(&RecoveryError::Differs { name }));
+        }
+        let (store, host) =
+            (open_or_create_key_store(&configured, &seams)?, Host::new(seams.clone()));
+        let guard = runtime.block_on(FoundingGuard::new(&configured, &host, false))?;
+        runtime.block_on(guard.check_key_store(&configured, &host, store.as_ref()))?;
         let mut secrets = stored.open_or_empty(store.as_ref())?;
         let done = recovery::restore(&mut secrets, &copy)?;
+        let lost = stored.compare(&secrets).missing.join(", ");
         if !done.restored.is_empty() {
             runtime.block_on(stored.replace(&secrets, store.as_ref(), seams.entropy.as_ref()))?;
         }
@@ -70,6 +78,14 @@ impl Restore {
             };
             writeln!(out, "restored {}", listed(&done.restored))?;
             writeln!(out, "next, run `exequatur init` to create signing keys")
-        })
+        })?;
+        if lost.is_empty() {
+            return Ok(());
+        }
+        let text = format_args!(
+            "the backup lacks {lost}: restore a newer one too. Without it, what was sealed with that \
+             version cannot be read, and revocations of users since its creation must be repeated"
+        );
+        Err(CliError::new(Exit::Degraded, text))
     }
 }

@@ -67,6 +67,20 @@ fn a_region_moves_from_sqlite_to_postgresql() {
 }
 
 #[test]
+fn another_key_store_does_not_take_the_secrets_from_running_nodes() {
+    let url = database("resealed");
+    let (region, other) = (region(&url), files(&url));
+    let [copy, first, second] =
+        ["copy", "first", "second"].map(|it| region.path(it).display().to_string());
+    region.run(&["keys", "back-up", &copy, "--shares", &first, &second]).done();
+    let restore = ["keys", "restore", &copy, "--shares", &first, &second];
+    let mut node = region.serve();
+    assert!(other.run(&restore).failed(1).contains("stop all nodes"));
+    node.terminate();
+    other.run(&restore).done();
+}
+
+#[test]
 fn a_node_whose_log_was_taken_over_ends_by_itself() {
     let url = database("taken");
     let region = region(&url);

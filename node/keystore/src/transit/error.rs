@@ -30,7 +30,9 @@ pub enum TransitError {
     ForeignKeys { mount: String, expected: String, found: String },
     #[error("Vault refuses the login at `{path}` ({said}): {remedy}")]
     LoginRefused { path: String, said: String, remedy: String },
-    #[error("the answer at `{path}` is not that of Vault's Transit engine: check `keys.transit`")]
+    #[error(
+        "the answer at `{path}` is not what Vault sends: check `keys.transit.addresses` and the mount"
+    )]
     Malformed { path: String },
     #[error(
         "Vault has no Transit engine at `{mount}`: correct `keys.transit.mount`, or run `vault secrets \

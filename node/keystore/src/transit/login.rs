@@ -257,6 +257,7 @@ impl Login {
         let given = header(&credential).filter(|_| matches!(self.method, AuthMethod::TokenFile(_)));
         let response = self.servers.send(&call, given.as_ref()).await?;
         if !response.status.is_success() {
+            response.errors().ok_or_else(|| response.malformed())?;
             let may_lock = matches!(self.method, AuthMethod::AppRole { .. })
                 && response.status == StatusCode::BAD_REQUEST;
             let until =

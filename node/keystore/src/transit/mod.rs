@@ -47,6 +47,8 @@ pub use login::AuthMethod;
 pub const CONNECTIONS_DEFAULT: NonZeroU8 = NonZeroU8::MIN.saturating_add(1);
 /// The default for the maximum number of signatures in a request.
 pub const BATCH_DEFAULT: NonZeroU8 = NonZeroU8::MIN.saturating_add(127);
+/// The time between two checks. In an HSM, no attribute can become weaker. Here, that takes one request.
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// The name and the type of the key that wraps secrets.
 const WRAPPING_KEY: &str = "wrapping";
 const WRAPPING_TYPE: &str = "aes256-gcm96";
@@ -91,8 +93,8 @@ pub struct TransitKeyStore {
 #[derive(Default)]
 struct Reading {
     held: Vec<HeldKey>,
-    /// What has happened to a known key. Such a key stays in `held` and makes no valid signature, so
-    /// that the node can still replace and destroy it.
+    /// The first key that cannot be trusted. A new one is left out of `held`, so it is never published. A
+    /// known one stays and makes no valid signature, so that the node can still replace and destroy it.
     fault: Option<KeyStoreError>,
 }
 
@@ -142,10 +144,18 @@ impl TransitKeyStore {
         {
             let Some(info) = self.engine.read(&name.text)? else { continue };
             let known = lock(&self.known).get(&name.text).map(|(_, signer)| Arc::clone(signer));
-            let signer = match known {
-                Some(signer) => signer,
-                None => self.prove(&name.text, name.algorithm, &info)?,
-            };
+            let signer =
+                match known.map_or_else(|| self.prove(&name.text, name.algorithm, &info), Ok) {
+                    // `init` would replace an identity key that is left out.
+                    Err(
+                        refusal @ (KeyStoreError::NotItself { .. }
+                        | KeyStoreError::Transit(TransitError::Exposed { .. })),
+                    ) if purpose != Purpose::Identity => {
+                        reading.fault.get_or_insert(refusal);
+                        continue;
+                    }
+                    signer => signer?,
+                };
             if let Some(attribute) = info.exposure() {
                 signer.mark_exposed(attribute);
             }
@@ -159,7 +169,7 @@ impl TransitKeyStore {
         // Nodes destroy the last key of a purpose only when no service requires its algorithm.
         if found.is_empty() && !Purpose::OF_SERVICES.contains(&purpose) {
             let lost = known.iter().find(|(_, (of, _))| *of == purpose);
-            reading.fault = lost.map(|(name, _)| self.absent(name));
+            reading.fault = reading.fault.or(lost.map(|(name, _)| self.absent(name)));
         } else {
             known.retain(|name, (of, _)| *of != purpose || found.contains(name));
         }
@@ -179,8 +189,9 @@ impl TransitKeyStore {
         let public = info.public_key(algorithm).ok_or_else(unreadable)?;
         let kid = public.thumbprint();
         if let Some(attribute) = info.exposure() {
-            let mut remedy = remedy(KeyName::parse(name).map(|it| it.purpose), &kid);
-            remedy.push_str(". No node starts until the key is deleted from Vault");
+            let purpose = KeyName::parse(name).map(|it| it.purpose);
+            let remedy =
+                format!("delete it in Vault. If the region has used it, {}", remedy(purpose, &kid));
             return Err(TransitError::Exposed { key: self.path(name), attribute, remedy }.into());
         }
         let id = from_base64url(kid.as_str()).and_then(|id| id.try_into().ok());
@@ -302,6 +313,10 @@ impl KeyStore for TransitKeyStore {
         first.map_or(Ok(()), Err)
     }
 
+    fn check_interval(&self) -> Duration {
+        CHECK_INTERVAL
+    }
+
     fn health(&self) -> KeyStoreHealth {
         // A request ends at its deadline, so no thread stays stuck.
         KeyStoreHealth { workers_hung: 0, ..self.signing.health(self.failing().is_empty()) }
@@ -351,9 +366,9 @@ impl SecretWrapper for TransitKeyStore {
 /// Returns the next step for a key that can no longer be trusted.
 fn remedy(purpose: Option<Purpose>, kid: &KeyId) -> String {
     if purpose == Some(Purpose::Identity) {
-        return "it is the region's identity, so move the region to a new mount with `exequatur keys \
+        return "move the region to a new mount with `exequatur keys \
                 restore` and `exequatur init`"
             .to_owned();
     }
-    format!("run `exequatur keys revoke -- {kid}` while a node runs")
+    format!("run `exequatur keys revoke -- {kid}`")
 }

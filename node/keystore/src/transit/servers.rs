@@ -221,7 +221,7 @@ impl Response {
             .map_or_else(|| "no message of Vault".to_owned(), |it| one_line(&it.join("; ")))
     }
 
-    fn errors(&self) -> Option<Vec<String>> {
+    pub(super) fn errors(&self) -> Option<Vec<String>> {
         #[derive(Deserialize)]
         struct Body {
             errors: Vec<String>,

@@ -44,7 +44,9 @@ impl TransitKeyStore {
     fn try_secret(&self) -> Result<(), String> {
         let text = |error: KeyStoreError| error.to_string();
         if !self.has_wrapping_key().map_err(text)? {
-            return Err("the mount has no wrapping key: `exequatur init` makes it".to_owned());
+            return Err("the mount has no wrapping key: run `exequatur init` in a new region, \
+                        and otherwise `exequatur keys restore`"
+                .to_owned());
         }
         Secrets::default()
             .seal(self, &self.config.region, 0, &*self.entropy)

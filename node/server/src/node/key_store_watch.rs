@@ -20,9 +20,7 @@ use crate::facade::ActiveFacade;
 
 /// The interval at which the condition is updated.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// The interval at which the attributes of the keys are read back. They are also read at start.
-const CHECK_INTERVAL: Duration = Duration::from_secs(3_600);
-/// The same interval while the check fails.
+/// The interval at which the attributes of the keys are read back while that check fails.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Watches the key store.
@@ -44,7 +42,8 @@ impl KeyStoreWatch {
         let checking = async {
             loop {
                 let fault = self.check().await;
-                let pause = if fault.is_some() { RECHECK_INTERVAL } else { CHECK_INTERVAL };
+                let pause =
+                    if fault.is_some() { RECHECK_INTERVAL } else { self.keys.check_interval() };
                 *lock(&key_fault) = fault;
                 sleep(pause).await;
             }

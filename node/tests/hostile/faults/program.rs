@@ -32,6 +32,13 @@ pub(super) fn ask(lab: &Lab, words: &[&str]) -> (Option<i32>, String, String) {
     (output.status.code(), text(output.stdout), text(output.stderr))
 }
 
+/// Does the same for a command that must succeed, and returns its output.
+pub(super) fn succeed(lab: &Lab, words: &[&str]) -> String {
+    let (code, out, err) = ask(lab, words);
+    assert_eq!(code, Some(0), "{out}{err}");
+    out
+}
+
 /// Runs `exequatur init`.
 pub(super) fn initialise(mut command: Command) {
     run_to_end(&mut command);

@@ -1,22 +1,36 @@
-//! The region's sealed secrets when its database or its key store is changed or lost.
+//! The region's sealed secrets and revoked keys when its database or its key store is changed or lost.
 
 use std::fs;
 
-use exequatur_testkit::{Lab, jwt::payload_of, node::RunningNode};
+use exequatur_testkit::{
+    Lab,
+    jwt::{header_of, payload_of},
+    node::RunningNode,
+};
 
 use super::{
     database_writer::sql,
-    program::{ask, exequatur, initialise},
+    program::{ask, exequatur, initialise, succeed},
+    wait_until,
 };
 
 const DELETE_NEWEST: &str = "DELETE FROM sealed_secrets WHERE generation = 2";
 
-fn run(lab: &Lab, words: &[&str]) {
-    let (code, _, said) = ask(lab, words);
-    assert_eq!(code, Some(0), "{said}");
+pub(super) fn back_up(lab: &Lab) -> [String; 3] {
+    let files =
+        ["copy", "first", "second"].map(|it| lab.directory().join(it).display().to_string());
+    succeed(lab, &["keys", "back-up", &files[0], "--shares", &files[1], &files[2]]);
+    files
 }
 
-fn refused_init(lab: &Lab) -> String {
+/// Restores a backup, requires this exit code, and returns the error.
+pub(super) fn restore(lab: &Lab, [copy, first, second]: &[String; 3], exit: i32) -> String {
+    let (code, _, said) = ask(lab, &["keys", "restore", copy, "--shares", first, second]);
+    assert_eq!(code, Some(exit), "{said}");
+    said
+}
+
+pub(super) fn refused_init(lab: &Lab) -> String {
     let output = exequatur(lab, "init").output().unwrap();
     assert_eq!(output.status.code(), Some(1));
     String::from_utf8(output.stderr).unwrap()
@@ -38,7 +52,7 @@ fn remove(lab: &Lab, prefix: &str) {
 /// Returns a stopped node, with a token of each of the two versions of `trailer`.
 fn rotated() -> (Lab, [String; 2]) {
     let mut lab = Lab::start();
-    run(&lab, &["keys", "rotate", "trailer"]);
+    succeed(&lab, &["keys", "rotate", "trailer"]);
     let older = lab.issued();
     lab.stop();
     lab.run();
@@ -65,6 +79,8 @@ fn older_secrets_do_not_open_as_the_newest_generation() {
     );
     let refused = RunningNode::start(lab.directory(), &lab.seams()).err().unwrap().to_string();
     assert!(refused.contains("generation 3 in the table `sealed_secrets`"), "{refused}");
+    sql(&lab, &["DELETE FROM sealed_secrets WHERE generation = 3"]);
+    RunningNode::start(lab.directory(), &lab.seams()).unwrap().stop();
 }
 
 /// Nothing is known of such a token, so "inactive" would be wrong.
@@ -89,7 +105,7 @@ fn init_refuses_an_empty_database_beside_a_used_ledger() {
     let refused = refused_init(&lab);
     assert!(refused.contains("is empty") && refused.contains("`--database-lost`"), "{refused}");
     assert!(!lab.directory().join("region.db").exists());
-    run(&lab, &["init", "--database-lost"]);
+    succeed(&lab, &["init", "--database-lost"]);
     lab.run();
     assert_eq!(subject(&lab), before);
 }
@@ -99,17 +115,62 @@ fn a_backup_keeps_pseudonyms_after_a_loss() {
     for lost in [&["region.db", "cluster"][..], &["keys.sealed"]] {
         let mut lab = Lab::start();
         let before = subject(&lab);
-        let [copy, first, second] =
-            ["copy", "first", "second"].map(|it| lab.directory().join(it).display().to_string());
-        run(&lab, &["keys", "back-up", &copy, "--shares", &first, &second]);
+        let backup = back_up(&lab);
         lab.stop();
         lost.iter().for_each(|name| remove(&lab, name));
         remove(&lab, "federation.json");
         let refused = refused_init(&lab);
         assert!(refused.contains("`exequatur keys restore`"), "{refused}");
-        run(&lab, &["keys", "restore", &copy, "--shares", &first, &second]);
+        restore(&lab, &backup, 0);
         initialise(exequatur(&lab, "init"));
         lab.run();
         assert_eq!(subject(&lab), before);
     }
+}
+
+#[test]
+fn a_backup_of_other_or_fewer_secrets_is_noticed() {
+    let (mut lab, staging) = (Lab::start(), Lab::start());
+    let outdated = back_up(&lab);
+    succeed(&lab, &["keys", "rotate", "digest"]);
+    lab.stop();
+    remove(&lab, "keys.sealed");
+    assert!(restore(&lab, &back_up(&staging), 1).contains("another installation"));
+    assert!(restore(&lab, &outdated, 4).contains("lacks digest2"));
+}
+
+#[test]
+fn a_node_refuses_another_value_of_a_secret_that_it_has_used() {
+    let (mut lab, _) = rotated();
+    let [copy, away] = ["cluster/sealed-secrets", "away"].map(|it| lab.directory().join(it));
+    // The database loses a generation, and a machine that has never seen it makes another one.
+    sql(&lab, &[DELETE_NEWEST]);
+    fs::rename(&copy, &away).unwrap();
+    succeed(&lab, &["keys", "rotate", "trailer"]);
+    fs::rename(&away, &copy).unwrap();
+    let refused = RunningNode::start(lab.directory(), &lab.seams()).err().unwrap().to_string();
+    assert!(refused.contains("`trailer2`") && refused.contains("sealed-secrets"), "{refused}");
+    fs::remove_file(copy).unwrap();
+    lab.run();
+}
+
+#[test]
+fn a_revoked_key_stays_revoked_with_a_new_ledger_and_a_restored_key_store() {
+    let mut lab = Lab::start();
+    let (stolen, file) = (lab.issued(), lab.directory().join("keys.sealed"));
+    let (kid, backup) = (header_of(&stolen)["kid"].clone(), fs::read(&file).unwrap());
+    let is_destroyed = |lab: &Lab| {
+        ask(lab, &["keys", "list", "--", kid.as_str().unwrap()]).2.contains("has no key")
+    };
+    succeed(&lab, &["keys", "revoke", "--", kid.as_str().unwrap()]);
+    let notes = "SELECT count(*) FROM region_note WHERE name = CAST('revoked keys' AS BLOB)";
+    wait_until("a destroyed and noted key", || is_destroyed(&lab) && sql(&lab, &[notes]) == "1");
+    lab.stop();
+    fs::write(&file, backup).unwrap();
+    remove(&lab, "cluster");
+    initialise(exequatur(&lab, "init"));
+    lab.run();
+    assert!(!lab.is_active(&stolen));
+    assert_ne!(header_of(&lab.issued())["kid"], kid);
+    wait_until("a key that is destroyed again", || is_destroyed(&lab));
 }

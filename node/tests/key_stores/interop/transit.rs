@@ -281,8 +281,9 @@ fn the_check_ends_a_key_that_became_exportable() {
         let (store, key) = with_key(config(&vault));
         store.check().unwrap();
         vault.allow(&vault.key_paths("response")[0], attribute);
-        let at_start = open(config(&vault)).unwrap().held(Purpose::Response).err().unwrap();
-        for said in [store.check().unwrap_err(), at_start].map(|it| it.to_string()) {
+        let restarted = open(config(&vault)).unwrap();
+        assert!(restarted.held(Purpose::Response).unwrap().is_empty());
+        for said in [&store, &restarted].map(|it| it.check().unwrap_err().to_string()) {
             assert!(said.contains(attribute) && said.contains(key.key_id().as_str()), "{said}");
         }
         assert_eq!(outcome(&*key), Err(SignError::Unusable(Defect::KeyExposed)));

@@ -15,8 +15,10 @@ use serde_json::json;
 use super::super::{
     exchange, outcome,
     process::Process,
-    program::{self, ask, exequatur},
-    readiness, wait_until,
+    program::{self, ask, exequatur, succeed},
+    readiness,
+    secrets::{back_up, refused_init, restore},
+    wait_until,
 };
 use crate::harness::{
     markdown::blocks,
@@ -48,12 +50,6 @@ fn publishes(lab: &Lab, kid: &str) -> bool {
     HttpRequest::new("GET", "/jwks").send(lab.operations()).body.contains(kid)
 }
 
-fn run(lab: &Lab, words: &[&str]) -> String {
-    let (code, out, err) = ask(lab, words);
-    assert_eq!(code, Some(0), "{out}{err}");
-    out
-}
-
 /// Asks for tokens until the node reports a fault, and returns the report.
 fn reports(lab: &Lab, fault: &str) -> String {
     retry(fault, || {
@@ -61,6 +57,13 @@ fn reports(lab: &Lab, fault: &str) -> String {
         let said = readiness(lab).body;
         if said.contains(fault) { Ok(said) } else { Err(said) }
     })
+}
+
+/// Returns the key that the report of a fault advises to revoke.
+fn advised_key(lab: &Lab, fault: &str) -> String {
+    let said = reports(lab, fault);
+    let (_, advice) = said.split_once("`exequatur keys revoke -- ").unwrap();
+    advice.split_once('`').unwrap().0.to_owned()
 }
 
 fn recovers(lab: &Lab) -> String {
@@ -115,7 +118,7 @@ fn a_sealed_vault_stops_only_issuing() {
 fn a_new_key_is_published_before_it_signs() {
     let (vault, lab, _node) = start();
     let before = kid(&token(&lab));
-    let said = run(&lab, &["keys", "rotate", "access_token"]);
+    let said = succeed(&lab, &["keys", "rotate", "access_token"]);
     assert!(publishes(&lab, said.split_whitespace().nth(2).unwrap()), "{said}");
     assert_eq!((kid(&token(&lab)), vault.key_paths("access_token").len()), (before, 3));
 }
@@ -126,7 +129,7 @@ fn a_snapshot_does_not_bring_a_revoked_key_back() {
     let (stolen, path) = (token(&lab), vault.key_paths("access_token").remove(0));
     let is_destroyed = || !vault.key_paths("access_token").contains(&path);
     vault.run("vault operator raft snapshot save snapshot");
-    run(&lab, &["keys", "revoke", "--", &kid(&stolen)]);
+    succeed(&lab, &["keys", "revoke", "--", &kid(&stolen)]);
     for restarts in [false, true] {
         wait_until("a destroyed key", is_destroyed);
         node.pause();
@@ -166,12 +169,10 @@ fn the_advised_revocation_ends_an_exportable_or_replaced_key() {
             node.resume();
         } else {
             vault.allow(&path, fault);
-            // After any change of the list, the node reads all keys as it does hourly.
+            // After any change of the list, the node reads all keys at once.
             vault.write(&format!("{MOUNT}/keys/after-{}", purpose.len()), &json!({})).unwrap();
         }
-        let said = reports(&lab, fault);
-        let advice = said.split_once("`exequatur keys revoke -- ").unwrap().1;
-        run(&lab, &["keys", "revoke", "--", advice.split_once('`').unwrap().0]);
+        succeed(&lab, &["keys", "revoke", "--", &advised_key(&lab, fault)]);
         wait_until("a destroyed key", || !vault.key_paths(purpose).contains(&path));
         recovers(&lab);
     }
@@ -181,17 +182,47 @@ fn the_advised_revocation_ends_an_exportable_or_replaced_key() {
 fn deleted_keys_are_replaced_and_pseudonyms_stay() {
     let (vault, lab, mut node) = start();
     let before = token(&lab);
-    let [copy, first, second] =
-        ["copy", "first", "second"].map(|it| vault.path(it).display().to_string());
-    run(&lab, &["keys", "back-up", &copy, "--shares", &first, &second]);
+    let backup = back_up(&lab);
     vault.delete(&vault.key_paths("access_token")[0]);
     assert_ne!(kid(&token(&lab)), kid(&before), "the spare signs");
     vault.delete(&vault.key_paths("status_list")[0]);
-    run(&lab, &["keys", "rotate", "status_list"]);
+    succeed(&lab, &["keys", "rotate", "status_list"]);
     recovers(&lab);
     vault.delete(&vault.key_paths("wrapping")[0]);
-    run(&lab, &["keys", "restore", &copy, "--shares", &first, &second]);
+    reports(&lab, "can no longer decrypt");
+    restore(&lab, &backup, 0);
     node.terminate();
     let _node = program::run(&lab, exequatur(&lab, "run"));
+    assert_eq!(payload_of(&token(&lab))["sub"], payload_of(&before)["sub"]);
+}
+
+#[test]
+fn a_planted_exportable_key_is_reported_and_stops_nothing() {
+    let (vault, lab, mut node) = start();
+    let planted = format!("{MOUNT}/keys/eu-central.response.ES256.1781524800.00000000");
+    vault.write(&planted, &json!({ "type": "ecdsa-p256", "exportable": true })).unwrap();
+    succeed(&lab, &["keys", "rotate", "access_token"]);
+    assert_eq!(ask(&lab, &["keys", "doctor"]).0, Some(4));
+    node.terminate();
+    let _node = program::run(&lab, exequatur(&lab, "run"));
+    assert!(!publishes(&lab, &advised_key(&lab, "exportable")));
+    token(&lab);
+    vault.delete(&planted);
+    recovers(&lab);
+}
+
+#[test]
+fn a_region_that_has_lost_its_identity_moves_to_a_new_mount() {
+    let (vault, lab, mut node) = start();
+    let (before, backup) = (token(&lab), back_up(&lab));
+    vault.delete(&vault.key_paths("identity")[0]);
+    assert!(refused_init(&lab).contains("identity key"));
+    node.terminate();
+    vault
+        .run(&format!("vault secrets disable {MOUNT}; vault secrets enable -path={MOUNT} transit"));
+    restore(&lab, &backup, 0);
+    assert!(succeed(&lab, &["init", "--others-lost"]).contains("`exequatur apply`"));
+    let _node = Process::start(&mut exequatur(&lab, "run"), &vault.path("run.log"));
+    wait_until("a new revision", || matches!(ask(&lab, &["apply", "--yes"]).0, Some(0 | 4)));
     assert_eq!(payload_of(&token(&lab))["sub"], payload_of(&before)["sub"]);
 }
