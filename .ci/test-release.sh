@@ -45,7 +45,7 @@ if error := JsonStrictValidator(SchemaVersion.V1_6).validate_str(document):
 PYTHON
     # `make interop` runs the chart. This shows that its package is complete, and that Helm 3 reads it.
     target/helm/bin/helm template exequatur "$PACKAGES"/exequatur-*.tgz --values - >"$work/chart.yaml" <<'YAML'
-rules: "[region]"
+rules: region.issuer = "https://eu-central.id.example"
 image: { repository: registry.example/exequatur }
 database: { url: postgres://exequatur@db.example/region }
 pkcs11: { module: /opt/vendor/libpkcs11.so, slot: exequatur }

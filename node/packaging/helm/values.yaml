@@ -10,7 +10,7 @@ replicas: 3
 
 image:
   repository: "" # required
-  tag: "" # the default is the version of the chart
+  tag: "" # the default is the version of the chart; TAG@sha256:DIGEST pins an image
   pullSecrets: [] # names of Secrets
 
 # This Secret is mounted at /run/secrets/exequatur. It has `db-password`, `pin` for PKCS#11, and what the rules name.
@@ -46,7 +46,7 @@ service:
 peer:
   # The address at which the pods of this region and other regions reach a pod. It contains $(POD_IP) or $(POD_NAME).
   address: $(POD_IP):8445
-  # With a type, each pod gets a Service of its own name for port 8445. Annotations may contain $(POD_NAME).
+  # With a type, each pod gets a Service of its own name for that port. Annotations may contain $(POD_NAME).
   service:
     type: ""
     annotations: {}

@@ -14,13 +14,36 @@
     {{- fail (printf "`rules` has keys.%s: remove it, and set the value `transit` or `pkcs11`" .) }}
   {{- end }}
 {{- end }}
+{{- if regexMatch `(?m)^[ \t]*keys[ \t]*[.=]` (regexSplit `(?m)^[ \t]*\[` .Values.rules 2 | first) }}
+  {{- fail "`rules` sets `keys` before its first table: write a table [keys]" }}
+{{- end }}
+{{- if not (dig "region" "issuer" "" $rules | hasPrefix "https://") }}
+  {{- fail "`region.issuer` in `rules` must be the https:// URL at which clients reach the Service" }}
+{{- end }}
+{{- if contains "PRIVATE KEY-----" (toJson .Values) }}
+  {{- fail "a value has a private key, and would be stored in a ConfigMap: move the key to the Secret" }}
+{{- end }}
+{{- if contains "@" (toJson (.Values.transit).addresses) }}
+  {{- fail "`transit.addresses` has credentials: write only scheme, host and port" }}
+{{- end }}
+{{- if not (regexMatch "^[a-z][-a-z0-9]{0,51}$" .Release.Name) }}
+  {{- fail "the name of the release must begin with a letter, and have at most 52 characters of a-z, 0-9 and `-`" }}
+{{- end }}
+{{- if and .Values.peer.service.type (not (contains "$(POD_NAME)" .Values.peer.address)) }}
+  {{- fail "no node would use `peer.service`: set `peer.address` to a name with $(POD_NAME)" }}
+{{- end }}
+{{- range .Values.repair.pods }}
+  {{- if ge (int .) (int $.Values.replicas) }}
+    {{- fail (printf "`repair.pods` has %v, but the only pod is 0" .) }}
+  {{- end }}
+{{- end }}
 {{- if eq (empty .Values.transit) (empty .Values.pkcs11) }}
   {{- fail "set exactly one of `transit` and `pkcs11`" }}
 {{- end }}
 {{- if not (regexMatch "^postgres(ql)?://" .Values.database.url) }}
   {{- fail "`database.url` must have the form postgres://USER@HOST/DATABASE" }}
 {{- end }}
-{{- if regexMatch "://[^/@]*:[^@]*@|[?&]password=" .Values.database.url }}
+{{- if regexMatch "://[^/?]*:[^/?]*@|password=" .Values.database.url }}
   {{- fail "`database.url` has a password: move it to the key `db-password` of the Secret" }}
 {{- end }}
 {{- range list "region.toml" "database-ca.pem" "transit-ca.pem" "invite" }}
@@ -28,10 +51,9 @@
     {{- fail (printf "`files` has %s, which the chart writes: choose another name" .) }}
   {{- end }}
 {{- end }}
-{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name }}
-{{- $size := dig "metadata" "annotations" "exequatur/replicas" 0 $installed }}
-{{- if gt (int $size) (int .Values.replicas) }}
-  {{- fail (printf "the region has %v pods, and would lose its majority: set `replicas` to %v" $size $size) }}
+{{- $second := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "state-%s-1" .Release.Name) }}
+{{- if and $second (eq (int .Values.replicas) 1) }}
+  {{- fail "the region has the volumes of 3 pods, and would lose its majority: set `replicas` to 3" }}
 {{- end }}
 {{- end }}
 
@@ -90,7 +112,7 @@ anchor = "/var/lib/exequatur/cluster.anchor"
 
 {{/* The rules come first, so that messages have their line numbers. They may have a table [keys] of their own. */}}
 {{- define "exequatur.regionFile" -}}
-{{- $header := `(?m)^[ \t]*\[keys\]` }}
+{{- $header := `(?m)^[ \t]*\[[ \t]*keys[ \t]*\]` }}
 {{- $keys := printf "[keys]\nprovider = %q" (empty .Values.transit | ternary "pkcs11" "transit") }}
 {{- if regexMatch $header .Values.rules }}
   {{- regexReplaceAllLiteral $header .Values.rules $keys }}

@@ -50,6 +50,6 @@ spec:
   selector: {{- include "exequatur.selector" $ | nindent 4 }}
     statefulset.kubernetes.io/pod-name: {{ $pod }}
   ports:
-    - { name: peer, port: 8445, targetPort: peer }
+    - { name: peer, port: {{ splitList ":" $.Values.peer.address | last }}, targetPort: peer }
 {{- end }}
 {{- end }}

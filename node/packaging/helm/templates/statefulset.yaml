@@ -4,9 +4,6 @@ metadata:
   name: {{ .Release.Name }}
   namespace: {{ quote .Release.Namespace }}
   labels: {{- include "exequatur.labels" . | nindent 4 }}
-  annotations:
-    # The size of the region, also during a repair.
-    exequatur/replicas: {{ quote .Values.replicas }}
 spec:
   serviceName: {{ .Release.Name }}-nodes
   replicas: {{ empty .Values.repair.pods | ternary .Values.replicas 0 }}

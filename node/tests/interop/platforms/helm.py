@@ -39,6 +39,14 @@ MISTAKES = {
     "peer.address=eu.example:8445": "POD_",
     "rules=": "--set-file",
     "rules=rules.toml": "not TOML",
+    "rules=keys.certificates=true": "write a table [keys]",
+    "rules=[region]": "https://",
+    "files.key=-----BEGIN PRIVATE KEY-----": "has a private key",
+    "database.url=postgres://eu@host:secret@db.example/eu": "has a password",
+    "transit.addresses={https://eu:secret@vault.example}": "has credentials",
+    "peer.from[0].namespaceSelector.matchLabel.a=b": "matchLabel",
+    "peer.service.type=LoadBalancer": "set `peer.address`",
+    "replicas=1,repair.pods={2}": "the only pod",
     "rules=[listen]": "has [listen]",
 }
 
@@ -132,6 +140,9 @@ class Helm(Component):
             self.region.follow("Change and update")
             wait_for("the new scope", lambda: self.region.exchange(scope="orders:write").ok, pause=1)
         require(self.region.containers() == before, "no container restarts")
+        require(not get("servicemonitors")["items"], "a value that the upgrade omits is removed")
+        check = block("Change and update", "sh", 1).replace("exequatur config", f"{self.program} config")
+        require("ok: region" in self.region.shell(check), "the rules pass the check")
 
     def try_update(self):
         """A changed machine setting under load: a rolling update with no failed request."""
