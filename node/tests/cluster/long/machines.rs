@@ -28,7 +28,7 @@ fn one_of_two_concurrent_machines_founds_the_region() {
         if output.status.success() {
             founders.push(machine);
         } else {
-            assert!(said.contains("copy the key file and its passphrase from another"), "{said}");
+            assert!(said.contains("copy or restore the key file and its passphrase"), "{said}");
             assert!(MADE.iter().all(|name| !world.lab.sites[machine].path(name).exists()));
         }
     }
@@ -62,7 +62,7 @@ fn mismatched_machine_creates_nothing_and_reports_why() {
         fs::rename(&own, kept).unwrap();
         fs::copy(strange.lab.sites[0].path(file), own).unwrap();
     }
-    refused(&world, "nodes with another identity key");
+    refused(&world, "cannot decrypt the region's secrets");
     for file in ["keys.sealed", "passphrase"] {
         let [own, kept] = [file.to_owned(), format!("{file}.kept")]
             .map(|name| world.lab.sites[machine].path(&name));
