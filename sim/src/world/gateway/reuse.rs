@@ -141,6 +141,7 @@ impl Gateway {
         tokens.sentence(*person);
         tokens.asked(&tokens.for_session(session), elapsed());
         trace.count("value presented again");
+        let is_recorded = failovers.read_logs(*region).records(&tokens.get(*token)?.0) > 0;
         let (again, _) = self.obtain(*region, *person, session, request).await?;
         trace.note(format_args!("the value of token {token} has worked again"));
         trace.count("value worked twice");
@@ -155,9 +156,9 @@ impl Gateway {
         }
         // If only the use of the successor was lost, this was a repetition like that of a client
         // without an answer. The first use is certainly lost if it began after the standby fell
-        // behind.
+        // behind, and its node has not saved it again.
         let began = Issuance { answered: first.asked, ..first };
-        failovers.lost_until(began).map(|_| again)
+        failovers.lost_until(began).filter(|_| !is_recorded).map(|_| again)
     }
 
     /// Checks the tokens that were issued for one grant.
