@@ -7,6 +7,7 @@ mod show;
 use std::{
     io::Read as _,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -101,6 +102,9 @@ pub(super) struct Lift {
     /// The subject is a service.
     #[arg(long, requires = "upstream")]
     service: bool,
+    /// Who has blocked the user. A block of the other origin stays.
+    #[arg(long, value_enum, default_value_t = Origin::Operator, conflicts_with_all = ["client", "transfer", "service"])]
+    origin: Origin,
     /// File with the id of the user or service, or `-` for standard input.
     #[arg(long, value_name = "FILE", requires = "upstream")]
     from: Option<PathBuf>,
@@ -230,6 +234,14 @@ enum Mode {
     Block,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Origin {
+    /// An operator, with `--mode block`.
+    Operator,
+    /// The provider, with the event that it has disabled the account.
+    Provider,
+}
+
 impl Revoke {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let mut text = Zeroizing::new(String::new());
@@ -327,12 +339,14 @@ impl Lift {
         }
         match (&self.client, &self.upstream, &self.from) {
             (Some(client), ..) => Ok(RevocationTarget::Client(client)),
-            (None, Some(upstream), Some(from)) => Ok(RevocationTarget::Subject(RevokedParty {
-                upstream,
-                tenant: self.tenant.as_deref(),
-                value: value(from, text)?,
-                service: self.service,
-            })),
+            (None, Some(upstream), Some(from)) => {
+                let (tenant, value) = (self.tenant.as_deref(), value(from, text)?);
+                let party = RevokedParty { upstream, tenant, value, service: self.service };
+                Ok(match self.origin {
+                    Origin::Operator => RevocationTarget::Subject(party),
+                    Origin::Provider => RevocationTarget::Enabled(party, Duration::ZERO),
+                })
+            }
             (None, ..) => {
                 let text =
                     "name a person with --upstream and --from, or add --client or --transfer";

@@ -25,6 +25,7 @@ mod cluster {
     mod machines;
     mod restart;
     mod revocation;
+    mod security_events;
     mod several;
     mod stand_in;
     mod tutorial;

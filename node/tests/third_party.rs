@@ -23,6 +23,8 @@ mod harness;
 mod readme;
 #[path = "third-party/sdk.rs"]
 mod sdk;
+#[path = "third-party/transmitters.rs"]
+mod transmitters;
 
 use std::{
     io::{BufRead as _, BufReader},

@@ -154,6 +154,10 @@ fn classify_event(event: &ExportedEvent) -> (Class, u32, u32, u32) {
             let reused = event.members.get("reused") == Some(&Value::Bool(true));
             (Authentication, LOGOFF, if reused { HIGH } else { INFORMATIONAL }, SUCCESS)
         }
+        EventKind::ProviderRevoked if text("kind") == "account" => {
+            let activity = if text("signal") == "account-enabled" { ENABLE } else { DISABLE };
+            (EntityManagement, activity, MEDIUM, SUCCESS)
+        }
         EventKind::ProviderRevoked => (Authentication, LOGOFF, INFORMATIONAL, SUCCESS),
         EventKind::OperatorRevoked => {
             let activity = if text("mode") == "lift" { ENABLE } else { DISABLE };

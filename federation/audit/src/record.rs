@@ -122,15 +122,19 @@ pub enum Event {
         /// True if a refresh token was reused, false if the client revoked the login.
         reused: bool,
     },
-    /// A global provider has logged a user out. Saved together with the resulting revocations.
+    /// A global provider has logged a user out, or has disabled or enabled an account. Saved together
+    /// with the resulting revocations.
     ProviderRevoked {
         /// The name of the provider.
         upstream: String,
-        /// `session`, or `subject` for all sessions of the user.
+        /// `session`, `subject` for all sessions of the user, or `account`.
         kind: &'static str,
+        /// The type of the security event, such as `account-disabled`. A logout token has none.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        signal: Option<&'static str>,
         /// The receipt that identifies the revocations in the outbox.
         receipt: String,
-        /// The regions to which the logout token is forwarded.
+        /// The regions to which the provider's token is forwarded.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         to: Vec<RegionId>,
     },

@@ -303,8 +303,26 @@ catalogue! {
         "The issuer or signature of the logout token does not belong to a trusted provider.",
         "Compare `iss` with the `[[upstream]]` entries and the token's key with the provider's JWKS.";
     LOGOUT_NOT_FORWARDED = "logout_not_forwarded", 503 TemporarilyUnavailable,
-        "The logout is in force in this region, but another region has not accepted it yet.",
+        "The logout or security event is in force in this region, but another region has not accepted it yet.",
         "Send it again. The node's log says which region did not answer, and how it answered.";
+    EVENT_ISSUER = "event_issuer", 400 InvalidRequest,
+        "The security event is from an unknown transmitter.",
+        "Write its exact `iss` as `security_events.issuer` of the `[[upstream]]`. It often differs from that of the provider's other tokens, if only by a slash.";
+    EVENT_SIGNATURE = "event_signature", 400 InvalidRequest,
+        "The signature of the security event is not valid.",
+        "Write the URL of the transmitter's keys as `security_events.jwks_uri` of the `[[upstream]]`, and its algorithm in `algorithms`.";
+    EVENT_AUDIENCE = "event_audience", 400 InvalidRequest,
+        "The security event is for another receiver.",
+        "Add `aud` of the stream to `security_events.audience` of the `[[upstream]]`. A region that gets forwarded events needs that of the first region's stream.";
+    EVENT_UNACCEPTABLE = "event_unacceptable", 400 InvalidRequest,
+        "The security event or the request for Global Token Revocation has no effect.",
+        "The description in the answer names the fault and the setting. Until it is repaired, `exequatur revoke subject` ends the user's tokens.";
+    RELEASE_PENDING = "release_pending", 503 TemporarilyUnavailable,
+        "The event is stored, but a block of the account stays until the federation has agreed.",
+        "The node sends the release until it has. To learn when it does, repeat the request after `Retry-After`.";
+    TRANSMITTER_UNAUTHENTICATED = "transmitter_unauthenticated", 401 InvalidClient,
+        "The request for Global Token Revocation has no valid token of a transmitter.",
+        "Send `Authorization: Bearer` with an unused JWT of the type `global-token-revocation+jwt`. Compare its `iss`, `aud` and `sub` with `issuer`, `audience` and `revocation_clients` in `security_events` of the `[[upstream]]`.";
     TOKEN_OF_ANOTHER_CLIENT = "token_of_another_client", 400 InvalidGrant,
         "The token was issued to another client.",
         "A client can revoke its own tokens only.";
@@ -436,7 +454,7 @@ catalogue! {
         "Log in at the application's identity provider. The application then exchanges the provider's token at this region's token endpoint.";
     NOT_FOUND = "not_found", 404 InvalidRequest,
         "The address does not exist.",
-        "Take addresses from the region's metadata. `/logout` exists if an `[[upstream]]` has `logout_audience`.";
+        "Take addresses from the region's metadata. `/logout` exists if an `[[upstream]]` has `logout_audience`, and `/events` and `/global-token-revocation` if one has `security_events`.";
     METHOD_NOT_ALLOWED = "method_not_allowed", 405 InvalidRequest,
         "The address does not support this method.",
         "Use the method of the `Allow` header.";

@@ -42,6 +42,7 @@ pub mod revocation;
 pub mod rollout_subject;
 pub mod seal;
 mod sealing;
+pub mod signals;
 pub mod signature_cache;
 mod signing_input;
 pub mod single_use;

@@ -37,7 +37,11 @@ use self::{
 };
 use crate::{binding::KeyBinding, cause};
 
-pub(crate) use self::{assertion::admit_assertion, home::is_token_of_service};
+pub(crate) use self::{
+    assertion::admit_assertion,
+    home::is_token_of_service,
+    logout::{LOGGED_OUT, has_audience},
+};
 pub use self::{
     assertion::{is_identity_assertion, resources_of_assertion},
     introspected::NoAnswer,
@@ -400,7 +404,7 @@ fn verify<'policy>(
 
 /// Verifies a token with its provider's keys. An error consists of the fault and the cause of the
 /// refusal.
-fn signed_by(
+pub(crate) fn signed_by(
     jws: UnverifiedJws,
     upstream: &Upstream,
     keys: &JwkSet,

@@ -106,6 +106,9 @@ replicable! {
         TransferRule(u32),
         /// Every token of a status list.
         List(ListId),
+        /// The account of a person at a provider, by the digest of [`Self::Subject`]. It can only be
+        /// blocked and released. The blocks of a provider and those of operators thus never meet.
+        Account(FixedBytes<16>),
     }
 }
 
@@ -129,8 +132,8 @@ replicable! {
         /// Revokes everything that was issued before this entry, and prevents new tokens until the
         /// block is lifted or expires.
         Block(BlockId),
-        /// Ends the block with this id, and no other. Everything issued before this entry stays
-        /// revoked.
+        /// Ends the block with this id, and no other. For an account, it also ends those with smaller
+        /// ids, whenever they arrive. Everything that the block has revoked stays revoked.
         Lift(BlockId),
         /// Ends the logins of a session or person, with everything issued for them before this
         /// entry. The ledger keeps it for this number of hours and in a few bytes, because there
@@ -141,7 +144,7 @@ replicable! {
 
 replicable! {
     /// Identifies a block among those of its target. A later block has a greater id: the time of
-    /// its request in microseconds since 1970.
+    /// its request, or of the provider's event, in microseconds since 1970.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
     pub struct BlockId {
         /// The number.

@@ -76,6 +76,7 @@ impl Ledger {
                 },
                 of("sessions", owner.sessions.len(), parts),
                 of("persons", owner.subjects.len(), parts),
+                of("accounts", owner.accounts.len(), parts),
                 of("clients", owner.clients.len(), rules::CLIENTS_PER_REGION_MAX),
                 of("transfer rules", owner.rules.len(), rules::RULES_PER_REGION_MAX),
                 of("keys", keys, rules::KEYS_PER_REGION_MAX),

@@ -50,6 +50,8 @@ pub struct Upstream {
     /// The regions that logout tokens are forwarded to, with the URL of each region's logout
     /// endpoint.
     pub forward_logouts: BTreeMap<RegionId, String>,
+    /// The sender of security events about the provider's users.
+    pub transmitter: Option<Transmitter>,
     /// The home region of the issuer's users.
     pub home: HomeRegion,
     /// The mapping from scopes of the global token to scopes of this region.
@@ -72,6 +74,39 @@ pub struct Upstream {
     pub audience_optional: bool,
 }
 
+/// The sender of security events (OpenID Shared Signals Framework 1.0) and of requests for Global
+/// Token Revocation.
+#[derive(Clone, Debug)]
+pub struct Transmitter {
+    /// The exact `iss` of its tokens.
+    pub issuer: String,
+    /// The name of its keys among those of providers.
+    pub key_set: String,
+    /// The accepted `aud` values.
+    pub audience: Vec<String>,
+    /// The formats of the identifiers that have the value of [`Profile::subject`].
+    pub subject_formats: Vec<SubjectFormat>,
+    /// True if the id of a session in an event has the value of [`Profile::session`].
+    pub session_ids: bool,
+    /// True if `typ` of an event may be `JWT` or missing.
+    pub typ_optional: bool,
+    /// The accepted `sub` values of requests for Global Token Revocation.
+    pub revocation_clients: Vec<String>,
+    /// True if the regions of [`Upstream::forward_logouts`] get its tokens too.
+    pub forward: bool,
+}
+
+/// The format of a subject identifier (RFC 9493 section 3.2).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(description = "")]
+#[expect(missing_docs, reason = "the names are those of the RFC")]
+pub enum SubjectFormat {
+    Email,
+    IssSub,
+    Opaque,
+}
+
 /// The audience and the age of a provider's token that authenticates a client.
 #[derive(Clone, Debug)]
 pub struct AssertionRules {
@@ -86,6 +121,18 @@ impl Upstream {
     #[must_use]
     pub fn is_named(&self, issuer: &str) -> bool {
         self.issuer == issuer || self.aliases.iter().any(|alias| alias == issuer)
+    }
+
+    /// Returns whether the region learns of logouts at the provider.
+    #[must_use]
+    pub const fn reports_logouts(&self) -> bool {
+        !self.logout_audience.is_empty() || self.transmitter.is_some()
+    }
+
+    /// Returns whether security events of the provider go to other regions.
+    #[must_use]
+    pub fn forwards_events(&self) -> bool {
+        self.transmitter.as_ref().is_some_and(|transmitter| transmitter.forward)
     }
 
     /// Returns the authentication context class of a login: the class in the token, or else the

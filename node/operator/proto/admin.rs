@@ -143,7 +143,7 @@ pub struct RevokeRequest {
     /// Why a region or key is revoked, for the audit log of the region that is asked: one line.
     #[prost(string, optional, tag = "13")]
     pub reason: ::core::option::Option<::prost::alloc::string::String>,
-    #[prost(oneof = "revoke_request::Target", tags = "4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "revoke_request::Target", tags = "4, 5, 6, 7, 8, 9, 10, 11, 14")]
     pub target: ::core::option::Option<revoke_request::Target>,
 }
 /// Nested message and enum types in `RevokeRequest`.
@@ -170,6 +170,9 @@ pub mod revoke_request {
         Rule(::prost::alloc::string::String),
         #[prost(message, tag = "11")]
         Key(super::Key),
+        /// A person whom the provider has disabled. Only for a lift.
+        #[prost(message, tag = "14")]
+        Account(super::Party),
     }
 }
 /// A published key.

@@ -313,6 +313,19 @@ pub struct Overview {
     pub agreements: Vec<OpenAgreement>,
     /// The configuration of that node's region, if the node follows revisions.
     pub configuration: Option<ConfigurationOverview>,
+    /// The transmitters of security events to that node's region.
+    pub transmitters: Vec<TransmitterOverview>,
+}
+
+/// A transmitter of security events in an overview.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TransmitterOverview {
+    /// The name of its `[[upstream]]`.
+    pub upstream: String,
+    /// Its `iss`.
+    pub issuer: String,
+    /// The time at which a machine of the region last got a token that it has signed for the region.
+    pub last_heard: Option<UnixTime>,
 }
 
 /// A region in an overview.
@@ -378,8 +391,10 @@ pub struct TrialOverview {
 /// The blocks and suspensions that the ledger has of a region, and of those that it stands in for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Blocks {
-    /// The blocks.
+    /// The blocks of operators.
     pub blocks: Vec<Block>,
+    /// The number of blocks of accounts that providers have disabled, by region.
+    pub disabled_accounts: BTreeMap<String, u64>,
     /// The number of this node's revocations that the ledger does not have yet. They are not listed.
     pub pending: u64,
 }

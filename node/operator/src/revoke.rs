@@ -3,7 +3,7 @@
 //! Revocations do not wait for other operator actions, such as a change of voters. Personal values
 //! in a request are never printed, logged or stored.
 
-use std::{future::Future, pin::Pin};
+use std::{future::Future, pin::Pin, time::Duration};
 
 use exequatur_cluster::consensus::control::ControlError;
 use exequatur_core::{fixed::FixedBytes, time::Ttl};
@@ -76,8 +76,8 @@ pub enum RevokeError {
     #[error("nothing was done: {0}")]
     Committed(#[from] StoredTokenError),
     #[error(
-        "nothing is blocked by this name in the region. To lift a block of another region, run the \
-         command there with the same value"
+        "the region has no such block. To lift a block of another region, run the \
+         command there with the same value. The block of a user has --origin operator or provider"
     )]
     NotBlocked,
     #[error("this region does not stand in for that region: see `[[stand_in]]` in the region file")]
@@ -138,6 +138,10 @@ pub(super) fn read(
         Target::Token(text) => RevocationTarget::TokenText(text),
         Target::Session(party) => RevocationTarget::Session(self::party(party)),
         Target::Subject(party) => RevocationTarget::Subject(self::party(party)),
+        Target::Account(party) if measure == RevocationMode::Lift => {
+            RevocationTarget::Enabled(self::party(party), Duration::ZERO)
+        }
+        Target::Account(_) => return Err(malformed("only its provider blocks an account")),
         Target::Client(id) => RevocationTarget::Client(id),
         Target::List(bits) => RevocationTarget::List(ListId::new(*bits)),
         Target::Region(name) => RevocationTarget::Region(name),
@@ -173,6 +177,7 @@ impl Drop for wire::RevokeRequest {
     fn drop(&mut self) {
         if let Some(
             Target::Token(value)
+            | Target::Account(wire::Party { value, .. })
             | Target::Session(wire::Party { value, .. })
             | Target::Subject(wire::Party { value, .. }),
         ) = &mut self.target
@@ -221,7 +226,9 @@ fn to_target(target: RevocationTarget<'_>) -> Option<Target> {
         RevocationTarget::Session(session) => Target::Session(party(session)),
         RevocationTarget::Subject(subject) => Target::Subject(party(subject)),
         RevocationTarget::TokenText(text) => Target::Token(text.to_owned()),
-        RevocationTarget::LoggedOut(..)
+        RevocationTarget::Enabled(person, _) => Target::Account(party(person)),
+        RevocationTarget::Disabled(..)
+        | RevocationTarget::LoggedOut(..)
         | RevocationTarget::LoggedOutPerson(..)
         | RevocationTarget::Login(_)
         | RevocationTarget::Token(_) => return None,

@@ -131,9 +131,10 @@ impl Outbox {
     /// Returns the first other objection that the ledger would raise now.
     pub fn check(&self, draft: &Draft) -> Result<(), Objection> {
         let view = self.consensus.view();
-        // A lift is signed only when it is sent. It needs the authority of a cut-off of its target.
+        // A lift is signed only when it is sent. It needs the authority of a block of its target.
         let unsigned = draft.rows.iter().map(|OutboxRow { revoke, .. }| {
-            if revoke.is_lift() { Revoke { mode: Mode::Cutoff, ..*revoke } } else { *revoke }
+            let Mode::Lift(id) = revoke.mode else { return *revoke };
+            Revoke { mode: Mode::Block(id), ..*revoke }
         });
         self.consensus.draft(unsigned).iter().try_for_each(|proposal| {
             match view.ledger.check(proposal) {
@@ -230,6 +231,13 @@ impl Draft {
 }
 
 impl Delivery {
+    /// Shortens the time for which the caller waits for the federation.
+    #[must_use]
+    pub fn within(mut self, limit: Duration) -> Self {
+        self.until = self.until.min(Instant::now() + limit);
+        self
+    }
+
     /// Proposes the revocations and waits for the federation, for 2 s at most. This node enforces
     /// accepted revocations immediately, even if it has not applied their ledger entries yet.
     pub async fn propose(&mut self) {

@@ -34,6 +34,7 @@ struct Borders<'a> {
     stand_ins: Vec<StandInEntry<'a>>,
     /// The regions that get logout tokens, which identify users.
     logouts_to: BTreeSet<&'a str>,
+    security_events_to: BTreeSet<&'a str>,
     /// The regions that may introspect tokens. They get no claims of users.
     introspected_in: BTreeSet<&'a str>,
     /// The archives that get audit records, which are pseudonymous personal data.
@@ -125,6 +126,8 @@ impl<'a> Borders<'a> {
         });
         let logouts =
             policy.upstreams.values().flat_map(|upstream| upstream.forward_logouts.keys());
+        let events = policy.upstreams.values().filter(|upstream| upstream.forwards_events());
+        let events = events.flat_map(|upstream| upstream.forward_logouts.keys());
         let readers = policy.resources.values().flat_map(|resource| &resource.introspect_in);
         let archives = compiled.settings.audit.archives.iter();
         let archives = archives.filter(|it| it.content == ArchiveContent::Records).map(|it| {
@@ -139,6 +142,7 @@ impl<'a> Borders<'a> {
             federation_version: compiled.federation.version,
             stand_ins: stand_ins(compiled),
             logouts_to: logouts.map(RegionId::as_str).collect(),
+            security_events_to: events.map(RegionId::as_str).collect(),
             introspected_in: readers.map(RegionId::as_str).collect(),
         }
     }
@@ -152,6 +156,11 @@ impl<'a> Borders<'a> {
             out,
             "- Regions that get logout tokens, which identify users: {}",
             names(&self.logouts_to)
+        )?;
+        writeln!(
+            out,
+            "- Regions that get security events, which identify users: {}",
+            names(&self.security_events_to)
         )?;
         writeln!(
             out,

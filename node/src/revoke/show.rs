@@ -32,7 +32,11 @@ impl Show {
                 };
                 writeln!(out, "{region}: {target} is {verb} until {}", rfc3339(*until))?;
             }
-            if found.blocks.is_empty() {
+            for (region, count) in &found.disabled_accounts {
+                let blocks = count_with_noun(*count, "block");
+                writeln!(out, "{region}: {blocks} of accounts that their provider has disabled")?;
+            }
+            if found.blocks.is_empty() && found.disabled_accounts.is_empty() {
                 writeln!(out, "this node's ledger has no block and no suspension of the region")?;
             }
             if found.pending > 0 {

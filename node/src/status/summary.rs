@@ -5,7 +5,8 @@ use std::io::{self, Write};
 use exequatur_cluster::consensus::control::{ClusterStatus, DrillStatus};
 use exequatur_exchange::comparison::Comparison;
 use exequatur_operator::manage::{
-    ConfigurationOverview, NodeSummary, Overview, RegionOverview, TrialOverview,
+    ConfigurationOverview, NodeSummary, Overview, RegionOverview, TransmitterOverview,
+    TrialOverview,
 };
 use exequatur_platform::telemetry::health::Fault;
 use exequatur_server::node::rfc3339;
@@ -39,6 +40,11 @@ pub(super) fn write(
     write_faults(out, &overview.faults)?;
     overview.agreements.iter().try_for_each(|open| crate::approve::write_open(open, out))?;
     overview.configuration.iter().try_for_each(|it| write_configuration(out, it))?;
+    for TransmitterOverview { upstream, issuer, last_heard } in &overview.transmitters {
+        let heard = last_heard.map(|at| format!("last heard at {}", rfc3339(at)));
+        let heard = heard.as_deref().unwrap_or("not heard yet");
+        writeln!(out, "security events of `{upstream}` from {issuer}: {heard}")?;
+    }
     if let Some(DrillStatus { drill, left, failed }) = status.drill {
         let failed = count_with_noun(failed, "request");
         writeln!(out, "drill {drill}: {left} s left; {failed} failed for other reasons")?;

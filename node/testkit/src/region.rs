@@ -106,6 +106,10 @@ pub struct Variation {
     pub assertions: bool,
     /// Whether the region accepts logout tokens of the global issuer, with `aud` [`AUDIENCE`].
     pub logouts: bool,
+    /// The keys of `security_events` of the global issuer and of the partner, as an inline table.
+    pub security_events: Option<&'static str>,
+    /// Further tables. `PROVIDERS` stands for the address of the providers' server.
+    pub tables: String,
     /// Whether the mail service asks for RS256.
     pub rsa: bool,
     /// Whether services call each other: [`ORDERS`] calls [`INVOICES`], and that and [`STOCK`] call each other.
@@ -169,6 +173,11 @@ impl Variation {
             files =
                 files.replace(&global, &format!("{global}logout_audience = [\"{AUDIENCE}\"]\n"));
         }
+        if let Some(table) = self.security_events {
+            for issuer in [global, format!("issuer     = \"{providers}/partner\"\n")] {
+                files = files.replace(&issuer, &format!("{issuer}security_events = {table}\n"));
+            }
+        }
         if self.rsa {
             files = files.replace(
                 "token         = \"wrapped\"",
@@ -188,6 +197,6 @@ impl Variation {
         if self.publisher {
             files = files.append(&PUBLISHER.replace("PROVIDERS", &providers));
         }
-        files.append(LEDGER)
+        files.append(&self.tables.replace("PROVIDERS", &providers)).append(LEDGER)
     }
 }

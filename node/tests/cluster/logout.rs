@@ -24,7 +24,7 @@ pub(super) fn post_logout(world: &World, token: &str) -> Answer {
 }
 
 /// Has the first region pass logouts on to the second, and the second back to the first.
-fn forward(lab: &Lab) {
+pub(super) fn forward(lab: &Lab) {
     for (from, to) in [(0, 1), (1, 0)] {
         let (name, address) = (REGIONS[to].name, lab.sites[to].public());
         let line = format!("forward_logouts = {{ {name} = \"http://{address}/logout\" }}\n");

@@ -94,6 +94,7 @@ fn token_events() -> Vec<Event> {
         Event::ProviderRevoked {
             upstream: "global".to_owned(),
             kind: "session",
+            signal: None,
             receipt: "7f".to_owned(),
             to: vec![RegionId::new("us-east").unwrap()],
         },

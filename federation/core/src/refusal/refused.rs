@@ -26,6 +26,8 @@ pub enum Hint {
         /// The maximum age of the authentication, in seconds.
         max_age: Option<u32>,
     },
+    /// The fault of a provider's request, in a fixed text. Its operators see only the answer.
+    Fault(String),
     /// The issuer of the subject's home region. It is a name, not an endpoint.
     HomeIssuer(String),
     /// The name of the request parameter that is missing or repeated.

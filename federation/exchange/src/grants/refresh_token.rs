@@ -43,7 +43,8 @@ pub(crate) fn keeps(
     subject: &AdmittedToken<'_>,
     actor: Option<&AdmittedToken<'_>>,
 ) -> bool {
-    let logs_out = !subject.upstream.logout_audience.is_empty();
+    let logs_out = !subject.upstream.logout_audience.is_empty()
+        || subject.upstream.transmitter.as_ref().is_some_and(|it| it.session_ids);
     // Under a stale view, the login may already be revoked.
     let is_known_to_stand = match target {
         TokenTarget::Resource(resource) => {

@@ -102,11 +102,14 @@ impl RevocationDelta {
             let indexes = before.map(|before| before.indexes.bitmap());
             self.add_indexes(*list, row.indexes.bitmap(), indexes);
         }
-        for (digest, ..) in now.sessions.changed_since(&before.sessions) {
-            self.add_login(digest);
-        }
-        for (digest, ..) in now.subjects.changed_since(&before.subjects) {
-            self.add_login(digest);
+        for (now, before) in [
+            (&now.sessions, &before.sessions),
+            (&now.subjects, &before.subjects),
+            (&now.accounts, &before.accounts),
+        ] {
+            for (digest, ..) in now.changed_since(before) {
+                self.add_login(digest);
+            }
         }
         let nothing = Logouts::default();
         for (hours, logouts) in now.logouts.iter() {

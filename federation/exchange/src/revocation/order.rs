@@ -6,7 +6,7 @@
 //! There are millions of logouts a day, so each takes one revocation for the home region, and a
 //! node ends the few tokens that crossed a border by their status list indexes.
 
-use std::fmt;
+use std::{fmt, time::Duration};
 
 use exequatur_core::{
     region::RegionNumber,
@@ -50,6 +50,11 @@ const ABROAD_HOURS: u8 = 2;
 pub enum RevocationTarget<'a> {
     /// A client of the region, by its id.
     Client(&'a str),
+    /// A person whose account the provider has disabled at this time since 1970.
+    Disabled(RevokedParty<'a>, Duration),
+    /// A person whose account the provider has enabled at this time since 1970. An operator who
+    /// lifts the provider's block gives no time.
+    Enabled(RevokedParty<'a>, Duration),
     /// A key of a region, by the region's name.
     Key(&'a str, KeyThumbprint),
     /// Every token of a list of the region.
@@ -126,6 +131,13 @@ pub enum OrderError {
     Unrevocable(#[from] NotRevocableError),
 }
 
+impl<'a> RevokedParty<'a> {
+    /// Names a person of a provider, or the session of one.
+    pub(crate) fn person(upstream: &'a Upstream, value: &'a str) -> Self {
+        Self { upstream: &upstream.name, tenant: upstream.tenant.as_deref(), value, service: false }
+    }
+}
+
 impl fmt::Debug for RevokedParty<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Party").field("upstream", &self.upstream).finish_non_exhaustive()
@@ -138,6 +150,7 @@ impl RevocationTarget<'_> {
     pub const fn kind(&self) -> &'static str {
         match self {
             Self::Client(_) => "client",
+            Self::Disabled(..) | Self::Enabled(..) => "account",
             Self::Key(..) => "key",
             Self::List(_) => "list",
             Self::Login(_) => "login",
@@ -152,7 +165,9 @@ impl RevocationTarget<'_> {
     /// Returns the subject or session, if the target is one.
     #[must_use]
     pub const fn party(&self) -> Option<RevokedParty<'_>> {
-        if let Self::LoggedOut(party, ..)
+        if let Self::Disabled(party, _)
+        | Self::Enabled(party, _)
+        | Self::LoggedOut(party, ..)
         | Self::LoggedOutPerson(party, _)
         | Self::Session(party)
         | Self::Subject(party) = self
@@ -171,7 +186,9 @@ impl RevocationTarget<'_> {
             Self::Key(region, kid) => Some(format!("{region} {kid}")),
             Self::List(list) => Some(list.to_string()),
             Self::Token(token) => Some(token.token_id().to_owned()),
-            Self::LoggedOut(..)
+            Self::Disabled(..)
+            | Self::Enabled(..)
+            | Self::LoggedOut(..)
             | Self::LoggedOutPerson(..)
             | Self::Login(_)
             | Self::Session(_)
@@ -209,32 +226,20 @@ pub fn order(
     // A status list belongs to the region that issued the tokens. It may stand in for `owner`.
     let issuer = keys.region;
     let users = Users { policy, keys, owner, now };
+    let tokens =
+        |owner, target| target_revocations(owner, target, mode, TOKENS_CUTOFF_LIFETIME, now);
     Ok(match named {
         RevocationTarget::Token(token) => vec![by_index(issuer, token.status(), token.expires())],
         RevocationTarget::Login(login) => vec![by_index(issuer, login.status, login.expires)],
-        RevocationTarget::List(list) => {
-            target_revocations(issuer, Target::List(list), mode, TOKENS_CUTOFF_LIFETIME, now)
-        }
+        RevocationTarget::List(list) => tokens(issuer, Target::List(list)),
         RevocationTarget::Client(id) => {
             let id = ClientId::new(id);
             policy.clients.get(&id).ok_or(OrderError::UnknownClient)?;
-            target_revocations(
-                owner,
-                Target::Client(id.number()),
-                mode,
-                TOKENS_CUTOFF_LIFETIME,
-                now,
-            )
+            tokens(owner, Target::Client(id.number()))
         }
         RevocationTarget::Rule(id) => {
             let rule = policy.transfers.get(id).ok_or(OrderError::UnknownRule)?;
-            target_revocations(
-                owner,
-                Target::TransferRule(rule.number()),
-                mode,
-                TOKENS_CUTOFF_LIFETIME,
-                now,
-            )
+            tokens(owner, Target::TransferRule(rule.number()))
         }
         RevocationTarget::Session(party) => {
             let session = session(policy, party)?;
@@ -255,6 +260,8 @@ pub fn order(
         }
         RevocationTarget::LoggedOut(party, person, at) => users.session_ended(party, person, at)?,
         RevocationTarget::LoggedOutPerson(party, at) => users.person_logged_out(party, at)?,
+        RevocationTarget::Disabled(party, at) => users.account(party, at, true)?,
+        RevocationTarget::Enabled(party, at) => users.account(party, at, false)?,
         // These are revoked by other commands, which are signed.
         RevocationTarget::Key(..) | RevocationTarget::Region(_) => {
             return Err(OrderError::UnknownRegion);
@@ -381,6 +388,30 @@ impl Users<'_> {
         // The time of a cut-off follows from its retention time.
         let kept = if hours(at, self.now, kept).is_some() { kept } else { PERSON_CUTOFF_LIFETIME };
         Ok(self.logged_out(at, kept, |reader, key| key.subject(reader, &person).target()))
+    }
+
+    /// Returns the blocks or lifts after the provider has disabled or enabled an account. Their
+    /// expiry follows from the time of the event, so a lift outlives every earlier block.
+    fn account(
+        &self,
+        party: RevokedParty<'_>,
+        at: Duration,
+        is_disabled: bool,
+    ) -> Result<Vec<Revoke>, OrderError> {
+        let (owner, person) = (self.owner, subject(self.policy, party)?);
+        // Events are dated in whole milliseconds. Of two from the same time, the block is the later.
+        let number = u64::try_from(at.as_micros()).unwrap_or_default() + u64::from(is_disabled);
+        let id = BlockId { number };
+        let mode = if is_disabled { Mode::Block(id) } else { Mode::Lift(id) };
+        let expires_at = UnixTime::from_seconds(at.as_secs()).plus(PERSON_CUTOFF_LIFETIME);
+        let digests = self.keys.digest.all().map(|key| key.subject(owner, &person).fixed());
+        let revoke = |digest| Revoke { owner, target: Target::Account(digest), mode, expires_at };
+        let mut revocations: Vec<Revoke> = digests.map(revoke).collect();
+        if is_disabled && self.is_stand_in() {
+            let of = |reader, key: &DigestKey| key.subject(reader, &person).target();
+            revocations.extend(self.remote_revocations(of));
+        }
+        Ok(revocations)
     }
 
     fn logged_out(

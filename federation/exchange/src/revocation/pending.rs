@@ -37,7 +37,9 @@ struct CutKey {
 impl CutKey {
     fn new(owner: RegionNumber, target: Target) -> Self {
         let shard = match target {
-            Target::Session(digest) | Target::Subject(digest) => digest.shard(),
+            Target::Session(digest) | Target::Subject(digest) | Target::Account(digest) => {
+                digest.shard()
+            }
             Target::List(list) | Target::Status(StatusTarget { list, .. }) => list.shard(),
             Target::Client(number) | Target::TransferRule(number) => {
                 let [.., last] = number.to_be_bytes();
@@ -226,7 +228,9 @@ impl PendingRevocations {
                 continue;
             }
             match target {
-                Target::Session(digest) | Target::Subject(digest) => news.add_login(digest),
+                Target::Session(digest) | Target::Subject(digest) | Target::Account(digest) => {
+                    news.add_login(digest);
+                }
                 Target::Client(_)
                 | Target::TransferRule(_)
                 | Target::List(_)

@@ -92,14 +92,23 @@ impl<'a> RevocableToken<'a> {
 
     /// Returns the targets by which a cut-off covers the token, except lists.
     pub(super) fn targets(&self) -> impl Iterator<Item = (RegionNumber, Target)> {
-        let subject = self.subject.map(|(owner, digest)| (owner, Target::Subject(digest)));
-        let session = self.session.map(|(owner, digest)| (owner, Target::Session(digest)));
         let ancestors = self.ancestors.iter().map(|ancestor| client_registration(ancestor.client));
         let clients = std::iter::once(self.client).chain(ancestors).flatten();
         let clients = clients.map(|(owner, number)| (owner, Target::Client(number)));
         let rule = self.rule.map(|(owner, number)| (owner, Target::TransferRule(number)));
-        [subject, session].into_iter().flatten().chain(clients).chain(rule)
+        login_targets(self.subject, self.session).chain(clients).chain(rule)
     }
+}
+
+/// Returns the targets by which a login ends.
+pub(super) fn login_targets(
+    subject: Option<OwnedDigest>,
+    session: Option<OwnedDigest>,
+) -> impl Iterator<Item = (RegionNumber, Target)> {
+    let person = subject.map(|(owner, digest)| (owner, Target::Subject(digest)));
+    let account = subject.map(|(owner, digest)| (owner, Target::Account(digest)));
+    let session = session.map(|(owner, digest)| (owner, Target::Session(digest)));
+    [person, account, session].into_iter().flatten()
 }
 
 /// Returns the region that registered a client, and the client's number there; `None` in an empty
@@ -152,17 +161,19 @@ pub const fn ended_at(mode: Mode, expires_at: UnixTime) -> UnixTime {
 }
 
 impl Login {
-    /// Returns the person and the session.
+    /// Returns the person, the account and the session.
     pub(super) fn targets(&self) -> impl Iterator<Item = (RegionNumber, Target)> {
-        let subject = self.subject.map(|(owner, digest)| (owner, Target::Subject(digest)));
-        let session = self.session.map(|(owner, digest)| (owner, Target::Session(digest)));
-        subject.into_iter().chain(session)
+        login_targets(self.subject, self.session)
     }
 
     /// Returns whether a revocation of one of the [targets](Self::targets) at this time ends the
     /// login. The cut-off of a named session is permanent. Without a name, only the time
     /// distinguishes an old login from a new one.
     pub(super) fn is_over(&self, target: &Target, mode: Mode, ended_at: UnixTime) -> bool {
+        // A logout accompanies the block of an account, and its release ends nothing.
+        if matches!(target, Target::Account(_)) {
+            return false;
+        }
         match mode {
             Mode::Logout(_) => self.time.is_logged_out(target, ended_at),
             Mode::Cutoff | Mode::Block(_) | Mode::Lift(_) => {

@@ -19,7 +19,7 @@ use exequatur_verify::status_list::{ListId, StatusReference};
 
 use super::{
     ListView, Login, PendingRevocations, RevocableToken, RevocationDelta, RevocationStatus,
-    ended_at, lists::all_lists,
+    ended_at, lists::all_lists, revocable::login_targets,
 };
 
 /// All revocations that this node knows.
@@ -83,7 +83,7 @@ impl RevocationView {
             .is_some_and(|own| own.covers(StatusTarget { list, index }, token.position));
         !has_entry
             && token.targets().any(|(owner, target)| {
-                matches!(target, Target::Session(_) | Target::Subject(_))
+                matches!(target, Target::Session(_) | Target::Subject(_) | Target::Account(_))
                     && self.covers_target(owner, &target, token)
             })
     }
@@ -123,8 +123,6 @@ impl RevocationView {
     /// status of all tokens that were issued for the login up to the token's ledger position.
     #[must_use]
     pub fn login_status(&self, token: &RevocableToken<'_>, now: UnixTime) -> RevocationStatus {
-        let subject = token.subject.map(|(owner, digest)| (owner, Target::Subject(digest)));
-        let session = token.session.map(|(owner, digest)| (owner, Target::Session(digest)));
         let status = |(owner, target): (RegionNumber, Target)| {
             let status = self.target(owner, target, now);
             if self.covers_target(owner, &target, token) {
@@ -133,7 +131,7 @@ impl RevocationView {
                 status
             }
         };
-        let all = subject.into_iter().chain(session).map(status);
+        let all = login_targets(token.subject, token.session).map(status);
         all.max().unwrap_or(RevocationStatus::Free)
     }
 
@@ -216,6 +214,20 @@ impl RevocationView {
         let (id, until) = blocks.reduce(|one, other| (one.0.max(other.0), one.1.max(other.1)))?;
         let expires_at = lift.expires_at.max(until);
         (now < until).then_some(Revoke { mode: Mode::Lift(id), expires_at, ..lift })
+    }
+
+    /// Returns whether the ledger has this block or lift of an account, or a later one.
+    #[must_use]
+    pub fn has_reached(&self, revoke: &Revoke) -> bool {
+        let (Mode::Block(id) | Mode::Lift(id)) = revoke.mode else { return false };
+        self.cut(revoke.owner, &revoke.target).is_some_and(|cut| cut.block >= Some(id))
+    }
+
+    /// Returns whether an account is blocked by an event from the same time as this lift.
+    pub(crate) fn is_tied(&self, lift: &Revoke) -> bool {
+        let Mode::Lift(id) = lift.mode else { return false };
+        let cut = self.cut(lift.owner, &lift.target).filter(|cut| cut.blocked_until.is_some());
+        cut.and_then(|cut| cut.block?.number.checked_sub(1)) == Some(id.number)
     }
 
     /// Returns whether a region is in service according to the ledger.

@@ -28,7 +28,7 @@ use crate::{
 /// The `typ` values of a logout token. Older providers use the generic `JWT`, or omit `typ`.
 const TYPS: [&str; 2] = ["logout+jwt", "jwt"];
 /// The member of `events` that identifies a logout.
-const LOGGED_OUT: &str = "http://schemas.openid.net/event/backchannel-logout";
+pub(crate) const LOGGED_OUT: &str = "http://schemas.openid.net/event/backchannel-logout";
 /// Lifetime of a logout token without `exp`, which some providers omit. The specification
 /// recommends at most two minutes (section 4).
 const LIFETIME: Ttl = Ttl::from_seconds(120);
@@ -59,13 +59,7 @@ impl<'policy> Logout<'policy> {
     /// Returns the target to revoke.
     #[must_use]
     pub fn named(&self) -> RevocationTarget<'_> {
-        let upstream = self.upstream;
-        let party = |value| RevokedParty {
-            upstream: &upstream.name,
-            tenant: upstream.tenant.as_deref(),
-            value,
-            service: false,
-        };
+        let party = |value| RevokedParty::person(self.upstream, value);
         match &self.ended {
             LogoutScope::Session(session, person) => {
                 RevocationTarget::LoggedOut(party(session), person.as_deref(), self.at)
@@ -241,7 +235,7 @@ fn accept<'policy>(
     if events.get(LOGGED_OUT).is_none() && !is_listed {
         return Err(LogoutFault::Event);
     }
-    if !is_for_region(upstream, payload) {
+    if !has_audience(payload, &upstream.logout_audience) {
         return Err(LogoutFault::Audience);
     }
     let issued = issued_at(payload).filter(|at| *at <= now.plus(AHEAD_MAX));
@@ -300,11 +294,10 @@ fn replay(
     }
 }
 
-/// Returns whether `aud` names one of the region's clients at the provider.
-fn is_for_region(upstream: &Upstream, payload: &Map<String, Value>) -> bool {
-    let is_ours = |value: &Value| {
-        value.as_str().is_some_and(|value| upstream.logout_audience.iter().any(|o| o == value))
-    };
+/// Returns whether `aud` has one of the accepted values.
+pub(crate) fn has_audience(payload: &Map<String, Value>, accepted: &[String]) -> bool {
+    let is_ours =
+        |value: &Value| value.as_str().is_some_and(|value| accepted.iter().any(|o| o == value));
     match payload.get("aud") {
         Some(Value::Array(many)) => many.iter().any(is_ours),
         Some(one) => is_ours(one),

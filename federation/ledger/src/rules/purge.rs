@@ -119,6 +119,7 @@ fn holds_expired(owner: &Owner, minute: u64, times: Times) -> bool {
             owner.lists.any(shard, |row| is_past(row.expires_at, now))
                 || owner.sessions.any(shard, |row| is_dead(row, times))
                 || owner.subjects.any(shard, |row| is_dead(row, times))
+                || owner.accounts.any(shard, |row| is_dead(row, times))
         })
         || owner.logouts.iter().any(|(hours, logouts)| {
             logouts.holds_expired(|shard| is_due(shard, minute), is_forgotten(*hours, now))
@@ -139,6 +140,7 @@ fn purge_owner(owner: &mut Owner, minute: u64, times: Times) {
         owner.indexes = owner.indexes.saturating_sub(indexes);
         owner.sessions.retain(shard, |row| !is_dead(row, times));
         owner.subjects.retain(shard, |row| !is_dead(row, times));
+        owner.accounts.retain(shard, |row| !is_dead(row, times));
     }
     if owner.logouts.is_empty() {
         return;

@@ -66,6 +66,7 @@ enum Row {
     AllLists(CutRow),
     Session(FixedBytes<16>, CutRow),
     Subject(FixedBytes<16>, CutRow),
+    Account(FixedBytes<16>, CutRow),
     Client(u32, CutRow),
     Rule(u32, CutRow),
     /// The end of a login, and the number of hours for which it is kept.
@@ -124,6 +125,11 @@ fn updated_row(
         Target::Subject(digest) => {
             room(&owner.subjects, &digest)?;
             cut(owner.subjects.get(&digest))?.map(|row| Row::Subject(digest, row))
+        }
+        Target::Account(digest) => {
+            room(&owner.accounts, &digest)?;
+            let row = account(case, command.mode, owner.accounts.get(&digest), expires_at)?;
+            row.map(|row| Row::Account(digest, row))
         }
         Target::Client(number) => {
             check_capacity(&owner.clients, number, CLIENTS_PER_REGION_MAX)?;
@@ -210,6 +216,30 @@ fn cut(
         }
         None => Some(row),
     })
+}
+
+/// Returns the state of an account that replaces `before`, or `None` if nothing changes.
+///
+/// Events of a provider arrive in any order, and more than once. The one with the greatest id
+/// decides, so a lift is kept also if its block has not arrived.
+fn account(
+    case: &Case<'_>,
+    mode: Mode,
+    before: Option<&CutRow>,
+    expires_at: UnixTime,
+) -> Result<Option<CutRow>, Objection> {
+    let known = before.copied().unwrap_or_default();
+    let later =
+        |id| CutRow { block: Some(id), expires_at: expires_at.max(known.expires_at), ..known };
+    let row = match mode {
+        Mode::Block(id) if Some(id) > known.block => {
+            CutRow { cutoff: case.position, blocked_until: Some(expires_at), ..later(id) }
+        }
+        Mode::Lift(id) if Some(id) >= known.block => CutRow { blocked_until: None, ..later(id) },
+        Mode::Block(_) | Mode::Lift(_) => known,
+        Mode::Cutoff | Mode::Logout(_) => return Err(Objection::Invalid),
+    };
+    Ok((row != known).then_some(row))
 }
 
 /// Returns whether `next` adds nothing to the block in `before`.
@@ -367,6 +397,7 @@ pub(super) fn take(state: &mut State, change: &Change) {
         }
         Row::Session(digest, row) => owner.sessions.put(digest, row),
         Row::Subject(digest, row) => owner.subjects.put(digest, row),
+        Row::Account(digest, row) => owner.accounts.put(digest, row),
         Row::Client(number, row) => {
             Arc::make_mut(&mut owner.clients).insert(number, row);
         }

@@ -76,6 +76,8 @@ replicable! {
         pub sessions: ShardedMap<FixedBytes<16>, CutRow>,
         /// Persons that operators revoked, by digest.
         pub subjects: ShardedMap<FixedBytes<16>, CutRow>,
+        /// Accounts that providers disabled or enabled, by the digest of the person.
+        pub accounts: ShardedMap<FixedBytes<16>, CutRow>,
         /// Clients, by number.
         pub clients: Arc<BTreeMap<u32, CutRow>>,
         /// Transfer rules, by number.
@@ -116,12 +118,13 @@ impl Owner {
             || self.all_lists.is_some_and(|cut| cut.covers(position))
     }
 
-    /// Returns the cut-off of a session, person, client, or transfer rule.
+    /// Returns the cut-off of a session, person, account, client, or transfer rule.
     #[must_use]
     pub fn cut(&self, target: &Target) -> Option<&CutRow> {
         match target {
             Target::Session(digest) => self.sessions.get(digest),
             Target::Subject(digest) => self.subjects.get(digest),
+            Target::Account(digest) => self.accounts.get(digest),
             Target::Client(number) => self.clients.get(number),
             Target::TransferRule(number) => self.rules.get(number),
             Target::Status(_) | Target::List(_) => None,

@@ -432,7 +432,11 @@ fn is_dead(ledger: &Ledger, revoke: &Revoke, position: LedgerPosition) -> bool {
         Target::List(list) => {
             owner.covers(exequatur_ledger::StatusTarget { list, index: 99 }, position)
         }
-        Target::Session(_) | Target::Subject(_) | Target::Client(_) | Target::TransferRule(_) => {
+        Target::Session(_)
+        | Target::Subject(_)
+        | Target::Account(_)
+        | Target::Client(_)
+        | Target::TransferRule(_) => {
             owner.cut(&revoke.target).is_some_and(|cut| cut.covers(position))
                 || owner.ended_login(&revoke.target).is_some_and(|ended| ended.covers(position))
         }

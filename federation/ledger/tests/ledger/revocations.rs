@@ -141,7 +141,7 @@ fn is_blocked(world: &World, target: Target) -> bool {
 #[test]
 fn a_leader_cannot_lift_a_block_of_another_region() {
     let mut world = World::new(3, 1);
-    for target in BLOCKABLE {
+    for target in BLOCKABLE.into_iter().chain([Target::Account(FixedBytes([7; 16]))]) {
         world.propose(1, revoke(1, target, BLOCK, NOW + DAY));
         let lift = revoke(1, target, LIFT, NOW + DAY);
         assert_eq!(Proposal::unsigned(header(1, 0, NOW), lift.clone()), None);
@@ -149,6 +149,31 @@ fn a_leader_cannot_lift_a_block_of_another_region() {
         assert_eq!(world.apply(&forged), refused(Objection::Signature));
         assert!(is_blocked(&world, target));
     }
+}
+
+#[test]
+fn the_latest_event_decides_about_an_account_in_any_order() {
+    let (block, lift) =
+        (|number| Mode::Block(BlockId { number }), |number| Mode::Lift(BlockId { number }));
+    let mut world = World::new(3, 1);
+    let mut accounts = (0..).map(|number| Target::Account(FixedBytes([number; 16])));
+    for (events, ends_blocked) in
+        [([block(1), lift(2), block(3)], true), ([lift(1), block(2), lift(3)], false)]
+    {
+        for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
+            let account = accounts.next().unwrap();
+            for event in order {
+                world.propose(1, revoke(1, account, events[event], NOW + DAY));
+            }
+            for event in events {
+                let again = world.propose(1, revoke(1, account, event, NOW + DAY));
+                assert_eq!(again, Outcome::Duplicate);
+            }
+            assert_eq!(is_blocked(&world, account), ends_blocked, "{order:?}");
+        }
+    }
+    let cutoff = revoke(1, accounts.next().unwrap(), Mode::Cutoff, NOW + DAY);
+    assert_eq!(world.propose(1, cutoff), refused(Objection::Invalid));
 }
 
 #[test]
@@ -358,8 +383,8 @@ fn with_full_lists(snapshot: &[u8], lists: u64) -> Vec<u8> {
         }
         body.push(expires_at.to_le_bytes()[0]);
     }
-    // No cut-off of all lists, and no sessions, persons, clients, transfer rules or logouts.
-    body.extend_from_slice(&[0; 6]);
+    // No cut-off of all lists, and no sessions, persons, accounts, clients, transfer rules or logouts.
+    body.extend_from_slice(&[0; 7]);
     let mut full = snapshot[..end].to_vec();
     envelope::seal_into(&mut full, Kind::SnapshotTable, &body);
     let digest = sha256(&full);

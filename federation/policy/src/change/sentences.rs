@@ -140,8 +140,18 @@ fn provider(policy: &RegionPolicy, upstream: &Upstream, sentences: &mut Vec<(Top
     let issuer = &upstream.issuer;
     for region in upstream.forward_logouts.keys() {
         sentences.push((Topic::Border, format!("logouts at {issuer} are forwarded to {region}")));
+        if upstream.forwards_events() {
+            let text = format!("security events of {issuer} are forwarded to {region}");
+            sentences.push((Topic::Border, text));
+        }
     }
     let mut say = |text: String| sentences.push((Topic::Provider, text));
+    if let Some(transmitter) = &upstream.transmitter {
+        for audience in &transmitter.audience {
+            let events = format!("security events from {} for {audience}", transmitter.issuer);
+            say(format!("{events} log out, block and release users of {issuer}"));
+        }
+    }
     for alias in &upstream.aliases {
         say(format!("tokens of {alias} count as tokens of {issuer}, for the same users"));
     }

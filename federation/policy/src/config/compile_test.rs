@@ -1189,6 +1189,22 @@ fn key_locations(lines: &str) -> Result<Vec<(String, KeyLocation)>, String> {
 }
 
 #[test]
+fn a_transmitter_whose_events_would_match_nobody_is_an_error() {
+    for (upstream, events, error) in [
+        ("", r#"subject_formats = ["email"]"#, "an e-mail address would match no user"),
+        (r#"preset = "adfs""#, "", "list the formats that have it in `subject_formats`"),
+        (r#"preset = "google""#, "session_ids = true", "name no session"),
+        ("", r#"issuer = "https://b/{tenant}""#, "must be used together"),
+        ("", "forward = true", "`forward` needs `forward_logouts`"),
+    ] {
+        let table = "[upstream.security_events]\naudience = [\"a\"]";
+        let found =
+            key_locations(&format!("issuer = \"https://a\"\n{upstream}\n{table}\n{events}"));
+        assert!(found.as_ref().is_err_and(|it| it.contains(error)), "{error}: {found:?}");
+    }
+}
+
+#[test]
 fn only_what_is_fetched_needs_https() {
     let of = |iss: &str, keys: &KeyLocation| (iss.to_owned(), keys.clone());
     let (name, url) = ("http://adfs.example/adfs/services/trust", "https://a.example/k?appid=1");

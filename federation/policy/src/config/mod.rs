@@ -40,6 +40,7 @@ mod resource;
 mod scalar;
 mod schema;
 mod secret;
+mod security_events;
 mod settings;
 mod shared_rules;
 mod stand_in;

@@ -219,7 +219,7 @@ pub(super) fn compile(
 fn warn_of_lasting_logins(tables: &Tables<'_>, report: &mut Report<'_>) {
     let upstreams = tables.upstreams.iter().flat_map(|(_, compiled)| compiled.upstreams.first());
     let deaf: Vec<&str> =
-        upstreams.filter(|u| u.logout_audience.is_empty()).map(|u| u.name.as_str()).collect();
+        upstreams.filter(|u| !u.reports_logouts()).map(|u| u.name.as_str()).collect();
     for (table, _) in tables.clients.iter().filter(|(_, client)| client.refresh_for.is_some()) {
         if let [first, ..] = deaf.as_slice() {
             let message = format!(
@@ -227,7 +227,7 @@ fn warn_of_lasting_logins(tables: &Tables<'_>, report: &mut Report<'_>) {
                 after a logout"
             );
             let hint = "configure back-channel logout at the provider, and set `logout_audience` \
-                        of the `[[upstream]]`";
+                        of the `[[upstream]]`; or set its `security_events`";
             report.warning(&table.refresh_for.location, message, Some(hint.to_owned()));
         }
     }

@@ -16,6 +16,7 @@ use super::{
     profile::{self, MarkerTable, ProfileTable},
     scalar::{AuthoritiesFile, BearerTokenFile, KeySetFile, Name, OneOf, Period, SecretFile},
     schema::{Mark, Scope},
+    security_events::{self, SecurityEventsTable},
     settings::{KeyLocation, UpstreamFetch, UpstreamIntrospection},
     upstream_keys::{Issuers, issuers},
     uri,
@@ -80,6 +81,10 @@ pub(super) struct UpstreamTable {
     #[schemars(transform = Mark::NotInInvite)]
     #[schemars(transform = Mark::NotInCopy)]
     pub(super) forward_logouts: Key<Map<String>>,
+    /// The transmitter whose security events the region accepts at `/events` (RFC 8935), and whose
+    /// requests at `/global-token-revocation`. By default it accepts none.
+    #[schemars(transform = Mark::NotInInvite)]
+    pub(super) security_events: Key<SecurityEventsTable>,
     /// URL of the provider's keys. By default the one in its discovery document.
     pub(super) jwks_uri: Key<String>,
     /// File with the provider's keys as a JWK set, in place of a URL. The node reads it again
@@ -178,11 +183,16 @@ pub(super) fn compile(
     let issuers = issuers(table, report);
     let introspection = introspection(table, report);
     let template = template?;
+    security_events::check(table, &template.profile, report);
     let mut compiled = CompiledUpstream { upstreams: Vec::new(), fetches: Vec::new(), users };
     for Issuers { tenant, names } in issuers {
         let mut all = names.iter().map(|(name, _)| name.clone());
         let (issuer, aliases) = (all.next()?, all.collect());
-        let of_tenant = Upstream { issuer, aliases, tenant, ..template.clone() };
+        let mut of_tenant = Upstream { issuer, aliases, tenant, ..template.clone() };
+        if let Some((transmitter, fetch)) = security_events::compile(table, &of_tenant, report) {
+            compiled.fetches.extend(fetch.map(|fetch| (transmitter.key_set.clone(), fetch)));
+            of_tenant.transmitter = Some(transmitter);
+        }
         let server = |keys: &KeyLocation| RemoteUrl::configured(keys.url()?).ok();
         let own = server(&names.first()?.1);
         for (iss, keys) in names {
@@ -218,7 +228,6 @@ fn introspection(
         &table.bearer_token_file,
         &table.algorithms,
         &table.logout_audience,
-        &table.forward_logouts,
         &table.identity_assertions,
     ]) {
         let message = format!("`{}` cannot be used with `introspection`", other.name);
@@ -281,6 +290,7 @@ fn template(
         audience,
         logout_audience: table.logout_audience.strings(),
         forward_logouts: forward_logouts(table, federation, report),
+        transmitter: None,
         home: HomeRegion { people, services },
         scopes: scopes(table, preset.scopes),
         acr_order: table.acr.at().map(|t| t.order.strings()).unwrap_or_default(),
@@ -315,9 +325,10 @@ fn forward_logouts(
     federation: &Federation,
     report: &mut Report<'_>,
 ) -> BTreeMap<RegionId, String> {
-    if table.forward_logouts.is_set && !table.logout_audience.is_set {
+    let has_events = table.security_events.get().is_some_and(|events| events.forward.is_true());
+    if table.forward_logouts.is_set && !table.logout_audience.is_set && !has_events {
         let message = "`forward_logouts` needs `logout_audience`";
-        let hint = "write `logout_audience`".to_owned();
+        let hint = "write `logout_audience`, or `forward = true` in `security_events`".to_owned();
         report.error(&table.forward_logouts.location, message, Some(hint));
     }
     let mut addresses = BTreeMap::new();

@@ -11,7 +11,7 @@ use super::{
 use crate::url::{RemoteUrl, UrlError};
 
 /// The placeholder for the tenant in an issuer and in `jwks_uri`.
-const TENANT: &str = "{tenant}";
+pub(super) const TENANT: &str = "{tenant}";
 /// The maximum length of an issuer in bytes. Every audit record of an exchange contains it.
 const ISSUER_BYTES_MAX: usize = 1_024;
 
@@ -45,9 +45,7 @@ pub(super) fn issuers(table: &At<UpstreamTable>, report: &mut Report<'_>) -> Vec
         tenants.push(None);
     }
     let of_tenant = |tenant: Option<String>| {
-        let filled = |text: &At<String>| {
-            text.with(text.replace(TENANT, tenant.as_deref().unwrap_or_default()))
-        };
+        let filled = |text: &At<String>| fill_tenant(text, tenant.as_deref());
         let issuer = name(filled(&issuer), report)?;
         let keys = location(table, &issuer, table.jwks_uri.text().as_ref().map(filled), report)?;
         let mut names = vec![(issuer.value, keys.clone())];
@@ -72,7 +70,11 @@ fn is_discoverable(alias: &str, keys: &KeyLocation) -> bool {
         && issuer.is_some_and(|it| RemoteUrl::named_by(&it, alias).is_ok())
 }
 
-fn name(text: At<String>, report: &mut Report<'_>) -> Option<At<String>> {
+pub(super) fn fill_tenant(text: &At<String>, tenant: Option<&str>) -> At<String> {
+    text.with(text.replace(TENANT, tenant.unwrap_or_default()))
+}
+
+pub(super) fn name(text: At<String>, report: &mut Report<'_>) -> Option<At<String>> {
     if let Err(error @ UrlError::Credentials { .. }) = RemoteUrl::configured(&text) {
         report.error(&text.location, error.to_string(), None);
         return None;

@@ -3,10 +3,13 @@
 use std::sync::Arc;
 
 use exequatur_core::refusal;
-use exequatur_exchange::verified::{IssuerKeys, PresentedToken};
+use exequatur_exchange::{
+    signals::Stream,
+    verified::{IssuerKeys, PresentedToken},
+};
 use exequatur_platform::telemetry::metrics::Endpoint;
 use exequatur_providers::{KeyRequest, KeysError, RefreshError, Sender};
-use exequatur_verify::jose::JwkSet;
+use exequatur_verify::jose::{JwkSet, UnverifiedJws};
 
 use super::{call::Call, message::refused::RequestRefusal};
 
@@ -45,9 +48,34 @@ pub(super) async fn find_keys(
     } else {
         Sender::Client
     };
-    let request = KeyRequest { kid, failed, sender };
-    match call.facade.keys.keys_for(issuer, &request).await {
-        Ok(keys) => Ok(Some(IssuerKeys::Available(keys))),
+    let keys = key_set(call, issuer, &KeyRequest { kid, failed, sender }).await?;
+    Ok(Some(keys.map_or(IssuerKeys::Unavailable, IssuerKeys::Available)))
+}
+
+/// Returns the keys of a transmitter, which are fetched once more if they do not verify the token.
+pub(super) async fn transmitter_keys(
+    call: &Call<'_>,
+    stream: Stream<'_>,
+    jws: &UnverifiedJws,
+) -> Result<Arc<JwkSet>, RequestRefusal> {
+    let (name, algorithms) = (&stream.transmitter.key_set, &stream.upstream.algorithms);
+    let may_verify = algorithms.contains(&jws.claimed_algorithm());
+    let kid = jws.kid().filter(|_| may_verify);
+    let request = KeyRequest { kid, failed: None, sender: Sender::Logout };
+    let mut keys = key_set(call, name, &request).await?;
+    if let Some(failed) = keys.take_if(|it| may_verify && it.verify(jws, algorithms).is_err()) {
+        keys = key_set(call, name, &KeyRequest { failed: Some(&failed), ..request }).await?;
+    }
+    Ok(keys.ok_or(refusal::ISSUER_KEYS_UNAVAILABLE)?)
+}
+
+async fn key_set(
+    call: &Call<'_>,
+    name: &str,
+    request: &KeyRequest<'_>,
+) -> Result<Option<Arc<JwkSet>>, RequestRefusal> {
+    match call.facade.keys.keys_for(name, request).await {
+        Ok(keys) => Ok(Some(keys)),
         Err(KeysError::Unavailable { retry_after, cause, .. }) => {
             let id = refusal::ISSUER_KEYS_UNAVAILABLE;
             let mut refused = RequestRefusal::until(id, retry_after.seconds());
@@ -57,6 +85,6 @@ pub(super) async fn find_keys(
             }
             Err(refused)
         }
-        Err(KeysError::UnknownIssuer) => Ok(Some(IssuerKeys::Unavailable)),
+        Err(KeysError::UnknownIssuer) => Ok(None),
     }
 }

@@ -30,7 +30,7 @@ use super::{
     message::{
         answer::Answer,
         credentials,
-        error_response::{render, render_denial},
+        error_response::{render, render_denial, render_for_transmitter},
         form::Form,
         refused::RequestRefusal,
     },
@@ -42,6 +42,10 @@ use super::{
 /// The challenge for the next proof of an attested client
 /// (draft-ietf-oauth-attestation-based-client-auth section 6.2).
 const CHALLENGE: HeaderName = HeaderName::from_static("oauth-client-attestation-challenge");
+
+/// The endpoints that providers call. They have no client.
+const FOR_PROVIDERS: [Endpoint; 3] =
+    [Endpoint::Logout, Endpoint::SecurityEvents, Endpoint::GlobalRevocation];
 
 /// Serves one request to an OAuth endpoint.
 pub(super) async fn serve(facade: &Arc<Facade>, endpoint: Endpoint, request: Request) -> Response {
@@ -65,7 +69,13 @@ pub(super) async fn serve(facade: &Arc<Facade>, endpoint: Endpoint, request: Req
             if let Some(fault) = fault {
                 facade.memory.outages.refused(refusal.id, &fault, &*facade.shared.clock);
             }
-            let render = if endpoint == Endpoint::Verify { render_denial } else { render };
+            let render = if endpoint == Endpoint::Verify {
+                render_denial
+            } else if endpoint == Endpoint::SecurityEvents {
+                render_for_transmitter
+            } else {
+                render
+            };
             render(&facade.policy.issuer, &refusal, &call.request_id, retry_after_seconds)
         }
     };
@@ -95,6 +105,18 @@ pub(super) async fn serve(facade: &Arc<Facade>, endpoint: Endpoint, request: Req
     response
 }
 
+/// Returns the body of a request whose URL has no parameters.
+fn whole_body(parts: &Parts, body: Result<Bytes, BodyError>) -> Result<Bytes, RequestRefusal> {
+    if parts.uri.query().is_some() {
+        return Err(refusal::PARAMETER_IN_QUERY.into());
+    }
+    Ok(body.map_err(|error| match error {
+        BodyError::TooLong { .. } => refusal::BODY_TOO_LARGE,
+        BodyError::TooSlow { .. } => refusal::BODY_TOO_SLOW,
+        BodyError::Broken(_) => refusal::REQUEST_MALFORMED,
+    })?)
+}
+
 impl<'f> Call<'f> {
     async fn run(
         &self,
@@ -109,10 +131,11 @@ impl<'f> Call<'f> {
             self.log(None, &refused.refusal);
             refused
         };
-        let form = self.form(parts, body).map_err(counted)?;
-        if self.endpoint == Endpoint::Logout {
-            return Box::pin(logout::answer(self, &form)).await.map_err(counted);
+        if FOR_PROVIDERS.contains(&self.endpoint) {
+            let body = whole_body(parts, body).map_err(counted)?;
+            return Box::pin(logout::answer(self, &parts.headers, &body)).await.map_err(counted);
         }
+        let form = self.form(parts, body).map_err(counted)?;
         // Tokens can be ended under any revision.
         if self.endpoint != Endpoint::Revoke {
             self.facade.check_revision().map_err(|id| counted(id.into()))?;
@@ -144,9 +167,11 @@ impl<'f> Call<'f> {
             Endpoint::Revoke => revoke::answer(self, &client, &form).await,
             Endpoint::StatusLists => offline::lists(self, &client).await,
             Endpoint::RevocationFeed => offline::feed(self, &client, &parts.headers).await,
-            Endpoint::Document | Endpoint::Logout | Endpoint::Unrouted => {
-                Err(refusal::NOT_FOUND.into())
-            }
+            Endpoint::Document
+            | Endpoint::GlobalRevocation
+            | Endpoint::Logout
+            | Endpoint::SecurityEvents
+            | Endpoint::Unrouted => Err(refusal::NOT_FOUND.into()),
         };
         match outcome {
             Ok(answer) => Ok(answer),
@@ -159,14 +184,7 @@ impl<'f> Call<'f> {
         if self.is_asked_by_url(parts) {
             return Ok(Form::read(parts.uri.query().unwrap_or_default().as_bytes())?);
         }
-        if parts.uri.query().is_some() {
-            return Err(refusal::PARAMETER_IN_QUERY.into());
-        }
-        let body = body.map_err(|error| match error {
-            BodyError::TooLong { .. } => refusal::BODY_TOO_LARGE,
-            BodyError::TooSlow { .. } => refusal::BODY_TOO_SLOW,
-            BodyError::Broken(_) => refusal::REQUEST_MALFORMED,
-        })?;
+        let body = whole_body(parts, body)?;
         // GET requests have no form; their credentials are in the headers.
         match parts.method {
             Method::POST => Ok(Form::parse(&parts.headers, &body)?),

@@ -122,6 +122,8 @@ fn endpoints(facade: &Arc<Facade>) -> Router<Arc<Facade>> {
         .route(&at("/verify"), get(verify).post(verify))
         .route(&at("/revoke"), post(serve(Endpoint::Revoke)))
         .route(&at("/logout"), post(serve(Endpoint::Logout)))
+        .route(&at("/events"), post(serve(Endpoint::SecurityEvents)))
+        .route(&at("/global-token-revocation"), post(serve(Endpoint::GlobalRevocation)))
         .route(&at("/challenge"), post(challenge))
         .route(&at("/in-service"), get(in_service))
         .route(&at("/in-service/redirect"), get(in_service_redirect))

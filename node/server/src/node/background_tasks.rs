@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use exequatur_exchange::verified::takes_logouts;
 use exequatur_issuance::{
     audit::{StreamParts, audit_streams},
     drills::Drills,
@@ -13,6 +12,7 @@ use exequatur_platform::{
     seams::Seams,
     telemetry::health::{Condition, Health},
 };
+use exequatur_policy::trust::Upstream;
 use exequatur_retention::PersonalReader;
 use exequatur_revocation::ViewReport;
 use exequatur_store::Store;
@@ -108,7 +108,8 @@ fn revision_tasks(serving: &TaskParts, view: &Condition) -> Tasks {
     if let Some(trial) = &facade.trial {
         parts.forever(Arc::clone(trial).run());
     }
-    if let Some(condition) = health.optional_condition("logouts", takes_logouts(facade.policy())) {
+    let has_logouts = facade.policy().upstreams.values().any(Upstream::reports_logouts);
+    if let Some(condition) = health.optional_condition("logouts", has_logouts) {
         state.refused_logouts.show_in(condition);
     }
     let view_report = ViewReport {

@@ -33,7 +33,7 @@ impl Manager for NodeManager {
         operator: &'a Operator,
         request: ManageRequest,
     ) -> ActionFuture<'a, Value> {
-        let TaskParts { active, health, drills, .. } = &self.serving;
+        let TaskParts { active, health, drills, state, .. } = &self.serving;
         Box::pin(async move {
             Ok(match request {
                 ManageRequest::Agreements => json!(self.agreements.open_agreements().await),
@@ -68,6 +68,7 @@ impl Manager for NodeManager {
                     faults: health.faults(),
                     agreements: self.agreements.open_agreements().await,
                     configuration: self.revisions.as_ref().map(RevisionsHandle::overview),
+                    transmitters: state.transmitters.overview(active.facade.load().policy()),
                 }),
                 ManageRequest::Probe => json!(Probe {
                     ready: health.readiness().ready,
@@ -127,8 +128,17 @@ impl NodeManager {
         let TaskParts { active, state, .. } = &self.serving;
         let (facade, view) = (active.facade.load(), state.revocations.ledger().load());
         let served = std::iter::once(&facade).chain(facade.stand_ins());
-        let blocks = served.flat_map(|it| blocks(&view.ledger, it.policy(), state.clock.now()));
-        Blocks { blocks: blocks.collect(), pending: self.federation.summary().pending_revocations }
+        let (policies, now) = (served.map(|it| it.policy()), state.clock.now());
+        let disabled = policies.clone().filter_map(|policy| {
+            let accounts = view.ledger.revocations(policy.region_number)?.accounts.iter();
+            let count = accounts.filter(|(_, row)| row.blocked_until > Some(now)).count() as u64;
+            (count > 0).then(|| (policy.region.to_string(), count))
+        });
+        Blocks {
+            disabled_accounts: disabled.collect(),
+            blocks: policies.flat_map(|policy| blocks(&view.ledger, policy, now)).collect(),
+            pending: self.federation.summary().pending_revocations,
+        }
     }
 }
 

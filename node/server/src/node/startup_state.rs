@@ -82,6 +82,7 @@ impl EarlyParts {
             counted: Arc::default(),
             lacks_revision: Arc::new(self.prepared.configured.source.is_some().into()),
             secret_uses: Arc::default(),
+            transmitters: Arc::default(),
             stored_tokens: Arc::new(StoredTokens::new(Arc::clone(store), keys, entropy())),
             store: Arc::clone(store),
             issued_at: IssuedAt::new(Arc::clone(consensus)),

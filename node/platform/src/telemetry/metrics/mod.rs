@@ -65,6 +65,7 @@ pub struct Metrics {
     /// The lookups by cache.
     caches: Family<CacheLabels, Counter>,
     upstream_fetches: Family<UpstreamLabels, Counter>,
+    security_events: Family<[(&'static str, String); 2], Counter>,
     invariant_violations: Family<InvariantLabels, Counter>,
     unreadable_claims: Family<ClaimLabels, Counter>,
     connections: ConnectionFamilies,
@@ -143,6 +144,7 @@ impl Metrics {
             status_lists: StatusListMeters::register(r),
             caches: add(r, "cache_lookups", "Cache lookups by cache and result"),
             upstream_fetches: add(r, "upstream_fetches", "Fetches from global issuers by outcome"),
+            security_events: add(r, "security_events", "Acknowledged events by upstream and type"),
             invariant_violations: add(
                 r,
                 "invariant_violations",
@@ -215,6 +217,12 @@ impl Metrics {
     #[must_use]
     pub fn upstream_fetches(&self, outcome: &'static str) -> Counter {
         self.upstream_fetches.get_or_create_owned(&UpstreamLabels { outcome })
+    }
+
+    /// Counts a security event that was acknowledged. `upstream` is a name in the configuration.
+    pub fn count_security_event(&self, upstream: &str, event: &'static str) {
+        let labels = [("upstream", upstream.to_owned()), ("type", event.to_owned())];
+        self.security_events.get_or_create(&labels).inc();
     }
 
     /// Counts a token request with a claim that could not be read. `claim` is its name in the

@@ -30,6 +30,10 @@ pub enum Endpoint {
     Revoke,
     /// `POST /logout`.
     Logout,
+    /// `POST /events`.
+    SecurityEvents,
+    /// `POST /global-token-revocation`.
+    GlobalRevocation,
     /// `GET` or `POST /statuslists`: the index of status lists.
     StatusLists,
     /// `GET` or `POST /revocations`: the revocation feed.
@@ -49,6 +53,8 @@ pub struct RequestMeters {
     verify: EndpointMeters,
     revoke: EndpointMeters,
     logout: EndpointMeters,
+    security_events: EndpointMeters,
+    global_revocation: EndpointMeters,
     status_lists: EndpointMeters,
     revocation_feed: EndpointMeters,
     document: EndpointMeters,
@@ -79,6 +85,8 @@ impl RequestMeters {
             Endpoint::Verify => &self.verify,
             Endpoint::Revoke => &self.revoke,
             Endpoint::Logout => &self.logout,
+            Endpoint::SecurityEvents => &self.security_events,
+            Endpoint::GlobalRevocation => &self.global_revocation,
             Endpoint::StatusLists => &self.status_lists,
             Endpoint::RevocationFeed => &self.revocation_feed,
             Endpoint::Document => &self.document,
@@ -116,6 +124,8 @@ impl RequestMeters {
             verify: of(Endpoint::Verify),
             revoke: of(Endpoint::Revoke),
             logout: of(Endpoint::Logout),
+            security_events: of(Endpoint::SecurityEvents),
+            global_revocation: of(Endpoint::GlobalRevocation),
             status_lists: of(Endpoint::StatusLists),
             revocation_feed: of(Endpoint::RevocationFeed),
             document: of(Endpoint::Document),
@@ -136,6 +146,8 @@ impl Endpoint {
             Self::Verify => "verify",
             Self::Revoke => "revoke",
             Self::Logout => "logout",
+            Self::SecurityEvents => "events",
+            Self::GlobalRevocation => "global_token_revocation",
             Self::StatusLists => "status_lists",
             Self::RevocationFeed => "revocation_feed",
             Self::Document => "document",

@@ -24,8 +24,8 @@ const RECEIPT: HeaderName = HeaderName::from_static("exequatur-receipt");
 pub(crate) enum Answer {
     /// Status 200 without a body, but with headers that a gateway passes on.
     Allowed(HeaderMap),
-    /// Status 200 without a body.
-    Empty,
+    /// A status without a body.
+    Status(StatusCode),
     /// Status 200 with an endless stream of events.
     Events(Body),
     /// Status 200 without a body, but with the receipt of a revocation.
@@ -52,7 +52,7 @@ impl Answer {
                 response.headers_mut().extend(headers);
                 return no_store(response);
             }
-            Self::Empty => return no_store(StatusCode::OK.into_response()),
+            Self::Status(status) => return no_store(status.into_response()),
             Self::Events(body) => ("text/event-stream", body, None),
             Self::Json(body) => (JSON, body.into(), None),
             Self::Introspection { media, body, as_of } => (media, body.into(), Some(as_of)),

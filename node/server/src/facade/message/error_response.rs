@@ -17,7 +17,7 @@ use exequatur_core::{
 use exequatur_exchange::gateway::Denial;
 use http::{
     HeaderValue, StatusCode,
-    header::{CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE},
+    header::{CACHE_CONTROL, CONTENT_LANGUAGE, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE},
 };
 use serde::Serialize;
 
@@ -64,6 +64,10 @@ impl<'a> ErrorBody<'a> {
                 body.acr_values = acr_values.as_deref();
                 body.max_age = *max_age;
             }
+            Some(Hint::Fault(fault)) => {
+                let description = id.description().trim_end_matches('.');
+                body.error_description = format!("{description}: {fault}.").into();
+            }
             Some(Hint::HomeIssuer(issuer)) => body.home_issuer = Some(issuer),
             Some(Hint::Scope(scope)) => body.scope = Some(scope),
             Some(Hint::Parameter(name)) => {
@@ -91,9 +95,41 @@ pub(crate) fn render(
     let body = ErrorBody::new(issuer, refusal, Some(request_id));
     let mut response = respond(id.status(), &body, retry_after_seconds);
     if id.code() == ErrorCode::InvalidClient {
-        let challenge = HeaderValue::from_static("Basic realm=\"exequatur\"");
+        let challenge = HeaderValue::from_static(if id == refusal::TRANSMITTER_UNAUTHENTICATED {
+            "Bearer realm=\"exequatur\""
+        } else {
+            "Basic realm=\"exequatur\""
+        });
         response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
     }
+    response
+}
+
+/// Creates the response for a transmitter of security events. It has the members of RFC 8935 section
+/// 2.3 beside the usual ones.
+pub(crate) fn render_for_transmitter(
+    issuer: &str,
+    refusal: &Refusal,
+    request_id: &str,
+    retry_after_seconds: Option<u32>,
+) -> Response {
+    #[derive(Serialize)]
+    struct DeliveryError<'a> {
+        err: &'a str,
+        description: &'a str,
+        #[serde(flatten)]
+        usual: &'a ErrorBody<'a>,
+    }
+    const CODES: [(RefusalId, &str); 3] = [
+        (refusal::EVENT_AUDIENCE, "invalid_audience"),
+        (refusal::EVENT_ISSUER, "invalid_issuer"),
+        (refusal::EVENT_SIGNATURE, "invalid_key"),
+    ];
+    let usual = &ErrorBody::new(issuer, refusal, Some(request_id));
+    let err = CODES.iter().find(|(id, _)| *id == refusal.id).map_or(usual.error, |(_, code)| code);
+    let body = DeliveryError { err, description: &usual.error_description, usual };
+    let mut response = respond(refusal.id.status(), &body, retry_after_seconds);
+    response.headers_mut().insert(CONTENT_LANGUAGE, HeaderValue::from_static("en"));
     response
 }
 
@@ -121,7 +157,7 @@ pub(crate) fn render_denial(
     response
 }
 
-fn respond(status: u16, body: &ErrorBody<'_>, retry_after_seconds: Option<u32>) -> Response {
+fn respond(status: u16, body: &impl Serialize, retry_after_seconds: Option<u32>) -> Response {
     let text = serde_json::to_vec(body).unwrap_or_default();
     let code = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_REQUEST);
     let mut response = (code, Body::from(text)).into_response();

@@ -52,7 +52,7 @@ pub(super) async fn answer(
         }
         RevokeDecision::Nothing => {
             call.save_replay(client).await?;
-            Ok(Answer::Empty)
+            Ok(Answer::Status(http::StatusCode::OK))
         }
         RevokeDecision::Refused(id) => Err(id.into()),
     }

@@ -1,5 +1,5 @@
-//! Forwards logout tokens to other regions. A provider may send a token several times, and so may
-//! anyone who has seen it, so each region receives it until it has accepted it, and at most once in
+//! Forwards the tokens of providers to other regions. A provider may send one several times, and so
+//! may anyone who has seen it, so each region receives it until it has accepted it, and at most once in
 //! ten seconds.
 
 use std::{collections::BTreeMap, num::NonZeroUsize, sync::Mutex, time::Duration};
@@ -53,7 +53,7 @@ impl ForwardedLogouts {
         fetch: &dyn DocumentFetcher,
         clock: &dyn Clock,
         to: &BTreeMap<RegionId, String>,
-        token: &str,
+        form: &[(&str, &str)],
         key: [u8; 32],
     ) -> Result<(), Duration> {
         if to.is_empty() {
@@ -61,7 +61,7 @@ impl ForwardedLogouts {
         }
         let due = self.begin(key, to, clock.monotonic());
         let body = Serializer::new(String::new())
-            .append_pair("logout_token", token)
+            .extend_pairs(form)
             .append_pair(FORWARDED, "true")
             .finish();
         let sent = due.into_iter().map(async |(region, address)| {
@@ -165,7 +165,7 @@ mod tests {
         let forwarded = ForwardedLogouts::default();
         let region = |name| RegionId::new(name).unwrap();
         let to = [(region("near"), NEAR.to_owned()), (region("far"), FAR.to_owned())].into();
-        let forward = |key| forwarded.forward(&neighbours, &clock, &to, "token", [key; 32]);
+        let forward = |key| forwarded.forward(&neighbours, &clock, &to, &[], [key; 32]);
         let received = || {
             let mut received = std::mem::take(&mut *neighbours.received.lock().unwrap());
             received.sort_unstable();

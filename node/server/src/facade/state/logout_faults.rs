@@ -1,9 +1,12 @@
-//! The faults of logout tokens that providers have signed. A refused logout token ends no login,
-//! and many providers send it only once, so an operator must learn of the fault.
+//! The faults of logout tokens and security events that providers have signed. A refused one ends no
+//! login, and many providers send it only once, so an operator must learn of the fault.
 
 use std::{collections::BTreeMap, sync::Mutex};
 
-use exequatur_exchange::verified::LogoutFault;
+use exequatur_exchange::{
+    signals::{Protocol, SignalFault},
+    verified::LogoutFault,
+};
 use exequatur_platform::{sync::lock, telemetry::health::Condition};
 use exequatur_policy::trust::Upstream;
 
@@ -13,9 +16,9 @@ pub(crate) struct RefusedLogouts(Mutex<Faults>);
 
 #[derive(Default)]
 struct Faults {
-    /// Every fault since the node started, by issuer. True if the provider has sent no acceptable
-    /// logout token since.
-    seen: BTreeMap<(String, LogoutFault), bool>,
+    /// Every fault since the node started, by its source and its text. True if that source has sent
+    /// nothing acceptable since.
+    seen: BTreeMap<(String, String), bool>,
     condition: Option<Condition>,
 }
 
@@ -30,43 +33,70 @@ impl RefusedLogouts {
     /// Adds the fault of a logout token. The log contains each fault of a provider once.
     pub(crate) fn add(&self, upstream: &Upstream, fault: LogoutFault) {
         let issuer = upstream.issuer.as_str();
-        let mut faults = lock(&self.0);
-        if faults.seen.insert((issuer.to_owned(), fault), true).is_none() {
-            if fault == LogoutFault::SessionOnly {
-                tracing::warn!(issuer, %fault, "accepted a logout token: the login may continue");
-            } else if fault.is_refused() {
-                tracing::warn!(issuer, %fault, "refused a logout token: the login continues");
-            } else {
-                tracing::warn!(issuer, %fault, "accepted a logout token despite a fault");
-            }
+        let (outcome, message) = if fault == LogoutFault::SessionOnly {
+            ("may end nothing", "accepted a logout token: the login may continue")
+        } else if fault.is_refused() {
+            ("are refused", "refused a logout token: the login continues")
+        } else {
+            ("are accepted despite a fault", "accepted a logout token despite a fault")
+        };
+        if lock(&self.0).add(source(upstream, None), format!("{outcome}: {fault}")) {
+            tracing::warn!(issuer, %fault, "{message}");
         }
-        faults.show();
+    }
+
+    /// Adds the fault of a transmitter's token.
+    pub(crate) fn add_signal(
+        &self,
+        upstream: &Upstream,
+        protocol: Protocol<'_>,
+        fault: SignalFault,
+    ) {
+        if lock(&self.0).add(source(upstream, Some(protocol)), format!("are refused: {fault}")) {
+            tracing::warn!(issuer = upstream.issuer, %fault,
+                "refused the token of a transmitter: nothing changes for its user");
+        }
     }
 
     /// Removes the faults of a provider, because one of its logout tokens was accepted.
     pub(crate) fn clear(&self, upstream: &Upstream) {
-        let mut faults = lock(&self.0);
-        let of_provider = faults.seen.iter_mut().filter(|((of, _), _)| *of == upstream.issuer);
-        of_provider.for_each(|(_, is_current)| *is_current = false);
-        faults.show();
+        lock(&self.0).clear(&source(upstream, None));
+    }
+
+    /// Removes the faults of a transmitter, because one of its tokens was carried out.
+    pub(crate) fn clear_signals(&self, upstream: &Upstream, protocol: Protocol<'_>) {
+        lock(&self.0).clear(&source(upstream, Some(protocol)));
     }
 }
 
+fn source(upstream: &Upstream, protocol: Option<Protocol<'_>>) -> String {
+    let tokens = match protocol {
+        None => "logout tokens",
+        Some(Protocol::SecurityEvent) => "security events",
+        Some(Protocol::GlobalRevocation(_)) => "global token revocations",
+    };
+    format!("{tokens} of {}", upstream.issuer)
+}
+
 impl Faults {
+    /// Returns whether the fault is the first of its kind from this source.
+    fn add(&mut self, source: String, text: String) -> bool {
+        let is_new = self.seen.insert((source, text), true).is_none();
+        self.show();
+        is_new
+    }
+
+    fn clear(&mut self, source: &str) {
+        let of_source = self.seen.iter_mut().filter(|((of, _), _)| of == source);
+        of_source.for_each(|(_, is_current)| *is_current = false);
+        self.show();
+    }
+
     fn show(&self) {
         let Some(condition) = &self.condition else { return };
         let current = self.seen.iter().filter(|(_, is_current)| **is_current);
-        let reason = |((issuer, fault), _): (&(String, LogoutFault), &bool)| {
-            let outcome = if *fault == LogoutFault::SessionOnly {
-                "may end nothing"
-            } else if fault.is_refused() {
-                "are refused"
-            } else {
-                "are accepted despite a fault"
-            };
-            format!("logout tokens of {issuer} {outcome}: {fault}")
-        };
-        let reasons: Vec<String> = current.map(reason).collect();
+        let reasons: Vec<_> =
+            current.map(|((source, text), _)| format!("{source} {text}")).collect();
         condition.show((!reasons.is_empty()).then(|| reasons.join("; ")));
     }
 }

@@ -10,6 +10,7 @@ pub(super) mod secret_uses;
 mod seen_logins;
 mod stand_in;
 pub(super) mod swapped_tokens;
+mod transmitters;
 pub(super) mod trial;
 pub(super) mod used_proofs;
 
@@ -53,7 +54,8 @@ use self::{
     cache::TokenCache, documents::Documents, forwarded_logouts::ForwardedLogouts,
     logout_faults::RefusedLogouts, outages::Outages, refusal_log::RefusalLog,
     secret_uses::SecretUses, seen_logins::SeenLogins, stand_in::ServedClients,
-    swapped_tokens::SwappedTokens, trial::Trial, used_proofs::UsedProofs,
+    swapped_tokens::SwappedTokens, transmitters::TransmitterContacts, trial::Trial,
+    used_proofs::UsedProofs,
 };
 use super::message::certificates::ClientAuthorities;
 
@@ -160,6 +162,7 @@ pub(crate) struct SharedState {
     pub(crate) outbox: Option<Outbox>,
     /// The faults of providers' logout tokens.
     pub(crate) refused_logouts: Arc<RefusedLogouts>,
+    pub(crate) transmitters: Arc<TransmitterContacts>,
     /// Assigns status list indexes to new tokens.
     pub(crate) indexes: Arc<StatusIndexes>,
     pub(crate) lists: Arc<PublishedLists>,

@@ -277,6 +277,7 @@ impl Lab {
             counted: Arc::new(CountedRefusals::default()),
             lacks_revision: Arc::default(),
             secret_uses: Arc::default(),
+            transmitters: Arc::default(),
             stored_tokens: Arc::new(StoredTokens::new(
                 Arc::<FaultyStore>::clone(&store),
                 seal_keys(),

@@ -45,6 +45,8 @@ pub(super) struct MachineNote {
     pub(super) at: UnixTime,
     /// When secrets were last used at this machine.
     pub(super) secret_uses: BTreeMap<Fingerprint, UnixTime>,
+    /// When transmitters of security events were last heard.
+    pub(super) transmitters: BTreeMap<String, UnixTime>,
 }
 
 /// The last note of each machine.
@@ -94,8 +96,13 @@ impl Machines {
         self.notes.values().flat_map(|known| known.note.secret_uses.clone())
     }
 
+    /// Returns the contacts of transmitters with all machines, also with those that have stopped.
+    pub(super) fn transmitters(&self) -> impl Iterator<Item = (String, UnixTime)> {
+        self.notes.values().flat_map(|known| known.note.transmitters.clone())
+    }
+
     /// Returns this machine's next note if it is due. Without other machines, only the uses of
-    /// secrets are worth a note.
+    /// secrets and the contacts of transmitters are worth a note.
     pub(super) fn due_note(&self, note: &MachineNote, is_shared: bool) -> Option<Note> {
         let last = self.notes.get(&self.own);
         let is_old = last.and_then(|last| last.seen).is_none_or(|at| at.elapsed() >= RENEW_EVERY);
@@ -103,6 +110,7 @@ impl Machines {
         let before = last.map_or(&nothing, |last| &last.note);
         let is_due = !before.secret_uses.keys().eq(note.secret_uses.keys())
             || is_old && (is_shared || before.secret_uses != note.secret_uses)
+            || is_old && before.transmitters != note.transmitters
             || is_shared && before.state != note.state;
         is_due.then(|| Note {
             name: format!("{PREFIX}{}", self.own).into_bytes(),

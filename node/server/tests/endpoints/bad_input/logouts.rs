@@ -41,21 +41,21 @@ fn send(lab: &Lab, logout: &Jwt) -> u16 {
 }
 
 /// A login at the provider, and a regional token for it.
-struct Session {
+pub(super) struct Session {
     global: Jwt,
     regional: String,
 }
 
 impl Session {
     /// Gets a token for a user who logged in `age` seconds ago.
-    fn begin(lab: &Lab, user: &str, age: u64, changes: &Value) -> Self {
+    pub(super) fn begin(lab: &Lab, user: &str, age: u64, changes: &Value) -> Self {
         let claims = json!({"sub": user, "sid": user, "auth_time": lab.now() - age});
         let global = lab.person().with(&claims).with(changes);
         Self { regional: lab.issued_by(&lab.exchange(&global.sign(&lab.keys.es))), global }
     }
 
     /// Returns whether the regional token is active, and whether the login gets another one.
-    fn lives(&self, lab: &Lab) -> [bool; 2] {
+    pub(super) fn lives(&self, lab: &Lab) -> [bool; 2] {
         let exchange = lab.exchange(&self.global.sign(&lab.keys.es));
         [lab.is_active(&self.regional), lab.send(&exchange).status == 200]
     }

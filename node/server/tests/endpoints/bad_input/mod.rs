@@ -17,6 +17,7 @@ mod opaque_subjects;
 mod outside_servers;
 mod requests;
 mod revocation;
+mod security_events;
 mod status_lists;
 mod stored_tokens;
 mod subject_keys;

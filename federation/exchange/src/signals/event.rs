@@ -1,0 +1,147 @@
+//! The types of security events, their times, and what each asks for.
+
+use std::time::Duration;
+
+use exequatur_core::time::{Ttl, UnixTime};
+use exequatur_policy::trust::{Transmitter, Upstream};
+use serde_json::{Map, Value};
+
+use super::{SignalFault, subject::EventSubject};
+use crate::revocation::{PERSON_CUTOFF_LIFETIME, RevocationTarget, RevokedParty};
+
+/// The types that the region knows: `https://schemas.openid.net/secevent/PROFILE/event-type/NAME`.
+const TYPES: [(&str, &str, Option<Effect>); 12] = [
+    ("caep", "session-revoked", Some(Effect::EndSession)),
+    ("caep", "credential-change", Some(Effect::EndLogins)),
+    ("risc", "sessions-revoked", Some(Effect::EndLogins)),
+    ("risc", "credential-compromise", Some(Effect::EndLogins)),
+    ("risc", "account-credential-change-required", Some(Effect::EndLogins)),
+    ("oauth", "tokens-revoked", Some(Effect::EndLogins)),
+    ("risc", "account-disabled", Some(Effect::Block)),
+    ("risc", "account-purged", Some(Effect::Block)),
+    ("risc", "account-enabled", Some(Effect::Release)),
+    ("ssf", "verification", None),
+    ("sse", "verification", None),
+    ("risc", "verification", None),
+];
+
+/// A greater time is in milliseconds. As seconds, it would be in the year 5138.
+const SECONDS_MAX: u64 = 100_000_000_000;
+
+#[derive(Clone, Copy)]
+enum Effect {
+    EndSession,
+    EndLogins,
+    Block,
+    Release,
+}
+
+/// What an event asks for. See the variants of [`RevocationTarget`].
+pub(super) enum Action {
+    EndSession { session: String, user: Option<String>, at: UnixTime },
+    EndLogins(String, UnixTime),
+    Block(String, Duration),
+    Release(String, Duration),
+}
+
+impl Action {
+    pub(super) fn target<'a>(&'a self, upstream: &'a Upstream) -> RevocationTarget<'a> {
+        let party = |value| RevokedParty::person(upstream, value);
+        match self {
+            Self::EndSession { session, user, at } => {
+                RevocationTarget::LoggedOut(party(session), user.as_deref(), *at)
+            }
+            Self::EndLogins(user, at) => RevocationTarget::LoggedOutPerson(party(user), *at),
+            Self::Block(user, at) => RevocationTarget::Disabled(party(user), *at),
+            Self::Release(user, at) => RevocationTarget::Enabled(party(user), *at),
+        }
+    }
+}
+
+/// Reads the events of one token.
+pub(super) struct Reader<'a> {
+    pub(super) upstream: &'a Upstream,
+    pub(super) transmitter: &'a Transmitter,
+    pub(super) payload: &'a Map<String, Value>,
+    /// The longest time by which anything outlives a logout.
+    pub(super) reach: Ttl,
+    pub(super) now: UnixTime,
+}
+
+impl Reader<'_> {
+    /// Returns the name of an event's type, or `unknown`, and what the event asks for.
+    pub(super) fn event(
+        &self,
+        uri: &str,
+        event: &Value,
+    ) -> Result<(&'static str, Vec<Action>), SignalFault> {
+        let parts = uri.strip_prefix("https://schemas.openid.net/secevent/");
+        let parts = parts.and_then(|rest| rest.split_once("/event-type/"));
+        Ok(match TYPES.into_iter().find(|(profile, name, _)| parts == Some((profile, name))) {
+            Some((_, name, Some(effect))) => (name, self.actions(effect, event)?),
+            Some((_, name, None)) => (name, Vec::new()),
+            None => ("unknown", Vec::new()),
+        })
+    }
+
+    fn actions(&self, effect: Effect, event: &Value) -> Result<Vec<Action>, SignalFault> {
+        let subjects = [self.payload.get("sub_id"), event.get("subject")];
+        let subject = EventSubject::read(subjects, self.upstream, self.transmitter)?;
+        let user = || subject.user.map(str::to_owned).ok_or(SignalFault::Unmapped);
+        let (exact, at) = self.time(event);
+        // The replay entry of an older event is gone, and it must not affect later logins again.
+        let recent_user = user().ok().filter(|_| self.now < at.plus(self.reach));
+        let logins = recent_user.clone().map(|user| Action::EndLogins(user, at));
+        let lasts = self.now < at.plus(PERSON_CUTOFF_LIFETIME);
+        let actions = match (effect, subject.session) {
+            (Effect::EndSession, Some(session)) => [
+                Some(Action::EndSession { session: session.to_owned(), user: recent_user, at }),
+                logins.filter(|_| subject.is_ambiguous),
+            ],
+            (Effect::EndSession | Effect::EndLogins, _) => user().map(|_| [logins, None])?,
+            (Effect::Block, _) => [lasts.then_some(Action::Block(user()?, exact)), logins],
+            // It grants access, so a guess must not place it after a block.
+            (Effect::Release, _) => {
+                let (user, stated) =
+                    (user()?, self.stated_time(event).ok_or(SignalFault::Undated)?);
+                [lasts.then_some(Action::Release(user, stated)), None]
+            }
+        };
+        let actions: Vec<Action> = actions.into_iter().flatten().collect();
+        if actions.is_empty() { Err(SignalFault::Outdated) } else { Ok(actions) }
+    }
+
+    /// Returns what a request for Global Token Revocation asks for.
+    pub(super) fn global_revocation(
+        &self,
+        subjects: [Option<&Value>; 2],
+    ) -> Result<Action, SignalFault> {
+        let user = EventSubject::read(subjects, self.upstream, self.transmitter)?.user;
+        let (_, at) = self.time(&Value::Null);
+        Ok(Action::EndLogins(user.ok_or(SignalFault::Unmapped)?.to_owned(), at))
+    }
+
+    /// Returns the latest time that the provider's clock may show now.
+    pub(super) const fn latest(&self) -> UnixTime {
+        self.now.plus(self.upstream.clock_slack)
+    }
+
+    /// Returns the time of an event, in milliseconds and in seconds: the stated one, or else the
+    /// latest that another event can state.
+    fn time(&self, event: &Value) -> (Duration, UnixTime) {
+        let latest = Duration::from_secs(self.latest().seconds()) + Duration::from_millis(999);
+        let time = self.stated_time(event).unwrap_or(latest);
+        (time, UnixTime::from_seconds(time.as_secs()))
+    }
+
+    /// Returns `event_timestamp`, or without it `iat`, in whole milliseconds since 1970. Returns
+    /// `None` for a time that is unreadable or in the future.
+    pub(super) fn stated_time(&self, event: &Value) -> Option<Duration> {
+        let stated = event.get("event_timestamp").filter(|time| !time.is_null() && **time != 0);
+        let number = stated.or_else(|| self.payload.get("iat"))?.as_f64()?;
+        let time = Duration::try_from_secs_f64(number).ok()?;
+        let is_seconds = time.as_secs() <= SECONDS_MAX;
+        let millis = if is_seconds { time.as_millis().try_into().ok()? } else { time.as_secs() };
+        Some(Duration::from_millis(millis)).filter(|time| time.as_secs() <= self.latest().seconds())
+    }
+}

@@ -1,0 +1,103 @@
+//! The reasons for which the token of a transmitter is refused.
+
+use exequatur_core::refusal::{self, Hint, Refusal};
+
+use super::{EVENTS_MAX, Protocol};
+
+/// The fault of a transmitter's token, with the remedy. No text contains anything of the token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages explain the variants")]
+pub enum SignalFault {
+    #[error("`aud` is not in `security_events.audience` of the `[[upstream]]`: add it there")]
+    Audience,
+    #[error("the body is not a JSON object with `sub_id`")]
+    Body,
+    #[error(
+        "`sub` is not in `security_events.revocation_clients` of the `[[upstream]]`: add the \
+         client's id there"
+    )]
+    Client,
+    #[error("its subjects name different users or sessions: correct it at the transmitter")]
+    Disagreement,
+    #[error(
+        "it has expired, is not yet valid, or is valid for more than an hour: compare the \
+         transmitter's clock with this node's"
+    )]
+    Expired,
+    #[error(
+        "`iss` of its subject is neither `issuer` of the `[[upstream]]`, nor in `issuer_aliases`, \
+         nor `security_events.issuer`: a transmitter speaks only of the users of its upstream"
+    )]
+    ForeignSubject,
+    #[error("`jti` is missing: configure the transmitter to send it")]
+    Id,
+    #[error("`iss` is not `security_events.issuer` of an `[[upstream]]`")]
+    Issuer,
+    #[error("the token is missing, or is not a signed JWT of at most 16 KiB")]
+    Malformed,
+    #[error("it is a token of another kind, such as an access token or a logout token")]
+    OtherToken,
+    #[error(
+        "it is so old that all that it could end has expired: compare the transmitter's clock with \
+         this node's"
+    )]
+    Outdated,
+    #[error(
+        "no key of the transmitter verifies it: check `security_events.jwks_uri` and `algorithms` \
+         of the `[[upstream]]`"
+    )]
+    Signature,
+    #[error(
+        "the account was disabled at the same time, so it stays blocked: if it is enabled at the \
+         provider, run `exequatur revoke lift --origin provider`"
+    )]
+    Simultaneous,
+    #[error("it has more than {EVENTS_MAX} events")]
+    TooMany,
+    #[error(
+        "`typ` of its header is not `secevent+jwt`: if it is `JWT` or missing, set \
+         `security_events.typ_optional` of the `[[upstream]]`"
+    )]
+    Type,
+    #[error(
+        "the time at which the account was enabled is missing, unreadable or in the future: correct \
+         the transmitter's clock, and run `exequatur revoke lift --origin provider`"
+    )]
+    Undated,
+    #[error(
+        "it names no user in a format of `security_events.subject_formats` of the `[[upstream]]`: \
+         have the transmitter send `iss_sub`, or list the format that has the value of \
+         `profile.subject`"
+    )]
+    Unmapped,
+}
+
+impl SignalFault {
+    /// Returns whether only the transmitter can cause the fault, so that operators must learn of it.
+    #[must_use]
+    pub const fn is_of_transmitter(self) -> bool {
+        !matches!(self, Self::Issuer | Self::Malformed | Self::OtherToken | Self::Signature)
+    }
+
+    /// Returns whether a wrong clock of this node can be the cause.
+    #[must_use]
+    pub const fn depends_on_clock(self) -> bool {
+        matches!(self, Self::Expired | Self::Outdated | Self::Undated)
+    }
+
+    /// Returns the refusal of a request with this fault.
+    #[must_use]
+    pub fn refusal(self, protocol: Protocol<'_>) -> Refusal {
+        let id = match (protocol, self) {
+            (Protocol::SecurityEvent, Self::Audience) => refusal::EVENT_AUDIENCE,
+            (Protocol::SecurityEvent, Self::Issuer) => refusal::EVENT_ISSUER,
+            (Protocol::SecurityEvent, Self::Signature) => refusal::EVENT_SIGNATURE,
+            (Protocol::SecurityEvent, _)
+            | (_, Self::Body | Self::Disagreement | Self::ForeignSubject | Self::Unmapped) => {
+                refusal::EVENT_UNACCEPTABLE
+            }
+            (Protocol::GlobalRevocation(_), _) => refusal::TRANSMITTER_UNAUTHENTICATED,
+        };
+        Refusal { hint: Some(Hint::Fault(self.to_string())), ..id.because(self.to_string()) }
+    }
+}

@@ -1,0 +1,170 @@
+//! The way from what a provider says to the audit log, the ledger and other regions.
+
+use std::time::Duration;
+
+use exequatur_audit::{AuditRecord, Event};
+use exequatur_core::{refusal, time::UnixTime};
+use exequatur_exchange::single_use::Replay;
+use exequatur_issuance::audit::{AuditItem, RecordError};
+use exequatur_ledger::Revoke;
+use exequatur_platform::clock::within;
+use exequatur_policy::trust::Upstream;
+use exequatur_revocation::{Draft, Outbox, SendOutcome, entries_abroad};
+use futures_util::future::join;
+use tokio::time::Instant;
+
+use crate::facade::{
+    call::{Call, audit_refusal},
+    message::refused::RequestRefusal,
+};
+
+/// The maximum time for looking up the tokens of a login.
+const LOOK_MAX: Duration = Duration::from_secs(1);
+/// The time for which a saved security event waits for the ledger. Keycloak waits one second.
+const SIGNAL_WAIT_MAX: Duration = Duration::from_millis(700);
+
+/// What a provider has said about a user, verified and translated into revocations.
+pub(super) struct Notice<'a> {
+    pub(super) upstream: &'a Upstream,
+    /// The kind of target, and the type of the security event, for the audit record.
+    pub(super) kind: &'static str,
+    pub(super) signal: Option<&'static str>,
+    pub(super) revocations: Vec<Revoke>,
+    /// The entry by which a repetition is recognised, and acknowledged.
+    pub(super) replay: Replay,
+    /// A credential that is refused in any other notice.
+    pub(super) credential: Option<Replay>,
+    /// The form for the regions of `forward_logouts`, if they get one.
+    pub(super) forward: Option<Vec<(&'static str, &'a str)>>,
+}
+
+/// Returns the present for a logout. It is late rather than early.
+pub(super) fn present(call: &Call<'_>) -> UnixTime {
+    call.shared.revocations.present(call.view().age(), call.now)
+}
+
+impl Notice<'_> {
+    /// Records, sends and forwards the notice. Calls `if_new` unless it is a repetition.
+    pub(super) async fn carry_out(
+        &self,
+        call: &Call<'_>,
+        if_new: impl FnOnce(),
+    ) -> Result<(), RequestRefusal> {
+        let outbox = call.shared.outbox.as_ref().ok_or(refusal::NOT_FOUND)?;
+        // Until this region is asked to stand in, only the home region may end its users' logins.
+        if let Some(refusal) = call.facade.issuance_gate.not_serving_refusal() {
+            return Err(refusal.into());
+        }
+        let abroad = remote_revocations(call, outbox, &self.revocations).await;
+        let draft = outbox.draft([self.revocations.as_slice(), &abroad].concat());
+        let draft = draft.map_err(|_| refusal::INTERNAL_FAULT)?;
+        let item = self.audit_item(call, &draft)?;
+        // Save the record first: a repeated token must not cause another proposal.
+        let fault = call.shared.audit.record(item.clone()).await.err();
+        if let Some(RecordError::Replayed { key }) = fault {
+            if let Some(credential) = self.credential.filter(|it| it.key == key) {
+                return Err(credential.refused().into());
+            }
+            // The provider did not get the first answer, or another region did not get the token.
+            let forwarded = self.forward(call).await;
+            return self.check_released(call).and(forwarded);
+        }
+        if_new();
+        // Run both concurrently, because many providers send a token only once.
+        let sending = self.deliver(call, outbox, &draft, &item, fault);
+        let (sent, forwarded) = join(sending, self.forward(call)).await;
+        sent?;
+        call.shared.metrics.revocations.inc();
+        self.check_released(call).and(forwarded)
+    }
+
+    fn audit_item(&self, call: &Call<'_>, draft: &Draft) -> Result<AuditItem, RequestRefusal> {
+        let receivers = self.upstream.forward_logouts.keys().filter(|_| self.forward.is_some());
+        let event = Event::ProviderRevoked {
+            upstream: self.upstream.name.clone(),
+            kind: self.kind,
+            signal: self.signal,
+            receipt: draft.receipt(),
+            to: receivers.cloned().collect(),
+        };
+        let record = AuditRecord::new(call.now, Some(call.request_id.clone()), event);
+        let item = AuditItem::from_record(&record).map_err(|_| refusal::INTERNAL_FAULT)?;
+        // The log reports the first entry that it has, so a repetition is not taken for a misuse.
+        Ok(self.credential.into_iter().fold(draft.attach(item).once(self.replay), AuditItem::once))
+    }
+
+    /// Sends the revocations to the federation. `fault` is the reason why their record is not saved.
+    /// Then they take effect although the token may have been used before.
+    async fn deliver(
+        &self,
+        call: &Call<'_>,
+        outbox: &Outbox,
+        draft: &Draft,
+        item: &AuditItem,
+        fault: Option<RecordError>,
+    ) -> Result<(), RequestRefusal> {
+        let sent = match fault {
+            _ if self.revocations.is_empty() => return Ok(()),
+            // A release grants access, so it needs its record first, like a token.
+            Some(fault) if self.revocations.iter().any(Revoke::is_lift) => {
+                return Err(audit_refusal(&fault));
+            }
+            Some(fault) => {
+                let sent = outbox.send_unrecorded(draft, item, &call.shared.view_age).await;
+                sent.filter(|it| *it != SendOutcome::Unsaved)
+                    .ok_or_else(|| audit_refusal(&fault))?
+            }
+            None => {
+                let (saved, mut delivery) = (Instant::now(), outbox.deliver(draft));
+                if self.signal.is_some() {
+                    delivery = delivery.within(SIGNAL_WAIT_MAX);
+                }
+                delivery.propose().await;
+                delivery.end(saved).await
+            }
+        };
+        if let SendOutcome::Refused(_) = sent {
+            Err(refusal::REVOCATION_REFUSED.into())
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Checks that the ledger has the releases. Unlike revocations, they have no effect before.
+    fn check_released(&self, call: &Call<'_>) -> Result<(), RequestRefusal> {
+        let view = call.shared.revocations.current();
+        let waits = self.revocations.iter().any(|it| it.is_lift() && !view.has_reached(it));
+        if waits { Err(refusal::RELEASE_PENDING.into()) } else { Ok(()) }
+    }
+
+    /// Forwards the token to other regions in the same request that the provider sends.
+    async fn forward(&self, call: &Call<'_>) -> Result<(), RequestRefusal> {
+        let Some((fetch, form)) = call.facade.neighbours.as_deref().zip(self.forward.as_ref())
+        else {
+            return Ok(());
+        };
+        let (clock, to) = (call.shared.clock.as_ref(), &self.upstream.forward_logouts);
+        let attempts = &call.facade.memory.forwarded_logouts;
+        attempts.forward(fetch, clock, to, form, self.replay.key).await.map_err(|wait| {
+            let seconds = u32::try_from(wait.as_secs() + 1).unwrap_or(u32::MAX);
+            RequestRefusal::until(refusal::LOGOUT_NOT_FORWARDED, seconds)
+        })
+    }
+}
+
+/// Returns the revocations of the login's tokens that other regions accept. If the database does
+/// not answer in time, the node adds them afterwards.
+async fn remote_revocations(call: &Call<'_>, outbox: &Outbox, ended: &[Revoke]) -> Vec<Revoke> {
+    let past = call.shared.revocations.past(call.now);
+    let entries = entries_abroad(call.shared.store.as_ref(), ended, past);
+    match within(LOOK_MAX, entries).await {
+        Ok(Ok(entries)) => {
+            entries.into_iter().map(|entry| outbox.token_revocation(entry)).collect()
+        }
+        Ok(Err(error)) => {
+            tracing::warn!(%error, "cannot look up the tokens of a login that has ended");
+            Vec::new()
+        }
+        Err(_late) => Vec::new(),
+    }
+}

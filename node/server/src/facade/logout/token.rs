@@ -1,0 +1,66 @@
+//! Logout tokens (OpenID Connect Back-Channel Logout 1.0 section 2.5).
+
+use exequatur_core::refusal::{self, Refusal};
+use exequatur_exchange::{
+    revocation::{self, RevocationMode},
+    verified::{Logout, LogoutFault, PresentedToken, RefusedLogout, logged_out, takes_logouts},
+};
+use exequatur_verify::jose::UnverifiedJws;
+
+use super::notice::{Notice, present};
+use crate::facade::{
+    call::Call,
+    issuer_keys::issuer_keys,
+    message::{form::Form, refused::RequestRefusal},
+};
+
+pub(super) async fn accept(
+    call: &Call<'_>,
+    form: &Form,
+    is_forwarded: bool,
+) -> Result<(), RequestRefusal> {
+    if !takes_logouts(call.policy()) {
+        return Err(refusal::NOT_FOUND.because("no `[[upstream]]` has a `logout_audience`").into());
+    }
+    let token = form.required("logout_token")?;
+    let presented = PresentedToken::Read(UnverifiedJws::parse(token));
+    let keys = issuer_keys(call, &presented).await?;
+    let PresentedToken::Read(read) = presented else { return Err(refusal::INTERNAL_FAULT.into()) };
+    let now = present(call);
+    let logout = logged_out(call.policy(), read, keys.as_ref(), now)
+        .map_err(|refused| report_and_refuse(call, refused))?;
+    let (target, mode) = (logout.named(), RevocationMode::Cutoff);
+    let revocations = revocation::order(call.policy(), &call.facade.seal, target, mode, now);
+    let notice = Notice {
+        upstream: logout.upstream(),
+        kind: target.kind(),
+        signal: None,
+        revocations: revocations.map_err(|_| refusal::INTERNAL_FAULT)?,
+        replay: logout.replay,
+        credential: None,
+        forward: (!is_forwarded).then(|| vec![("logout_token", token)]),
+    };
+    notice.carry_out(call, || report_accepted(call, &logout)).await
+}
+
+/// Reports the faults of an accepted logout token in place of the provider's earlier ones.
+fn report_accepted(call: &Call<'_>, logout: &Logout<'_>) {
+    let (facade, reported) = (call.facade, &call.shared.refused_logouts);
+    reported.clear(logout.upstream());
+    let is_in_step = facade.issuance_gate.is_in_step();
+    let faults = logout.faults.iter().filter(|fault| is_in_step || !fault.depends_on_clock());
+    let may_escape = facade.memory.logins.may_escape(logout).then_some(LogoutFault::SessionOnly);
+    faults.copied().chain(may_escape).for_each(|fault| reported.add(logout.upstream(), fault));
+}
+
+/// Returns the refusal of a logout token. Reports a fault that an operator must repair.
+fn report_and_refuse(call: &Call<'_>, refused: RefusedLogout<'_>) -> Refusal {
+    let RefusedLogout { refusal, fault } = refused;
+    let Some((upstream, fault)) = fault else { return refusal };
+    let id = refusal.id;
+    let refusal = if fault.depends_on_clock() { call.judged_by_clock(refusal) } else { refusal };
+    if refusal.id == id {
+        call.shared.refused_logouts.add(upstream, fault);
+    }
+    refusal
+}

@@ -1,0 +1,277 @@
+//! Security events (RFC 8935) and Global Token Revocation.
+
+use exequatur_testkit::{
+    Lab,
+    http::{Answer, HttpRequest},
+    jwt::Jwt,
+    region::{AUDIENCE, Variation},
+    request::OAuthRequest,
+    wait::{wait_for, wait_until},
+};
+use serde_json::{Value, json};
+
+use super::logouts::{self, Session};
+
+const DAY: u64 = 86_400;
+const REVOKED: &str = "caep/event-type/session-revoked";
+const DISABLED: &str = "risc/event-type/account-disabled";
+const ENABLED: &str = "risc/event-type/account-enabled";
+const STRICT: &str = r#"{ audience = ["stream"], revocation_clients = ["app"] }"#;
+
+fn running(table: &'static str) -> Lab {
+    let variation =
+        Variation { logouts: true, security_events: Some(table), ..Variation::default() };
+    let mut lab = Lab::prepare(variation);
+    lab.initialise();
+    lab.run();
+    lab
+}
+
+fn user(lab: &Lab, name: &str) -> Value {
+    json!({"format": "iss_sub", "iss": lab.provider("/global"), "sub": name})
+}
+
+fn event(lab: &Lab, kind: &str, subject: &Value, members: &Value) -> Jwt {
+    Jwt {
+        header: json!({"alg": "ES256", "typ": "secevent+jwt", "kid": "es"}),
+        payload: json!({
+            "iss": lab.provider("/global"), "aud": "stream", "iat": lab.now(), "jti": lab.jti(),
+            "sub_id": subject,
+            "events": { format!("https://schemas.openid.net/secevent/{kind}"): members },
+        }),
+    }
+}
+
+fn dated(lab: &Lab, kind: &str, name: &str, time: u64) -> Jwt {
+    event(lab, kind, &user(lab, name), &json!({"event_timestamp": time}))
+}
+
+/// Sends a request again after 503, as a transmitter does.
+fn settled(lab: &Lab, request: &OAuthRequest) -> Answer {
+    wait_for("a final answer", || Some(lab.send(request)).filter(|it| it.status != 503))
+}
+
+fn request(token: &str) -> OAuthRequest {
+    OAuthRequest::new("/eu/events").content_type(Some("application/secevent+jwt")).raw(token)
+}
+
+fn push(lab: &Lab, event: &Jwt) -> Answer {
+    settled(lab, &request(&event.sign(&lab.keys.es)))
+}
+
+fn accept(lab: &Lab, event: &Jwt) {
+    let answer = push(lab, event);
+    assert_eq!((answer.status, answer.body.as_str()), (202, ""));
+}
+
+fn can_log_in(lab: &Lab, name: &str) -> bool {
+    let login = lab.person().with(&json!({"sub": name, "auth_time": lab.now()}));
+    settled(lab, &lab.exchange(&login.sign(&lab.keys.es))).status == 200
+}
+
+fn login(lab: &Lab, name: &str, age: u64) -> Session {
+    Session::begin(lab, name, age, &json!({}))
+}
+
+fn operations(lab: &Lab, path: &str) -> String {
+    HttpRequest::new("GET", path).send(lab.operations()).body
+}
+
+#[test]
+fn a_revoked_session_ends_alone_unless_it_is_all_or_unknown() {
+    for (table, id, other_lives) in [
+        (STRICT, "ada", true),
+        (STRICT, "ALL", false),
+        (r#"{ audience = ["stream"], session_ids = false }"#, "a hash", false),
+    ] {
+        let lab = running(table);
+        let (first, grace) = (login(&lab, "ada", 60), login(&lab, "grace", 60));
+        let second = Session::begin(&lab, "ada", 60, &json!({"sid": "second"}));
+        let session = json!({"format": "opaque", "id": id});
+        let subject = json!({"format": "complex", "user": user(&lab, "ada"), "session": session});
+        accept(&lab, &event(&lab, REVOKED, &subject, &json!({})));
+        let lives = [first, second, grace].map(|login| login.lives(&lab));
+        assert_eq!(lives, [[false; 2], [other_lives; 2], [true; 2]], "{id}");
+    }
+}
+
+#[test]
+fn no_time_keeps_a_user_from_logging_in_again() {
+    let lab = running(STRICT);
+    let now = lab.now();
+    let times = [now, now * 1_000, now + DAY, (now + DAY) * 1_000, 0, u64::MAX].map(Value::from);
+    let events = times.into_iter().chain([json!("now"), json!(-1), Value::Null]).map(|time| {
+        let (name, members) = (time.to_string(), json!({"event_timestamp": time}));
+        let before = login(&lab, &name, 60);
+        let event = event(&lab, "caep/event-type/credential-change", &user(&lab, &name), &members);
+        accept(&lab, &event);
+        assert_eq!(before.lives(&lab), [false; 2], "{name}");
+        (name, event)
+    });
+    let events: Vec<_> = events.collect();
+    lab.clock.advance(10);
+    for (name, event) in events {
+        assert!(can_log_in(&lab, &name), "{name}");
+        let after = login(&lab, &name, 0);
+        accept(&lab, &event.claim("iat", lab.now()));
+        assert_eq!(after.lives(&lab), [true; 2], "a repetition that is signed anew: {name}");
+    }
+}
+
+#[test]
+fn a_disabled_account_is_blocked_until_it_is_enabled() {
+    let mut lab = running(STRICT);
+    let (now, earlier, later) = (lab.now(), login(&lab, "ada", 60), login(&lab, "ada", 0));
+    let disabled = dated(&lab, DISABLED, "ada", now - 30);
+    accept(&lab, &disabled);
+    assert_eq!([earlier.lives(&lab), later.lives(&lab)], [[false; 2]; 2]);
+    assert!(!can_log_in(&lab, "ada") && can_log_in(&lab, "grace"));
+    accept(&lab, &dated(&lab, ENABLED, "ada", now));
+    accept(&lab, &disabled);
+    assert!(can_log_in(&lab, "ada"));
+    assert_eq!([earlier.lives(&lab), later.lives(&lab)], [[false; 2], [false, true]]);
+    let log = lab.stop();
+    let signals: Vec<_> =
+        log.with_event("provider_revoked").iter().map(|it| &it["signal"]).collect();
+    assert_eq!(signals, ["account-disabled", "account-enabled"]);
+}
+
+#[test]
+fn the_time_of_account_events_decides_and_not_their_order() {
+    let lab = running(STRICT);
+    let (now, ada) = (lab.now(), login(&lab, "ada", 0));
+    accept(&lab, &dated(&lab, ENABLED, "ada", now - 20));
+    for age in [30, 30 * DAY] {
+        accept(&lab, &dated(&lab, DISABLED, "ada", now - age));
+    }
+    assert!(can_log_in(&lab, "ada"));
+    assert_eq!(ada.lives(&lab), [true; 2]);
+
+    let at = (now - 30 * DAY) * 1_000;
+    accept(&lab, &dated(&lab, "risc/event-type/account-purged", "grace", at));
+    assert!(!can_log_in(&lab, "grace"));
+    accept(&lab, &dated(&lab, ENABLED, "grace", at - 1));
+    for (time, fault) in [(at, "at the same time"), (now + DAY, "in the future")] {
+        let answer = push(&lab, &dated(&lab, ENABLED, "grace", time));
+        assert!(answer.member("description").contains(fault), "{}", answer.body);
+    }
+    assert!(!can_log_in(&lab, "grace"));
+    accept(&lab, &dated(&lab, ENABLED, "grace", at + 1));
+    assert!(can_log_in(&lab, "grace"));
+}
+
+#[test]
+fn an_event_that_cannot_be_carried_out_is_refused_with_its_remedy() {
+    let lab = running(STRICT);
+    let (now, ada, grace) = (lab.now(), login(&lab, "ada", 500 * DAY), login(&lab, "grace", 60));
+    let good = || dated(&lab, DISABLED, "ada", now);
+    let about = |subject: Value| good().claim("sub_id", subject);
+    let both = event(&lab, DISABLED, &user(&lab, "ada"), &json!({"subject": user(&lab, "grace")}));
+    let aliases = [user(&lab, "ada"), user(&lab, "grace")];
+    let unacceptable = [
+        (about(json!({"format": "email", "email": "ada"})), "subject_formats"),
+        (about(json!({"format": "opaque", "id": "ada"})), "subject_formats"),
+        (about(json!({"tenant": {"format": "opaque", "id": "ada"}})), "subject_formats"),
+        (about(Value::Null), "subject_formats"),
+        (both, "different users"),
+        (about(json!({"format": "aliases", "identifiers": aliases})), "different users"),
+        (dated(&lab, REVOKED, "ada", now - 30 * DAY), "so old"),
+        (dated(&lab, DISABLED, "ada", now - 401 * DAY), "so old"),
+        (good().header("typ", "JWT"), "typ_optional"),
+        (good().claim("events", json!({})), "another kind"),
+    ];
+    let unacceptable =
+        unacceptable.map(|(event, text)| (event, ["invalid_request", "event_unacceptable"], text));
+    let others = [
+        (good().claim("aud", "other"), ["invalid_audience", "event_audience"], "events.audience"),
+        (good().claim("iss", "other"), ["invalid_issuer", "event_issuer"], "events.issuer"),
+        (good().header("alg", "ES384"), ["invalid_key", "event_signature"], "algorithms"),
+    ];
+    for (event, codes, text) in unacceptable.into_iter().chain(others) {
+        let answer = settled(&lab, &request(&event.sign_as("ES256", &lab.keys.es)));
+        assert_eq!((answer.status, [answer.member("err"), answer.error_id()]), (400, codes));
+        assert!(answer.member("description").contains(text), "{}", answer.body);
+    }
+    assert_eq!([ada.lives(&lab), grace.lives(&lab)], [[true; 2]; 2]);
+    assert!(operations(&lab, "/readyz").contains("subject_formats"));
+    accept(&lab, &good());
+    assert!(!operations(&lab, "/readyz").contains("subject_formats"));
+}
+
+#[test]
+fn a_transmitter_speaks_only_of_the_users_of_its_upstream() {
+    let lab = running(STRICT);
+    let (ada, partner) = (login(&lab, "ada", 60), lab.provider("/partner"));
+    let send = |event: Jwt| lab.send(&request(&event.sign(&lab.keys.partner_es)));
+    let event = || dated(&lab, DISABLED, "ada", lab.now());
+    let forged = send(event());
+    assert!(["event_signature", "issuer_keys_unavailable"].contains(&forged.error_id()));
+    let own = || event().claim("iss", partner.as_str()).header("kid", "partner-es");
+    assert!(send(own()).member("description").contains("only of the users of its upstream"));
+    let namesake = json!({"format": "iss_sub", "iss": partner, "sub": "ada"});
+    wait_until("an answer", || send(own().claim("sub_id", namesake.clone())).status == 202);
+    assert_eq!(ada.lives(&lab), [true; 2]);
+}
+
+#[test]
+fn events_and_other_tokens_are_not_taken_for_each_other() {
+    let lab = running(r#"{ audience = ["stream"], typ_optional = true }"#);
+    let ada = login(&lab, "ada", 60);
+    for token in [lab.person().claim("sub_id", user(&lab, "ada")), logouts::logout(&lab, "ada")] {
+        let answer = push(&lab, &token.claim("aud", "stream").header("typ", "JWT"));
+        assert!(answer.member("description").contains("another kind"), "{}", answer.body);
+    }
+    assert!(!operations(&lab, "/readyz").contains("refused"), "any user could raise the alarm");
+    let event = dated(&lab, DISABLED, "ada", lab.now()).claim("aud", AUDIENCE);
+    let complete = lab.person().with(&event.payload).claim("sub", "ada").sign(&lab.keys.es);
+    assert_eq!(lab.send(&lab.exchange(&complete)).status, 400);
+    assert_eq!(lab.send(&logouts::request(&complete)).status, 400);
+    assert_eq!(ada.lives(&lab), [true; 2]);
+}
+
+#[test]
+fn verifications_and_unknown_events_are_acknowledged_and_counted() {
+    let lab = running(STRICT);
+    let ada = login(&lab, "ada", 60);
+    for (kind, counted) in [
+        ("ssf/event-type/verification", "verification"),
+        ("caep/event-type/device-compliance-change", "unknown"),
+    ] {
+        accept(&lab, &event(&lab, kind, &user(&lab, "ada"), &json!({"state": "1"})));
+        let line = format!(r#"security_events_total{{upstream="global",type="{counted}"}} 1"#);
+        assert!(operations(&lab, "/metrics").contains(&line), "{line}");
+    }
+    assert_eq!(ada.lives(&lab), [true; 2]);
+}
+
+#[test]
+fn the_token_of_a_global_revocation_ends_the_logins_of_one_user() {
+    let lab = running(STRICT);
+    let (now, ada, grace) = (lab.now(), login(&lab, "ada", 60), login(&lab, "grace", 60));
+    let token = |changes: Value| {
+        let header = json!({"alg": "ES256", "typ": "global-token-revocation+jwt", "kid": "es"});
+        let payload = json!({
+            "iss": lab.provider("/global"), "aud": "stream", "sub": "app", "jti": "1",
+            "iat": now, "nbf": now - 300, "exp": now + 300,
+        });
+        Jwt { header, payload }.with(&changes)
+    };
+    let send = |token: &Jwt, subject: Value| {
+        let request = OAuthRequest::new("/eu/global-token-revocation")
+            .authorization(&format!("Bearer {}", token.sign(&lab.keys.es)))
+            .content_type(Some("application/json"));
+        settled(&lab, &request.raw(json!({"sub_id": subject}).to_string()))
+    };
+    let changes =
+        [json!({"aud": "a"}), json!({"sub": "a"}), json!({"exp": now - 1}), json!({"jti": null})];
+    for wrong in changes.map(token).into_iter().chain([token(json!({})).header("typ", "JWT")]) {
+        let answer = send(&wrong, user(&lab, "ada"));
+        assert_eq!((answer.status, answer.error_id()), (401, "transmitter_unauthenticated"));
+    }
+    let token = token(json!({}));
+    assert_eq!(send(&token, json!({"format": "email", "email": "ada"})).status, 400);
+    assert_eq!(ada.lives(&lab), [true; 2]);
+    let answers = ["ada", "ada", "grace"].map(|name| send(&token, user(&lab, name)).status);
+    assert_eq!(answers, [204, 204, 401]);
+    assert_eq!([ada.lives(&lab), grace.lives(&lab)], [[false; 2], [true; 2]]);
+}
