@@ -7,8 +7,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 readonly DIR=sim/fuzz OUT=target/fuzz
 
 # Longest inputs: a little above the largest token that is read; any form; a whole region's file; 256 tokens;
-# a small bundle.
-declare -rA LENGTH_MAX=([jws]=16500 [form]=8192 [config]=12288 [segment]=16384 [bundle]=16384)
+# a small bundle; several security events.
+declare -rA LENGTH_MAX=([jws]=16500 [form]=8192 [config]=12288 [segment]=16384 [bundle]=16384 [signal]=4096)
 
 say() { printf '%s\n' "fuzz: $*" >&2; }
 
