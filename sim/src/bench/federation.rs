@@ -33,7 +33,7 @@ const AGAIN_AFTER: Duration = Duration::from_millis(20);
 /// Maximum time until a request succeeds. It is much longer than any election.
 const SERVED_WITHIN: Duration = Duration::from_secs(60);
 
-const INACTIVE: &[u8] = b"\"active\":false";
+pub(super) const INACTIVE: &[u8] = b"\"active\":false";
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
@@ -74,7 +74,9 @@ impl Arguments {
         let rounds = run.pace.alternate(&mut labs, fail_over).await?;
         let longest = |times: Series| vec![times.into_iter().fold(0.0, f64::max)];
         run.report.add("failover_s", &rounds.into_iter().map(longest).collect::<Vec<_>>());
-        Ok(())
+
+        drop(labs);
+        super::signals::measure(run, links).await
     }
 
     /// Measures many revocations at once, each of another token.
@@ -101,7 +103,7 @@ impl Arguments {
     }
 }
 
-fn make_first_node_lead(lab: &Lab) -> Result<(), LabError> {
+pub(super) fn make_first_node_lead(lab: &Lab) -> Result<(), LabError> {
     Ok(wait_for("the first node to lead", || -> Result<(), LabError> {
         if lab.leader(None)? == 0 {
             return Ok(());
@@ -135,34 +137,57 @@ async fn measure_foreign_introspection(run: &mut Run, labs: &[Lab]) -> Result<()
 
 /// Revokes tokens one after the other, while the other regions introspect them.
 async fn watch(lab: &Lab, tokens: &[String]) -> Result<Propagation, LabError> {
-    let client = &lab.parties.client;
     let mut times = Propagation { acknowledged: Histogram::new()?, visible: Histogram::new()? };
-    let mut home = Connection::open(&lab.public(0)).await?;
-    let mut watchers = Vec::new();
-    for node in 1..lab.len() {
-        watchers.push((Connection::open(&lab.public(node)).await?, lab.host(node)));
-    }
+    let mut observer = Observer::open(lab).await?;
     for token in tokens {
-        let started = Instant::now();
+        let request = lab.parties.client.revoke(TARGET.host, token);
+        let (answered, refused) = observer.end(&request, token).await?;
+        times.acknowledged.record(answered);
+        times.visible.record(refused.saturating_sub(answered));
+    }
+    Ok(times)
+}
+
+/// Connections to the first region, and to the others with their hosts.
+pub(super) struct Observer<'l> {
+    lab: &'l Lab,
+    home: Connection,
+    others: Vec<(Connection, &'l str)>,
+}
+
+impl<'l> Observer<'l> {
+    pub(super) async fn open(lab: &'l Lab) -> Result<Self, LabError> {
+        let mut others = Vec::new();
+        for node in 1..lab.len() {
+            others.push((Connection::open(&lab.public(node)).await?, lab.host(node)));
+        }
+        Ok(Self { lab, home: Connection::open(&lab.public(0)).await?, others })
+    }
+
+    /// Sends the first region a request that ends a token. Returns the times until its answer, and
+    /// until the last of the other regions refuses the token.
+    pub(super) async fn end(
+        &mut self,
+        request: &[u8],
+        token: &str,
+    ) -> Result<(Duration, Duration), LabError> {
+        let (client, started) = (&self.lab.parties.client, Instant::now());
         let revoking = async {
-            home.exchange(&client.revoke(TARGET.host, token)).await?;
-            Ok::<_, LoadError>(Instant::now())
+            self.home.exchange(request).await?;
+            Ok::<_, LoadError>(started.elapsed())
         };
-        let watching = watchers.iter_mut().map(|(connection, host)| async {
+        let watching = self.others.iter_mut().map(|(connection, host)| async {
             let question = client.introspect(host, token);
             while !load::contains(connection.exchange(&question).await?, INACTIVE) {
                 tokio::time::sleep(ASK_EVERY).await;
             }
-            Ok(Instant::now())
+            Ok(started.elapsed())
         });
         let both = async { tokio::try_join!(revoking, try_join_all(watching)) };
         let both = tokio::time::timeout(SERVED_WITHIN, both).await;
         let (answered, refused) = both.map_err(|_| "a region still accepts a revoked token")??;
-        let last = refused.into_iter().max().unwrap_or(answered);
-        times.acknowledged.record(answered - started);
-        times.visible.record(last.saturating_duration_since(answered));
+        Ok((answered, refused.into_iter().max().unwrap_or(answered)))
     }
-    Ok(times)
 }
 
 /// Kills the leader, and starts it again. Returns the seconds from its death until another region
@@ -186,7 +211,7 @@ async fn fail_over(lab: &mut Lab) -> Result<f64, LabError> {
 }
 
 /// Repeats a request until its response has status 200.
-async fn ask_until_served(place: &Place, request: &[u8]) -> Result<Vec<u8>, LoadError> {
+pub(super) async fn ask_until_served(place: &Place, request: &[u8]) -> Result<Vec<u8>, LoadError> {
     let started = Instant::now();
     loop {
         match load::ask(place, request).await {

@@ -14,6 +14,7 @@ mod keys;
 pub(crate) mod machine;
 mod pace;
 mod report;
+mod signals;
 mod store;
 mod transit;
 

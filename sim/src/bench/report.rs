@@ -82,7 +82,7 @@ pub(super) fn column<T>(subjects: &[Vec<T>], value: impl Fn(&T) -> f64) -> Vec<S
     subjects.iter().map(|rounds| rounds.iter().map(&value).collect()).collect()
 }
 
-fn median(values: &[f64]) -> Option<f64> {
+pub(super) fn median(values: &[f64]) -> Option<f64> {
     let mut values = values.to_vec();
     values.sort_by(f64::total_cmp);
     values.get(values.len() / 2).copied().map(rounded)

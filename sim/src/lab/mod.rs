@@ -84,6 +84,8 @@ pub(crate) struct Setup {
     pub(crate) links: Links,
     /// `true` if a region can [stand in](STAND_IN) for another.
     pub(crate) stand_in: bool,
+    /// `true` if the regions accept logout tokens and security events.
+    pub(crate) signals: bool,
     /// The URL of an empty PostgreSQL database for the only region.
     pub(crate) database: Option<String>,
     /// `true` if the only region can [get more machines](Lab::add_machines).
@@ -128,6 +130,7 @@ impl Default for Setup {
             keys: Keys::default(),
             links: Links::default(),
             stand_in: false,
+            signals: false,
             database: None,
             grows: false,
             tables: None,
@@ -330,6 +333,13 @@ fn create_nodes(
         file.max_rtt_ms = MAX_RTT_MS;
         let usual = || service_tables(&parties.client, readers, None);
         file.tables = setup.tables.clone().unwrap_or_else(usual);
+        if setup.signals {
+            let (audience, tables) = (kit::AUDIENCE, &file.tables);
+            file.tables = format!(
+                "security_events = {{ audience = [\"{audience}\"], typ_optional = true }}\n{tables}"
+            );
+            file.logout_audience = Some(audience.to_owned());
+        }
         if setup.stand_in && number == STAND_IN.0 {
             file.stand_ins = vec![*stand_in];
         }

@@ -242,7 +242,7 @@ impl Connection {
         Ok(Self { stream, buffer: Vec::with_capacity(BUFFER_BYTES) })
     }
 
-    /// Sends a request, and returns the body of the response, whose status must be 200.
+    /// Sends a request, and returns the body of the response, whose status must be 200 or 202.
     pub(crate) async fn exchange(&mut self, request: &[u8]) -> Result<&[u8], LoadError> {
         self.stream.write_all(request).await?;
         self.buffer.clear();
@@ -265,7 +265,7 @@ impl Connection {
             }
         }
         let body = self.buffer.get(head.bytes..whole).unwrap_or_default();
-        if head.status == 200 {
+        if matches!(head.status, 200 | 202) {
             return Ok(body);
         }
         let shown = body.get(..SHOWN_BYTES_MAX).unwrap_or(body);

@@ -214,6 +214,16 @@ pub(crate) fn log_out(host: &str, logout_token: &str) -> Vec<u8> {
     post(host, "/logout", None, &form)
 }
 
+/// Returns the push of a security event (RFC 8935 section 2.1).
+pub(crate) fn push_event(host: &str, token: &str) -> Vec<u8> {
+    format!(
+        "POST /events HTTP/1.1\r\nHost: {host}\r\nContent-Type: application/secevent+jwt\r\n\
+         Content-Length: {}\r\n\r\n{token}",
+        token.len(),
+    )
+    .into_bytes()
+}
+
 /// Returns a request for a public document.
 pub(crate) fn get(host: &str, path: &str) -> Vec<u8> {
     format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n\r\n").into_bytes()
