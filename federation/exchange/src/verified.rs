@@ -40,7 +40,7 @@ use crate::{binding::KeyBinding, cause};
 pub(crate) use self::{
     assertion::admit_assertion,
     home::is_token_of_service,
-    logout::{LOGGED_OUT, has_audience},
+    logout::{AHEAD_MAX, LOGGED_OUT, has_audience},
 };
 pub use self::{
     assertion::{is_identity_assertion, resources_of_assertion},

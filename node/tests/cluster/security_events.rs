@@ -10,8 +10,9 @@ use super::{
         http::{Answer, wall_seconds},
         wait_for, wait_until,
     },
-    logout::forward,
+    logout::{forward, logout},
     revocation::{OF_PERSON, World},
+    stand_in,
 };
 
 /// Returns a region's file with `security_events`.
@@ -103,6 +104,29 @@ mod long {
         assert!(is_blocked(&world, 0));
         deliver(&world, "enabled", 3_000);
         assert!(!is_blocked(&world, 0));
+        world.lab.finish();
+    }
+
+    #[test]
+    fn a_stand_in_applies_its_own_stream_to_the_users_that_it_serves() {
+        let mut world = World::form_with(Plan::PRODUCT, |lab| {
+            stand_in::prepare(lab);
+            (0..2).for_each(|node| lab.edit(node, |text| with_transmitter(text, false)));
+        });
+        let home = REGIONS[0].name;
+        world.lab.kill(0);
+        wait_until("the stand-in", || {
+            for site in &world.lab.sites[1..3] {
+                site.exequatur(&["region", "evacuate", home]);
+            }
+            world.ask_stand_in("grace", home).status == 200
+        });
+        let event = account_event(&world, "disabled", "grace", 4_000);
+        wait_until("an acknowledgement", || push(&world, 1, &event).status == 202);
+        let token = logout(&world, 0, &json!({}));
+        world.ask_until(1, "/logout", &[("logout_token", &token)], |it| it.status == 200);
+        let served = ["grace", "ada", "joan"].map(|it| world.ask_stand_in(it, home).status == 200);
+        assert_eq!(served, [false, false, true]);
         world.lab.finish();
     }
 

@@ -42,9 +42,9 @@ fuzz_target!(|text: &str| {
             assert!(input.contains(&json!(target.party().unwrap().value).to_string()));
             assert_eq!(matches!(target, RevocationTarget::Enabled(..)), event == "account-enabled");
             let seconds = match target {
-                RevocationTarget::Disabled(_, at) | RevocationTarget::Enabled(_, at) => {
-                    at.as_secs()
-                }
+                // A block may be five minutes ahead.
+                RevocationTarget::Disabled(_, at) => at.as_secs().saturating_sub(300),
+                RevocationTarget::Enabled(_, at) => at.as_secs(),
                 RevocationTarget::LoggedOut(.., at) | RevocationTarget::LoggedOutPerson(_, at) => {
                     at.seconds()
                 }

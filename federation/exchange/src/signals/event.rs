@@ -7,7 +7,10 @@ use exequatur_policy::trust::{Transmitter, Upstream};
 use serde_json::{Map, Value};
 
 use super::{SignalFault, subject::EventSubject};
-use crate::revocation::{PERSON_CUTOFF_LIFETIME, RevocationTarget, RevokedParty};
+use crate::{
+    revocation::{PERSON_CUTOFF_LIFETIME, RevocationTarget, RevokedParty},
+    verified::AHEAD_MAX,
+};
 
 /// The types that the region knows: `https://schemas.openid.net/secevent/PROFILE/event-type/NAME`.
 const TYPES: [(&str, &str, Option<Effect>); 12] = [
@@ -103,7 +106,7 @@ impl Reader<'_> {
             // It grants access, so a guess must not place it after a block.
             (Effect::Release, _) => {
                 let (user, stated) =
-                    (user()?, self.stated_time(event).ok_or(SignalFault::Undated)?);
+                    (user()?, self.stated_time(event, self.latest()).ok_or(SignalFault::Undated)?);
                 [lasts.then_some(Action::Release(user, stated)), None]
             }
         };
@@ -126,22 +129,22 @@ impl Reader<'_> {
         self.now.plus(self.upstream.clock_slack)
     }
 
-    /// Returns the time of an event, in milliseconds and in seconds: the stated one, or else the
-    /// latest that another event can state.
+    /// Returns the time that places a block among other events, and the time up to which logins end.
+    /// The first may be ahead, so that a fast clock does not let an earlier release follow the block.
     fn time(&self, event: &Value) -> (Duration, UnixTime) {
         let latest = Duration::from_secs(self.latest().seconds()) + Duration::from_millis(999);
-        let time = self.stated_time(event).unwrap_or(latest);
-        (time, UnixTime::from_seconds(time.as_secs()))
+        let time = self.stated_time(event, self.now.plus(AHEAD_MAX)).unwrap_or(latest);
+        (time, UnixTime::from_seconds(time.min(latest).as_secs()))
     }
 
     /// Returns `event_timestamp`, or without it `iat`, in whole milliseconds since 1970. Returns
-    /// `None` for a time that is unreadable or in the future.
-    pub(super) fn stated_time(&self, event: &Value) -> Option<Duration> {
+    /// `None` for a time that is unreadable or after `latest`.
+    pub(super) fn stated_time(&self, event: &Value, latest: UnixTime) -> Option<Duration> {
         let stated = event.get("event_timestamp").filter(|time| !time.is_null() && **time != 0);
         let number = stated.or_else(|| self.payload.get("iat"))?.as_f64()?;
         let time = Duration::try_from_secs_f64(number).ok()?;
         let is_seconds = time.as_secs() <= SECONDS_MAX;
         let millis = if is_seconds { time.as_millis().try_into().ok()? } else { time.as_secs() };
-        Some(Duration::from_millis(millis)).filter(|time| time.as_secs() <= self.latest().seconds())
+        Some(Duration::from_millis(millis)).filter(|time| time.as_secs() <= latest.seconds())
     }
 }

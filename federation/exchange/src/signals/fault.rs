@@ -79,6 +79,12 @@ impl SignalFault {
         !matches!(self, Self::Issuer | Self::Malformed | Self::OtherToken | Self::Signature)
     }
 
+    /// Returns whether the token may be meant for another upstream of the same transmitter.
+    #[must_use]
+    pub const fn may_fit_other_stream(self) -> bool {
+        matches!(self, Self::Client | Self::ForeignSubject | Self::Signature)
+    }
+
     /// Returns whether a wrong clock of this node can be the cause.
     #[must_use]
     pub const fn depends_on_clock(self) -> bool {

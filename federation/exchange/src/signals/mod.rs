@@ -103,7 +103,10 @@ impl Protocol<'_> {
         match self {
             Self::SecurityEvent => {
                 let events = jws.payload().get("events").and_then(Value::as_object);
+                // Events have no `sub` (Shared Signals Framework 1.0 section 4.1), and other tokens do.
+                let is_typed = jws.short_typ().as_deref() == Some("secevent+jwt");
                 events.is_some_and(|all| !all.is_empty() && !all.contains_key(LOGGED_OUT))
+                    && (is_typed || !jws.payload().contains_key("sub"))
             }
             Self::GlobalRevocation(_) => {
                 jws.short_typ().as_deref() == Some("global-token-revocation+jwt")
@@ -171,7 +174,8 @@ impl<'policy> Stream<'policy> {
             actions.extend(asked.into_iter().map(|action| (name, action)));
         }
         // Without a time of its own, a repetition would count from its arrival.
-        let is_dated = all.values().all(|event| reader.stated_time(event).is_some());
+        let is_dated =
+            all.values().all(|event| reader.stated_time(event, reader.latest()).is_some());
         let until = reader.latest().plus(reach);
         let until = if is_dated { until } else { now.plus(PERSON_CUTOFF_LIFETIME) };
         // A transmitter may sign a repetition anew, and may use a `jti` for another event.
@@ -197,7 +201,7 @@ impl<'policy> Stream<'policy> {
         let body = parse_object(body.as_bytes()).map_err(|_| SignalFault::Body)?;
         // Early drafts call it `subject`.
         let subjects = [body.get("sub_id"), body.get("subject")];
-        let key = replay_key(NAME, &upstream.issuer, id);
+        let key = replay_key(NAME, &upstream.issuer, &format!("{} {id}", self.policy.region));
         Ok(Signal {
             stream: *self,
             events: vec![NAME],

@@ -34,7 +34,7 @@ pub(crate) const LOGGED_OUT: &str = "http://schemas.openid.net/event/backchannel
 const LIFETIME: Ttl = Ttl::from_seconds(120);
 /// The maximum time by which `iat` may be ahead. A later one is not believed, because the user could
 /// not log in until then.
-const AHEAD_MAX: Ttl = Ttl::from_seconds(300);
+pub(crate) const AHEAD_MAX: Ttl = Ttl::from_seconds(300);
 
 /// A user who was logged out.
 pub struct Logout<'policy> {
@@ -214,21 +214,20 @@ pub fn logged_out<'policy>(
     let token = signed_by(jws, upstream, keys);
     let token = token.map_err(|(_, cause)| untrusted.because(cause))?;
     let is_event = token.claims().members().contains_key("events");
-    accept(upstream, &token, logout_reach(policy, upstream), now).map_err(|fault| RefusedLogout {
+    accept(policy, upstream, &token, now).map_err(|fault| RefusedLogout {
         refusal: refusal::LOGOUT_TOKEN_UNACCEPTABLE.because(fault.to_string()),
         fault: is_event.then_some((upstream, fault)),
     })
 }
 
-/// Checks a logout token whose signature is valid. Nothing from before a logout outlives it by more
-/// than `reach`.
+/// Checks a logout token whose signature is valid.
 fn accept<'policy>(
+    policy: &RegionPolicy,
     upstream: &'policy Upstream,
     token: &VerifiedToken,
-    reach: Ttl,
     now: UnixTime,
 ) -> Result<Logout<'policy>, LogoutFault> {
-    let payload = token.claims().members();
+    let (payload, reach) = (token.claims().members(), logout_reach(policy, upstream));
     let text = |name: &str| payload.get(name).and_then(Value::as_str).filter(|t| !t.is_empty());
     let events = payload.get("events").ok_or(LogoutFault::Event)?;
     let is_listed = events.as_array().is_some_and(|all| all.iter().any(|it| it == LOGGED_OUT));
@@ -264,22 +263,24 @@ fn accept<'policy>(
         upstream,
         ended,
         at: issued.unwrap_or(now.plus(upstream.clock_slack)),
-        replay: replay(upstream, payload, issued.map(|_| reach), now),
+        replay: replay(policy, upstream, payload, issued.map(|_| reach), now),
         faults: faults.into_iter().flatten().collect(),
     })
 }
 
 /// Returns the replay entry of a logout token. `reach` is `None` if its `iat` is not believed.
 fn replay(
+    policy: &RegionPolicy,
     upstream: &Upstream,
     payload: &Map<String, Value>,
     reach: Option<Ttl>,
     now: UnixTime,
 ) -> Replay {
     let member = |name: &str| payload.get(name).filter(|value| !value.is_null());
-    // Some providers send no `jti`, or the same one for several logouts.
+    // Some providers send no `jti`, or the same one for several logouts. A stand-in uses a token once
+    // for each region that it serves.
     let marks = [member("jti").or_else(|| member("exp")), member("iat")];
-    let id = json!([marks, member("sub"), member("sid")]).to_string();
+    let id = json!([policy.region, marks, member("sub"), member("sid")]).to_string();
     let kept = match reach {
         Some(reach) => Ttl::from_seconds(reach.seconds().saturating_add(AHEAD_MAX.seconds())),
         // The next logout of the same user looks the same, and must not be taken for a repetition.

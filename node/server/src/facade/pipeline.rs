@@ -133,7 +133,7 @@ impl<'f> Call<'f> {
         };
         if FOR_PROVIDERS.contains(&self.endpoint) {
             let body = whole_body(parts, body).map_err(counted)?;
-            return Box::pin(logout::answer(self, &parts.headers, &body)).await.map_err(counted);
+            return Box::pin(logout::answer(self, parts, &body)).await.map_err(counted);
         }
         let form = self.form(parts, body).map_err(counted)?;
         // Tokens can be ended under any revision.

@@ -9,9 +9,11 @@ mod notice;
 mod signal;
 mod token;
 
+use exequatur_core::refusal;
 use exequatur_exchange::signals::Protocol;
 use exequatur_platform::telemetry::metrics::Endpoint;
-use http::{HeaderMap, StatusCode, header::AUTHORIZATION};
+use futures_util::future::join_all;
+use http::{HeaderMap, StatusCode, header::AUTHORIZATION, request::Parts};
 
 use super::{
     call::Call,
@@ -22,7 +24,30 @@ use super::{
 /// Answers with success once the provider's word is durable and in force in this region. The node
 /// then sends it to the ledger until that has it. Regions to which the request is forwarded have
 /// accepted it as well.
+///
+/// A provider does not know of a failover, so its word also applies to the users of the regions that
+/// this one stands in for now, each by its own policy.
 pub(super) async fn answer(
+    call: &Call<'_>,
+    parts: &Parts,
+    body: &[u8],
+) -> Result<Answer, RequestRefusal> {
+    let homes = call.facade.stand_ins.iter();
+    let homes = homes.filter(|home| home.issuance_gate.not_serving_refusal().is_none());
+    let calls: Vec<_> =
+        homes.map(|home| Call::begin(home, call.endpoint, call.started, parts)).collect();
+    let outcomes =
+        std::iter::once(call).chain(&calls).map(|it| answer_for(it, &parts.headers, body));
+    // A provider repeats a request only after a server error.
+    let rank = |outcome: &Result<Answer, RequestRefusal>| match outcome {
+        Err(refused) if refused.refusal.id.status() >= 500 => 0,
+        Ok(_) => 1,
+        Err(_) => 2,
+    };
+    join_all(outcomes).await.into_iter().min_by_key(rank).ok_or(refusal::INTERNAL_FAULT)?
+}
+
+async fn answer_for(
     call: &Call<'_>,
     headers: &HeaderMap,
     body: &[u8],

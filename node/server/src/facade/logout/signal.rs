@@ -1,8 +1,10 @@
 //! Security events (RFC 8935 section 2), and requests for Global Token Revocation.
 
 use exequatur_core::refusal::{self, Refusal};
-use exequatur_exchange::signals::{Protocol, SignalFault, Stream, all_streams, streams};
-use exequatur_verify::jose::UnverifiedJws;
+use exequatur_exchange::signals::{Protocol, Signal, SignalFault, Stream, all_streams, streams};
+use exequatur_ledger::Revoke;
+use exequatur_policy::trust::Upstream;
+use exequatur_verify::jose::{JwkSet, UnverifiedJws};
 use futures_util::future::join_all;
 
 use super::notice::{Notice, present};
@@ -13,7 +15,7 @@ pub(super) const TOKEN: &str = "transmitter_token";
 /// The parameter with the body of a forwarded request for Global Token Revocation.
 pub(super) const BODY: &str = "revocation";
 
-/// Carries out a token for each upstream that it is for.
+/// Carries out a token for each upstream that it is for, or for none.
 pub(super) async fn accept(
     call: &Call<'_>,
     protocol: Protocol<'_>,
@@ -25,41 +27,59 @@ pub(super) async fn accept(
     }
     let jws = UnverifiedJws::parse(token).map_err(|_| SignalFault::Malformed.refusal(protocol))?;
     let streams = streams(call.policy(), &jws).map_err(|fault| fault.refusal(protocol))?;
+    let (mut accepted, mut faults) = (Vec::new(), Vec::new());
+    for stream in streams {
+        let keys = transmitter_keys(call, stream, &jws).await?;
+        match decide(call, stream, protocol, jws.clone(), &keys) {
+            Ok((signal, revocations)) => accepted.push((stream, signal, revocations)),
+            Err(fault) => faults.push((stream, fault)),
+        }
+    }
+    faults.retain(|(_, fault)| accepted.is_empty() || !fault.may_fit_other_stream());
+    if let Some((stream, fault)) = faults.into_iter().min_by_key(|it| it.1.may_fit_other_stream()) {
+        return Err(report_and_refuse(call, stream, protocol, fault).into());
+    }
     let mut form = vec![(TOKEN, token)];
     if let Protocol::GlobalRevocation(body) = protocol {
         form.push((BODY, body));
     }
-    let outcomes = streams.into_iter().map(|stream| {
+    let outcomes = accepted.into_iter().map(|(stream, signal, revocations)| {
         let forward = (stream.transmitter.forward && !is_forwarded).then(|| form.clone());
-        accept_for(call, stream, protocol, jws.clone(), forward)
+        carry_out(call, stream.upstream, protocol, (signal, revocations), forward)
     });
-    // The transmitter repeats a request only after a status of 500 or more.
-    let refusals = join_all(outcomes).await.into_iter().filter_map(Result::err);
-    refusals.max_by_key(|refused| refused.refusal.id.status()).map_or(Ok(()), Err)
+    join_all(outcomes).await.into_iter().collect()
 }
 
-async fn accept_for(
+fn decide<'p>(
     call: &Call<'_>,
-    stream: Stream<'_>,
+    stream: Stream<'p>,
     protocol: Protocol<'_>,
     jws: UnverifiedJws,
+    keys: &JwkSet,
+) -> Result<(Signal<'p>, Vec<Revoke>), SignalFault> {
+    let (token, now) = (stream.verify(protocol, jws, keys)?, present(call));
+    call.shared.transmitters.note(call.policy(), stream, call.now);
+    let signal = stream.read(protocol, token.claims().members(), now)?;
+    let revocations =
+        signal.revocations(&call.facade.seal, &call.shared.revocations.current(), now)?;
+    Ok((signal, revocations))
+}
+
+async fn carry_out(
+    call: &Call<'_>,
+    upstream: &Upstream,
+    protocol: Protocol<'_>,
+    (signal, revocations): (Signal<'_>, Vec<Revoke>),
     forward: Option<Vec<(&'static str, &str)>>,
 ) -> Result<(), RequestRefusal> {
-    let (shared, seal, upstream) = (call.shared, &call.facade.seal, stream.upstream);
-    let refuse = |fault| report_and_refuse(call, stream, protocol, fault);
-    let keys = transmitter_keys(call, stream, &jws).await?;
-    let token = stream.verify(protocol, jws, &keys).map_err(refuse)?;
-    shared.transmitters.note(call.policy(), stream, call.now);
-    let now = present(call);
-    let signal = stream.read(protocol, token.claims().members(), now).map_err(refuse)?;
+    let shared = call.shared;
     if let Some((event, target)) = signal.main_target() {
-        let revocations = signal.revocations(seal, &shared.revocations.current(), now);
         let notice = Notice {
             upstream,
             kind: target.kind(),
             signal: Some(event),
-            revocations: revocations.map_err(refuse)?,
-            replay: signal.replay(seal),
+            revocations,
+            replay: signal.replay(&call.facade.seal),
             credential: signal.credential,
             forward,
         };

@@ -214,10 +214,30 @@ fn a_transmitter_speaks_only_of_the_users_of_its_upstream() {
 }
 
 #[test]
+fn a_shared_transmitter_can_name_the_user_of_one_upstream() {
+    let lab =
+        running(r#"{ audience = ["stream"], issuer = "org", jwks_uri = "PROVIDERS/global/jwks" }"#);
+    accept(&lab, &dated(&lab, DISABLED, "ada", lab.now()).claim("iss", "org"));
+    assert!(!can_log_in(&lab, "ada"));
+    assert!(!operations(&lab, "/readyz").contains("refused"));
+}
+
+#[test]
+fn a_clock_that_is_ahead_does_not_reorder_events() {
+    let lab = running(STRICT);
+    let enabled = dated(&lab, ENABLED, "ada", lab.now() + 10);
+    accept(&lab, &dated(&lab, DISABLED, "ada", lab.now() + 12));
+    lab.clock.advance(20);
+    accept(&lab, &enabled);
+    assert!(!can_log_in(&lab, "ada"));
+}
+
+#[test]
 fn events_and_other_tokens_are_not_taken_for_each_other() {
     let lab = running(r#"{ audience = ["stream"], typ_optional = true }"#);
     let ada = login(&lab, "ada", 60);
-    for token in [lab.person().claim("sub_id", user(&lab, "ada")), logouts::logout(&lab, "ada")] {
+    let with_events = lab.person().with(&dated(&lab, DISABLED, "ada", lab.now()).payload);
+    for token in [lab.person(), with_events, logouts::logout(&lab, "ada")] {
         let answer = push(&lab, &token.claim("aud", "stream").header("typ", "JWT"));
         assert!(answer.member("description").contains("another kind"), "{}", answer.body);
     }
