@@ -6,13 +6,14 @@ use clap::Args;
 use exequatur_operator::{
     ManageRequest,
     manage::{ApplyOutcome, ApplyRequest},
+    status::text::write_open,
 };
 use exequatur_policy::rollout::{BUCKETS, StopLimits};
 use serde_json::json;
 
 use super::{
-    CliError, Format, Output, approve::write_open, connection::Connection, operator::confirm,
-    output::count_with_noun, plan::FilesPlan,
+    CliError, Format, Output, connection::Connection, operator::confirm, output::count_with_noun,
+    plan::FilesPlan,
 };
 
 #[derive(Debug, Args)]

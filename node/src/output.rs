@@ -1,11 +1,9 @@
 //! Results on standard output: text for people, or one JSON object for programs.
 
-use std::{
-    fmt::Display,
-    io::{self, Write},
-};
+use std::io::{self, Write};
 
 use clap::ValueEnum;
+pub(crate) use exequatur_operator::status::text::{count_with_noun, format_duration};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use serde::Serialize;
 
@@ -106,31 +104,4 @@ pub(crate) fn progress_bar(doing: &'static str) -> ProgressBar {
     let style = ProgressStyle::with_template("{msg} {wide_bar} {percent} %, {eta} left");
     let style = style.unwrap_or_else(|_| ProgressStyle::default_bar());
     ProgressBar::new(0).with_style(style).with_message(doing).with_finish(ProgressFinish::AndClear)
-}
-
-/// Returns a time in the largest unit that has at least two whole ones: `90 s`, `3 days`.
-pub(crate) fn format_duration(seconds: u64) -> String {
-    let mut units = [(86_400, "days"), (3_600, "h"), (60, "min")].into_iter();
-    let (size, unit) = units.find(|(size, _)| seconds >= 2 * size).unwrap_or((1, "s"));
-    format!("{} {unit}", seconds / size)
-}
-
-/// Returns a number with its noun: `1 client`, `2 clients`.
-pub(crate) fn count_with_noun<N: Copy + Display + PartialEq + From<u8>>(
-    number: N,
-    noun: &str,
-) -> String {
-    let plural = if number == N::from(1) { "" } else { "s" };
-    format!("{number} {noun}{plural}")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn count_of_one_is_singular() {
-        let texts = [0_u64, 1, 2].map(|number| count_with_noun(number, "request"));
-        assert_eq!(texts, ["0 requests", "1 request", "2 requests"]);
-    }
 }

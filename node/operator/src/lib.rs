@@ -20,6 +20,7 @@ mod request;
 mod revoke;
 mod service;
 mod socket;
+pub mod status;
 #[cfg(test)]
 mod tests;
 mod worker;

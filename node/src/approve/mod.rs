@@ -12,6 +12,7 @@ use exequatur_core::region::RegionId;
 use exequatur_operator::{
     ManageRequest,
     manage::{Decision, OpenAgreement, Subject},
+    status::text::write_open,
 };
 use exequatur_policy::{
     agreement::{Awaited, Proposal, Terms},
@@ -258,58 +259,4 @@ fn short_id(proposal: &Proposal) -> String {
 fn write_proposal(proposal: &Proposal, out: &mut dyn Write) -> io::Result<()> {
     writeln!(out, "proposal {}:", short_id(proposal))?;
     proposal.words.iter().try_for_each(|line| writeln!(out, "  {line}"))
-}
-
-/// Writes who has to do what, in a line each.
-pub(super) fn write_open(open: &OpenAgreement, out: &mut dyn Write) -> io::Result<()> {
-    let OpenAgreement { region, subject, awaited, waits_for, fault, .. } = open;
-    let what = match subject {
-        Subject::Border => format!("a border or a stand-in with {region}"),
-        Subject::Document => format!("a change of {region} in the federation document"),
-        Subject::Request => {
-            return writeln!(
-                out,
-                "{region} asks to join: run `exequatur approve {region} --fingerprint FINGERPRINT`"
-            );
-        }
-    };
-    let is_invalid =
-        *subject == Subject::Document && open.unapproved().is_some_and(|it| !it.is_rejected);
-    if let Some(fault) = fault.as_ref().filter(|_| is_invalid) {
-        return writeln!(
-            out,
-            "{what} cannot be approved until the file of {region} changes: {fault}"
-        );
-    }
-    let fault = fault.as_ref().map(|fault| format!(" ({fault})")).unwrap_or_default();
-    match open.unapproved() {
-        Some(Proposal { is_rejected: true, .. }) => {
-            writeln!(out, "this region has rejected {what}")?;
-        }
-        Some(_) => {
-            writeln!(out, "{what} waits for this region: run `exequatur approve {region}`{fault}")?;
-        }
-        None => {}
-    }
-    let others = waits_for.iter().map(RegionId::as_str).collect::<Vec<_>>().join(", ");
-    let what = if *subject == Subject::Border { "a border or a stand-in" } else { &what };
-    match awaited {
-        Some(Awaited::Approval) if *subject == Subject::Document => {
-            writeln!(
-                out,
-                "{what} waits for {others}: run `exequatur approve {region}` there{fault}"
-            )
-        }
-        Some(Awaited::Approval) => {
-            writeln!(out, "{what} waits for {others}: run `exequatur approve` there{fault}")
-        }
-        Some(Awaited::Rejected) => writeln!(out, "{others} has rejected {what}"),
-        Some(Awaited::Delivery) if others.is_empty() => {
-            writeln!(out, "{what} is not in force yet{fault}")
-        }
-        Some(Awaited::Delivery) => {
-            writeln!(out, "approvals, keys or a copy are not confirmed with {others}{fault}")
-        }
-        None => Ok(()),
-    }
 }

@@ -1,8 +1,6 @@
 //! `exequatur status`: shows what works in the federation, as one node finds it. Field names are
 //! stable, because programs read them.
 
-mod condition;
-mod next;
 mod summary;
 mod table;
 
@@ -14,11 +12,11 @@ use exequatur_cluster::consensus::control::{
 use exequatur_operator::{
     ManageRequest,
     manage::{Overview, Probe},
+    status::{Condition, next_command},
 };
 use exequatur_platform::clock::{Clock as _, SystemClock};
 use serde_json::{Value, json};
 
-use self::condition::Condition;
 use super::{
     CliError, Exit, Output,
     connection::{Connection, within_rate},
@@ -66,9 +64,8 @@ impl Status {
             tokio::try_join!(status, overview)
         })?;
         let now = SystemClock::start().now();
-        let mut degraded = Condition::find_all(&status, now);
-        degraded.extend(Condition::find_in_overview(&overview));
-        let next = next::command(&status, &overview);
+        let degraded = Condition::find_all(&status, &overview, now);
+        let next = next_command(&status, &overview);
         let mut shown = status_json(&status, &degraded);
         if let (Some(members), Value::Object(more)) = (shown.as_object_mut(), json!(overview)) {
             members.extend(more.into_iter().chain([("next".to_owned(), json!(next))]));

@@ -5,13 +5,12 @@ use std::io::{self, Write};
 use exequatur_cluster::consensus::control::{ClusterStatus, DrillStatus};
 use exequatur_exchange::comparison::Comparison;
 use exequatur_operator::manage::{
-    ConfigurationOverview, NodeSummary, Overview, RegionOverview, TransmitterOverview,
-    TrialOverview,
+    ConfigurationOverview, NodeSummary, Overview, TransmitterOverview, TrialOverview,
 };
+use exequatur_operator::status::text::{describe_node, describe_region, printable, write_open};
 use exequatur_platform::telemetry::health::Fault;
 use exequatur_server::node::rfc3339;
 
-use super::table::printable;
 use crate::{
     apply::describe_share,
     output::{count_with_noun, format_duration},
@@ -38,7 +37,7 @@ pub(super) fn write(
     }
     writeln!(out, "\nthis is node {} of {}", status.node, printable(&status.region))?;
     write_faults(out, &overview.faults)?;
-    overview.agreements.iter().try_for_each(|open| crate::approve::write_open(open, out))?;
+    overview.agreements.iter().try_for_each(|open| write_open(open, out))?;
     overview.configuration.iter().try_for_each(|it| write_configuration(out, it))?;
     for TransmitterOverview { upstream, issuer, last_heard } in &overview.transmitters {
         let heard = last_heard.map(|at| format!("last heard at {}", rfc3339(at)));
@@ -68,54 +67,6 @@ pub(super) fn write_faults(out: &mut dyn Write, faults: &[Fault]) -> io::Result<
         writeln!(out, "{word}  {name}, for {}: {}", format_duration(*seconds), printable(reason))?;
     }
     Ok(())
-}
-
-fn describe_region(region: &RegionOverview, overview: &Overview) -> String {
-    let answers = region.nodes.values().flatten();
-    let (answered, sound) =
-        (answers.clone().count(), answers.filter(|it| it.failed.is_empty()).count());
-    let state = match (&region.served_by, region.serves) {
-        (Some(other), _) => Some(format!("out of service, {other} stands in")),
-        (None, false) => Some("out of service".to_owned()),
-        (None, true) if region.nodes.is_empty() => Some("has no node yet".to_owned()),
-        (None, true) if sound > 0 => Some("serves".to_owned()),
-        (None, true) if answered > 0 => Some("FAILS".to_owned()),
-        (None, true) => None,
-    };
-    let mut parts: Vec<String> = state.into_iter().collect();
-    match region.silent_seconds {
-        Some(seconds) => parts.push(format!("silent for {}", format_duration(seconds))),
-        None if region.nodes.is_empty() => {}
-        None => {
-            parts.push(format!(
-                "answers from {answered} of {}",
-                count_with_noun(region.nodes.len(), "node")
-            ));
-            parts.extend(region.revision.map(|number| format!("revision {number}")));
-        }
-    }
-    for stand_in in &region.stand_ins {
-        let is_serving = region.served_by.as_ref() == Some(stand_in);
-        parts.extend(match overview.is_ready_to_stand_in(stand_in, &region.region) {
-            Some(true) if is_serving => None,
-            Some(true) => Some(format!("{stand_in} is ready to stand in")),
-            Some(false) => Some(format!("{stand_in} is NOT READY to stand in")),
-            None => Some(format!("its stand-in {stand_in} does not answer")),
-        });
-    }
-    printable(&parts.join("; "))
-}
-
-/// Describes a node that does not answer, fails a condition, or has an earlier revision.
-fn describe_node(summary: Option<&NodeSummary>, region: &RegionOverview) -> Option<String> {
-    let Some(summary) = summary else { return Some("does not answer".to_owned()) };
-    let failed = summary.failed.iter();
-    let failed =
-        failed.map(|(name, seconds)| format!("fails `{name}` for {}", format_duration(*seconds)));
-    let behind = summary.revision.filter(|number| Some(*number) < region.revision);
-    let parts: Vec<String> =
-        failed.chain(behind.map(|number| format!("has revision {number}"))).collect();
-    (!parts.is_empty()).then(|| parts.join("; "))
 }
 
 fn write_configuration(

@@ -6,14 +6,16 @@ use std::{
 };
 
 use exequatur_cluster::consensus::control::{
-    AuditLogStatus, ClusterStatus, NodeState, NodeStatus, RECOVER_ADVICE, Stage, TableStatus,
-    ViewStatus, VoterCheck,
+    AuditLogStatus, ClusterStatus, NodeState, NodeStatus, RECOVER_ADVICE, TableStatus, ViewStatus,
 };
 use exequatur_core::time::UnixTime;
-use exequatur_ledger::membership::NodeId;
+use exequatur_operator::status::{
+    Condition,
+    text::{format_seconds, printable, role, survival},
+};
 use exequatur_policy::freshness::minutes_left;
 
-use super::{super::output::count_with_noun, condition::Condition, name, view_name};
+use super::{super::output::count_with_noun, name, view_name};
 
 const HEAD: [&str; 8] = ["REGION", "NODE", "ROLE", "LAG", "SEEN", "BUILD", "LEVELS", "ADDRESS"];
 
@@ -97,57 +99,6 @@ pub(super) fn write_verdict(
     Ok(())
 }
 
-/// Describes what the federation survives.
-fn survival(status: &ClusterStatus) -> String {
-    match status.stage() {
-        Some(Stage::OneMachine) => {
-            return "one machine: keep a backup of its database and its keys".to_owned();
-        }
-        Some(Stage::OneVoter(_) | Stage::TwoRegions(_))
-            if status.voter_check != VoterCheck::Done =>
-        {
-            return format!(
-                "survives the loss of a machine without a vote: {}",
-                claim(false, status)
-            );
-        }
-        Some(Stage::OneVoter(node)) => {
-            return format!(
-                "node {node} decides: its loss stops revocations, and any other machine may be lost. \
-                 With three machines, any one may be lost"
-            );
-        }
-        Some(Stage::TwoVoters) => {
-            return "two voting machines: the loss of either stops revocations".to_owned();
-        }
-        Some(Stage::OneRegion) => {
-            let survives = status.survives_machine();
-            return format!("survives the loss of any one machine: {}", claim(survives, status));
-        }
-        Some(Stage::TwoRegions(region)) => {
-            let region = printable(region);
-            let machines = if status.survives_machine() {
-                format!(", and any one machine of {region}")
-            } else {
-                String::new()
-            };
-            return format!("{region} decides: the other region may be lost{machines}");
-        }
-        Some(Stage::Regions) | None => {}
-    }
-    format!("survives the loss of any one region: {}", claim(status.survives_region(), status))
-}
-
-/// Returns the answer to whether the federation survives a loss.
-const fn claim(survives: bool, status: &ClusterStatus) -> &'static str {
-    match (survives, status.leader, status.voter_check) {
-        (true, ..) => "yes",
-        (false, Some(_), VoterCheck::NotDone) => "not checked",
-        (false, Some(_), VoterCheck::Changing) => "not checked, because the voters change",
-        (false, None, _) | (false, Some(_), VoterCheck::Done) => "NO",
-    }
-}
-
 fn leader(status: &ClusterStatus) -> String {
     let Some(leader) = status.leader else { return "none known".to_owned() };
     match status.nodes.iter().find(|node| node.node == leader) {
@@ -214,14 +165,6 @@ fn row(status: &ClusterStatus, node: &NodeStatus) -> [String; HEAD.len()] {
     ]
 }
 
-fn role(leader: Option<NodeId>, node: &NodeStatus) -> &'static str {
-    match (node.voter, leader == Some(node.node)) {
-        (_, true) => "leader",
-        (true, false) => "voter",
-        (false, false) => "learner",
-    }
-}
-
 /// Returns the number of log entries that the node is behind the leader. Only the leader knows it.
 fn lag(status: &ClusterStatus, node: &NodeStatus) -> Option<u64> {
     if status.state == NodeState::Leader && status.node == node.node {
@@ -230,15 +173,6 @@ fn lag(status: &ClusterStatus, node: &NodeStatus) -> Option<u64> {
     Some(status.last_log_index?.saturating_sub(node.matched_index?))
 }
 
-fn format_seconds(milliseconds: u64) -> String {
-    format!("{}.{} s", milliseconds / 1_000, milliseconds % 1_000 / 100)
-}
-
 fn index(index: Option<u64>) -> String {
     index.map_or_else(|| UNKNOWN.to_owned(), |index| index.to_string())
-}
-
-/// Replaces control characters, so that another node's text cannot control the terminal.
-pub(super) fn printable(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
 }

@@ -1,10 +1,12 @@
 //! Chooses the command that an operator should run next.
 
 use exequatur_cluster::consensus::control::ClusterStatus;
-use exequatur_operator::manage::{OpenAgreement, Overview, RegionOverview, Subject};
+
+use crate::manage::{OpenAgreement, Overview, RegionOverview, Subject};
 
 /// Returns the next step for the most urgent problem that has one.
-pub(super) fn command(status: &ClusterStatus, overview: &Overview) -> Option<String> {
+#[must_use]
+pub fn next_command(status: &ClusterStatus, overview: &Overview) -> Option<String> {
     let (regions, own) = (&overview.regions, status.node.to_string());
     if let Some(silent) = regions.iter().find(|it| it.serves && it.silent_seconds.is_some()) {
         return Some(after_silence(status, overview, silent));

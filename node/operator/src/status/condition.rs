@@ -4,8 +4,9 @@ use exequatur_cluster::consensus::control::{
     ClusterStatus, NodeState, Stage, StandInStatus, ViewState, VoterCheck,
 };
 use exequatur_core::time::UnixTime;
-use exequatur_operator::manage::Overview;
 use serde::Serialize;
+
+use crate::manage::Overview;
 
 /// The maximum age in seconds of the newest time in the ledger. An idle region proposes the time
 /// every 30 s, and clocks may differ by 60 s. The remaining 30 s are for elections.
@@ -14,7 +15,7 @@ const BEHIND_SECONDS_MAX: u64 = 120;
 /// A degraded condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Condition {
+pub enum Condition {
     /// The node knows no leader.
     NoLeader,
     /// The federation survives less than it could at its size.
@@ -41,7 +42,14 @@ pub(super) enum Condition {
 
 impl Condition {
     /// Returns every degraded condition.
-    pub(super) fn find_all(status: &ClusterStatus, now: UnixTime) -> Vec<Self> {
+    #[must_use]
+    pub fn find_all(status: &ClusterStatus, overview: &Overview, now: UnixTime) -> Vec<Self> {
+        let mut found = Self::find_in_ledger(status, now);
+        found.extend(Self::find_in_overview(overview));
+        found
+    }
+
+    fn find_in_ledger(status: &ClusterStatus, now: UnixTime) -> Vec<Self> {
         let leaderless = status.leader.is_none() || status.state == NodeState::Shutdown;
         let stale = now.since(status.replicated_time) > BEHIND_SECONDS_MAX;
         let stale_view = status.view.is_some_and(|view| view.state != ViewState::Fresh);
@@ -68,7 +76,7 @@ impl Condition {
     }
 
     /// Returns the degraded conditions of the regions in service, and of the node that was asked.
-    pub(super) fn find_in_overview(overview: &Overview) -> impl Iterator<Item = Self> {
+    fn find_in_overview(overview: &Overview) -> impl Iterator<Item = Self> {
         let serving = || overview.regions.iter().filter(|region| region.serves);
         let heard =
             || serving().filter(|it| it.silent_seconds.is_none()).flat_map(|it| it.nodes.values());
@@ -82,7 +90,8 @@ impl Condition {
     }
 
     /// Describes the condition.
-    pub(super) const fn as_str(self) -> &'static str {
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
         match self {
             Self::RegionLost => "a region in service is silent, so its users may get no tokens",
             Self::NodeFails => "a node cannot serve all requests",
@@ -187,7 +196,7 @@ mod tests {
         let of = |change: fn(&mut ClusterStatus), now| {
             let mut status = healthy_status();
             change(&mut status);
-            Condition::find_all(&status, UnixTime::from_seconds(now))
+            Condition::find_in_ledger(&status, UnixTime::from_seconds(now))
         };
         assert_eq!(of(|_| {}, 1_120), []);
         assert_eq!(of(|_| {}, 0), [], "a clock that is slow here says nothing");
@@ -207,7 +216,7 @@ mod tests {
         ] {
             let view = ViewStatus { age_ms: Some(1), state, local_seconds_left: None };
             let status = ClusterStatus { view: Some(view), ..healthy_status() };
-            assert_eq!(Condition::find_all(&status, UnixTime::from_seconds(1_000)), expected);
+            assert_eq!(Condition::find_in_ledger(&status, UnixTime::from_seconds(1_000)), expected);
         }
         for (state, expected) in [
             (StandInStatus::Ready, &[][..]),
@@ -217,7 +226,7 @@ mod tests {
         ] {
             let mut status = healthy_status();
             status.regions[0].stand_in = Some(state);
-            assert_eq!(Condition::find_all(&status, UnixTime::from_seconds(1_000)), expected);
+            assert_eq!(Condition::find_in_ledger(&status, UnixTime::from_seconds(1_000)), expected);
         }
         let all = of(|s| (s.leader, s.survives_any_region) = (None, false), 9_999);
         assert_eq!(all, [Condition::NoLeader, Condition::ReducedSurvival, Condition::Stale]);
@@ -230,7 +239,7 @@ mod tests {
             let nodes = vec![in_region("1", voter(1, None)), second];
             let mut status = ClusterStatus { regions: regions(2), nodes, ..healthy_status() };
             change(&mut status);
-            Condition::find_all(&status, UnixTime::from_seconds(1_121))
+            Condition::find_in_ledger(&status, UnixTime::from_seconds(1_121))
         };
         assert_eq!(of(|_| {}), [Condition::SilentRegion]);
         assert_eq!(of(|s| s.regions[1].serves = false), [Condition::Stale]);
@@ -253,7 +262,7 @@ mod tests {
                 ..healthy_status()
             };
             assert_eq!(status.stage(), expected, "{:?}", status.nodes);
-            let degraded = Condition::find_all(&status, UnixTime::from_seconds(1_000));
+            let degraded = Condition::find_in_ledger(&status, UnixTime::from_seconds(1_000));
             assert_eq!(degraded.contains(&Condition::ReducedSurvival), expected.is_none());
         };
         let one = NodeId::new(1).unwrap();

@@ -1,0 +1,218 @@
+//! The sentences that `exequatur status` and the status page share.
+
+use std::{
+    fmt::Display,
+    io::{self, Write},
+};
+
+use exequatur_cluster::consensus::control::{ClusterStatus, NodeStatus, Stage, VoterCheck};
+use exequatur_core::region::RegionId;
+use exequatur_ledger::membership::NodeId;
+use exequatur_policy::agreement::{Awaited, Proposal};
+
+use crate::manage::{NodeSummary, OpenAgreement, Overview, RegionOverview, Subject};
+
+/// Describes whether a region serves, which of its nodes answer, and its stand-ins.
+#[must_use]
+pub fn describe_region(region: &RegionOverview, overview: &Overview) -> String {
+    let answers = region.nodes.values().flatten();
+    let (answered, sound) =
+        (answers.clone().count(), answers.filter(|it| it.failed.is_empty()).count());
+    let state = match (&region.served_by, region.serves) {
+        (Some(other), _) => Some(format!("out of service, {other} stands in")),
+        (None, false) => Some("out of service".to_owned()),
+        (None, true) if region.nodes.is_empty() => Some("has no node yet".to_owned()),
+        (None, true) if sound > 0 => Some("serves".to_owned()),
+        (None, true) if answered > 0 => Some("FAILS".to_owned()),
+        (None, true) => None,
+    };
+    let mut parts: Vec<String> = state.into_iter().collect();
+    match region.silent_seconds {
+        Some(seconds) => parts.push(format!("silent for {}", format_duration(seconds))),
+        None if region.nodes.is_empty() => {}
+        None => {
+            parts.push(format!(
+                "answers from {answered} of {}",
+                count_with_noun(region.nodes.len(), "node")
+            ));
+            parts.extend(region.revision.map(|number| format!("revision {number}")));
+        }
+    }
+    for stand_in in &region.stand_ins {
+        let is_serving = region.served_by.as_ref() == Some(stand_in);
+        parts.extend(match overview.is_ready_to_stand_in(stand_in, &region.region) {
+            Some(true) if is_serving => None,
+            Some(true) => Some(format!("{stand_in} is ready to stand in")),
+            Some(false) => Some(format!("{stand_in} is NOT READY to stand in")),
+            None => Some(format!("its stand-in {stand_in} does not answer")),
+        });
+    }
+    printable(&parts.join("; "))
+}
+
+/// Describes a node that does not answer, fails a condition, or has an earlier revision.
+#[must_use]
+pub fn describe_node(summary: Option<&NodeSummary>, region: &RegionOverview) -> Option<String> {
+    let Some(summary) = summary else { return Some("does not answer".to_owned()) };
+    let failed = summary.failed.iter();
+    let failed =
+        failed.map(|(name, seconds)| format!("fails `{name}` for {}", format_duration(*seconds)));
+    let behind = summary.revision.filter(|number| Some(*number) < region.revision);
+    let parts: Vec<String> =
+        failed.chain(behind.map(|number| format!("has revision {number}"))).collect();
+    (!parts.is_empty()).then(|| parts.join("; "))
+}
+
+/// Describes what the federation survives.
+#[must_use]
+pub fn survival(status: &ClusterStatus) -> String {
+    match status.stage() {
+        Some(Stage::OneMachine) => {
+            return "one machine: keep a backup of its database and its keys".to_owned();
+        }
+        Some(Stage::OneVoter(_) | Stage::TwoRegions(_))
+            if status.voter_check != VoterCheck::Done =>
+        {
+            return format!(
+                "survives the loss of a machine without a vote: {}",
+                claim(false, status)
+            );
+        }
+        Some(Stage::OneVoter(node)) => {
+            return format!(
+                "node {node} decides: its loss stops revocations, and any other machine may be lost. \
+                 With three machines, any one may be lost"
+            );
+        }
+        Some(Stage::TwoVoters) => {
+            return "two voting machines: the loss of either stops revocations".to_owned();
+        }
+        Some(Stage::OneRegion) => {
+            let survives = status.survives_machine();
+            return format!("survives the loss of any one machine: {}", claim(survives, status));
+        }
+        Some(Stage::TwoRegions(region)) => {
+            let region = printable(region);
+            let machines = if status.survives_machine() {
+                format!(", and any one machine of {region}")
+            } else {
+                String::new()
+            };
+            return format!("{region} decides: the other region may be lost{machines}");
+        }
+        Some(Stage::Regions) | None => {}
+    }
+    format!("survives the loss of any one region: {}", claim(status.survives_region(), status))
+}
+
+/// Returns the answer to whether the federation survives a loss.
+const fn claim(survives: bool, status: &ClusterStatus) -> &'static str {
+    match (survives, status.leader, status.voter_check) {
+        (true, ..) => "yes",
+        (false, Some(_), VoterCheck::NotDone) => "not checked",
+        (false, Some(_), VoterCheck::Changing) => "not checked, because the voters change",
+        (false, None, _) | (false, Some(_), VoterCheck::Done) => "NO",
+    }
+}
+
+/// Writes who has to do what, in a line each.
+pub fn write_open(open: &OpenAgreement, out: &mut dyn Write) -> io::Result<()> {
+    let OpenAgreement { region, subject, awaited, waits_for, fault, .. } = open;
+    let what = match subject {
+        Subject::Border => format!("a border or a stand-in with {region}"),
+        Subject::Document => format!("a change of {region} in the federation document"),
+        Subject::Request => {
+            return writeln!(
+                out,
+                "{region} asks to join: run `exequatur approve {region} --fingerprint FINGERPRINT`"
+            );
+        }
+    };
+    let is_invalid =
+        *subject == Subject::Document && open.unapproved().is_some_and(|it| !it.is_rejected);
+    if let Some(fault) = fault.as_ref().filter(|_| is_invalid) {
+        return writeln!(
+            out,
+            "{what} cannot be approved until the file of {region} changes: {fault}"
+        );
+    }
+    let fault = fault.as_ref().map(|fault| format!(" ({fault})")).unwrap_or_default();
+    match open.unapproved() {
+        Some(Proposal { is_rejected: true, .. }) => {
+            writeln!(out, "this region has rejected {what}")?;
+        }
+        Some(_) => {
+            writeln!(out, "{what} waits for this region: run `exequatur approve {region}`{fault}")?;
+        }
+        None => {}
+    }
+    let others = waits_for.iter().map(RegionId::as_str).collect::<Vec<_>>().join(", ");
+    let what = if *subject == Subject::Border { "a border or a stand-in" } else { &what };
+    match awaited {
+        Some(Awaited::Approval) if *subject == Subject::Document => {
+            writeln!(
+                out,
+                "{what} waits for {others}: run `exequatur approve {region}` there{fault}"
+            )
+        }
+        Some(Awaited::Approval) => {
+            writeln!(out, "{what} waits for {others}: run `exequatur approve` there{fault}")
+        }
+        Some(Awaited::Rejected) => writeln!(out, "{others} has rejected {what}"),
+        Some(Awaited::Delivery) if others.is_empty() => {
+            writeln!(out, "{what} is not in force yet{fault}")
+        }
+        Some(Awaited::Delivery) => {
+            writeln!(out, "approvals, keys or a copy are not confirmed with {others}{fault}")
+        }
+        None => Ok(()),
+    }
+}
+
+/// Returns `leader`, `voter` or `learner`.
+#[must_use]
+pub fn role(leader: Option<NodeId>, node: &NodeStatus) -> &'static str {
+    match (node.voter, leader == Some(node.node)) {
+        (_, true) => "leader",
+        (true, false) => "voter",
+        (false, false) => "learner",
+    }
+}
+
+/// Formats milliseconds as seconds with one decimal.
+#[must_use]
+pub fn format_seconds(milliseconds: u64) -> String {
+    format!("{}.{} s", milliseconds / 1_000, milliseconds % 1_000 / 100)
+}
+
+/// Replaces control characters, so that another node's text cannot control the terminal.
+#[must_use]
+pub fn printable(text: &str) -> String {
+    text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
+}
+
+/// Returns a time in the largest unit that has at least two whole ones: `90 s`, `3 days`.
+#[must_use]
+pub fn format_duration(seconds: u64) -> String {
+    let mut units = [(86_400, "days"), (3_600, "h"), (60, "min")].into_iter();
+    let (size, unit) = units.find(|(size, _)| seconds >= 2 * size).unwrap_or((1, "s"));
+    format!("{} {unit}", seconds / size)
+}
+
+/// Returns a number with its noun: `1 client`, `2 clients`.
+#[must_use]
+pub fn count_with_noun<N: Copy + Display + PartialEq + From<u8>>(number: N, noun: &str) -> String {
+    let plural = if number == N::from(1) { "" } else { "s" };
+    format!("{number} {noun}{plural}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn count_of_one_is_singular() {
+        let texts = [0_u64, 1, 2].map(|number| count_with_noun(number, "request"));
+        assert_eq!(texts, ["0 requests", "1 request", "2 requests"]);
+    }
+}
