@@ -1,5 +1,49 @@
-# Prometheus alerts for Exequatur. `runbook` names the step in the documentation (node/docs).
+# Prometheus rules and alerts for Exequatur. `runbook` names the step in the documentation (node/docs).
 groups:
+  # The share of requests that miss an objective: see monitoring.md.
+  - name: exequatur-objectives
+    rules:
+      - record: exequatur:errors:ratio_rate5m
+        expr: >-
+          sum by (namespace, region) (rate(exequatur_request_failures_total{endpoint=~"introspect|token|unrouted|verify"}[5m]))
+          / sum by (namespace, region) (rate(exequatur_requests_total{endpoint=~"introspect|token|unrouted|verify"}[5m]))
+      - record: exequatur:slow:ratio_rate5m
+        expr: >-
+          1 - sum by (namespace, region) (rate(exequatur_request_seconds_bucket{endpoint=~"introspect|token|verify", le="0.2048"}[5m]))
+          / sum by (namespace, region) (rate(exequatur_request_seconds_bucket{endpoint=~"introspect|token|verify", le="+Inf"}[5m]))
+      - record: exequatur:errors:ratio_rate30m
+        expr: >-
+          sum by (namespace, region) (rate(exequatur_request_failures_total{endpoint=~"introspect|token|unrouted|verify"}[30m]))
+          / sum by (namespace, region) (rate(exequatur_requests_total{endpoint=~"introspect|token|unrouted|verify"}[30m]))
+      - record: exequatur:slow:ratio_rate30m
+        expr: >-
+          1 - sum by (namespace, region) (rate(exequatur_request_seconds_bucket{endpoint=~"introspect|token|verify", le="0.2048"}[30m]))
+          / sum by (namespace, region) (rate(exequatur_request_seconds_bucket{endpoint=~"introspect|token|verify", le="+Inf"}[30m]))
+      - record: exequatur:errors:ratio_rate1h
+        expr: >-
+          sum by (namespace, region) (rate(exequatur_request_failures_total{endpoint=~"introspect|token|unrouted|verify"}[1h]))
+          / sum by (namespace, region) (rate(exequatur_requests_total{endpoint=~"introspect|token|unrouted|verify"}[1h]))
+      - record: exequatur:slow:ratio_rate1h
+        expr: >-
+          1 - sum by (namespace, region) (rate(exequatur_request_seconds_bucket{endpoint=~"introspect|token|verify", le="0.2048"}[1h]))
+          / sum by (namespace, region) (rate(exequatur_request_seconds_bucket{endpoint=~"introspect|token|verify", le="+Inf"}[1h]))
+      - record: exequatur:errors:ratio_rate6h
+        expr: >-
+          sum by (namespace, region) (rate(exequatur_request_failures_total{endpoint=~"introspect|token|unrouted|verify"}[6h]))
+          / sum by (namespace, region) (rate(exequatur_requests_total{endpoint=~"introspect|token|unrouted|verify"}[6h]))
+      - record: exequatur:slow:ratio_rate6h
+        expr: >-
+          1 - sum by (namespace, region) (rate(exequatur_request_seconds_bucket{endpoint=~"introspect|token|verify", le="0.2048"}[6h]))
+          / sum by (namespace, region) (rate(exequatur_request_seconds_bucket{endpoint=~"introspect|token|verify", le="+Inf"}[6h]))
+      - record: exequatur:errors:ratio_rate3d
+        expr: >-
+          sum by (namespace, region) (rate(exequatur_request_failures_total{endpoint=~"introspect|token|unrouted|verify"}[3d]))
+          / sum by (namespace, region) (rate(exequatur_requests_total{endpoint=~"introspect|token|unrouted|verify"}[3d]))
+      - record: exequatur:slow:ratio_rate3d
+        expr: >-
+          1 - sum by (namespace, region) (rate(exequatur_request_seconds_bucket{endpoint=~"introspect|token|verify", le="0.2048"}[3d]))
+          / sum by (namespace, region) (rate(exequatur_request_seconds_bucket{endpoint=~"introspect|token|verify", le="+Inf"}[3d]))
+
   - name: exequatur
     rules:
       - alert: ExequaturDown
@@ -50,13 +94,42 @@ groups:
           summary: "{{ $labels.instance }} refuses requests: {{ $labels.outcome }}"
           runbook: operations.md#requests-fail
 
-      - alert: ExequaturSlow
+      - alert: ExequaturErrorBudgetBurn
         expr: >-
-          histogram_quantile(0.99, sum by (instance, endpoint, le) (rate(exequatur_request_seconds_bucket{endpoint=~"introspect|revoke|token"}[5m]))) > 1
-        for: 10m
+          (exequatur:errors:ratio_rate1h > 14.4 * 0.001 and exequatur:errors:ratio_rate5m > 14.4 * 0.001)
+          or (exequatur:errors:ratio_rate6h > 6 * 0.001 and exequatur:errors:ratio_rate30m > 6 * 0.001)
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.region }} uses up a month's budget of failed requests within five days"
+          runbook: operations.md#requests-fail
+
+      - alert: ExequaturErrorBudgetBurn
+        expr: >-
+          exequatur:errors:ratio_rate3d > 0.001 and exequatur:errors:ratio_rate6h > 0.001
+        for: 1h
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} answers slowly at {{ $labels.endpoint }}"
+          summary: "{{ $labels.region }} uses up a month's budget of failed requests within 30 days"
+          runbook: operations.md#requests-fail
+
+      - alert: ExequaturLatencyBudgetBurn
+        expr: >-
+          (exequatur:slow:ratio_rate1h > 14.4 * 0.01 and exequatur:slow:ratio_rate5m > 14.4 * 0.01)
+          or (exequatur:slow:ratio_rate6h > 6 * 0.01 and exequatur:slow:ratio_rate30m > 6 * 0.01)
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.region }} uses up a month's budget of slow requests within five days"
+          runbook: operations.md#requests-are-slow
+
+      - alert: ExequaturLatencyBudgetBurn
+        expr: >-
+          exequatur:slow:ratio_rate3d > 0.01 and exequatur:slow:ratio_rate6h > 0.01
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.region }} uses up a month's budget of slow requests within 30 days"
           runbook: operations.md#requests-are-slow
 
       - alert: ExequaturConnectionsRefused

@@ -12,8 +12,8 @@ tests:
       - { series: 'exequatur_condition_ready{instance="eu1", condition="key_store"}', values: "0x30" }
       - { series: 'exequatur_condition_degraded{instance="eu1", condition="audit_loss"}', values: "1x30" }
       - { series: 'exequatur_requests_total{instance="eu1", endpoint="token", outcome="signing_unavailable"}', values: "0+7x30" }
-      - { series: 'exequatur_request_seconds_bucket{instance="eu1", endpoint="token", le="0.8192"}', values: "0x30" }
-      - { series: 'exequatur_request_seconds_bucket{instance="eu1", endpoint="token", le="1.6384"}', values: "0+7x30" }
+      - { series: 'exequatur_request_seconds_bucket{instance="eu1", endpoint="token", le="0.2048"}', values: "0x30" }
+      - { series: 'exequatur_request_failures_total{instance="eu1", endpoint="token"}', values: "0+7x30" }
       - { series: 'exequatur_request_seconds_bucket{instance="eu1", endpoint="token", le="+Inf"}', values: "0+7x30" }
       - { series: 'exequatur_connections_refused_total{instance="eu1", listener="public"}', values: "0+1x30" }
       - { series: 'exequatur_handler_panics_total{instance="eu1"}', values: "0 1x29" }
@@ -39,7 +39,8 @@ tests:
           - { labels: '{alertname="ExequaturDegraded"}', value: 1 }
           - { labels: '{alertname="ExequaturAuditRecordsLost"}', value: 1 }
           - { labels: '{alertname="ExequaturRequestsFail"}', value: 1 }
-          - { labels: '{alertname="ExequaturSlow"}', value: 1 }
+          - { labels: '{alertname="ExequaturErrorBudgetBurn"}', value: 1 }
+          - { labels: '{alertname="ExequaturLatencyBudgetBurn"}', value: 1 }
           - { labels: '{alertname="ExequaturConnectionsRefused"}', value: 1 }
           - { labels: '{alertname="ExequaturHandlerPanicked"}', value: 1 }
           - { labels: '{alertname="ExequaturInvariantViolated"}', value: 1 }
@@ -64,7 +65,7 @@ tests:
       - { series: 'exequatur_requests_total{instance="eu1", endpoint="token", outcome="ok"}', values: "0+7x30" }
       # Clients cause this refusal.
       - { series: 'exequatur_requests_total{instance="eu1", endpoint="token", outcome="subject_token_expired"}', values: "0+7x30" }
-      - { series: 'exequatur_request_seconds_bucket{instance="eu1", endpoint="token", le="0.0008"}', values: "0+7x30" }
+      - { series: 'exequatur_request_seconds_bucket{instance="eu1", endpoint="token", le="0.2048"}', values: "0+7x30" }
       - { series: 'exequatur_request_seconds_bucket{instance="eu1", endpoint="token", le="+Inf"}', values: "0+7x30" }
       - { series: 'exequatur_connections_refused_total{instance="eu1", listener="public"}', values: "0x30" }
       - { series: 'exequatur_handler_panics_total{instance="eu1"}', values: "0x30" }
@@ -81,3 +82,20 @@ tests:
       - expr: count by (alertname) (ALERTS)
         eval_time: 30m
         exp_samples: []
+
+  - name: the rate at which a region uses its budget decides the severity
+    interval: 1m
+    input_series:
+      - { series: 'exequatur_requests_total{region="within-budget", endpoint="token", outcome="ok"}', values: "0+10000x90" }
+      - { series: 'exequatur_request_failures_total{region="within-budget", endpoint="token"}', values: "0+5x90" }
+      - { series: 'exequatur_requests_total{region="slow-burn", endpoint="token", outcome="ok"}', values: "0+10000x90" }
+      - { series: 'exequatur_request_failures_total{region="slow-burn", endpoint="token"}', values: "0+30x90" }
+      - { series: 'exequatur_requests_total{region="fast-burn", endpoint="token", outcome="ok"}', values: "0+10000x90" }
+      - { series: 'exequatur_request_failures_total{region="fast-burn", endpoint="token"}', values: "0+70x90" }
+    promql_expr_test:
+      - expr: group by (region, severity) (ALERTS{alertstate="firing"})
+        eval_time: 90m
+        exp_samples:
+          - { labels: '{region="slow-burn", severity="warning"}', value: 1 }
+          - { labels: '{region="fast-burn", severity="warning"}', value: 1 }
+          - { labels: '{region="fast-burn", severity="critical"}', value: 1 }

@@ -18,7 +18,7 @@ const TESTS: &str = "node/tests/alerts/alerts_test.yml";
 /// Makes each alert fire with running nodes.
 const DRILL: &str = "node/tests/cluster/long/alerts/mod.rs";
 /// The labels that Prometheus adds to each series.
-const OF_PROMETHEUS: [&str; 2] = ["instance", "job"];
+const OF_PROMETHEUS: [&str; 3] = ["instance", "job", "region"];
 
 struct Alert<'a> {
     name: &'a str,

@@ -12,6 +12,11 @@ spec:
     matchLabels: {{- include "exequatur.selector" . | nindent 6 }}
   endpoints:
     - port: operations
+      # Otherwise the operator's label `endpoint` replaces that of the node's metrics.
+      honorLabels: true
+      relabelings:
+        - targetLabel: region
+          replacement: {{ dig "region" "name" .Release.Name (fromToml .Values.rules) | quote }}
 {{- end }}
 {{- if .Values.monitoring.alerts }}
 ---

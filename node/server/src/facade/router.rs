@@ -146,6 +146,7 @@ pub fn stack_refusal_response(
         StackRefusal::NoEntropy | StackRefusal::Panicked => refusal::INTERNAL_FAULT,
     };
     facade.shared.counted.count(CounterKey::Stranger(refusal.as_str()), facade.shared.clock.now());
+    facade.shared.metrics.requests.unanswered(refusal);
     let id = id.map(RequestId::to_string).unwrap_or_default();
     render(&facade.policy.issuer, &refusal.into(), &id, why.retry_after_seconds())
 }

@@ -13,6 +13,7 @@ pub struct RegionMeters {
     /// The number of the revision that the node has loaded.
     pub revision: Gauge,
     silent_seconds: Family<SilentLabels, Gauge>,
+    follower_lags: Family<[(&'static str, String); 2], Gauge>,
 }
 
 impl RegionMeters {
@@ -24,6 +25,20 @@ impl RegionMeters {
                 "region_silent_seconds",
                 "The time for which another region in service has been silent, else 0",
             ),
+            follower_lags: add(
+                r,
+                "follower_lag_entries",
+                "Entries of the ledger that a follower has not confirmed; only the leader has it",
+            ),
+        }
+    }
+
+    /// Replaces the lags of all followers. Each has its region, its node id, and a number of entries.
+    pub fn set_follower_lags(&self, lags: impl IntoIterator<Item = (String, String, u64)>) {
+        self.follower_lags.clear();
+        for (region, node, entries) in lags {
+            let labels = [("follower_region", region), ("follower", node)];
+            self.follower_lags.get_or_create(&labels).set(entries.try_into().unwrap_or(i64::MAX));
         }
     }
 

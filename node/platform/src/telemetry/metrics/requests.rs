@@ -40,7 +40,7 @@ pub enum Endpoint {
     RevocationFeed,
     /// Public documents: `GET /jwks`, metadata and status lists.
     Document,
-    /// A request that matched no route.
+    /// A request that no endpoint has answered.
     Unrouted,
 }
 
@@ -75,7 +75,7 @@ impl RequestMeters {
     #[must_use]
     pub fn tally(&self, endpoint: Endpoint) -> Tally {
         let EndpointMeters { ok, failed, .. } = self.meters(endpoint);
-        Tally { served: ok.get(), failed: failed.load(Ordering::Relaxed) }
+        Tally { served: ok.get(), failed: failed.get() }
     }
 
     const fn meters(&self, endpoint: Endpoint) -> &EndpointMeters {
@@ -94,12 +94,20 @@ impl RequestMeters {
         }
     }
 
+    /// Counts a request that no endpoint has answered, for example because the node is overloaded.
+    pub fn unanswered(&self, refusal: RefusalId) {
+        let labels =
+            RequestLabels { endpoint: Endpoint::Unrouted.name(), outcome: refusal.as_str() };
+        self.outcomes.get_or_create(&labels).inc();
+        self.unrouted.failed.inc_by((refusal.status() >= 500).into());
+    }
+
     /// Counts a finished request. `refusal` is the reason if it was refused.
     pub fn answered(&self, endpoint: Endpoint, refusal: Option<RefusalId>, took: Duration) {
         let meters = self.meters(endpoint);
         meters.seconds.observe(took.as_secs_f64());
         if refusal.is_some_and(|refusal| refusal.status() >= 500) {
-            meters.failed.fetch_add(1, Ordering::Relaxed);
+            meters.failed.inc();
         }
         match refusal {
             None => meters.ok.inc(),
@@ -115,9 +123,10 @@ impl RequestMeters {
 
     pub(super) fn register(registry: &mut Registry) -> Self {
         let outcomes = add(registry, "requests", "Requests by endpoint and outcome");
+        let failures = add(registry, "request_failures", "Requests with status 500 or more");
         let seconds = Family::new_with_constructor(latency as fn() -> Histogram);
         registry.register("request_seconds", "Response time by endpoint", seconds.clone());
-        let of = |endpoint| EndpointMeters::resolve(&outcomes, &seconds, endpoint);
+        let of = |endpoint| EndpointMeters::resolve(&outcomes, &failures, &seconds, endpoint);
         Self {
             token: of(Endpoint::Token),
             introspect: of(Endpoint::Introspect),
@@ -169,12 +178,13 @@ pub struct Tally {
 struct EndpointMeters {
     ok: Counter,
     seconds: Histogram,
-    failed: AtomicU64,
+    failed: Counter,
 }
 
 impl EndpointMeters {
     fn resolve(
         outcomes: &Family<RequestLabels, Counter>,
+        failures: &Family<EndpointLabels, Counter>,
         seconds: &Family<EndpointLabels, Histogram, fn() -> Histogram>,
         endpoint: Endpoint,
     ) -> Self {
@@ -183,7 +193,7 @@ impl EndpointMeters {
         Self {
             ok: outcomes.get_or_create_owned(&labels),
             seconds: seconds.get_or_create_owned(&EndpointLabels { endpoint }),
-            failed: AtomicU64::new(0),
+            failed: failures.get_or_create_owned(&EndpointLabels { endpoint }),
         }
     }
 }

@@ -161,3 +161,12 @@ async fn a_request_above_the_limit_gets_retry_after() {
     assert!(answer.headers().contains_key("retry-after"), "{answer:?}");
     assert_eq!(read(answer).await.error(), (503, "overloaded".to_owned()));
 }
+
+#[tokio::test]
+async fn a_request_that_is_shed_counts_against_availability() {
+    let lab = Lab::start().await;
+    stack_refusal_response(&lab.facade, crate::facade::stack::StackRefusal::Overloaded, None);
+    let metrics = lab.facade.shared.metrics.text().unwrap();
+    assert!(metrics.contains(r#"request_failures_total{endpoint="unrouted"} 1"#));
+    assert!(metrics.contains(r#"requests_total{endpoint="unrouted",outcome="overloaded"} 1"#));
+}

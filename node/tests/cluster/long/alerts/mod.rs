@@ -51,8 +51,8 @@ tls       = { certificate = "tls.pem", private_key = "tls.key" }
 client_ca = "nodes-ca.pem"
 roles     = { "spiffe://example/operator/ada" = "viewer" }
 "#;
-/// The handler of the first revocation is slow, and that of the second one panics.
-const DEFECTS: &str = "revoke-answer=1*sleep(1500)->1*panic";
+/// The handler of the first revocation panics.
+const DEFECTS: &str = "revoke-answer=1*panic";
 /// Locks an SQLite file, as another program with a long transaction does.
 const LOCK: &str = "import sqlite3, sys, time
 connection = sqlite3.connect(sys.argv[1], isolation_level=None)
@@ -72,9 +72,15 @@ fn each_alert_fires_for_a_fault_of_running_nodes() {
         }
         drill.read().fires(&before, ".+", &[])
     });
-    drill.step(&["ExequaturSlow", "ExequaturHandlerPanicked"], Drill::cause_internal_fault);
+    drill.step(&["ExequaturHandlerPanicked"], Drill::cause_internal_fault);
     drill.step(&["ExequaturConnectionsRefused"], Drill::use_up_connections);
-    drop(drill.step(&["ExequaturNotReady", "ExequaturRequestsFail"], Drill::lock_database));
+    let locked = [
+        "ExequaturNotReady",
+        "ExequaturRequestsFail",
+        "ExequaturErrorBudgetBurn",
+        "ExequaturLatencyBudgetBurn",
+    ];
+    drop(drill.step(&locked, Drill::lock_database));
     drill.step(&["ExequaturAuditStreamLate"], Drill::remove_directory_of_stream);
     drill.step(&["ExequaturStatusListsFail"], Drill::revoke_irreplaceable_key);
     drill.step(&["ExequaturAuditRecordsLost"], Drill::restore_backup);
