@@ -50,6 +50,7 @@ mod cluster {
         mod lost_disk;
         mod machines;
         mod members;
+        mod monitoring;
         mod moved;
         mod partitions;
         mod paused;

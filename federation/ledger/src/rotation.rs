@@ -52,6 +52,22 @@ pub fn signs_until(purpose: KeyPurpose, since: UnixTime, rotate_every: Ttl) -> U
     since.plus(waits).plus(rotate_every)
 }
 
+/// Returns the time at which age makes another key due. `signing` and `newest` are the times at which
+/// the key that signs and the newest one were published.
+#[must_use]
+pub fn due_at(
+    purpose: KeyPurpose,
+    signing: UnixTime,
+    newest: UnixTime,
+    rotate_every: Ttl,
+) -> UnixTime {
+    newest.plus(replaced_after(purpose, rotate_every)).min(signs_until(
+        purpose,
+        signing,
+        rotate_every,
+    ))
+}
+
 /// The time that nodes with a shared key store need to find a key that one of them created.
 const SHARED_WITHIN: Ttl = Ttl::from_seconds(60);
 
@@ -186,10 +202,7 @@ fn is_due(
     } else {
         signs.outdated && older_than(PUBLISHED_BEFORE)
     };
-    older_than(replaced_after(purpose, rotate_every))
-        || signs_until(purpose, signs.since, rotate_every) <= common
-        || outdated
-        || left_behind
+    due_at(purpose, signs.since, newest.since, rotate_every) <= common || outdated || left_behind
 }
 
 /// Returns whether a key signs now or may sign later.

@@ -50,7 +50,8 @@ impl From<ClientId> for Arc<str> {
 }
 
 /// Returns the number that represents an id in data that must not contain text.
-pub(crate) fn id_number(id: &str) -> u32 {
+#[must_use]
+pub fn id_number(id: &str) -> u32 {
     let [a, b, c, d, ..] = sha256(id.as_bytes());
     u32::from_be_bytes([a, b, c, d])
 }

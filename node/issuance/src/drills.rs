@@ -25,6 +25,17 @@ const PROBE_CALLS_MAX: usize = 256;
 /// The result of taking the region out of service for a drill.
 pub type Departure = Result<(), ControlError>;
 
+/// The end of a drill. A later one compares as greater.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
+pub struct DrillOutcome {
+    /// The time of its end.
+    pub ended_at: exequatur_core::time::UnixTime,
+    /// The name of the drill.
+    pub drill: String,
+    /// The verdict of its report.
+    pub verdict: String,
+}
+
 /// The drills of a node. Only one can run at a time.
 pub struct Drills {
     clock: Arc<dyn Clock>,
@@ -35,6 +46,7 @@ pub struct Drills {
     interrupted: [AtomicU64; Interruption::ALL.len()],
     /// The drill that has stopped this node and restarted it.
     survived: OnceLock<DrillPlan>,
+    last: Mutex<Option<DrillOutcome>>,
     /// The probe calls that are not counted yet, each with its time on the monotonic clock. `None` while
     /// no drill is observed.
     probe_calls: Mutex<Option<Vec<(Duration, ProbeCall)>>>,
@@ -71,7 +83,20 @@ impl Drills {
     pub fn new(clock: Arc<dyn Clock>, metrics: Arc<Metrics>) -> Self {
         let interrupted = Interruption::ALL.map(|_| AtomicU64::new(0));
         let (current, survived) = (watch::Sender::new(None), OnceLock::new());
-        Self { clock, metrics, current, interrupted, survived, probe_calls: Mutex::default() }
+        let (last, probe_calls) = Default::default();
+        Self { clock, metrics, current, interrupted, survived, last, probe_calls }
+    }
+
+    /// Notes drills that have ended on a machine of the region.
+    pub fn note_outcomes(&self, outcomes: impl IntoIterator<Item = DrillOutcome>) {
+        let mut last = lock(&self.last);
+        *last = outcomes.into_iter().chain(last.take()).max();
+    }
+
+    /// Returns the last drill that has ended in the region.
+    #[must_use]
+    pub fn last_outcome(&self) -> Option<DrillOutcome> {
+        lock(&self.last).clone()
     }
 
     /// Records that a drill has stopped this node, and restarted it after `length`.

@@ -11,6 +11,7 @@ use exequatur_audit::{Hold, SubjectPage, SubjectQuery};
 use exequatur_cluster::consensus::control::ActionFuture;
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_exchange::comparison::Comparison;
+use exequatur_issuance::drills::DrillOutcome;
 use exequatur_platform::telemetry::health::Fault;
 use exequatur_policy::{
     agreement::{Awaited, InvitedRegion, Proposal},
@@ -315,6 +316,42 @@ pub struct Overview {
     pub configuration: Option<ConfigurationOverview>,
     /// The transmitters of security events to that node's region.
     pub transmitters: Vec<TransmitterOverview>,
+    /// The transfer rules from and to that node's region. It does not know those between others.
+    pub borders: Vec<BorderOverview>,
+    /// The keys that sign in that node's region.
+    pub signing_keys: Vec<KeyOverview>,
+    /// The last drill that has ended in that node's region.
+    pub last_drill: Option<DrillOutcome>,
+}
+
+/// A transfer rule in an overview, as far as it is approved.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BorderOverview {
+    /// The id of the rule.
+    pub rule: String,
+    /// The home region of the users.
+    pub from: String,
+    /// The region, or the issuer of a server outside the federation.
+    pub to: String,
+    /// The claims that cross, besides a pseudonym.
+    pub claims: Vec<String>,
+    /// The purposes.
+    pub purposes: Vec<String>,
+    /// The time from which the rule permits nothing.
+    pub expires: UnixTime,
+    /// The reason why it permits nothing now: `not approved`, `expired` or `suspended`.
+    pub closed: Option<String>,
+}
+
+/// A key that signs, in an overview.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyOverview {
+    /// What it signs.
+    pub purpose: String,
+    /// Its `kid` in tokens.
+    pub kid: String,
+    /// The time at which its age makes a rotation due.
+    pub rotation_due: UnixTime,
 }
 
 /// A transmitter of security events in an overview.
@@ -362,6 +399,8 @@ pub struct NodeSummary {
     pub unanchored_records: u64,
     /// The number of its revocations that the ledger does not have yet.
     pub pending_revocations: u64,
+    /// The age of its view of revocations, or `None` if that is not confirmed since its start.
+    pub view_age_ms: Option<u64>,
 }
 
 /// The configuration of a region in an overview.

@@ -20,7 +20,7 @@ use exequatur_core::{
 };
 use exequatur_issuance::{
     audit::AuditLog,
-    drills::{Drills, RunningDrill},
+    drills::{DrillOutcome, Drills, RunningDrill},
 };
 use exequatur_ledger::{RegionState, ReturnDelay};
 use exequatur_platform::{
@@ -308,6 +308,11 @@ impl DrillRunner {
     /// Adds the lost revocations to the figures, and writes them to the audit log.
     async fn record(&self, drill: Drill, why: &'static str, mut figures: Figures) {
         figures.revocations_lost = self.lost_since(figures.began_at).await;
+        self.drills.note_outcomes([DrillOutcome {
+            ended_at: self.clock.now(),
+            drill: figures.drill.clone(),
+            verdict: figures.report("", None).verdict.word().to_owned(),
+        }]);
         let figures = serde_json::to_value(figures).unwrap_or_default();
         let event = Event::DrillEnded { drill: drill.as_str(), why, figures };
         let record = AuditRecord::new(self.clock.now(), None, event);

@@ -220,7 +220,7 @@ impl RevisionBuilder {
 }
 
 /// Returns what is approved with a region, unless an identity key or a jurisdiction has changed since.
-fn approved<'a>(
+pub(super) fn approved<'a>(
     compiled: &CompiledConfig,
     approvals: &'a Approvals,
     other: &RegionId,

@@ -13,7 +13,7 @@ use exequatur_platform::{
         serve::Server,
         tls::{Tls, any_client_certificate, no_client_certificates},
     },
-    telemetry::{health::Health, metrics::Metrics, operations::operations_router},
+    telemetry::metrics::Metrics,
 };
 use exequatur_policy::{
     config::{NodeSettings, Transport},
@@ -171,7 +171,7 @@ impl<L: Listener> Listeners<L> {
         self,
         endpoints: Routes,
         facade: &ActiveFacade,
-        health: Arc<Health>,
+        operations: axum::Router,
         draining: watch::Receiver<bool>,
         stop: impl Future<Output = ()>,
     ) {
@@ -195,7 +195,7 @@ impl<L: Listener> Listeners<L> {
             (Server { service, tls, limits, meters }, listener)
         });
         let operations = Server {
-            service: operations_router(health, Arc::clone(&metrics)).merge(facade.keys_router()),
+            service: operations.merge(facade.keys_router()),
             tls: Tls::Plain,
             limits: Limits { drain: OPERATIONS_MAX, ..Limits::public() },
             meters: metrics.connections("operations"),

@@ -14,8 +14,13 @@ use exequatur_verify::jose::base64url;
 use serde_json::{Value, json};
 
 use super::{
-    AgreementKeeper, background_tasks::TaskParts, overview::FederationWatch,
-    retention::control_error, revisions::RevisionsHandle, subjects::SubjectService,
+    AgreementKeeper,
+    background_tasks::TaskParts,
+    inventory::{borders, signing_keys},
+    overview::FederationWatch,
+    retention::control_error,
+    revisions::RevisionsHandle,
+    subjects::SubjectService,
 };
 
 /// Answers what needs no database itself, and passes the rest to the task that follows revisions.
@@ -33,7 +38,7 @@ impl Manager for NodeManager {
         operator: &'a Operator,
         request: ManageRequest,
     ) -> ActionFuture<'a, Value> {
-        let TaskParts { active, health, drills, state, .. } = &self.serving;
+        let TaskParts { active, health, drills, .. } = &self.serving;
         Box::pin(async move {
             Ok(match request {
                 ManageRequest::Agreements => json!(self.agreements.open_agreements().await),
@@ -63,13 +68,7 @@ impl Manager for NodeManager {
                 ManageRequest::WithdrawInvite(region) => {
                     json!(self.agreements.withdraw_invite(operator.name(), &region).await?)
                 }
-                ManageRequest::Overview => json!(Overview {
-                    regions: self.federation.regions().await,
-                    faults: health.faults(),
-                    agreements: self.agreements.open_agreements().await,
-                    configuration: self.revisions.as_ref().map(RevisionsHandle::overview),
-                    transmitters: state.transmitters.overview(active.facade.load().policy()),
-                }),
+                ManageRequest::Overview => json!(self.overview().await),
                 ManageRequest::Probe => json!(Probe {
                     ready: health.readiness().ready,
                     restart_reason: health.restart_reason().map(str::to_owned),
@@ -88,6 +87,22 @@ impl Manager for NodeManager {
 }
 
 impl NodeManager {
+    /// Asks every node, and returns what works.
+    pub(super) async fn overview(&self) -> Overview {
+        let TaskParts { active, health, drills, state, .. } = &self.serving;
+        let (regions, served) = (self.federation.regions().await, active.prepared().await);
+        Overview {
+            regions,
+            faults: health.faults(),
+            agreements: self.agreements.open_agreements().await,
+            configuration: self.revisions.as_ref().map(RevisionsHandle::overview),
+            transmitters: state.transmitters.overview(&served.own.policy),
+            borders: borders(&served, &state.revocations.current(), state.clock.now()),
+            signing_keys: signing_keys(&served, &state.revocations.ledger().load().ledger),
+            last_drill: drills.last_outcome(),
+        }
+    }
+
     fn revisions(&self) -> Result<&RevisionsHandle, ControlError> {
         let fixed = "this node is part of another program, and has no revisions";
         self.revisions.as_ref().ok_or_else(|| ControlError::Configuration(fixed.to_owned()))

@@ -10,6 +10,7 @@ use exequatur_ledger::PolicyVersion;
 use exequatur_membership::{ClusterPart, Registry, RequiredProposals};
 use exequatur_operator::{AdminListener, AdminParts, AdminService};
 use exequatur_platform::seams::Seams;
+use exequatur_platform::telemetry::operations::operations_router;
 use exequatur_policy::operator::Roles;
 use exequatur_revocation::OutboxSender;
 use tokio::sync::watch;
@@ -17,7 +18,8 @@ use tokio::sync::watch;
 use super::{
     ConfigurationTasks, anchoring::AnchorTask, background_tasks::TaskParts, control::OperatorsView,
     health_exchange::HealthExchange, key_store_watch::KeyStoreWatch, manager::NodeManager,
-    overview::FederationWatch, revoking::OperatorsRevoker, subjects::SubjectService, tasks::Tasks,
+    overview::FederationWatch, revoking::OperatorsRevoker, status_page::StatusPage,
+    subjects::SubjectService, tasks::Tasks,
 };
 use crate::facade::Neighbours;
 
@@ -56,7 +58,8 @@ impl Member {
         Self { issuance_gate, anchoring, sender, admin, registry }
     }
 
-    /// Starts all tasks. The operator service runs until `stopped`.
+    /// Starts all tasks. The operator service runs until `stopped`. Returns the routes of the
+    /// operations listener.
     pub(super) fn serve(
         self,
         parts: &mut Tasks,
@@ -64,7 +67,7 @@ impl Member {
         consensus: &Arc<Consensus>,
         ConfigurationTasks { revisions, agreements }: ConfigurationTasks,
         stopped: &watch::Receiver<bool>,
-    ) {
+    ) -> axum::Router {
         let TaskParts { active, state, store, key_rotator, health, drills, .. } = serving;
         parts.spawn(ClusterPart::report(Arc::clone(consensus), health.condition("consensus")));
         let required_proposals = RequiredProposals {
@@ -105,20 +108,22 @@ impl Member {
         let federation = FederationWatch::new(serving, Arc::clone(consensus));
         parts.forever(Arc::clone(&federation).run());
         parts.forever(Arc::clone(&agreements).run());
-        let manager = NodeManager {
+        let manager = Arc::new(NodeManager {
             agreements,
             serving: serving.clone(),
             federation,
             subjects: SubjectService::new(serving, Arc::clone(consensus)),
             revisions: revisions.as_ref().map(|it| it.handle()),
-        };
+        });
+        let page = StatusPage::new(Arc::clone(&state.clock));
+        parts.forever(Arc::clone(&page).observe(Arc::clone(&view), Arc::clone(&manager)));
         parts.spawn(keep_alive(Arc::clone(&manager.subjects)));
         if let Some(revisions) = revisions {
             parts.forever(revisions.run());
         }
         let (listeners, roles) = self.admin;
         let admin = AdminParts {
-            manager: Arc::new(manager),
+            manager,
             revoker: Arc::new(OperatorsRevoker::new(serving, Arc::clone(consensus))),
             cluster: view,
             audit: state.audit.clone(),
@@ -127,6 +132,7 @@ impl Member {
             roles,
         };
         serve_operators(parts, listeners, admin, stopped);
+        operations_router(Arc::clone(health), Arc::clone(&state.metrics)).merge(page.router())
     }
 }
 

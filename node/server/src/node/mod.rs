@@ -11,6 +11,7 @@ mod database_lock;
 mod facade;
 mod file_access;
 mod health_exchange;
+mod inventory;
 mod key_store_watch;
 mod keystore;
 mod library_watch;
@@ -32,6 +33,7 @@ mod start_error;
 mod start_record;
 mod startup_state;
 mod status_lists;
+mod status_page;
 mod subjects;
 mod tasks;
 
@@ -368,7 +370,7 @@ impl<M: Machine> Node<M> {
     async fn serve_until(self, stop: impl Future<Output = ()> + Send) -> Result<(), NodeFault> {
         let Self { serving, endpoints, writer, listeners, member, mut tasks, .. } = self;
         let (mut hold, mut cluster, mut publisher) = (self.hold, self.cluster, self.publisher);
-        let TaskParts { active, state, key_rotator, health, drills, .. } = &serving;
+        let TaskParts { active, state, key_rotator, drills, .. } = &serving;
         let SharedState { revocations: view, view_age: age, feed, .. } = state;
         let store = Arc::clone(&serving.store);
         let revision = tasks.begin().await;
@@ -392,7 +394,7 @@ impl<M: Machine> Node<M> {
         parts.forever(publisher.run());
         let (stopping, stopped) = watch::channel(false);
         let leaving = Arc::clone(&cluster.consensus);
-        member.serve(&mut parts, &serving, &leaving, tasks, &stopped);
+        let operations = member.serve(&mut parts, &serving, &leaving, tasks, &stopped);
         let restart = cluster.restart.clone();
         database_lock::compare_clocks(hold.as_mut(), store.as_ref(), age, &leaving).await;
         let stop = async {
@@ -410,7 +412,7 @@ impl<M: Machine> Node<M> {
             let facade = &active.facade;
             let policy = facade.load().policy().digest;
             record_start(state, &key_rotator.keys, &policy, revision).await?;
-            listeners.serve(endpoints, facade, Arc::clone(health), leaving.draining(), stop).await;
+            listeners.serve(endpoints, facade, operations, leaving.draining(), stop).await;
             Ok(())
         });
         let outcome = tokio::select! {

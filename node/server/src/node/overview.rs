@@ -98,6 +98,7 @@ impl FederationWatch {
                 .collect(),
             unanchored_records: state.audit.head().size.saturating_sub(anchored),
             pending_revocations: state.metrics.revocations_pending.get().unsigned_abs(),
+            view_age_ms: state.view_age.facts().age().and_then(|it| it.as_millis().try_into().ok()),
         }
     }
 

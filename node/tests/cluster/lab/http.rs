@@ -27,7 +27,7 @@ pub(crate) fn wall_seconds() -> u64 {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Addresses {
     public: SocketAddr,
-    operations: SocketAddr,
+    pub(crate) operations: SocketAddr,
 }
 
 impl Lab {

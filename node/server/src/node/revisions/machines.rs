@@ -7,6 +7,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use exequatur_core::time::UnixTime;
+use exequatur_issuance::drills::DrillOutcome;
 use exequatur_policy::revision::Fingerprint;
 use exequatur_store::Note;
 use serde::{Deserialize, Serialize};
@@ -47,6 +48,7 @@ pub(super) struct MachineNote {
     pub(super) secret_uses: BTreeMap<Fingerprint, UnixTime>,
     /// When transmitters of security events were last heard.
     pub(super) transmitters: BTreeMap<String, UnixTime>,
+    pub(super) last_drill: Option<DrillOutcome>,
 }
 
 /// The last note of each machine.
@@ -101,8 +103,13 @@ impl Machines {
         self.notes.values().flat_map(|known| known.note.transmitters.clone())
     }
 
-    /// Returns this machine's next note if it is due. Without other machines, only the uses of
-    /// secrets and the contacts of transmitters are worth a note.
+    /// Returns the last drill that each machine knows.
+    pub(super) fn drills(&self) -> impl Iterator<Item = DrillOutcome> {
+        self.notes.values().filter_map(|known| known.note.last_drill.clone())
+    }
+
+    /// Returns this machine's next note if it is due. Without other machines, only what must
+    /// outlast a restart is worth a note.
     pub(super) fn due_note(&self, note: &MachineNote, is_shared: bool) -> Option<Note> {
         let last = self.notes.get(&self.own);
         let is_old = last.and_then(|last| last.seen).is_none_or(|at| at.elapsed() >= RENEW_EVERY);
@@ -111,6 +118,7 @@ impl Machines {
         let is_due = !before.secret_uses.keys().eq(note.secret_uses.keys())
             || is_old && (is_shared || before.secret_uses != note.secret_uses)
             || is_old && before.transmitters != note.transmitters
+            || before.last_drill != note.last_drill
             || is_shared && before.state != note.state;
         is_due.then(|| Note {
             name: format!("{PREFIX}{}", self.own).into_bytes(),

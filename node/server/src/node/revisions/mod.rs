@@ -534,11 +534,18 @@ impl Revisions {
     }
 
     async fn write_note(&mut self) {
-        let TaskParts { store, state, .. } = &self.parts.serving;
+        let TaskParts { store, state, drills, .. } = &self.parts.serving;
         let at = state.clock.now();
+        drills.note_outcomes(self.machines.drills());
         state.transmitters.extend(self.machines.transmitters());
         let (secret_uses, transmitters) = (state.secret_uses.all(), state.transmitters.all());
-        let note = MachineNote { state: self.state.clone(), at, secret_uses, transmitters };
+        let note = MachineNote {
+            state: self.state.clone(),
+            at,
+            secret_uses,
+            transmitters,
+            last_drill: drills.last_outcome(),
+        };
         let Some(note) = self.machines.due_note(&note, store.is_shared()) else { return };
         match with_deadline(NOTE_MAX, store.write_note(note.clone())).await {
             Ok(true) => self.machines.read(&[note], at),

@@ -1,0 +1,175 @@
+//! The status page. It needs no login, so its template gets only the values that are chosen here:
+//! no operator's name or reason, and no example of a request.
+
+use std::sync::LazyLock;
+
+use exequatur_cluster::consensus::control::{ClusterStatus, NodeStatus};
+use exequatur_core::time::UnixTime;
+use jiff::Timestamp;
+use minijinja::{Environment, UndefinedBehavior, value::Serde};
+use serde_json::{Value, json};
+
+use super::{
+    Condition,
+    drawing::Drawing,
+    next_command,
+    text::{
+        describe_node, describe_region, format_duration, format_seconds, role, survival, write_open,
+    },
+};
+use crate::manage::{Overview, RegionOverview};
+
+/// The age in seconds from which an observation says nothing about the present.
+const OUTDATED_SECONDS: u64 = 30;
+
+static TEMPLATES: LazyLock<Environment<'_>> = LazyLock::new(|| {
+    let mut templates = Environment::new();
+    templates.set_undefined_behavior(UndefinedBehavior::Strict);
+    templates.add_filter("day", |seconds| format_time(seconds, "%Y-%m-%d"));
+    templates.add_filter("time", |seconds| format_time(seconds, "%Y-%m-%d %H:%M:%S UTC"));
+    templates.add_filter("duration", format_duration);
+    templates
+});
+
+/// The answers that `exequatur status` would have got at one time.
+#[derive(Clone, Debug)]
+pub struct Observation {
+    /// The time of the questions.
+    pub at: UnixTime,
+    /// The state of the ledger.
+    pub status: ClusterStatus,
+    /// The state of the regions.
+    pub overview: Overview,
+}
+
+impl Observation {
+    /// Returns the status page. `refreshes` says whether the browser is told to load it again.
+    ///
+    /// # Errors
+    /// The template is faulty.
+    pub fn to_html(&self, now: UnixTime, refreshes: bool) -> Result<String, minijinja::Error> {
+        let Self { at, status, overview } = self;
+        let configuration = overview.configuration.as_ref();
+        let revision = configuration.and_then(|it| it.revision.as_ref());
+        let trial = configuration.and_then(|it| it.trial.as_ref());
+        let mut approvals = Vec::new();
+        for open in &overview.agreements {
+            // Writing to memory does not fail.
+            write_open(open, &mut approvals).ok();
+        }
+        let conditions = Condition::find_all(status, overview, *at);
+        let values = json!({
+            "region": status.region,
+            "node": status.node.to_string(),
+            "version": env!("CARGO_PKG_VERSION"),
+            "at": at,
+            "is_outdated": now.since(*at) > OUTDATED_SECONDS,
+            "refreshes": refreshes,
+            "is_degraded": !conditions.is_empty(),
+            "problems": self.problems(&conditions),
+            "next": next_command(status, overview),
+            "survival": survival(status),
+            "drawing": Drawing::new(overview),
+            "regions": overview.regions.iter().map(|it| self.region(it)).collect::<Value>(),
+            "borders": overview.borders,
+            "keys": overview.signing_keys,
+            "revision": revision.map(|it| json!({ "number": it.number, "at": it.at })),
+            "has_trial": trial.is_some_and(|trial| trial.withdrawn.is_none()),
+            "approvals": String::from_utf8_lossy(&approvals).lines().collect::<Value>(),
+            "transmitters": overview.transmitters,
+            "drill": status.drill.map(|it| json!({ "name": it.drill.as_str(), "left": it.left })),
+            "last_drill": overview.last_drill,
+        });
+        // The name makes the library escape every value.
+        TEMPLATES.render_named_str("page.html", include_str!("page.html"), Serde(&values))
+    }
+
+    /// Returns what is wrong: first with regions, then with the federation, then with this node.
+    fn problems(&self, conditions: &[Condition]) -> Vec<String> {
+        let Self { status, overview, .. } = self;
+        // The warnings name the regions that are out of service.
+        let serving = || overview.regions.iter().filter(|it| it.serves);
+        let with_tone = |tone| serving().filter(move |it| self.state(it).0 == tone);
+        let amiss = with_tone("bad").chain(with_tone("warn"));
+        let regions = amiss.map(|it| format!("{}: {}", it.region, describe_region(it, overview)));
+        // The regions above include those that the condition `regions` names.
+        let faults = overview.faults.iter().filter(|fault| fault.name != "regions");
+        let files = overview.configuration.iter().flat_map(|it| it.other_files.keys());
+        regions
+            .chain(conditions.iter().map(|condition| condition.as_str().to_owned()))
+            .chain(faults.map(|fault| format!("this node, `{}`: {}", fault.name, fault.reason)))
+            .chain(status.warnings.iter().cloned())
+            .chain(files.map(|node| format!("the files of node {node} are not those in force")))
+            .collect()
+    }
+
+    /// Returns the tone of a region, and its state in a few words.
+    fn state(&self, region: &RegionOverview) -> (&'static str, String) {
+        let nodes = region.nodes.len();
+        let sound = region.nodes.values().flatten().filter(|it| it.failed.is_empty()).count();
+        let is_ready = |it: &String| self.overview.is_ready_to_stand_in(it, &region.region);
+        match region.silent_seconds {
+            _ if !region.serves => ("warn", "out of service".to_owned()),
+            Some(seconds) => ("bad", format!("silent for {}", format_duration(seconds))),
+            None if nodes == 0 => ("warn", "no node yet".to_owned()),
+            None if region.nodes.values().all(Option::is_none) => ("bad", "no answer".to_owned()),
+            None if sound == 0 => ("bad", "fails".to_owned()),
+            None if sound < nodes => ("warn", format!("{sound} of {nodes} serve")),
+            None if region.stand_ins.iter().any(|it| is_ready(it) != Some(true)) => {
+                ("warn", "stand-in unready".to_owned())
+            }
+            None => ("good", "serves".to_owned()),
+        }
+    }
+
+    fn region(&self, region: &RegionOverview) -> Value {
+        let (status, (tone, state)) = (&self.status, self.state(region));
+        let nodes = || status.nodes.iter().filter(|node| node.region == region.region);
+        let ages = region.nodes.values().flatten().map(|node| node.view_age_ms);
+        let stand_in = |other: &String| {
+            let state = match self.overview.is_ready_to_stand_in(other, &region.region) {
+                Some(true) if region.served_by.as_ref() == Some(other) => "serves them now",
+                Some(true) => "ready",
+                Some(false) => "not ready",
+                None => "does not answer",
+            };
+            json!({ "name": other, "state": state })
+        };
+        let logs = || status.audit_logs.iter().filter(|log| log.region == region.region);
+        json!({
+            "name": region.region,
+            "tone": tone,
+            "state": state,
+            "leads": nodes().any(|node| status.leader == Some(node.node)),
+            "view": ages.max_by_key(|age| age.unwrap_or(u64::MAX)).map(view_age),
+            "stand_ins": region.stand_ins.iter().map(stand_in).collect::<Value>(),
+            "machines": nodes().map(|node| self.machine(node, region)).collect::<Value>(),
+            "audit": logs().max_by_key(|log| log.anchored_at).map(|newest| json!({
+                "anchored": logs().map(|log| log.anchored).fold(0, u64::saturating_add),
+                "witnessed": logs().map(|log| log.witnessed).fold(0, u64::saturating_add),
+                "root": newest.root.to_string(),
+                "age": self.at.since(newest.anchored_at),
+            })),
+        })
+    }
+
+    fn machine(&self, node: &NodeStatus, region: &RegionOverview) -> Value {
+        let summary = region.nodes.get(&node.node.to_string()).and_then(Option::as_ref);
+        json!({
+            "id": node.node.to_string(),
+            "role": role(self.status.leader, node),
+            "problem": describe_node(summary, region).or_else(|| node.problem.clone()),
+            "view": summary.map(|it| view_age(it.view_age_ms)),
+            "revision": summary.and_then(|it| it.revision),
+            "build": node.build.map(|build| build.to_string()),
+        })
+    }
+}
+
+fn view_age(milliseconds: Option<u64>) -> String {
+    milliseconds.map_or_else(|| "unconfirmed".to_owned(), |age| format_seconds(age) + " old")
+}
+
+fn format_time(seconds: i64, format: &str) -> String {
+    Timestamp::from_second(seconds).unwrap_or(Timestamp::MAX).strftime(format).to_string()
+}

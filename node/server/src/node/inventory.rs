@@ -1,0 +1,79 @@
+//! The borders and the keys of a region, for an overview.
+
+use exequatur_core::{region::RegionNumber, time::UnixTime};
+use exequatur_exchange::revocation::{RevocationStatus, RevocationView};
+use exequatur_ledger::{KeyPurpose, KeyState, Ledger, rotation};
+use exequatur_operator::manage::{BorderOverview, KeyOverview};
+use exequatur_policy::{client::id_number, residency::Destination};
+use exequatur_verify::jose::base64url;
+
+use super::facade::{PreparedRevision, approved};
+
+/// Returns the region's own transfer rules, and then those of others that it has approved.
+pub(super) fn borders(
+    served: &PreparedRevision,
+    view: &RevocationView,
+    now: UnixTime,
+) -> Vec<BorderOverview> {
+    let (policy, compiled) = (&served.own.policy, &served.configured.compiled);
+    let closed = |home: RegionNumber, id: &str, is_approved: bool, expires: UnixTime| {
+        let is_suspended = view.rule(home, id_number(id), now) >= RevocationStatus::Blocked;
+        let reasons = [
+            (!is_approved, "not approved"),
+            (expires <= now, "expired"),
+            (is_suspended, "suspended"),
+        ];
+        reasons.into_iter().find_map(|(applies, reason)| applies.then(|| reason.to_owned()))
+    };
+    let outward = policy.transfers.values().map(|rule| BorderOverview {
+        rule: rule.id.clone(),
+        from: policy.region.to_string(),
+        to: match &rule.to {
+            Destination::Region(region) => region.to_string(),
+            Destination::Server(issuer) => issuer.clone(),
+        },
+        claims: rule.claims.clone(),
+        purposes: rule.purposes.clone(),
+        expires: rule.limits.expires,
+        closed: closed(
+            policy.region_number,
+            &rule.id,
+            !rule.clients.is_empty(),
+            rule.limits.expires,
+        ),
+    });
+    let mut borders: Vec<_> = outward.collect();
+    for (home, number) in &policy.region_numbers {
+        let Some((agreed, _)) = approved(compiled, &served.approvals, home) else { continue };
+        let inward = agreed.receives.consented(compiled, home).transfers.into_iter();
+        borders.extend(inward.map(|(rule, terms)| BorderOverview {
+            closed: closed(*number, &rule, !terms.clients.is_empty(), terms.expires),
+            rule,
+            from: home.to_string(),
+            to: policy.region.to_string(),
+            claims: terms.claims.into_iter().collect(),
+            purposes: terms.purposes.into_iter().collect(),
+            expires: terms.expires,
+        }));
+    }
+    borders
+}
+
+/// Returns the newest active key of each purpose.
+pub(super) fn signing_keys(served: &PreparedRevision, ledger: &Ledger) -> Vec<KeyOverview> {
+    let every = served.configured.compiled.settings.keys.rotate_every;
+    let describe = |purpose: KeyPurpose| {
+        let own = served.own.policy.region_number;
+        let keys = || ledger.keys().filter(|(of, _, row)| *of == own && row.purpose == purpose);
+        let active = keys().filter(|(.., row)| row.state == KeyState::Active);
+        let (_, kid, signing) = active.max_by_key(|(.., row)| row.published_at)?;
+        let current = keys().filter(|(.., row)| rotation::is_current(Some(row.state)));
+        let newest = current.map(|(.., row)| row.published_at).max()?;
+        Some(KeyOverview {
+            purpose: purpose.as_str().to_owned(),
+            kid: base64url(&kid.0),
+            rotation_due: rotation::due_at(purpose, signing.published_at, newest, every),
+        })
+    };
+    KeyPurpose::ALL.into_iter().filter_map(describe).collect()
+}

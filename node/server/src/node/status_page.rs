@@ -1,0 +1,89 @@
+//! `GET /` of the operations listener. A task asks what `exequatur status` asks, and a request only
+//! renders its last observation: whoever reaches the listener causes no query and no call.
+
+use std::{convert::Infallible, sync::Arc, time::Duration};
+
+use arc_swap::ArcSwapOption;
+use axum::{
+    Router,
+    extract::State,
+    response::{Html, IntoResponse as _, Response},
+    routing::get,
+};
+use exequatur_cluster::consensus::control::{Cluster, ClusterStatus, NodeState};
+use exequatur_operator::status::Observation;
+use exequatur_platform::clock::{Clock, every};
+use http::{HeaderValue, StatusCode, Uri, header};
+
+use super::manager::NodeManager;
+
+/// The interval of observations, and of a browser's reloads, in seconds.
+const REFRESH_SECONDS: u64 = 5;
+/// The page has no script, and loads nothing.
+const CONTENT_POLICY: &str =
+    "default-src 'none'; style-src 'unsafe-inline'; img-src data:; frame-ancestors 'none'";
+
+/// The last observation of the federation.
+pub(super) struct StatusPage {
+    last: ArcSwapOption<Observation>,
+    clock: Arc<dyn Clock>,
+}
+
+impl StatusPage {
+    pub(super) fn new(clock: Arc<dyn Clock>) -> Arc<Self> {
+        Arc::new(Self { last: ArcSwapOption::empty(), clock })
+    }
+
+    pub(super) fn router(self: Arc<Self>) -> Router {
+        Router::new().route("/", get(answer)).with_state(self)
+    }
+
+    /// Renews the observation and the metric of followers. Never returns.
+    pub(super) async fn observe(
+        self: Arc<Self>,
+        cluster: Arc<impl Cluster>,
+        manager: Arc<NodeManager>,
+    ) -> Infallible {
+        let mut due = every(Duration::from_secs(REFRESH_SECONDS));
+        loop {
+            due.tick().await;
+            let at = self.clock.now();
+            let (status, overview) = tokio::join!(cluster.checked_status(), manager.overview());
+            manager.serving.state.metrics.regions.set_follower_lags(follower_lags(&status));
+            self.last.store(Some(Arc::new(Observation { at, status, overview })));
+        }
+    }
+}
+
+/// Returns the region, the id and the missing entries of each follower, if this node leads. One that
+/// has not answered this leader has confirmed no entry.
+fn follower_lags(status: &ClusterStatus) -> impl Iterator<Item = (String, String, u64)> {
+    let (leads, last) = (status.state == NodeState::Leader, status.last_log_index.unwrap_or(0));
+    status.nodes.iter().filter(move |it| leads && it.node != status.node).map(move |it| {
+        (it.region.clone(), it.node.to_string(), last.saturating_sub(it.matched_index.unwrap_or(0)))
+    })
+}
+
+async fn answer(State(page): State<Arc<StatusPage>>, uri: Uri) -> Response {
+    let refreshes = uri.query() != Some("paused");
+    let mut response = match page.last.load_full().map(|it| it.to_html(page.clock.now(), refreshes))
+    {
+        Some(Ok(html)) => Html(html).into_response(),
+        Some(Err(error)) => {
+            tracing::error!(%error, "cannot render the status page");
+            StatusCode::INTERNAL_SERVER_ERROR.into_response()
+        }
+        None => {
+            let wait = [(header::RETRY_AFTER, REFRESH_SECONDS)];
+            (StatusCode::SERVICE_UNAVAILABLE, wait, "The node is asking the others.\n")
+                .into_response()
+        }
+    };
+    let headers = response.headers_mut();
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(CONTENT_POLICY));
+    if refreshes {
+        headers.insert(header::REFRESH, REFRESH_SECONDS.into());
+    }
+    response
+}
