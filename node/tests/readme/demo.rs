@@ -7,6 +7,7 @@ use std::{
     process::{Command, Output, Stdio},
 };
 
+use exequatur_testkit::{http::HttpRequest, wait::wait_until};
 use exequatur_verify::jose::UnverifiedJws;
 use serde_json::{Value, json};
 
@@ -44,26 +45,28 @@ pub(crate) fn require_report(report: &Value) {
     require_the_journey(report, issuer);
 }
 
-/// One demo for all that is asked of it: three regions take long to start.
 #[test]
-fn demo_runs_its_commands_and_ends_on_a_signal() {
+fn the_tour_has_70_lines_at_most_and_its_next_step_works() {
     let outer = tempfile::tempdir().unwrap();
+    let (reader, writer) = std::io::pipe().unwrap();
     let mut command = Command::new(exequatur_dev());
     command.arg("demo").env("TMPDIR", outer.path());
-    let mut running = Demo(command.stdout(Stdio::piped()).spawn().unwrap());
-    let mut lines = BufReader::new(running.0.stdout.take().unwrap()).lines();
-    let story: Vec<String> = lines.by_ref().map(Result::unwrap).take_while(|l| l != UP).collect();
-    require_story(&story.join("\n"));
-    require_commands(&story);
-    require_inspection(&story);
-
-    let region = address(story.iter().find_map(|line| line.strip_prefix("R=")).unwrap());
-    assert!(std::net::TcpStream::connect(region).is_ok(), "the region is not up");
-    running.terminate();
-    let status = running.0.wait().unwrap();
-    assert!(status.success(), "{status}");
-    assert!(std::net::TcpStream::connect(region).is_err(), "the region outlived the demo");
-    assert_eq!(std::fs::read_dir(outer.path()).unwrap().count(), 0, "files were left");
+    let _running =
+        Demo(command.stdout(writer.try_clone().unwrap()).stderr(writer).spawn().unwrap());
+    drop(command);
+    let mut lines = BufReader::new(reader).lines().map(Result::unwrap);
+    let story: Vec<String> = lines.by_ref().take_while(|it| !it.starts_with("Next: ")).collect();
+    let (text, next) = (story.join("\n"), lines.next().unwrap_or_else(|| panic!("{story:#?}")));
+    assert!(story.len() + 2 <= 70, "{text}");
+    let mut rest = text.as_str();
+    for part in ["see of one user", "active: false", ", as at home", "login_revoked", "http://"] {
+        rest = rest.split_once(part).unwrap_or_else(|| panic!("no `{part}` in\n{text}")).1;
+    }
+    let page = || HttpRequest::new("GET", "/").send(rest.trim().trim_end_matches('/')).body;
+    wait_until("the stand-in on the page", || page().contains("serves them now"));
+    assert!(page().contains("age_over_18, roles"), "the border");
+    require_success(Command::new("sh").args(["-c", &next]).output().unwrap());
+    wait_until("a healthy federation", || page().contains("Every region serves"));
 }
 
 /// Requires the commands at the beginning, and then every part in its order, without colour, in
@@ -233,16 +236,39 @@ fn address(url: &str) -> std::net::SocketAddr {
 mod long {
     use super::*;
 
+    /// One demo for all that is asked of it: three regions take long to start.
+    #[test]
+    fn demo_runs_its_commands_and_ends_on_a_signal() {
+        let outer = tempfile::tempdir().unwrap();
+        let mut command = Command::new(exequatur_dev());
+        command.args(["demo", "--story", "token"]).env("TMPDIR", outer.path());
+        let mut running = Demo(command.stdout(Stdio::piped()).spawn().unwrap());
+        let mut lines = BufReader::new(running.0.stdout.take().unwrap()).lines();
+        let story: Vec<String> =
+            lines.by_ref().map(Result::unwrap).take_while(|l| l != UP).collect();
+        require_story(&story.join("\n"));
+        require_commands(&story);
+        require_inspection(&story);
+
+        let region = address(story.iter().find_map(|line| line.strip_prefix("R=")).unwrap());
+        assert!(std::net::TcpStream::connect(region).is_ok(), "the region is not up");
+        running.terminate();
+        let status = running.0.wait().unwrap();
+        assert!(status.success(), "{status}");
+        assert!(std::net::TcpStream::connect(region).is_err(), "the region outlived the demo");
+        assert_eq!(std::fs::read_dir(outer.path()).unwrap().count(), 0, "files were left");
+    }
+
     #[test]
     fn once_with_json_prints_the_whole_journey() {
         let outer = tempfile::tempdir().unwrap();
-        require_report(&report(&outer.path().join("demo"), &[]));
+        require_report(&report(&outer.path().join("demo"), &["--story", "token"]));
     }
 
     #[test]
     fn plain_http_demo_works_without_a_ca() {
         let outer = tempfile::tempdir().unwrap();
-        let report = report(&outer.path().join("demo"), &["--plain-http"]);
+        let report = report(&outer.path().join("demo"), &["--story", "token", "--plain-http"]);
         let region = &report["regions"][0];
         let issuer = region["issuer"].as_str().unwrap();
         assert!(issuer.starts_with("http://127.0.0.1:"), "{issuer}");
@@ -254,7 +280,7 @@ mod long {
     fn softhsm_demo_keeps_no_key_in_a_file() {
         let outer = tempfile::tempdir().unwrap();
         let directory = outer.path().join("demo");
-        let report = report(&directory, &["--hsm"]);
+        let report = report(&directory, &["--story", "token", "--hsm"]);
         require_the_journey(&report, report["regions"][0]["issuer"].as_str().unwrap());
         for region in ["eu-central", "us-east", "ap-southeast"] {
             assert!(!directory.join(region).join("keys.sealed").exists());

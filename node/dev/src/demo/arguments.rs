@@ -15,12 +15,12 @@ use super::{DemoOptions, Story, Streams, run};
 #[command(after_help = "\
 The regions are processes of `exequatur`, which must be beside this program or on PATH.
 
-Without --dir, the files are deleted when the demo ends. With --output json they are kept, because
-the output names one of them.
+Without --dir, the files are deleted when the demo ends. With --story token --output json they are kept,
+because the output names one of them.
 
 Examples:
   exequatur-dev demo
-  exequatur-dev demo --once --output json | jq .exchange.rules
+  exequatur-dev demo --story token --once --output json | jq .exchange.rules
   exequatur-dev demo --story keys --hsm
   exequatur-dev demo --story chain --once
   exequatur-dev demo --dir eu               (then read eu/eu-central/region.toml)")]
@@ -29,7 +29,7 @@ pub(crate) struct Arguments {
     #[arg(long)]
     once: bool,
     /// The story to show.
-    #[arg(long, value_enum, default_value_t = Story::Token)]
+    #[arg(long, value_enum, default_value_t = Story::Tour)]
     story: Story,
     /// Keep the regions' keys in SoftHSM2 instead of a file.
     #[arg(long)]

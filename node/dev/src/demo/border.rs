@@ -36,12 +36,7 @@ impl JourneyContext<'_> {
         let there = self.abroad.iter().find(|abroad| abroad.region == OTHER_REGION);
         let there = there.ok_or(JourneyError::NoBorder)?;
         let global_token = self.mint(&[]).await?;
-        let form = [
-            ("grant_type", GRANT_TOKEN_EXCHANGE),
-            ("subject_token", global_token.as_str()),
-            ("subject_token_type", TokenType::AccessToken.urn()),
-            ("audience", there.issuer.as_str()),
-        ];
+        let form = grant_request(&global_token, &there.issuer);
         let gateway = &self.clients.gateway;
         let grant = self.token_once_ready(&at.token, gateway, &form).await?;
         let form = [
@@ -69,6 +64,19 @@ impl JourneyContext<'_> {
         })
     }
 
+    /// Asks for a border grant that no rule allows, and returns the id of the error.
+    pub(super) async fn refused_grant(
+        &self,
+        at: &Endpoints,
+        global_token: &str,
+        issuer: &str,
+    ) -> Result<String, JourneyError> {
+        let form = grant_request(global_token, issuer);
+        let answer = self.http.post(&at.token, Some(&self.clients.gateway), &form).await?;
+        let answer = answer.require(StatusCode::BAD_REQUEST)?;
+        Ok(member(&answer, &answer.object()?, "error_id")?)
+    }
+
     /// Repeats a token request while the response is 503, because the other regions learn of a new
     /// key for grants a moment later.
     async fn token_once_ready(
@@ -83,4 +91,13 @@ impl JourneyContext<'_> {
         let members = answer.object()?;
         Ok(member(&answer, &members, "access_token")?)
     }
+}
+
+const fn grant_request<'a>(global_token: &'a str, issuer: &'a str) -> [(&'a str, &'a str); 4] {
+    [
+        ("grant_type", GRANT_TOKEN_EXCHANGE),
+        ("subject_token", global_token),
+        ("subject_token_type", TokenType::AccessToken.urn()),
+        ("audience", issuer),
+    ]
 }

@@ -143,6 +143,17 @@ introspect_as = ["{INTROSPECTOR}"]
     }
 }
 
+/// Returns the table with which [`OTHER_REGION`] can serve the users of [`REGION`].
+pub(crate) fn stand_in_table() -> String {
+    format!(
+        r#"
+[[stand_in]]                                        # serves that region's users while it is lost
+region           = "{REGION}"
+shared_resources = ["{RESOURCE}"]
+"#
+    )
+}
+
 /// The parts of a region's file that allow border grants.
 struct Visits {
     grants: &'static str,

@@ -112,6 +112,20 @@ impl<'n> Regions<'n> {
         Ok(Failover { killed: leader.to_owned(), new_leader: next.leader, took })
     }
 
+    /// Kills the first region, and starts it again after `meanwhile`.
+    pub(crate) async fn without_first<T>(
+        &mut self,
+        meanwhile: impl Future<Output = Result<T, DemoError>>,
+    ) -> Result<T, DemoError> {
+        let first = self.nodes.first().zip(self.processes.first_mut());
+        let (node, process) = first.ok_or(DemoError::NoRegion)?;
+        process.kill();
+        let outcome = meanwhile.await?;
+        *process = start(node)?;
+        tokio::task::block_in_place(|| agreed(self.nodes, self.nodes.len()))?;
+        Ok(outcome)
+    }
+
     /// Resolves when a region ends by itself, which is an error.
     pub(crate) async fn ended(&mut self) -> KitError {
         loop {

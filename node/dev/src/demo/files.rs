@@ -6,7 +6,11 @@ use std::path::{Path, PathBuf};
 
 use zeroize::Zeroizing;
 
-use super::{bound::KeyClient, configuration::Tables, http::Credentials};
+use super::{
+    bound::KeyClient,
+    configuration::{OTHER_REGION, REGION, SITES, Tables, stand_in_table},
+    http::Credentials,
+};
 use crate::{
     directory::{DemoDirectory, FilesError},
     kit::{
@@ -39,6 +43,8 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) authority: Option<&'a Authority>,
     /// True if the keys are in SoftHSM.
     pub(crate) hsm: bool,
+    /// True if the second region can stand in for the first.
+    pub(crate) stand_in: bool,
 }
 
 impl Layout {
@@ -65,6 +71,11 @@ pub(crate) fn write(tables: Tables<'_>, around: Surroundings<'_>) -> Result<Node
     file.slot = around.hsm.then(|| Slot::create(&directory, name)).transpose()?;
     file.logout_audience = Some(AUDIENCE.to_owned());
     file.tables = tables.to_toml();
+    if around.stand_in && name == REGION {
+        file.stand_ins = vec![SITES[1]];
+    } else if around.stand_in && name == OTHER_REGION {
+        file.tables += &stand_in_table();
+    }
     let node = Node::new(directory, around.program, file)?;
     if let Some(authority) = around.authority {
         authority.issue(&["localhost", "127.0.0.1"])?.write(&node.directory, "tls")?;

@@ -28,7 +28,7 @@ use super::{
 use crate::kit::key::KeyError;
 
 /// The user who is logged out. The other steps use another user.
-const LEAVER: &str = "0c9a4e52-6f1b-4b7e-8c1d-7f6a3c2b9d41";
+pub(super) const LEAVER: &str = "0c9a4e52-6f1b-4b7e-8c1d-7f6a3c2b9d41";
 
 /// The clients, endpoints and programs that the journey uses.
 pub(crate) struct JourneyContext<'a> {
@@ -183,7 +183,7 @@ impl JourneyContext<'_> {
     }
 
     /// Logs out a user who has a token, like an operator.
-    async fn log_out(&self, endpoints: &Endpoints) -> Result<Spread, JourneyError> {
+    pub(super) async fn log_out(&self, endpoints: &Endpoints) -> Result<Spread, JourneyError> {
         let global_token = self.mint(&[("sub", LEAVER)]).await?;
         let token = self.exchange(endpoints, &global_token).await?.access_token;
         self.wait_until_taken(&token).await?;

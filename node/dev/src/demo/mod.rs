@@ -27,6 +27,7 @@ mod stolen;
 mod story;
 #[cfg(test)]
 mod testing;
+mod tour;
 
 use std::{
     io::{self, Write},
@@ -51,9 +52,11 @@ enum Story {
     Chain,
     /// Revokes the signing key of a region while clients request tokens.
     Keys,
-    /// Follows one token through exchange and revocation in three regions.
-    #[default]
+    /// Follows one token step by step, and prints `curl` commands to copy.
     Token,
+    /// Shows what each region sees of a user, a revocation, and the loss of a region.
+    #[default]
+    Tour,
 }
 
 /// Options from the command line.

@@ -83,7 +83,7 @@ impl JourneyContext<'_> {
         })
     }
 
-    async fn ask_for_token(
+    pub(super) async fn ask_for_token(
         &self,
         at: &Endpoints,
         subject_token: &str,

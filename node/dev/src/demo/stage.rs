@@ -26,6 +26,7 @@ use super::{
     propagation::RemoteRegion,
     report::report,
     story,
+    tour::Tour,
 };
 use crate::{
     directory::DemoDirectory,
@@ -55,6 +56,7 @@ enum StoryOutcome {
     Chain(Chain),
     Keys(Custody),
     Token(Box<StoryResult>),
+    Tour(Box<Tour>),
 }
 
 /// The results of the story `token`: the journey of one token, and the federation.
@@ -98,6 +100,11 @@ impl Stage<'_> {
             (false, StoryOutcome::Token(results)) => {
                 self.story(results, &prepared, &directory, out)
             }
+            (true, StoryOutcome::Tour(tour)) => write(&tour.report(), out),
+            (false, StoryOutcome::Tour(tour)) => {
+                let mut page = Page::new(out, self.options.colour);
+                Ok(tour.print(&mut page, !self.options.once)?)
+            }
             (false, StoryOutcome::Chain(chain)) => self.print(out, |page| chain.print(page)),
             (false, StoryOutcome::Keys(custody)) => self.print(out, |page| custody.print(page)),
         });
@@ -137,7 +144,9 @@ impl Stage<'_> {
         if let Some(authority) = &authority {
             above.write(files::AUTHORITY_FILE, &authority.pem)?;
         }
-        let around = Surroundings { program, upstream, authority: authority.as_ref(), hsm };
+        let stand_in = self.options.story == Story::Tour;
+        let around =
+            Surroundings { program, upstream, authority: authority.as_ref(), hsm, stand_in };
         let tables = SITES.map(|site| Tables { site, shared: above.path(), secret_hashes });
         let nodes = tables.into_iter().map(|tables| files::write(tables, around));
         let nodes = nodes.collect::<Result<Vec<_>, _>>()?;
@@ -186,6 +195,9 @@ impl Stage<'_> {
         match self.options.story {
             Story::Chain => return Ok(StoryOutcome::Chain(traveller.call().await?)),
             Story::Keys => return Ok(StoryOutcome::Keys(traveller.keep_keys().await?)),
+            Story::Tour => {
+                return Ok(StoryOutcome::Tour(Box::new(traveller.tour(nodes, regions).await?)));
+            }
             Story::Token => {}
         }
         let journey = traveller.travel().await?;

@@ -251,7 +251,7 @@ fn revocation(page: &mut Page<'_>, journey: &Journey) -> io::Result<()> {
 }
 
 /// Prints how a revocation reached every region.
-fn spread(page: &mut Page<'_>, spread: &Spread) -> io::Result<()> {
+pub(super) fn spread(page: &mut Page<'_>, spread: &Spread) -> io::Result<()> {
     let after = |took: &Duration| format!("after {:.1} ms", took.as_secs_f64() * 1000.0);
     fact(page, "acknowledged", &after(&spread.acknowledged), Tone::Plain)?;
     for (region, took) in &spread.refused {
@@ -358,12 +358,12 @@ fn claims(page: &mut Page<'_>, claims: &Map<String, Value>) -> io::Result<()> {
     Ok(())
 }
 
-fn fact(page: &mut Page<'_>, name: &str, value: &str, tone: Tone) -> io::Result<()> {
+pub(super) fn fact(page: &mut Page<'_>, name: &str, value: &str, tone: Tone) -> io::Result<()> {
     page.row(&[Cell::new(name, Tone::Dim, NAME), Cell::new(&cut(value, VALUE), tone, VALUE)])
 }
 
 /// Formats a value: strings without quotes, the rest as JSON.
-fn text(value: &Value) -> String {
+pub(super) fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
