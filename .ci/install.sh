@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Installs what is missing and leaves the rest alone: .ci/install.sh WHAT...
 # - compiler: what a build needs besides Rust
-# - packages: compiler, and the Debian packages that `make test` needs (root or sudo, only when something is missing)
+# - interpreters: Python with venv, and Node.js with npm
+# - packages: both, and the Debian packages that `make test` needs (root or sudo, only when something is missing)
 # - long-packages: packages, and those that only `make test-long` and drills need
 # - postgresql: the server, for the drill `database-failover`
 # - hsms: what the modules of .ci/hsms.sh need
@@ -10,6 +11,7 @@
 # - shellcheck: the linter of the scripts in .ci
 # - nextest, deny, fuzz: cargo subcommands
 # - python: .venv with the pinned packages of node/tests/third-party/python
+# - schemathesis: target/schemathesis with the tester of node/docs/openapi.yaml, for `make test-long`
 # - vault, minio, envoy, go: Vault and MinIO from conda-forge in target, Envoy in .venv, and Go with x/mod from Debian.
 #   Only `make interop` needs them
 # - javascript: node_modules with the locked packages of node/tests/third-party/js and of the TypeScript SDK,
@@ -74,8 +76,16 @@ install_compiler() {
     apt_install "${missing[@]}"
 }
 
+install_interpreters() {
+    local missing=()
+    python3 -c 'import ensurepip, venv' 2>/dev/null || missing+=(python3-venv)
+    command -v node >/dev/null && command -v npm >/dev/null || missing+=(nodejs npm)
+    apt_install "${missing[@]}"
+}
+
 install_packages() {
     install_compiler
+    install_interpreters
     local missing=()
     [[ -e /usr/lib/softhsm/libsofthsm2.so ]] && command -v softhsm2-util >/dev/null ||
         missing+=(softhsm2)
@@ -88,8 +98,6 @@ install_packages() {
     [[ -x /usr/sbin/haproxy ]] || missing+=(haproxy)
     [[ -x /usr/sbin/pgbouncer ]] || missing+=(pgbouncer)
     command -v promtool >/dev/null || missing+=(prometheus)
-    python3 -c 'import ensurepip, venv' 2>/dev/null || missing+=(python3-venv)
-    command -v node >/dev/null && command -v npm >/dev/null || missing+=(nodejs npm)
     apt_install "${missing[@]}"
 }
 
@@ -172,14 +180,19 @@ install_cargo_subcommand() {
     rm -rf -- "$directory"
 }
 
-# The copy of the requirements beside the packages says what they were installed from.
+# Creates a virtual environment: FOLDER REQUIREMENTS. The copy of the requirements beside the packages says what they
+# were installed from.
+install_venv() {
+    local folder=$1 wanted=$PYTHON_DIR/$2
+    cmp -s "$wanted" "$folder/requirements.txt" && return
+    say "Python packages in $folder"
+    python3 -m venv --clear "$folder"
+    "$folder/bin/python" -m pip install --quiet --no-deps --requirement "$wanted"
+    cp "$wanted" "$folder/requirements.txt"
+}
+
 install_python() {
-    local wanted=$PYTHON_DIR/requirements.txt
-    cmp -s "$wanted" .venv/requirements.txt && return
-    say "Python packages in .venv"
-    python3 -m venv --clear .venv
-    .venv/bin/python -m pip install --quiet --no-deps --requirement "$wanted"
-    cp "$wanted" .venv/requirements.txt
+    install_venv .venv requirements.txt
 }
 
 # Installs packages of conda-forge in a folder: FOLDER NAME==VERSION...
@@ -226,6 +239,7 @@ install_javascript() {
 for what in "$@"; do
     case $what in
         compiler) install_compiler ;;
+        interpreters) install_interpreters ;;
         packages) install_packages ;;
         long-packages) install_long_packages ;;
         postgresql) install_postgresql ;;
@@ -238,6 +252,7 @@ for what in "$@"; do
         deny) install_cargo_subcommand cargo-deny 0.20.2 0.19.0 ;;
         fuzz) install_cargo_subcommand cargo-fuzz 0.13.2 ;;
         python) install_python ;;
+        schemathesis) install_venv target/schemathesis schemathesis.txt ;;
         vault) install_from_conda target/conda "vault==$VAULT" ;;
         minio) install_from_conda target/minio "${MINIO[@]}" ;;
         envoy) install_envoy ;;

@@ -20,6 +20,8 @@ mod bundles;
 mod cedar_policies;
 #[expect(dead_code, reason = "each test program needs a part of it")]
 mod harness;
+#[path = "third-party/openapi.rs"]
+mod openapi;
 mod readme;
 #[path = "third-party/sdk.rs"]
 mod sdk;
@@ -111,7 +113,7 @@ fn openid_client_exchanges_and_revokes() {
 /// Starts the regions of the demo, and returns what it reports.
 fn demo(directory: &Path) -> (Demo, Value) {
     let mut command = Command::new(programs::exequatur_dev());
-    command.args(["demo", "--output", "json", "--dir"]).arg(directory);
+    command.args(["demo", "--story", "token", "--output", "json", "--dir"]).arg(directory);
     let mut running = Demo(command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
     let mut line = String::new();
     BufReader::new(running.0.stdout.take().unwrap()).read_line(&mut line).unwrap();
