@@ -3,14 +3,18 @@
 
 .DEFAULT_GOAL := help
 BENCHMARKS := bench-apply bench-audit bench-exchange bench-federation bench-keys bench-store
-.PHONY: help demo test test-long check fix fuzz $(BENCHMARKS) bench-setup cluster-campaign release test-release keep-release sim-campaign sim-mutants sim-scale drill drills interop
+.PHONY: help demo screenshot sdk test test-long check fix fuzz $(BENCHMARKS) bench-setup cluster-campaign release test-release keep-release sim-campaign sim-mutants sim-scale drill drills interop
 
 help: ## this list
 	@grep -hE '^[a-z-]+: .*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+): .*## /\1\t/' | expand -t 18
 
-demo: ## a global issuer and three regions on loopback, and one exchange shown step by step
+demo: ## three regions on loopback: what each sees of a user, a revocation, a failover
 	cargo build --profile demo -p exequatur -p exequatur-dev
 	target/demo/exequatur-dev demo $(ARGS)
+
+screenshot: ## renews the picture of the status page in the README
+	cargo build --profile demo -p exequatur -p exequatur-dev
+	.ci/screenshot.sh
 
 test: ## the tests of a change; installs what is missing and starts a PostgreSQL of its own
 	.ci/test.sh $(ARGS)
@@ -46,6 +50,9 @@ cluster-campaign: ## the tests of faults on three processes, ROUNDS times each (
 
 release: ## packages for this machine's architecture in target/packages, with checksums and a bill of materials
 	.ci/release.sh
+
+sdk: ## only the SDK, as a wheel and an npm archive in target/packages
+	.ci/sdk.sh
 
 test-release: ## builds a release twice, and runs the commands of node/docs/install.md in a new system (needs root and micromamba)
 	.ci/test-release.sh $(ARGS)

@@ -2,7 +2,8 @@
 # Builds the release of this machine's architecture: .ci/release.sh [--program FILE] [DIRECTORY]
 #
 # DIRECTORY (target/packages) then contains a tarball, a Debian package, a Helm chart, a bill of materials (CycloneDX),
-# the release notes, a tarball with `exequatur-dev` and SHA256SUMS. The same sources give the same bytes, in any folder:
+# the release notes, a tarball with `exequatur-dev`, the SDK and SHA256SUMS.
+# The same sources give the same bytes, in any folder:
 # times are that of the last commit, or SOURCE_DATE_EPOCH. `--program` packages a program that is already built, and the
 # `exequatur-dev` beside it, for tests.
 set -euo pipefail
@@ -145,6 +146,7 @@ tarball "$stage" "exequatur-$suffix"
 write_dev_files "$work/dev"
 tarball "$work/dev" "exequatur-dev-$suffix"
 chart
+.ci/sdk.sh "$directory"
 debian_package
 python3 "$FILES/components.py" bom >"$directory/exequatur-$version.cdx.json"
 notes >"$directory/exequatur-$version.md"

@@ -12,7 +12,7 @@ readonly PACKAGES=$PWD/target/packages PAGE=node/docs/install.md
 # What the new system needs besides apt: the commands of the page, and jq to read answers.
 readonly INCLUDED=ca-certificates,curl,dbus,jq,sudo,systemd
 # The page updates to this version.
-readonly NEXT=0.1.1
+readonly NEXT=0.2.1
 
 say() { printf '%s\n' "test-release: $*" >&2; }
 
@@ -44,15 +44,31 @@ if error := JsonStrictValidator(SchemaVersion.V1_6).validate_str(document):
     sys.exit(f"{sys.argv[1]}: {error}")
 PYTHON
     # `make interop` runs the chart. This shows that its package is complete, and that Helm 3 reads it.
-    target/helm/bin/helm template exequatur "$PACKAGES"/exequatur-*.tgz --values - >"$work/chart.yaml" <<'YAML'
+    target/helm/bin/helm template exequatur "$PACKAGES"/exequatur-[0-9]*.tgz --values - >"$work/chart.yaml" <<'YAML'
 rules: region.issuer = "https://eu-central.id.example"
 image: { repository: registry.example/exequatur }
 database: { url: postgres://exequatur@db.example/region }
 pkcs11: { module: /opt/vendor/libpkcs11.so, slot: exequatur }
-monitoring: { alerts: true }
+monitoring: { alerts: true, serviceMonitor: true }
 YAML
     grep --quiet 'alert: ExequaturDown' "$work/chart.yaml"
 }
+
+# Installs each package of the SDK in an empty project, by the first command of its page, and imports it.
+install_sdk() (
+    first_block() { awk '/^```sh$/ { found = 1; next } found && /^```$/ { exit } found' "$1"; }
+    local python typescript
+    python=$(first_block node/sdk/python/README.md)
+    typescript=$(first_block node/sdk/typescript/README.md)
+    say 'the SDK'
+    python3 -m venv "$work/project"
+    cd "$work/project"
+    cp "$PACKAGES"/exequatur[-_]sdk-* .
+    echo '{}' >package.json
+    PATH=$PWD/bin:$PATH bash -ec "$python; $typescript" >/dev/null
+    bin/python -c 'import exequatur_sdk.audit, exequatur_sdk.client, exequatur_sdk.verify'
+    node --input-type=module --eval "import 'exequatur-sdk/client'; import 'exequatur-sdk/verify/testing'"
+)
 
 # Writes the Debian package again under the next version, for the update.
 make_next() {
@@ -112,7 +128,7 @@ require_restart() {
 
 mkdir provider
 for tarball in exequatur-*.tar.gz; do tar --extract --file "$tarball" --strip-components=1 --directory provider; done
-provider/bin/exequatur-dev demo --output json --dir demo >demo.json &
+provider/bin/exequatur-dev demo --story token --output json --dir demo >demo.json &
 demo=$!
 # Without `input`, jq 1.6 succeeds on an empty file.
 until jq --exit-status --null-input input.exchange demo.json >/dev/null 2>&1; do
@@ -188,6 +204,7 @@ run_system() {
 system=$work/system test=$work/system/root/test
 build_twice "$@"
 validate
+install_sdk
 make_system
 run_system
 say 'passed'
