@@ -11,6 +11,7 @@
 
 mod tidy {
     mod layers;
+    mod lengths;
     mod links;
     mod manifests;
     mod refusals;
