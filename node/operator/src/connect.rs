@@ -75,7 +75,7 @@ pub struct OperatorCredentials {
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum ConnectError {
-    #[error("nothing listens on `{}`: start the node, or name its state directory with `--state`. The node of an invited region listens once all regions have approved it", path.display())]
+    #[error("nothing listens on `{}`: start the node, or name its region file with `--config` or its state directory with `--state`. The node of an invited region listens once all regions have approved it", path.display())]
     NotRunning { path: PathBuf },
     #[error(
         "`{}` is for the node's own user and root only: run this as one of them",

@@ -350,8 +350,8 @@ pub struct KeyOverview {
     pub purpose: String,
     /// Its `kid` in tokens.
     pub kid: String,
-    /// The time at which its age makes a rotation due.
-    pub rotation_due: UnixTime,
+    /// The time at which its age makes a rotation due, or `None` if one has begun.
+    pub rotation_due: Option<UnixTime>,
 }
 
 /// A transmitter of security events in an overview.

@@ -52,6 +52,12 @@ pub fn next_command(status: &ClusterStatus, overview: &Overview) -> Option<Strin
             return Some(format!("exequatur status  (in {other})"));
         }
     }
+    if let Some(lost) = regions.iter().find(|it| !it.serves && it.silent_seconds.is_some()) {
+        return Some(format!(
+            "exequatur status  (after you have started the nodes of {})",
+            lost.region
+        ));
+    }
     let configuration = overview.configuration.as_ref()?;
     if configuration.trial.as_ref().is_some_and(|trial| trial.withdrawn.is_none()) {
         return Some(

@@ -17,7 +17,7 @@ use super::{
         describe_node, describe_region, format_duration, format_seconds, role, survival, write_open,
     },
 };
-use crate::manage::{Overview, RegionOverview};
+use crate::manage::{OpenAgreement, Overview, RegionOverview};
 
 /// The age in seconds from which an observation says nothing about the present.
 const OUTDATED_SECONDS: u64 = 30;
@@ -77,7 +77,6 @@ impl Observation {
             "has_trial": trial.is_some_and(|trial| trial.withdrawn.is_none()),
             "approvals": String::from_utf8_lossy(&approvals).lines().collect::<Value>(),
             "transmitters": overview.transmitters,
-            "drill": status.drill.map(|it| json!({ "name": it.drill.as_str(), "left": it.left })),
             "last_drill": overview.last_drill,
         });
         // The name makes the library escape every value.
@@ -87,18 +86,27 @@ impl Observation {
     /// Returns what is wrong: first with regions, then with the federation, then with this node.
     fn problems(&self, conditions: &[Condition]) -> Vec<String> {
         let Self { status, overview, .. } = self;
-        // The warnings name the regions that are out of service.
-        let serving = || overview.regions.iter().filter(|it| it.serves);
-        let with_tone = |tone| serving().filter(move |it| self.state(it).0 == tone);
+        let with_tone = |tone| overview.regions.iter().filter(move |it| self.state(it).0 == tone);
         let amiss = with_tone("bad").chain(with_tone("warn"));
         let regions = amiss.map(|it| format!("{}: {}", it.region, describe_region(it, overview)));
-        // The regions above include those that the condition `regions` names.
+        let drill = status.drill.map(|it| {
+            format!("the drill `{}` runs here for {} more", it.drill, format_duration(it.left))
+        });
+        let voters = status.leader.is_none().then(|| "start the voters that do not run".to_owned());
+        let waits = |open: &&OpenAgreement| open.unapproved().is_some_and(|it| !it.is_rejected);
+        let approvals = overview.agreements.iter().filter(waits);
+        // The lines of the regions say these with more detail.
         let faults = overview.faults.iter().filter(|fault| fault.name != "regions");
+        let warnings = status.warnings.iter().filter(|it| !it.ends_with(" stands in for it"));
         let files = overview.configuration.iter().flat_map(|it| it.other_files.keys());
-        regions
+        drill
+            .into_iter()
+            .chain(voters)
+            .chain(regions)
             .chain(conditions.iter().map(|condition| condition.as_str().to_owned()))
+            .chain(approvals.map(|open| format!("a change of {} waits for approval", open.region)))
             .chain(faults.map(|fault| format!("this node, `{}`: {}", fault.name, fault.reason)))
-            .chain(status.warnings.iter().cloned())
+            .chain(warnings.cloned())
             .chain(files.map(|node| format!("the files of node {node} are not those in force")))
             .collect()
     }
@@ -109,7 +117,10 @@ impl Observation {
         let sound = region.nodes.values().flatten().filter(|it| it.failed.is_empty()).count();
         let is_ready = |it: &String| self.overview.is_ready_to_stand_in(it, &region.region);
         match region.silent_seconds {
-            _ if !region.serves => ("warn", "out of service".to_owned()),
+            _ if !region.serves => {
+                let is_served = region.served_by.as_ref().and_then(is_ready) == Some(true);
+                (if is_served { "warn" } else { "bad" }, "out of service".to_owned())
+            }
             Some(seconds) => ("bad", format!("silent for {}", format_duration(seconds))),
             None if nodes == 0 => ("warn", "no node yet".to_owned()),
             None if region.nodes.values().all(Option::is_none) => ("bad", "no answer".to_owned()),

@@ -69,10 +69,13 @@ pub(super) fn signing_keys(served: &PreparedRevision, ledger: &Ledger) -> Vec<Ke
         let (_, kid, signing) = active.max_by_key(|(.., row)| row.published_at)?;
         let current = keys().filter(|(.., row)| rotation::is_current(Some(row.state)));
         let newest = current.map(|(.., row)| row.published_at).max()?;
+        let waiting = keys().filter(|(.., row)| row.state == KeyState::Published).count();
+        let has_begun = waiting > usize::from(purpose.has_spare());
         Some(KeyOverview {
             purpose: purpose.as_str().to_owned(),
             kid: base64url(&kid.0),
-            rotation_due: rotation::due_at(purpose, signing.published_at, newest, every),
+            rotation_due: (!has_begun)
+                .then(|| rotation::due_at(purpose, signing.published_at, newest, every)),
         })
     };
     KeyPurpose::ALL.into_iter().filter_map(describe).collect()

@@ -154,7 +154,7 @@ fn tcp_access_is_authorised_by_certificate() {
 fn unreachable_node_error_names_the_remedy() {
     let stopped = Region::new();
     for words in [&["status"][..], &["node", "drain"]] {
-        let message = "error: nothing listens on `DIR/state/admin.sock`: start the node, or name its state directory with `--state`. The node of an invited region listens once all regions have approved it\n";
+        let message = "error: nothing listens on `DIR/state/admin.sock`: start the node, or name its region file with `--config` or its state directory with `--state`. The node of an invited region listens once all regions have approved it\n";
         assert_eq!(stopped.without_directory(stopped.run(words).failed(2)), message);
     }
     let answer = exequatur(["status", "--address", "localhost:1"]);

@@ -93,7 +93,8 @@ fn json_output_has_stable_names() {
         "view": { "state": "fresh", "age_ms": 1250, "local_seconds_left": null },
         "warnings": ["the clock of us-east is 31 s slow"],
         "degraded": [],
-        "drill": null, "regions": [], "faults": [], "agreements": [], "configuration": null, "next": null,
+        "drill": null, "regions": [], "faults": [], "agreements": [], "configuration": null,
+        "transmitters": [], "borders": [], "signing_keys": [], "last_drill": null, "next": null,
     });
     assert_eq!(shown, expected);
 }

@@ -75,7 +75,12 @@ fn the_page_leads_through_the_loss_of_a_region_and_names_nobody() {
     wait_for_page(address, "<code>exequatur region evacuate eu-central</code>");
     assert!(look_at("3-lost", &url).contains("eu-central: silent for"));
     world.lab.sites[1].exequatur(&["region", "evacuate", "eu-central"]).done();
-    wait_for_page(address, "serves them now");
+    assert!(wait_for_page(address, "serves them now").contains("started the nodes of eu-central"));
+    world.lab.sites[1].exequatur(&["keys", "rotate", "access_token"]).done();
+    wait_for_page(address, "<td>access_token</td><td>has begun");
+    world.lab.kill(1);
+    wait_for_page(world.lab.addresses(2).operations, "its stand-in us-east does not answer");
+    (0..2).for_each(|node| world.lab.start(node));
     world.lab.finish();
 }
 
