@@ -59,13 +59,13 @@ fn the_tour_has_70_lines_at_most_and_its_next_step_works() {
     let (text, next) = (story.join("\n"), lines.next().unwrap_or_else(|| panic!("{story:#?}")));
     assert!(story.len() + 2 <= 70, "{text}");
     let mut rest = text.as_str();
-    for part in ["see of one user", "active: false", ", as at home", "login_revoked", "http://"] {
+    for part in ["see of one user", "refuses the", ", as at home", "login_revoked", "http://"] {
         rest = rest.split_once(part).unwrap_or_else(|| panic!("no `{part}` in\n{text}")).1;
     }
     let page = || HttpRequest::new("GET", "/").send(rest.trim().trim_end_matches('/')).body;
     wait_until("the stand-in on the page", || page().contains("serves them now"));
     assert!(page().contains("age_over_18, roles"), "the border");
-    require_success(Command::new("sh").args(["-c", &next]).output().unwrap());
+    require_success(Command::new("sh").env_clear().args(["-c", &next]).output().unwrap());
     wait_until("a healthy federation", || page().contains("Every region serves"));
 }
 

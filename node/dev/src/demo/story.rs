@@ -129,6 +129,7 @@ pub(crate) fn federation(page: &mut Page<'_>, output: &StoryResult) -> io::Resul
 pub(crate) fn print_last_line(page: &mut Page<'_>, directory: &DemoDirectory) -> io::Result<()> {
     let files = if directory.is_kept() { "is kept" } else { "is removed" };
     page.heading(&format!("Stopped. {} {files}.", directory.path().display()))?;
+    page.note("To build such a federation yourself, follow node/docs/tutorial.md.")?;
     page.flush()
 }
 
@@ -251,7 +252,7 @@ fn revocation(page: &mut Page<'_>, journey: &Journey) -> io::Result<()> {
 }
 
 /// Prints how a revocation reached every region.
-pub(super) fn spread(page: &mut Page<'_>, spread: &Spread) -> io::Result<()> {
+fn spread(page: &mut Page<'_>, spread: &Spread) -> io::Result<()> {
     let after = |took: &Duration| format!("after {:.1} ms", took.as_secs_f64() * 1000.0);
     fact(page, "acknowledged", &after(&spread.acknowledged), Tone::Plain)?;
     for (region, took) in &spread.refused {

@@ -18,7 +18,7 @@ use super::{
     propagation::{Spread, ready_within},
     report::milliseconds,
     requests::unverified_claims,
-    story::{fact, spread, text},
+    story::{fact, text},
 };
 use crate::kit::{Node, REGION_FILE};
 
@@ -74,7 +74,10 @@ impl JourneyContext<'_> {
             logout,
             stand_in: regions.without_first(failover).await?,
             status_page: format!("http://{}/", other.file.operations),
-            next: format!("{program} region return {REGION} --config {}", config.display()),
+            next: format!(
+                "{program} region return {REGION} --operator demo --config {}",
+                config.display()
+            ),
         })
     }
 
@@ -106,7 +109,10 @@ impl Tour {
         page.heading(&format!("2  An operator in {REGION} revokes a second user"))?;
         page.note("exequatur revoke subject --upstream global --from FILE")?;
         page.gap()?;
-        spread(page, &self.logout)?;
+        for (region, took) in &self.logout.refused {
+            let refuses = format!("refuses the user's token after {} ms", took.as_millis());
+            fact(page, region, &refuses, Tone::Bad)?;
+        }
 
         let StandIn { took, claims, refusal } = &self.stand_in;
         page.heading(&format!("3  {REGION} is lost, and {OTHER_REGION} stands in"))?;
@@ -151,7 +157,7 @@ impl Tour {
         }
         page.gap()?;
         page.note(&format!(
-            "No rule leads to {}, so it gets nothing: {}",
+            "Claims cross a border only by a rule. None leads to {}: {}",
             SITES[2].name, self.no_border
         ))
     }
