@@ -12,8 +12,8 @@ use super::{
 #[command(after_help = "\
 A checkpoint has the number of records of a log and the root of their hash tree. It is final when a
 majority of the witnesses of other regions has cosigned it, or if there are none. Each record is
-covered by a final checkpoint within 20 seconds. The database has all of them for 90 days, and then
-one of each hour.
+covered by a final checkpoint within 20 seconds, while that majority is in service. The database has
+all of them for 90 days, and then one of each hour.
 
 The output is a signed note (c2sp.org/tlog-checkpoint and c2sp.org/tlog-cosignature). Other
 programs can verify it with the keys that `exequatur audit export keys` prints in any region.

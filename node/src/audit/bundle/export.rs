@@ -97,7 +97,8 @@ impl Bundle {
                 let count = count_with_noun(records.end - records.start, "record");
                 writeln!(
                     out,
-                    "left out: the last {count} of log {log}, which no checkpoint covers"
+                    "left out: the last {count} of log {log}, which no checkpoint covers. A checkpoint needs \
+                     20 s, and a majority of the other regions in service"
                 )?;
             }
             Ok(())

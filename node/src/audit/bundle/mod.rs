@@ -39,7 +39,7 @@ pub(super) struct Trust {
     #[arg(long, value_name = "FILE")]
     keys: Vec<PathBuf>,
     /// The number of witnesses that must have cosigned each log. The default is a majority of those in
-    /// the keys. A log that ended before they joined has fewer.
+    /// the keys: two of two. A log that ended before they joined has fewer.
     #[arg(long, value_name = "N", requires = "keys")]
     quorum: Option<usize>,
 }

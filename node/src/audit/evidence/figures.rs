@@ -90,7 +90,7 @@ const TABLES: [Definition; 9] = [
         title: "Revocations by clients and providers",
         events: &[TokenRevoked, LoginEnded, ProviderRevoked],
         needs: "event",
-        columns: &["event", "client", "upstream", "reused"],
+        columns: &["event", "client", "upstream", "signal", "reused"],
         controls: ACCESS,
     },
     Definition {
@@ -121,7 +121,10 @@ const TABLES: [Definition; 9] = [
             RulesWithdrawn,
         ],
         needs: "event",
-        columns: &["operator", "event", "action", "kind", "mode", "revision", "outcome", "cause"],
+        columns: &[
+            "operator", "event", "action", "target", "kind", "name", "mode", "revision", "outcome",
+            "cause",
+        ],
         controls: controls(["A.8.2, A.8.32", "CC6.3, CC8.1", "32", "RTS 17, 21"]),
     },
 ];
