@@ -175,6 +175,16 @@ mod long {
     }
 
     #[test]
+    fn lost_audit_records_halt_a_region_and_a_changed_one_is_named() {
+        require("audit-tamper", &["changed_record_named"]);
+    }
+
+    #[test]
+    fn other_regions_store_nothing_of_a_disconnected_regions_users() {
+        require("residency", &["regions_that_know_them"]);
+    }
+
+    #[test]
     fn a_region_is_evacuated_and_comes_back() {
         require("evacuation", &["needs_another_to_come_back"]);
     }

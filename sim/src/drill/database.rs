@@ -10,11 +10,8 @@ use std::{
 use exequatur_dev::kit::postgres::{PostgresServer, Relay, url_at};
 use exequatur_drill::{Class, Control, Criterion};
 use futures_util::future::join_all;
-use serde::{Deserialize, de::DeserializeOwned};
-use tokio::{
-    task::{block_in_place, spawn_blocking},
-    time::sleep,
-};
+use serde::Deserialize;
+use tokio::{task::spawn_blocking, time::sleep};
 
 use super::{
     Pace,
@@ -28,8 +25,6 @@ use crate::{lab::LabError, lock};
 const LAG: Duration = Duration::from_secs(5);
 /// Maximum time until every machine issues tokens again.
 const ISSUES_WITHIN: Duration = Duration::from_secs(10);
-/// The number of records that one `audit show` returns at most.
-const PAGE: u64 = 10_000;
 
 /// The servers of a region's database, and the name by which its machines reach one of them.
 pub(super) struct Servers {
@@ -39,24 +34,7 @@ pub(super) struct Servers {
     other: Option<PostgresServer>,
 }
 
-/// The output of `exequatur audit show --logs`.
-#[derive(Deserialize)]
-struct LogList {
-    logs: Vec<ListedLog>,
-}
-
-#[derive(Deserialize)]
-struct ListedLog {
-    log: String,
-    records: u64,
-}
-
-/// The output of `exequatur audit show`.
-#[derive(Deserialize)]
-struct RecordPage {
-    records: Vec<ShownRecord>,
-}
-
+/// A record in the output of `exequatur audit show`.
 #[derive(Deserialize)]
 struct ShownRecord {
     record: AuditEvent,
@@ -234,16 +212,8 @@ impl Stage<'_> {
     /// Compares the tokens that clients got with the audit logs, by the commands of an auditor.
     pub(super) fn judge_logs(&mut self) -> Result<(), LabError> {
         let issued = self.clients.seen().issued.clone();
-        let mut events = Vec::new();
-        for ListedLog { log, records } in self.ask::<LogList>(0, &["audit", "show", "--logs"])?.logs
-        {
-            for from in (0..records.div_ceil(PAGE)).map(|page| (page * PAGE).to_string()) {
-                let count = PAGE.to_string();
-                let show = ["audit", "show", "--log", &log, "--from", &from, "--count", &count];
-                let page: RecordPage = self.ask(0, &show)?;
-                events.extend(page.records.into_iter().map(|shown| shown.record));
-            }
-        }
+        let shown: Vec<ShownRecord> = self.audit_records(0, &[])?;
+        let events: Vec<_> = shown.into_iter().map(|shown| shown.record).collect();
         let named = |name: &'static str| events.iter().filter(move |record| record.event == name);
         let recorded: BTreeSet<_> = named("token_authorized").flat_map(|it| &it.token_id).collect();
         let lost = issued.iter().filter(|id| !recorded.contains(id)).count();
@@ -262,11 +232,5 @@ impl Stage<'_> {
             none("restarts", named("node_started").count().abs_diff(machines)),
         ]);
         Ok(())
-    }
-
-    /// Runs a command on a machine, and reads its result.
-    fn ask<T: DeserializeOwned>(&self, machine: usize, words: &[&str]) -> Result<T, LabError> {
-        let result = block_in_place(|| self.lab.node(machine).json(words))?;
-        Ok(serde_json::from_value(result)?)
     }
 }

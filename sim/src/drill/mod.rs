@@ -2,6 +2,7 @@
 //! guarantees held.
 
 mod clock;
+mod commands;
 mod database;
 mod libraries;
 mod name;

@@ -7,6 +7,7 @@ use std::{
 };
 
 use exequatur_drill::{Control, Criterion, files};
+use serde_json::Value;
 use tokio::time::sleep;
 
 use super::{
@@ -102,12 +103,13 @@ impl Stage<'_> {
     pub(super) async fn audit_tamper(&mut self) -> Result<(), LabError> {
         let node = self.lab.len() - 1;
         let database = self.lab.node(node).path("region.db");
-        let (old, newest) = (database.with_extension("old"), database.with_extension("newest"));
-        self.lab.stop(node).await?;
+        let old = database.with_extension("old");
         // By default the node would record the loss and continue.
         let file = database.with_file_name("region.toml");
         let text = fs::read_to_string(&file)?;
         fs::write(file, text + "\n[audit]\non_loss = \"halt\"\n")?;
+        tokio::task::block_in_place(|| self.lab.node(node).apply())?;
+        self.lab.stop(node).await?;
         fs::copy(&database, &old)?;
         self.lab.start(node)?;
         self.lab.ready(node).await?;
@@ -116,39 +118,35 @@ impl Stage<'_> {
 
         self.begins(format!("{} loses its latest audit records", self.name(node)));
         self.lab.stop(node).await?;
-        fs::rename(&database, &newest).and_then(|()| fs::rename(&old, &database))?;
+        fs::rename(&old, &database)?;
         self.lab.start(node)?;
         self.until_judged(node).await;
         let from = self.now();
         sleep(self.pace.loss(15, 120)).await;
         let until = self.now();
-        self.lab.stop(node).await?;
-        fs::rename(&newest, &database)?;
-        self.lab.start(node)?;
-        self.lab.ready(node).await?;
+        tokio::task::block_in_place(|| self.lab.node(node).run(&["audit", "new-origin"]))?;
         let back = self.until_acknowledged(node).await;
         self.ends();
         self.judge_silence(node, from..until, back);
 
         self.begins(format!("a character in an audit record of {} is changed", self.name(node)));
-        let verify = ["audit", "verify"];
-        let before = tokio::task::block_in_place(|| self.lab.node(node).run(&verify));
+        let before = self.audit_error(node)?;
         self.lab.stop(node).await?;
         let changed = replace(&database, RECORDED, CHANGED)?;
         self.lab.start(node)?;
         self.lab.ready(node).await?;
         let started = Instant::now();
-        let found = tokio::task::block_in_place(|| self.lab.node(node).run(&verify));
+        let found = self.audit_error(node)?;
         let took = started.elapsed();
         self.ends();
-        let named = found.is_err_and(|error| error.to_string().contains("was changed"));
+        let named = found.is_some_and(|error| error.contains("was changed"));
         self.observed.criteria.extend([
             Criterion::holds("changed_record_named", named),
             Criterion::at_most("found_s", took, FOUND_WITHIN),
         ]);
         self.observed
             .controls
-            .push(Control::new("the log was intact before the change", before.is_ok()));
+            .push(Control::new("the log was intact before the change", before.is_none()));
         self.observed.controls.push(Control::new("a record was changed", changed));
         Ok(())
     }
@@ -175,9 +173,12 @@ impl Stage<'_> {
         self.observed.recovery.push(back);
 
         let people = subject_prefix(home);
-        let knows = |region| {
+        let knows = |region| -> Result<bool, LabError> {
+            // The personal parts of audit records are encrypted, so a search of files misses them.
+            let records: Vec<Value> = self.audit_records(region, &["--personal"])?;
             let folder = &self.lab.node(region).directory;
-            tokio::task::block_in_place(|| holds(folder, people.as_bytes()))
+            Ok(records.iter().any(|record| record.to_string().contains(&people))
+                || tokio::task::block_in_place(|| holds(folder, people.as_bytes()))?)
         };
         let mut elsewhere = 0_u32;
         for region in 0..lost {
