@@ -126,7 +126,7 @@ class Helm(Component):
         hosts = [pod["addresses"][0] for pod in targets["endpoints"]]
         pages = [requests.get(f"http://{host}:{port}/metrics", timeout=30) for host in hosts]
         require(sum("exequatur_condition_ready" in page.text for page in pages) == 3, "three pods have metrics")
-        rules = get("prometheusrule/exequatur")["spec"]["groups"][0]["rules"]
+        rules = [rule for group in get("prometheusrule/exequatur")["spec"]["groups"] for rule in group["rules"]]
         jobs = {job for rule in rules for job in re.findall(r'job="(.*?)"', rule["expr"])}
         require(jobs == {targets["metadata"]["labels"][monitor["jobLabel"]]}, "the alerts name the job", jobs)
 
