@@ -443,7 +443,7 @@ mod long {
         assert!(world.is_active(1, &world.exchange(1, "grace")));
 
         let refusals: [(&str, &[&str], i32, &str); 10] = [
-            ("x", &["lift", "--client", "orders-gateway"], 3, "nothing is blocked by this name"),
+            ("x", &["lift", "--client", "orders-gateway"], 3, "the region has no such block"),
             ("x", &["status-list", "00000000000000ab"], 4, "the revocation matched no known token"),
             ("", &["token", "--from", "value"], 1, "one value"),
             ("no token", &["token", "--from", "value"], 3, "this region knows no such token"),
