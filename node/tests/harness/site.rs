@@ -44,7 +44,7 @@ impl CommandOutput {
     /// Asserts that it ended a block. Asked again, since the federation was busy, the block may be gone.
     #[track_caller]
     pub(crate) fn lifted(self) {
-        let lifted = self.code == Some(0) || self.err.contains("nothing is blocked by this name");
+        let lifted = self.code == Some(0) || self.err.contains("the region has no such block");
         assert!(lifted, "{}{}", self.out, self.err);
     }
 
