@@ -103,7 +103,7 @@ impl Stage<'_> {
     pub(super) async fn audit_tamper(&mut self) -> Result<(), LabError> {
         let node = self.lab.len() - 1;
         let database = self.lab.node(node).path("region.db");
-        let old = database.with_extension("old");
+        let (old, newest) = (database.with_extension("old"), database.with_extension("newest"));
         // By default the node would record the loss and continue.
         let file = database.with_file_name("region.toml");
         let text = fs::read_to_string(&file)?;
@@ -118,13 +118,16 @@ impl Stage<'_> {
 
         self.begins(format!("{} loses its latest audit records", self.name(node)));
         self.lab.stop(node).await?;
-        fs::rename(&old, &database)?;
+        fs::rename(&database, &newest).and_then(|()| fs::rename(&old, &database))?;
         self.lab.start(node)?;
         self.until_judged(node).await;
         let from = self.now();
         sleep(self.pace.loss(15, 120)).await;
         let until = self.now();
-        tokio::task::block_in_place(|| self.lab.node(node).run(&["audit", "new-origin"]))?;
+        self.lab.stop(node).await?;
+        fs::rename(&newest, &database)?;
+        self.lab.start(node)?;
+        self.lab.ready(node).await?;
         let back = self.until_acknowledged(node).await;
         self.ends();
         self.judge_silence(node, from..until, back);
