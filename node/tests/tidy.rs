@@ -10,8 +10,8 @@
 )]
 
 mod tidy {
+    mod index;
     mod layers;
-    mod lengths;
     mod links;
     mod manifests;
     mod refusals;
