@@ -243,7 +243,7 @@ pub fn finish(result: Result<(), CliError>, err: &mut dyn Write) -> ExitCode {
             let label = if error.is_pending { "pending" } else { "error" };
             let text = output::escape_controls(&error.message);
             // Nothing more can be done if standard error is closed.
-            let _unwritten = writeln!(err, "{label}: {text}").is_err();
+            let _ = writeln!(err, "{label}: {text}");
             ExitCode::from(error.exit as u8)
         }
     }
@@ -255,6 +255,6 @@ pub fn usage<'s>(report: &clap::Error, out: &'s mut dyn Write, err: &'s mut dyn 
     let is_error = report.use_stderr();
     let stream = if is_error { err } else { out };
     // Nothing more can be done if the stream is closed.
-    let _unwritten = write!(stream, "{}", report.render()).is_err();
+    let _ = write!(stream, "{}", report.render());
     if is_error { ExitCode::from(Exit::Local as u8) } else { ExitCode::SUCCESS }
 }

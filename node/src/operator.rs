@@ -58,5 +58,5 @@ pub(super) fn confirm(question: &str) -> Result<(), CliError> {
 /// Writes a warning to standard error.
 pub(super) fn warn(text: &str) {
     // Nothing more can be done if standard error is closed.
-    let _unwritten = writeln!(io::stderr(), "warning: {}", escape_controls(text)).is_err();
+    let _ = writeln!(io::stderr(), "warning: {}", escape_controls(text));
 }

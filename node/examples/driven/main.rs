@@ -104,7 +104,7 @@ async fn serve_requests(consensus: Arc<Consensus>) {
         tasks.spawn(async move {
             let answer = question::answer(&consensus, &question).await;
             // Sending fails only if the receiver of the responses was dropped.
-            let _unread = answers.send(format!("{number} {answer}\n")).await.is_err();
+            let _ = answers.send(format!("{number} {answer}\n")).await;
         });
         while tasks.try_join_next().is_some() {}
     }

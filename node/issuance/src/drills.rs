@@ -104,7 +104,7 @@ impl Drills {
         let length = Ttl::from_seconds(u32::try_from(length.as_secs()).unwrap_or(u32::MAX));
         let plan = DrillPlan { drill: Drill::LeaderLoss, length, stand_in: None };
         // A process is restarted once.
-        let _first = self.survived.set(plan).is_ok();
+        let _ = self.survived.set(plan);
     }
 
     /// Returns the drill that has stopped this node and restarted it, if there was one.
@@ -211,7 +211,7 @@ impl Drills {
         let mut changes = self.current.subscribe();
         loop {
             // The sender lives as long as `self`, so there is no error.
-            let _begun = changes.wait_for(Option::is_some).await.is_ok();
+            let _ = changes.wait_for(Option::is_some).await;
             tokio::time::sleep(FAREWELL).await;
             // The operator may have ended the drill already.
             let Some(RunningDrill { plan, .. }) = self.current() else { continue };

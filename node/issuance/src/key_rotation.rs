@@ -164,7 +164,7 @@ impl KeyRotator {
                 Some(Replacement { purpose, ended, granted }) = replacements.recv() => {
                     let successor = self.successor(purpose, ended).await;
                     // The caller no longer waits, but the key exists.
-                    let _unheard = granted.send(successor).is_err();
+                    let _ = granted.send(successor);
                     continue;
                 }
             }

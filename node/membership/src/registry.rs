@@ -249,7 +249,7 @@ impl Registry {
     ) {
         if !store.is_shared() {
             // The sender is part of `self`.
-            let _gone = self.has_peers().wait_for(|has_peers| *has_peers).await.is_err();
+            let _ = self.has_peers().wait_for(|has_peers| *has_peers).await;
         }
         let mut look = every(LOOK_INTERVAL);
         let mut seen = Vec::new();

@@ -50,7 +50,6 @@ pub use worker::AdminWorker;
     unused_qualifications,
     clippy::allow_attributes,
     clippy::allow_attributes_without_reason,
-    clippy::too_many_lines,
     reason = "generated code; the protocol file documents it"
 )]
 mod wire {

@@ -82,7 +82,7 @@ impl AdminWorker {
             }
             let outcome = self.serve(&operator, id, order).await;
             // The caller may have gone. The audit log contains the outcome.
-            let _unheard = answer.send(outcome).is_err();
+            let _ = answer.send(outcome);
         }
     }
 

@@ -41,7 +41,7 @@ pub async fn run<T: Send + 'static>(
     let (done, result) = oneshot::channel();
     blocking.run(Box::new(move || {
         // The caller may have stopped waiting.
-        let _unheard = done.send(work()).is_err();
+        let _ = done.send(work());
     }));
     result.await.map_err(|_| JobError)
 }

@@ -7,7 +7,7 @@
 /// the first thread starts. The allocator starts even earlier, so it is built not to request them.
 pub fn use_small_pages() {
     // A kernel without huge pages returns an error, which is harmless.
-    let _without = rustix::thread::disable_transparent_huge_pages(true).is_err();
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
 
 /// The size of a block that the allocator does not place together with others.

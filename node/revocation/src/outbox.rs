@@ -364,7 +364,7 @@ impl Outbox {
     /// Sends a notice to the sender. A lost notice only costs time: the lease of its rows expires,
     /// and they are sent again.
     pub(super) fn notify(&self, notice: Notice) {
-        let _full = self.notices.try_send(notice).is_err();
+        let _ = self.notices.try_send(notice);
     }
 
     /// Returns the index of the last entry that this node has applied.

@@ -79,7 +79,7 @@ impl World {
     async fn answer(&self, answer: Answer) {
         let waiting = self.leader.asked.lock().unwrap().remove(0);
         // An abandoned probe does not receive the answer.
-        let _given_up = waiting.send(answer).is_err();
+        let _ = waiting.send(answer);
         self.settle().await;
     }
 

@@ -170,7 +170,7 @@ impl Publisher {
                 Some(request) => {
                     self.publish_all().await;
                     // The caller may have stopped waiting.
-                    let _unheard = request.send(()).is_err();
+                    let _ = request.send(());
                 }
             }
         }
@@ -266,7 +266,7 @@ impl PublicationRequests {
         let (request, published) = oneshot::channel();
         // If the publisher has ended, the node is stopping, and the lists no longer matter.
         if self.0.send(request).await.is_ok() {
-            let _stopping = published.await.is_err();
+            let _ = published.await;
         }
     }
 }

@@ -98,7 +98,7 @@ impl PublishedLists {
     /// long enough.
     pub async fn wait_for(&self, time: UnixTime) {
         let mut complete = self.complete.subscribe();
-        let _late = within(DATED_WITHIN, complete.wait_for(|at| *at >= Some(time))).await.is_err();
+        let _ = within(DATED_WITHIN, complete.wait_for(|at| *at >= Some(time))).await;
     }
 
     /// Records that the lists contain every revocation up to this time.

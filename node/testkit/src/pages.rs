@@ -40,7 +40,7 @@ impl Pages {
             .spawn(move || {
                 for stream in listener.incoming().flatten() {
                     // A client that closes its connection must not affect other clients.
-                    let _hung_up = serve(stream, &served).is_err();
+                    let _ = serve(stream, &served);
                 }
             })
             .unwrap();

@@ -199,7 +199,7 @@ async fn relay(listener: StdListener, to: Place, way: LinkDirection, there: Gate
 
 async fn is_open(gate: &mut Gate) {
     // An error means that the sender of the gate is gone. The relay then ends too.
-    let _gone = gate.wait_for(|open| *open).await.is_err();
+    let _ = gate.wait_for(|open| *open).await;
 }
 
 async fn hold_back(

@@ -63,7 +63,7 @@ impl WorldState {
 pub(super) async fn approve(agreements: &AgreementKeeper, open: &OpenAgreement) {
     if let Some(proposal) = open.unapproved() {
         let decision = Decision { region: open.region.clone(), id: proposal.id, approves: true };
-        let _later = Box::pin(agreements.decide("operator", &decision)).await.is_err();
+        let _ = Box::pin(agreements.decide("operator", &decision)).await;
     }
 }
 

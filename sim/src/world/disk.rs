@@ -112,6 +112,6 @@ impl SlowWorker {
 impl DiskExecutor for SlowWorker {
     fn run(&self, job: Job) {
         // The machine has crashed, and its disk with it.
-        let _lost = self.0.send(job).is_err();
+        let _ = self.0.send(job);
     }
 }

@@ -202,7 +202,7 @@ impl MachineOperator {
         let owner = self.consensus.own().region;
         for number in 0..ENTRIES {
             let proposal = self.consensus.revoke_many([scale::revoke(owner, 0, number)]);
-            let _unanswered = tokio::time::timeout(ENTRY_EVERY, proposal).await.is_err();
+            let _ = tokio::time::timeout(ENTRY_EVERY, proposal).await;
         }
         self.shared.trace.count("written alone");
     }

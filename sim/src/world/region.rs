@@ -146,7 +146,7 @@ impl Region {
         }
         let disk = SimulatedDisk::default();
         // Without the file, the node finds an empty disk, which the world reports.
-        let _unnamed = fs::write(&file, disks.len().to_string()).is_err();
+        let _ = fs::write(&file, disks.len().to_string());
         disks.push(disk.clone());
         disk
     }

@@ -72,7 +72,7 @@ async fn stop_alone(
     let (asked, connection) = (Mutex::new(None), Mutex::new(None));
     let stop = async {
         while consensus.present_leader() != Some(own) {
-            let _refused = consensus.hand_over(Some(own)).await.is_err();
+            let _ = consensus.hand_over(Some(own)).await;
             tokio::time::sleep(LOOK_EVERY).await;
         }
         let mut client = TcpStream::connect((Ipv4Addr::LOCALHOST, PUBLIC_PORT)).await.unwrap();

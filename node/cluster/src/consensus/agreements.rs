@@ -29,7 +29,7 @@ impl Consensus {
     /// Sets the part that takes statements. The node owns it, because it uses consensus.
     pub fn agree_with(&self, responder: Weak<dyn AgreeResponder>) {
         // A node sets it once, before it begins to serve.
-        let _first = self.agrees.set(responder).is_ok();
+        let _ = self.agrees.set(responder);
     }
 
     pub(super) async fn answer_statement(

@@ -118,7 +118,7 @@ impl Consensus {
     /// Sets the function that returns this node's health for a node of a region.
     pub fn set_health_source(&self, health: Box<dyn Fn(RegionNumber) -> PeerHealth + Send + Sync>) {
         // A node sets it once, when it begins to serve.
-        let _first = self.map.gossip.0.health.set(Source(health)).is_ok();
+        let _ = self.map.gossip.0.health.set(Source(health));
     }
 
     /// Asks another node for its health. Returns `None` if it does not answer, or does not serve.
@@ -130,7 +130,7 @@ impl Consensus {
     /// Sets the function that returns this node's summary. Every region can read it.
     pub fn set_summary_source(&self, summary: Box<dyn Fn(RegionNumber) -> Bytes + Send + Sync>) {
         // A node sets it once, when it begins to serve.
-        let _first = self.map.gossip.0.summary.set(Source(summary)).is_ok();
+        let _ = self.map.gossip.0.summary.set(Source(summary));
     }
 
     /// Asks another node for its summary. Returns `None` if it does not answer, or does not serve.

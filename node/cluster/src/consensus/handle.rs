@@ -259,7 +259,7 @@ impl Consensus {
             let has_key = async {
                 applied.wait_for(|_| self.ledger().key(region, kid).is_some()).await.is_ok()
             };
-            let _unknown = within(KEY_PUBLISHED_MAX, has_key).await.is_err();
+            let _ = within(KEY_PUBLISHED_MAX, has_key).await;
         }
         self.decide(Command::RevokeKey(RevokeKey { region, kid })).await?;
         let ledger = self.ledger();
@@ -350,14 +350,14 @@ impl Consensus {
     pub(super) async fn compact(&self) {
         if *self.wants_snapshot.borrow() || self.snapshots.is_newest_suspect() {
             // A fault in consensus appears in its state, and the snapshot is requested again.
-            let _stopped = self.raft.trigger().snapshot().await.is_err();
+            let _ = self.raft.trigger().snapshot().await;
         }
         let purged = self.raft.data_metrics().borrow_watched().purged;
         let purgeable = *self.snapshots.purgeable().borrow();
         if let Some(upto) = purgeable
             && purged.is_none_or(|purged| purged.index < upto.index)
         {
-            let _stopped = self.raft.trigger().purge_log(upto.index).await.is_err();
+            let _ = self.raft.trigger().purge_log(upto.index).await;
         }
     }
 

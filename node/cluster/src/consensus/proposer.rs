@@ -321,7 +321,7 @@ impl OpenCall {
         {
             let answers = std::mem::take(&mut state.answers).into_iter().flatten().collect();
             // The caller may have stopped waiting.
-            let _gone = reply.send(Ok(answers)).is_err();
+            let _ = reply.send(Ok(answers));
         }
     }
 
@@ -329,7 +329,7 @@ impl OpenCall {
         let mut state = lock(&self.state);
         if let Some(reply) = state.reply.take() {
             // The caller may have stopped waiting.
-            let _gone = reply.send(Err(error)).is_err();
+            let _ = reply.send(Err(error));
         }
     }
 }

@@ -26,7 +26,7 @@ impl Consensus {
     /// Sets the part that answers other regions. The node owns it, because it uses consensus.
     pub fn answer_with(&self, answers: &Arc<dyn StandInResponder>) {
         // A node sets it once, when it begins to serve.
-        let _first = self.stands_in.set(Arc::downgrade(answers)).is_ok();
+        let _ = self.stands_in.set(Arc::downgrade(answers));
     }
 
     /// Answers a question of another region.

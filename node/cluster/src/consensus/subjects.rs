@@ -21,7 +21,7 @@ impl Consensus {
     /// Sets the part that answers. The node owns it, because it uses consensus.
     pub fn answer_subjects_with(&self, responder: Weak<dyn SubjectResponder>) {
         // A node sets it once, before it begins to serve.
-        let _first = self.subjects.set(responder).is_ok();
+        let _ = self.subjects.set(responder);
     }
 
     pub(super) async fn answer_subject(

@@ -341,7 +341,7 @@ impl Anchors {
             sender
         });
         // If the thread could not start, an error was logged and the vote is not written.
-        let _unwritten = votes.send(vote).is_err();
+        let _ = votes.send(vote);
     }
 }
 
@@ -376,7 +376,7 @@ fn write_in_time(store: &Arc<dyn AnchorStore>, vote: Anchor) -> Result<(), Strin
     let own = Arc::clone(store);
     let write = move || {
         // A late result has no receiver.
-        let _late = done.send(own.write(&vote)).is_err();
+        let _ = done.send(own.write(&vote));
     };
     let writer = thread::Builder::new().name("anchor-write".to_owned());
     writer.spawn(write).map_err(|error| error.to_string())?;

@@ -316,7 +316,7 @@ impl CredentialWatch {
     pub async fn watch(mut self, interval: Duration) {
         let mut changes = self.files.regions.changes();
         loop {
-            let _unchanged = tokio::time::timeout(interval, changes.changed()).await.is_err();
+            let _ = tokio::time::timeout(interval, changes.changed()).await;
             match self.reload_if_changed().await {
                 Ok(false) => {}
                 Ok(true) => tracing::info!("new certificates between nodes are in use"),

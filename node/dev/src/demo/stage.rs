@@ -117,7 +117,7 @@ impl Stage<'_> {
         result.and(stopped.map_err(DemoError::from))?;
         if !self.options.once {
             // Ignore errors, because the terminal may have been closed.
-            let _unwritten = story::print_last_line(&mut progress, &directory).is_err();
+            let _ = story::print_last_line(&mut progress, &directory);
         }
         Ok(())
     }

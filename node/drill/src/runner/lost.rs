@@ -54,7 +54,7 @@ where
             sleep(BACK_INTERVAL).await;
         }
     };
-    let _drained = timeout(DRAIN_MAX, drain).await.is_ok();
+    let _ = timeout(DRAIN_MAX, drain).await;
     left
 }
 

@@ -141,7 +141,7 @@ impl DrillRunner {
             self.end(running.began);
         }
         // An operator who no longer waits finds the drill in the status of the node.
-        let _unheard = operator.send(left).is_err();
+        let _ = operator.send(left);
         if !has_left {
             // A command without an answer may still take effect.
             self.return_to_service().await;
@@ -195,7 +195,7 @@ impl DrillRunner {
             current.as_ref().is_none_or(|current| current.began != began)
         };
         // The sender lives as long as `self`, so there is no error.
-        let _over = changes.wait_for(is_over).await.is_ok();
+        let _ = changes.wait_for(is_over).await;
     }
 
     /// Ends the drill that began at this time, if it still runs.

@@ -361,7 +361,7 @@ impl AuditLog {
     /// Tells the writer that the log contradicted its anchor while it had this history. If a failover
     /// explains that, the writer repairs the log, and the report has no effect.
     pub(super) fn report_contradiction(&self, history: LogHistory) {
-        let _reported_before = self.commands.try_send(Command::Contradiction(history)).is_err();
+        let _ = self.commands.try_send(Command::Contradiction(history));
     }
 
     /// Records the losses for which the node has halted, and lets it issue tokens again. Returns false

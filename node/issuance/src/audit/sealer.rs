@@ -213,7 +213,7 @@ impl Sealer {
     async fn reach(&self, size: u64) {
         let mut published = self.parts.consensus.published();
         let there = published.wait_for(|_| self.anchor().is_some_and(|head| head.size >= size));
-        let _late = timeout(INTERVAL, there).await.is_err();
+        let _ = timeout(INTERVAL, there).await;
     }
 
     /// Returns the newest anchored head that this node has applied.

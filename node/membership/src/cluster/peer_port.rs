@@ -140,7 +140,7 @@ impl<M: MemberMachine> PortOpener<M> {
         while let Some((address, answer)) = requests.recv().await {
             match self.open(address).await {
                 Ok(port) => {
-                    let _unheard = answer.send(Ok(port.address)).is_err();
+                    let _ = answer.send(Ok(port.address));
                     return port;
                 }
                 Err(error) => drop(answer.send(Err(error))),
@@ -153,7 +153,7 @@ impl<M: MemberMachine> PortOpener<M> {
 /// Answers further requests with the address of the open port. Never returns.
 async fn confirm_open(mut requests: mpsc::Receiver<OpenRequest>, address: SocketAddr) {
     while let Some((_, answer)) = requests.recv().await {
-        let _unheard = answer.send(Ok(address)).is_err();
+        let _ = answer.send(Ok(address));
     }
     std::future::pending::<()>().await;
 }

@@ -35,7 +35,7 @@ pub(super) async fn compare_clocks(
     consensus: &Consensus,
 ) {
     if let Some(hold) = hold {
-        let _later = confirm(hold, store, age, consensus).await.is_err();
+        let _ = confirm(hold, store, age, consensus).await;
     }
 }
 

@@ -151,7 +151,7 @@ impl LibraryWatch {
             self.health.set_restart_reason(None);
         }
         if let Ok(mut child) = child {
-            let _ended_before = child.kill().await.is_err();
+            let _ = child.kill().await;
         }
         outcome
     }

@@ -214,7 +214,7 @@ impl<L: Listener> Listeners<L> {
         };
         let operations_stop = async {
             // An error means that the public listener has been dropped, which also ends this one.
-            let _gone = stopped.wait_for(|stopped| *stopped).await.is_err();
+            let _ = stopped.wait_for(|stopped| *stopped).await;
         };
         let operations = operations.serve(self.operations, operations_stop);
         let served = async { tokio::join!(public, operations) };

@@ -92,7 +92,7 @@ impl Maintenance {
         loop {
             look.tick().await;
             // A revocation reads them itself, and reports a failure.
-            let _failed = self.store.follow_issued().await.is_err();
+            let _ = self.store.follow_issued().await;
         }
     }
 

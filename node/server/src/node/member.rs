@@ -194,7 +194,7 @@ fn serve_operators(
         parts.spawn(async move {
             let stop = async move {
                 // An error means that the node has been dropped, which also ends the service.
-                let _gone = stopped.wait_for(|stopped| *stopped).await.is_err();
+                let _ = stopped.wait_for(|stopped| *stopped).await;
             };
             listener.serve(service, stop).await;
             // The listener has ended because the node is stopping. The task must not end before the

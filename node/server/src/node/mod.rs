@@ -120,7 +120,7 @@ impl ConfigurationTasks {
         Box::pin(self.agreements.begin()).await;
         let revisions = self.revisions.as_mut()?;
         // Without the database, the check of the tokens that follows ends the start.
-        let _unread = Box::pin(revisions.poll()).await.is_err();
+        let _ = Box::pin(revisions.poll()).await;
         revisions.number()
     }
 }
@@ -359,7 +359,7 @@ impl<M: Machine> Node<M> {
         let too_late = async {
             stop.clone().await;
             // A machine that was suspended has the rest of the time.
-            let _elapsed = within(shutdown::STOP_MAX, std::future::pending::<()>()).await.is_err();
+            let _ = within(shutdown::STOP_MAX, std::future::pending::<()>()).await;
         };
         tokio::select! {
             served = Box::pin(self.serve_until(stop.clone())) => served,

@@ -75,7 +75,7 @@ pub(super) async fn queue_last_records(state: &SharedState) {
         }
     };
     let queueing = async { tokio::join!(revocations, flush_counts(counted, audit)) };
-    let _queued = within(COUNTS_MAX, queueing).await.is_ok();
+    let _ = within(COUNTS_MAX, queueing).await;
     outbox.iter().for_each(Outbox::report_lost_records);
 }
 

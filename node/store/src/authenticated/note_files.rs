@@ -67,7 +67,7 @@ impl NoteFiles {
         if let Some(file) = self.0.iter().find(|file| file.name == note.name && file.lacks(note)) {
             let (blocking, file, note) =
                 (Arc::clone(&file.blocking), Arc::clone(file), note.clone());
-            let _stopping = blocking::run(blocking, move || file.write(&note)).await.is_err();
+            let _ = blocking::run(blocking, move || file.write(&note)).await;
         }
     }
 }

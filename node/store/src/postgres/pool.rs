@@ -113,7 +113,7 @@ impl Pool {
         let (mut departures, term) = (self.route.departures(), self.route.term());
         let left = async {
             // The pool keeps the sender.
-            let _open = departures.changed().await.is_ok();
+            let _ = departures.changed().await;
             sleep(LEAVE_MAX).await;
             departures.borrow().clone()
         };

@@ -5,7 +5,6 @@
     unnameable_types,
     clippy::allow_attributes,
     clippy::allow_attributes_without_reason,
-    clippy::too_many_lines,
     reason = "generated code"
 )]
 

@@ -185,7 +185,7 @@ impl LogStore {
             tokio::time::sleep(ANCHOR_INTERVAL).await;
             if anchored.is_ok() {
                 // The sender lives as long as `self`, so there is no error.
-                let _changed = durable.changed().await.is_ok();
+                let _ = durable.changed().await;
             }
         }
     }

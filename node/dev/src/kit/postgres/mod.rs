@@ -211,8 +211,8 @@ impl PostgresServer {
 
 impl Drop for PostgresServer {
     fn drop(&mut self) {
-        let _stopped_before = self.crash().is_err();
-        let _left = fs::remove_dir_all(&self.directory).is_err();
+        let _ = self.crash();
+        let _ = fs::remove_dir_all(&self.directory);
     }
 }
 

@@ -123,7 +123,7 @@ async fn carry(mut client: TcpStream, mut route: watch::Receiver<Route>) -> io::
         let mut buffer = vec![0; 64 * 1_024];
         while let Ok(length @ 1..) = answers.read(&mut buffer).await {
             let bytes = buffer.get(..length).unwrap_or_default().to_vec();
-            let _client_left = delayed.send((Instant::now(), bytes)).is_err();
+            let _ = delayed.send((Instant::now(), bytes));
         }
     };
     let deliver = async {

@@ -165,7 +165,7 @@ impl StreamCopier {
             }
         };
         let alive_in = self.alive_at.saturating_sub(self.parts.clock.monotonic());
-        let _due = timeout(alive_in, grown).await.is_err();
+        let _ = timeout(alive_in, grown).await;
     }
 
     /// Copies all new records, and says that the stream is alive.

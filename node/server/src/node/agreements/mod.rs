@@ -135,8 +135,8 @@ impl AgreementKeeper {
     pub(super) async fn begin(self: &Arc<Self>) {
         if self.has_peers() {
             // The next attempt reports the cause.
-            let _unread = self.read(&mut *self.revision.lock().await).await.is_err();
-            let _unbuilt = self.serving.active.rebuild().await.is_err();
+            let _ = self.read(&mut *self.revision.lock().await).await;
+            let _ = self.serving.active.rebuild().await;
         }
         self.consensus.agree_with(Arc::<Self>::downgrade(self));
     }
@@ -144,7 +144,7 @@ impl AgreementKeeper {
     /// Follows the note and the configuration, and tells the other regions. Never returns.
     pub(super) async fn run(self: Arc<Self>) -> Infallible {
         // The sender lives as long as `self`.
-        let _gone = self.registry.has_peers().wait_for(|has_peers| *has_peers).await.is_err();
+        let _ = self.registry.has_peers().wait_for(|has_peers| *has_peers).await;
         let follow = async {
             let mut due = every(POLL_INTERVAL);
             let mut revisions = self.serving.active.settings.announcement.subscribe();

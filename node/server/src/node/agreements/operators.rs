@@ -255,7 +255,7 @@ impl AgreementKeeper {
                 sleep(COPY_LOOK).await;
             }
         };
-        let _late = within(COPY_MAX, copied).await.is_err();
+        let _ = within(COPY_MAX, copied).await;
         for (region, has_it) in copies() {
             if has_it {
                 outcome.copied_to.push(region);

@@ -368,7 +368,7 @@ impl Revisions {
         // After a failure, the next round tries again.
         if let Ok(Some(_)) = self.replace_head(before, &head).await {
             tracing::warn!(why, "withdrew the candidate");
-            let _later = self.poll().await.is_err();
+            let _ = self.poll().await;
             if let Err(error) =
                 self.record(Event::RulesWithdrawn { version: candidate.to_string(), why }).await
             {

@@ -256,7 +256,7 @@ impl Revisions {
                 // The operator may have gone before the request began. It must not take effect then.
                 Some((operator, request, answer)) = self.requests.1.recv() => if !answer.is_closed() {
                     self.follow_federation().await;
-                    let _unheard = answer.send(self.answer(&operator, request).await).is_err();
+                    let _ = answer.send(self.answer(&operator, request).await);
                 },
             }
             if self.poll().await.is_ok() {
@@ -563,7 +563,7 @@ impl Revisions {
             return Ok(());
         }
         // A machine that has missed revisions gets their headers, to give them back after a loss.
-        let _later = self.archive.history(Some(revision)).await.is_err();
+        let _ = self.archive.history(Some(revision)).await;
         let copy = SavedRevision {
             content: self.served.content.clone(),
             machine: self.started.content.region.clone(),

@@ -170,8 +170,7 @@ impl Revisions {
         }
         let providers = || candidate.prepared.served().map(|served| &served.keys);
         let new = providers().filter(|keys| keys.status().iter().any(|issuer| issuer.fetches == 0));
-        let _down =
-            within(PROVIDERS_MAX, join_all(new.map(|keys| keys.refresh_due()))).await.is_err();
+        let _ = within(PROVIDERS_MAX, join_all(new.map(|keys| keys.refresh_due()))).await;
         let unusable = providers().flat_map(|keys| keys.status()).filter(|issuer| !issuer.usable);
         warnings.extend(unusable.map(|issuer| issuer.to_string()));
         let before = &self.served.prepared.configured.compiled.settings.audit;
