@@ -15,6 +15,7 @@ mod drift;
 mod entry;
 pub mod envelope;
 mod failover;
+mod feature;
 mod issuance;
 mod key;
 mod ledger;
@@ -50,6 +51,7 @@ pub use entry::{
 };
 pub use envelope::{EnvelopeError, Kind};
 pub use failover::{DRILL_MAX, DRILL_SILENCE_MAX, DrillWitness, LOST_AFTER, ReturnDelay};
+pub use feature::Feature;
 pub use issuance::{IssuanceBlock, NoStandIn};
 pub use key::{
     IdentityKey, IdentityKeyError, KeyPurpose, KeyThumbprint, LedgerKey, Signature, with_low_s,

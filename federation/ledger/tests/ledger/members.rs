@@ -119,12 +119,11 @@ fn the_level_rises_by_one_when_every_member_knows_it() {
     assert_eq!(world.apply(&last), Outcome::Applied);
     assert_eq!(world.propose(1, raise(2)), Outcome::Applied);
     assert_eq!(world.ledger.level(), 2);
-    // This program supports only level 1. It has no rules for level 2, and refuses everything.
     let old = world.make(1, raise(3));
     assert_eq!(world.apply(&old), refused(Objection::Level));
     let mut new = world.make(1, raise(3));
     new.header.level = 2;
-    assert_eq!(world.apply(&new), refused(Objection::Level));
+    assert_eq!(world.apply(&new), refused(Objection::NotReady));
 }
 
 #[test]

@@ -242,15 +242,19 @@ fn a_snapshot_of_another_federation_or_level_is_refused_by_name() {
         SnapshotError::Envelope(EnvelopeError::Truncated)
     );
     let mut raised = World::new(1, 1);
-    let levels = exequatur_ledger::membership::LevelRange { lowest: 1, highest: 2 };
+    let levels = exequatur_ledger::membership::LevelRange { lowest: 1, highest: 3 };
     let knows =
         exequatur_ledger::membership::NodeDescription { levels, ..super::world::description(1, 0) };
     let ticket = super::world::signed_ticket(knows);
     raised.propose(1, Command::Join(exequatur_ledger::Join { ticket }));
     let raise = exequatur_ledger::RaiseLevel { level: 2 };
     raised.propose(1, Command::RaiseLevel(raise));
+    let mut unknown =
+        raised.make(1, Command::RaiseLevel(exequatur_ledger::RaiseLevel { level: 3 }));
+    unknown.header.level = 2;
+    raised.apply(&unknown);
     let error = Ledger::restore(&raised.snapshot(), raised.ledger.genesis()).unwrap_err();
-    assert_eq!(error, SnapshotError::Level { got: 2 });
+    assert_eq!(error, SnapshotError::Level { got: 3 });
     assert!(error.to_string().contains("upgrade"));
 }
 

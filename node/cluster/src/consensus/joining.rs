@@ -7,7 +7,7 @@
 use std::{sync::Arc, time::Duration};
 
 use exequatur_ledger::{
-    Batch, Command, Join, Outcome,
+    Batch, Command, Join, Objection, Outcome, Rejection,
     membership::{LEVELS, NodeTicket},
 };
 use futures_util::future::join_all;
@@ -29,8 +29,8 @@ pub(super) async fn join<C: PeerConnector>(
     consensus: Arc<Consensus>,
     ticket: NodeTicket,
 ) {
-    // The node does not know the level in force before it has the ledger.
-    let mut levels = (LEVELS.lowest..=LEVELS.highest).cycle();
+    // The node does not know the level in force before it has the ledger, so it tries each in turn.
+    let mut levels = (LEVELS.lowest..=LEVELS.highest).rev().cycle();
     let mut pause = Duration::ZERO;
     loop {
         tokio::time::sleep(pause).await;
@@ -65,6 +65,10 @@ fn report(answer: &ForwardResponse) {
                 outcome: Outcome::Applied | Outcome::Duplicate | Outcome::Pending,
                 ..
             } => tracing::info!("the federation has added this node as a learner"),
+            // The next attempt has another level. A node that lacks the level in force gets no
+            // connection, and the greeting reports that.
+            Answer::Decided { outcome: Outcome::Refused(Objection::Level), .. }
+            | Answer::Rejected(Rejection::Objection(Objection::Level)) => {}
             Answer::Decided { outcome: Outcome::Refused(objection), .. } => {
                 tracing::warn!(%objection, "the federation refuses this node");
             }

@@ -10,7 +10,7 @@ use crate::identity::{LedgerSignError, make_ticket};
 
 impl Consensus {
     /// Returns the feature level for proposals. Before it has applied the genesis, a node uses the
-    /// level at which this release founds a federation.
+    /// lowest one, and repeats the proposal if that is refused.
     pub(super) fn level(&self) -> u16 {
         let ledger = self.ledger();
         ledger.id().map_or(LEVELS.lowest, |_| ledger.level())

@@ -65,7 +65,7 @@ impl LocalPeerState for NodePeerState {
 
     fn level(&self) -> u16 {
         let view = self.shared.load();
-        // A new ledger starts at the lowest level that this release supports.
+        // A node without the genesis cannot know the level, and must not refuse an older peer for it.
         view.ledger.id().map_or(LEVELS.lowest, |_| view.ledger.level())
     }
 

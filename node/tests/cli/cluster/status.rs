@@ -9,9 +9,9 @@ use super::service::Service;
 const TABLE: &str = "\
 REGION      NODE              ROLE     LAG  SEEN   BUILD  LEVELS  ADDRESS
 ap-south    0000000000000004  learner  -    -      -      -       -
-eu-central  0000000000000001  leader   0    0.1 s  0.1.0  1-1     eu-central.example:8445
-us-east     0000000000000002  voter    0    0.1 s  0.1.0  1-1     us-east.example:8445
-us-west     0000000000000003  voter    40   0.1 s  0.1.0  1-1     us-west.example:8445
+eu-central  0000000000000001  leader   0    0.1 s  0.1.0  1-2     eu-central.example:8445
+us-east     0000000000000002  voter    0    0.1 s  0.1.0  1-2     us-east.example:8445
+us-west     0000000000000003  voter    40   0.1 s  0.1.0  1-2     us-west.example:8445
 ";
 
 #[test]
@@ -51,7 +51,7 @@ fn json_output_has_stable_names() {
         json!({
             "node": node, "region": region, "voter": true,
             "address": format!("{region}.example:8445"), "matched_index": matched_index,
-            "last_seen_ms": 140, "build": "0.1.0", "levels": { "lowest": 1, "highest": 1 },
+            "last_seen_ms": 140, "build": "0.1.0", "levels": { "lowest": 1, "highest": 2 },
             "problem": problem,
         })
     };
