@@ -351,7 +351,7 @@ impl Cascade {
     async fn revoke_removed_clients(&mut self) {
         let removed = self.clients_to_revoke();
         let Some(outbox) = self.outbox.as_ref().filter(|_| !removed.is_empty()) else { return };
-        let now = self.view.present(self.age.facts().age(), self.clock.now());
+        let now = self.view.present(self.age.facts().age(), self.clock.now()).latest;
         let revocations = removed.iter().map(|number| Revoke {
             owner: self.view.own(),
             target: Target::Client(*number),

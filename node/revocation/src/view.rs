@@ -11,7 +11,7 @@ use arc_swap::ArcSwap;
 use exequatur_cluster::consensus::SharedLedger;
 use exequatur_core::{region::RegionNumber, time::UnixTime};
 use exequatur_exchange::revocation::{
-    PendingRevocations, Revocation, RevocationView, cut_off_time, past,
+    PendingRevocations, Present, Revocation, RevocationView, past,
 };
 use exequatur_ledger::{KeyThumbprint, LedgerPosition, Revoke};
 use exequatur_platform::{failpoint, sync::lock};
@@ -150,12 +150,12 @@ impl SharedView {
     /// Returns the current time for revocations that end everything before them. `clock` is this
     /// machine's time, and `age` the age of the view.
     #[must_use]
-    pub fn present(&self, age: Option<Duration>, clock: UnixTime) -> UnixTime {
+    pub fn present(&self, age: Option<Duration>, clock: UnixTime) -> Present {
         let view = self.ledger.load();
         // The common time of an only node is its own last report, which is old after a pause.
         let age = age.filter(|_| view.ledger.members().nth(1).is_some());
         // Replicated time may stand still while a region is silent, and would end too few logins.
-        cut_off_time(view.ledger.upper_time(), age, clock)
+        Present::new(view.ledger.upper_time(), age, clock)
     }
 
     /// Removes revocations that have expired by `now`.
@@ -217,13 +217,16 @@ pub(super) mod tests {
         let hour = 3_600;
         let view = view_after([NOW + hour, NOW + hour, NOW, NOW]);
         assert_eq!(view.ledger().load().ledger.time(), at(NOW));
-        assert_eq!(view.present(Some(Duration::ZERO), at(NOW + hour + 5)), at(NOW + hour + 5));
+        assert_eq!(
+            view.present(Some(Duration::ZERO), at(NOW + hour + 5)),
+            at(NOW + hour + 5).into()
+        );
     }
 
     #[test]
     fn sole_node_cut_off_uses_its_own_clock() {
         let view = view_of(&SharedLedger::empty());
-        assert_eq!(view.present(Some(Duration::ZERO), at(NOW)), at(NOW));
+        assert_eq!(view.present(Some(Duration::ZERO), at(NOW)), at(NOW).into());
     }
 
     #[test]

@@ -34,7 +34,7 @@ fuzz_target!(|text: &str| {
     let Ok(payload) = parse_object(text.as_bytes()) else { return };
     let (stream, input) = (all_streams(&POLICY).next().unwrap(), json!(payload).to_string());
     for protocol in [Protocol::SecurityEvent, Protocol::GlobalRevocation(text)] {
-        let Ok(signal) = stream.read(protocol, &payload, NOW) else { continue };
+        let Ok(signal) = stream.read(protocol, &payload, NOW.into()) else { continue };
         for event in signal.events.iter().filter(|it| !["unknown", "verification"].contains(it)) {
             assert!(signal.targets().any(|(cause, _)| cause == *event), "nothing is done");
         }

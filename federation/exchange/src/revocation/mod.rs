@@ -13,7 +13,7 @@ mod revoke;
 mod unrevocable;
 mod view;
 
-pub use clock_bounds::{cut_off_time, past};
+pub use clock_bounds::{Present, past};
 pub use delivery_outcome::DeliveryOutcome;
 pub use delta::RevocationDelta;
 pub use lists::{ListStamp, ListView};

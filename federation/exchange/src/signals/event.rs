@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 use super::{SignalFault, subject::EventSubject};
 use crate::{
-    revocation::{PERSON_CUTOFF_LIFETIME, RevocationTarget, RevokedParty},
+    revocation::{PERSON_CUTOFF_LIFETIME, Present, RevocationTarget, RevokedParty},
     verified::AHEAD_MAX,
 };
 
@@ -68,7 +68,7 @@ pub(super) struct Reader<'a> {
     pub(super) payload: &'a Map<String, Value>,
     /// The longest time by which anything outlives a logout.
     pub(super) reach: Ttl,
-    pub(super) now: UnixTime,
+    pub(super) present: Present,
 }
 
 impl Reader<'_> {
@@ -93,9 +93,9 @@ impl Reader<'_> {
         let user = || subject.user.map(str::to_owned).ok_or(SignalFault::Unmapped);
         let (exact, at) = self.time(event);
         // The replay entry of an older event is gone, and it must not affect later logins again.
-        let recent_user = user().ok().filter(|_| self.now < at.plus(self.reach));
+        let recent_user = user().ok().filter(|_| self.present.earliest < at.plus(self.reach));
         let logins = recent_user.clone().map(|user| Action::EndLogins(user, at));
-        let lasts = self.now < at.plus(PERSON_CUTOFF_LIFETIME);
+        let lasts = self.present.earliest < at.plus(PERSON_CUTOFF_LIFETIME);
         let actions = match (effect, subject.session) {
             (Effect::EndSession, Some(session)) => [
                 Some(Action::EndSession { session: session.to_owned(), user: recent_user, at }),
@@ -126,14 +126,14 @@ impl Reader<'_> {
 
     /// Returns the latest time that the provider's clock may show now.
     pub(super) const fn latest(&self) -> UnixTime {
-        self.now.plus(self.upstream.clock_slack)
+        self.present.latest.plus(self.upstream.clock_slack)
     }
 
     /// Returns the time that places a block among other events, and the time up to which logins end.
     /// The first may be ahead, so that a fast clock does not let an earlier release follow the block.
     fn time(&self, event: &Value) -> (Duration, UnixTime) {
         let latest = Duration::from_secs(self.latest().seconds()) + Duration::from_millis(999);
-        let time = self.stated_time(event, self.now.plus(AHEAD_MAX)).unwrap_or(latest);
+        let time = self.stated_time(event, self.present.latest.plus(AHEAD_MAX)).unwrap_or(latest);
         (time, UnixTime::from_seconds(time.min(latest).as_secs()))
     }
 

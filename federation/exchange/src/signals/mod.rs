@@ -26,8 +26,8 @@ use self::event::{Action, Reader};
 pub use self::fault::SignalFault;
 use crate::{
     revocation::{
-        PERSON_CUTOFF_LIFETIME, RevocationMode, RevocationTarget, RevocationView, logout_reach,
-        order,
+        PERSON_CUTOFF_LIFETIME, Present, RevocationMode, RevocationTarget, RevocationView,
+        logout_reach, order,
     },
     seal::SealKeys,
     single_use::{Replay, replay_key},
@@ -152,11 +152,11 @@ impl<'policy> Stream<'policy> {
         &self,
         protocol: Protocol<'_>,
         payload: &Map<String, Value>,
-        now: UnixTime,
+        present: Present,
     ) -> Result<Signal<'policy>, SignalFault> {
         let Self { policy, upstream, transmitter } = *self;
         let reach = logout_reach(policy, upstream);
-        let reader = Reader { upstream, transmitter, payload, reach, now };
+        let reader = Reader { upstream, transmitter, payload, reach, present };
         match protocol {
             Protocol::SecurityEvent => self.read_events(&reader),
             Protocol::GlobalRevocation(body) => self.read_request(&reader, body),
@@ -164,7 +164,7 @@ impl<'policy> Stream<'policy> {
     }
 
     fn read_events(&self, reader: &Reader<'_>) -> Result<Signal<'policy>, SignalFault> {
-        let Reader { payload, reach, now, .. } = *reader;
+        let Reader { payload, reach, present, .. } = *reader;
         let all = payload.get("events").and_then(Value::as_object);
         let all = all.filter(|all| all.len() <= EVENTS_MAX).ok_or(SignalFault::TooMany)?;
         let (mut events, mut actions) = (Vec::new(), Vec::new());
@@ -177,7 +177,7 @@ impl<'policy> Stream<'policy> {
         let is_dated =
             all.values().all(|event| reader.stated_time(event, reader.latest()).is_some());
         let until = reader.latest().plus(reach);
-        let until = if is_dated { until } else { now.plus(PERSON_CUTOFF_LIFETIME) };
+        let until = if is_dated { until } else { present.latest.plus(PERSON_CUTOFF_LIFETIME) };
         // A transmitter may sign a repetition anew, and may use a `jti` for another event.
         let id = payload.get("jti").filter(|id| !id.is_null()).or_else(|| payload.get("iat"));
         let identity = (json!([id.ok_or(SignalFault::Id)?, payload.get("sub_id"), all]), until);
@@ -190,12 +190,13 @@ impl<'policy> Stream<'policy> {
         body: &str,
     ) -> Result<Signal<'policy>, SignalFault> {
         const NAME: &str = "global-token-revocation";
-        let Reader { upstream, transmitter, payload, now, .. } = *reader;
+        let Reader { upstream, transmitter, payload, present, .. } = *reader;
         let text = |name: &str| payload.get(name).and_then(Value::as_str);
         if !transmitter.revocation_clients.iter().any(|client| text("sub") == Some(client)) {
             return Err(SignalFault::Client);
         }
-        let expires = check_times(payload, now, upstream.clock_slack, REQUEST_LIFETIME_MAX);
+        let valid_at = |now| check_times(payload, now, upstream.clock_slack, REQUEST_LIFETIME_MAX);
+        let expires = valid_at(present.latest).or_else(|_| valid_at(present.earliest));
         let expires = expires.map_err(|_| SignalFault::Expired)?.plus(REQUEST_LIFETIME_MAX);
         let id = text("jti").filter(|id| !id.is_empty()).ok_or(SignalFault::Id)?;
         let body = parse_object(body.as_bytes()).map_err(|_| SignalFault::Body)?;

@@ -21,7 +21,7 @@ use serde_json::{Map, Value, json};
 use super::{IssuerKeys, VerifiedToken, signed_by};
 use crate::{
     cause,
-    revocation::{PERSON_CUTOFF_LIFETIME, RevocationTarget, RevokedParty, logout_reach},
+    revocation::{PERSON_CUTOFF_LIFETIME, Present, RevocationTarget, RevokedParty, logout_reach},
     single_use::{Replay, replay_key},
 };
 
@@ -202,7 +202,7 @@ pub fn logged_out<'policy>(
     policy: &'policy RegionPolicy,
     read: Result<UnverifiedJws, JwsError>,
     keys: Option<&IssuerKeys>,
-    now: UnixTime,
+    present: Present,
 ) -> Result<Logout<'policy>, RefusedLogout<'policy>> {
     let untrusted = refusal::LOGOUT_TOKEN_UNTRUSTED;
     let jws = read.map_err(|fault| untrusted.because(fault.to_string()))?;
@@ -214,7 +214,7 @@ pub fn logged_out<'policy>(
     let token = signed_by(jws, upstream, keys);
     let token = token.map_err(|(_, cause)| untrusted.because(cause))?;
     let is_event = token.claims().members().contains_key("events");
-    accept(policy, upstream, &token, now).map_err(|fault| RefusedLogout {
+    accept(policy, upstream, &token, present).map_err(|fault| RefusedLogout {
         refusal: refusal::LOGOUT_TOKEN_UNACCEPTABLE.because(fault.to_string()),
         fault: is_event.then_some((upstream, fault)),
     })
@@ -225,8 +225,9 @@ fn accept<'policy>(
     policy: &RegionPolicy,
     upstream: &'policy Upstream,
     token: &VerifiedToken,
-    now: UnixTime,
+    present: Present,
 ) -> Result<Logout<'policy>, LogoutFault> {
+    let now = present.latest;
     let (payload, reach) = (token.claims().members(), logout_reach(policy, upstream));
     let text = |name: &str| payload.get(name).and_then(Value::as_str).filter(|t| !t.is_empty());
     let events = payload.get("events").ok_or(LogoutFault::Event)?;
@@ -239,7 +240,7 @@ fn accept<'policy>(
     }
     let issued = issued_at(payload).filter(|at| *at <= now.plus(AHEAD_MAX));
     // The replay entry of such a token is gone, so it must not affect other sessions again.
-    let is_outdated = issued.is_some_and(|at| at.plus(reach) <= now);
+    let is_outdated = issued.is_some_and(|at| at.plus(reach) <= present.earliest);
     // `sid` and `sub` count only if the region reads the same claims from the provider's other
     // tokens. Otherwise the logout would match no token and revoke nothing, without an error.
     let named = |name: &str| text(name).map(str::to_owned);

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use exequatur_audit::{AuditRecord, Event};
-use exequatur_core::{refusal, time::UnixTime};
-use exequatur_exchange::single_use::Replay;
+use exequatur_core::refusal;
+use exequatur_exchange::{revocation::Present, single_use::Replay};
 use exequatur_issuance::audit::{AuditItem, RecordError};
 use exequatur_ledger::Revoke;
 use exequatur_platform::clock::within;
@@ -38,8 +38,8 @@ pub(super) struct Notice<'a> {
     pub(super) forward: Option<Vec<(&'static str, &'a str)>>,
 }
 
-/// Returns the present for a logout. It is late rather than early.
-pub(super) fn present(call: &Call<'_>) -> UnixTime {
+/// Returns the present against which the times of a notice are judged.
+pub(super) fn present(call: &Call<'_>) -> Present {
     call.shared.revocations.present(call.view().age(), call.now)
 }
 

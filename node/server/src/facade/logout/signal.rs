@@ -61,7 +61,7 @@ fn decide<'p>(
     call.shared.transmitters.note(call.policy(), stream, call.now);
     let signal = stream.read(protocol, token.claims().members(), now)?;
     let revocations =
-        signal.revocations(&call.facade.seal, &call.shared.revocations.current(), now)?;
+        signal.revocations(&call.facade.seal, &call.shared.revocations.current(), now.latest)?;
     Ok((signal, revocations))
 }
 

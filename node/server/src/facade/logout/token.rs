@@ -30,7 +30,7 @@ pub(super) async fn accept(
     let logout = logged_out(call.policy(), read, keys.as_ref(), now)
         .map_err(|refused| report_and_refuse(call, refused))?;
     let (target, mode) = (logout.named(), RevocationMode::Cutoff);
-    let revocations = revocation::order(call.policy(), &call.facade.seal, target, mode, now);
+    let revocations = revocation::order(call.policy(), &call.facade.seal, target, mode, now.latest);
     let notice = Notice {
         upstream: logout.upstream(),
         kind: target.kind(),

@@ -63,13 +63,14 @@ impl Facade {
         let now = shared.clock.now();
         let present = shared.revocations.present(shared.view_age.facts().age(), now);
         let mut revocations =
-            revocation::order(&facade.policy, &facade.seal, named, measure, present)?;
+            revocation::order(&facade.policy, &facade.seal, named, measure, present.latest)?;
         let before = shared.revocations.current();
         let is_lift = measure == RevocationMode::Lift;
         if is_lift {
             // The region may have made digest keys since the block, and the ledger has no block
             // under them.
-            let lifts = revocations.into_iter().filter_map(|lift| before.lift(lift, now));
+            let lifts =
+                revocations.into_iter().filter_map(|lift| before.lift(lift, present.earliest));
             revocations = lifts.collect();
             if revocations.is_empty() {
                 return Err(RevokeError::NotBlocked);
@@ -120,7 +121,9 @@ impl Facade {
         before: &RevocationView,
         store: &dyn Store,
     ) -> RevocationEffect {
-        let now = self.shared.clock.now();
+        let SharedState { revocations: view, view_age, clock, .. } = &self.shared;
+        // A fast clock must not make the operator believe that the tokens had expired anyway.
+        let now = view.present(view_age.facts().age(), clock.now()).earliest;
         let of_one = |alive: bool| Some(RevocationImpact { tokens: alive.into(), known: true });
         let ended = if let RevocationTarget::Token(token) = named {
             of_one(token.expires() > now && !before.is_revoked(&token.revocable(), now))
@@ -128,7 +131,7 @@ impl Facade {
             of_one(login.expires > now && !before.is_marked(login.status))
         } else {
             let tally = RevocationTally { revocations, issuer: self.seal.region, before, now };
-            let count = tally.count(store, self.shared.revocations.past(now));
+            let count = tally.count(store, view.past(now));
             match within(COUNT_MAX, count).await {
                 Ok(Ok(ended)) => Some(ended),
                 Ok(Err(error)) => {
