@@ -10,8 +10,8 @@ use super::Ledger;
 /// A format or rule that programs of an earlier release do not know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
-    /// The trailer of a token names the person who acts for its subject.
-    ActorInTrailer,
+    /// A cut-off keeps its time although replicated time is more than an hour behind it.
+    CutOffsAheadOfReplicatedTime,
     /// The database has the digests of a live token only in encrypted form.
     SealedLiveTokens,
 }
@@ -21,7 +21,7 @@ impl Feature {
     #[must_use]
     pub const fn level(self) -> u16 {
         match self {
-            Self::ActorInTrailer | Self::SealedLiveTokens => 2,
+            Self::CutOffsAheadOfReplicatedTime | Self::SealedLiveTokens => 2,
         }
     }
 }

@@ -18,7 +18,7 @@ use exequatur_verify::status_list::{LIST_SIZE, ListId};
 
 use super::{Case, Judgement, Verdict, effect::Effect, purge::PURGE_MARGIN};
 use crate::{
-    Mode, Objection, Revoke, StatusTarget, Target,
+    Feature, Mode, Objection, Revoke, StatusTarget, Target,
     state::{
         CutRow, EndedLogin, Indexes, LedgerPosition, ListRow, Owner, Quota, ROWS_PER_SHARD_MAX,
         RegionRow, ShardedMap, State,
@@ -47,6 +47,10 @@ pub const FOREIGN_REVOCATIONS_PER_HOUR_MAX: u32 = 3_600;
 /// The maximum time for which a revocation of another region's token lasts: the longest lifetime of
 /// a token from which others are derived, and an hour for differences between clocks.
 const FOREIGN_REVOCATION_LIFETIME_MAX: Ttl = Ttl::from_seconds(25 * 3_600);
+
+/// The maximum time by which a revocation may be ahead of replicated time. It limits how long a leader
+/// with a fast clock can keep a person from logging in.
+const AHEAD_MAX: Ttl = Ttl::from_seconds(31 * 24 * 3_600);
 
 /// A change of the tables of one owner.
 #[derive(Clone, Debug)]
@@ -82,7 +86,7 @@ pub(super) fn judge(case: &Case<'_>, command: &Revoke) -> Judgement {
     if authority == Authority::Ancestor && command.expires_at > foreign_max {
         return Err(Objection::Invalid);
     }
-    let expires_at = command.expires_at.min(case.now.plus(REVOCATION_LIFETIME_MAX));
+    let expires_at = command.expires_at.min(latest_start(case).plus(REVOCATION_LIFETIME_MAX));
     // Until the revocation would be purged, a node whose clock is behind may still accept the
     // token.
     if expires_at.plus(PURGE_MARGIN) < case.now {
@@ -104,6 +108,18 @@ pub(super) fn judge(case: &Case<'_>, command: &Revoke) -> Judgement {
         Authority::Ancestor => Some((case.header.region, charge(case)?)),
     };
     Ok(Verdict::take(Effect::Revoke(Change { owner: command.owner, row, charged })))
+}
+
+/// Returns the time from which the longest lifetime of a revocation counts.
+///
+/// The time of a person's cut-off follows from its expiry, so an expiry that is shortened spares the
+/// latest logins. Replicated time cannot be the bound: it is behind after an outage, and stands still
+/// while one of two regions is down. The leader has compared the proposal's time with its own clock.
+fn latest_start(case: &Case<'_>) -> UnixTime {
+    if case.federation.level < Feature::CutOffsAheadOfReplicatedTime.level() {
+        return case.now;
+    }
+    case.header.proposed_at.clamp(case.now, case.now.plus(AHEAD_MAX))
 }
 
 /// Returns the new row of a target, or `None` if nothing changes.

@@ -3,7 +3,7 @@
 
 use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::{
-    BlockId, CLIENTS_PER_REGION_MAX, Command, CutRow, FOREIGN_REVOCATIONS_PER_HOUR_MAX,
+    BlockId, CLIENTS_PER_REGION_MAX, Command, CutRow, FOREIGN_REVOCATIONS_PER_HOUR_MAX, Header,
     INDEXES_PER_REGION_MAX, Kind, LOGOUT_HOURS_MAX, Ledger, LedgerPosition, Mode, Objection,
     Outcome, PURGE_MARGIN, Proposal, REVOCATION_LIFETIME_MAX, ROWS_PER_SHARD_MAX,
     RULES_PER_REGION_MAX, RegionState, Revoke, Target, Tick, envelope,
@@ -570,5 +570,24 @@ fn logout_storm_is_compact_and_fully_accepted() {
         assert_eq!(owner.ended_logins, LOGOUTS);
         assert!((0..LOGOUTS).all(|n| owner.ended_login(&session(n)).is_some()));
         assert!((LOGOUTS..2 * LOGOUTS).all(|n| owner.ended_login(&session(n)).is_none()));
+    }
+}
+
+/// The time of a cut-off follows from its expiry, so a shorter one would end fewer logins.
+#[test]
+fn a_cut_off_keeps_its_time_while_replicated_time_stands_still() {
+    let longest = u64::from(REVOCATION_LIFETIME_MAX.seconds());
+    for (level, behind, kept) in
+        [(2, 7_200, 7_200), (2, 9 * DAY, 9 * DAY), (2, 900 * DAY, 31 * DAY), (1, DAY, 0)]
+    {
+        let mut world = World::at_level(2, level);
+        // The second region is silent.
+        world.now += behind;
+        let cut_off = revoke(1, PERSON, Mode::Cutoff, world.now + longest);
+        let proposal = super::world::proposal(Header { level, ..header(1, 1, world.now) }, cut_off);
+        assert_eq!(world.apply(&proposal), Outcome::Applied);
+        assert_eq!(world.ledger.time(), at(NOW));
+        let row = world.ledger.revocations(region(1)).unwrap().cut(&PERSON).unwrap();
+        assert_eq!(row.expires_at, at(NOW + kept + longest), "level {level}, {behind} s");
     }
 }
