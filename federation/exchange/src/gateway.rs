@@ -180,14 +180,6 @@ pub fn forwarded_url(scheme: &str, host: &str, path: &str) -> Result<String, Ref
     Err(refusal::PROOF_INVALID.because(fault))
 }
 
-/// Returns whether a wrong clock of this node can be the cause of a refusal of
-/// [`GatewayConditions::check`]: the token has expired, or the time of its proof is not accepted.
-#[must_use]
-pub fn depends_on_clock(refusal: &Refusal) -> bool {
-    let mut members = refusal.cause.iter().flat_map(|cause| cause.members());
-    members.any(|member| member == "/exp" || member == "/iat")
-}
-
 fn check_binding(
     token: &Introspection,
     presented: &Presentation<'_>,

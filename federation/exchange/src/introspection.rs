@@ -61,6 +61,13 @@ impl Introspection {
         self.members.get("active") == Some(&Value::Bool(true))
     }
 
+    /// Returns whether another time could change the response. A token that is unknown or revoked is
+    /// inactive at any time.
+    #[must_use]
+    pub fn depends_on_clock(&self) -> bool {
+        self.cause.is_none_or(|cause| [EXPIRED, KEY_ENDED].contains(&cause))
+    }
+
     /// Returns the members of the response.
     #[must_use]
     pub const fn members(&self) -> &Map<String, Value> {
@@ -222,13 +229,14 @@ fn inactive_cause(
     revocations: &RevocationView,
     now: UnixTime,
 ) -> Option<&'static str> {
-    if token.expires() <= now {
-        Some(EXPIRED)
-    } else if token.sealed().is_err() {
+    if token.sealed().is_err() {
         // Without the trailer, revocations of user, session and client cannot be checked.
         Some(UNSEALED)
+    } else if revocations.is_revoked(revocable, now) {
+        // This comes before the expiry, because a node with a wrong clock can still say it.
+        Some(REVOKED)
     } else {
-        revocations.is_revoked(revocable, now).then_some(REVOKED)
+        (token.expires() <= now).then_some(EXPIRED)
     }
 }
 

@@ -94,7 +94,101 @@ fn a_region_whose_clock_is_ahead_issues_nothing_and_does_not_lead() {
 }
 
 mod long {
-    use super::*;
+    use exequatur_testkit::jwt::with;
+    use serde_json::{Value, json};
+
+    use super::{
+        super::{
+            lab::{files::REGIONS, http::exchange_of},
+            logout::{logout, post_logout},
+            revocation::{OF_PERSON, World},
+            security_events::{push, with_transmitter},
+        },
+        *,
+    };
+
+    /// Returns three regions with clocks of their own. The second region leads.
+    fn with_own_clocks() -> World {
+        let mut world = World::form_after(|lab| lab.edit(0, |text| with_transmitter(text, false)));
+        for node in 0..3 {
+            world.lab.stop(node);
+            set_own_clock(&mut world.lab, node, "+0s");
+            world.lab.start(node);
+        }
+        world.lab.hand_over(1);
+        world
+    }
+
+    fn wait_until_clock_is_known_wrong(world: &World) {
+        wait_until("the region to stop issuing", || {
+            world.try_exchange(0, "anyone", 60).error_id() == "clock_apart"
+        });
+    }
+
+    /// After an outage the view is fresh before any region has reported the time. A clock that moves
+    /// before those of the others causes the same state, and keeps it for as long as the test needs.
+    #[test]
+    fn a_revocation_is_dated_by_the_clock_while_replicated_time_is_behind() {
+        const AHEAD: u64 = 3 * 3_600;
+        let world = with_own_clocks();
+        let now = wall_seconds() + AHEAD;
+        set(&world.lab, 0, &format!("+{AHEAD}s"));
+        wait_until_clock_is_known_wrong(&world);
+        let login = |person: &str, at: u64| {
+            let times = json!({"auth_time": at, "iat": at, "exp": now + 3_000});
+            with(&world.claims(person, REGIONS[0].name, 0), &times)
+        };
+        let times = json!({"iat": now - 30, "exp": now + 90, "sid": null});
+        assert_eq!(post_logout(&world, &logout(&world, 0, &times)).status, 200);
+        let issuer = &login("grace", now)["iss"];
+        let event = world.sign(&json!({
+            "iss": issuer, "aud": "stream", "iat": now - 30, "jti": "1",
+            "sub_id": {"format": "iss_sub", "iss": issuer, "sub": "grace"},
+            "events": {"https://schemas.openid.net/secevent/risc/event-type/sessions-revoked": {}},
+        }));
+        assert_eq!(push(&world, 0, &event).status, 202);
+        // The leader refuses the time of the proposal, so it is in force only in this region for now.
+        let node = &world.lab.sites[0].node;
+        node.write("value", "joan\n").unwrap();
+        let revoked = node.command(&[&["revoke"], &OF_PERSON[..]].concat()).output().unwrap();
+        assert_eq!(revoked.status.code(), Some(4), "{revoked:?}");
+
+        (1..3).for_each(|node| set(&world.lab, node, &format!("+{AHEAD}s")));
+        let refusal = |claims: Value| {
+            let token = world.sign(&claims);
+            let answer = world.ask_until(0, "/token", &exchange_of(&token), |a| a.status != 503);
+            answer.error_id().to_owned()
+        };
+        let earlier = ["ada", "grace", "joan"].map(|person| refusal(login(person, now - 60)));
+        assert_eq!(earlier, ["login_revoked"; 3]);
+        // The time that a logout or an event states sets its cut-off.
+        assert_eq!(["ada", "grace"].map(|person| refusal(login(person, now - 20))), [""; 2]);
+    }
+
+    #[test]
+    fn a_node_that_knows_its_clock_to_be_wrong_judges_no_expiry() {
+        let world = with_own_clocks();
+        let [token, revoked] = ["ada", "grace"].map(|person| world.exchange(0, person));
+        world.revoke_until_acknowledged(0, &revoked.token);
+        let audience = exequatur_testkit::jwt::payload_of(&token.token)["aud"].clone();
+        let ask = |path: &str, token: &str| {
+            let form = [("token", token), ("resource", audience.as_str().unwrap())];
+            world.ask_until(0, path, &form, |answer| answer.error_id() != "view_stale")
+        };
+        for offset in ["-600s", "+3600s"] {
+            set(&world.lab, 0, offset);
+            wait_until_clock_is_known_wrong(&world);
+            for path in ["/introspect", "/verify"] {
+                assert_eq!(ask(path, &token.token).error_id(), "clock_apart", "{path} {offset}");
+            }
+            // These answers need no clock.
+            for text in [revoked.token.as_str(), "no token"] {
+                assert_eq!(ask("/introspect", text).json, json!({"active": false}), "{offset}");
+            }
+        }
+        set(&world.lab, 0, "+0s");
+        wait_until("an answer", || ask("/introspect", &token.token).json["active"] == true);
+    }
 
     #[test]
     fn a_region_whose_clock_is_behind_issues_nothing_and_does_not_lead() {

@@ -16,7 +16,7 @@ use super::{
 };
 
 /// Returns a region's file with `security_events`.
-fn with_transmitter(text: &str, forward: bool) -> String {
+pub(super) fn with_transmitter(text: &str, forward: bool) -> String {
     let table = format!("{{ audience = [\"stream\"], typ_optional = true, forward = {forward} }}");
     text.replacen("\n[[claim]]", &format!("security_events = {table}\n\n[[claim]]"), 1)
 }
@@ -36,7 +36,7 @@ fn account_event(world: &World, change: &str, person: &str, age: u64) -> String 
     }))
 }
 
-fn push(world: &World, node: usize, event: &str) -> Answer {
+pub(super) fn push(world: &World, node: usize, event: &str) -> Answer {
     let request = OAuthRequest::new("/events").content_type(Some("application/secevent+jwt"));
     request.raw(event).http().send(world.lab.sites[node].public())
 }

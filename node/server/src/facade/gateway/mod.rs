@@ -16,7 +16,7 @@ use exequatur_exchange::{
     authenticate::AuthenticatedClient,
     gateway::{
         Denial, GatewayConditions, Presentation, check_unknown_token, claims_regional_issuer,
-        depends_on_clock, forwarded_url, reusable_until,
+        forwarded_url, reusable_until,
     },
     introspection::Introspection,
 };
@@ -271,11 +271,8 @@ fn check(
     sent: &SentToken<'_>,
     headers: &HeaderMap,
 ) -> Result<(), RequestRefusal> {
-    let by_clock = |refusal: Refusal| {
-        if depends_on_clock(&refusal) { call.judged_by_clock(refusal) } else { refusal }
-    };
     if !sent.is_dpop {
-        conditions.check(token, &Presentation::Bearer).map_err(by_clock)?;
+        conditions.check(token, &Presentation::Bearer)?;
         return Ok(());
     }
     let forwarded = |name: HeaderName| {
@@ -296,7 +293,7 @@ fn check(
         now: call.now,
     };
     let presented = Presentation::Dpop { proofs: &proofs(headers)?, request };
-    if let Some(proof) = conditions.check(token, &presented).map_err(by_clock)? {
+    if let Some(proof) = conditions.check(token, &presented)? {
         call.facade.memory.proofs.use_up(&proof, token.text("sub"), call.now)?;
     }
     Ok(())

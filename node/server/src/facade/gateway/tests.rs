@@ -320,9 +320,9 @@ async fn wrong_node_clock_is_not_blamed_on_the_caller() {
     let key = Key::named("holder");
     let token = bound_token(&lab, &key).await;
     let issued = lab.clock.now().seconds();
-    let send = async |lab: &Lab, method: &str| {
+    let send = async |lab: &Lab| {
         let claims = json!({
-            "jti": "1", "htm": method, "htu": "https://shop.example/", "iat": issued,
+            "jti": "1", "htm": "GET", "htu": "https://shop.example/", "iat": issued,
             "ath": base64url(&sha256(token.as_bytes())),
         });
         let question = question(&format!("resource={ORDERS}"), &format!("DPoP {token}"))
@@ -340,12 +340,9 @@ async fn wrong_node_clock_is_not_blamed_on_the_caller() {
         let now = lab.clock.now();
         let ledger = SharedLedger::with_times([now; 4]);
         lab.facade_mut().issuance_gate = lab.gate(ledger.clone());
-        assert_eq!(send(&lab, "GET").await, (401, id.to_owned()));
+        assert_eq!(send(&lab).await, (401, id.to_owned()));
         let moment = lab.clock.moment();
         assert!(!ledger.compare_clock(moment, now.minus(Ttl::from_seconds(100)), moment));
-        assert_eq!(send(&lab, "GET").await, (503, "clock_apart".to_owned()));
-        if id == "proof_invalid" {
-            assert_eq!(send(&lab, "PUT").await, (401, id.to_owned()), "not a fault of time");
-        }
+        assert_eq!(send(&lab).await, (503, "clock_apart".to_owned()));
     }
 }

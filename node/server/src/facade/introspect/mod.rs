@@ -134,6 +134,10 @@ impl TokenLookup {
                 call.facade.issuer.keys().verifying_token(kid).is_some()
             }),
         };
+        // A slow clock would call an expired token active, and a fast one a valid token inactive.
+        if answer.depends_on_clock() && !call.facade.issuance_gate.is_in_step() {
+            return Err(refusal::CLOCK_APART.into());
+        }
         Ok((answer, as_of))
     }
 
