@@ -4,7 +4,10 @@ use exequatur_core::{
     refusal::{Refusal, RefusalId},
     time::UnixTime,
 };
-use exequatur_verify::jose::sha256;
+use exequatur_verify::jose::{base64url, sha256};
+use serde_json::Value;
+
+use crate::seal::SealKeys;
 
 /// The record that a single-use value, such as an assertion, was used. It contains only a digest of
 /// the value.
@@ -34,4 +37,16 @@ pub(crate) fn replay_key(kind: &str, issuer: &str, id: &str) -> [u8; 32] {
         input.extend_from_slice(part.as_bytes());
     }
     sha256(&input)
+}
+
+/// Returns the replay key of a value whose `identity` names a person. It depends on the region's key:
+/// a reader of the database could otherwise confirm a guess of the person by computing the digest.
+pub(crate) fn personal_replay_key(
+    keys: &SealKeys,
+    kind: &str,
+    issuer: &str,
+    identity: &Value,
+) -> [u8; 32] {
+    let (_, key) = keys.digest.newest();
+    replay_key(kind, issuer, &base64url(&key.event_tag(&identity.to_string())))
 }

@@ -69,7 +69,7 @@ impl DigestKey {
         self.tag(&[b"nonce", &time])
     }
 
-    /// Returns the tag of a security event, whose text names a person.
+    /// Returns the tag of a security event or a logout token, whose text names a person.
     pub(crate) fn event_tag(&self, event: &str) -> [u8; DIGEST_BYTES] {
         self.tag(&[b"security event", event.as_bytes()])
     }

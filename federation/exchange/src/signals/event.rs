@@ -48,6 +48,11 @@ pub(super) enum Action {
 }
 
 impl Action {
+    /// Returns the user whose account the action blocks.
+    pub(super) fn blocked_user(&self) -> Option<&str> {
+        if let Self::Block(user, _) = self { Some(user) } else { None }
+    }
+
     pub(super) fn target<'a>(&'a self, upstream: &'a Upstream) -> RevocationTarget<'a> {
         let party = |value| RevokedParty::person(upstream, value);
         match self {
@@ -59,6 +64,12 @@ impl Action {
             Self::Release(user, at) => RevocationTarget::Enabled(party(user), *at),
         }
     }
+}
+
+/// Returns whether an event has a time of its own, which distinguishes it from the next one of its type.
+/// The time need not be believable.
+pub(super) fn has_timestamp(event: &Value) -> bool {
+    event.get("event_timestamp").and_then(Value::as_f64).is_some_and(|time| time > 0.0)
 }
 
 /// Reads the events of one token.

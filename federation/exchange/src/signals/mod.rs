@@ -19,10 +19,10 @@ use exequatur_policy::{
     region_policy::RegionPolicy,
     trust::{Transmitter, Upstream, check_times},
 };
-use exequatur_verify::jose::{JwkSet, UnverifiedJws, base64url, parse_object};
+use exequatur_verify::jose::{JwkSet, UnverifiedJws, parse_object};
 use serde_json::{Map, Value, json};
 
-use self::event::{Action, Reader};
+use self::event::{Action, Reader, has_timestamp};
 pub use self::fault::SignalFault;
 use crate::{
     revocation::{
@@ -30,7 +30,7 @@ use crate::{
         logout_reach, order,
     },
     seal::SealKeys,
-    single_use::{Replay, replay_key},
+    single_use::{Replay, personal_replay_key, replay_key},
     verified::{LOGGED_OUT, VerifiedToken, has_audience, signed_by},
 };
 
@@ -68,6 +68,8 @@ pub struct Signal<'policy> {
     actions: Vec<(&'static str, Action)>,
     /// What a repetition has in common with this signal, and until when that matters.
     identity: (Value, UnixTime),
+    /// The identity of a release that the transmitter may send again under the `jti` of this signal.
+    reused: Option<Value>,
     /// The use of a token that does not name its user, and so must not be sent with another one.
     pub credential: Option<Replay>,
 }
@@ -178,10 +180,21 @@ impl<'policy> Stream<'policy> {
             all.values().all(|event| reader.stated_time(event, reader.latest()).is_some());
         let until = reader.latest().plus(reach);
         let until = if is_dated { until } else { present.latest.plus(PERSON_CUTOFF_LIFETIME) };
-        // A transmitter may sign a repetition anew, and may use a `jti` for another event.
         let id = payload.get("jti").filter(|id| !id.is_null()).or_else(|| payload.get("iat"));
-        let identity = (json!([id.ok_or(SignalFault::Id)?, payload.get("sub_id"), all]), until);
-        Ok(Signal { stream: *self, events, actions, identity, credential: None })
+        let id = id.ok_or(SignalFault::Id)?;
+        // A transmitter may sign a repetition anew, and may use a `jti` for another event. Only a time
+        // in the event tells the two apart. Without one, the guess must be the safe one: what takes
+        // access away counts as a new event, and a release counts as a repetition, unless a block with
+        // the same `jti` has shown since that the transmitter uses it again.
+        let release = |user: &str| json!([id, "release", user]);
+        let identity = match actions.as_slice() {
+            _ if all.values().all(has_timestamp) => json!([id, payload.get("sub_id"), all]),
+            [(_, Action::Release(user, _))] => release(user),
+            _ => json!([id, payload.get("sub_id"), all, payload.get("iat")]),
+        };
+        let reused = actions.iter().find_map(|(_, action)| action.blocked_user()).map(release);
+        let identity = (identity, until);
+        Ok(Signal { stream: *self, events, actions, identity, reused, credential: None })
     }
 
     fn read_request(
@@ -207,7 +220,9 @@ impl<'policy> Stream<'policy> {
             stream: *self,
             events: vec![NAME],
             actions: vec![(NAME, reader.global_revocation(subjects)?)],
-            identity: (json!([id, subjects]), expires),
+            // Another token with the same `jti` is no repetition. It is refused as a used credential.
+            identity: (json!([id, subjects, payload.get("iat")]), expires),
+            reused: None,
             credential: Some(Replay {
                 key,
                 expires,
@@ -233,10 +248,20 @@ impl Signal<'_> {
     /// key, so nobody else can compare it with a user's id.
     #[must_use]
     pub fn replay(&self, keys: &SealKeys) -> Replay {
-        let ((_, key), (identity, expires)) = (keys.digest.newest(), &self.identity);
-        let tag = base64url(&key.event_tag(&identity.to_string()));
-        let key = replay_key("security event", &self.stream.upstream.issuer, &tag);
+        let (identity, expires) = &self.identity;
+        let key = self.replay_key(keys, identity);
         Replay { key, expires: *expires, refusal: refusal::EVENT_UNACCEPTABLE }
+    }
+
+    /// Returns the key of a replay entry that must be deleted with the record of this signal, so that
+    /// the next release of a blocked account is not taken for a repetition.
+    #[must_use]
+    pub fn outdated_replay(&self, keys: &SealKeys) -> Option<[u8; 32]> {
+        self.reused.as_ref().map(|identity| self.replay_key(keys, identity))
+    }
+
+    fn replay_key(&self, keys: &SealKeys, identity: &Value) -> [u8; 32] {
+        personal_replay_key(keys, "security event", &self.stream.upstream.issuer, identity)
     }
 
     /// Returns the revocations that carry the signal out. A block that `view` knows to be outdated

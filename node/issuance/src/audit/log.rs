@@ -62,6 +62,13 @@ impl AuditItem {
         self
     }
 
+    /// Deletes the replay entries with these keys, so that their values count as new again.
+    #[must_use]
+    pub fn forgetting(mut self, keys: impl IntoIterator<Item = [u8; 32]>) -> Self {
+        self.append.taken_back.extend(keys);
+        self
+    }
+
     /// Adds the identifiers by which the issued access token or border grant can be revoked.
     #[must_use]
     pub fn issuing(mut self, authorization: &Authorization) -> Self {

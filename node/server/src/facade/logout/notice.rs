@@ -32,6 +32,8 @@ pub(super) struct Notice<'a> {
     pub(super) revocations: Vec<Revoke>,
     /// The entry by which a repetition is recognised, and acknowledged.
     pub(super) replay: Replay,
+    /// The key of an entry that no longer shows a repetition once this notice is saved.
+    pub(super) outdated_replay: Option<[u8; 32]>,
     /// A credential that is refused in any other notice.
     pub(super) credential: Option<Replay>,
     /// The form for the regions of `forward_logouts`, if they get one.
@@ -89,6 +91,7 @@ impl Notice<'_> {
         };
         let record = AuditRecord::new(call.now, Some(call.request_id.clone()), event);
         let item = AuditItem::from_record(&record).map_err(|_| refusal::INTERNAL_FAULT)?;
+        let item = item.forgetting(self.outdated_replay);
         // The log reports the first entry that it has, so a repetition is not taken for a misuse.
         Ok(self.credential.into_iter().fold(draft.attach(item).once(self.replay), AuditItem::once))
     }

@@ -80,6 +80,7 @@ async fn carry_out(
             signal: Some(event),
             revocations,
             replay: signal.replay(&call.facade.seal),
+            outdated_replay: signal.outdated_replay(&call.facade.seal),
             credential: signal.credential,
             forward,
         };

@@ -37,6 +37,7 @@ pub(super) async fn accept(
         signal: None,
         revocations: revocations.map_err(|_| refusal::INTERNAL_FAULT)?,
         replay: logout.replay,
+        outdated_replay: None,
         credential: None,
         forward: (!is_forwarded).then(|| vec![("logout_token", token)]),
     };
