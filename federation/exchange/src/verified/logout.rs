@@ -22,7 +22,8 @@ use super::{IssuerKeys, VerifiedToken, signed_by};
 use crate::{
     cause,
     revocation::{PERSON_CUTOFF_LIFETIME, Present, RevocationTarget, RevokedParty, logout_reach},
-    single_use::{Replay, replay_key},
+    seal::SealKeys,
+    single_use::{Replay, personal_replay_key},
 };
 
 /// The `typ` values of a logout token. Older providers use the generic `JWT`, or omit `typ`.
@@ -42,8 +43,8 @@ pub struct Logout<'policy> {
     ended: LogoutScope,
     /// The time up to which logins end.
     at: UnixTime,
-    /// The replay entry. A repeated token causes no further record and no further revocation.
-    pub replay: Replay,
+    /// What a repetition has in common with this token, and until when that matters.
+    identity: (Value, UnixTime),
     /// The faults despite which the token is accepted.
     pub faults: Vec<LogoutFault>,
 }
@@ -68,6 +69,15 @@ impl<'policy> Logout<'policy> {
                 RevocationTarget::LoggedOutPerson(party(person), self.at)
             }
         }
+    }
+
+    /// Returns the replay entry, so that a repeated token causes no further record and no further
+    /// revocation. It depends on the region's key, because the token names a user.
+    #[must_use]
+    pub fn replay(&self, keys: &SealKeys) -> Replay {
+        let (identity, expires) = &self.identity;
+        let key = personal_replay_key(keys, "logout", &self.upstream.issuer, identity);
+        Replay { key, expires: *expires, refusal: refusal::LOGOUT_TOKEN_UNACCEPTABLE }
     }
 
     /// Returns whether the logout names a session, but not its user.
@@ -264,24 +274,25 @@ fn accept<'policy>(
         upstream,
         ended,
         at: issued.unwrap_or(now.plus(upstream.clock_slack)),
-        replay: replay(policy, upstream, payload, issued.map(|_| reach), now),
+        identity: identity(policy, upstream, payload, issued.map(|_| reach), now),
         faults: faults.into_iter().flatten().collect(),
     })
 }
 
-/// Returns the replay entry of a logout token. `reach` is `None` if its `iat` is not believed.
-fn replay(
+/// Returns what a repetition has in common with a logout token, and until when that matters. `reach`
+/// is `None` if its `iat` is not believed.
+fn identity(
     policy: &RegionPolicy,
     upstream: &Upstream,
     payload: &Map<String, Value>,
     reach: Option<Ttl>,
     now: UnixTime,
-) -> Replay {
+) -> (Value, UnixTime) {
     let member = |name: &str| payload.get(name).filter(|value| !value.is_null());
     // Some providers send no `jti`, or the same one for several logouts. A stand-in uses a token once
     // for each region that it serves.
     let marks = [member("jti").or_else(|| member("exp")), member("iat")];
-    let id = json!([policy.region, marks, member("sub"), member("sid")]).to_string();
+    let id = json!([policy.region, marks, member("sub"), member("sid")]);
     let kept = match reach {
         Some(reach) => Ttl::from_seconds(reach.seconds().saturating_add(AHEAD_MAX.seconds())),
         // The next logout of the same user looks the same, and must not be taken for a repetition.
@@ -289,11 +300,7 @@ fn replay(
         // A repetition would end the logins up to its arrival.
         None => PERSON_CUTOFF_LIFETIME,
     };
-    Replay {
-        key: replay_key("logout", &upstream.issuer, &id),
-        expires: now.plus(kept),
-        refusal: refusal::LOGOUT_TOKEN_UNACCEPTABLE,
-    }
+    (id, now.plus(kept))
 }
 
 /// Returns whether `aud` has one of the accepted values.

@@ -36,7 +36,7 @@ pub(super) async fn accept(
         kind: target.kind(),
         signal: None,
         revocations: revocations.map_err(|_| refusal::INTERNAL_FAULT)?,
-        replay: logout.replay,
+        replay: logout.replay(&call.facade.seal),
         outdated_replay: None,
         credential: None,
         forward: (!is_forwarded).then(|| vec![("logout_token", token)]),
