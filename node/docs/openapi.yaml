@@ -277,6 +277,7 @@ paths:
         "413": {$ref: "#/components/responses/Refused"}
         "415": {$ref: "#/components/responses/Refused"}
         "421": {$ref: "#/components/responses/Refused"}
+        "429": {$ref: "#/components/responses/Retry"}
         "503": {$ref: "#/components/responses/Retry"}
   /global-token-revocation:
     post:
@@ -302,6 +303,7 @@ paths:
         "413": {$ref: "#/components/responses/Refused"}
         "415": {$ref: "#/components/responses/Refused"}
         "421": {$ref: "#/components/responses/Refused"}
+        "429": {$ref: "#/components/responses/Retry"}
         "503": {$ref: "#/components/responses/Retry"}
 
   /.well-known/openid-configuration:

@@ -317,6 +317,9 @@ catalogue! {
     EVENT_UNACCEPTABLE = "event_unacceptable", 400 InvalidRequest,
         "The security event or the request for Global Token Revocation has no effect.",
         "The description in the answer names the fault and the setting. Until it is repaired, `exequatur revoke subject` ends the user's tokens.";
+    LOGOUT_NO_ROOM = "logout_no_room", 503 TemporarilyUnavailable,
+        "Providers have used up their share of a table of the ledger, so the logout or event has no effect.",
+        "Send it again later: rows expire. An operator can end the login with `exequatur revoke`, and should set `lifetime_max` of the `[[upstream]]` to the real lifetime of its tokens, at most 48 h.";
     RELEASE_PENDING = "release_pending", 503 TemporarilyUnavailable,
         "The event is stored, but a block of the account stays until the federation has agreed.",
         "The node sends the release until it has. To learn when it does, repeat the request after `Retry-After`.";
@@ -354,8 +357,8 @@ catalogue! {
         "The request names a host of another region.",
         "Send it to the endpoint of that region's own metadata.";
     RATE_LIMITED = "rate_limited", 429 TemporarilyUnavailable,
-        "The client exceeds its request rate.",
-        "Wait as `Retry-After` says, or raise `rate` of the client.";
+        "The client or the transmitter of security events exceeds its request rate.",
+        "Wait as `Retry-After` says, or raise `rate` of the client or of `security_events`.";
     OVERLOADED = "overloaded", 503 TemporarilyUnavailable,
         "The node is overloaded.",
         "Repeat the request after `Retry-After`.";

@@ -92,6 +92,8 @@ pub struct Transmitter {
     pub typ_optional: bool,
     /// The accepted `sub` values of requests for Global Token Revocation.
     pub revocation_clients: Vec<String>,
+    /// The rate at which a node accepts its tokens.
+    pub rate: crate::client::Rate,
     /// True if the regions of [`Upstream::forward_logouts`] get its tokens too.
     pub forward: bool,
 }

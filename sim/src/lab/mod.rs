@@ -335,8 +335,10 @@ fn create_nodes(
         file.tables = setup.tables.clone().unwrap_or_else(usual);
         if setup.signals {
             let (audience, tables) = (kit::AUDIENCE, &file.tables);
+            // The benchmark measures what a node can do, and not its default limit.
+            let rate = "{ per_second = 1000000, burst = 1000000 }";
             file.tables = format!(
-                "security_events = {{ audience = [\"{audience}\"], typ_optional = true }}\n{tables}"
+                "security_events = {{ audience = [\"{audience}\"], typ_optional = true, rate = {rate} }}\n{tables}"
             );
             file.logout_audience = Some(audience.to_owned());
         }

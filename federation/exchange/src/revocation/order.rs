@@ -39,6 +39,8 @@ pub const SESSION_CUTOFF_LIFETIME: Ttl = Ttl::from_seconds(60 * 24 * 3_600);
 /// Retention time of the cut-off of a client or list, longer than the lifetime of any token of a
 /// region.
 pub const TOKENS_CUTOFF_LIFETIME: Ttl = Ttl::from_seconds(24 * 3_600);
+/// The longest time for which the ledger keeps a logout.
+const LOGOUT_LIFETIME_MAX: Ttl = logout_lifetime(LOGOUT_HOURS_MAX);
 /// Minimum retention time of a lift. The cut-off that remains after it has its own retention time.
 const LIFT_LIFETIME: Ttl = Ttl::from_seconds(3_600);
 /// The number of hours for which a revocation is kept for another region. Its tokens for a user
@@ -359,7 +361,7 @@ impl Users<'_> {
         let of = |reader, key: &DigestKey| key.session(reader, &ended).target();
         let kept = self.login_lifetime(upstream);
         // If the ledger cannot keep so early a time, a later one affects only the same session.
-        let earliest = self.now.plus(kept).minus(logout_lifetime(LOGOUT_HOURS_MAX));
+        let earliest = self.now.plus(kept).minus(LOGOUT_LIFETIME_MAX);
         let mut revocations = self.logged_out(at.max(earliest.min(self.now)), kept, of);
         let Some(value) = person.filter(|_| !names_every_session(upstream)) else {
             return Ok(revocations);
@@ -385,9 +387,16 @@ impl Users<'_> {
         let upstream = upstream(self.policy, party).ok_or(OrderError::UnknownUpstream)?;
         let person = subject(self.policy, party)?;
         let kept = self.login_lifetime(upstream);
-        // The time of a cut-off follows from its retention time.
-        let kept = if hours(at, self.now, kept).is_some() { kept } else { PERSON_CUTOFF_LIFETIME };
-        Ok(self.logged_out(at, kept, |reader, key| key.subject(reader, &person).target()))
+        let of = |reader, key: &DigestKey| key.subject(reader, &person).target();
+        if kept > LOGOUT_LIFETIME_MAX {
+            // The time of a cut-off follows from its retention time.
+            return Ok(self.logged_out(at, PERSON_CUTOFF_LIFETIME, of));
+        }
+        // A late logout has a part of its retention time behind it. If the rest is too short for what
+        // the last token from before it may have begun, it counts as later, and ends some more logins.
+        let reach = at.plus(upstream.lifetime_max).plus(self.issued_lifetime());
+        let needed_until = reach.min(self.now.plus(kept));
+        Ok(self.logged_out(at.max(needed_until.minus(LOGOUT_LIFETIME_MAX)), kept, of))
     }
 
     /// Returns the blocks or lifts after the provider has disabled or enabled an account. Their
@@ -424,6 +433,8 @@ impl Users<'_> {
         let own = keys.digest.in_use().map(|key| target(owner, key));
         let revocation = |target| match hours(at, now, kept) {
             Some(hours) => self.ended(target, at, hours),
+            None if kept <= LOGOUT_LIFETIME_MAX => self.ended(target, at, LOGOUT_HOURS_MAX),
+            // Only the operators' tables keep a row for so long: see `check_room_for_provider`.
             None => cutoff(owner, target, at.plus(kept)),
         };
         let mut revocations: Vec<Revoke> = own.map(revocation).collect();
@@ -440,12 +451,17 @@ impl Users<'_> {
     }
 
     /// Returns the longest time for which anything of a login is accepted after its end: tokens of
-    /// the provider and of regions, and stored logins. A stand-in stores no logins, but those of the
-    /// home region continue when it returns.
+    /// the provider, and what the region has issued.
     fn login_lifetime(&self, upstream: &Upstream) -> Ttl {
+        upstream.lifetime_max.max(self.issued_lifetime())
+    }
+
+    /// Returns the longest lifetime of a token or stored login of the region. A stand-in stores no
+    /// logins, but those of the home region continue when it returns.
+    fn issued_lifetime(&self) -> Ttl {
         let stored = self.policy.clients.values().filter_map(|client| client.refresh_for);
         let at_home = self.is_stand_in().then_some(REFRESH_FOR_MAX);
-        stored.chain(at_home).fold(upstream.lifetime_max.max(TOKEN_LIFETIME_MAX), Ttl::max)
+        stored.chain(at_home).fold(TOKEN_LIFETIME_MAX, Ttl::max)
     }
 
     /// Returns whether this region stands in for the home region.

@@ -12,8 +12,8 @@ use exequatur_core::{
     time::UnixTime,
 };
 use exequatur_ledger::{
-    BlockId, CutRow, EndedLogin, Ledger, LedgerPosition, Mode, Owner, RegionRow, Revoke,
-    SharedRevocations, StatusTarget, Target,
+    BlockId, CutRow, EndedLogin, LOGOUTS_PER_REGION_MAX, Ledger, LedgerPosition, Mode, Owner,
+    ROWS_PER_SHARD_MAX, RegionRow, Revoke, SharedRevocations, StatusTarget, Target,
 };
 use exequatur_verify::status_list::{ListId, StatusReference};
 
@@ -21,6 +21,13 @@ use super::{
     ListView, Login, PendingRevocations, RevocableToken, RevocationDelta, RevocationStatus,
     ended_at, lists::all_lists, revocable::login_targets,
 };
+
+/// The share of the operators' tables of sessions and persons that providers may fill, in rows of a
+/// shard. The other half covers what is on its way to the ledger, and belongs to operators.
+const PROVIDER_ROWS_PER_SHARD_MAX: usize = ROWS_PER_SHARD_MAX / 2;
+/// The number of ended logins that providers may cause. An operator's revocation needs a row of this
+/// table for each other region, and a million rows remain for that.
+const PROVIDER_LOGOUTS_MAX: u64 = LOGOUTS_PER_REGION_MAX - (1 << 20);
 
 /// All revocations that this node knows.
 #[derive(Clone, Debug, Default)]
@@ -221,6 +228,29 @@ impl RevocationView {
     pub fn has_reached(&self, revoke: &Revoke) -> bool {
         let (Mode::Block(id) | Mode::Lift(id)) = revoke.mode else { return false };
         self.cut(revoke.owner, &revoke.target).is_some_and(|cut| cut.block >= Some(id))
+    }
+
+    /// Checks that the revocations of a logout token or security event leave operators their room in
+    /// the ledger. Operators must be able to revoke a person, especially while a provider's key is
+    /// being misused. Accounts have a table of their own.
+    ///
+    /// # Errors
+    /// Returns [`refusal::LOGOUT_NO_ROOM`].
+    pub fn check_room_for_provider(&self, revocations: &[Revoke]) -> Result<(), RefusalId> {
+        let has_room = |revoke: &Revoke| {
+            let Some(owner) = self.agreed.owners.get(&revoke.owner) else { return true };
+            match (revoke.mode, &revoke.target) {
+                (Mode::Logout(_), _) => owner.ended_logins < PROVIDER_LOGOUTS_MAX,
+                (_, Target::Session(digest)) => {
+                    owner.sessions.has_room_below(digest, PROVIDER_ROWS_PER_SHARD_MAX)
+                }
+                (_, Target::Subject(digest)) => {
+                    owner.subjects.has_room_below(digest, PROVIDER_ROWS_PER_SHARD_MAX)
+                }
+                _ => true,
+            }
+        };
+        if revocations.iter().all(has_room) { Ok(()) } else { Err(refusal::LOGOUT_NO_ROOM) }
     }
 
     /// Returns whether an account is blocked by an event from the same time as this lift.

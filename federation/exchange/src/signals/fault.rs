@@ -35,6 +35,8 @@ pub enum SignalFault {
     Issuer,
     #[error("the token is missing, or is not a signed JWT of at most 16 KiB")]
     Malformed,
+    #[error("{}", crate::verified::LogoutFault::NoRoom)]
+    NoRoom,
     #[error("it is a token of another kind, such as an access token or a logout token")]
     OtherToken,
     #[error(
@@ -52,6 +54,11 @@ pub enum SignalFault {
          provider, run `exequatur revoke lift --origin provider`"
     )]
     Simultaneous,
+    #[error(
+        "the transmitter exceeds `security_events.rate` of the `[[upstream]]`: raise it if the \
+         events are genuine, and replace the transmitter's key if they are not"
+    )]
+    TooFast,
     #[error("it has more than {EVENTS_MAX} events")]
     TooMany,
     #[error(
@@ -95,6 +102,8 @@ impl SignalFault {
     #[must_use]
     pub fn refusal(self, protocol: Protocol<'_>) -> Refusal {
         let id = match (protocol, self) {
+            (_, Self::NoRoom) => refusal::LOGOUT_NO_ROOM,
+            (_, Self::TooFast) => refusal::RATE_LIMITED,
             (Protocol::SecurityEvent, Self::Audience) => refusal::EVENT_AUDIENCE,
             (Protocol::SecurityEvent, Self::Issuer) => refusal::EVENT_ISSUER,
             (Protocol::SecurityEvent, Self::Signature) => refusal::EVENT_SIGNATURE,

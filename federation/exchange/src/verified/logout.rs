@@ -153,6 +153,13 @@ pub enum LogoutFault {
          tokens: compare `session` and `subject` there with the provider's tokens"
     )]
     Nameless,
+    /// The fault is not the token's.
+    #[error(
+        "providers have used up their share of a table of the ledger: end urgent logins with \
+         `exequatur revoke`, and set `lifetime_max` of the `[[upstream]]` to the real lifetime of \
+         its tokens, at most 48 h"
+    )]
+    NoRoom,
     #[error("it contains `nonce`, which a logout token must not have: correct it at the provider")]
     Nonce,
     #[error(
@@ -188,7 +195,10 @@ impl LogoutFault {
     /// Returns whether a token with this fault is refused, so that the login continues.
     #[must_use]
     pub const fn is_refused(self) -> bool {
-        matches!(self, Self::Audience | Self::Event | Self::Nameless | Self::Outdated)
+        matches!(
+            self,
+            Self::Audience | Self::Event | Self::Nameless | Self::NoRoom | Self::Outdated
+        )
     }
 }
 

@@ -57,7 +57,8 @@ fn ended(
 ) -> Result<(&'static str, String), &'static str> {
     let text = signed_by(owner, typ, claims);
     let keys = IssuerKeys::Available(Arc::new(jwks(&[GLOBAL])));
-    let read = logged_out(&world.policy, UnverifiedJws::parse(&text), Some(&keys), world.now);
+    let read =
+        logged_out(&world.policy, UnverifiedJws::parse(&text), Some(&keys), world.now.into());
     let logout = read.map_err(|refused| refused.refusal.id.as_str())?;
     let named = logout.named();
     let party = named.party().unwrap();
@@ -109,7 +110,7 @@ fn revoked_by(world: &World, seal: &SealKeys, changes: &Value, at: u64) -> Vec<R
     let text = signed_by(GLOBAL, &json!({"typ": "logout+jwt"}), &claims);
     let keys = IssuerKeys::Available(Arc::new(jwks(&[GLOBAL])));
     let read = UnverifiedJws::parse(&text);
-    let logout = logged_out(&world.policy, read, Some(&keys), world.now).unwrap();
+    let logout = logged_out(&world.policy, read, Some(&keys), world.now.into()).unwrap();
     let at = UnixTime::from_seconds(at);
     order(&world.policy, seal, logout.named(), RevocationMode::Cutoff, at).unwrap()
 }
@@ -173,7 +174,13 @@ fn late_logout_is_retained_from_its_arrival() {
     for hours in [1, 23, 24, 100] {
         let iat = NOW - hours * 3_600 - 1;
         for revoke in revoked(&world, &json!({"iat": iat}), NOW) {
-            assert!(revoke.expires_at.since(world.now) >= 86_400, "{hours} h: {revoke:?}");
+            // All that a person's earlier tokens have begun has ended 25 h after the logout.
+            let is_over = matches!(revoke.target, Target::Subject(_))
+                && revoke.expires_at.seconds() >= iat + 25 * 3_600;
+            assert!(
+                is_over || revoke.expires_at.since(world.now) >= 86_400,
+                "{hours} h: {revoke:?}"
+            );
             let is_dated = ended_at(revoke.mode, revoke.expires_at).seconds() == iat;
             assert!(is_dated || hours >= 24 && revoke.mode == Mode::Logout(48), "{hours} h");
         }
@@ -260,7 +267,7 @@ fn refused(
     let text = signed_by(owner, typ, claims);
     let keys = IssuerKeys::Available(Arc::new(jwks(&[GLOBAL])));
     let read = UnverifiedJws::parse(&text);
-    let refused = logged_out(&world.policy, read, Some(&keys), world.now).unwrap_err();
+    let refused = logged_out(&world.policy, read, Some(&keys), world.now.into()).unwrap_err();
     let fault = refused.fault.map(|(upstream, fault)| {
         assert_eq!(upstream.name, "global");
         fault
@@ -311,8 +318,9 @@ fn other_tokens_and_forged_ones_are_refused_without_a_report() {
 fn accepted(world: &World, typ: &str, changes: &Value) -> (Replay, Vec<LogoutFault>) {
     let text = signed_by(GLOBAL, &json!({"typ": typ}), &with(&logout(), changes));
     let keys = IssuerKeys::Available(Arc::new(jwks(&[GLOBAL])));
-    let read = logged_out(&world.policy, UnverifiedJws::parse(&text), Some(&keys), world.now);
-    read.map(|logout| (logout.replay, logout.faults)).unwrap()
+    let read =
+        logged_out(&world.policy, UnverifiedJws::parse(&text), Some(&keys), world.now.into());
+    read.map(|logout| (logout.replay(&seal_keys(&world.policy)), logout.faults)).unwrap()
 }
 
 #[test]
@@ -355,5 +363,32 @@ fn logout_accepts_session_ids_of_any_length() {
         let session = "s".repeat(length);
         let claims = with(&logout(), &json!({"sid": session, "sub": null}));
         assert_eq!(ended(&world(), GLOBAL, &json!({}), &claims), Ok(("session", session)));
+    }
+}
+
+/// The ledger keeps a logout for two days at most. A late one must not move to the operators' table.
+#[test]
+fn late_logout_of_a_person_takes_no_room_of_operators() {
+    let region = REGION.replacen("\ngrants ", "\nrefresh_for = \"24h\"\ngrants ", 1);
+    let preset = "preset = \"keycloak\"\n";
+    for (lifetime, late_hours) in [(24, 24), (24, 26), (24, 47), (29, 20), (29, 52)] {
+        let keys =
+            format!("{preset}logout_audience = [\"eu-central\"]\nlifetime_max = \"{lifetime}h\"\n");
+        let world = World::from_files(&region.replacen(preset, &keys, 1), FEDERATION);
+        let iat = NOW - late_hours * 3_600 - 61;
+        for changes in [json!({"iat": iat, "sid": null}), json!({"iat": iat})] {
+            let rows = revoked(&world, &changes, NOW);
+            assert!(
+                rows.iter().all(|row| matches!(row.mode, Mode::Logout(_))),
+                "{late_hours} h: {rows:?}"
+            );
+            let person = rows.iter().find(|row| matches!(row.target, Target::Subject(_))).unwrap();
+            // It lasts as long as a login that was stored for the last token from before the logout.
+            assert!(
+                person.expires_at.seconds() >= (iat + (lifetime + 24) * 3_600).min(NOW + 86_400)
+            );
+            let shift = ended_at(person.mode, person.expires_at).seconds() - iat;
+            assert!(shift <= (lifetime - 24) * 3_600, "{lifetime} h, {late_hours} h: {shift}");
+        }
     }
 }

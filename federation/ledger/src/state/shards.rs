@@ -70,7 +70,8 @@ impl<K: Spread, V: Clone> ShardedMap<K, V> {
     }
 
     /// Returns whether there is room for a row with this key, if a shard has at most `max` rows.
-    pub(crate) fn has_room_below(&self, key: &K, max: usize) -> bool {
+    #[must_use]
+    pub fn has_room_below(&self, key: &K, max: usize) -> bool {
         let shard = self.shards.get(&key.shard());
         shard.is_none_or(|shard| shard.len() < max || shard.contains_key(key))
     }

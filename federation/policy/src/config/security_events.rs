@@ -13,10 +13,26 @@ use super::{
     upstream_keys::{TENANT, fill_tenant, name},
     uri,
 };
-use crate::trust::{Profile, SubjectFormat, Transmitter, Upstream};
+use crate::{
+    client::Rate,
+    trust::{Profile, SubjectFormat, Transmitter, Upstream},
+};
 
 /// The claims from which presets read an id, which is no e-mail address.
 const ID_CLAIMS: [&str; 3] = ["/sub", "/uid", "/oid"];
+
+/// The default of `rate`: four million events a day on each node, and a department at once.
+const RATE: Rate = Rate { per_second: 50, burst: 500 };
+
+#[derive(Deserialize, JsonSchema)]
+struct EventRateTable {
+    /// Average number of tokens per second.
+    #[schemars(range(min = 1, max = 1_000_000), extend("default" = 50))]
+    per_second: Key<u32>,
+    /// Maximum number of tokens in a burst.
+    #[schemars(range(min = 1, max = 1_000_000), extend("default" = 500))]
+    burst: Key<u32>,
+}
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct SecurityEventsTable {
@@ -40,6 +56,9 @@ pub(super) struct SecurityEventsTable {
     /// The region's client ids at the provider, which requests to `/global-token-revocation` have
     /// as `sub`. By default the region accepts no such request.
     revocation_clients: Key<List<String>>,
+    /// The rate at which each node accepts the transmitter's tokens. Further ones get 429. A
+    /// repeated token does not count, and neither does one that ends nothing.
+    rate: Key<EventRateTable>,
     /// Whether the regions of `forward_logouts` get events and requests that concern a user. These
     /// identify the user, and can contain more, such as the reason for a block.
     #[schemars(extend("default" = false))]
@@ -134,6 +153,10 @@ pub(super) fn compile(
         session_ids: table.session_ids.cloned().unwrap_or(names_sessions),
         typ_optional: table.typ_optional.is_true(),
         revocation_clients: table.revocation_clients.strings(),
+        rate: table.rate.get().map_or(RATE, |rate| Rate {
+            per_second: rate.per_second.cloned().unwrap_or(RATE.per_second),
+            burst: rate.burst.cloned().unwrap_or(RATE.burst),
+        }),
         forward: table.forward.is_true(),
     };
     Some((transmitter, fetch))

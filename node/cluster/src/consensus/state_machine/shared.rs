@@ -148,6 +148,28 @@ impl SharedLedger {
         Self::new(LedgerView { ledger, ..LedgerView::empty(FixedBytes([0; 32])) })
     }
 
+    /// Applies commands that need no signature, as a node of `region` has proposed them at a time.
+    #[cfg(any(test, feature = "testing"))]
+    #[expect(clippy::unwrap_used, reason = "only tests call it")]
+    #[must_use]
+    pub fn after(
+        self,
+        region: RegionNumber,
+        proposed_at: UnixTime,
+        commands: impl IntoIterator<Item = exequatur_ledger::Command>,
+    ) -> Self {
+        use exequatur_ledger::{Batch, Header, Proposal};
+
+        let mut view = LedgerView::clone(&self.load());
+        let (node, _) = view.ledger.members().find(|(_, row)| row.region == region).unwrap();
+        let header = Header { region, node, serial: 0, level: view.ledger.level(), proposed_at };
+        for command in commands {
+            let proposal = Proposal::unsigned(header, command).unwrap();
+            view.ledger.apply(2, &Batch::from_proposal(&proposal).unwrap());
+        }
+        Self::new(view)
+    }
+
     /// Adds a revocation to the published state that may be in force but is not applied.
     #[cfg(any(test, feature = "testing"))]
     pub fn hold(&self, revoke: Revoke) {

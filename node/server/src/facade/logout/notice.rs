@@ -52,11 +52,12 @@ impl Notice<'_> {
         call: &Call<'_>,
         if_new: impl FnOnce(),
     ) -> Result<(), RequestRefusal> {
-        let outbox = call.shared.outbox.as_ref().ok_or(refusal::NOT_FOUND)?;
         // Until this region is asked to stand in, only the home region may end its users' logins.
         if let Some(refusal) = call.facade.issuance_gate.not_serving_refusal() {
             return Err(refusal.into());
         }
+        call.shared.revocations.current().check_room_for_provider(&self.revocations)?;
+        let outbox = call.shared.outbox.as_ref().ok_or(refusal::NOT_FOUND)?;
         let abroad = remote_revocations(call, outbox, &self.revocations).await;
         let draft = outbox.draft([self.revocations.as_slice(), &abroad].concat());
         let draft = draft.map_err(|_| refusal::INTERNAL_FAULT)?;

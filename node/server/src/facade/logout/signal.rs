@@ -74,17 +74,28 @@ async fn carry_out(
 ) -> Result<(), RequestRefusal> {
     let shared = call.shared;
     if let Some((event, target)) = signal.main_target() {
+        let replay = signal.replay(&call.facade.seal);
+        let count = || call.facade.transmitter_rates.check(&upstream.issuer);
+        if let Err(wait) = call.facade.memory.counted_signals.count_once(replay.key, count) {
+            shared.refused_logouts.add_signal(upstream, protocol, SignalFault::TooFast);
+            return Err(RequestRefusal::after(refusal::RATE_LIMITED, wait));
+        }
         let notice = Notice {
             upstream,
             kind: target.kind(),
             signal: Some(event),
             revocations,
-            replay: signal.replay(&call.facade.seal),
+            replay,
             outdated_replay: signal.outdated_replay(&call.facade.seal),
             credential: signal.credential,
             forward,
         };
-        notice.carry_out(call, || shared.refused_logouts.clear_signals(upstream, protocol)).await?;
+        let accepted = || shared.refused_logouts.clear_signals(upstream, protocol);
+        notice.carry_out(call, accepted).await.inspect_err(|refused| {
+            if refused.refusal.id == refusal::LOGOUT_NO_ROOM {
+                shared.refused_logouts.add_signal(upstream, protocol, SignalFault::NoRoom);
+            }
+        })?;
     }
     for event in &signal.events {
         shared.metrics.count_security_event(&upstream.name, event);

@@ -41,7 +41,11 @@ pub(super) async fn accept(
         credential: None,
         forward: (!is_forwarded).then(|| vec![("logout_token", token)]),
     };
-    notice.carry_out(call, || report_accepted(call, &logout)).await
+    notice.carry_out(call, || report_accepted(call, &logout)).await.inspect_err(|refused| {
+        if refused.refusal.id == refusal::LOGOUT_NO_ROOM {
+            call.shared.refused_logouts.add(logout.upstream(), LogoutFault::NoRoom);
+        }
+    })
 }
 
 /// Reports the faults of an accepted logout token in place of the provider's earlier ones.

@@ -1,6 +1,7 @@
 //! The state that all endpoints share: the policy, the keys, and what they keep in memory.
 
 mod cache;
+mod counted_signals;
 pub(super) mod documents;
 pub(super) mod forwarded_logouts;
 pub(super) mod logout_faults;
@@ -27,6 +28,7 @@ use exequatur_core::refusal::{self, RefusalId};
 use exequatur_exchange::{
     foreign::ForeignToken,
     seal::SealKeys,
+    signals::all_streams,
     token::{OpaqueOrigin, RegionalToken},
     verified::VerifiedToken,
 };
@@ -43,7 +45,7 @@ use exequatur_platform::{
     rate::{ClientRate, ClientRateLimiter},
     telemetry::metrics::Metrics,
 };
-use exequatur_policy::{region_policy::RegionPolicy, subject::PairwiseKey};
+use exequatur_policy::{client::Rate, region_policy::RegionPolicy, subject::PairwiseKey};
 use exequatur_providers::{DocumentFetcher, Introspector, KeySets};
 use exequatur_revocation::{
     Feed, IssuedAt, Outbox, PublishedLists, SharedView, StatusIndexes, ViewAge,
@@ -51,11 +53,11 @@ use exequatur_revocation::{
 use exequatur_store::Store;
 
 use self::{
-    cache::TokenCache, documents::Documents, forwarded_logouts::ForwardedLogouts,
-    logout_faults::RefusedLogouts, outages::Outages, refusal_log::RefusalLog,
-    secret_uses::SecretUses, seen_logins::SeenLogins, stand_in::ServedClients,
-    swapped_tokens::SwappedTokens, transmitters::TransmitterContacts, trial::Trial,
-    used_proofs::UsedProofs,
+    cache::TokenCache, counted_signals::CountedSignals, documents::Documents,
+    forwarded_logouts::ForwardedLogouts, logout_faults::RefusedLogouts, outages::Outages,
+    refusal_log::RefusalLog, secret_uses::SecretUses, seen_logins::SeenLogins,
+    stand_in::ServedClients, swapped_tokens::SwappedTokens, transmitters::TransmitterContacts,
+    trial::Trial, used_proofs::UsedProofs,
 };
 use super::message::certificates::ClientAuthorities;
 
@@ -71,6 +73,8 @@ pub struct Facade {
     pub(super) authorities: Arc<ClientAuthorities>,
     pub(super) introspector: Option<Arc<Introspector>>,
     pub(super) rates: ClientRateLimiter,
+    /// The rates of transmitters, by the issuer of their upstream.
+    pub(super) transmitter_rates: ClientRateLimiter,
     pub(super) issuance_gate: IssuanceGate,
     /// The keys of global issuers.
     pub(crate) keys: Arc<KeySets>,
@@ -105,6 +109,8 @@ pub(super) struct Memory {
     pub(super) logins: SeenLogins,
     /// The logout tokens that were forwarded to other regions.
     pub(super) forwarded_logouts: ForwardedLogouts,
+    /// The tokens of transmitters that have counted against their rate.
+    pub(super) counted_signals: CountedSignals,
     /// The faults that refuse requests now.
     pub(super) outages: Outages,
     /// The causes of refusals.
@@ -187,9 +193,14 @@ impl Facade {
         earlier: Option<&Self>,
     ) -> Self {
         let SharedState { metrics, clock, .. } = &shared;
-        let mut rates = rates(&served.policy, clock);
+        let clients = served.policy.clients.iter().map(|(id, client)| (id.as_str(), client.rate));
+        let mut rates = rate_limiter(clients, clock);
+        let transmitters = all_streams(&served.policy)
+            .map(|stream| (stream.upstream.issuer.as_str(), stream.transmitter.rate));
+        let mut transmitter_rates = rate_limiter(transmitters, clock);
         let (issuer, memory) = if let Some(earlier) = earlier {
             rates = rates.continuing(&earlier.rates);
+            transmitter_rates = transmitter_rates.continuing(&earlier.transmitter_rates);
             (Arc::clone(&earlier.issuer), Arc::clone(&earlier.memory))
         } else {
             let issuer = Issuer::new(signers, metrics.signer.clone(), Arc::clone(clock));
@@ -208,6 +219,7 @@ impl Facade {
             neighbours: served.neighbours,
             trial: None,
             rates,
+            transmitter_rates,
             issuance_gate,
             issuer,
             subjects: TokenCache::new(metrics.cache("subject_tokens")),
@@ -285,11 +297,14 @@ impl Facade {
     }
 }
 
-fn rates(policy: &RegionPolicy, clock: &Arc<dyn Clock>) -> ClientRateLimiter {
+fn rate_limiter<'a>(
+    rates: impl Iterator<Item = (&'a str, Rate)>,
+    clock: &Arc<dyn Clock>,
+) -> ClientRateLimiter {
     let at_least_one = |number| NonZeroU32::new(number).unwrap_or(NonZeroU32::MIN);
-    let rates = policy.clients.iter().map(|(id, client)| {
-        let [per_second, burst] = [client.rate.per_second, client.rate.burst].map(at_least_one);
-        (id.as_str().to_owned(), ClientRate { per_second, burst })
+    let rates = rates.map(|(name, rate)| {
+        let [per_second, burst] = [rate.per_second, rate.burst].map(at_least_one);
+        (name.to_owned(), ClientRate { per_second, burst })
     });
     ClientRateLimiter::new(rates, Arc::clone(clock))
 }

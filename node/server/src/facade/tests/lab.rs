@@ -233,6 +233,10 @@ fn documents(policy: &RegionPolicy) -> Documents {
 
 impl Lab {
     pub(crate) async fn start() -> Self {
+        Self::start_with(SharedLedger::empty()).await
+    }
+
+    pub(crate) async fn start_with(ledger: SharedLedger) -> Self {
         let clock = Arc::new(HandClock::default());
         let time: Arc<dyn Clock> = Arc::<HandClock>::clone(&clock);
         let entropy = Arc::new(SystemEntropy::default());
@@ -243,7 +247,7 @@ impl Lab {
             (purpose, HeldKey { signer: Arc::<SlowSigner>::clone(&signer), made_at })
         });
         let held = held.into_iter().collect();
-        let (ledger, region) = (SharedLedger::empty(), RegionNumber::FIRST);
+        let region = RegionNumber::FIRST;
         let signers = Signers::new(held, ledger.clone(), region, Arc::clone(&time));
         let fetch = Arc::new(Jwks(provider.jwks()));
         let keys = KeyLocation::Url("https://login.example.com/keys".to_owned());

@@ -5,3 +5,4 @@ mod faults;
 mod freshness;
 mod junk;
 pub(super) mod lab;
+mod room;

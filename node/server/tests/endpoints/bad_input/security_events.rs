@@ -14,9 +14,9 @@ use super::logouts::{self, Session};
 
 const DAY: u64 = 86_400;
 const REVOKED: &str = "caep/event-type/session-revoked";
-const DISABLED: &str = "risc/event-type/account-disabled";
+pub(super) const DISABLED: &str = "risc/event-type/account-disabled";
 const ENABLED: &str = "risc/event-type/account-enabled";
-const STRICT: &str = r#"{ audience = ["stream"], revocation_clients = ["app"] }"#;
+pub(super) const STRICT: &str = r#"{ audience = ["stream"], revocation_clients = ["app"] }"#;
 
 fn running(table: &'static str) -> Lab {
     let variation =
@@ -42,12 +42,12 @@ fn event(lab: &Lab, kind: &str, subject: &Value, members: &Value) -> Jwt {
     }
 }
 
-fn dated(lab: &Lab, kind: &str, name: &str, time: u64) -> Jwt {
+pub(super) fn dated(lab: &Lab, kind: &str, name: &str, time: u64) -> Jwt {
     event(lab, kind, &user(lab, name), &json!({"event_timestamp": time}))
 }
 
 /// Sends a request again after 503, as a transmitter does.
-fn settled(lab: &Lab, request: &OAuthRequest) -> Answer {
+pub(super) fn settled(lab: &Lab, request: &OAuthRequest) -> Answer {
     wait_for("a final answer", || Some(lab.send(request)).filter(|it| it.status != 503))
 }
 
@@ -59,7 +59,7 @@ fn push(lab: &Lab, event: &Jwt) -> Answer {
     settled(lab, &request(&event.sign(&lab.keys.es)))
 }
 
-fn accept(lab: &Lab, event: &Jwt) {
+pub(super) fn accept(lab: &Lab, event: &Jwt) {
     let answer = push(lab, event);
     assert_eq!((answer.status, answer.body.as_str()), (202, ""));
 }
@@ -106,15 +106,19 @@ fn no_time_keeps_a_user_from_logging_in_again() {
         let event = event(&lab, "caep/event-type/credential-change", &user(&lab, &name), &members);
         accept(&lab, &event);
         assert_eq!(before.lives(&lab), [false; 2], "{name}");
-        (name, event)
+        (name, time, event)
     });
     let events: Vec<_> = events.collect();
     lab.clock.advance(10);
-    for (name, event) in events {
+    for (name, time, event) in events {
         assert!(can_log_in(&lab, &name), "{name}");
         let after = login(&lab, &name, 0);
+        accept(&lab, &event);
+        assert_eq!(after.lives(&lab), [true; 2], "a repetition: {name}");
+        // Without a time of its own, a token that is signed anew may be the next event.
+        let is_repetition = time.as_u64().is_some_and(|time| time > 0);
         accept(&lab, &event.claim("iat", lab.now()));
-        assert_eq!(after.lives(&lab), [true; 2], "a repetition that is signed anew: {name}");
+        assert_eq!(after.lives(&lab), [is_repetition; 2], "signed anew: {name}");
     }
 }
 
@@ -294,4 +298,66 @@ fn the_token_of_a_global_revocation_ends_the_logins_of_one_user() {
     let answers = ["ada", "ada", "grace"].map(|name| send(&token, user(&lab, name)).status);
     assert_eq!(answers, [204, 204, 401]);
     assert_eq!([ada.lives(&lab), grace.lives(&lab)], [[false; 2], [true; 2]]);
+}
+
+/// Returns an event with this `jti` that only `iat` dates, a second after the one before it.
+fn next_undated(lab: &Lab, kind: &str, name: &str, jti: &str) -> Jwt {
+    lab.clock.advance(1);
+    event(lab, kind, &user(lab, name), &json!({})).claim("jti", jti)
+}
+
+#[test]
+fn a_repeated_jti_swallows_no_block() {
+    let lab = running(STRICT);
+    for (kind, is_released) in [(DISABLED, false), (ENABLED, true)].repeat(2) {
+        accept(&lab, &next_undated(&lab, kind, "ada", "always the same"));
+        lab.clock.advance(10);
+        assert_eq!(can_log_in(&lab, "ada"), is_released, "{kind}");
+    }
+}
+
+#[test]
+fn a_repeated_jti_swallows_no_logout() {
+    let lab = running(STRICT);
+    for kind in [REVOKED, "caep/event-type/credential-change"] {
+        for round in 0..2 {
+            lab.clock.advance(10);
+            let login = login(&lab, kind, 0);
+            accept(&lab, &next_undated(&lab, kind, kind, "always the same"));
+            assert_eq!(login.lives(&lab), [false; 2], "{kind} {round}");
+        }
+    }
+}
+
+#[test]
+fn a_release_that_is_signed_anew_lifts_no_later_block() {
+    let lab = running(STRICT);
+    accept(&lab, &next_undated(&lab, ENABLED, "ada", "1"));
+    accept(&lab, &next_undated(&lab, DISABLED, "ada", "2"));
+    let repeated = next_undated(&lab, ENABLED, "ada", "1").sign(&lab.keys.es);
+    assert_ne!(lab.send(&request(&repeated)).status, 202);
+    lab.clock.advance(10);
+    assert!(!can_log_in(&lab, "ada"));
+}
+
+#[test]
+fn a_transmitter_has_a_rate_limit_that_repetitions_do_not_use_up() {
+    let lab = running(r#"{ audience = ["stream"], rate = { per_second = 1, burst = 3 } }"#);
+    let first = dated(&lab, DISABLED, "first", lab.now());
+    for _ in 0..5 {
+        accept(&lab, &first);
+    }
+    accept(&lab, &dated(&lab, "risc/event-type/account-purged", "second", lab.now()));
+    accept(&lab, &dated(&lab, REVOKED, "third", lab.now()));
+    let fourth = dated(&lab, DISABLED, "fourth", lab.now());
+    let refused = push(&lab, &fourth);
+    assert_eq!((refused.status, refused.header("retry-after")), (429, "1"), "{refused:?}");
+    assert!(can_log_in(&lab, "fourth"));
+    wait_until("a warning", || operations(&lab, "/readyz").contains("security_events.rate"));
+    // Most providers send a logout token only once.
+    let logout = logouts::logout(&lab, "fifth").sign(&lab.keys.es);
+    assert_eq!(settled(&lab, &logouts::request(&logout)).status, 200);
+    lab.clock.advance(1);
+    accept(&lab, &fourth);
+    assert!(!can_log_in(&lab, "fourth"));
 }

@@ -1,0 +1,32 @@
+//! The tokens of transmitters that have counted against their rate.
+//!
+//! A security event is no secret, and its signature stays valid. If a repetition counted again, a party
+//! that has seen one event could use up the transmitter's rate, and so keep the next block out.
+
+use std::{num::NonZeroUsize, sync::Mutex};
+
+use exequatur_platform::{rate::RetryAfter, sync::lock};
+use lru::LruCache;
+
+/// The number of tokens that are remembered: about 1 MiB.
+const TOKENS_MAX: NonZeroUsize = NonZeroUsize::new(16_384).unwrap();
+
+/// The replay keys of the latest tokens.
+pub(in crate::facade) struct CountedSignals(Mutex<LruCache<[u8; 32], ()>>);
+
+impl Default for CountedSignals {
+    fn default() -> Self {
+        Self(Mutex::new(LruCache::sparse(TOKENS_MAX)))
+    }
+}
+
+impl CountedSignals {
+    /// Calls `count` for the token with this replay key, unless that has succeeded before.
+    pub(in crate::facade) fn count_once(
+        &self,
+        key: [u8; 32],
+        count: impl FnOnce() -> Result<(), RetryAfter>,
+    ) -> Result<(), RetryAfter> {
+        lock(&self.0).try_get_or_insert(key, count).copied()
+    }
+}
