@@ -100,6 +100,7 @@ impl IssueContext<'_> {
             stale: freshness.is_stale(),
             status: self.status,
             sealed: sealed.claim,
+            sealed_actors: sealed.actors,
             claims,
             purpose: content.purpose,
             details: content.details,

@@ -14,17 +14,18 @@ use exequatur_ledger::trailer::{
 use serde_json::Value;
 
 use crate::{
-    checks::{TokenTarget, revocation_check::login_time},
+    checks::{TokenTarget, acting::ActingParty, revocation_check::login_time},
     context::{IssueContext, SealingContext},
     party::{Identity, digests},
-    seal::TokenName,
+    seal::{SealError, TokenName},
     token::RegionalToken,
     verified::AdmittedToken,
 };
 
-/// The sealed data of a token: the claim, and its content for this region.
+/// The sealed data of a token: the claims `exq` and `exq_act`, and their content for this region.
 pub(crate) struct SealedData {
     pub(crate) claim: Value,
+    pub(crate) actors: Option<Value>,
     pub(crate) own: Trailer,
 }
 
@@ -32,6 +33,7 @@ pub(crate) struct SealedData {
 pub(crate) fn seal_for_login(
     context: &IssueContext<'_>,
     subject: Option<&AdmittedToken<'_>>,
+    acting: &[ActingParty],
     target: TokenTarget<'_>,
 ) -> Result<SealedData, Refusal> {
     let client = client_reference(context);
@@ -45,7 +47,7 @@ pub(crate) fn seal_for_login(
     };
     let others = numbers(context, others).chain(there);
     let subject = subject.map(|it| (Identity::from_token(it), login_time(it, context.now)));
-    seal_for_resident(context, subject, login.into_iter().collect(), rule, others)
+    seal_for_resident(context, subject, acting, login.into_iter().collect(), rule, others)
 }
 
 /// Returns the sealed data of a token that is issued for a token of this region, which becomes an
@@ -57,6 +59,7 @@ pub(crate) fn seal_for_call(
     parent: &RegionalToken,
     trailer: &Trailer,
     subject: Option<Identity<'_>>,
+    acting: &[ActingParty],
     target: TokenTarget<'_>,
 ) -> Result<SealedData, Refusal> {
     // The issuing region, which may stand in for the region of the policy.
@@ -75,7 +78,7 @@ pub(crate) fn seal_for_call(
         }
         TokenTarget::Resource(resource) => {
             let others = numbers(context, &resource.introspect_in);
-            seal_for_resident(context, subject, ancestors, None, others)
+            seal_for_resident(context, subject, acting, ancestors, None, others)
         }
         // The border grant will be an ancestor itself.
         TokenTarget::Beyond(_) if ancestors.len() >= ANCESTORS_MAX => {
@@ -83,7 +86,7 @@ pub(crate) fn seal_for_call(
         }
         TokenTarget::Beyond(crossing) => {
             let rule = Some(crossing.rule_reference());
-            seal_for_resident(context, subject, ancestors, rule, crossing.there)
+            seal_for_resident(context, subject, acting, ancestors, rule, crossing.there)
         }
     }
 }
@@ -99,6 +102,7 @@ fn numbers(context: &IssueContext<'_>, regions: &[RegionId]) -> impl Iterator<It
 fn seal_for_resident(
     context: &IssueContext<'_>,
     subject: Option<(Identity<'_>, LoginTime)>,
+    acting: &[ActingParty],
     ancestors: Vec<Ancestor>,
     rule: Option<RuleReference>,
     others: impl IntoIterator<Item = RegionNumber>,
@@ -117,6 +121,7 @@ fn seal_for_resident(
             client,
             rule,
             ancestors: ancestors.clone(),
+            actors: acting.iter().filter_map(|party| party.digests(key, reader, home)).collect(),
             ..Trailer::default()
         }
     };
@@ -158,6 +163,8 @@ fn seal_trailers(
 ) -> Result<SealedData, Refusal> {
     let token = TokenName { issuer: &context.policy.issuer, id: context.token_id.as_str() };
     // A node that lacks a key does not start, so only the cryptographic library can fail here.
-    let claim = context.sealing.keys.seal(token, &own, others);
-    Ok(SealedData { claim: claim.map_err(|_| refusal::INTERNAL_FAULT)?, own })
+    let failed = |error: SealError| refusal::INTERNAL_FAULT.because(error.to_string());
+    let claim = context.sealing.keys.seal(token, &own, others).map_err(failed)?;
+    let actors = context.sealing.keys.seal_actors(token, &own, others).map_err(failed)?;
+    Ok(SealedData { claim, actors, own })
 }

@@ -3,14 +3,17 @@
 use exequatur_core::refusal::{self, Refusal};
 use exequatur_verify::jose::{Algorithm, KeyId, SigningInput};
 
-use crate::{seal::SEALED_READER_BYTES, token::UnsignedToken};
+use crate::{
+    seal::{SEALED_ACTORS_CLAIM, SEALED_READER_BYTES},
+    token::UnsignedToken,
+};
 
 /// Largest token that is issued, without the data sealed for other regions. Clients send it in a
 /// header of every request to a resource.
 const TOKEN_BYTES_MAX: usize = 2 * 1024;
 
 /// Returns the signing input. A token that would be too large because of the user's claims is
-/// refused. Data sealed for other regions is not counted.
+/// refused. Data sealed for other regions is not counted, and neither are sealed actors.
 pub(crate) fn build_signing_input(
     token: &UnsignedToken,
     key: &KeyId,
@@ -24,7 +27,12 @@ pub(crate) fn build_signing_input(
         Algorithm::Ps256 | Algorithm::Rs256 => 513,
     };
     let readers = token.sealed.as_array().map_or(0, |blocks| blocks.len().saturating_sub(1));
-    if input.as_bytes().len() + signature_bytes > TOKEN_BYTES_MAX + readers * SEALED_READER_BYTES {
+    let actors = token
+        .sealed_actors
+        .as_ref()
+        .map_or(0, |claim| format!("\"{SEALED_ACTORS_CLAIM}\":{claim},").len().div_ceil(3) * 4);
+    let sealed_bytes = readers * SEALED_READER_BYTES + actors;
+    if input.as_bytes().len() + signature_bytes > TOKEN_BYTES_MAX + sealed_bytes {
         let text = format!("the claims would make a token of more than {TOKEN_BYTES_MAX} bytes");
         return Err(refusal::SUBJECT_TOKEN_CLAIMS.because(text));
     }

@@ -17,6 +17,7 @@ use serde_json::{Map, Value, json};
 
 use crate::{
     checks::{
+        acting::ActingParty,
         actor::Actors,
         authentication::{Login, methods},
     },
@@ -39,6 +40,8 @@ pub struct StoredSubject {
     /// `may_act` of the global token.
     pub(crate) may_act: Option<Value>,
     pub(crate) actors: Actors,
+    /// The people and services of a provider that act for the subject, if this is its home region.
+    pub(crate) acting: Vec<ActingParty>,
     /// The claims of the token. The next token has no others.
     pub(crate) claims: RegionalClaims,
     /// All claims that the region releases about the subject. Only conditions read them.
@@ -63,6 +66,7 @@ impl StoredSubject {
             authenticated: None,
             may_act: None,
             actors,
+            acting: Vec::new(),
             claims: RegionalClaims::default(),
             released: RegionalClaims::default(),
             methods: None,
@@ -127,6 +131,7 @@ impl StoredSubject {
             authenticated,
             may_act,
             actors,
+            acting,
             claims,
             released,
             methods,
@@ -141,6 +146,7 @@ impl StoredSubject {
             "auth_time": authenticated,
             "may_act": may_act,
             "actors": actors.to_stored(),
+            "acting": acting.iter().map(ActingParty::to_stored).collect::<Value>(),
             "claims": claims.to_stored(),
             "released": released.to_stored(),
             "amr": methods,
@@ -164,13 +170,22 @@ impl StoredSubject {
             .get("amr")
             .and_then(Value::as_array)
             .map(|methods| methods.iter().filter_map(Value::as_str).map(str::to_owned).collect());
+        let actors = Actors::from_stored(stored.get("actors")?)?;
+        let acting = match stored.get("acting") {
+            Some(all) => {
+                all.as_array()?.iter().map(ActingParty::from_stored).collect::<Option<_>>()?
+            }
+            // 0.2.0 stored only the names of the actors.
+            None => actors.parties().cloned().map(ActingParty::without_login).collect(),
+        };
         Some(Self {
             party: KnownParty::from_stored(stored.get("party")?)?,
             session: text("session"),
             acr: text("acr"),
             authenticated: number("auth_time").map(UnixTime::from_seconds),
             may_act: stored.get("may_act").filter(|may_act| !may_act.is_null()).cloned(),
-            actors: Actors::from_stored(stored.get("actors")?)?,
+            actors,
+            acting,
             claims: claims("claims")?,
             released: claims("released")?,
             methods,

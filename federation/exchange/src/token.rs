@@ -28,7 +28,7 @@ use serde_json::{Map, Value};
 use crate::{
     binding::Confirmation,
     revocation::RevocableToken,
-    seal::{SEALED_CLAIM, SealKeys, TokenName, UnsealError},
+    seal::{SealKeys, TokenName, UnsealError},
     signature_cache::GenuineJws,
 };
 
@@ -163,6 +163,8 @@ pub struct UnsignedToken {
     pub status: StatusReference,
     /// The sealed data for regions: the claim `exq`.
     pub sealed: Value,
+    /// The sealed digests of the parties that act for the subject: the claim `exq_act`.
+    pub sealed_actors: Option<Value>,
     /// Claims that the region releases to this resource or region.
     pub claims: RegionalClaims,
     /// The purpose of a border crossing; `None` without one.
@@ -352,14 +354,14 @@ impl RegionalToken {
     #[must_use]
     pub fn open(mut self, keys: &SealKeys) -> Self {
         let name = TokenName { issuer: &self.issuer, id: &self.token_id };
-        self.sealed = keys.open(name, self.payload.get(SEALED_CLAIM));
+        self.sealed = keys.open_payload(None, name, &self.payload);
         self
     }
 
     /// Opens the block that is sealed for this region in a token of region `source`.
     pub(crate) fn open_from(mut self, source: RegionNumber, keys: &SealKeys) -> Self {
         let name = TokenName { issuer: &self.issuer, id: &self.token_id };
-        self.sealed = keys.open_from(source, name, self.payload.get(SEALED_CLAIM));
+        self.sealed = keys.open_payload(Some(source), name, &self.payload);
         self
     }
 

@@ -22,6 +22,9 @@ pub const TRAILER_BYTES: usize = FIXED_BYTES + ANCESTORS_MAX * ANCESTOR_BYTES;
 /// federation are practically impossible.
 pub const DIGEST_BYTES: usize = 16;
 
+/// Length of the digests of one actor in bytes.
+pub const ACTOR_BYTES: usize = 1 + 2 * DIGEST_BYTES + 4;
+
 /// Length of all fields before the ancestors.
 const FIXED_BYTES: usize = 64;
 const ANCESTOR_BYTES: usize = 20;
@@ -53,6 +56,52 @@ pub struct Trailer {
     /// The tokens that this one was derived from, the latest first. If one of them or its client is
     /// revoked, so is this token.
     pub ancestors: List<Ancestor, ANCESTORS_MAX>,
+    /// The people and services that act for the subject. If one of them is revoked, so is this token.
+    /// They are not part of [the trailer's bytes](Self::to_bytes): a token carries them in a claim of
+    /// their own, and the database has [a further trailer](Self::of_actors) for each.
+    pub actors: Vec<ActorDigests>,
+}
+
+/// What a revocation can match of a party that acts for the subject of a token. The digests are those
+/// of the subject's home region for the reader, and as pseudonymous as the subject's.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct ActorDigests {
+    /// The digest of the person or service.
+    pub subject: SubjectDigest,
+    /// The digest of its login session; `None` for a service without a session.
+    pub session: Option<SessionDigest>,
+    /// The time of its login. Only the issuing region gets it.
+    pub login: LoginTime,
+}
+
+impl ActorDigests {
+    /// Encodes flags, both digests and the time of the login, as a trailer does.
+    #[must_use]
+    pub fn to_bytes(&self) -> [u8; ACTOR_BYTES] {
+        let mut writer = Writer { bytes: [0; ACTOR_BYTES], at: 0 };
+        let flags = if self.login.dates_session { DATES_SESSION } else { 0 };
+        writer.put([flags | self.session.map_or(0, |_| HAS_SESSION)]);
+        writer.put(self.subject.fixed().0);
+        writer.put(self.session.map_or([0; 16], |digest| digest.fixed().0));
+        writer.put(self.login.seconds.to_be_bytes());
+        writer.bytes
+    }
+
+    /// Decodes the digests. Returns `None` if encoding the result again would give other bytes.
+    #[must_use]
+    pub fn from_bytes(bytes: &[u8; ACTOR_BYTES]) -> Option<Self> {
+        let mut reader = Reader(bytes);
+        let [flags] = reader.take()?;
+        let subject = SubjectDigest::from_fixed(FixedBytes(reader.take()?));
+        let session = SessionDigest::from_fixed(FixedBytes(reader.take()?));
+        let seconds = u32::from_be_bytes(reader.take()?);
+        let read = Self {
+            subject,
+            session: (flags & HAS_SESSION != 0).then_some(session),
+            login: LoginTime { seconds, dates_session: flags & DATES_SESSION != 0 },
+        };
+        (read.to_bytes() == *bytes).then_some(read)
+    }
 }
 
 /// The digest of a person or a service of a global issuer, for one region. It is pseudonymous: it
@@ -155,6 +204,20 @@ pub struct Ancestor {
 }
 
 impl Trailer {
+    /// Returns a trailer for each actor, with the actor in place of the subject. The database stores
+    /// them under the token's index, so a node finds the token when an actor is revoked just as it
+    /// does for the subject. That also holds for a node of 0.2.0, which knows nothing of actors.
+    pub fn of_actors(&self) -> impl Iterator<Item = Self> {
+        self.actors.iter().map(|actor| Self {
+            subject: Some(actor.subject),
+            session: actor.session,
+            login: actor.login,
+            ancestors: self.ancestors.clone(),
+            actors: Vec::new(),
+            ..*self
+        })
+    }
+
     /// Encodes the trailer. The bytes depend only on its content: numbers are in network byte
     /// order, and absent values are 0. Apart from the token, only the region's own database may
     /// contain them.
@@ -213,6 +276,7 @@ impl Trailer {
             client,
             rule,
             ancestors: List::new(ancestors).ok()?,
+            actors: Vec::new(),
         };
         // This rejects unknown flags, and data in unused fields.
         (read.to_bytes() == *bytes).then_some(read)
@@ -245,6 +309,12 @@ impl fmt::Debug for SubjectDigest {
 impl fmt::Debug for SessionDigest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("SessionDigest(redacted)")
+    }
+}
+
+impl fmt::Debug for ActorDigests {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ActorDigests(redacted)")
     }
 }
 
@@ -289,13 +359,13 @@ fn ancestor(reader: &mut Reader<'_>) -> Option<Ancestor> {
     (index < LIST_SIZE).then_some(Ancestor { region, status, client })
 }
 
-struct Writer {
-    bytes: [u8; TRAILER_BYTES],
+struct Writer<const BYTES: usize> {
+    bytes: [u8; BYTES],
     at: usize,
 }
 
-impl Writer {
-    /// Writes a part. All parts together have at most [`TRAILER_BYTES`], so none is truncated.
+impl<const BYTES: usize> Writer<BYTES> {
+    /// Writes a part. All parts together have at most `BYTES`, so none is truncated.
     fn put<const N: usize>(&mut self, part: [u8; N]) {
         for (to, byte) in self.bytes.iter_mut().skip(self.at).zip(part) {
             *to = byte;

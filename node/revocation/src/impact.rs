@@ -39,6 +39,7 @@ impl RevocationTally<'_> {
         let news = named.delta();
         let keys: Vec<u64> = news.keys.into_iter().collect();
         let (mut ended, mut last) = (RevocationImpact::default(), None);
+        let mut counted = None;
         loop {
             let page = if news.everything {
                 store.issued(last, past).await?
@@ -48,23 +49,33 @@ impl RevocationTally<'_> {
             let Some(end) = page.last() else { return Ok(ended) };
             last = Some(*end);
             for token in &page {
-                self.add(&mut ended, &named, token);
+                // The entries of a token's actors are next to its own, and it counts once.
+                if counted != Some(token.status()) && self.add(&mut ended, &named, token) {
+                    counted = Some(token.status());
+                }
             }
             // Let other tasks run between two pages.
             tokio::task::yield_now().await;
         }
     }
 
-    fn add(&self, ended: &mut RevocationImpact, named: &PendingRevocations, token: &IssuedToken) {
-        let Some(trailer) = Trailer::from_bytes(&token.trailer) else { return };
+    /// Counts an entry if the revocations cover it, and returns whether they do.
+    fn add(
+        &self,
+        ended: &mut RevocationImpact,
+        named: &PendingRevocations,
+        token: &IssuedToken,
+    ) -> bool {
+        let Some(trailer) = Trailer::from_bytes(&token.trailer) else { return false };
         let revocable = RevocableToken::from_trailer(token.status(), &trailer);
         if !named.cover(&revocable, Some(self.issuer)) {
-            return;
+            return false;
         }
         ended.known = true;
         if token.expires_at > self.now && !self.before.is_revoked(&revocable, self.now) {
             ended.tokens += 1;
         }
+        true
     }
 }
 

@@ -177,7 +177,8 @@ pub trait Store: AuditLogStore + NoteStore + StreamStore + Send + Sync + 'static
 
     /// Returns the region's tokens that expire at `now` or later, in order of expiry, starting
     /// after the given token: at most [`ISSUED_PAGE`]. An empty result is the end. The pages have
-    /// every token that any node committed before the first one was requested.
+    /// every token that any node committed before the first one was requested. A token with actors is
+    /// followed or preceded by [an entry for each](AppendItem::acting).
     fn issued(
         &self,
         after: Option<IssuedToken>,
@@ -286,6 +287,8 @@ pub struct AppendItem {
     pub outbox: Vec<OutboxRow>,
     /// The issued token, if it can be revoked by anything other than its index. It needs a record.
     pub issued: Option<IssuedToken>,
+    /// The same token once more for each party that acts for its subject, with that party's digests.
+    pub acting: Vec<IssuedToken>,
     /// Data of the issued token and its refresh token that is stored separately.
     pub stored_tokens: Vec<StoredToken>,
     /// For a token that was recorded but not delivered: its single-use values become usable again,

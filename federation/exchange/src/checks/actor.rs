@@ -1,7 +1,7 @@
 //! The actor of a request, which acts for the subject (RFC 8693 sections 4.1 and 4.4).
 //!
-//! Only the outermost `act` and the top-level claims of a token affect a decision; inner ones are
-//! history. `may_act` restricts the actor token's party or, without an actor token, the client.
+//! Only the outermost `act` and the top-level claims of a token grant anything; inner ones are
+//! history, although [their revocation](super::acting) ends the token. `may_act` restricts the actor token's party or, without an actor token, the client.
 
 use exequatur_core::refusal::{self, Refusal};
 use exequatur_policy::{
@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// Longest accepted chain of actors. Longer chains are refused, not truncated.
-const ACTORS_MAX: usize = 4;
+pub(super) const ACTORS_MAX: usize = 4;
 
 /// Members of `may_act` that name the actor. `iss` alone would allow every party of an issuer.
 const IDENTIFYING: [&str; 3] = ["azp", "client_id", "sub"];
@@ -141,6 +141,11 @@ impl Actors {
     pub(crate) fn then(&self, client: &ClientId) -> Self {
         let client = KnownParty::Client(client.clone());
         Self(std::iter::once(client).chain(self.0.iter().cloned()).collect())
+    }
+
+    /// Returns the people and services among the actors.
+    pub(crate) fn parties(&self) -> impl Iterator<Item = &KnownParty> {
+        self.0.iter().filter(|actor| actor.subject().is_some())
     }
 
     /// Returns the name of the latest actor for one service.

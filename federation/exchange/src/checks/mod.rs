@@ -1,5 +1,6 @@
 //! The checks that every grant shares. Each can only refuse a request or restrict its result.
 
+pub(crate) mod acting;
 pub(crate) mod actor;
 pub(crate) mod authentication;
 pub(crate) mod crossing;

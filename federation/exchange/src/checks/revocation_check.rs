@@ -3,7 +3,6 @@
 
 use exequatur_core::{
     refusal::{self, Hint, Refusal},
-    region::RegionNumber,
     time::{Ttl, UnixTime},
 };
 use exequatur_ledger::trailer::{Ancestor, LoginTime, RuleReference};
@@ -11,10 +10,10 @@ use exequatur_policy::{client::ClientId, region_policy::RegionPolicy};
 use serde_json::Value;
 
 use crate::{
-    checks::Crossing,
+    checks::{Crossing, acting::ActingParty},
     context::IssueContext,
     party::{Identity, digests},
-    revocation::{Login, RevocationStatus},
+    revocation::{Login, RevocableToken, RevocationStatus},
     token::RegionalToken,
     verified::AdmittedToken,
 };
@@ -23,7 +22,7 @@ use crate::{
 /// sends neither a session nor `auth_time`.
 const UNTIMED_SLACK: Ttl = Ttl::from_seconds(60);
 
-/// Checks the client, and the parties: the subject and the actor.
+/// Checks the client, and the parties: the subject, the actor, and the actors that their tokens name.
 pub(crate) fn check<'a, 'policy: 'a>(
     context: &IssueContext<'_>,
     parties: impl IntoIterator<Item = &'a AdmittedToken<'policy>>,
@@ -32,7 +31,7 @@ pub(crate) fn check<'a, 'policy: 'a>(
     let here = policy.region_number;
     let of_client = revocations.client(here, client.client().id.number(), now);
     let of_list = revocations.list(status.list, now);
-    let logins = parties.into_iter().map(|party| login(context, here, party));
+    let logins = parties.into_iter().map(|party| token_status(context, party));
     match logins.fold(of_client.max(of_list), RevocationStatus::max) {
         RevocationStatus::Free => Ok(()),
         RevocationStatus::Undecided => Err(refusal::REVOCATION_UNDECIDED.into()),
@@ -44,13 +43,24 @@ pub(crate) fn check<'a, 'policy: 'a>(
 }
 
 /// Checks a token of this region for which another one is requested. The login comes first, because
-/// the user can remedy its end.
+/// the user can remedy its end. `acting` are the actors that the region has stored for the token.
 pub(crate) fn check_token(
     context: &IssueContext<'_>,
     token: &RegionalToken,
+    acting: &[ActingParty],
 ) -> Result<(), Refusal> {
     let IssueContext { policy, now, revocations, .. } = *context;
-    let revocable = token.revocable();
+    let here = policy.region_number;
+    let sealed = token.revocable();
+    // A token of 0.2.0 has no sealed actors, and must not pass them on to a new token unchecked.
+    let stored = context
+        .sealing
+        .keys
+        .digest
+        .all()
+        .flat_map(|key| acting.iter().filter_map(move |party| party.digests(key, here, here)));
+    let actors: Vec<_> = sealed.actors.iter().copied().chain(stored).collect();
+    let revocable = RevocableToken { actors: &actors, ..sealed };
     match revocations.login_status(&revocable, now) {
         RevocationStatus::Free => {}
         RevocationStatus::Undecided => return Err(refusal::REVOCATION_UNDECIDED.into()),
@@ -103,23 +113,35 @@ pub(crate) fn check_border(
     }
 }
 
-/// Returns the revocation status of a party's login, under every version of the digest key.
-fn login(
+/// Returns the revocation status of the login of a global token, and of the actors that it names.
+fn token_status(context: &IssueContext<'_>, token: &AdmittedToken<'_>) -> RevocationStatus {
+    let identity = Identity::from_token(token);
+    let untimed = claim(token, "auth_time").is_none() && identity.session.is_none();
+    let slack = if untimed { UNTIMED_SLACK } else { token.upstream.clock_slack };
+    let of_party = login_status(context, &identity, login_time(token, context.now), slack);
+    let named = ActingParty::named_in(context.policy, token);
+    let of_actors = named.iter().filter_map(|actor| {
+        Some(login_status(context, &actor.identity()?, actor.login, token.upstream.clock_slack))
+    });
+    of_actors.fold(of_party, RevocationStatus::max)
+}
+
+/// Returns the revocation status of a login, under every version of the digest key.
+fn login_status(
     context: &IssueContext<'_>,
-    here: RegionNumber,
-    party: &AdmittedToken<'_>,
+    identity: &Identity<'_>,
+    time: LoginTime,
+    clock_slack: Ttl,
 ) -> RevocationStatus {
-    let (identity, time) = (Identity::from_token(party), login_time(party, context.now));
-    let authenticated = UnixTime::from_seconds(time.seconds.into());
-    let untimed = claim(party, "auth_time").is_none() && identity.session.is_none();
+    let here = context.policy.region_number;
     let asked = context.sealing.keys.digest.all().map(|key| {
-        let (subject, session) = digests(key, here, &identity);
+        let (subject, session) = digests(key, here, identity);
         let login = Login {
             subject: Some((here, subject.fixed())),
             session: session.map(|session| (here, session.fixed())),
             names_session: identity.session.is_some(),
-            authenticated,
-            clock_slack: if untimed { UNTIMED_SLACK } else { party.upstream.clock_slack },
+            authenticated: UnixTime::from_seconds(time.seconds.into()),
+            clock_slack,
             time,
         };
         context.revocations.login(&login, context.now)

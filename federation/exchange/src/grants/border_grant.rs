@@ -22,6 +22,7 @@ use crate::{
     authorization::{Authorization, Origin, TokenContent},
     checks::{
         Crossing, TokenTarget,
+        acting::ActingParty,
         actor::Actors,
         authentication::{Floor, Login},
         scope,
@@ -57,7 +58,8 @@ pub(crate) fn issue(
     let pseudonyms = Pseudonyms::for_destination(&sector, pairwise);
     let actors = Actors::for_exchange(&subject, actor.as_ref(), None)?;
     let target = TokenTarget::Beyond(crossing);
-    let sealed = sealing::seal_for_login(context, Some(&subject), target)?;
+    let acting = ActingParty::for_exchange(context.policy, &subject, actor.as_ref(), context.now);
+    let sealed = sealing::seal_for_login(context, Some(&subject), &acting, target)?;
     let ends = subject.expires_with(actor.as_ref());
     let may_act = subject.token.claims().members().get("may_act");
     let content = TokenContent {

@@ -279,7 +279,7 @@ pub(crate) fn issue(
     })?;
     let trailer = token.sealed();
     let trailer = trailer.map_err(|e| refusal::SUBJECT_TOKEN_UNTRUSTED.because(e.to_string()))?;
-    revocation_check::check_token(context, token)?;
+    revocation_check::check_token(context, token, &subject.acting)?;
     check_bound(context, token)?;
     let upstream = upstream(policy, &subject, trailer)?;
     if let Some((upstream, may_act)) = upstream.zip(subject.may_act.as_ref()) {
@@ -397,7 +397,8 @@ fn for_service(
     let pseudonyms = Pseudonyms::for_resource(resource, context.pairwise);
     let actors = subject.actors.then(&context.client.client().id);
     let identity = subject.party.identity(subject.session.as_deref());
-    let sealed = sealing::seal_for_call(context, token, trailer, identity, asked.target)?;
+    let sealed =
+        sealing::seal_for_call(context, token, trailer, identity, &subject.acting, asked.target)?;
     let content = TokenContent {
         subject: pseudonyms.known(&subject.party),
         expires: context.expiry(resource, freshness).min(token.expires()),
@@ -437,7 +438,8 @@ fn for_region(
     let sector = sector(rule);
     let pseudonyms = Pseudonyms::for_destination(&sector, context.pairwise);
     let identity = subject.party.identity(subject.session.as_deref());
-    let sealed = sealing::seal_for_call(context, token, trailer, identity, asked.target)?;
+    let sealed =
+        sealing::seal_for_call(context, token, trailer, identity, &subject.acting, asked.target)?;
     let (ends, may_act) = (token.expires(), subject.may_act.as_ref());
     let content = TokenContent {
         subject: pseudonyms.known(&subject.party),

@@ -45,6 +45,6 @@ pub(crate) fn issue(
         chain,
         ..TokenContent::default()
     };
-    let sealed = sealing::seal_for_login(context, None, target)?;
+    let sealed = sealing::seal_for_login(context, None, &[], target)?;
     context.issue(target, content, sealed, freshness, DataScope::Resident, Origin::Own)
 }

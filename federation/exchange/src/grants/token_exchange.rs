@@ -10,6 +10,7 @@ use crate::{
     authorization::{Authorization, Origin, TokenContent},
     checks::{
         TokenTarget,
+        acting::ActingParty,
         actor::{self, Actors},
         authentication::{Floor, Login},
         requester, revocation_check, scope,
@@ -85,12 +86,13 @@ pub(crate) fn issue(
     };
     let actors = Actors::for_exchange(&subject, actor.as_ref(), acting_client)?;
     let target = TokenTarget::Resource(resource);
-    let sealed = sealing::seal_for_login(context, Some(&subject), target)?;
+    let acting = ActingParty::for_exchange(context.policy, &subject, actor.as_ref(), context.now);
+    let sealed = sealing::seal_for_login(context, Some(&subject), &acting, target)?;
     let actor_claim = actors.claim(&pseudonyms);
     let chain = (!resource.calls.is_empty()).then(|| {
         let chain = StoredSubject::new(KnownParty::from_token(&subject), actors, context.token_id);
         let released = projection.claims.clone();
-        Box::new(StoredSubject { released, ..chain.with_login(&subject, &login) })
+        Box::new(StoredSubject { released, acting, ..chain.with_login(&subject, &login) })
     });
     let content = TokenContent {
         subject: pseudonyms.party(&subject),

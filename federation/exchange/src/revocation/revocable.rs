@@ -7,7 +7,7 @@ use exequatur_core::{
 };
 use exequatur_ledger::{
     LedgerPosition, Mode, Target, logout_lifetime,
-    trailer::{Ancestor, ClientReference, LoginTime, Trailer},
+    trailer::{ActorDigests, Ancestor, ClientReference, LoginTime, Trailer},
 };
 use exequatur_verify::status_list::StatusReference;
 
@@ -54,6 +54,8 @@ pub struct RevocableToken<'a> {
     pub rule: Option<(RegionNumber, u32)>,
     /// The tokens from which this one was derived, with their clients.
     pub ancestors: &'a [Ancestor],
+    /// The parties that act for the subject. The subject's home region made their digests.
+    pub actors: &'a [ActorDigests],
 }
 
 impl<'a> RevocableToken<'a> {
@@ -70,6 +72,7 @@ impl<'a> RevocableToken<'a> {
             login: LoginTime { seconds: 0, dates_session: false },
             rule: None,
             ancestors: &[],
+            actors: &[],
         }
     }
 
@@ -87,7 +90,20 @@ impl<'a> RevocableToken<'a> {
             login: trailer.login,
             rule: trailer.rule.map(|rule| (rule.region, rule.number)),
             ancestors: trailer.ancestors.items(),
+            actors: &trailer.actors,
         }
+    }
+
+    /// Returns the token once for its subject, and once for each actor in place of the subject.
+    pub(super) fn for_each_party(&self) -> impl Iterator<Item = Self> {
+        let home = self.subject.map(|(home, _)| home);
+        let of_actors = self.actors.iter().map(move |actor| Self {
+            subject: home.zip(Some(actor.subject.fixed())),
+            session: home.zip(actor.session.map(|digest| digest.fixed())),
+            login: actor.login,
+            ..*self
+        });
+        std::iter::once(*self).chain(of_actors)
     }
 
     /// Returns the targets by which a cut-off covers the token, except lists.

@@ -60,9 +60,15 @@ impl RevocationView {
     }
 
     /// Returns whether a token is revoked: by its status list entry, by another attribute, through
-    /// a token that it was derived from or the client of that token, or with its region.
+    /// a token that it was derived from or the client of that token, through an actor, or with its
+    /// region.
     #[must_use]
     pub fn is_revoked(&self, token: &RevocableToken<'_>, now: UnixTime) -> bool {
+        token.for_each_party().any(|token| self.covers(&token, now))
+    }
+
+    /// Returns whether a token is revoked, regardless of its actors.
+    fn covers(&self, token: &RevocableToken<'_>, now: UnixTime) -> bool {
         let issuer = token.issuer.or(self.own);
         if self.local.cover(token, issuer) || self.overlay.cover(token, issuer) {
             return true;
@@ -126,19 +132,21 @@ impl RevocationView {
         login.targets().map(status).fold(local, RevocationStatus::max)
     }
 
-    /// Returns the revocation status of the login behind a token, for further tokens. It is the
-    /// status of all tokens that were issued for the login up to the token's ledger position.
+    /// Returns the revocation status of the logins behind a token, of its subject and its actors, for
+    /// further tokens. It is the status of all tokens that were issued for these logins up to the
+    /// token's ledger position.
     #[must_use]
     pub fn login_status(&self, token: &RevocableToken<'_>, now: UnixTime) -> RevocationStatus {
-        let status = |(owner, target): (RegionNumber, Target)| {
-            let status = self.target(owner, target, now);
-            if self.covers_target(owner, &target, token) {
-                status.max(RevocationStatus::LoggedOut)
-            } else {
-                status
-            }
-        };
-        let all = login_targets(token.subject, token.session).map(status);
+        let all = token.for_each_party().flat_map(|token| {
+            login_targets(token.subject, token.session).map(move |(owner, target)| {
+                let status = self.target(owner, target, now);
+                if self.covers_target(owner, &target, &token) {
+                    status.max(RevocationStatus::LoggedOut)
+                } else {
+                    status
+                }
+            })
+        });
         all.max().unwrap_or(RevocationStatus::Free)
     }
 

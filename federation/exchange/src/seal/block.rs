@@ -142,7 +142,7 @@ impl fmt::Debug for ReaderKey {
 }
 
 impl Head {
-    fn to_bytes(self) -> [u8; HEAD_BYTES] {
+    pub(super) fn to_bytes(self) -> [u8; HEAD_BYTES] {
         let [r0, r1] = self.reader.map_or(0, RegionNumber::number).to_be_bytes();
         let [k0, k1] = self.key.0.to_be_bytes();
         [VERSION, r0, r1, k0, k1]
@@ -156,6 +156,12 @@ impl Head {
     /// Reads the head of a block.
     pub(super) fn from_block(block: &[u8; BLOCK_BYTES]) -> Result<Self, UnsealError> {
         let [version, r0, r1, k0, k1, ..] = *block;
+        Self::from_bytes([version, r0, r1, k0, k1])
+    }
+
+    /// Reads a head.
+    pub(super) fn from_bytes(bytes: [u8; HEAD_BYTES]) -> Result<Self, UnsealError> {
+        let [version, r0, r1, k0, k1] = bytes;
         Self::check_version(version)?;
         let key = KeyVersion::new(u16::from_be_bytes([k0, k1])).ok_or(UnsealError::Malformed)?;
         Ok(Self { reader: RegionNumber::new(u16::from_be_bytes([r0, r1])), key })

@@ -9,9 +9,12 @@ use exequatur_core::region::RegionNumber;
 use exequatur_ledger::trailer::Trailer;
 use exequatur_policy::region_policy::FOREIGN_READERS_MAX;
 use exequatur_verify::jose::{base64url, from_base64url};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
-use super::{BLOCK_BYTES, DigestKey, KeyVersion, ReaderKey, TokenName, UnsealError, block::Head};
+use super::{
+    BLOCK_BYTES, DigestKey, KeyVersion, ReaderKey, SEALED_ACTORS_CLAIM, TokenName, UnsealError,
+    actors, block::Head,
+};
 
 /// The claim that carries sealed trailers.
 pub const SEALED_CLAIM: &str = "exq";
@@ -130,6 +133,23 @@ impl SealKeys {
         claim: Option<&Value>,
     ) -> Result<Trailer, UnsealError> {
         open_trailer(self.region, self.from.get(&source), token, claim)
+    }
+
+    /// Opens this region's trailer in the payload of a token, with its actors. `source` is the region
+    /// that issued the token, or `None` for this one.
+    pub(crate) fn open_payload(
+        &self,
+        source: Option<RegionNumber>,
+        token: TokenName<'_>,
+        payload: &Map<String, Value>,
+    ) -> Result<Trailer, UnsealError> {
+        let claim = payload.get(SEALED_CLAIM);
+        let (trailer, keys) = match source {
+            None => (self.open(token, claim)?, Some(&self.own)),
+            Some(source) => (self.open_from(source, token, claim)?, self.from.get(&source)),
+        };
+        let actors = actors::open(self.region, keys, token, payload.get(SEALED_ACTORS_CLAIM))?;
+        Ok(Trailer { actors, ..trailer })
     }
 }
 

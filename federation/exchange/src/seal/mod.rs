@@ -4,6 +4,7 @@
 //! Everything here is a function of its arguments. Nothing here generates random numbers, stores
 //! keys or knows which tokens are revoked. `federation/docs/token-exchange.md` defines the format.
 
+mod actors;
 mod block;
 mod digest;
 mod keys;
@@ -12,6 +13,7 @@ mod stored;
 #[cfg(test)]
 mod tests;
 
+pub use actors::SEALED_ACTORS_CLAIM;
 pub use block::{BLOCK_BYTES, KeyVersion, ReaderKey, TokenName};
 pub use digest::DigestKey;
 pub use keys::{SEALED_CLAIM, SEALED_READER_BYTES, SealError, SealKeys, Versions};

@@ -43,6 +43,7 @@ fn full() -> Trailer {
         },
     };
     Trailer {
+        actors: Vec::new(),
         position: LedgerPosition { epoch: 0x0102_0304, index: 0x0506_0708_090a_0b0c },
         home: Some(region(0x0d0e)),
         subject: Some(SubjectDigest::from_fixed(FixedBytes([0x5a; 16]))),
@@ -275,7 +276,7 @@ prop_compose! {
         ancestors in prop::collection::vec(ancestors(), 0..=ANCESTORS_MAX),
     ) -> Trailer {
         let rule_of = |(of, number)| RuleReference { region: region(of), number };
-        Trailer {
+        Trailer { actors: Vec::new(),
             position: LedgerPosition { epoch: position.0, index: position.1 },
             home: RegionNumber::new(regions.0),
             subject: digests.0.map(|bytes| SubjectDigest::from_fixed(FixedBytes(bytes))),

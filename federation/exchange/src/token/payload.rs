@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::{CALLS_CLAIM, GRANT_PROFILE, HOME_CLAIM, STORED_CLAIM, TokenKind, UnsignedToken};
-use crate::seal::SEALED_CLAIM;
+use crate::seal::{SEALED_ACTORS_CLAIM, SEALED_CLAIM};
 
 /// A member of a payload, borrowed from the token where possible.
 #[derive(Serialize)]
@@ -70,6 +70,9 @@ impl UnsignedToken {
             let publisher = publisher(&self.issuer, self.home.as_ref());
             put("status", Status(self.status.claim(publisher)));
             put(SEALED_CLAIM, Member::Value(&self.sealed));
+            if let Some(actors) = &self.sealed_actors {
+                put(SEALED_ACTORS_CLAIM, Member::Value(actors));
+            }
             if let Some(details) = self.authorization_details() {
                 put("authorization_details", Made(details));
             }

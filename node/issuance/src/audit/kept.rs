@@ -50,13 +50,16 @@ impl KeptItem {
     }
 
     fn bytes(&self) -> usize {
-        let AppendItem { record, replays, outbox, stored_tokens, .. } = &self.append;
+        let AppendItem { record, replays, outbox, acting, stored_tokens, .. } = &self.append;
         let record = record.iter().map(|record| {
             record.record.capacity() + record.personal.as_ref().map_or(0, |part| part.bytes.len())
         });
         let stored = stored_tokens.iter().map(|token| size_of_val(token) + token.sealed.len());
         let rows = size_of_val(replays.as_slice()) + size_of_val(outbox.as_slice());
-        size_of::<Self>() + rows + record.chain(stored).sum::<usize>()
+        size_of::<Self>()
+            + size_of_val(acting.as_slice())
+            + rows
+            + record.chain(stored).sum::<usize>()
     }
 
     /// Removes what the region has deleted by `now`: the personal part of a record from before

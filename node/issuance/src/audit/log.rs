@@ -82,7 +82,7 @@ impl AuditItem {
         let login = authorization.continuation.as_ref().and_then(|next| next.login.as_ref());
         self.login = login.map(|login| login.revocation());
         let kid = dies_with_key.then(|| thumbprint(authorization.key.as_str())).flatten();
-        self.append.issued = Some(IssuedToken {
+        let token = IssuedToken {
             list_id: status.list.bits(),
             index: status.index,
             expires_at,
@@ -90,7 +90,11 @@ impl AuditItem {
             kid: kid.map(|kid| kid.0),
             abroad: has_remote_readers(sealed),
             mac: RowMac::default(),
-        });
+        };
+        let acting = authorization.trailer.of_actors();
+        self.append.acting =
+            acting.map(|actor| IssuedToken { trailer: actor.to_bytes(), ..token }).collect();
+        self.append.issued = Some(token);
         self
     }
 

@@ -46,7 +46,7 @@ pub(super) struct BorderDecision<'a> {
 const ASSERTION: &str = "client_assertion";
 
 /// Claims with random values, which are not shown.
-const MADE_UP: [&str; 4] = ["exq", "jti", "status", "txn"];
+const MADE_UP: [&str; 5] = ["exq", "exq_act", "jti", "status", "txn"];
 
 /// The report.
 #[derive(Serialize)]

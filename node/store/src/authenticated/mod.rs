@@ -113,7 +113,7 @@ impl AuthenticatedStore {
             for row in &mut item.outbox {
                 row.mac = self.codes.outbox(row.key, &row.revoke);
             }
-            if let Some(token) = &mut item.issued {
+            for token in item.issued.iter_mut().chain(&mut item.acting) {
                 token.mac = self.codes.token(token);
             }
         }

@@ -156,6 +156,29 @@ pub(super) async fn the_tokens_of_a_busy_service_are_found_page_by_page(fixture:
     assert!(found == all);
 }
 
+pub(super) async fn the_entries_of_actors_are_found_across_segments_and_pages(fixture: &Fixture) {
+    let store = fixture.created().await;
+    let with_actors = |n| {
+        let item = issuing(n);
+        let actor = |byte| {
+            let subject = Some(SubjectDigest::from_fixed(FixedBytes([byte; 16])));
+            let trailer = Trailer { subject, ..Trailer::default() }.to_bytes();
+            IssuedToken { trailer, ..item.issued.unwrap() }
+        };
+        AppendItem { acting: vec![actor(0), actor(255)], ..item.clone() }
+    };
+    // Neither a segment nor a page holds a multiple of three entries.
+    let count = ISSUED_PAGE / 3 + 10;
+    append(&*store, (0..count).map(with_actors).collect()).await;
+    let mut all: Vec<IssuedToken> = Vec::new();
+    for _ in 0..3 {
+        all.extend(store.issued(all.last().copied(), at(0)).await.unwrap());
+    }
+    assert_eq!(all.len(), 3 * count as usize);
+    let of_actor = store.issued_with(vec![login_key(&FixedBytes([255; 16]))], None, at(0)).await;
+    assert_eq!(of_actor.unwrap().len(), count as usize);
+}
+
 pub(super) async fn stored_token_is_found_until_expired_or_rolled_back(fixture: &Fixture) {
     let store = fixture.created().await;
     let storing =

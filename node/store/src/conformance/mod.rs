@@ -74,6 +74,7 @@ on_both! {
         a_token_is_found_after_a_restart_and_by_a_reader,
         tokens_are_found_in_more_segments_than_one_statement_reads,
         the_tokens_of_a_busy_service_are_found_page_by_page,
+        the_entries_of_actors_are_found_across_segments_and_pages,
         stored_token_is_found_until_expired_or_rolled_back,
         spent_value_prevents_rollback,
         purge_keeps_rows_expiring_this_second,

@@ -81,7 +81,7 @@ impl LiveTokens {
             from = at.checked_add(1).filter(|_| page.len() < ISSUED_PAGE as usize);
         }
         // Tokens that were saved again may be in two blocks.
-        page.sort_unstable_by_key(|token| (place(token), token.mac.0));
+        page.sort_unstable_by(|a, b| (place(a), a.mac.0).cmp(&(place(b), b.mac.0)));
         page.dedup();
         page.truncate(ISSUED_PAGE as usize);
         Ok(page)
@@ -176,7 +176,8 @@ impl Progress {
     }
 }
 
-/// Returns the place of a token in the order of pages.
-const fn place(token: &IssuedToken) -> (UnixTime, u64, u32) {
-    (token.expires_at, token.list_id, token.index)
+/// Returns the place of a token in the order of pages. The entries of its actors differ only in their
+/// trailers, and a page may end between them.
+const fn place(token: &IssuedToken) -> (UnixTime, u64, u32, &[u8]) {
+    (token.expires_at, token.list_id, token.index, &token.trailer)
 }

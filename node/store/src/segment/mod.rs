@@ -111,9 +111,14 @@ impl Segment {
         let (mut tree, mut segments) = (base.clone(), Vec::new());
         while recorded.peek().is_some() {
             let (mut records, mut tokens) = (Vec::new(), Vec::<&IssuedToken>::new());
-            for (_, (item, record)) in (tree.size() % TILE_WIDTH..TILE_WIDTH).zip(&mut recorded) {
+            for _ in tree.size() % TILE_WIDTH..TILE_WIDTH {
+                // A bundle has as many entries as a tile has records, and actors take some of them.
+                let fits = |(item, _): &(&AppendItem, _)| {
+                    records.is_empty() || ((tokens.len() + item.acting.len()) as u64) < TILE_WIDTH
+                };
+                let Some((item, record)) = recorded.next_if(fits) else { break };
                 records.push((item.recorded_at, record));
-                tokens.extend(&item.issued);
+                tokens.extend(item.issued.iter().chain(&item.acting));
             }
             let live_until = tokens.iter().map(|token| column::from_time(token.expires_at)).max();
             let live = live_until.map(|_| format::write_tokens(&tokens).ok_or_else(too_long));

@@ -141,6 +141,47 @@ fn text(answer: &Value, name: &str) -> String {
 }
 
 #[test]
+fn a_revoked_agent_acts_no_more_across_the_border() {
+    let world = World::form_after(|lab| {
+        open_the_border(lab);
+        allow_billing_call(lab, ABROAD, "");
+    });
+    let answered = |node, form: &[(&str, &str)]| {
+        world.ask_until(node, "/token", form, |reply| reply.status != 503)
+    };
+    let grant_by = |agent: &str| {
+        let [customer, agent] =
+            ["customer", agent].map(|name| world.sign(&world.claims(name, REGIONS[HOME].name, 60)));
+        let kind = TokenType::AccessToken.urn();
+        let more =
+            [("actor_token", &*agent), ("actor_token_type", kind), ("audience", &issuer(ABROAD))];
+        text(&answered(HOME, &[&exchange_of(&customer)[..], &more].concat()).json, "access_token")
+    };
+    let token_by = |agent: &str| text(&world.redeem(ABROAD, &grant_by(agent)).json, "access_token");
+    let of_colleague = token_by("colleague");
+    for agent in ["ada", "grace"] {
+        let open = grant_by(agent);
+        let token = token_by(agent);
+        if agent == "ada" {
+            assert_eq!(post_logout(&world, &logout(&world, HOME, &json!({}))).status, 200);
+        } else {
+            let block = [&OF_PERSON[..], &["--mode", "block", "--for", "1h"]].concat();
+            let printed = world.operate(HOME, agent, &block).done();
+            assert!(printed.contains("2 tokens"), "{printed}");
+        }
+        world.dies(&token);
+        assert_eq!(world.redeem(ABROAD, &open).error_id(), "grant_unacceptable", "{agent}");
+        let call = [&exchange_of(&token)[..], &[("resource", "https://billing.example")]].concat();
+        assert_eq!(answered(ABROAD, &call).status, 400, "{agent}");
+        wait_until("a mark in the list abroad", || {
+            world.is_listed(ABROAD, World::issued(&token).status)
+        });
+    }
+    assert_eq!(world.introspected(&of_colleague)["active"], true);
+    world.lab.finish();
+}
+
+#[test]
 fn home_revocation_ends_tokens_across_the_border() {
     let world = World::form_after(open_the_border);
     let reply = world.ask_for_grant("ada");

@@ -13,7 +13,7 @@ use exequatur_exchange::{
 use exequatur_issuance::stored_tokens::{LookupSender, StoredTokenError};
 use exequatur_ledger::KeyPurpose;
 use exequatur_platform::clock::within;
-use exequatur_store::{IssuedToken, Store, StoreError};
+use exequatur_store::{Store, StoreError};
 use exequatur_verify::{
     jose::{JwkSet, UnverifiedJws, sha256},
     status_list::StatusReference,
@@ -121,27 +121,28 @@ async fn find_recorded(
     if until <= shared.revocations.past(shared.clock.now()) {
         return Ok(Nothing(NotRevocableError::Unknown));
     }
-    let record = within(LOOK_MAX, find_record(shared.store.as_ref(), token.status(), until)).await;
-    let is_confirmed = record.map_err(|_| StoredTokenError::Late)??.is_some_and(|record| {
-        record.trailer == trailer && token.expires() <= until.plus(GRANT_OUTLIVES)
-    });
+    let is_recorded = has_record(shared.store.as_ref(), token.status(), until, &trailer);
+    let is_recorded = within(LOOK_MAX, is_recorded).await.map_err(|_| StoredTokenError::Late)??;
+    let is_confirmed = is_recorded && token.expires() <= until.plus(GRANT_OUTLIVES);
     Ok(if is_confirmed { Token(Arc::new(token)) } else { Nothing(NotRevocableError::Unconfirmed) })
 }
 
-/// Finds the record of the token that has this index and expires at this time.
-async fn find_record(
+/// Returns whether the database has a token with this index, expiry time and trailer.
+async fn has_record(
     store: &dyn Store,
     status: StatusReference,
     expires: UnixTime,
-) -> Result<Option<IssuedToken>, StoreError> {
+    trailer: &[u8],
+) -> Result<bool, StoreError> {
     let mut last = None;
     loop {
         let mut page = store.issued(last, expires).await?;
         page.retain(|record| record.expires_at == expires);
         last = page.last().copied();
-        let found = page.into_iter().find(|record| record.status() == status);
-        if found.is_some() || last.is_none() {
-            return Ok(found);
+        let is_found =
+            page.iter().any(|record| record.status() == status && record.trailer == trailer);
+        if is_found || last.is_none() {
+            return Ok(is_found);
         }
     }
 }

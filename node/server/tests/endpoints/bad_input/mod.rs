@@ -2,6 +2,7 @@
 //! error id, what must not be in the answer, and what must be in the audit log. RFC 6749, 7009,
 //! 7515, 7519, 7523, 7662, 8693, 8725, 9701; Token Status List draft -21.
 
+mod actors;
 mod attested_clients;
 mod calls;
 mod client_authentication;

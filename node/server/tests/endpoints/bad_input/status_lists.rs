@@ -84,7 +84,7 @@ fn strangers() -> Vec<Case> {
 }
 
 /// Where a token stands: the path of its list, the list's address, and its index.
-fn reference(token: &str) -> (String, String, u64) {
+pub(super) fn reference(token: &str) -> (String, String, u64) {
     let status = &payload_of(token)["status"]["status_list"];
     let uri = status["uri"].as_str().unwrap().to_owned();
     let path = uri.strip_prefix("https://eu.exequatur.example").unwrap().to_owned();
@@ -103,7 +103,7 @@ fn read(answer: &Answer) -> (Value, StatusArray) {
 
 /// Asks for a list until it says so of an index; the clock of the lab stands, the publisher's does
 /// not.
-fn until_revoked(lab: &Lab, path: &str, index: u64) -> Answer {
+pub(super) fn until_revoked(lab: &Lab, path: &str, index: u64) -> Answer {
     wait_for("a list that marks a token", || {
         let answer = HttpRequest::new("GET", path).send(lab.public());
         (read(&answer).1.status(index) == Some(1)).then_some(answer)
