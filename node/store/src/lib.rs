@@ -47,6 +47,7 @@ pub use anchors::{LEAVES_PAGE, StoredEdge};
 pub use authenticated::{AuthenticatedStore, HEAD_FILE, HOLDS_FILE, NoteFiles};
 pub use batch::{AdmittedBatch, admit, admit_again};
 pub use error::{CopyError, HoldError, OpenError, StoreError};
+pub use live::LiveTokenKey;
 pub use logs::{
     AuditLogState, AuditLogStore, ClaimStage, LogClaim, RecordId, Restoration, RestoreOutcome,
     ServerIdentity, StoredLog,
@@ -194,6 +195,10 @@ pub trait Store: AuditLogStore + NoteStore + StreamStore + Send + Sync + 'static
         now: UnixTime,
     ) -> BoxFuture<'_, Result<Vec<IssuedToken>, StoreError>>;
 
+    /// Sets the key of [encrypted tokens](AppendItem::seals_issued), before any token is saved or
+    /// read. Only the first call has an effect.
+    fn set_live_token_key(&self, key: LiveTokenKey);
+
     /// Reads the tokens that were committed since the last search, so that the next one has few to
     /// read.
     fn follow_issued(&self) -> BoxFuture<'_, Result<(), StoreError>> {
@@ -289,6 +294,8 @@ pub struct AppendItem {
     pub issued: Option<IssuedToken>,
     /// The same token once more for each party that acts for its subject, with that party's digests.
     pub acting: Vec<IssuedToken>,
+    /// True if the token is saved in encrypted form, which nodes of 0.2.0 cannot read.
+    pub seals_issued: bool,
     /// Data of the issued token and its refresh token that is stored separately.
     pub stored_tokens: Vec<StoredToken>,
     /// For a token that was recorded but not delivered: its single-use values become usable again,
@@ -332,7 +339,7 @@ pub struct IssuedToken {
     pub index: u32,
     /// The last second for which the entry is kept.
     pub expires_at: UnixTime,
-    /// The encrypted data for the token's own region.
+    /// The trailer for the token's own region, which is pseudonymous.
     pub trailer: [u8; TRAILER_BYTES],
     /// The thumbprint of the key that signed the token, if known.
     pub kid: Option<[u8; 32]>,

@@ -5,6 +5,8 @@ use std::fmt;
 
 use aws_lc_rs::{constant_time::verify_slices_are_equal, hmac};
 
+use crate::LiveTokenKey;
+
 /// The message from which the key is derived, so that it is used for nothing else.
 const PURPOSE: &[u8] = b"exequatur database row";
 
@@ -22,6 +24,12 @@ impl RowKey {
     pub fn new(secret: &[u8; 32]) -> Self {
         let derived = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), PURPOSE);
         Self(hmac::Key::new(hmac::HMAC_SHA256, derived.as_ref()))
+    }
+
+    /// Derives the key that encrypts live tokens. The input of a row's code begins with a length, so
+    /// no code equals this key. Returns `None` if the cryptographic library fails.
+    pub(crate) fn live_token_key(&self) -> Option<LiveTokenKey> {
+        LiveTokenKey::new(hmac::sign(&self.0, b"exequatur live tokens").as_ref())
     }
 
     /// Returns the code of a row. The columns must include the row's primary key.

@@ -215,6 +215,10 @@ impl<B: Backend> Store for B {
         })
     }
 
+    fn set_live_token_key(&self, key: crate::LiveTokenKey) {
+        self.live().key.get_or_init(|| key);
+    }
+
     fn is_shared(&self) -> bool {
         B::IS_SHARED
     }

@@ -320,6 +320,9 @@ impl Store for Connection {
         })
     }
 
+    /// A simulated database has no columns to encrypt.
+    fn set_live_token_key(&self, _key: exequatur_store::LiveTokenKey) {}
+
     fn is_shared(&self) -> bool {
         self.database.shared
     }

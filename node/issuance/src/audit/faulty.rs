@@ -307,6 +307,10 @@ impl Store for FaultyStore {
         self.real.stored_tokens(ids, now)
     }
 
+    fn set_live_token_key(&self, key: exequatur_store::LiveTokenKey) {
+        self.real.set_live_token_key(key);
+    }
+
     fn is_shared(&self) -> bool {
         self.is_shared.load(Ordering::SeqCst)
     }

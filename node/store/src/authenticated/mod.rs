@@ -40,7 +40,7 @@ use super::{
     StoreError, StoredEdge, StoredRecord, StoredRegistration, StoredRow, TokenData,
     UNREADABLE_TRAILER,
 };
-use crate::RowKey;
+use crate::{LiveTokenKey, RowKey};
 
 pub use note_files::{HEAD_FILE, HOLDS_FILE, NoteFiles};
 
@@ -72,6 +72,9 @@ impl AuthenticatedStore {
         files: NoteFiles,
         condition: Condition,
     ) -> Self {
+        if let Some(key) = key.live_token_key() {
+            database.set_live_token_key(key);
+        }
         let known = files.at_start().map(|note| (note.name.clone(), note.clone()));
         Self {
             database,
@@ -341,6 +344,10 @@ impl Store for AuthenticatedStore {
 
     fn writer_epoch(&self) -> i64 {
         self.database.writer_epoch()
+    }
+
+    fn set_live_token_key(&self, key: LiveTokenKey) {
+        self.database.set_live_token_key(key);
     }
 
     fn is_shared(&self) -> bool {

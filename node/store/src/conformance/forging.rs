@@ -104,6 +104,17 @@ async fn read_tokens(fixture: &Fixture) -> (usize, bool) {
     (readable.count(), node.reports("audit_segment"))
 }
 
+pub(super) async fn sealed_tokens_are_read_only_with_the_key(fixture: &Fixture) {
+    let store = Node::new(&fixture.created().await).store;
+    let sealed = |n| crate::AppendItem { seals_issued: true, ..issuing(n) };
+    // A plain row from before the feature level was raised, a short row, and a compressed one.
+    for batch in [vec![issuing(0)], vec![sealed(1)], (2..10).map(sealed).collect()] {
+        append(&store, batch).await;
+    }
+    assert_eq!(read_tokens(fixture).await, (10, false));
+    assert_eq!(super::fixture::indexes_found(&*fixture.reader().await).await, [0]);
+}
+
 pub(super) async fn an_altered_token_counts_as_revoked(fixture: &Fixture) {
     let store = Node::new(&fixture.created().await).store;
     append(&store, vec![issuing(0), issuing(1)]).await;

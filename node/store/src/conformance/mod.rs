@@ -127,6 +127,7 @@ on_both! {
         forged_outbox_rows_are_skipped,
         page_of_forged_rows_hides_no_valid_row,
         an_altered_token_counts_as_revoked,
+        sealed_tokens_are_read_only_with_the_key,
         unreadable_tokens_raise_the_alarm_and_hide_no_others,
         forged_status_lists_are_skipped,
         stream_with_altered_position_restarts,

@@ -5,11 +5,12 @@
 //! read every log to its end therefore has every token that was committed before it began to read.
 
 mod index;
+mod sealed;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
-        Mutex,
+        Mutex, OnceLock,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -19,6 +20,7 @@ use exequatur_platform::sync::lock;
 use tokio::task::coop::consume_budget;
 
 use self::index::{Index, expiring, second};
+pub use self::sealed::LiveTokenKey;
 use crate::{
     ISSUED_PAGE, IssuedToken, LogId, OpenMode, RowMac, StoreError, UNREADABLE_TRAILER,
     backend::{Backend, Value},
@@ -36,6 +38,8 @@ type NewsColumns = (i64, i64, i64, Option<i64>, Option<Vec<u8>>);
 #[derive(Default)]
 pub(crate) struct LiveTokens {
     index: Mutex<Index>,
+    /// Without the key, encrypted tokens can be neither saved nor read.
+    pub(crate) key: OnceLock<LiveTokenKey>,
     /// The number of readings that have begun.
     begun: AtomicU64,
     /// Is locked during a reading.
@@ -147,7 +151,8 @@ impl LiveTokens {
     /// It becomes a token that fails authentication, which raises the alarm.
     fn add(&self, (log, first_seq, _, live_until, live): &NewsColumns) {
         let mut index = lock(&self.index);
-        if live.as_ref().is_none_or(|live| index.add(live)) {
+        let Some(live) = live else { return };
+        if sealed::open(self.key.get(), live).is_some_and(|plain| index.add(&plain)) {
             return;
         }
         tracing::error!(log = %LogId(log.cast_unsigned()), first_seq,

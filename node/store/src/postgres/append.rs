@@ -74,7 +74,8 @@ impl PostgresStore {
         batch: &AdmittedBatch<'_>,
         mut unused: BTreeSet<[u8; 32]>,
     ) -> Result<BTreeSet<[u8; 32]>, StoreError> {
-        let (segments, next) = (Segment::cut(base, &batch.items)?, &batch.appended.frontier);
+        let segments = Segment::cut(base, &batch.items, self.live.key.get())?;
+        let next = &batch.appended.frontier;
         let call = sqlx::query_scalar(APPEND)
             .bind(self.own.id().0.cast_signed())
             .bind(self.own.epoch)

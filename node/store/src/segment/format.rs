@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `entries` | a bundle with the [entry](SealedRecord::to_entry) of each record |
 //! | `personal` | a bundle with the salt and the bytes of each personal part; empty for a record without one |
-//! | `live` | a bundle with each issued token |
+//! | `live` | a bundle with each issued token; encrypted as a whole from feature level 2 on, with the format byte 2 |
 //! | `times` | the recording time of each record, in eight bytes |
 //! | `hashes` | the position in the tile and the leaf of each deleted record, or only the root of the tile |
 //! | `tags` | four bytes for each name of a person, sorted, and a code of four bytes over them |

@@ -23,7 +23,7 @@ pub(crate) use self::{
 #[cfg(test)]
 pub(crate) use self::{pack::DUE, read::select_page, rewrite::select_due};
 use crate::{
-    AppendItem, IssuedToken, LogId, StoreError,
+    AppendItem, IssuedToken, LiveTokenKey, LogId, StoreError,
     backend::{
         Value::{self, Bytes, Number, Optional, OptionalBytes},
         log,
@@ -101,8 +101,14 @@ impl Segment {
     /// Returns the segments of items whose records follow `base`.
     ///
     /// # Errors
-    /// Returns [`StoreError::Refused`] for a record that is too long, or a token without a record.
-    pub(crate) fn cut(base: &Frontier, items: &[&AppendItem]) -> Result<Vec<Self>, StoreError> {
+    /// Returns [`StoreError::Refused`] for a record that is too long, a token without a record, or
+    /// a token that must be encrypted without a `key`.
+    pub(crate) fn cut(
+        base: &Frontier,
+        items: &[&AppendItem],
+        key: Option<&LiveTokenKey>,
+    ) -> Result<Vec<Self>, StoreError> {
+        let is_sealed = items.iter().any(|item| item.seals_issued);
         if items.iter().any(|item| item.issued.is_some() && item.record.is_none()) {
             return Err(StoreError::Refused { code: "a token has no record".to_owned() });
         }
@@ -121,7 +127,15 @@ impl Segment {
                 tokens.extend(item.issued.iter().chain(&item.acting));
             }
             let live_until = tokens.iter().map(|token| column::from_time(token.expires_at)).max();
-            let live = live_until.map(|_| format::write_tokens(&tokens).ok_or_else(too_long));
+            let live = tokens.first().map(|first| {
+                let plain = format::write_tokens(&tokens).ok_or_else(too_long)?;
+                if !is_sealed {
+                    return Ok(plain);
+                }
+                key.and_then(|key| key.seal(first, plain)).ok_or_else(|| StoreError::Refused {
+                    code: "live tokens cannot be encrypted".to_owned(),
+                })
+            });
             let (row, live) = (RecordRow::new(&mut tree, &records)?, live.transpose()?);
             segments.push(Self { row, live_until, live });
         }

@@ -96,7 +96,9 @@ impl SqliteStore {
         let admitted = admit(base, batch, &self.known_keys(&mut tx, batch).await?);
         self.advance(&mut tx, base, &admitted.appended.frontier).await?;
         self.insert_replays(&mut tx, &admitted.replays).await?;
-        for Segment { row, live_until, live } in Segment::cut(base, &admitted.items)? {
+        for Segment { row, live_until, live } in
+            Segment::cut(base, &admitted.items, self.live.key.get())?
+        {
             let mut values = row.into_values(self.own.id());
             values.extend([Value::Optional(live_until), Value::OptionalBytes(live)]);
             let insert = query::<Sqlite>(INSERT_SEGMENT, values);

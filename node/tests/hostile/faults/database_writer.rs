@@ -3,10 +3,7 @@
 
 use std::{fs, process::Command};
 
-use exequatur_store::{
-    IssuedToken,
-    format::{read_tokens, write_tokens},
-};
+use exequatur_store::{IssuedToken, format::write_tokens};
 use exequatur_testkit::{
     Lab,
     http::HttpRequest,
@@ -125,16 +122,24 @@ fn a_token_whose_row_names_another_person_is_marked() {
     let token = lab.issued();
     let another = lab.person().claim("sub", "another").sign(&lab.keys.es);
     let another = lab.issued_by(&lab.exchange(&another));
-    let live = |order| {
-        let select = format!(
-            "SELECT hex(live) FROM audit_segment WHERE live IS NOT NULL ORDER BY first_seq {order}"
-        );
-        read_tokens(&hex::decode(sql(&lab, &[&select])).unwrap()).unwrap()[0]
+    // A writer cannot read the row, but can replace it by one in the plain format of 0.2.0.
+    let payload = payload_of(&token);
+    let status = StatusReference::from_claim(&payload["status"], ISSUER).unwrap();
+    let forged = IssuedToken {
+        list_id: status.list.bits(),
+        index: status.index,
+        expires_at: exequatur_core::time::UnixTime::from_seconds(payload["exp"].as_u64().unwrap()),
+        trailer: exequatur_ledger::trailer::Trailer::default().to_bytes(),
+        kid: None,
+        abroad: false,
+        mac: exequatur_store::RowMac::default(),
     };
-    let (first, second) = (live("ASC"), live("DESC"));
-    let [old, new] = [first, IssuedToken { trailer: second.trailer, ..first }]
-        .map(|token| hex::encode(write_tokens(&[&token]).unwrap()));
-    sql(&lab, &[&format!("UPDATE audit_segment SET live = x'{new}' WHERE live = x'{old}'")]);
+    let forged = hex::encode(write_tokens(&[&forged]).unwrap());
+    let first = "SELECT min(first_seq) FROM audit_segment WHERE live IS NOT NULL";
+    sql(
+        &lab,
+        &[&format!("UPDATE audit_segment SET live = x'{forged}' WHERE first_seq = ({first})")],
+    );
     lab.stop();
     lab.run();
     let is_marked = |token: &str| {

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use exequatur_store::{IssuedToken, format};
+use exequatur_store::format;
 use serde_json::Value;
 
 use super::PostgresServer;
@@ -18,15 +18,6 @@ impl PostgresServer {
              ORDER BY newest, first_seq";
         let records = self.decode(select, format::read_entries)?;
         records.iter().map(|sealed| Ok(serde_json::from_slice(&sealed.record)?)).collect()
-    }
-
-    /// Returns the tokens that a revocation can find.
-    ///
-    /// # Errors
-    /// The server is not running, or a row cannot be read.
-    pub fn issued_tokens(&self) -> io::Result<Vec<IssuedToken>> {
-        let select = "SELECT encode(live, 'hex') FROM audit_segment WHERE live IS NOT NULL";
-        self.decode(select, format::read_tokens)
     }
 
     fn decode<T>(&self, select: &str, read: fn(&[u8]) -> Option<Vec<T>>) -> io::Result<Vec<T>> {

@@ -24,7 +24,7 @@ use exequatur_issuance::{
     audit::{AuditItem, RecordError, RecordedValue},
     issuer::{IssueError, SignedAuthorization},
 };
-use exequatur_ledger::KeyPurpose;
+use exequatur_ledger::{Feature, KeyPurpose};
 use exequatur_platform::failpoint;
 use exequatur_policy::region_policy::{RegionPolicy, TokenForm};
 use http::HeaderMap;
@@ -192,6 +192,8 @@ fn audit_item(
     let stored = stored.map_err(|_| refusal::INTERNAL_FAULT)?;
     let item = AuditItem::from_record(&record).map_err(|_| refusal::INTERNAL_FAULT)?;
     let mut item = item.storing(stored).issuing(authorization);
+    item.append.seals_issued =
+        shared.revocations.ledger().load().ledger.has_feature(Feature::SealedLiveTokens);
     for replay in &authorization.replays {
         item = item.once(*replay);
     }

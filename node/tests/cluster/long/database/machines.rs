@@ -70,9 +70,10 @@ impl Machines {
 
     /// Checks that the server has every token that a client got, and that all logs are intact.
     pub(super) fn finish(self, server: &PostgresServer) {
-        let saved = server.issued_tokens().unwrap();
-        for TrackedToken { status, .. } in &self.issued {
-            assert!(saved.iter().any(|token| token.status() == *status), "{status:?} is lost");
+        let records = server.audit_records().unwrap();
+        for TrackedToken { token, status } in &self.issued {
+            let id = &exequatur_testkit::jwt::payload_of(token)["jti"];
+            assert!(records.iter().any(|record| record["token_id"] == *id), "{status:?} is lost");
         }
         for site in &self.world.lab.sites {
             site.exequatur(&["audit", "verify", "--anchored"]).done();
