@@ -87,8 +87,8 @@ catalogue! {
         "The client assertion is expired, not yet valid, or valid for too long.",
         "Set `exp` a minute ahead, one hour at most, and check the client's clock. A token of an `[[upstream]]` must be younger than its `client_assertion.age_max`, an hour by default: get a new one.";
     CLIENT_ASSERTION_REPLAYED = "client_assertion_replayed", 401 InvalidClient,
-        "The client assertion was used before.",
-        "Create an assertion with a new `jti` for each request.";
+        "The client assertion was used before, or is older than a loss of the region's records.",
+        "Create an assertion with a new `jti` and the current time as `iat` for each request.";
     ATTESTATION_CHALLENGE_NEEDED = "attestation_challenge_needed", 400 UseAttestationChallenge,
         "The proof of this client instance does not contain a current challenge of this region.",
         "Create a new proof with the value of the `OAuth-Client-Attestation-Challenge` header as `challenge`, and send the request again.";
@@ -252,7 +252,7 @@ catalogue! {
         "The proof of possession must contain a nonce of this region.",
         "Send the request again with a proof that has the nonce of the `DPoP-Nonce` header of this answer. The client assertion may be the same.";
     PROOF_REPLAYED = "proof_replayed", 400 InvalidDpopProof,
-        "The proof of possession was used before.",
+        "The proof of possession was used before, or is older than a loss of the region's records.",
         "Create a proof with a new `jti` for each request.";
     REQUESTED_TOKEN_TYPE_UNSUPPORTED = "requested_token_type_unsupported", 400 InvalidRequest,
         "The requested token type is not issued for this target.",
@@ -282,7 +282,7 @@ catalogue! {
         "The grant is bound to a key that this request does not prove.",
         "Send a `DPoP` header with a proof that is signed with the key for which the grant was issued.";
     GRANT_REPLAYED = "grant_replayed", 400 InvalidGrant,
-        "The grant was used before.",
+        "The grant was used before, or is older than a loss of the region's records.",
         "Get a new grant. Each is valid for one token.";
     CHAIN_TOO_LONG = "chain_too_long", 400 InvalidRequest,
         "The token or grant came through too many services or regions.",

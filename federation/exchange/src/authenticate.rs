@@ -458,7 +458,11 @@ fn check_assertion(
         ))
     })?;
     let key = replay_key("client_assertion", client.id.as_str(), jti);
-    Ok(Replay { key, expires, refusal: refusal::CLIENT_ASSERTION_REPLAYED })
+    // `iat` is optional (RFC 7523 section 3). Without it, the assertion is as old as it can be.
+    let not_before = || jws.payload().get("nbf").and_then(exequatur_verify::jose::numeric_date);
+    let made_at = exequatur_policy::trust::issued_at(jws.payload()).or_else(not_before);
+    let made_at = made_at.or(Some(expires.minus(ASSERTION_LIFETIME_MAX)));
+    Ok(Replay { key, made_at, expires, refusal: refusal::CLIENT_ASSERTION_REPLAYED })
 }
 
 /// Returns the refusal of a signed credential with unacceptable times. `id` is for a credential that

@@ -99,14 +99,14 @@ pub fn prove(proofs: &[&str], facts: &ProofFacts<'_>) -> Result<Option<ProvedKey
     let Some(proof) = read(proofs)? else { return Ok(None) };
     let ProofFacts { method, uri, now, nonces } = *facts;
     let request = ProofRequest { method, url: uri, token: None, now };
-    let (jti, _) = proof.check(&request, CLIENT_CLOCK_SLACK).map_err(|fault| {
+    let (jti, issued) = proof.check(&request, CLIENT_CLOCK_SLACK).map_err(|fault| {
         // The URL of the endpoint is public, unlike that of a request to a service.
         let is_url = fault.member == "`htu`";
         let text = if is_url { format!("`htu` is not `{uri}`") } else { fault.to_string() };
         refusal::PROOF_INVALID.because(text)
     })?;
     let expires = proof.nonce().and_then(|nonce| nonce_expiry(nonce, nonces, now));
-    Ok(Some(proved_key(&proof.key, jti, expires.ok_or(refusal::PROOF_NONCE_NEEDED)?)))
+    Ok(Some(proved_key(&proof.key, jti, issued, expires.ok_or(refusal::PROOF_NONCE_NEEDED)?)))
 }
 
 /// Checks the DPoP proof of a request to a service (RFC 9449 section 7). Returns `None` if there is
@@ -121,7 +121,7 @@ pub(crate) fn prove_to_service(
         let time = (fault.member == "`iat`").then_some("/iat");
         refusal::PROOF_INVALID.because(RefusalCause::from(fault.to_string()).at(time))
     })?;
-    Ok(Some(proved_key(&proof.key, jti, issued.plus(SERVICE_CLOCK_SLACK))))
+    Ok(Some(proved_key(&proof.key, jti, issued, issued.plus(SERVICE_CLOCK_SLACK))))
 }
 
 /// Reads the only proof of a request.
@@ -135,9 +135,10 @@ fn read(proofs: &[&str]) -> Result<Option<Proof>, Refusal> {
 }
 
 /// Returns the key that a proof has proved. The proof is refused from `expires` on.
-fn proved_key(thumbprint: &KeyId, jti: &str, expires: UnixTime) -> ProvedKey {
+fn proved_key(thumbprint: &KeyId, jti: &str, issued: UnixTime, expires: UnixTime) -> ProvedKey {
     let key = replay_key("dpop", thumbprint.as_str(), jti);
-    let replay = Some(Replay { key, expires, refusal: refusal::PROOF_REPLAYED });
+    let replay =
+        Some(Replay { key, made_at: Some(issued), expires, refusal: refusal::PROOF_REPLAYED });
     ProvedKey { confirmation: Confirmation::Key(thumbprint.clone()), replay }
 }
 

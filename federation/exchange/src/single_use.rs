@@ -9,12 +9,20 @@ use serde_json::Value;
 
 use crate::seal::SealKeys;
 
+/// The cause for a value that is not accepted again.
+pub const USED_BEFORE: &str = "it is valid once, and an earlier request has used it, or may have: \
+     its `iat` is missing or is before a recorded loss of audit records";
+
 /// The record that a single-use value, such as an assertion, was used. It contains only a digest of
 /// the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replay {
     /// SHA-256 over the kind, issuer and id of the value.
     pub key: [u8; 32],
+    /// The time at which the value was made, if it grants something: it is refused if the region has
+    /// lost replay entries since. `None` for a value that only takes away, such as a logout token,
+    /// and for a refresh token, whose login ends with such a loss.
+    pub made_at: Option<UnixTime>,
     /// The time from which the value is refused because of its age.
     pub expires: UnixTime,
     /// The refusal if it is used again.
@@ -25,7 +33,7 @@ impl Replay {
     /// Returns the refusal of a value that is used again.
     #[must_use]
     pub fn refused(&self) -> Refusal {
-        self.refusal.because("an earlier request has used it, and it is valid once")
+        self.refusal.because(USED_BEFORE)
     }
 }
 

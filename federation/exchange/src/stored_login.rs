@@ -116,6 +116,7 @@ impl StoredLogin {
     pub(crate) fn used(&self) -> Replay {
         Replay {
             key: self.next.stored_id(),
+            made_at: None,
             expires: self.until,
             refusal: refusal::REFRESH_TOKEN_REUSED,
         }
@@ -232,6 +233,7 @@ impl Continuation {
 fn returned_again(refresh_token: &OpaqueToken, expires: UnixTime) -> Replay {
     Replay {
         key: replay_key("returned refresh token", "", refresh_token.as_str()),
+        made_at: None,
         expires,
         refusal: refusal::REFRESH_TOKEN_REUSED,
     }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use exequatur_membership::{log_binding, node_id};
-use exequatur_store::{Location, OpenMode, PAGE_RECORDS_MAX, open, verify};
+use exequatur_store::{IssuedToken, Location, OpenMode, PAGE_RECORDS_MAX, open, verify};
 use serde_json::Value;
 
 use super::node::{configuration, database, runtime};
@@ -82,4 +82,16 @@ impl Log {
     pub fn text(&self) -> String {
         self.records.iter().map(Value::to_string).collect()
     }
+}
+
+/// Returns the live tokens of a directory's node, as a reader of its database without a key gets them.
+pub fn live_tokens(directory: &Path) -> Vec<IssuedToken> {
+    let configured = configuration(directory);
+    let binding = log_binding(&configured.compiled.policy.region, node_id(&configured).unwrap());
+    runtime().block_on(async {
+        let store = open(&database(directory), &binding, OpenMode::Read).await.unwrap();
+        let tokens = store.issued(None, Default::default()).await.unwrap();
+        store.close().await;
+        tokens
+    })
 }

@@ -175,6 +175,7 @@ fn proved(
     let expires = brought.challenged_until.ok_or(refusal::ATTESTATION_CHALLENGE_NEEDED)?;
     Ok(Replay {
         key: replay_key("client_attestation", key.thumbprint().as_str(), jti),
+        made_at: issued,
         expires,
         refusal: refusal::CLIENT_ASSERTION_REPLAYED,
     })

@@ -19,7 +19,7 @@ use exequatur_policy::{
     region_policy::{RegionPolicy, Resource},
     residency::{ImportRule, TransferPurpose},
     subject::Subject,
-    trust::check_times,
+    trust::{check_times, issued_at},
 };
 use exequatur_verify::jose::{JwsError, UnverifiedJws};
 use serde_json::{Map, Value};
@@ -116,6 +116,7 @@ pub(crate) fn accept<'a>(
         return Err(unacceptable.because("the grant, its login or its region is revoked"));
     }
     let key = replay_key("border_grant", issuer, token.token().token_id());
+    let made_at = issued_at(token.token().payload()).or(Some(expires.minus(GRANT_TTL)));
     Ok(Grant {
         rule,
         region,
@@ -126,7 +127,7 @@ pub(crate) fn accept<'a>(
         purpose,
         subject,
         until,
-        replay: Replay { key, expires, refusal: refusal::GRANT_REPLAYED },
+        replay: Replay { key, made_at, expires, refusal: refusal::GRANT_REPLAYED },
     })
 }
 

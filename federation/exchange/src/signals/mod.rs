@@ -225,6 +225,7 @@ impl<'policy> Stream<'policy> {
             reused: None,
             credential: Some(Replay {
                 key,
+                made_at: None,
                 expires,
                 refusal: refusal::TRANSMITTER_UNAUTHENTICATED,
             }),
@@ -250,7 +251,7 @@ impl Signal<'_> {
     pub fn replay(&self, keys: &SealKeys) -> Replay {
         let (identity, expires) = &self.identity;
         let key = self.replay_key(keys, identity);
-        Replay { key, expires: *expires, refusal: refusal::EVENT_UNACCEPTABLE }
+        Replay { key, made_at: None, expires: *expires, refusal: refusal::EVENT_UNACCEPTABLE }
     }
 
     /// Returns the key of a replay entry that must be deleted with the record of this signal, so that

@@ -10,7 +10,7 @@ use exequatur_core::{
 use exequatur_policy::{
     client::ClientId,
     region_policy::{RegionPolicy, Resource},
-    trust::{TimeFault, check_times},
+    trust::{TimeFault, check_times, issued_at},
 };
 use exequatur_verify::jose::{JwsError, UnverifiedJws};
 use serde_json::Value;
@@ -99,7 +99,8 @@ pub(crate) fn admit_assertion<'a>(
         unacceptable.because(format!("`jti` is not a text of 1 to {JTI_BYTES_MAX} bytes"))
     })?;
     let key = replay_key("identity_assertion", &upstream.issuer, id);
-    let replay = Replay { key, expires, refusal: refusal::GRANT_REPLAYED };
+    let replay =
+        Replay { key, made_at: issued_at(members), expires, refusal: refusal::GRANT_REPLAYED };
     at_home(policy, upstream, token.claims(), false)?;
     let party = party(upstream, token.claims(), false);
     let party: Party = party.map_err(|cause| unacceptable.because(cause))?;

@@ -77,7 +77,12 @@ impl<'policy> Logout<'policy> {
     pub fn replay(&self, keys: &SealKeys) -> Replay {
         let (identity, expires) = &self.identity;
         let key = personal_replay_key(keys, "logout", &self.upstream.issuer, identity);
-        Replay { key, expires: *expires, refusal: refusal::LOGOUT_TOKEN_UNACCEPTABLE }
+        Replay {
+            key,
+            made_at: None,
+            expires: *expires,
+            refusal: refusal::LOGOUT_TOKEN_UNACCEPTABLE,
+        }
     }
 
     /// Returns whether the logout names a session, but not its user.

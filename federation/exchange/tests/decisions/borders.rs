@@ -448,7 +448,8 @@ fn bound_grant_needs_the_same_key_for_redemption() {
     let regions = Regions::new();
     let key = |thumbprint: &str| {
         let expires = UnixTime::from_seconds(ledger::NOW + 300);
-        let replay = Replay { key: [7; 32], expires, refusal: refusal::PROOF_REPLAYED };
+        let replay =
+            Replay { key: [7; 32], made_at: None, expires, refusal: refusal::PROOF_REPLAYED };
         ProvedKey { confirmation: Confirmation::Key(KeyId::new(thumbprint)), replay: Some(replay) }
     };
     let mut ask = regions.ask();

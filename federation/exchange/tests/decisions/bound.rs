@@ -14,7 +14,7 @@ use super::world::{FEDERATION, NOW, REGION, TestRequest, World, ada, with};
 
 pub(crate) fn key(thumbprint: &str) -> ProvedKey {
     let expires = UnixTime::from_seconds(NOW + 300);
-    let replay = Replay { key: [7; 32], expires, refusal: refusal::PROOF_REPLAYED };
+    let replay = Replay { key: [7; 32], made_at: None, expires, refusal: refusal::PROOF_REPLAYED };
     ProvedKey { confirmation: Confirmation::Key(KeyId::new(thumbprint)), replay: Some(replay) }
 }
 

@@ -4,7 +4,7 @@
 use std::{ops::Deref, time::Duration};
 
 use exequatur_audit::{AuditRecord, Halt};
-use exequatur_core::refusal;
+use exequatur_core::{refusal, time::UnixTime};
 use exequatur_exchange::{
     authorization::Authorization,
     revocation::Revocation,
@@ -42,6 +42,8 @@ pub struct AuditItem {
     pub append: AppendItem,
     /// Ends the login that the request begins or continues.
     pub login: Option<Revocation>,
+    /// The time at which the oldest single-use value of the request was made, and its replay key.
+    pub oldest_value: Option<(UnixTime, [u8; 32])>,
 }
 
 impl AuditItem {
@@ -52,6 +54,7 @@ impl AuditItem {
             personal: record.personal_to_json()?,
             append: AppendItem { recorded_at: record.at(), ..AppendItem::default() },
             login: None,
+            oldest_value: None,
         })
     }
 
@@ -59,6 +62,8 @@ impl AuditItem {
     #[must_use]
     pub fn once(mut self, used: Replay) -> Self {
         self.append.replays.push(ReplayEntry { key: used.key, expires_at: used.expires });
+        self.oldest_value =
+            self.oldest_value.into_iter().chain(used.made_at.zip(Some(used.key))).min();
         self
     }
 
@@ -147,7 +152,7 @@ pub struct SavedRecord {
 /// The reason why a record may not be durable. No token may be issued in this case.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
-    /// A single-use value was used before. Nothing of this request was saved.
+    /// A single-use value was used before, or may have been in records that are lost. Nothing of this request was saved.
     #[error("the value may be used only once and was used before")]
     Replayed {
         /// The key of the value's replay entry.

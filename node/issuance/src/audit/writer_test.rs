@@ -23,6 +23,7 @@ use super::{
 
 fn item(n: u32) -> AuditItem {
     AuditItem {
+        oldest_value: None,
         record: Some(format!(r#"{{"n":{n}}}"#).into_bytes()),
         personal: Some(b"alice".to_vec()),
         append: AppendItem { recorded_at: UnixTime::from_seconds(1), ..AppendItem::default() },

@@ -14,7 +14,10 @@ use exequatur_core::{
     time::UnixTime,
 };
 use exequatur_exchange::{
-    authenticate::AuthenticatedClient, binding, record::refusal_record, single_use::Replay,
+    authenticate::AuthenticatedClient,
+    binding,
+    record::refusal_record,
+    single_use::{Replay, USED_BEFORE},
     token::RegionalToken,
 };
 use exequatur_issuance::{
@@ -220,9 +223,9 @@ pub(super) fn fresh_nonce(facade: &Facade) -> String {
 /// Returns the refusal of a request whose record could not be saved.
 pub(super) fn audit_refusal(error: &RecordError) -> RequestRefusal {
     match error {
-        RecordError::Replayed { .. } => refusal::CLIENT_ASSERTION_REPLAYED
-            .because("an earlier request has used the assertion, and it is valid once")
-            .into(),
+        RecordError::Replayed { .. } => {
+            refusal::CLIENT_ASSERTION_REPLAYED.because(USED_BEFORE).into()
+        }
         RecordError::Halted => refusal::AUDIT_HALTED.into(),
         RecordError::Overloaded
         | RecordError::TooLarge { .. }

@@ -3,7 +3,8 @@
 //!
 //! A lost record may be that of a token, which no revocation of its user would find. So the status
 //! lists that the log's writer used at that time are cut off. It may also be the use of any refresh
-//! token, which would then work again. So all stored logins end.
+//! token, which would then work again. So all stored logins end. Other single-use values are
+//! [refused by their age](super::last_loss).
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -295,13 +296,17 @@ impl AuditWriter {
 
     /// Returns the record of a gap, with the revocations that end what it may have contained.
     async fn loss_item(
-        &self,
+        &mut self,
         stored: &StoredLog,
         gap: Gap,
         event: fn(String, Loss) -> Event,
     ) -> Result<Vec<KeptItem>, AuditFault> {
         let losses = self.losses()?;
         let now = losses.clock.now();
+        // The node that has recorded this loss before has announced it.
+        if stored.loss.is_none() {
+            self.announce_loss(now).await?;
+        }
         let since = gap.lost_from.minus(LIST_USE_SLACK).max(now.minus(TOKENS_CUTOFF_LIFETIME));
         let lists = timed(self.store.status_lists(since)).await?;
         let lists = lists.iter().filter(|list| list.log == stored.log);

@@ -8,6 +8,7 @@
 //! confirm lost records. It also stops if another process writes the log, because this node then no
 //! longer knows every revocation.
 
+mod last_loss;
 mod loss;
 mod repair;
 
@@ -34,6 +35,7 @@ use zeroize::Zeroizing;
 
 pub use self::loss::{Federation, LossParts, LossSettings};
 use self::{
+    last_loss::LastLoss,
     loss::HaltedLog,
     repair::{CHECK_INTERVAL, timed},
 };
@@ -102,6 +104,7 @@ pub struct AuditWriter {
     /// The gap of another node's log for which this node has halted.
     suspension: Option<Halt>,
     loss_reported_at: Option<Instant>,
+    last_loss: LastLoss,
     others: OtherLogs,
     looked_at: Instant,
 }
@@ -154,6 +157,7 @@ pub async fn open_log(
         halt: None,
         suspension: None,
         loss_reported_at: None,
+        last_loss: LastLoss::default(),
         others: OtherLogs::default(),
         looked_at: Instant::now(),
     };
@@ -273,6 +277,10 @@ impl AuditWriter {
 
     /// Saves all jobs in one transaction and sends each caller the outcome. The list is then empty.
     async fn save(&mut self, jobs: &mut Vec<Job>) -> Result<(), AuditFault> {
+        self.refuse_lost_values(jobs).await?;
+        if jobs.is_empty() {
+            return Ok(());
+        }
         let (items, answers): (Vec<AuditItem>, Vec<Answer>) =
             jobs.drain(..).map(|job| (job.item, job.answer)).unzip();
         let started = self.meters.as_ref().map(|(_, clock)| clock.monotonic());
@@ -300,15 +308,36 @@ impl AuditWriter {
         }
     }
 
+    /// Answers and removes the jobs with a single-use value from before a loss, or all jobs if the
+    /// database cannot tell.
+    async fn refuse_lost_values(&mut self, jobs: &mut Vec<Job>) -> Result<(), AuditFault> {
+        if let Err(trouble) = self.refresh_last_loss(jobs.iter().map(|job| &job.item)).await {
+            jobs.drain(..).for_each(|job| reply(job.answer, Err(RecordError::from(&trouble))));
+            return Err(trouble);
+        }
+        let is_lost =
+            |job: &mut Job| job.item.oldest_value.is_some_and(|(at, _)| self.predates_loss(at));
+        for job in jobs.extract_if(.., is_lost) {
+            let (_, key) = job.item.oldest_value.unwrap_or_default();
+            reply(job.answer, Err(RecordError::Replayed { key }));
+        }
+        Ok(())
+    }
+
     async fn save_items(
         &mut self,
         items: Vec<AuditItem>,
     ) -> Result<Vec<AppendOutcome>, AuditFault> {
+        let oldest_value = items.iter().filter_map(|item| item.oldest_value).min();
         let mut items = self.seal(items)?;
         let mut appended = self.append(&items).await;
         if matches!(appended, Err(AuditFault::Store(StoreError::Behind))) {
             // The server is another one, or has another end of the log.
             self.repair().await?;
+            if oldest_value.is_some_and(|(at, _)| self.predates_loss(at)) {
+                // The repair has recorded a loss. Callers try again, and then learn which value it is.
+                return Err(StoreError::Behind.into());
+            }
             appended = self.append(&items).await;
         }
         let AppendResult { frontier, outcomes } = match appended {

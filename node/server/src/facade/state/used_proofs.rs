@@ -124,7 +124,7 @@ mod tests {
 
     fn proof(number: usize, expires: u64) -> Replay {
         let (key, expires) = (sha256(&number.to_be_bytes()), UnixTime::from_seconds(expires));
-        Replay { key, expires, refusal: refusal::PROOF_REPLAYED }
+        Replay { key, made_at: None, expires, refusal: refusal::PROOF_REPLAYED }
     }
 
     #[test]

@@ -7,6 +7,7 @@ mod attested_clients;
 mod calls;
 mod client_authentication;
 mod client_certificates;
+mod database;
 mod exchange_parameters;
 mod forgeries;
 mod gateways;

@@ -4,10 +4,15 @@ use std::process::Command;
 
 use exequatur_audit::{Frontier, Salts, seal};
 use exequatur_store::{format::write_entries, tip};
-use serde_json::Value;
+use exequatur_testkit::{jwt::Jwt, keys::Key};
+use serde_json::{Value, json};
 
 use super::{
-    super::super::lab::{http::wall_seconds, wait_for, wait_until},
+    super::super::lab::{
+        files::REGIONS,
+        http::{exchange_of, form_request, wall_seconds},
+        wait_for, wait_until,
+    },
     hold_replication,
     replicated::ReplicatedRegion,
 };
@@ -110,6 +115,41 @@ fn the_other_machines_record_the_loss_of_one_that_stays_away() {
     region.refresh(2, &login);
     region.verify(0, &log, 4);
     region.world.lab.finish();
+}
+
+#[test]
+fn no_machine_accepts_a_single_use_value_from_before_a_recorded_loss() {
+    let mut region = ReplicatedRegion::start(3, "");
+    let key = Key::ec();
+    let exchange = |region: &ReplicatedRegion, machine: usize, proof: &str| {
+        let subject = region.world.sign(&region.world.claims("ada", REGIONS[0].name, 60));
+        let request = form_request("/token", &exchange_of(&subject)).header("DPoP", proof);
+        let address = region.world.lab.sites[machine].public();
+        wait_for("a final answer", || Some(request.send(&address)).filter(|a| a.status != 503))
+    };
+    let proof = |jti: &str, nonce: &str| {
+        let url = format!("https://{}.id.example/token", REGIONS[0].name);
+        let proof = Jwt {
+            header: json!({"alg": "ES256", "typ": "dpop+jwt", "jwk": key.jwk()}),
+            payload: json!({"htm": "POST", "htu": url, "jti": jti, "iat": wall_seconds(), "nonce": nonce}),
+        };
+        proof.sign(&key)
+    };
+    let nonce = exchange(&region, 2, &proof("0", "")).header("dpop-nonce").to_owned();
+    let standby = region.lagging_standby();
+    let used = ["1", "2"].map(|jti| proof(jti, &nonce));
+    for proof in &used {
+        assert_eq!(exchange(&region, 2, proof).status, 200);
+    }
+    region.wait_for_anchor(2);
+    region.world.lab.kill(2);
+    region.fail_over(standby);
+    only(&region, "records_lost");
+    // One of the two machines has recorded the loss, and the other one has noticed nothing.
+    for (machine, proof) in used.iter().enumerate() {
+        assert_eq!(exchange(&region, machine, proof).error_id(), "proof_replayed", "{machine}");
+    }
+    assert_eq!(exchange(&region, 0, &proof("3", &nonce)).status, 200);
 }
 
 #[test]

@@ -1,0 +1,97 @@
+//! Refuses single-use values from before the region's last recorded loss.
+//!
+//! A database that loses commits also loses their replay entries, so an assertion, grant or proof that
+//! was used then would work again. No node knows which ones these were. So all machines of the region
+//! refuse every such value that was made before the loss was recorded. The time is in a note.
+//!
+//! The order of steps makes this hold on every machine once the loss is in the audit log: a writer
+//! saves the note, waits for [`ANNOUNCED`], and only then records the loss. Every writer reads the note
+//! again before it accepts a value, if its last reading is older than [`KNOWN_FOR`].
+
+use std::time::Duration;
+
+use exequatur_core::time::{Ttl, UnixTime};
+use exequatur_store::Note;
+use tokio::time::{Instant, sleep};
+
+use super::{
+    super::log::{AuditFault, AuditItem},
+    AuditWriter,
+    repair::timed,
+};
+
+/// The name of the note. Its value is the time in seconds since 1970, most significant byte first.
+const NOTE: &[u8] = b"last_loss";
+/// The time for which a reading of the note is current, if other nodes use the database.
+const KNOWN_FOR: Duration = Duration::from_millis(500);
+/// The time after which all other writers know a new note.
+const ANNOUNCED: Duration = Duration::from_secs(1);
+/// A note that is further in the future was written with a wrong clock. It is ignored until then,
+/// because it would refuse every client that authenticates with a key.
+const AHEAD_MAX: Ttl = Ttl::from_seconds(60);
+
+/// What a writer knows of the note.
+#[derive(Default)]
+pub(super) struct LastLoss {
+    /// Values that were made before this time are refused.
+    refused_before: UnixTime,
+    read_at: Option<Instant>,
+}
+
+impl AuditWriter {
+    /// Makes all machines refuse the single-use values that were made up to `now`.
+    pub(super) async fn announce_loss(&mut self, now: UnixTime) -> Result<(), AuditFault> {
+        let refused_before = now.plus(Ttl::from_seconds(1));
+        loop {
+            let before = self.read_last_loss().await?;
+            // A restored database has an older note than other nodes remember, and they write the
+            // greater revision back. With the time as the revision, that is the later loss.
+            let revision = refused_before.seconds().max(before.saturating_add(1));
+            let value = refused_before.seconds().to_be_bytes().into();
+            let note = Note { name: NOTE.to_vec(), revision, value };
+            if timed(self.store.replace_note(note, before)).await? {
+                break;
+            }
+        }
+        self.last_loss.refused_before = refused_before;
+        if self.store.is_shared() {
+            sleep(ANNOUNCED).await;
+        }
+        Ok(())
+    }
+
+    /// Reads the note again if an item depends on it, and the last reading is not current.
+    pub(super) async fn refresh_last_loss<'a>(
+        &mut self,
+        mut items: impl Iterator<Item = &'a AuditItem>,
+    ) -> Result<(), AuditFault> {
+        let is_current = self
+            .last_loss
+            .read_at
+            .is_some_and(|read_at| !self.store.is_shared() || read_at.elapsed() < KNOWN_FOR);
+        if !is_current && self.losses.is_some() && items.any(|item| item.oldest_value.is_some()) {
+            self.read_last_loss().await?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether a value that was made at this time may have been used in lost records.
+    pub(super) fn predates_loss(&self, made_at: UnixTime) -> bool {
+        let LastLoss { refused_before, .. } = self.last_loss;
+        made_at < refused_before
+            && self
+                .losses
+                .as_ref()
+                .is_some_and(|losses| refused_before <= losses.clock.now().plus(AHEAD_MAX))
+    }
+
+    /// Reads the note, and returns its revision.
+    async fn read_last_loss(&mut self) -> Result<u64, AuditFault> {
+        let read_at = Some(Instant::now());
+        let note = timed(self.store.notes()).await?.into_iter().find(|note| note.name == NOTE);
+        let seconds = note.as_ref().and_then(|note| note.value.first_chunk()).copied();
+        let refused_before = UnixTime::from_seconds(seconds.map_or(0, u64::from_be_bytes));
+        self.last_loss = LastLoss { refused_before, read_at };
+        Ok(note.map_or(0, |note| note.revision))
+    }
+}
