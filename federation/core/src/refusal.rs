@@ -231,7 +231,7 @@ catalogue! {
         "The target region is out of service.",
         "Ask the operators of the federation.";
     AUTHORIZATION_DETAILS_UNSUPPORTED = "authorization_details_unsupported", 400 InvalidAuthorizationDetails,
-        "The authorization details are malformed, or the target does not support their type, a member or a value.",
+        "The authorization details are malformed, or the target does not support their type, a member or a value. This also holds for details that restrict the subject token or the assertion.",
         "Compare them with `authorization_details` of the `[[resource]]`. The request for a border grant has one, `[{\"type\":\"exequatur_purpose\",\"purpose\":\"…\"}]`; a grant that is redeemed, a refresh token and a client's own token have none.";
     AUTHORIZATION_DETAILS_NOT_ALLOWED = "authorization_details_not_allowed", 400 InvalidAuthorizationDetails,
         "The global token does not contain these authorization details.",

@@ -183,6 +183,12 @@ pub fn introspect_foreign(
     if let Some(cause) = inactive_cause(whole, &token.revocable(), revocations, now) {
         return Introspection::inactive(cause);
     }
+    // No `[[import]]` accepts details, and the scopes alone may permit more than the token does.
+    if whole.payload().contains_key("authorization_details") {
+        return Introspection::inactive(
+            "a token with `authorization_details` holds only in its region",
+        );
+    }
     let mut members = whole.payload().clone();
     members.retain(|name, _| ANSWERED_ABROAD.contains(&name.as_str()));
     let scopes = accepted_scopes(policy, resource, token);

@@ -27,6 +27,7 @@ use exequatur_policy::{
 };
 use exequatur_verify::jose::{
     JwkSet, JwsError, PublicKey, UnverifiedJws, VerifiableAlgorithm, VerificationError,
+    numeric_date,
 };
 use serde_json::Value;
 
@@ -53,6 +54,9 @@ pub use self::{
 pub(crate) const SUBJECT_BYTES_MAX: usize = 255;
 /// Longest accepted name of a service, in bytes (SPIFFE ID section 2.3).
 const SERVICE_BYTES_MAX: usize = 2_048;
+
+/// The cause for a token whose session has ended.
+const SESSION_ENDED: &str = "`session_expiry` has passed, or is not a number of seconds";
 
 /// A global token whose signature was checked. It can be kept and presented again: every use checks
 /// again that the issuer still publishes the key and that the token is valid now.
@@ -85,6 +89,14 @@ impl VerifiedToken {
     #[must_use]
     pub const fn claims(&self) -> &GlobalClaims {
         &self.claims
+    }
+
+    /// Returns `expires`, or the end of the session that the provider allows if that is earlier:
+    /// `session_expiry` (OpenID Connect Enterprise Extensions 1.0 section 2.1). A session whose end
+    /// cannot be read has ended.
+    pub(crate) fn within_session(&self, expires: UnixTime) -> UnixTime {
+        let end = self.claims.members().get("session_expiry").filter(|end| !end.is_null());
+        end.map_or(expires, |end| numeric_date(end).unwrap_or_default().min(expires))
     }
 
     /// Returns `typ` of the header.
@@ -352,6 +364,10 @@ fn admit_verified<'policy>(
     }
     let expires = check_times(claims.members(), now, upstream.clock_slack, upstream.lifetime_max)
         .map_err(|fault| ids.time_refusal(fault, upstream))?;
+    let expires = token.within_session(expires);
+    if expires <= now {
+        return Err(ids.expired.because(SESSION_ENDED));
+    }
     let party = party(upstream, claims, service).map_err(|cause| {
         let is_named = service || claims.first(&upstream.profile.subject).is_some();
         if is_named { ids.claims.because(cause) } else { ids.nameless.because(cause) }

@@ -100,6 +100,15 @@ impl DetailTypes {
         let granted: Option<Vec<Detail>> = asked.iter().map(grant).collect();
         granted.ok_or(refusal::AUTHORIZATION_DETAILS_NOT_ALLOWED)
     }
+
+    /// Returns a detail of a global token with the values that the service supports, or `None` if the
+    /// service cannot express it or nothing of it remains.
+    #[must_use]
+    pub fn carry(&self, carried: &Value) -> Option<Detail> {
+        let kind = carried.get("type")?.as_str()?.to_owned();
+        let whole_type = [Detail { kind, members: Members::new() }];
+        self.grant(&whole_type, Some(&json!([carried]))).ok()?.pop()
+    }
 }
 
 /// Returns the values that both sets of members contain. A member that is missing in one set gets
@@ -113,6 +122,12 @@ fn common(known: &Members, others: &Members) -> Members {
 }
 
 impl Detail {
+    /// Returns the type.
+    #[must_use]
+    pub fn kind(&self) -> &str {
+        &self.kind
+    }
+
     /// Reads a detail. Returns `None` unless all members are arrays of texts.
     fn from_members(detail: &Map<String, Value>) -> Option<Self> {
         let kind = detail.get("type")?.as_str()?.to_owned();

@@ -5,6 +5,7 @@ pub(crate) mod actor;
 pub(crate) mod authentication;
 pub(crate) mod crossing;
 pub(crate) mod requester;
+pub(crate) mod restrictions;
 pub(crate) mod revocation_check;
 pub(crate) mod scope;
 pub(crate) mod target;

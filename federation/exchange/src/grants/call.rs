@@ -288,8 +288,9 @@ pub(crate) fn issue(
     requester::check_tenants(client, &asked.target, subject.tenant(policy))?;
     if subject.calls >= CALLS_MAX {
         let text = format!(
-            "{CALLS_MAX} calls between services have led to the subject token, or the user came \
-             from another region with a global token that has `may_act`"
+            "{CALLS_MAX} calls between services have led to the subject token, or its global token \
+             has a restriction that the next token cannot carry: `authorization_details`, or \
+             `may_act` for a user of another region"
         );
         return Err(refusal::CHAIN_TOO_LONG.because(text));
     }

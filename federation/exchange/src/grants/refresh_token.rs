@@ -79,9 +79,13 @@ pub(crate) fn begin(
         bound_to: authorization.token.bound_to.clone(),
         instance: context.client.instance().cloned(),
         granted: (authorization.token.audience.clone(), authorization.granted.clone()?),
-        details: authorization.token.authorization_details().map(|details| details.to_string()),
+        // Details that were not requested follow from the global token again at each refresh.
+        details: context
+            .details
+            .and(authorization.token.authorization_details())
+            .map(|details| details.to_string()),
         began: context.now,
-        until: context.now.plus(client.refresh_for?),
+        until: exchanged.subject_token.within_session(context.now.plus(client.refresh_for?)),
         reference: drawn.reference,
         trailer: authorization.trailer.clone(),
         made: context.now,
@@ -146,6 +150,7 @@ fn accept<'a>(
     let refresh_for = refresh_for
         .ok_or_else(|| UNACCEPTABLE.because("the client no longer has `refresh_for`"))?;
     let until = login.until.min(login.began.plus(refresh_for));
+    let until = login.token.within_session(until);
     let ended = until <= now || context.revocations.is_revoked(&first, now);
     let is_other = login.instance.as_ref().is_some_and(|key| client.instance() != Some(key));
     let is_held = !is_other && is_held(login.bound_to.as_ref(), context.proved);

@@ -2,7 +2,8 @@
 
 use exequatur_core::refusal::Refusal;
 use exequatur_policy::{
-    client::ActorMode, freshness::DataScope, region_policy::Resource, trust::ScopeRule,
+    calls::CALLS_MAX, client::ActorMode, freshness::DataScope, region_policy::Resource,
+    trust::ScopeRule,
 };
 use serde_json::Value;
 
@@ -13,7 +14,7 @@ use crate::{
         acting::ActingParty,
         actor::{self, Actors},
         authentication::{Floor, Login},
-        requester, revocation_check, scope,
+        requester, restrictions, revocation_check, scope,
     },
     context::IssueContext,
     party::{KnownParty, Pseudonyms},
@@ -64,10 +65,25 @@ pub(crate) fn issue(
     let projection = context.project(&subject)?;
     // Details of a stored login have not been checked against the current policy yet.
     let details = resource.details.read(context.details)?;
-    let details = resource.details.grant(&details, carried_details(&subject))?;
+    let mut details = resource.details.grant(&details, carried_details(&subject))?;
     // A request for authorization details alone does not grant all scopes.
-    let all = details.is_empty() || context.scope.is_some();
-    let known = if all { resource.scopes.as_slice() } else { &[] };
+    let mut grants_scopes = details.is_empty() || context.scope.is_some();
+    let restrictions = match scopes {
+        Scopes::Named(granted) => {
+            let restrictions = restrictions::of_assertion(&subject, resource)?;
+            grants_scopes &=
+                restrictions.is_empty() || !granted.is_empty() || context.scope.is_some();
+            restrictions
+        }
+        Scopes::OfToken | Scopes::Within(_) if grants_scopes => {
+            restrictions::of_token(context.policy, &subject, Some(resource), &details)?
+        }
+        Scopes::OfToken | Scopes::Within(_) => Vec::new(),
+    };
+    // The token for the next service could not carry the restrictions.
+    let calls = if restrictions.is_empty() { 0 } else { CALLS_MAX };
+    details.extend(restrictions);
+    let known = if grants_scopes { resource.scopes.as_slice() } else { &[] };
     let carried = match scopes {
         Scopes::OfToken => scope::carried_scopes(known, &subject),
         Scopes::Within(had) => {
@@ -92,7 +108,7 @@ pub(crate) fn issue(
     let chain = (!resource.calls.is_empty()).then(|| {
         let chain = StoredSubject::new(KnownParty::from_token(&subject), actors, context.token_id);
         let released = projection.claims.clone();
-        Box::new(StoredSubject { released, acting, ..chain.with_login(&subject, &login) })
+        Box::new(StoredSubject { released, acting, calls, ..chain.with_login(&subject, &login) })
     });
     let content = TokenContent {
         subject: pseudonyms.party(&subject),

@@ -15,7 +15,7 @@ use exequatur_policy::{
 use exequatur_verify::jose::{JwsError, UnverifiedJws};
 use serde_json::Value;
 
-use super::{AdmittedToken, IssuerKeys, Party, at_home, party, signed_by};
+use super::{AdmittedToken, IssuerKeys, Party, SESSION_ENDED, at_home, party, signed_by};
 use crate::{
     binding::KeyBinding,
     cause,
@@ -85,6 +85,15 @@ pub(crate) fn admit_assertion<'a>(
     if !names(members.get("resource"), &resource.id) {
         return Err(unacceptable.because(format!("`resource` is not `{}`", resource.id)));
     }
+    // The grant holds only for this tenant of the authorization server.
+    let tenant = resource.tenant.as_deref().or(upstream.tenant.as_deref());
+    if members.get("aud_tenant").is_some_and(|named| {
+        !named.is_null() && named.as_str().is_none_or(|named| Some(named) != tenant)
+    }) {
+        let expected = tenant.map_or("it has none".to_owned(), |tenant| format!("`{tenant}`"));
+        let text = format!("`aud_tenant` is not the tenant of `{}`: {expected}", resource.id);
+        return Err(unacceptable.because(text));
+    }
     if text("client_id") != Some(client.as_str()) {
         return Err(refusal::GRANT_OF_ANOTHER_CLIENT.into());
     }
@@ -101,6 +110,10 @@ pub(crate) fn admit_assertion<'a>(
     let key = replay_key("identity_assertion", &upstream.issuer, id);
     let replay =
         Replay { key, made_at: issued_at(members), expires, refusal: refusal::GRANT_REPLAYED };
+    let expires = token.within_session(expires);
+    if expires <= now {
+        return Err(unacceptable.because(SESSION_ENDED));
+    }
     at_home(policy, upstream, token.claims(), false)?;
     let party = party(upstream, token.claims(), false);
     let party: Party = party.map_err(|cause| unacceptable.because(cause))?;

@@ -5,7 +5,7 @@ use exequatur_core::oauth::GRANT_CLIENT_CREDENTIALS;
 use exequatur_exchange::decision::GrantInput;
 use serde_json::{Value, json};
 
-use super::world::{FEDERATION, REGION, TestRequest, World, ada, with};
+use super::world::{FEDERATION, NOW, REGION, TestRequest, World, ada, with};
 
 const KNOWN: &str = "authorization_details = { export = { actions = [\"list\", \"read\"] } }\n";
 
@@ -36,8 +36,48 @@ fn token_gets_requested_details_that_subject_token_carries() {
     assert_eq!(ask.decide().unwrap().token.authorization_details(), Some(read.clone()));
     assert_eq!(ask.issued().payload()["authorization_details"], read);
     assert!(ask.payload().get("scope").is_none(), "one thing, and no scope besides");
-    let unasked = world.ask(&claims_with_details(&all)).payload();
-    assert!(unasked.get("authorization_details").is_none(), "the request had no details");
+}
+
+#[test]
+fn scopes_never_leave_the_details_of_their_token_behind() {
+    let world = world("", "");
+    let export = |actions: Value| json!([{"type": "export", "actions": actions}]);
+    let unasked = world.ask(&claims_with_details(&export(json!(["read", "delete"])))).payload();
+    assert_eq!(unasked["authorization_details"], export(json!(["read"])));
+    assert!(unasked["scope"].is_string());
+    for details in [
+        json!([{"type": "payment", "limit": "50.00"}]),
+        json!([{"type": "export", "actions": ["read"], "before": "2020"}]),
+        json!({"type": "export", "actions": ["read"]}),
+        export(json!(["delete"])),
+    ] {
+        let refusal = world.ask(&claims_with_details(&details)).refusal();
+        assert_eq!(refusal, "authorization_details_unsupported", "{details}");
+    }
+}
+
+#[test]
+fn details_for_another_service_restrict_nothing() {
+    let world = world("", "");
+    let elsewhere = json!([{"type": "payment", "locations": ["https://pay.example"]}]);
+    let for_orders = json!([{"type": "export", "actions": ["read"]}]);
+    let bank = ["https://api.eu.example/bank"];
+    for ask in [
+        world.ask(&claims_with_details(&elsewhere)),
+        world.ask(&claims_with_details(&for_orders)).to(&bank, &[]),
+        world.ask(&claims_with_details(&json!([]))),
+    ] {
+        assert!(ask.payload().get("authorization_details").is_none());
+    }
+}
+
+#[test]
+fn no_token_outlives_the_session_that_the_provider_allows() {
+    let world = world("", "");
+    let ask = |expiry: Value| world.ask(&with(&ada(), &json!({"session_expiry": expiry})));
+    assert_eq!(ask(json!(NOW + 20)).payload()["exp"], NOW + 20);
+    assert_eq!(ask(json!(NOW)).refusal(), "subject_token_expired");
+    assert_ne!(ask(json!("soon")).refusal(), "");
 }
 
 #[test]

@@ -25,9 +25,18 @@ resources = ["https://api.eu.example/orders"]
 "#;
 
 fn world() -> World {
+    world_with("")
+}
+
+/// Returns a region whose upstream has further keys, and whose service `orders` supports one type
+/// of authorization details.
+fn world_with(keys: &str) -> World {
     let issuer = "issuer = \"https://login.example.com/realms/global\"\n";
-    let taken = REGION.replacen(issuer, &format!("{issuer}identity_assertions = true\n"), 1);
+    let taken = REGION.replacen(issuer, &format!("{issuer}identity_assertions = true\n{keys}"), 1);
     assert_ne!(taken, REGION);
+    let orders = "audience      = \"orders\"\n";
+    let details = "authorization_details = { export = { actions = [\"list\", \"read\"] } }\n";
+    let taken = taken.replacen(orders, &format!("{orders}{details}"), 1);
     World::from_files(&format!("{taken}\n{AGENT}"), super::world::FEDERATION)
 }
 
@@ -122,4 +131,42 @@ fn a_bound_assertion_is_redeemed_under_its_key() {
     assert_eq!([refused(None), refused(Some(key(2)))], ["grant_bound"; 2]);
     let token = redeemed(&world, &header(), &claims, Some(key(1))).unwrap();
     assert_eq!(token.token.bound_to, Some(key(1).confirmation));
+}
+
+#[test]
+fn the_details_of_an_assertion_are_carried_or_refused() {
+    let read = json!([{"type": "export", "actions": ["read"]}]);
+    // An assertion is a grant for this very resource, so the policy cannot widen it.
+    for world in [world(), world_with("scopes = \"policy\"\n")] {
+        let redeem =
+            |changes: Value| redeemed(&world, &header(), &with(&assertion(), &changes), None);
+        for (scope, granted) in [(json!("orders:read"), "orders:read"), (Value::Null, "")] {
+            let token =
+                redeem(json!({"authorization_details": read, "scope": scope})).unwrap().token;
+            assert_eq!(
+                (token.authorization_details(), &*token.scope),
+                (Some(read.clone()), granted)
+            );
+        }
+        for details in [
+            json!([{"type": "payment", "limit": "50.00"}]),
+            json!([{"type": "export", "actions": ["read"], "identifier": "one report"}]),
+            json!([{"type": "payment", "locations": ["https://pay.example"]}]),
+            json!([read[0], {"type": "payment"}]),
+            json!(read.to_string()),
+        ] {
+            let refusal = redeem(json!({"authorization_details": details})).unwrap_err();
+            assert_eq!(refusal.id.as_str(), "authorization_details_unsupported", "{details}");
+        }
+    }
+}
+
+#[test]
+fn an_assertion_holds_only_for_its_tenant_and_its_session() {
+    let world = world();
+    let redeem = |changes: Value| redeemed(&world, &header(), &with(&assertion(), &changes), None);
+    let refusal = redeem(json!({"aud_tenant": "acme"})).unwrap_err();
+    assert_eq!(refusal.id.as_str(), "grant_unacceptable");
+    let token = redeem(json!({"session_expiry": NOW + 20})).unwrap().token;
+    assert_eq!(token.expires.seconds(), NOW + 20);
 }

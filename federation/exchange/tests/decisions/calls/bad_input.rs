@@ -64,6 +64,11 @@ const ROWS: &[Row] = &[
     ("10 a token without scopes", "scope_not_allowed", |r| for_detail(r, true, ORDERS, BILLING)),
     ("10 a token for a detail", "scope_not_allowed", |r| for_detail(r, true, EXPORTS, ARCHIVE)),
     ("10 a service without scopes", "", |r| for_detail(r, false, EXPORTS, ARCHIVE)),
+    ("10 a token that its global token restricts by a detail", "chain_too_long", |r| {
+        let details = json!([{"type": "export", "actions": ["list"]}]);
+        let token = r.first_of(&with(&person(), &json!({ "authorization_details": details })));
+        r.eu.refusal("orders-api", &token, |_| ())
+    }),
     ("11 authorization details", "authorization_details_unsupported", |r| {
         let details = Some(r#"[{"type":"export","actions":["list"]}]"#.to_owned());
         refused_by("orders-api", r, |ask| ask.request.authorization_details = details)
@@ -368,7 +373,8 @@ fn watcher_case(regions: &mut Regions) -> &'static str {
 fn for_detail(regions: &Regions, is_limited: bool, service: &str, next: &str) -> &'static str {
     let details = json!([{"type": "export", "actions": ["list"]}]);
     let region = &regions.eu;
-    let claims = with(&person(), &json!({ "authorization_details": details }));
+    let carried = is_limited.then_some(&details);
+    let claims = with(&person(), &json!({ "authorization_details": carried }));
     let mut ask = region.world.ask(&claims).with_random_byte(region.draw()).to(&[service], &[]);
     ask.request.authorization_details = is_limited.then(|| details.to_string());
     let token = region.deliver(&ask.decide().unwrap());
