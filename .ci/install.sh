@@ -12,6 +12,7 @@
 # - nextest, deny, fuzz: cargo subcommands
 # - python: .venv with the pinned packages of node/tests/third-party/python
 # - schemathesis: target/schemathesis with the tester of node/docs/openapi.yaml, for `make test-long`
+# - previous-release: the program of the previous release in target/previous, for `make test-long`
 # - vault, minio, envoy, go: Vault and MinIO from conda-forge in target, Envoy in .venv, and Go with x/mod from Debian.
 #   Only `make interop` needs them
 # - javascript: node_modules with the locked packages of node/tests/third-party/js and of the TypeScript SDK,
@@ -253,6 +254,7 @@ for what in "$@"; do
         fuzz) install_cargo_subcommand cargo-fuzz 0.13.2 ;;
         python) install_python ;;
         schemathesis) install_venv target/schemathesis schemathesis.txt ;;
+        previous-release) .ci/previous-release.sh ;;
         vault) install_from_conda target/conda "vault==$VAULT" ;;
         minio) install_from_conda target/minio "${MINIO[@]}" ;;
         envoy) install_envoy ;;

@@ -54,6 +54,7 @@ mod cluster {
         mod moved;
         mod partitions;
         mod paused;
+        mod previous_release;
         mod recover;
         mod replaced;
         mod residency;

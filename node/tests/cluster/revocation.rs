@@ -68,8 +68,13 @@ impl World {
 
     /// The first machine of a region without others, whose database is at `url`.
     pub(super) fn single_region(url: &str) -> Self {
+        Self::single_region_with(Plan::PRODUCT, url)
+    }
+
+    /// The same with the program of a plan.
+    pub(super) fn single_region_with(plan: Plan, url: &str) -> Self {
         let global = FakeProvider::start();
-        Self { lab: Lab::single_region(global.issuer(), url), global }
+        Self { lab: Lab::prepare(Plan { regions: 1, ..plan }, global.issuer(), Some(url)), global }
     }
 
     /// The claims of a person's global token.

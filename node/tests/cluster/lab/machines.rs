@@ -4,15 +4,10 @@
 use exequatur_dev::kit::Region;
 use exequatur_testkit::wait::retry;
 
-use super::{Lab, Plan, files::REGIONS, site::CommandOutput, wait_for, wait_until};
+use super::{Lab, files::REGIONS, site::CommandOutput, wait_for, wait_until};
 use crate::harness::proxy::page;
 
 impl Lab {
-    /// The first machine of a region whose database is at `url`.
-    pub(crate) fn single_region(issuer: &str, url: &str) -> Self {
-        Self::prepare(Plan { regions: 1, ..Plan::PRODUCT }, issuer, Some(url))
-    }
-
     /// Adds a machine with the files and keys of the first one, and runs `init` there.
     pub(crate) fn add_machine(&mut self, url: &str) -> usize {
         let machine = self.add_files(url);

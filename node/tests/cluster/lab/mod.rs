@@ -13,7 +13,14 @@ pub(crate) mod node;
 pub(crate) mod status;
 mod waits;
 
-use std::{collections::BTreeMap, ffi::OsString, fs, path::PathBuf, process::Command, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    ffi::OsString,
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+    sync::Arc,
+};
 
 use exequatur_dev::kit::{self, Node};
 use exequatur_testkit::certificate::Authority;
@@ -56,6 +63,7 @@ impl Plan {
         tls: false,
         small_disk: None,
     };
+    pub(crate) const PREVIOUS: Self = Self { program: Program::Previous, ..Self::PRODUCT };
     pub(crate) const TLS: Self = Self { tls: true, ..Self::PRODUCT };
     pub(crate) const DRIVEN: Self = Self { program: Program::Driven, ..Self::PRODUCT };
     pub(crate) const NETWORKS: Self = Self { networks: true, ..Self::DRIVEN };
@@ -108,13 +116,15 @@ impl Lab {
         lab
     }
 
-    /// Starts the node of every region, and waits until all vote and follow one leader.
+    /// Starts the node of every region, and waits until all follow one leader. All of them vote, except
+    /// in a federation of two regions, where a second voter would only add a way to lose the quorum.
     pub(crate) fn start_all(&mut self) {
         for node in 0..self.sites.len() {
             self.launch(node);
         }
         let nodes: Vec<Node> = self.sites.iter().map(|site| site.node.clone()).collect();
-        require(kit::wait_for_leader(&nodes, nodes.len()));
+        let voters = if nodes.len() == 2 { 1 } else { nodes.len() };
+        require(kit::wait_for_leader(&nodes, voters));
         require(kit::apply_all(&nodes));
         require(kit::approve_all(&nodes));
     }
@@ -124,6 +134,29 @@ impl Lab {
         self.sites[node].move_state_aside();
         self.sites[node].init();
         self.start(node);
+    }
+
+    /// Returns the program of the previous release.
+    pub(crate) fn previous_program() -> PathBuf {
+        let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/previous/exequatur");
+        program.canonicalize().expect("run .ci/previous-release.sh (`make test-long` does)")
+    }
+
+    /// Restarts a node with this program. Its commands use that program too.
+    pub(crate) fn update(&mut self, node: usize) {
+        self.restart_with(node, env!("CARGO_BIN_EXE_exequatur").into());
+    }
+
+    /// Restarts a node with the program of the previous release.
+    pub(crate) fn downgrade(&mut self, node: usize) {
+        self.restart_with(node, Self::previous_program());
+    }
+
+    fn restart_with(&mut self, node: usize, program: PathBuf) {
+        self.stop(node);
+        self.sites[node].node.program = program;
+        self.launch(node);
+        self.status_when(node, "a leader", |status| status.leader.is_some());
     }
 
     /// Gives a machine the keys of another one of its region.
@@ -194,6 +227,9 @@ impl Lab {
         }
         let mut site = Site::new(&self.directory.path().join(number.to_string()), file);
         site.node.prefix = network.map(|network| network.prefix(number)).unwrap_or_default();
+        if self.plan.program == Program::Previous {
+            site.node.program = Self::previous_program();
+        }
         if self.plan.tls {
             site.certify_listener(&self.authorities[0]);
         }

@@ -18,6 +18,8 @@ const ONE_BUILD: Duration = Duration::from_secs(600);
 pub(crate) enum Program {
     /// The product: `exequatur run`.
     Exequatur,
+    /// The same of the previous release, until the node is updated.
+    Previous,
     /// The same with everything that it can log.
     Traced,
     /// The same node, which also takes proposals from its standard input (`examples/driven.rs`).
@@ -29,7 +31,7 @@ impl Program {
     pub(crate) fn command(self, node: &Node) -> Command {
         let exequatur = &node.program;
         match self {
-            Self::Exequatur => node.command(&["run"]),
+            Self::Exequatur | Self::Previous => node.command(&["run"]),
             Self::Traced => node.command(&["run", "--log-level", "trace"]),
             Self::Driven => {
                 let driven = exequatur.with_file_name("examples").join("driven");
@@ -52,7 +54,7 @@ impl Program {
     /// Starts it. Its output goes to the end of `log`, but for the answers of a driven node.
     pub(crate) fn start(self, command: &mut Command, log: &Path) -> Process {
         match self {
-            Self::Exequatur | Self::Traced => Process::start(command, log),
+            Self::Exequatur | Self::Previous | Self::Traced => Process::start(command, log),
             Self::Driven => {
                 Process::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()), log)
             }

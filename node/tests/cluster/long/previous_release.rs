@@ -1,0 +1,234 @@
+//! This program runs beside that of the previous release, which has founded the federation: on one
+//! database, and in another region. Until the feature level is raised, each must read all that the
+//! other writes.
+
+use exequatur_core::oauth::TokenType;
+use serde_json::{Value, json};
+
+use super::{
+    super::{
+        lab::{
+            Lab, Plan,
+            files::REGIONS,
+            http::{Answer, exchange_of},
+            wait_for, wait_until,
+        },
+        logout::{logout, post_logout},
+        revocation::{OF_PERSON, TrackedToken, World},
+    },
+    borders::{allow_billing_call, open_the_border},
+    logins::keep,
+};
+use crate::harness::postgres::database;
+
+const BLOCK: [&str; 4] = ["--mode", "block", "--for", "1h"];
+
+impl World {
+    fn final_answer(&self, node: usize, form: &[(&str, &str)]) -> Answer {
+        self.ask_until(node, "/token", form, |answer| answer.status != 503)
+    }
+
+    fn block(&self, node: usize, person: &str) {
+        wait_until("a block", || {
+            self.operate(node, person, &[&OF_PERSON[..], &BLOCK].concat()).code == Some(0)
+        });
+    }
+
+    /// Waits until a person gets no token at a node.
+    fn wait_until_refused(&self, node: usize, person: &str) {
+        wait_until("a refusal", || {
+            self.try_exchange(node, person, 0).error_id() == "login_revoked"
+        });
+    }
+
+    /// Returns a customer's token for which an agent acts.
+    fn token_by(&self, node: usize, agent: &str) -> TrackedToken {
+        let [customer, agent] =
+            ["customer", agent].map(|name| self.sign(&self.claims(name, REGIONS[0].name, 60)));
+        let actor = [("actor_token", &*agent), ("actor_token_type", TokenType::AccessToken.urn())];
+        let answer = self.final_answer(node, &[&exchange_of(&customer)[..], &actor].concat());
+        Self::issued(answer.member("access_token"))
+    }
+
+    fn call(&self, node: usize, token: &TrackedToken) -> Answer {
+        let target = [("resource", "https://billing.example")];
+        self.final_answer(node, &[&exchange_of(&token.token)[..], &target].concat())
+    }
+
+    fn next_refresh_token(&self, node: usize, token: &str) -> String {
+        let answer =
+            self.final_answer(node, &[("grant_type", "refresh_token"), ("refresh_token", token)]);
+        assert_eq!(answer.status, 200, "{answer:?}");
+        answer.member("refresh_token").to_owned()
+    }
+
+    fn wait_until_ended(&self, node: usize, token: &TrackedToken) {
+        wait_until("an inactive token", || !self.is_active(node, token));
+        wait_until("a mark in the status list", || self.is_listed(node, token.status));
+    }
+}
+
+fn status(lab: &Lab, node: usize) -> Value {
+    wait_for("a status", || {
+        serde_json::from_str(&lab.sites[node].exequatur(&["status", "--output", "json"]).out).ok()
+    })
+}
+
+/// Checks that a node has found nothing that it cannot read, and that its program verifies the logs.
+fn assert_reads_everything(lab: &Lab, node: usize) {
+    let site = &lab.sites[node];
+    let log = std::fs::read_to_string(site.path("run.log")).unwrap();
+    for complaint in
+        ["not authentic", "cannot be read", "cannot decode", "unknown field", "unknown variant"]
+    {
+        assert!(!log.contains(complaint), "node {node}: {log}");
+    }
+    for words in
+        [&["audit", "verify", "--anchored"][..], &["audit", "show"], &["config", "history"]]
+    {
+        site.exequatur(words).done();
+    }
+}
+
+/// Changes the lifetime of tokens at one machine, and waits until another one issues such tokens.
+fn change_lifetime(world: &World, at: usize, seen_at: usize, seconds: u64) {
+    let lab = &world.lab;
+    lab.sites[at].exequatur(&["config", "export", "revision"]).done();
+    lab.edit(at, |text| {
+        let lines = text.lines().filter(|line| !line.starts_with("ttl = "));
+        let text = lines.collect::<Vec<_>>().join("\n") + "\n";
+        text.replacen("[[resource]]\n", &format!("[[resource]]\nttl = \"{seconds}s\"\n"), 1)
+    });
+    lab.apply(at);
+    wait_until("tokens of the new revision", || {
+        world.try_exchange(seen_at, "anyone", 0).json["expires_in"] == seconds
+    });
+}
+
+fn raise_level(lab: &Lab, node: usize) {
+    wait_until("feature level 2", || {
+        lab.sites[node].exequatur(&["node", "raise-level", "2"]).code == Some(0)
+    });
+}
+
+#[test]
+fn machines_of_both_releases_share_a_database() {
+    const OLD: usize = 0;
+    const NEW: usize = 1;
+    let url = database("previous_release");
+    let mut world = World::single_region_with(Plan::PREVIOUS, &url);
+    world.lab.grow(&url, 3, |lab, machine| {
+        keep(lab, machine);
+        allow_billing_call(lab, machine, "");
+        lab.edit(machine, |text| format!("{text}\n[status_list]\npublish_every = \"1s\"\n"));
+    });
+    let (from_before, mut login) = world.exchange_and_keep(NEW, "ada");
+    let by_agent = world.token_by(NEW, "early agent");
+    world.exchange(OLD, "blocked before");
+    world.block(OLD, "blocked before");
+    change_lifetime(&world, OLD, NEW, 601);
+
+    world.lab.update(NEW);
+    assert!(world.is_active(NEW, &from_before));
+    world.wait_until_refused(NEW, "blocked before");
+    let refusal = world.lab.sites[NEW].exequatur(&["node", "raise-level", "2"]);
+    assert!(refusal.err.contains("not every node supports feature level 2"), "{refusal:?}");
+    for (round, (here, there)) in (0..).zip([(NEW, OLD), (OLD, NEW)]) {
+        let person = format!("person {round}");
+        let [revoked, token] = [(); 2].map(|()| world.exchange(here, &person));
+        assert!(world.is_active(there, &token));
+        assert_eq!(world.call(there, &token).status, 200);
+        login = world.next_refresh_token(here, &login);
+        world.revoke_until_acknowledged(there, &revoked.token);
+        world.wait_until_ended(here, &revoked);
+        world.block(here, &person);
+        world.wait_until_refused(there, &person);
+        world.wait_until_ended(there, &token);
+        change_lifetime(&world, here, there, 602 + round);
+    }
+    // The older machine knows nothing of actors, and marks such a token all the same.
+    let by_new_agent = world.token_by(NEW, "late agent");
+    assert_eq!(world.call(OLD, &by_new_agent).status, 200);
+    world.block(OLD, "late agent");
+    world.wait_until_ended(OLD, &by_new_agent);
+    // A token from before the update has no sealed actors, but begins no new chain.
+    world.exchange(NEW, "early agent");
+    world.block(NEW, "early agent");
+    assert_eq!(world.call(NEW, &by_agent).error_id(), "login_revoked");
+    for machine in [OLD, NEW] {
+        assert_reads_everything(&world.lab, machine);
+    }
+
+    // Until the level is raised, a machine can go back.
+    let of_new = world.exchange(NEW, "grace");
+    world.lab.downgrade(NEW);
+    assert!(world.is_active(NEW, &of_new));
+    login = world.next_refresh_token(NEW, &login);
+    assert_reads_everything(&world.lab, NEW);
+
+    (0..3).for_each(|machine| world.lab.update(machine));
+    raise_level(&world.lab, OLD);
+    wait_until("the level on every machine", || {
+        (0..3).all(|m| status(&world.lab, m)["level"] == 2)
+    });
+    world.next_refresh_token(2, &login);
+    let at_level_2 = world.exchange(2, "grace");
+    world.block(OLD, "grace");
+    for token in [&of_new, &at_level_2] {
+        world.wait_until_ended(NEW, token);
+    }
+    assert_reads_everything(&world.lab, NEW);
+    world.lab.stop(2);
+    world.lab.sites[2].node.program = Lab::previous_program();
+    let refusal = world.lab.start_expecting_failure(2);
+    assert!(refusal.contains("feature level 2"), "{refusal}");
+}
+
+/// Runs a border between two regions of which `updated` has this program.
+fn assert_border_works(updated: usize) {
+    const HOME: usize = 0;
+    const ABROAD: usize = 1;
+    let mut world = World::form_with(Plan { regions: 2, ..Plan::PREVIOUS }, open_the_border);
+    let (_, from_before) = world.cross("ada");
+    world.lab.update(updated);
+    assert!(world.is_active(ABROAD, &World::issued(&from_before)));
+
+    let (_, token) = world.cross("grace");
+    world.block(HOME, "grace");
+    world.wait_until_ended(ABROAD, &World::issued(&token));
+    wait_until("a logout", || post_logout(&world, &logout(&world, HOME, &json!({}))).status == 200);
+    world.wait_until_ended(ABROAD, &World::issued(&from_before));
+
+    // A wider border waits for the approval of the other release, and then holds.
+    world.lab.edit(HOME, |text| text.replace("ttl = \"300s\"", "ttl = \"600s\""));
+    world.lab.apply(HOME);
+    wait_until("the approved lifetime", || {
+        world.lab.sites[ABROAD].exequatur(&["approve", REGIONS[HOME].name, "--yes"]);
+        let grant = world.ask_for_grant("joan");
+        let until = |grant| exequatur_testkit::jwt::payload_of(grant);
+        let claims = (grant.status == 200).then(|| until(grant.member("access_token")));
+        claims.is_some_and(|claims| {
+            claims["exq_until"].as_u64() > claims["iat"].as_u64().map(|iat| iat + 300)
+        })
+    });
+    world.cross("joan");
+    for region in [HOME, ABROAD] {
+        assert_reads_everything(&world.lab, region);
+    }
+
+    world.lab.update(1 - updated);
+    raise_level(&world.lab, HOME);
+    world.cross("joan");
+    world.wait_until_refused(HOME, "grace");
+    world.lab.finish();
+}
+
+#[test]
+fn an_updated_region_sends_users_to_one_of_the_previous_release() {
+    assert_border_works(0);
+}
+
+#[test]
+fn an_updated_region_receives_users_from_one_of_the_previous_release() {
+    assert_border_works(1);
+}
