@@ -427,6 +427,17 @@ def bindings():
     bound("a proof for another host", "proof_invalid", wrong("`htu`"), htu=f"https://api.us.example{PATH}")
     bound("the address in another notation", htu=f"HTTPS://API.eu.example:443{PATH}?page=2#top")
     bound("the path in another notation", path="/orders/%C3%A9~1", htu="https://api.eu.example/orders/%c3%a9%7E1")
+    for named, path in (
+        ("/orders/7", "/orders%2F7"),
+        ("/orders%2f7", "/orders/7"),
+        ("/orders;all", "/orders%3Ball"),
+        ("/orders:cancel", "/orders%3Acancel"),
+        ("/orders%2F7", "/orders%252F7"),
+        ("/orders%2F7", "/orders%%32F7"),
+    ):
+        other = {"path": path, "htu": f"https://api.eu.example{named}"}
+        bound(f"a proof for `{named}` at `{path}`", "proof_invalid", wrong("`htu`"), **other)
+    bound("an encoded delimiter in another case", path="/orders%2F7", htu="https://api.eu.example/orders%2f7")
     bound("a proof without an address", "proof_invalid", wrong("`htu`"), htu=None)
     bound("a proof for another token", "proof_invalid", wrong("`ath`"), ath=base64url(bytes(32)))
     bound("a proof without a token", "proof_invalid", wrong("`ath`"), ath=None)

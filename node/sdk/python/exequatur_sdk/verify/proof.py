@@ -6,7 +6,6 @@ import re
 import threading
 from collections import OrderedDict
 from typing import NamedTuple
-from urllib.parse import unquote_to_bytes
 
 from .._jose import encode
 from .answers import Refusal
@@ -19,6 +18,9 @@ CLOCKS_APART_SECONDS = 60
 PROOFS_KEPT = 65_536
 _DEFAULT_PORTS = {"https": ":443", "http": ":80"}
 _URL = re.compile(r"(https?)://([^/?#]*)/?([^?#]*)", re.IGNORECASE | re.ASCII)
+_ENCODED = re.compile(rb"%([0-9a-fA-F]{2})?")
+# Their encoded form has another meaning in a path (RFC 3986 section 2.2). Some servers read `\` as `/`.
+_DELIMITERS = b"/?#:@!$&'()*+,;=%\\"
 
 
 class Proof(NamedTuple):
@@ -101,4 +103,10 @@ def _normal(url: object) -> tuple[str, str, bytes] | None:
     if parts is None:
         return None
     scheme, host, path = parts[1].lower(), parts[2].lower(), parts[3].encode(errors="surrogatepass")
-    return scheme, host.removesuffix(_DEFAULT_PORTS[scheme]), unquote_to_bytes(path)
+    return scheme, host.removesuffix(_DEFAULT_PORTS[scheme]), _ENCODED.sub(_normal_byte, path)
+
+
+def _normal_byte(encoded: re.Match[bytes]) -> bytes:
+    """Decodes all but delimiters: `/a/b` and `/a%2Fb` are different resources. A `%` without digits is `%25`."""
+    byte = int(encoded[1] or b"25", 16)
+    return b"%%%02X" % byte if byte in _DELIMITERS else bytes([byte])

@@ -7,7 +7,7 @@ import re
 import threading
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any, NamedTuple
-from urllib.parse import quote, urlsplit
+from urllib.parse import quote, unquote_to_bytes, urlsplit
 
 from .._jose import hash_sha256
 from .answers import Access, Refusal
@@ -19,6 +19,8 @@ TOKEN_BYTES_MAX = 16 * 1024
 # RFC 3986 section 3.2, without a user.
 _AUTHORITY = r"[\w.~%:\[\]-]*"
 _TARGET = re.compile(rf"(?:https?://{_AUTHORITY})?(/[^?#]*)(?:\?[^#]*)?", re.IGNORECASE | re.ASCII)
+# The delimiters that a path can contain as they are.
+_IN_PATH = "/:@!$&'()*+,;=\\"
 _SCHEMES = {"bearer": "Bearer", "dpop": "DPoP"}
 
 
@@ -238,13 +240,24 @@ def _path(request: Any) -> str:
     """
     scope, environ = getattr(request, "scope", None), getattr(request, "environ", None)
     if isinstance(scope, Mapping):  # ASGI
-        return quote(scope["path"], errors="surrogatepass")
+        return _as_sent(scope["path"].encode(errors="surrogatepass"), scope.get("raw_path") or b"")
     if isinstance(environ, Mapping):  # WSGI
-        return quote(environ.get("SCRIPT_NAME", "") + environ.get("PATH_INFO", ""), encoding="latin-1")
+        routed = environ.get("SCRIPT_NAME", "") + environ.get("PATH_INFO", "")
+        sent = environ.get("RAW_URI") or environ.get("REQUEST_URI") or ""
+        return _as_sent(routed.encode("latin-1"), sent.encode("latin-1", errors="replace"))
     url = str(request.url)
     target = _TARGET.fullmatch(url)
     is_sound = url.startswith("/") or re.fullmatch(_AUTHORITY, _header(request.headers, "Host"))
     return target[1] if target and is_sound else ""
+
+
+def _as_sent(routed: bytes, target: bytes) -> str:
+    """Returns a decoded path in the notation of the request's target, if the server has kept a target that leads to it.
+
+    Decoding has made `%2F` and `/` the same, and a proof names only one of them.
+    """
+    sent = target.partition(b"?")[0]
+    return quote(sent, safe=_IN_PATH + "%") if unquote_to_bytes(sent) == routed else quote(routed, safe=_IN_PATH)
 
 
 def _header(headers: Mapping[str, str], name: str) -> str:

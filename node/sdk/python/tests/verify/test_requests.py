@@ -7,7 +7,7 @@ import unittest
 import starlette.requests
 import werkzeug.test
 from exequatur_sdk.verify import Refusal, Request
-from exequatur_sdk.verify.service import Service
+from exequatur_sdk.verify.service import Service, _path
 
 from tests.verify.test_vectors import VECTORS, take
 
@@ -23,13 +23,14 @@ def verify(request):
     service.verify(request, (), VECTORS["now"])
 
 
-def asgi(host, path):
+def asgi(host, path, raw=None):
     headers = [(name.encode(), value.encode()) for name, value in (HEADERS | {"host": host}).items()]
-    return starlette.requests.Request({"type": "http", "method": "GET", "path": path, "headers": headers})
+    scope = {"type": "http", "method": "GET", "path": path, "raw_path": raw and raw.encode(), "headers": headers}
+    return starlette.requests.Request(scope)
 
 
-def wsgi(host, path, scheme="http"):
-    changes = {"HTTP_HOST": host, "PATH_INFO": path, "wsgi.url_scheme": scheme}
+def wsgi(host, path, scheme="http", raw=None):
+    changes = {"HTTP_HOST": host, "PATH_INFO": path, "wsgi.url_scheme": scheme, "RAW_URI": raw, "REQUEST_URI": raw}
     return werkzeug.test.EnvironBuilder(headers=HEADERS, environ_overrides=changes).get_request()
 
 
@@ -58,6 +59,16 @@ class Requests(unittest.TestCase):
         for number, request in enumerate(requests):
             with self.subTest(number), self.assertRaisesRegex(Refusal, "`htu`"):
                 verify(request)
+
+    def test_a_path_keeps_the_notation_of_its_delimiters(self):
+        for make in asgi, wsgi:
+            verify(make("a", "/orders/7", raw="/orders/%37?page=2"))
+            # The last one was routed elsewhere after it had arrived.
+            for path, raw in ("/orders/7", "/orders%2F7"), ("/orders/7#/a", "/orders/7#/a"), ("/a", "/orders/7"):
+                with self.subTest(raw), self.assertRaisesRegex(Refusal, "`htu`"):
+                    verify(make("a", path, raw=raw))
+            self.assertEqual(_path(make("a", "/users/a@b/c", raw="/users/a@b%2Fc")), "/users/a@b%2Fc")
+            self.assertEqual(_path(make("a", "/users/a@b:c%")), "/users/a@b:c%25")
 
     def test_no_member_of_a_token_or_a_proof_causes_another_error(self):
         for name, text in HEADERS.items():

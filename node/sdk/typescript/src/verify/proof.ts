@@ -9,6 +9,8 @@ const JTI_BYTES_MAX = 512;
 /** How far the clocks of a client and a service may be apart. */
 export const CLOCKS_APART_SECONDS = 60;
 export const PROOFS_KEPT = 65_536;
+/** Their encoded form has another meaning in a path (RFC 3986 section 2.2). Some servers read `\` as `/`. */
+const DELIMITERS = "/?#:@!$&'()*+,;=%\\";
 
 /** A valid proof: the thumbprint of its key, its `jti` and its `iat`. */
 export interface Proof {
@@ -109,5 +111,11 @@ function normal(url: unknown): string | undefined {
   if (!parts) return undefined;
   const origin = parts[1]!.toLowerCase().replace(/^(https:.*):443$|^(http:.*):80$/, '$1$2');
   const bytes = Buffer.from(parts[2]!).toString('latin1');
-  return `${origin}/${bytes.replace(/%([0-9a-f]{2})/gi, (_, hex) => String.fromCharCode(parseInt(hex, 16)))}`;
+  return `${origin}/${bytes.replace(/%([0-9a-f]{2})?/gi, (_, hex?: string) => normalByte(hex))}`;
+}
+
+/** Decodes all but delimiters: `/a/b` and `/a%2Fb` are different resources. A `%` without digits is `%25`. */
+function normalByte(hex = '25'): string {
+  const decoded = String.fromCharCode(parseInt(hex, 16));
+  return DELIMITERS.includes(decoded) ? `%${hex.toUpperCase()}` : decoded;
 }
