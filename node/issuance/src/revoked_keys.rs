@@ -12,12 +12,10 @@ use std::{
 
 use exequatur_core::fixed::FixedBytes;
 use exequatur_platform::clock::within;
-use exequatur_store::{Note, Store, StoreError};
+use exequatur_store::{Note, REVOKED_KEYS_NOTE, Store, StoreError};
 
 use crate::keyring::KeyRing;
 
-/// The name of the note. Its value is the thumbprints, one after the other.
-const NOTE: &[u8] = b"revoked keys";
 /// The time limit for the database.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
@@ -48,7 +46,12 @@ impl RevokedKeys {
 
     async fn exchange(&self) -> Result<(), StoreError> {
         loop {
-            let note = self.database.notes().await?.into_iter().find(|note| note.name == NOTE);
+            let note = self
+                .database
+                .notes()
+                .await?
+                .into_iter()
+                .find(|note| note.name == REVOKED_KEYS_NOTE);
             let (revision, mut value) = note.map(|it| (it.revision, it.value)).unwrap_or_default();
             let listed: BTreeSet<_> = value.as_chunks().0.iter().copied().map(FixedBytes).collect();
             self.ring.set_revoked(listed);
@@ -61,7 +64,7 @@ impl RevokedKeys {
             // Another node may be first, so the next round reads the result.
             self.database
                 .write_note(Note {
-                    name: NOTE.to_vec(),
+                    name: REVOKED_KEYS_NOTE.to_vec(),
                     revision: revision.saturating_add(1),
                     value,
                 })

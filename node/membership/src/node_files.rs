@@ -10,7 +10,7 @@ use exequatur_policy::{
     config::FILE_BYTES_MAX,
     federation::{DocumentError, FederationDocument},
 };
-use exequatur_store::{HEAD_FILE, HOLDS_FILE};
+use exequatur_store::NoteFiles;
 
 /// The file with the last federation document that the node has applied.
 const DOCUMENT_FILE: &str = "federation.json";
@@ -20,8 +20,6 @@ pub(crate) const INVITE_FILE: &str = "region.invite";
 pub const LISTS_FILE: &str = "status-lists";
 /// The file with the sealed secrets with which the node has started.
 pub(crate) const SECRETS_FILE: &str = "sealed-secrets";
-/// The files that a new directory takes over from the previous one.
-pub(crate) const KEPT: [&str; 5] = [DOCUMENT_FILE, HEAD_FILE, HOLDS_FILE, LISTS_FILE, SECRETS_FILE];
 
 /// The reason why a node's copy of the federation document cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -31,6 +29,11 @@ pub enum SavedDocumentError {
     Unread(#[from] PrivateFileError),
     #[error("`{}` is damaged: remove it, and run `exequatur init`, which takes it from the database", .0.display())]
     Damaged(PathBuf, #[source] DocumentError),
+}
+
+/// Returns the files that a new directory takes over from the previous one.
+pub(crate) fn kept() -> Vec<&'static str> {
+    [DOCUMENT_FILE, LISTS_FILE, SECRETS_FILE].into_iter().chain(NoteFiles::names()).collect()
 }
 
 /// Returns the federation document in a node's directory, or `None` if it has none.

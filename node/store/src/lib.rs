@@ -44,7 +44,7 @@ use exequatur_verify::status_list::{ListId, StatusReference};
 use futures_util::future::{BoxFuture, TryFutureExt as _};
 
 pub use anchors::{LEAVES_PAGE, StoredEdge};
-pub use authenticated::{AuthenticatedStore, HEAD_FILE, HOLDS_FILE, NoteFiles};
+pub use authenticated::{AuthenticatedStore, NoteFiles};
 pub use batch::{AdmittedBatch, admit, admit_again};
 pub use error::{CopyError, HoldError, OpenError, StoreError};
 pub use live::LiveTokenKey;
@@ -52,7 +52,7 @@ pub use logs::{
     AuditLogState, AuditLogStore, ClaimStage, LogClaim, RecordId, Restoration, RestoreOutcome,
     ServerIdentity, StoredLog,
 };
-pub use notes::{HEAD_NOTE, Note, NoteStore};
+pub use notes::{AGREEMENTS_NOTE, HEAD_NOTE, Note, NoteStore, REVOKED_KEYS_NOTE};
 pub use open::{
     Binding, Location, LogId, LoginFiles, OpenMode, SharingMode, add_secrets, check_free, copy,
     create, enter, hold, local_address, newest_secrets, open, registered,

@@ -11,6 +11,10 @@ use super::{
 
 /// The name of the note that names the revision of the configuration in force.
 pub const HEAD_NOTE: &[u8] = b"head";
+/// The name of the note with what operators have approved and rejected of other regions.
+pub const AGREEMENTS_NOTE: &[u8] = b"agreements";
+/// The name of the note with the thumbprints of the region's revoked keys, one after the other.
+pub const REVOKED_KEYS_NOTE: &[u8] = b"revoked keys";
 
 /// A value that the nodes of a region share.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,15 +1,16 @@
 //! A border and a stand-in open when both regions have approved them, and as far as they have.
 
-use std::fs;
+use std::{fs, process::Command};
 
 use exequatur_testkit::jwt::payload_of;
 
 use super::{
-    lab::{Plan, canary::Canary, files::REGIONS, wait_for, wait_until},
+    lab::{Lab, Plan, canary::Canary, files::REGIONS, site::Site, wait_for, wait_until},
     long::borders::add_transfer_rule,
     revocation::World,
     stand_in::prepare,
 };
+use crate::harness::process::run_to_end;
 
 const HOME: usize = 0;
 const OTHER: usize = 1;
@@ -104,4 +105,43 @@ fn a_border_carries_only_what_both_regions_have_approved() {
     }
     assert!(fs::read_to_string(lab.sites[HOME].path("region.toml")).unwrap().contains(COMMENT));
     world.lab.finish();
+}
+
+/// Runs statements in the SQLite database of a stopped node.
+fn sql(site: &Site, statements: &str) {
+    let script = "import sqlite3, sys; sqlite3.connect(sys.argv[1]).executescript(sys.argv[2])";
+    let mut command = Command::new("python3");
+    run_to_end(command.args(["-c", script]).arg(site.path("region.db")).arg(statements));
+}
+
+#[test]
+fn an_old_row_does_not_bring_back_a_withdrawn_approval() {
+    let mut world = World::form_product();
+    let asker = REGIONS[THIRD].name;
+    world.lab.edit(THIRD, |text| text.replace("values = [", "values = [\"ch\", "));
+    world.lab.apply(THIRD);
+    let decide = |lab: &Lab, more: &[&str]| {
+        wait_until("a decision", || {
+            let said = lab.sites[HOME].exequatur(&[&["approve", asker, "--yes"], more].concat());
+            matches!(said.code, Some(0 | 4))
+        });
+    };
+    decide(&world.lab, &[]);
+    world.lab.stop(HOME);
+    let save =
+        "CREATE TABLE old AS SELECT * FROM region_note WHERE CAST(name AS TEXT) = 'agreements'";
+    sql(&world.lab.sites[HOME], save);
+    world.lab.start(HOME);
+    decide(&world.lab, &["--reject"]);
+    world.lab.stop(HOME);
+    sql(&world.lab.sites[HOME], "REPLACE INTO region_note SELECT * FROM old; DROP TABLE old");
+    world.lab.start(HOME);
+
+    let proposal = wait_for("the proposal", || {
+        let listed = world.lab.sites[HOME].node.json(&["approve"]).ok()?;
+        let proposal = listed["agreements"][0]["proposal"].clone();
+        (proposal["is_rejected"] != proposal["is_approved"]).then_some(proposal)
+    });
+    assert_eq!(proposal["is_rejected"], true, "{proposal}");
+    assert!(world.lab.sites[HOME].exequatur(&["status"]).out.contains("region_note"));
 }

@@ -269,7 +269,8 @@ async fn enter_next_epoch<M: MemberMachine>(
 ) -> Result<(), ClusterError> {
     let EpochFollower { directory, pin, .. } = following;
     let start = &notice.start;
-    let (begins, kept) = (EpochDocument::Notice(notice), node_files::KEPT);
+    let begins = EpochDocument::Notice(notice);
+    let kept = node_files::kept();
     let next =
         directory.create_for_epoch(pin.genesis, begins, start.epoch.saturating_sub(1), &kept)?;
     let log = LogState {

@@ -276,7 +276,7 @@ impl<'c, M: MemberMachine> Survivor<'c, M> {
             before,
             EpochDocument::Genesis(&genesis),
             ends,
-            &node_files::KEPT,
+            &node_files::kept(),
         )?;
         next.write_mandate(mandate)?;
         let disk = Arc::new(self.machine.disk(next.path()));

@@ -42,7 +42,7 @@ use super::{
 };
 use crate::{LiveTokenKey, RowKey};
 
-pub use note_files::{HEAD_FILE, HOLDS_FILE, NoteFiles};
+pub use note_files::NoteFiles;
 
 /// The number of outcomes of revocations that are remembered for rows that are saved again.
 const SETTLED_MAX: usize = 65_536;

@@ -1,5 +1,6 @@
-//! The node's own copies of the notes that name the revision in force and the holds. With them, an old or
-//! missing note in the database brings back no earlier revision and ends no hold after a restart.
+//! The node's own copies of the notes from which it takes orders. With them, an old or missing row in
+//! the database brings back no earlier revision, withdrawn approval or revoked key, and ends no hold,
+//! after a restart. The notes of single machines only inform, and have no copy.
 //!
 //! ```text
 //! revision u64 | value
@@ -20,18 +21,21 @@ use exequatur_platform::{
     sync::lock,
 };
 
-use crate::{HEAD_NOTE, HOLDS_NOTE, Note};
+use crate::{AGREEMENTS_NOTE, HEAD_NOTE, HOLDS_NOTE, Note, REVOKED_KEYS_NOTE};
 
-/// The name of the file with the revision in force, in the node's directory.
-pub const HEAD_FILE: &str = "head";
-/// The name of the file with the holds.
-pub const HOLDS_FILE: &str = "holds";
+/// The notes that have a copy, each with the name of its file in the node's directory.
+const COPIES: [(&[u8], &str); 4] = [
+    (AGREEMENTS_NOTE, "agreements"),
+    (HEAD_NOTE, "head"),
+    (HOLDS_NOTE, "holds"),
+    (REVOKED_KEYS_NOTE, "revoked-keys"),
+];
 
-/// The maximum size of the file.
-const BYTES_MAX: usize = 1_024 * 1_024;
+/// The maximum size of a file. The agreements have up to 64 KiB several times for each of 63 regions.
+const BYTES_MAX: usize = 64 * 1_024 * 1_024;
 
 /// The files with the latest such notes that a node has seen.
-pub struct NoteFiles([Arc<NoteFile>; 2]);
+pub struct NoteFiles(Vec<Arc<NoteFile>>);
 
 struct NoteFile {
     name: &'static [u8],
@@ -53,8 +57,15 @@ impl NoteFiles {
         directory: &Path,
         blocking: &Arc<dyn BlockingExecutor>,
     ) -> Result<Self, PrivateFileError> {
-        let open = |name, file| NoteFile::open(name, directory.join(file), Arc::clone(blocking));
-        Ok(Self([open(HEAD_NOTE, HEAD_FILE)?, open(HOLDS_NOTE, HOLDS_FILE)?].map(Arc::new)))
+        let open = |(name, file)| {
+            NoteFile::open(name, directory.join(file), Arc::clone(blocking)).map(Arc::new)
+        };
+        COPIES.into_iter().map(open).collect::<Result<_, _>>().map(Self)
+    }
+
+    /// Returns the names of the files. A directory that replaces the node's must take them over.
+    pub fn names() -> impl Iterator<Item = &'static str> {
+        COPIES.into_iter().map(|(_, file)| file)
     }
 
     pub(super) fn at_start(&self) -> impl Iterator<Item = &Note> {
@@ -106,7 +117,7 @@ impl NoteFile {
             Ok(()) => self.next.store(note.revision.saturating_add(1), Ordering::Release),
             Err(error) if !*has_failed => tracing::error!(
                 error = with_causes(error),
-                "cannot note the revision in force or the holds on this machine: the node tries again"
+                "cannot keep the copy of a note of the database on this machine: the node tries again"
             ),
             Err(_) => {}
         }

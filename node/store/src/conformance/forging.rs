@@ -12,9 +12,10 @@ use super::{
     outbox::{claim, key, leaving, outstanding, row},
 };
 use crate::{
-    AuthenticatedStore, HEAD_NOTE, HOLDS_NOTE, IssuedToken, LogId, Note, NoteFiles, NoteStore as _,
-    OUTBOX_PAGE, RowKey, STATUS_LISTS_MAX, StatusList, Store, StoreError, StoredRow,
-    StreamPosition, StreamStore as _, format::write_tokens,
+    AGREEMENTS_NOTE, AuthenticatedStore, HEAD_NOTE, HOLDS_NOTE, IssuedToken, LogId, Note,
+    NoteFiles, NoteStore as _, OUTBOX_PAGE, REVOKED_KEYS_NOTE, RowKey, STATUS_LISTS_MAX,
+    StatusList, Store, StoreError, StoredRow, StreamPosition, StreamStore as _,
+    format::write_tokens,
 };
 
 /// A node that has just started.
@@ -244,13 +245,28 @@ pub(super) async fn a_note_that_was_forged_repeated_or_deleted_is_restored(fixtu
     assert!(writer.store.write_note(head(3, "next")).await.unwrap());
 }
 
-pub(super) async fn a_restart_does_not_forget_the_holds(fixture: &Fixture) {
-    let (database, node) = reverted(fixture).await;
-    let holds = Note { name: HOLDS_NOTE.into(), revision: 1, value: b"case".into() };
-    assert!(node.store.write_note(holds.clone()).await.unwrap());
-    assert_eq!(fixture.execute("DELETE FROM region_note WHERE revision = 1").await, 1);
-    let node = node.restart(&database);
-    assert!(node.store.notes().await.unwrap().contains(&holds) && node.reports("region_note"));
+pub(super) async fn a_restart_does_not_forget_holds_approvals_or_revoked_keys(fixture: &Fixture) {
+    let database = fixture.created().await;
+    let mut node = Node::new(&database);
+    let notes = |revision, value: &str| {
+        let note = |name: &[u8]| Note { name: name.into(), revision, value: value.into() };
+        [AGREEMENTS_NOTE, HOLDS_NOTE, REVOKED_KEYS_NOTE].map(note)
+    };
+    for note in notes(1, "earlier") {
+        assert!(node.store.write_note(note).await.unwrap());
+    }
+    fixture.execute("CREATE TABLE earlier AS SELECT * FROM region_note").await;
+    for note in notes(2, "later") {
+        assert!(node.store.write_note(note).await.unwrap());
+    }
+    let repeated = "UPDATE region_note SET (revision, value) = \
+                    (SELECT revision, value FROM earlier WHERE earlier.name = region_note.name)";
+    for change in [repeated, "UPDATE region_note SET value = name", "DELETE FROM region_note"] {
+        assert_eq!(fixture.execute(change).await, 3);
+        node = node.restart(&database);
+        assert_eq!(node.store.notes().await.unwrap(), notes(2, "later"), "{change}");
+        assert!(node.reports("region_note"), "{change}");
+    }
 }
 
 pub(super) async fn a_restart_does_not_forget_the_revision_in_force(fixture: &Fixture) {

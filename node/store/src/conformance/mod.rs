@@ -133,7 +133,7 @@ on_both! {
         stream_with_altered_position_restarts,
         a_forged_continuation_of_the_log_is_refused,
         a_note_that_was_forged_repeated_or_deleted_is_restored,
-        a_restart_does_not_forget_the_holds,
+        a_restart_does_not_forget_holds_approvals_or_revoked_keys,
         a_restart_does_not_forget_the_revision_in_force,
         forged_rollout_note_is_not_treated_as_absent;
     tampering:

@@ -30,7 +30,7 @@ use exequatur_policy::{
     operator::Action,
     revision::Fingerprint,
 };
-use exequatur_store::Note;
+use exequatur_store::{AGREEMENTS_NOTE, Note};
 use exequatur_verify::jose::base64url;
 use tokio::sync::{Mutex as AsyncMutex, Semaphore, watch};
 
@@ -42,8 +42,6 @@ use super::{
 
 pub(super) use package::{Package, RegionSecrets};
 
-/// The name of the note.
-const NOTE: &[u8] = b"agreements";
 /// The interval at which the note is read.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The time limit to read or write it.
@@ -92,7 +90,7 @@ fn unchanged(cause: impl std::fmt::Display) -> ControlError {
 
 /// Returns the id under which a revision of the note is encrypted, so that none can replace another.
 fn note_id(revision: u64) -> Fingerprint {
-    Fingerprint::new(&[NOTE, &revision.to_be_bytes()].concat())
+    Fingerprint::new(&[AGREEMENTS_NOTE, &revision.to_be_bytes()].concat())
 }
 
 impl AgreementKeeper {
@@ -169,7 +167,7 @@ impl AgreementKeeper {
     /// Reads the note, and serves by it unless this node has `known` a later one. Returns its revision.
     async fn read(&self, known: &mut u64) -> Result<u64, SealedError> {
         let notes = with_deadline(NOTE_MAX, self.sealed.store.notes()).await?;
-        let note = notes.into_iter().find(|note| note.name == NOTE);
+        let note = notes.into_iter().find(|note| note.name == AGREEMENTS_NOTE);
         let stored = note.as_ref().map_or(0, |note| note.revision);
         if let Some(Note { revision, value, .. }) =
             note.filter(|note| note.revision >= (*known).max(1))
@@ -284,7 +282,7 @@ impl AgreementKeeper {
         let revision = stored.max(known).saturating_add(1);
         let value =
             self.sealed.seal(note_id(revision), &serde_json::to_vec(agreements).map_err(local)?)?;
-        let note = Note { name: NOTE.to_vec(), revision, value };
+        let note = Note { name: AGREEMENTS_NOTE.to_vec(), revision, value };
         let is_saved =
             with_deadline(NOTE_MAX, self.sealed.store.replace_note(note, stored)).await?;
         Ok(is_saved.then_some(revision))
