@@ -294,8 +294,8 @@ catalogue! {
         "The refresh token was used before.",
         "Exchange a global token again. The login and all of its tokens have ended, because another party may have the refresh token. A client that receives no answer may repeat its request within a minute.";
     IMPORT_NOT_ALLOWED = "import_not_allowed", 400 InvalidGrant,
-        "No import rule accepts users from that region for this purpose.",
-        "Add an `[[import]]` that names the region and the purpose.";
+        "This region has approved no transfer from that region with the grant's client, purpose and legal basis, or its last day has passed.",
+        "The home region's `[[transfer]]` must name them, and this region must approve it: see `exequatur approve`. The node's log names the term that is not met.";
     LOGOUT_TOKEN_UNACCEPTABLE = "logout_token_unacceptable", 400 InvalidRequest,
         "The provider has signed the token, but it is no logout token for this region, or it names nothing that can end.",
         "`/readyz` names the fault. The token needs `iss`, `aud` (one of `logout_audience` of the `[[upstream]]`), `events` with `http://schemas.openid.net/event/backchannel-logout`, and `sub` or `sid` as in `profile`. Without `sid`, its `iat` must not be older than all tokens that are still valid.";

@@ -9,6 +9,7 @@ use exequatur_policy::{
     claims::RegionalClaims,
     client::Grant,
     region_policy::{RegionPolicy, Resource},
+    residency::AcceptedTransfer,
 };
 
 use crate::{grants::border_redemption::carried_scopes, token::UnsignedToken};
@@ -41,13 +42,16 @@ pub fn arrivals<'policy>(
     let purpose = grant.purpose.as_ref().map(|purpose| purpose.name.as_str()).unwrap_or_default();
     let rule = policy.imports.get(from).filter(|rule| rule.purposes.contains(purpose));
     let rule = rule.ok_or(refusal::IMPORT_NOT_ALLOWED)?;
+    // A preview has only the files of both regions, and no approvals.
+    let claims = rule.claims.clone();
+    let accepted = AcceptedTransfer { claims, scopes: rule.scopes.clone(), until: grant.expires };
     let payload = grant.to_payload();
     let services = client.resources.iter().filter_map(|id| policy.resources.get(id));
-    let taken = |scope: &&str| rule.scopes.contains(*scope);
+    let taken = |scope: &&str| accepted.scopes.contains(*scope);
     let at = |resource: &'policy Resource| {
         let scopes: Vec<&str> =
             carried_scopes(&resource.scopes, &payload).into_iter().filter(taken).collect();
-        let claims = rule.take(&payload).only(&resource.claims);
+        let claims = accepted.take(&payload).only(&resource.claims);
         let gets_a_token = resource.scopes.is_empty() || !scopes.is_empty();
         gets_a_token.then_some(ServicePreview { resource, scopes, claims })
     };

@@ -40,6 +40,9 @@ const ANSWERED_ABROAD: [&str; 6] = ["iss", "aud", "exp", "iat", "client_id", "cn
 const EXPIRED: &str = "`exp` has passed";
 /// The cause for a token that the caller may not ask about.
 const OTHER_AUDIENCE: &str = "`aud` is not a `[[resource]]` whose tokens the client may introspect";
+/// The cause for another region's token whose resource is in no approved border.
+const NOT_APPROVED: &str =
+    "this region has not approved to introspect that region's tokens for `aud`";
 /// The cause for a token that a revocation covers.
 const REVOKED: &str = "the token is revoked, or its login, its client or a token before it";
 /// The cause for a token whose revocations cannot be checked.
@@ -189,9 +192,11 @@ pub fn introspect_foreign(
             "a token with `authorization_details` holds only in its region",
         );
     }
+    let Some(scopes) = accepted_scopes(policy, resource, token) else {
+        return Introspection::inactive(NOT_APPROVED);
+    };
     let mut members = whole.payload().clone();
     members.retain(|name, _| ANSWERED_ABROAD.contains(&name.as_str()));
-    let scopes = accepted_scopes(policy, resource, token);
     if !scopes.is_empty() {
         members.insert("scope".to_owned(), json!(scopes.join(" ")));
     }
@@ -247,17 +252,18 @@ fn inactive_cause(
 }
 
 /// Returns the scopes of another region's token that are valid in this region: scopes of the
-/// service that the `[[import]]` for the issuing region accepts. The issuing region assigns scopes
-/// by its own file, so they grant nothing here without a rule.
+/// service that this region has approved for it. The issuing region assigns scopes by its own file,
+/// so they grant nothing here without that. Returns `None` if the service is not approved at all: one
+/// key opens the sealed data of all tokens of a border, so the key does not show that.
 fn accepted_scopes<'k>(
     policy: &RegionPolicy,
     resource: &'k Resource,
     token: &ForeignToken,
-) -> Vec<&'k str> {
-    let Some(rule) = policy.import_from(token.source()) else { return Vec::new() };
+) -> Option<Vec<&'k str>> {
+    let accepted = policy.import_from(token.source())?.introspected_scopes(&resource.id)?;
     let mut scopes = carried_scopes(&resource.scopes, token.token().payload());
-    scopes.retain(|scope| rule.scopes.contains(*scope));
-    scopes
+    scopes.retain(|scope| accepted.contains(*scope));
+    Some(scopes)
 }
 
 /// Judges whether the view of revocations is fresh enough for a response about a token. `token` is

@@ -17,7 +17,7 @@ use exequatur_policy::{
     client::{ActorMode, Client},
     freshness::DataScope,
     region_policy::{RegionPolicy, Resource},
-    residency::{ImportRule, TransferPurpose},
+    residency::{AcceptedTransfer, ClaimedTransfer, TransferPurpose},
     subject::Subject,
     trust::{check_times, issued_at},
 };
@@ -49,8 +49,8 @@ use crate::{
 
 /// A border grant that this region accepts from this client.
 pub(crate) struct Grant<'policy> {
-    /// The import rule for users of the issuing region.
-    rule: &'policy ImportRule,
+    /// What the import rule and the approved transfer let a token have.
+    accepted: AcceptedTransfer,
     region: &'policy RegionId,
     issuer: &'policy str,
     token: ForeignToken,
@@ -59,8 +59,6 @@ pub(crate) struct Grant<'policy> {
     digest: [u8; 32],
     purpose: TransferPurpose,
     subject: String,
-    /// The latest expiry time of a token for this grant.
-    until: UnixTime,
     replay: Replay,
 }
 
@@ -102,14 +100,25 @@ pub(crate) fn accept<'a>(
     let purpose = payload.get("authorization_details").and_then(TransferPurpose::from_details);
     let purpose = purpose.ok_or_else(|| missing("authorization_details"))?;
     let (region, issuer) = source(policy, &token).ok_or_else(|| missing("iss"))?;
+    // This comes before the sealed data, whose key the region drops with its last approved purpose.
     let rule = policy.imports.get(region).filter(|rule| rule.purposes.contains(&purpose.name));
     let rule = rule.ok_or(refusal::IMPORT_NOT_ALLOWED)?;
+    let issued = issued_at(payload).unwrap_or(now);
     let token = token.open(context.sealing.keys);
     let trailer = token.token().sealed().map_err(unseal_refusal)?;
     if !is_from_home(trailer, token.source()) {
         return Err(missing(SEALED_CLAIM));
     }
     let trailer = trailer.clone();
+    let claimed = ClaimedTransfer {
+        rule: trailer.rule.ok_or_else(|| missing(SEALED_CLAIM))?.number,
+        home_client: trailer.client.number,
+        client: token.token().client_id(),
+        purpose: &purpose,
+        issued,
+        until,
+    };
+    let accepted = rule.accept(&claimed, now)?;
     let revocable = RevocableToken::from_trailer(token.token().status(), &trailer);
     let revocable = RevocableToken { issuer: Some(token.source()), ..revocable };
     if context.revocations.is_revoked(&revocable, now) {
@@ -118,7 +127,7 @@ pub(crate) fn accept<'a>(
     let key = replay_key("border_grant", issuer, token.token().token_id());
     let made_at = issued_at(token.token().payload()).or(Some(expires.minus(GRANT_TTL)));
     Ok(Grant {
-        rule,
+        accepted,
         region,
         issuer,
         digest: jws.digest(),
@@ -126,7 +135,6 @@ pub(crate) fn accept<'a>(
         trailer,
         purpose,
         subject,
-        until,
         replay: Replay { key, made_at, expires, refusal: refusal::GRANT_REPLAYED },
     })
 }
@@ -175,10 +183,10 @@ impl Grant<'_> {
         Ancestor { region, status, client: self.trailer.client }
     }
 
-    /// Returns the target's scopes that the grant carries and the import rule accepts.
+    /// Returns the target's scopes that the grant carries and this region accepts.
     fn scopes<'k>(&self, known: &'k [String]) -> Vec<&'k str> {
         let mut scopes = carried_scopes(known, self.payload());
-        scopes.retain(|scope| self.rule.scopes.contains(*scope));
+        scopes.retain(|scope| self.accepted.scopes.contains(*scope));
         scopes
     }
 
@@ -219,7 +227,7 @@ pub(crate) fn redeem(
     let sealed = sealing::seal_for_grant(context, grant.ancestor(), &grant.trailer)?;
     let actors = actors(context.client.client(), grant);
     let actor_claim = actors.claim(&pseudonyms);
-    let claims = grant.rule.take(payload);
+    let claims = grant.accepted.take(payload);
     // The last token of a chain names it too, although it cannot be exchanged.
     let chain = (!resource.calls.is_empty() || grant.calls() > 0).then(|| {
         let (issuer, value) = (grant.issuer.to_owned(), grant.subject.clone());
@@ -235,7 +243,7 @@ pub(crate) fn redeem(
     });
     let content = TokenContent {
         subject: local_pseudonym(&pseudonyms, grant.issuer, &grant.subject),
-        expires: context.expiry(resource, freshness).min(grant.until),
+        expires: context.expiry(resource, freshness).min(grant.accepted.until),
         scope,
         actor: actor_claim,
         authentication: floor.disclosed(&login),

@@ -20,10 +20,12 @@ use exequatur_exchange::{
     single_use::Replay,
     token::RegionalToken,
 };
+use exequatur_fixtures::region::RegionFiles;
 use exequatur_ledger::{
     BlockId, Command, KeyPurpose, LedgerPosition, Mode, Outcome, RevokeRegion, StatusTarget, Target,
 };
 use exequatur_policy::{
+    agreement::Terms,
     client::ClientId,
     freshness::{Freshness, ViewCompleteness, ViewFacts},
     subject::Subject,
@@ -129,6 +131,15 @@ impl Regions {
             (UnixTime::from_seconds(ledger::NOW), UnixTime::from_seconds(ledger::NOW));
         let mut regions = Self { eu, us, ledger };
         regions.poll();
+        regions
+    }
+
+    /// Returns the regions after `us-east` has approved some transfers, while `eu-central` acts by others.
+    fn deviating(approved: &str, actual: &str, us: &str) -> Self {
+        let mut regions = Self::with(actual, us);
+        let offered = RegionFiles::new(&home(approved), FEDERATION).compile();
+        let terms = Terms::from_config(&offered, &regions.us.policy.region);
+        terms.restrict_import(&mut regions.us.policy, &offered.policy.region);
         regions
     }
 
@@ -636,4 +647,76 @@ fn grant_record_names_the_requesting_client() {
         assert_eq!(record["client"], "gateway-eu");
         assert_eq!(record["border"]["client"], there);
     }
+}
+
+/// Returns the file of `us-east` with an `[[import]]` that joins [`TRANSFER`] and [`marketing`].
+fn us_with_marketing() -> String {
+    US.replace(r#"purposes = ["support"]"#, r#"purposes = ["support", "marketing"]"#)
+        .replace(r#"scopes   = ["orders:read"]"#, r#"scopes   = ["orders:read", "tickets:write"]"#)
+}
+
+/// Returns a second transfer, for another client and purpose.
+fn marketing() -> String {
+    TRANSFER
+        .replace("eu-us-support", "eu-us-marketing")
+        .replace(r#"["support"]"#, r#"["marketing"]"#)
+        .replace(r#""support" }"#, r#""other" }"#)
+}
+
+#[test]
+fn receiver_refuses_a_grant_that_fits_no_single_approved_transfer() {
+    let approved = TRANSFER.to_owned() + &marketing();
+    let cause = |approved: &str, actual: &str, client: &str| {
+        let regions = Regions::deviating(approved, actual, &us_with_marketing());
+        let refusal = regions.redeem_as(client, &regions.grant(), |_| ()).err()?;
+        assert_eq!(refusal.id.as_str(), "import_not_allowed");
+        Some(refusal.cause.unwrap().to_string())
+    };
+    assert_eq!(cause(&approved, TRANSFER, "support"), None);
+    assert_eq!(cause(&approved, &marketing(), "other"), None);
+    for (from, to, client, part) in [
+        (r#""support" }"#, r#""other" }"#, "other", "pair of clients"),
+        (r#"["support"]"#, r#"["marketing"]"#, "support", "the purpose"),
+        ("standard-clauses", "consent", "support", "legal basis"),
+        ("eu-us-support", "eu-us-other", "support", "no transfer"),
+    ] {
+        let found = cause(&approved, &TRANSFER.replace(from, to), client);
+        assert!(found.as_ref().is_some_and(|found| found.contains(part)), "{to}: {found:?}");
+    }
+    for (approved, part) in [
+        (TRANSFER.replace("2027-06-30", "2020-06-30"), "last day"),
+        (TRANSFER.replace("gateway-eu =", "orders-only ="), "pair of clients"),
+        (String::new(), "no transfer"),
+    ] {
+        let found = cause(&approved, TRANSFER, "support");
+        assert!(found.as_ref().is_some_and(|found| found.contains(part)), "{part}: {found:?}");
+    }
+}
+
+#[test]
+fn receiver_gives_a_token_only_the_claims_scopes_and_lifetime_of_its_transfer() {
+    let both_scopes = r#"["orders:read", "tickets:write"]"#;
+    let other = marketing().replace(r#"["orders:read"]"#, both_scopes).replace("120s", "3600s");
+    let approved = TRANSFER.replace(r#"["roles"]"#, "[]") + &other;
+    let mut regions = Regions::deviating(&approved, TRANSFER, &us_with_marketing());
+    let honest = Value::Object(payload(&regions.ask().decide().unwrap()));
+    let now = ledger::NOW;
+    let wider = json!({"scope": "orders:read tickets:write", "exq_until": now + 3_600});
+    let typ = json!({"typ": "authorization-grant+jwt"});
+    let forged = |times: Value| signed_by(ISSUER, &typ, &with(&with(&honest, &wider), &times));
+    for (times, expires) in [
+        (json!({}), now + 120),
+        (json!({"iat": now + 30}), now + 120),
+        (json!({"iat": now - 50, "exp": now + 10}), now + 70),
+    ] {
+        let token = payload(&regions.redeem(&forged(times)).unwrap());
+        assert_eq!((&token["scope"], &token["exp"]), (&json!("orders:read"), &json!(expires)));
+        assert!(honest.get("roles").is_some() && !token.contains_key("roles"));
+    }
+
+    // No token outlives the last day.
+    let import = regions.us.policy.imports.values_mut().next().unwrap();
+    let terms = import.approved.as_mut().unwrap().transfers.get_mut("eu-us-support").unwrap();
+    terms.expires = UnixTime::from_seconds(now + 5);
+    assert_eq!(payload(&regions.redeem(&forged(json!({}))).unwrap())["exp"], now + 5);
 }

@@ -10,6 +10,7 @@ use exequatur_exchange::{
     token::RegionalToken,
 };
 use exequatur_ledger::KeyPurpose;
+use exequatur_policy::agreement::Terms;
 use exequatur_verify::jose::UnverifiedJws;
 use serde_json::{Value, json};
 
@@ -18,8 +19,8 @@ use super::{
     ledger,
     sealed::numbered,
     world::{
-        BANK, FEDERATION, ISSUER, NOW, World, ada, jwks, seal_keys, signed_as_issued, signed_by,
-        with,
+        BANK, FEDERATION, ISSUER, NOW, ORDERS, World, ada, jwks, seal_keys, signed_as_issued,
+        signed_by, with,
     },
 };
 
@@ -155,7 +156,7 @@ introspect_as = ["tickets"]
 "#;
 
 #[test]
-fn a_token_of_another_region_has_the_scopes_that_the_import_rule_accepts() {
+fn a_token_of_another_region_counts_only_for_the_approved_resources_and_scopes() {
     let (mut home, mut abroad) =
         (numbered(), World::from_files(&format!("{US}{ORDERS_ABROAD}"), FEDERATION));
     let mut ledger = ledger::World::new(3, 1);
@@ -167,18 +168,27 @@ fn a_token_of_another_region_has_the_scopes_that_the_import_rule_accepts() {
     let authorization = home.ask(&person()).decide().unwrap();
     assert_eq!(authorization.token.to_payload()["scope"], "orders:read orders:write");
     let jws = UnverifiedJws::parse(&signed_as_issued(&authorization)).unwrap();
-    let scope = |world: &World| {
+    let answer = |world: &World| {
         let token = ForeignToken::verify(&jws, &world.policy, &ledger.ledger, world.now).unwrap();
         let token = token.open(&seal_keys(&world.policy));
         let (policy, caller) = (&world.policy, world.client("tickets"));
         let (ledger, view) = (&ledger.ledger, &world.revocations);
         let answer = introspect_foreign(policy, &caller, &token, ledger, view, world.now);
-        assert!(answer.is_active());
-        answer.members().get("scope").cloned()
+        (answer.is_active(), answer.text("scope").to_owned())
     };
-    assert_eq!(scope(&abroad), Some(json!("orders:read")));
+    assert_eq!(answer(&abroad), (true, "orders:read".to_owned()));
+    for (approved, is_active, scope) in [
+        (json!({ORDERS: ["orders:read", "orders:write"]}), true, "orders:read"),
+        (json!({ORDERS: [], BANK: ["orders:read"]}), true, ""),
+        (json!({BANK: ["orders:read"]}), false, ""),
+        (json!({}), false, ""),
+    ] {
+        let terms: Terms = serde_json::from_value(json!({"introspection": approved})).unwrap();
+        terms.restrict_import(&mut abroad.policy, &home.policy.region);
+        assert_eq!(answer(&abroad), (is_active, scope.to_owned()), "{approved}");
+    }
     abroad.policy.imports.clear();
-    assert_eq!(scope(&abroad), None, "the other region alone decided on its scopes");
+    assert_eq!(answer(&abroad), (false, String::new()));
 }
 
 #[test]

@@ -198,6 +198,13 @@ impl Terms {
         }
     }
 
+    /// Lets a policy accept from a region only what is within these terms.
+    pub fn restrict_import(&self, policy: &mut RegionPolicy, from: &RegionId) {
+        if let Some(rule) = policy.imports.get_mut(from) {
+            rule.approved = Some(self.clone());
+        }
+    }
+
     /// Describes the terms in sentences. Both ends get the same ones.
     #[must_use]
     pub fn describe(&self, home: &RegionId, to: &RegionId, policy: &RegionPolicy) -> Vec<String> {

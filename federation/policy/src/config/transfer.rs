@@ -190,6 +190,7 @@ pub(super) fn compile_import(
         claims: table.claims.strings().into_iter().collect(),
         scopes: table.scopes.strings().into_iter().collect(),
         from: from?,
+        approved: None,
     })
 }
 

@@ -1,11 +1,25 @@
 //! The claims that a region accepts from another region, under its own `[[import]]` rules.
+//!
+//! An `[[import]]` joins all transfers of a region, and only grows. It says nothing about clients,
+//! lifetimes or legal bases. So a node also checks each grant against the one transfer that the grant
+//! names, as operators of this region have approved it: the home region signs whatever it likes.
 
 use std::collections::BTreeSet;
 
-use exequatur_core::region::RegionId;
+use exequatur_core::{
+    refusal::{self, Refusal},
+    region::RegionId,
+    time::{Ttl, UnixTime},
+};
 use serde_json::{Map, Value};
 
-use crate::claims::{RegionalClaims, UNREADABLE_CLAIM, elements};
+use crate::{
+    agreement::Terms,
+    claims::{RegionalClaims, UNREADABLE_CLAIM, elements},
+    client::id_number,
+};
+
+use super::TransferPurpose;
 
 /// The maximum length in bytes of a text from another region. It equals the default of claim rules.
 const TEXT_BYTES_MAX: usize = 256;
@@ -23,9 +37,111 @@ pub struct ImportRule {
     pub claims: BTreeSet<String>,
     /// The accepted scopes. Their names are the same in both regions.
     pub scopes: BTreeSet<String>,
+    /// What operators of this region have approved to receive. A node
+    /// [sets it](Terms::restrict_import) for every rule. It is `None` in a file that was only compiled,
+    /// where the rule applies as if they had approved all that the other region offers.
+    pub approved: Option<Terms>,
+}
+
+/// What a border grant says about the transfer that it belongs to. Only its signature was checked.
+#[derive(Clone, Copy, Debug)]
+pub struct ClaimedTransfer<'a> {
+    /// The [number](id_number) of the transfer's id.
+    pub rule: u32,
+    /// The number of the client that has asked for the grant in the home region.
+    pub home_client: u32,
+    /// The id of the client that redeems it here.
+    pub client: &'a str,
+    /// The purpose and the legal basis.
+    pub purpose: &'a TransferPurpose,
+    /// The time at which the grant was issued.
+    pub issued: UnixTime,
+    /// The time until which the grant lets a token be valid.
+    pub until: UnixTime,
+}
+
+/// What a token for an accepted border grant may have.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AcceptedTransfer {
+    /// The claims that are taken from the grant.
+    pub claims: BTreeSet<String>,
+    /// The scopes that are taken from it.
+    pub scopes: BTreeSet<String>,
+    /// The latest expiry time of the token.
+    pub until: UnixTime,
 }
 
 impl ImportRule {
+    /// Checks a border grant against this rule and one approved transfer. Further claims and scopes and
+    /// a longer lifetime are cut off and not refused, because an honest grant has them if the terms
+    /// have narrowed while it was on its way.
+    ///
+    /// # Errors
+    /// Returns [`refusal::IMPORT_NOT_ALLOWED`], with the term that the grant does not meet as its cause.
+    pub fn accept(
+        &self,
+        grant: &ClaimedTransfer<'_>,
+        now: UnixTime,
+    ) -> Result<AcceptedTransfer, Refusal> {
+        let refused = |cause: &'static str| refusal::IMPORT_NOT_ALLOWED.because(cause);
+        if !self.purposes.contains(&grant.purpose.name) {
+            return Err(refused("the `[[import]]` does not have the purpose"));
+        }
+        let Some(approved) = &self.approved else {
+            let claims = self.claims.clone();
+            return Ok(AcceptedTransfer {
+                claims,
+                scopes: self.scopes.clone(),
+                until: grant.until,
+            });
+        };
+        // A dishonest region can give two transfers the same number. The grant gets the terms of one.
+        let mut cause = "the grant belongs to no transfer that this region has approved";
+        for (_, terms) in approved.transfers.iter().filter(|(id, _)| id_number(id) == grant.rule) {
+            let is_its_pair = |(home, here): (&String, &String)| {
+                id_number(home) == grant.home_client && here == grant.client
+            };
+            let longest = grant.issued.min(now).plus(Ttl::from_seconds(terms.ttl));
+            let checks = [
+                (
+                    terms.clients.iter().any(is_its_pair),
+                    "the approved transfer does not have this pair of clients",
+                ),
+                (
+                    terms.purposes.contains(&grant.purpose.name),
+                    "the approved transfer does not have the purpose",
+                ),
+                (
+                    terms.legal_basis == grant.purpose.legal_basis.as_str(),
+                    "the approved transfer has another legal basis",
+                ),
+                (now < terms.expires, "the last day of the approved transfer has passed"),
+                (now < longest, "the grant is older than the approved lifetime of its token"),
+            ];
+            let Some((_, unmet)) = checks.into_iter().find(|(is_met, _)| !is_met) else {
+                return Ok(AcceptedTransfer {
+                    claims: &self.claims & &terms.claims,
+                    scopes: &self.scopes & &terms.scopes,
+                    until: grant.until.min(longest).min(terms.expires),
+                });
+            };
+            cause = unmet;
+        }
+        Err(refused(cause))
+    }
+
+    /// Returns the scopes that count here in the other region's tokens for a resource, or `None` if
+    /// this region has not approved to introspect those tokens.
+    #[must_use]
+    pub fn introspected_scopes(&self, resource: &str) -> Option<BTreeSet<String>> {
+        match &self.approved {
+            Some(approved) => Some(&self.scopes & approved.introspection.get(resource)?),
+            None => Some(self.scopes.clone()),
+        }
+    }
+}
+
+impl AcceptedTransfer {
     /// Returns the accepted claims of a border grant. Only texts, numbers, flags and arrays of
     /// these are accepted, because an object could contain members that no rule names. Any other
     /// value is unreadable, and so is a claim that the other region could not read.
@@ -67,9 +183,8 @@ mod tests {
     #[test]
     fn imports_only_listed_claims_with_plain_values() {
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
-        let rule = ImportRule {
-            from: RegionId::new("eu-central").unwrap(),
-            purposes: names(&["support"]),
+        let rule = AcceptedTransfer {
+            until: UnixTime::from_seconds(1),
             claims: names(&["roles", "adult", "long", "deep", "many", "nothing"]),
             scopes: BTreeSet::new(),
         };

@@ -10,7 +10,7 @@ mod rule;
 mod step;
 mod transfer;
 
-pub use import::ImportRule;
+pub use import::{AcceptedTransfer, ClaimedTransfer, ImportRule};
 pub use names::{PRIVATE_PREFIX, is_linking_claim, is_protocol_claim};
 pub use project::{
     Explanation, Projection, ProjectionFault, ProjectionInput, RuleEffect, explain, project,

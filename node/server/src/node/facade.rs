@@ -229,7 +229,7 @@ pub(super) fn approved<'a>(
     (compiled.binding(other) == Some(approved.binding)).then_some((approved, package.as_deref()))
 }
 
-/// Returns the region's policy without what other regions have not approved, and adds the keys of
+/// Returns the region's policy without what either end of a border has not approved, and adds the keys of
 /// its borders to `seal`.
 fn open_borders(
     compiled: &CompiledConfig,
@@ -249,6 +249,10 @@ fn open_borders(
         let sends =
             approved(compiled, approvals, other).map(|(approved, _)| approved.sends.clone());
         sends.unwrap_or_default().restrict(&mut policy, other);
+    }
+    for home in compiled.policy.imports.keys() {
+        let receives = approved(compiled, approvals, home).map(|(approved, _)| &approved.receives);
+        receives.unwrap_or(&Terms::default()).restrict_import(&mut policy, home);
     }
     for (other, number) in &compiled.policy.region_numbers {
         let Some((approved, package)) = approved(compiled, approvals, other) else { continue };
