@@ -14,6 +14,8 @@ pub enum Feature {
     CutOffsAheadOfReplicatedTime,
     /// The database has the digests of a live token only in encrypted form.
     SealedLiveTokens,
+    /// The terms of a transfer have the classes of login that it accepts.
+    LoginsInTerms,
 }
 
 impl Feature {
@@ -21,7 +23,7 @@ impl Feature {
     #[must_use]
     pub const fn level(self) -> u16 {
         match self {
-            Self::CutOffsAheadOfReplicatedTime | Self::SealedLiveTokens => 2,
+            Self::CutOffsAheadOfReplicatedTime | Self::SealedLiveTokens | Self::LoginsInTerms => 2,
         }
     }
 }

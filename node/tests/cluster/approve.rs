@@ -145,3 +145,24 @@ fn an_old_row_does_not_bring_back_a_withdrawn_approval() {
     assert_eq!(proposal["is_rejected"], true, "{proposal}");
     assert!(world.lab.sites[HOME].exequatur(&["status"]).out.contains("region_note"));
 }
+
+#[test]
+fn a_weaker_login_crosses_only_after_both_regions_have_approved_it() {
+    let world = World::form_with(Plan::PRODUCT, |lab| {
+        add_transfer_rule(lab, HOME, "support", OTHER);
+        lab.edit(HOME, |text| {
+            let order = "acr = { order = [\"pwd\", \"mfa\"] }\nlogout_audience";
+            text.replace("{ ttl", "{ acr = \"mfa\", ttl").replace("logout_audience", order)
+        });
+    });
+    let refusal = || world.ask_for_grant("ada").error_id().to_owned();
+    wait_until("an open border", || refusal() == "authentication_insufficient");
+    world.lab.edit(HOME, |text| text.replace("acr = \"mfa\", ", ""));
+    world.lab.apply(HOME);
+    assert_eq!(refusal(), "authentication_insufficient");
+    let (id, _) = world.proposal("no class of login");
+    assert_eq!(refusal(), "authentication_insufficient");
+    world.approve(&id);
+    assert_eq!(world.redeem(OTHER, &world.grant_with(true)).status, 200);
+    world.lab.finish();
+}

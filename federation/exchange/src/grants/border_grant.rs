@@ -91,6 +91,12 @@ pub(crate) fn permit<'o>(
     }
     let freshness = context.check_freshness(&context.policy.freshness, DataScope::Border)?;
     Floor { acr: rule.limits.acr.as_deref(), age_max: None }.check(login, orders, context.now)?;
+    if let Some(approved) = &rule.limits.approved_acr
+        && !login.acr.is_some_and(|class| approved.contains(class))
+    {
+        let cause = "the regions have not approved the context class of the login (`acr`)";
+        return Err(refusal::TRANSFER_NOT_ALLOWED.because(cause));
+    }
     Ok(freshness)
 }
 

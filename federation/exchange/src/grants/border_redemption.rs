@@ -115,6 +115,7 @@ pub(crate) fn accept<'a>(
         home_client: trailer.client.number,
         client: token.token().client_id(),
         purpose: &purpose,
+        acr: Login::from_grant(token.token().payload(), CLOCK_SLACK).acr,
         issued,
         until,
     };

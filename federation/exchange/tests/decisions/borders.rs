@@ -720,3 +720,28 @@ fn receiver_gives_a_token_only_the_claims_scopes_and_lifetime_of_its_transfer() 
     terms.expires = UnixTime::from_seconds(now + 5);
     assert_eq!(payload(&regions.redeem(&forged(json!({}))).unwrap())["exp"], now + 5);
 }
+
+#[test]
+fn both_ends_keep_to_the_approved_classes_of_login() {
+    let mfa = "urn:example:mfa";
+    let approved = TRANSFER.replace("ttl = ", &format!("acr = \"{mfa}\", ttl = "));
+    let strong = with(&person(), &json!({"acr": mfa}));
+    let weaker = TRANSFER.replace("ttl = ", "acr = \"urn:example:pwd\", ttl = ");
+    let weak = with(&person(), &json!({"acr": "urn:example:pwd"}));
+    for actual in [TRANSFER, &weaker] {
+        let mut regions = Regions::deviating(&approved, actual, US);
+        let redeemed = |regions: &Regions, claims: &Value| {
+            let grant = regions.ask_for(claims).decide();
+            refused(grant.and_then(|grant| regions.redeem(&signed_as_issued(&grant))))
+        };
+        assert_eq!(redeemed(&regions, &weak), "import_not_allowed");
+        let terms = regions.us.policy.imports.values().next().unwrap().approved.clone().unwrap();
+        terms.restrict(&mut regions.eu.policy, &regions.us.policy.region);
+        assert_eq!(redeemed(&regions, &weak), "authentication_insufficient");
+        assert_eq!(redeemed(&regions, &strong), "");
+
+        // The home region ranks the weak class above the approved one.
+        regions.eu.policy.upstreams.get_mut(GLOBAL).unwrap().acr_order.reverse();
+        assert_eq!(redeemed(&regions, &weak), "transfer_not_allowed");
+    }
+}

@@ -24,6 +24,10 @@ pub const PROPOSAL_TTL: Ttl = Ttl::from_seconds(7 * 86_400);
 pub struct Agreements {
     /// What the last machine had that settled this. A machine that is behind must not undo that.
     basis: Progress,
+    /// True once a machine has seen [`AgreementFacts::has_logins`]. A machine whose ledger is behind
+    /// then makes the same terms as the others.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    has_logins: bool,
     /// The regions with which anything was proposed.
     pub links: BTreeMap<RegionId, Link>,
     /// What operators have decided about changes of the federation document.
@@ -88,6 +92,8 @@ pub struct AgreementFacts<'a> {
     pub compiled: &'a CompiledConfig,
     /// What the machine has.
     pub progress: Progress,
+    /// True if the ledger has [`exequatur_ledger::Feature::LoginsInTerms`].
+    pub has_logins: bool,
     /// The present time.
     pub now: UnixTime,
 }
@@ -191,8 +197,8 @@ impl Link {
         (*offered != self.outgoing()).then_some(awaited)
     }
 
-    fn settle(&mut self, facts: &AgreementFacts<'_>, other: &RegionId) {
-        let wanted = Terms::from_config(facts.compiled, other);
+    fn settle(&mut self, facts: &AgreementFacts<'_>, other: &RegionId, has_logins: bool) {
+        let wanted = Terms::wanted(facts.compiled, other, has_logins);
         self.offered.0 = self.offers(&wanted);
         if self.offered.1.plus(PROPOSAL_TTL) <= facts.now {
             self.offered.0 = self.outgoing();
@@ -262,11 +268,13 @@ impl Agreements {
     /// Drops what has expired, or is no longer in the files. The caller [is current](Self::is_current).
     pub fn settle(&mut self, facts: &AgreementFacts<'_>) {
         self.links.retain(|other, link| Some(link.binding) == facts.compiled.binding(other));
+        // Classes of login only narrow terms, so those of an open border need no approval.
+        self.has_logins |= facts.has_logins;
         self.settle_decisions(facts);
         self.invites.retain(|region, invite| invite.is_open(region, facts));
         let rejected = self.decisions.iter().filter(|it| !it.approves).map(|it| it.id);
         for (other, link) in &mut self.links {
-            link.settle(facts, other);
+            link.settle(facts, other, self.has_logins);
             link.rejected_changes = rejected.clone().collect();
         }
         // A region without agreements has nothing to write for each revision.
@@ -283,8 +291,8 @@ impl Agreements {
         let (binding, policy) = (compiled.binding(other)?, &compiled.policy);
         let new = Link::new(binding);
         let link = self.link(compiled, other).unwrap_or(&new);
-        let outgoing =
-            Some(Terms::from_config(compiled, other)).filter(|it| link.offers(it) != *it);
+        let outgoing = Some(Terms::wanted(compiled, other, self.has_logins))
+            .filter(|it| link.offers(it) != *it);
         let accepted = link.accepted.consented(compiled, other);
         let incoming =
             link.theirs().map(|theirs| theirs.offers.clone()).filter(|it| !it.is_within(&accepted));
@@ -395,6 +403,12 @@ impl Agreements {
         {
             return Err(
                 "the statement is for other regions, identity keys or jurisdictions".to_owned()
+            );
+        }
+        // Another machine of this region could not read the agreements with such a statement.
+        if !self.has_logins && (statement.offers.has_logins() || statement.accepts.has_logins()) {
+            return Err(
+                "the statement needs feature level 2, which this region has not reached".to_owned()
             );
         }
         let link = self.open_link(compiled, from)?;

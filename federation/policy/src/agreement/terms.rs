@@ -17,6 +17,7 @@ use crate::{
     region_policy::{RegionPolicy, Resource},
     residency::{ClaimRule, TransferLimits, TransferRule},
     revision::Fingerprint,
+    trust::Upstream,
     url::RemoteUrl,
 };
 
@@ -52,6 +53,11 @@ pub struct TransferTerms {
     pub expires: UnixTime,
     /// The code of the legal basis.
     pub legal_basis: String,
+    /// The context classes of the logins that may cross, or `None` for any login. They are `limits.acr`
+    /// and those that the home region ranks above it. Only that region knows the ranks, but with a set
+    /// both ends can tell whether a change is narrower. 0.2 refuses terms with this member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub acr: Option<BTreeSet<String>>,
 }
 
 /// What a stand-in must trust, call and handle to serve the users of the home region.
@@ -86,13 +92,33 @@ impl Terms {
         }
     }
 
+    /// Returns the same as [`Self::from_config`], as far as the federation can agree on it. Without
+    /// `has_logins` ([`exequatur_ledger::Feature::LoginsInTerms`]), the terms have no classes of login.
+    pub(super) fn wanted(compiled: &CompiledConfig, to: &RegionId, has_logins: bool) -> Self {
+        let mut terms = Self::from_config(compiled, to);
+        if !has_logins {
+            terms.transfers.values_mut().for_each(|transfer| transfer.acr = None);
+        }
+        terms
+    }
+
+    /// Returns whether a transfer has classes of login.
+    pub(super) fn has_logins(&self) -> bool {
+        self.transfers.values().any(|transfer| transfer.acr.is_some())
+    }
+
     /// Describes all that goes to each region that must approve a change of the configuration.
+    /// `has_logins` says whether the ledger has [`exequatur_ledger::Feature::LoginsInTerms`].
     #[must_use]
-    pub fn proposed(before: &CompiledConfig, after: &CompiledConfig) -> Vec<String> {
+    pub fn proposed(
+        before: &CompiledConfig,
+        after: &CompiledConfig,
+        has_logins: bool,
+    ) -> Vec<String> {
         let policy = &after.policy;
         let words = |to: &RegionId| {
-            let terms = Self::from_config(after, to);
-            let is_new = !terms.is_within(&Self::from_config(before, to));
+            let terms = Self::wanted(after, to, has_logins);
+            let is_new = !terms.is_within(&Self::wanted(before, to, has_logins));
             is_new.then(|| terms.describe(&policy.region, to, policy))
         };
         let (document, own) = (&after.federation, &after.description.profile);
@@ -177,10 +203,21 @@ impl Terms {
     pub fn restrict(&self, policy: &mut RegionPolicy, to: &RegionId) {
         for rule in policy.transfers.values_mut().filter(|rule| rule.to.region() == Some(to)) {
             // The rule stays without clients, so that operators can still suspend it.
-            let Some(terms) = self.transfers.get(&rule.id) else {
+            // The approvals follow a new revision only after a moment, so this compares every term.
+            let terms = self.transfers.get(&rule.id);
+            let terms = terms.filter(|terms| terms.legal_basis == rule.legal_basis.code.as_str());
+            let Some(terms) = terms else {
                 rule.clients.clear();
                 continue;
             };
+            if let Some(approved) = &terms.acr {
+                let floor = approved_floor(&policy.upstreams, rule.limits.acr.as_deref(), approved);
+                if floor.is_none() {
+                    rule.clients.clear();
+                }
+                rule.limits.acr = floor;
+                rule.limits.approved_acr = Some(approved.clone());
+            }
             let there = |here: &str| terms.clients.get(here).map(String::as_str);
             rule.clients.retain(|here, theirs| there(here.as_str()) == Some(theirs.as_str()));
             rule.purposes.retain(|purpose| terms.purposes.contains(purpose));
@@ -216,8 +253,12 @@ impl Terms {
         let mut sentences = Vec::new();
         for (id, terms) in &self.transfers {
             let TransferTerms { clients, purposes, claims, scopes, ttl, legal_basis, .. } = terms;
-            let limits =
-                TransferLimits { acr: None, ttl: Ttl::from_seconds(*ttl), expires: terms.expires };
+            let limits = TransferLimits {
+                acr: None,
+                approved_acr: None,
+                ttl: Ttl::from_seconds(*ttl),
+                expires: terms.expires,
+            };
             let claims =
                 if claims.is_empty() { String::new() } else { format!(" and {}", quoted(claims)) };
             sentences.push(format!(
@@ -231,6 +272,12 @@ impl Terms {
                 quoted([legal_basis]),
                 scope_words(scopes)
             ));
+            sentences.push(match &terms.acr {
+                Some(classes) => {
+                    format!("  it needs a login of one of the classes {}", quoted(classes))
+                }
+                None => "  its terms ask for no class of login".to_owned(),
+            });
             if !terms.classes.is_empty() {
                 sentences.push(format!("  its claims have the classes {}", quoted(&terms.classes)));
             }
@@ -271,6 +318,27 @@ fn classes(rules: &[ClaimRule], claims: &[String]) -> BTreeSet<String> {
     rules.map(|rule| rule.class.as_str().to_owned()).collect()
 }
 
+/// Returns a context class, and those that any provider ranks above it.
+fn at_least(upstreams: &BTreeMap<String, Upstream>, floor: &str) -> BTreeSet<String> {
+    let orders = upstreams.values().map(|upstream| &upstream.acr_order);
+    let stronger = orders.flat_map(|order| order.iter().skip_while(|class| *class != floor));
+    stronger.cloned().chain([floor.to_owned()]).collect()
+}
+
+/// Returns the weakest approved context class that reaches the `floor` of the file, if there is one.
+fn approved_floor(
+    upstreams: &BTreeMap<String, Upstream>,
+    floor: Option<&str>,
+    approved: &BTreeSet<String>,
+) -> Option<String> {
+    if let Some(floor) = floor.filter(|floor| approved.contains(*floor)) {
+        return Some(floor.to_owned());
+    }
+    let both =
+        floor.map_or_else(|| approved.clone(), |floor| approved & &at_least(upstreams, floor));
+    both.iter().max_by_key(|class| at_least(upstreams, class).intersection(&both).count()).cloned()
+}
+
 impl TransferTerms {
     fn new(policy: &RegionPolicy, rule: &TransferRule) -> Self {
         let clients = rule.clients.iter();
@@ -283,10 +351,12 @@ impl TransferTerms {
             ttl: rule.limits.ttl.seconds(),
             expires: rule.limits.expires,
             legal_basis: rule.legal_basis.code.as_str().to_owned(),
+            acr: rule.limits.acr.as_deref().map(|floor| at_least(&policy.upstreams, floor)),
         }
     }
 
-    /// Returns what both permit, or `None` if they have no purpose or no legal basis in common.
+    /// Returns what both permit, or `None` if they have no purpose, legal basis or class of login in
+    /// common.
     fn intersect(&self, other: &Self) -> Option<Self> {
         let mut clients = self.clients.clone();
         clients.retain(|here, there| other.clients.get(here) == Some(there));
@@ -299,8 +369,14 @@ impl TransferTerms {
             ttl: self.ttl.min(other.ttl),
             expires: self.expires.min(other.expires),
             legal_basis: self.legal_basis.clone(),
+            acr: match (&self.acr, &other.acr) {
+                (Some(own), Some(theirs)) => Some(own & theirs),
+                (own, theirs) => own.as_ref().or(theirs.as_ref()).cloned(),
+            },
         };
-        (!both.purposes.is_empty() && self.legal_basis == other.legal_basis).then_some(both)
+        let is_empty =
+            both.purposes.is_empty() || both.acr.as_ref().is_some_and(BTreeSet::is_empty);
+        (!is_empty && self.legal_basis == other.legal_basis).then_some(both)
     }
 }
 

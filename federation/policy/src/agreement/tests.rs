@@ -20,6 +20,7 @@ use super::*;
 use crate::{
     config::{CompiledConfig, SourceFile, StandInCopy, compile, tests::JWKS},
     federation::{DocumentChange, FederationDocument, RegionRoles, Users},
+    residency::TransferRule,
     revision::RevisionContent,
     trust::UserHome,
 };
@@ -59,6 +60,7 @@ struct World {
     document: FederationDocument,
     regions: [Region; 3],
     now: UnixTime,
+    has_logins: bool,
 }
 
 const EU: usize = 0;
@@ -86,6 +88,7 @@ name        = "global"
 preset      = "keycloak"
 issuer      = "{PROVIDER}"
 audience    = ["https://exequatur.example"]
+acr         = {{ order = ["pwd", "otp", "key"] }}
 home_region = {{ from = "/home_region", values = ["{users}"] }}
 [[claim]]
 from   = "/realm_access/roles"
@@ -180,7 +183,7 @@ impl World {
             (entry.identity, entry.roles) =
                 (Some(identity(&region.key)), compiled(&region.text, None).description.roles);
         }
-        Self { document, regions, now: NOW }
+        Self { document, regions, now: NOW, has_logins: true }
     }
 
     /// Both regions have approved [`TRANSFER`].
@@ -203,7 +206,7 @@ impl World {
 
     const fn facts<'a>(&self, compiled: &'a CompiledConfig) -> AgreementFacts<'a> {
         let progress = Progress { revision: 1, policy: (0, 1), secrets: 1 };
-        AgreementFacts { compiled, progress, now: self.now }
+        AgreementFacts { compiled, progress, has_logins: self.has_logins, now: self.now }
     }
 
     /// Lets a region settle, and returns its latest statement for another one.
@@ -256,10 +259,31 @@ impl World {
     /// Returns the claims that the first region sends to the second, or `None` if it is closed.
     fn sent_claims(&mut self) -> Option<Vec<String>> {
         self.talk();
+        self.open_rule().map(|rule| rule.claims)
+    }
+
+    /// Returns the rule of the first region under its last approvals, or `None` if it is closed.
+    fn open_rule(&self) -> Option<TransferRule> {
         let mut policy = self.compiled(EU).policy;
         self.link().map(Link::outgoing).unwrap_or_default().restrict(&mut policy, &self.name(US));
-        let rule = policy.transfers.into_values().next()?;
-        (!rule.clients.is_empty()).then_some(rule.claims)
+        policy.transfers.into_values().next().filter(|rule| !rule.clients.is_empty())
+    }
+
+    /// Both regions have approved [`TRANSFER`] for logins of the class `otp`.
+    fn with_login_class(has_logins: bool) -> Self {
+        let mut world = Self { has_logins, ..Self::new() };
+        world.talk();
+        world.regions[EU].text += &TRANSFER.replace("{ expires", "{ acr = \"otp\", expires");
+        world.regions[US].text += IMPORT;
+        world.approve(EU, US).unwrap();
+        world.approve(US, EU).unwrap();
+        world
+    }
+
+    /// Returns the class that the open border requires, and the approved ones.
+    fn login_classes(&self) -> (String, Vec<String>) {
+        let limits = self.open_rule().unwrap().limits;
+        (limits.acr.unwrap_or_default(), limits.approved_acr.into_iter().flatten().collect())
     }
 
     /// Calls a function with the facts of a region, to which another one has shown a change.
@@ -345,6 +369,69 @@ fn other_class_or_legal_basis_needs_an_approval() {
         }
         assert_eq!(world.sent_claims().unwrap(), ["roles"]);
     }
+}
+
+#[test]
+fn other_legal_basis_closes_the_border_before_the_approvals_follow() {
+    for code in ["consent", "contract", "standard-clauses"] {
+        let mut world = World::with_border();
+        assert!(world.open_rule().is_some());
+        world.regions[EU].edit("adequacy-decision", code);
+        assert!(world.open_rule().is_none(), "{code}");
+    }
+}
+
+#[test]
+fn further_classes_of_login_wait_for_both_regions() {
+    for (from, to, floor) in [
+        ("acr = \"otp\", ", "", ""),
+        ("acr = \"otp\"", "acr = \"pwd\"", "pwd"),
+        ("[\"pwd\", \"otp\", \"key\"]", "[\"otp\", \"pwd\", \"key\"]", "otp"),
+    ] {
+        let mut world = World::with_login_class(true);
+        let approved = ("otp".to_owned(), vec!["key".to_owned(), "otp".to_owned()]);
+        let before = world.compiled(EU);
+        world.regions[EU].edit(from, to);
+        assert!(!Terms::proposed(&before, &world.compiled(EU), true).is_empty(), "{to}");
+        for (at, other) in [(EU, US), (US, EU)] {
+            assert_eq!(world.login_classes(), approved, "{to}");
+            world.talk();
+            assert_eq!(world.login_classes(), approved, "{to}");
+            world.approve(at, other).unwrap();
+        }
+        let (required, classes) = world.login_classes();
+        assert_eq!(required, floor);
+        assert!(classes.is_empty() || classes.contains(&"pwd".to_owned()), "{classes:?}");
+    }
+}
+
+#[test]
+fn stronger_class_of_login_needs_no_approval() {
+    let mut world = World::with_login_class(true);
+    world.regions[EU].edit("acr = \"otp\"", "acr = \"key\"");
+    assert_eq!(world.login_classes().0, "key");
+    world.talk();
+    assert_eq!(world.login_classes(), ("key".to_owned(), vec!["key".to_owned()]));
+    assert_eq!((world.proposal(EU, US), world.proposal(US, EU)), (None, None));
+}
+
+#[test]
+fn classes_of_login_enter_the_terms_with_the_feature_level_and_need_no_approval() {
+    let mut world = World::with_login_class(false);
+    for region in [EU, US] {
+        let note = serde_json::to_string(&world.regions[region].agreements).unwrap();
+        assert!(!note.contains("otp") && !note.contains("has_logins"), "{note}");
+    }
+    world.has_logins = true;
+    let early = world.statement(EU, US).unwrap();
+    assert!(world.deliver(EU, US, &early).unwrap_err().contains("feature level 2"));
+    world.statement(US, EU);
+    world.talk();
+    assert_eq!((world.proposal(EU, US), world.proposal(US, EU)), (None, None));
+    assert_eq!(world.link().unwrap().awaited(), None);
+    world.regions[EU].edit("acr = \"otp\", ", "");
+    world.talk();
+    assert_eq!(world.login_classes().0, "otp");
 }
 
 #[test]

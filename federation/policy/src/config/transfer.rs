@@ -226,6 +226,7 @@ fn limits(table: &At<TransferTable>, report: &mut Report<'_>) -> Option<Transfer
     }
     Some(TransferLimits {
         acr: limits.acr.string(),
+        approved_acr: None,
         ttl: ttl.value,
         expires: limits.expires.get()?.end(),
     })

@@ -54,6 +54,8 @@ pub struct ClaimedTransfer<'a> {
     pub client: &'a str,
     /// The purpose and the legal basis.
     pub purpose: &'a TransferPurpose,
+    /// The context class of the login (`acr`).
+    pub acr: Option<&'a str>,
     /// The time at which the grant was issued.
     pub issued: UnixTime,
     /// The time until which the grant lets a token be valid.
@@ -102,6 +104,8 @@ impl ImportRule {
                 id_number(home) == grant.home_client && here == grant.client
             };
             let longest = grant.issued.min(now).plus(Ttl::from_seconds(terms.ttl));
+            let has_class =
+                |classes: &BTreeSet<String>| grant.acr.is_some_and(|acr| classes.contains(acr));
             let checks = [
                 (
                     terms.clients.iter().any(is_its_pair),
@@ -114,6 +118,10 @@ impl ImportRule {
                 (
                     terms.legal_basis == grant.purpose.legal_basis.as_str(),
                     "the approved transfer has another legal basis",
+                ),
+                (
+                    terms.acr.as_ref().is_none_or(has_class),
+                    "the approved transfer needs another class of login",
                 ),
                 (now < terms.expires, "the last day of the approved transfer has passed"),
                 (now < longest, "the grant is older than the approved lifetime of its token"),

@@ -1,7 +1,10 @@
 //! Transfer rules: the data that may be sent to another region or outside the federation, with the
 //! permitted clients and purposes.
 
-use std::{collections::BTreeMap, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use exequatur_core::{
     region::RegionId,
@@ -84,6 +87,9 @@ pub enum LegalBasisCode {
 pub struct TransferLimits {
     /// The weakest accepted authentication context class.
     pub acr: Option<String>,
+    /// The only classes that both ends of a border have approved, or `None` if they have approved any.
+    /// The file may rank further ones above `acr`.
+    pub approved_acr: Option<BTreeSet<String>>,
     /// The lifetime of the token that the destination region issues, or of the assertion for
     /// another server.
     pub ttl: Ttl,

@@ -23,6 +23,7 @@ use exequatur_cluster::{
     identity::ReceiverKey,
 };
 use exequatur_core::region::RegionId;
+use exequatur_ledger::Feature;
 use exequatur_membership::{ClusterPart, LoadedConfig, Registry};
 use exequatur_platform::{clock::every, error_chain::with_causes, sync::lock};
 use exequatur_policy::{
@@ -244,6 +245,7 @@ impl AgreementKeeper {
             let facts = AgreementFacts {
                 compiled: &configured.compiled,
                 progress,
+                has_logins: self.consensus.ledger().has_feature(Feature::LoginsInTerms),
                 now: self.serving.state.clock.now(),
             };
             let mut next = Agreements::clone(&before);

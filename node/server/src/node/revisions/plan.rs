@@ -231,6 +231,7 @@ impl Revisions {
             proposes: Terms::proposed(
                 &self.served.prepared.configured.compiled,
                 &candidate.prepared.configured.compiled,
+                self.parts.consensus.ledger().has_feature(exequatur_ledger::Feature::LoginsInTerms),
             ),
             id: Fingerprint::new(format!("{} {note:?} {parent:?}", candidate.digest).as_bytes())
                 .to_string(),
