@@ -17,6 +17,7 @@ use exequatur_operator::{
 use exequatur_policy::{
     agreement::{Awaited, Proposal, Terms},
     client::ClientId,
+    revision::Fingerprint,
 };
 use serde_json::json;
 use tokio::time::sleep;
@@ -33,8 +34,6 @@ use crate::{
 /// The interval at which the command asks whether keys and copies have arrived, and how often it does.
 const ASK_EVERY: Duration = Duration::from_millis(250);
 const ASKS_MAX: usize = 60;
-/// The number of hexadecimal digits that identify a proposal.
-const ID_DIGITS: usize = 16;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -54,7 +53,7 @@ Examples:
   exequatur approve
   exequatur approve us-east --fingerprint 3f1c-52aa-90b4-6e17-c8d2-0b5f-7a39-e164
   exequatur approve eu-central
-  exequatur approve eu-central --proposal 4f1c9a0be2d37586
+  exequatur approve eu-central --proposal \"$REVIEWED_ID\"
   exequatur approve eu-central --reject")]
 pub(super) struct Approve {
     /// The region that the proposal is about. Without it, the command lists what waits, and changes nothing.
@@ -64,9 +63,9 @@ pub(super) struct Approve {
     #[arg(long, requires = "region")]
     reject: bool,
     /// The fingerprint of a region that this one has invited, as `exequatur init` has printed it there.
-    #[arg(long, value_name = "FINGERPRINT", requires = "region", conflicts_with = "proposal")]
+    #[arg(long, value_name = "FINGERPRINT", requires = "region")]
     fingerprint: Option<String>,
-    /// Decide only about the proposal with this id, without asking.
+    /// Decide only about the proposal with this id, without asking. The id has 64 hexadecimal digits.
     #[arg(long, value_name = "ID", requires = "region")]
     proposal: Option<String>,
     /// Do not ask. This approves whatever the other region proposes now.
@@ -89,12 +88,15 @@ pub(super) struct Deciding<'a> {
 impl Approve {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let Some(region) = &self.region else { return self.list(output) };
-        let (connection, open) = (&self.connection, open_with(&self.connection, region)?);
+        let id = self.proposal.as_deref().map(parse_id).transpose()?;
+        let is_meant = |proposal: &Proposal| id.is_none_or(|id| id == proposal.id);
+        let connection = &self.connection;
+        let open = open_with(connection, region)?;
         let proposal = match &self.fingerprint {
             Some(fingerprint) => {
                 connection.manage(&ManageRequest::Request(region.clone(), fingerprint.clone()))?
             }
-            None => match self.select(&open) {
+            None => match self.select(&open, is_meant) {
                 Some(proposal) => proposal.clone(),
                 None if self.reject
                     && self.proposal.is_none()
@@ -111,6 +113,9 @@ impl Approve {
                 }
             },
         };
+        if !is_meant(&proposal) {
+            return Err(CliError::new(Exit::Refused, self.describe_absence(region, &open)));
+        }
         let asks = !self.yes && self.proposal.is_none();
         Deciding { connection, region, approves: !self.reject, asks }.run(&proposal, output)
     }
@@ -127,12 +132,14 @@ impl Approve {
     }
 
     /// Returns the proposal that the operator means. One without a decision comes first.
-    fn select<'o>(&self, open: &'o [OpenAgreement]) -> Option<&'o Proposal> {
+    fn select<'o>(
+        &self,
+        open: &'o [OpenAgreement],
+        is_meant: impl Fn(&Proposal) -> bool,
+    ) -> Option<&'o Proposal> {
         let proposals = open.iter().filter_map(|open| open.proposal.as_ref());
-        let is_meant = |it: &&Proposal| {
-            self.proposal.as_ref().is_none_or(|id| *id == short_id(it) || *id == it.id.to_string())
-        };
-        let proposals = proposals.filter(is_meant).filter(|it| self.reject || !it.is_approved);
+        let proposals = proposals
+            .filter(|proposal| is_meant(proposal) && (self.reject || !proposal.is_approved));
         proposals.min_by_key(|it| (it.is_rejected, it.is_approved))
     }
 
@@ -252,11 +259,20 @@ fn is_on_its_way(open: &OpenAgreement) -> bool {
     open.awaited == Some(Awaited::Delivery)
 }
 
-fn short_id(proposal: &Proposal) -> String {
-    proposal.id.to_string().chars().take(ID_DIGITS).collect()
+/// Reads the id of a proposal. A part of it is not enough: the other region writes the terms, so it could
+/// search for harmless and wide ones whose ids begin alike, show the first and offer the second.
+fn parse_id(text: &str) -> Result<Fingerprint, CliError> {
+    Fingerprint::try_from(text.to_ascii_lowercase()).map_err(|expected| {
+        let found = text.chars().count();
+        let text = format_args!(
+            "nothing was changed: the id in --proposal has {found} characters, {expected}. \
+             `exequatur approve` lists the proposals with their ids"
+        );
+        CliError::new(Exit::Refused, text)
+    })
 }
 
 fn write_proposal(proposal: &Proposal, out: &mut dyn Write) -> io::Result<()> {
-    writeln!(out, "proposal {}:", short_id(proposal))?;
+    writeln!(out, "proposal {}:", proposal.id)?;
     proposal.words.iter().try_for_each(|line| writeln!(out, "  {line}"))
 }

@@ -60,6 +60,14 @@ fn a_border_carries_only_what_both_regions_have_approved() {
     let nothing = lab.sites[THIRD].exequatur(&["approve", home, "--yes"]).refused(3);
     assert!(nothing.contains("nothing waits"), "{nothing}");
 
+    // The other region could make two proposals whose ids begin alike.
+    assert!(lab.sites[OTHER].exequatur(&["approve"]).out.contains(&format!("proposal {first}:")));
+    for digits in [16, 32, 63] {
+        let part: String = first.chars().take(digits).collect();
+        let refused =
+            lab.sites[OTHER].exequatur(&["approve", home, "--proposal", &part]).refused(3);
+        assert!(refused.contains("expected 64 hexadecimal digits"), "{refused}");
+    }
     world.approve(&first);
     assert_eq!(world.redeem(OTHER, &world.grant_with(false)).status, 200);
     world.wait_for_status("us-east is ready to stand in");
