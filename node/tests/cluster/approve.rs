@@ -3,6 +3,7 @@
 use std::{fs, process::Command};
 
 use exequatur_testkit::jwt::payload_of;
+use serde_json::Value;
 
 use super::{
     lab::{Lab, Plan, canary::Canary, files::REGIONS, site::Site, wait_for, wait_until},
@@ -173,4 +174,44 @@ fn a_weaker_login_crosses_only_after_both_regions_have_approved_it() {
     world.approve(&id);
     assert_eq!(world.redeem(OTHER, &world.grant_with(true)).status, 200);
     world.lab.finish();
+}
+
+#[test]
+fn both_audit_logs_have_all_the_words_of_long_terms() {
+    let world = World::form_with(Plan::PRODUCT, |_| ());
+    let lab = &world.lab;
+    add_transfer_rule(lab, HOME, "support", OTHER);
+    let purposes: Vec<String> = (0..200).map(|number| format!("purpose-number-{number}")).collect();
+    lab.edit(HOME, |text| text.replace("[\"support\"]", &format!("{purposes:?}")));
+    prepare(lab);
+    lab.apply(HOME);
+    let (id, words) = world.proposal("may stand in");
+    world.approve(&id);
+    let words = words.iter().map(|line| line.trim()).collect::<Vec<_>>().join("; ");
+    for (region, target) in [(HOME, "offer "), (OTHER, "approval of ")] {
+        let show =
+            ["audit", "show", "--event", "operator_acting", "--last", "99", "--output", "json"];
+        let shown = lab.sites[region].exequatur(&show).done();
+        let records =
+            serde_json::Deserializer::from_str(&shown).into_iter::<Value>().map(Result::unwrap);
+        let mut recorded = String::new();
+        for record in records.flat_map(|value| objects_with("reason", value)) {
+            if record["target"].as_str().is_some_and(|named| named.starts_with(target)) {
+                recorded.push_str(record["reason"].as_str().unwrap().split_once(": ").unwrap().1);
+            }
+        }
+        assert_eq!(recorded, words);
+    }
+    world.lab.finish();
+}
+
+/// Returns the objects with a member, at any depth.
+fn objects_with(member: &str, value: Value) -> Vec<Value> {
+    let below = match value {
+        Value::Object(ref members) if members.contains_key(member) => return vec![value],
+        Value::Object(members) => members.into_values().collect(),
+        Value::Array(items) => items,
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => Vec::new(),
+    };
+    below.into_iter().flat_map(|value| objects_with(member, value)).collect()
 }

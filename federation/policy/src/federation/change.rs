@@ -158,7 +158,10 @@ impl DocumentChange {
                     ),
                 }];
                 sentences.extend(new.profile.describe(name, known, document));
-                sentences.extend(new.roles.ca.as_ref().map(|_| format!("{name} has its own CA")));
+                sentences.extend(new.roles.ca.as_ref().map(|pem| {
+                    let digest = Fingerprint::new(pem.as_bytes());
+                    format!("{name} has its own CA, whose certificates have the SHA-256 {digest}")
+                }));
                 if known.is_none() && document.regions.len() == 1 {
                     let text = "of two regions, the first one decides";
                     sentences.push(format!("{text}: {name} may be lost, but depends on it"));
