@@ -40,7 +40,7 @@ pub(crate) struct Invite {
     #[arg(long, value_name = "URL")]
     issuer: String,
     /// Value that users of the region have in the claim for the home region. The default is the
-    /// name of the region.
+    /// name of the region. The region can join with no other users.
     #[arg(long, value_name = "VALUE")]
     users: Option<String>,
     /// File to write the invite to. The default is `REGION.invite`.

@@ -14,6 +14,9 @@ use crate::{
 };
 
 const ISSUER: &str = "http://127.0.0.1:18443";
+/// A provider that no other region has, before the first one of a file.
+const OWN_PROVIDER: &str = "[[upstream]]\nname = 'own'\npreset = 'keycloak'\nissuer = 'https://own.example'\n\
+                            audience = ['exequatur']\n\n[[upstream]]";
 
 /// Starts a region without a peer port, and gives it one while it runs.
 fn first(url: &str) -> (Region, Process) {
@@ -100,7 +103,14 @@ fn the_fingerprint_selects_one_of_the_regions_that_have_an_invite() {
     assert!(approve(&host, "us-east", "0000-0000").failed(3).contains("no request of `us-east`"));
     assert_eq!(document(&host)["version"], 1);
 
-    let said = approve(&host, "us-east", &genuine).done();
+    let by_id =
+        |id: &str| host.run(&["approve", "us-east", "--fingerprint", &genuine, "--proposal", id]);
+    let id_of = |fingerprint: &str| {
+        let shown = host.run(&["approve", "us-east", "--fingerprint", fingerprint]).out;
+        shown.strip_prefix("proposal ").unwrap().split_once(':').unwrap().0.to_owned()
+    };
+    assert!(by_id(&id_of(&stolen)).failed(3).contains("nothing was changed"));
+    let said = by_id(&id_of(&genuine)).done();
     for words in
         ["us-east (US) joins", "whose /region is \"us\"", "the first one decides", "in force"]
     {
@@ -139,8 +149,14 @@ fn an_invite_or_a_request_that_does_not_fit_is_refused() {
     for (from, to, why) in [
         ("values = [\"us-east\"]", "values = [\"eu\"]", "could have the same users"),
         ("jurisdiction = \"US\"", "jurisdiction = \"EU\"", "must have the jurisdiction US"),
+        ("values = [\"us-east\"]", "values = [\"us-east\", \"ch\"]", "whose /region is \"ch\""),
+        ("values = [\"us-east\"]", "values = [\"us-east\"], missing = \"here\"", "is missing"),
+        ("[[upstream]]", OWN_PROVIDER, "also has all users of https://own.example"),
     ] {
-        let refused = ask(&invited(&file, |text| text.replace(from, to)), &file);
+        // With two providers, each claim rule must name one.
+        let of_global =
+            |text: String| text.replace("\n[[claim]]", "\n[[claim]]\nupstream = 'global'");
+        let refused = ask(&invited(&file, |text| of_global(text.replace(from, to))), &file);
         assert!(refused.failed(3).contains(why), "{}", refused.err);
     }
     let asked = fingerprint(&region, &file);

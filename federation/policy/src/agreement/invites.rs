@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::{AgreementFacts, Agreements, ChangeFacts};
 use crate::{
     config::CompiledConfig,
-    federation::{DocumentChange, RegionDescription},
+    federation::{DocumentChange, FederationDocument, RegionDescription, Users, printable},
     url::RemoteUrl,
 };
 
@@ -49,6 +49,11 @@ impl OpenInvite {
         facts.now < self.expires_at && !self.is_used(region, facts.compiled)
     }
 
+    /// Drops the requests for other users than the invite names, which a node of 0.2 keeps.
+    pub(super) fn settle(&mut self, document: &FederationDocument) {
+        self.requests.retain(|request| check_users(request, &self.region.users, document).is_ok());
+    }
+
     /// Returns whether the document has the region with the key of one of the requests.
     fn is_used(&self, region: &RegionId, compiled: &CompiledConfig) -> bool {
         let known = compiled.federation.regions.get(region).and_then(|it| it.identity);
@@ -56,6 +61,35 @@ impl OpenInvite {
             .iter()
             .any(|it| matches!(it, DocumentChange::Admit(_, new) if new.identity == known))
     }
+}
+
+/// Checks that a request asks only for the users with the `invited` value. A region that returns may
+/// also keep those that the document gives it.
+fn check_users(
+    request: &DocumentChange,
+    invited: &str,
+    document: &FederationDocument,
+) -> Result<(), String> {
+    let DocumentChange::Admit(name, new) = request else { return Ok(()) };
+    for (provider, asked) in &new.profile.users {
+        let known = document.regions.get(name).and_then(|known| known.profile.users.get(provider));
+        let mut further = asked.clone();
+        if let Users::Claim { values, missing, .. } = &mut further {
+            values.remove(invited);
+            if values.is_empty() && !*missing {
+                continue;
+            }
+        }
+        if known.and_then(|known| known.intersect(&further)).as_ref() != Some(&further) {
+            return Err(printable(&format!(
+                "the invite is for the users with the value {invited:?}, but the region file also has {}: \
+                 join without them, then add them to `home_region` and run `exequatur apply`, which asks \
+                 all regions",
+                further.describe(provider)
+            )));
+        }
+    }
+    Ok(())
 }
 
 impl Agreements {
@@ -153,6 +187,7 @@ impl Agreements {
         new.roles.stand_ins.clear();
         let request = DocumentChange::Admit(name.clone(), Box::new(new));
         request.apply(&compiled.federation).map_err(|error| error.to_string())?;
+        check_users(&request, &invite.region.users, &compiled.federation)?;
         match invite.requests.iter().position(|known| known.fingerprint() == request.fingerprint())
         {
             Some(place) => drop(invite.requests.splice(place..=place, [request])),

@@ -272,6 +272,7 @@ impl Agreements {
         self.has_logins |= facts.has_logins;
         self.settle_decisions(facts);
         self.invites.retain(|region, invite| invite.is_open(region, facts));
+        self.invites.values_mut().for_each(|invite| invite.settle(&facts.compiled.federation));
         let rejected = self.decisions.iter().filter(|it| !it.approves).map(|it| it.id);
         for (other, link) in &mut self.links {
             link.settle(facts, other, self.has_logins);

@@ -654,6 +654,28 @@ fn invite_keeps_four_requests_and_a_fingerprint_selects_one() {
     assert!(agreements.receive_request(&compiled, &requests[0]).is_err());
 }
 
+#[test]
+fn region_that_returns_keeps_its_users_and_gets_only_the_invited_further_ones() {
+    let mut world = World::new();
+    world.activate(&world.users(US, &["us", "ca"]));
+    let (name, until) = (world.name(US), NOW.plus(INVITE_TTL));
+    let entry = NewRegion {
+        name: name.to_string(),
+        number: world.document.regions[&name].number,
+        jurisdiction: "US".to_owned(),
+        issuer: "https://us-east.id.example".to_owned(),
+        users: "mx".to_owned(),
+    };
+    let compiled = world.compiled(EU);
+    for (values, is_kept) in [(r#"us", "ca"#, true), (r#"us", "mx"#, true), (r#"us", "br"#, false)]
+    {
+        let agreements = &mut world.regions[EU].agreements;
+        agreements.invite(&name, entry.clone(), until);
+        let request = Region::new("us-east", "US", values).request(&entry, until);
+        assert_eq!(agreements.receive_request(&compiled, &request).is_ok(), is_kept, "{values}");
+    }
+}
+
 fn copy(text: &str) -> StandInCopy {
     let files = [("planted.jwks".to_owned(), JWKS.to_owned())].into();
     StandInCopy::new(&RevisionContent { region: text.to_owned(), files })

@@ -17,7 +17,7 @@ pub use document::{
 pub use users::Users;
 
 /// Returns a text of another region in a form that is safe on a terminal: one line of ASCII.
-fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     let escaped = |c: char| match c {
         ' '..='~' => c.to_string(),
         _ => c.escape_unicode().to_string(),
