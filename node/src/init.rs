@@ -23,7 +23,7 @@ use serde::Serialize;
 
 use super::{
     CliError, Exit, Files, Format, Output,
-    config::{InvitedFile, open_invite},
+    config::{InvitedFile, check_written_from, open_invite},
     files::{HERE, INSTALLED, unreadable},
     joining::{printable, refused},
     keys::key_store,
@@ -137,6 +137,9 @@ impl Init {
         }
         let _lock = lock(&files.config)?;
         let configured = files.load_or_copy()?;
+        if let Some(invite) = &invite {
+            check_written_from(invite, &files.config, &configured.content.region)?;
+        }
         let seams = system_seams();
         let (host, runtime) = (Host::new(seams.clone()), runtime()?);
         check_file_access(&configured)?;

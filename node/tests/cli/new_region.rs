@@ -203,3 +203,38 @@ fn no_region_is_invited_or_admitted_while_the_database_is_away() {
     wait_until("an approval", || matches!(approve(&host, "us-east", &asked).code, Some(0 | 4)));
     let _other = region.serve();
 }
+
+#[test]
+fn a_region_file_joins_only_the_region_from_whose_invite_it_was_written() {
+    let [(host, _node), (impostor, _its_node)] = [(); 2].map(|()| first("sqlite:region.db"));
+    let [genuine, forged] = [&host, &impostor].map(|region| {
+        let said = invite(region, "us-east", ISSUER, &[]).done();
+        let line = said.lines().find(|line| line.starts_with("fingerprint of ")).unwrap();
+        (region.path("us-east.invite"), line.to_owned())
+    });
+    for (file, fingerprint) in [&genuine, &forged] {
+        let directory = tempfile::tempdir().unwrap();
+        let (file, to) = (file.to_str().unwrap(), directory.path().to_str().unwrap());
+        let said = crate::exequatur(["config", "new", "--invite", file, "--to", to]).done();
+        assert!(said.contains(fingerprint), "{said}");
+    }
+
+    // The rules of an invite can have any comment.
+    let (_, digits) = genuine.1.split_once(": ").unwrap();
+    let planted = format!("# Written from an invite with the fingerprint {digits}\n[[upstream]]");
+    for rules in ["[[upstream]]", &planted] {
+        let deceived = invited(&forged.0, |text| text.replace("[[upstream]]", rules));
+        let refused = ask(&deceived, &genuine.0);
+        assert!(refused.failed(3).contains("was written from an invite"), "{}", refused.err);
+        assert!(!deceived.path("keys.sealed").exists());
+    }
+    let checked = invited(&forged.0, |text| {
+        text.lines().filter(|line| !line.contains("fingerprint")).collect::<Vec<_>>().join("\n")
+    });
+    fingerprint(&checked, &genuine.0);
+
+    // An invite that has expired is replaced by another one of the same region.
+    let region = invited(&genuine.0, |text| text);
+    invite(&host, "us-east", ISSUER, &[]).done();
+    fingerprint(&region, &genuine.0);
+}

@@ -8,11 +8,12 @@ use std::{
 };
 
 use exequatur_cluster::identity::read_document;
-use exequatur_ledger::membership::{NewRegion, RegionInvitation, RegionInvite};
+use exequatur_ledger::membership::{NewRegion, RegionInvitation, RegionInvite, fingerprint};
 use exequatur_platform::entropy::draw;
 use exequatur_policy::{
     client::SecretHash,
     config::{SourceFile, shared_rules},
+    federation::FederationDocument,
 };
 use serde::Serialize;
 
@@ -25,11 +26,16 @@ use crate::{
     CliError, Exit, Output,
     config::new_secret,
     files::{Files, HERE, compile, parent},
+    joining::printable,
     run::system_seams,
 };
 
 /// The public address of a region on loopback, if its issuer names no address.
 const LOOPBACK: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8443);
+
+/// Begins the line of a region file with the fingerprint of the invite that it was written from. It is a
+/// comment, because it describes the file and is no part of the region's configuration.
+const WRITTEN_FROM: &str = "# Written from an invite with the fingerprint ";
 
 /// The file that was written for an invited region.
 #[derive(Serialize)]
@@ -37,6 +43,9 @@ pub(crate) struct InvitedFile {
     path: PathBuf,
     client: String,
     client_secret: String,
+    /// The region that has written the invite, and its fingerprint.
+    host: String,
+    host_fingerprint: String,
 }
 
 impl New {
@@ -46,6 +55,9 @@ impl New {
             InvitedFile::write(&open_invite(invite)?, &self.directory().join(HERE), self.system)?;
         output.result(&written, |out| {
             written.write_text(out)?;
+            let InvitedFile { host, host_fingerprint, .. } = &written;
+            writeln!(out, "fingerprint of {host}: {host_fingerprint}")?;
+            writeln!(out, "compare it with an operator of {host}: the invite decides whose tokens this region accepts")?;
             writeln!(
                 out,
                 "next: edit the file, and run `exequatur init --invite {}` with it",
@@ -64,6 +76,12 @@ impl InvitedFile {
     ) -> Result<Self, CliError> {
         let (seams, invitation) = (system_seams(), &invite.invitation);
         invite.check(seams.clock.now())?;
+        let document = FederationDocument::parse(&invitation.federation)?;
+        let mut regions = document.regions.iter();
+        let (host, _) = regions.find(|(_, region)| region.identity == Some(invitation.identity)).ok_or_else(|| {
+            let text = "no file was written: no region of the invite's federation has signed the invite. Ask for another with `exequatur region invite`";
+            CliError::new(Exit::Local, text)
+        })?;
         let secret = new_secret(seams.entropy.as_ref())?;
         let hash = SecretHash::compute(draw(seams.entropy.as_ref())?, &secret);
         let text = region_text(invitation, if system { SYSTEM_STATE } else { "" }, &hash);
@@ -78,6 +96,8 @@ impl InvitedFile {
             path: path.to_owned(),
             client: gateway_id(&invitation.region.name),
             client_secret: secret.to_string(),
+            host: host.to_string(),
+            host_fingerprint: fingerprint(&invitation.identity),
         })
     }
 
@@ -86,6 +106,29 @@ impl InvitedFile {
         writeln!(out, "the client `{}` has this secret; it is shown only once:", self.client)?;
         writeln!(out, "  {}", self.client_secret)
     }
+}
+
+/// Checks that the region file at `path` was not written from the invite of another region. Otherwise an
+/// impostor's providers would be trusted although `init` shows the true fingerprints. A later invite of
+/// the same region fits, and so does any invite if the file was written by hand.
+pub(crate) fn check_written_from(
+    invite: &RegionInvite,
+    path: &Path,
+    text: &str,
+) -> Result<(), CliError> {
+    // Only the first such line counts: the rules of the invite follow it, with their comments.
+    let found = text.lines().find_map(|line| line.strip_prefix(WRITTEN_FROM)).map(str::trim);
+    let given = fingerprint(&invite.invitation.identity);
+    let Some(found) = found.filter(|found| *found != given) else { return Ok(()) };
+    let text = format_args!(
+        "`{}` was written from an invite with the fingerprint {}, but this invite has {given}. Ask the \
+         inviting region which is right, remove the file, and run `exequatur config new --invite` with \
+         the right invite. If you have checked every `[[upstream]]` and `[[claim]]` of the file, remove \
+         its line with that fingerprint instead",
+        path.display(),
+        printable(found)
+    );
+    Err(CliError::new(Exit::Refused, text))
 }
 
 /// Reads a region's invite.
@@ -104,11 +147,13 @@ fn region_text(invitation: &RegionInvitation, state: &'static str, secret: &Secr
     let NewRegion { name, jurisdiction, issuer, .. } = &invitation.region;
     let listen = listen_part(issuer);
     let [name, jurisdiction, issuer] = [name, jurisdiction, issuer].map(|text| toml_text(text));
+    let host_fingerprint = fingerprint(&invitation.identity);
     let rules = shared_rules(&invitation.rules);
     let gateway = gateway_part(&gateway_id(&invitation.region.name), secret, None);
     format!(
         r#"# A region that joins a federation. `exequatur config explain KEY` explains a key, and
 # `exequatur config check` finds mistakes. Paths are relative to this file's directory.
+{WRITTEN_FROM}{host_fingerprint}
 
 [region]
 name         = {name}

@@ -41,7 +41,7 @@ use crate::{
     run::{runtime, system_seams},
 };
 
-pub(crate) use invited::{InvitedFile, open_invite};
+pub(crate) use invited::{InvitedFile, check_written_from, open_invite};
 
 /// The directory of the installed service's configuration.
 const SYSTEM_CONFIGURATION: &str = "/etc/exequatur";
@@ -67,7 +67,8 @@ writes nothing if it cannot fetch the keys (exit code 2), or if the token would 
 code 3). It obeys HTTPS_PROXY and NO_PROXY.
 
 With --invite, the file has the providers and claim rules of the other region. Use this to choose an
-HSM or a database before `exequatur init --invite`, which otherwise writes the same file.
+HSM or a database before `exequatur init --invite`, which otherwise writes the same file. Compare the
+fingerprint that it prints with that of `exequatur region invite`.
 
 Example:
   exequatur config new --token token.txt --name eu-central
