@@ -302,6 +302,10 @@ replicable! {
         Region,
         /// the federation document, with the regions that it names.
         Federation(List<RegionEntry, REGIONS_MAX>),
+        /// The stand-ins that the policy in force gives the region, and that the region no longer
+        /// accepts. It replaces the region's earlier list, and is in force at once. It needs
+        /// [`Feature::StandInWithdrawal`](crate::Feature::StandInWithdrawal).
+        WithdrawnStandIns(List<RegionNumber, STAND_INS_MAX>),
     }
 }
 

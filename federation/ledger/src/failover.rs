@@ -9,7 +9,7 @@
 //! service by itself, so another region agrees to its return at once. From then on the region
 //! returns without any other, even if its stand-in is lost.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use exequatur_core::{
     region::RegionNumber,
@@ -98,6 +98,17 @@ impl DrillWitness {
 }
 
 impl Ledger {
+    /// Returns the regions that may stand in for `home`: those of the policy that it has not withdrawn.
+    pub fn stand_ins(&self, home: RegionNumber) -> impl Iterator<Item = RegionNumber> {
+        self.state.stand_ins(home)
+    }
+
+    /// Returns the stand-ins that the policy still gives `home`, although it has withdrawn them.
+    #[must_use]
+    pub fn withdrawn_stand_ins(&self, home: RegionNumber) -> BTreeSet<RegionNumber> {
+        self.state.withdrawn_stand_ins(home)
+    }
+
     /// Returns the stand-in of a region that is in a drill.
     #[must_use]
     pub fn drill(&self, region: RegionNumber) -> Option<RegionNumber> {
@@ -180,7 +191,8 @@ impl Ledger {
             PendingAction::RevokeKey(_)
             | PendingAction::RevokeRegion(_)
             | PendingAction::Leave(_)
-            | PendingAction::ActivateConfig(_) => None,
+            | PendingAction::ActivateConfig(_)
+            | PendingAction::RemoveStandIn(_) => None,
         });
         requested.filter_map(move |(change, row)| {
             let target = self.region(change.region)?;
@@ -190,7 +202,8 @@ impl Ledger {
             let silence = now.min(reported).since(target.latest);
             let is_silent = silence >= u64::from(LOST_AFTER.seconds());
             let is_open = (target.state, target.stand_in) != (change.state, change.stand_in);
-            let is_move = change.state == RegionState::Evacuated && change.stand_in.is_some();
+            let is_move = change.state == RegionState::Evacuated
+                && self.stand_ins(change.region).any(|stand_in| Some(stand_in) == change.stand_in);
             let is_of_others = ![own, change.region].contains(&row.by) && change.region != own;
             (is_move && is_of_others && is_open && is_silent && self.counts(row)).then_some(change)
         })

@@ -16,6 +16,8 @@ pub enum Feature {
     SealedLiveTokens,
     /// The terms of a transfer have the classes of login that it accepts.
     LoginsInTerms,
+    /// A region withdraws a stand-in alone, before all regions have changed the document.
+    StandInWithdrawal,
 }
 
 impl Feature {
@@ -23,7 +25,10 @@ impl Feature {
     #[must_use]
     pub const fn level(self) -> u16 {
         match self {
-            Self::CutOffsAheadOfReplicatedTime | Self::SealedLiveTokens | Self::LoginsInTerms => 2,
+            Self::CutOffsAheadOfReplicatedTime
+            | Self::SealedLiveTokens
+            | Self::LoginsInTerms
+            | Self::StandInWithdrawal => 2,
         }
     }
 }

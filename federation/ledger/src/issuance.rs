@@ -82,7 +82,7 @@ impl Ledger {
     ///
     /// # Errors
     /// Returns [`NoStandIn::Outdated`] if the copy is out of date, and [`NoStandIn::NotAsked`] if
-    /// `home` is in service or has another stand-in.
+    /// `home` is in service, has another stand-in, or has withdrawn this one.
     pub fn stands_in(
         &self,
         here: RegionNumber,
@@ -93,7 +93,8 @@ impl Ledger {
         if announced.is_none_or(|announced| announced.digest != *configuration) {
             return Err(NoStandIn::Outdated);
         }
-        let asked = |row: &RegionRow| !row.serves() && row.stand_in == Some(here);
+        let is_accepted = self.stand_ins(home).any(|stand_in| stand_in == here);
+        let asked = |row: &RegionRow| is_accepted && !row.serves() && row.stand_in == Some(here);
         if self.region(home).is_some_and(asked) { Ok(()) } else { Err(NoStandIn::NotAsked) }
     }
 

@@ -74,6 +74,6 @@ pub use state::{
     ConfigRow, Cosigner, CutRow, EndedLogin, FederationRow, Head, Indexes, KeyRow, KeyState,
     LedgerPosition, ListRow, LogRow, Logouts, MarkedHead, MemberRow, Owner, PendingAction,
     PendingRow, Quota, ROWS_PER_SHARD_MAX, RegionRow, SHARDS, ShardedMap, SharedRevocations,
-    Spread, StagedPolicy, Window, login_key,
+    Spread, StagedPolicy, Window, Withdrawal, login_key,
 };
 pub use usage::TableUsage;

@@ -135,6 +135,29 @@ fn a_stand_in_with_an_outdated_copy_serves_no_user() {
     world.lab.finish();
 }
 
+#[test]
+fn a_removed_stand_in_loses_its_role_while_another_region_is_down() {
+    let mut world = World::form_with(Plan::PRODUCT, prepare);
+    let home = REGIONS[HOME].name;
+    let is_exported = |lab: &Lab, node: usize| {
+        lab.sites[node].exequatur(&["config", "export"]).done().contains(PATH)
+    };
+    wait_until("the stand-in", || is_exported(&world.lab, HOME) && is_exported(&world.lab, OTHER));
+    world.lab.stop(THIRD);
+    world.lab.edit(HOME, |text| text.replace("stand_ins.us-east = \"US\"\n", ""));
+    world.lab.apply(HOME);
+    assert!(!is_exported(&world.lab, HOME));
+    wait_until("the withdrawal", || !is_exported(&world.lab, OTHER));
+    let document = world.lab.sites[OTHER].document();
+    assert_eq!(document["regions"][home]["roles"]["stand_ins"], json!(["us-east"]));
+
+    let named = ["region", "evacuate", home, "--stand-in", "us-east"];
+    let refused = world.lab.sites[OTHER].exequatur(&named);
+    assert!(refused.err.contains("is no approved stand-in"), "{refused:?}");
+    let said = world.lab.sites[HOME].exequatur(&["region", "evacuate", home]).done();
+    assert!(said.contains("no region stands in"), "{said}");
+}
+
 mod long {
     use super::*;
 

@@ -11,9 +11,9 @@ use super::{
     together::{RequiredRegions, both},
 };
 use crate::{
-    ActivateConfig, AnnounceConfig, ConfigScope, Objection, PolicyVersion, REGIONS_MAX,
+    ActivateConfig, AnnounceConfig, ConfigScope, Feature, Objection, PolicyVersion, REGIONS_MAX,
     RegionEntry,
-    state::{PendingAction, RegionRow, StagedPolicy, State},
+    state::{PendingAction, PendingRow, RegionRow, StagedPolicy, State, Withdrawal},
 };
 
 /// The maximum number of removed regions. Their numbers are never reused.
@@ -37,6 +37,9 @@ pub(super) fn announce(case: &Case<'_>, command: &AnnounceConfig) -> Judgement {
             newer(row.own, command.policy)?;
             row.own = Some(command.policy);
         }
+        ConfigScope::WithdrawnStandIns(stand_ins) => {
+            return judge_withdrawal(case, command.policy, stand_ins.items());
+        }
         ConfigScope::Federation(regions) => {
             if command.policy == case.federation.policy {
                 if !is_in_force(case.state, regions) {
@@ -58,6 +61,48 @@ pub(super) fn announce(case: &Case<'_>, command: &AnnounceConfig) -> Judgement {
         return Ok(Verdict::duplicate());
     }
     Ok(Verdict::take(Effect::Announce(region, Box::new(row))))
+}
+
+/// Judges a region's list of withdrawn stand-ins. Another policy needs every active region, so a region
+/// that is down, or the stand-in itself, could delay a removal for any time. The list only takes rights
+/// away that `policy` gives, so the region decides alone.
+fn judge_withdrawal(
+    case: &Case<'_>,
+    policy: PolicyVersion,
+    stand_ins: &[RegionNumber],
+) -> Judgement {
+    if case.federation.level < Feature::StandInWithdrawal.level() {
+        return Err(Objection::Invalid);
+    }
+    if policy != case.federation.policy {
+        return Err(Objection::WrongState);
+    }
+    if !stand_ins.iter().all(|stand_in| case.region.entry.stand_ins.items().contains(stand_in)) {
+        return Err(Objection::Invalid);
+    }
+    let home = case.header.region;
+    let stand_ins: BTreeSet<RegionNumber> = stand_ins.iter().copied().collect();
+    if stand_ins == case.state.withdrawn_stand_ins(home) {
+        return Ok(Verdict::duplicate());
+    }
+    Ok(Verdict::take(Effect::Withdraw { home, stand_ins, at: case.now }))
+}
+
+/// Replaces the withdrawn stand-ins of a region. One that is named in the region's state stays there
+/// without rights, because the region's return from a drill or an evacuation depends on that.
+pub(super) fn withdraw(
+    state: &mut State,
+    home: RegionNumber,
+    stand_ins: &BTreeSet<RegionNumber>,
+    at: UnixTime,
+) {
+    let pending = Arc::make_mut(&mut state.pending);
+    pending
+        .retain(|action, _| action.withdrawal().is_none_or(|withdrawal| withdrawal.home != home));
+    pending.extend(stand_ins.iter().map(|stand_in| {
+        let action = PendingAction::RemoveStandIn(Withdrawal { home, stand_in: *stand_in });
+        (action, PendingRow { by: home, at })
+    }));
 }
 
 /// Judges the activation of a policy. Every active region must have staged the same policy, and two
@@ -124,6 +169,12 @@ pub(super) fn take(state: &mut State, switch: &Switch) {
             row.stand_in = row.stand_in.filter(|region| !state.gone.contains(region));
         }
     }
+    let regions = &state.regions;
+    let is_declared = |Withdrawal { home, stand_in }: &Withdrawal| {
+        regions.get(home).is_some_and(|row| row.entry.stand_ins.items().contains(stand_in))
+    };
+    Arc::make_mut(&mut state.pending)
+        .retain(|action, _| action.withdrawal().is_none_or(is_declared));
     for row in Arc::make_mut(&mut state.configs).values_mut() {
         let waits = |staged: &StagedPolicy| staged.policy.version > switch.policy.version;
         row.staged = row.staged.take().filter(waits);

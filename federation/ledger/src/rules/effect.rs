@@ -1,6 +1,6 @@
 //! Applies the effects of commands that have passed all checks. This cannot fail.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use exequatur_core::{fixed::List, region::RegionNumber, time::UnixTime};
 
@@ -26,6 +26,8 @@ pub(crate) enum Effect {
     Logs(Vec<(LogName, LogRow)>),
     /// A region has announced a configuration.
     Announce(RegionNumber, Box<ConfigRow>),
+    /// A region has withdrawn exactly these stand-ins.
+    Withdraw { home: RegionNumber, stand_ins: BTreeSet<RegionNumber>, at: UnixTime },
     /// Another policy is in force.
     Switch(Box<Switch>),
     /// A region's row changes.
@@ -54,6 +56,9 @@ pub(super) fn take(state: &mut State, effect: Effect) {
         }
         Effect::Announce(region, row) => {
             Arc::make_mut(&mut state.configs).insert(region, *row);
+        }
+        Effect::Withdraw { home, stand_ins, at } => {
+            super::config::withdraw(state, home, &stand_ins, at);
         }
         Effect::Switch(switch) => super::config::take(state, &switch),
         Effect::Region(region, row) => {

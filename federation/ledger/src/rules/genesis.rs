@@ -93,7 +93,7 @@ pub(crate) fn begin_next_epoch(state: &mut State, genesis: &Genesis, lost: &BTre
             (row.state, row.stand_in) = (RegionState::Active, None);
         }
     }
-    state.pending = Arc::default();
+    Arc::make_mut(&mut state.pending).retain(|action, _| action.withdrawal().is_some());
 }
 
 /// Checks that every founder has a ticket of its region for this federation, with its own id and

@@ -17,7 +17,7 @@ use super::{revocations::logout_lifetime, together::is_over};
 use crate::{
     KeyPurpose,
     rotation::DELEGATED_LIFETIME,
-    state::{CutRow, KeyRow, KeyState, Owner, SHARDS, State},
+    state::{CutRow, KeyRow, KeyState, Owner, PendingAction, PendingRow, SHARDS, State},
 };
 
 /// The time for which a row is kept after its end. It allows 60 s for differences between clocks,
@@ -68,8 +68,11 @@ pub(crate) fn purge(state: &mut State) {
 }
 
 fn small_tables(state: &mut State, now: UnixTime) {
-    if state.pending.values().any(|row| is_over(row, now)) {
-        Arc::make_mut(&mut state.pending).retain(|_, row| !is_over(row, now));
+    let has_expired = |action: &PendingAction, row: &PendingRow| {
+        action.withdrawal().is_none() && is_over(row, now)
+    };
+    if state.pending.iter().any(|(action, row)| has_expired(action, row)) {
+        Arc::make_mut(&mut state.pending).retain(|action, row| !has_expired(action, row));
     }
     let forgotten = |row: &KeyRow| match row.state {
         // Each start of a node creates a delegated key. Those of ended processes are removed by

@@ -8,10 +8,7 @@ use super::{
     effect::Effect,
     together::{RequiredRegions, both},
 };
-use crate::{
-    Objection, RegionState, RevokeRegion, SetRegionState,
-    state::{PendingAction, RegionRow},
-};
+use crate::{Objection, RegionState, RevokeRegion, SetRegionState, state::PendingAction};
 
 /// Judges a change of a region's state. A region can take itself out of service, or two others can, or
 /// the only other one. Its return needs the region itself and one other.
@@ -21,7 +18,7 @@ pub(super) fn set_state(case: &Case<'_>, command: &SetRegionState) -> Judgement 
     if !itself {
         check_proposer_in_service(case)?;
     }
-    stand_in(case, command, row)?;
+    stand_in(case, command)?;
     if (row.state, row.stand_in) == (command.state, command.stand_in) {
         return Ok(Verdict::duplicate());
     }
@@ -85,9 +82,10 @@ fn another_stays(case: &Case<'_>, going: RegionNumber) -> Result<(), Objection> 
 
 /// Checks the stand-in of a region that leaves service. It must be declared and active. A region in
 /// service has no stand-in.
-fn stand_in(case: &Case<'_>, command: &SetRegionState, row: &RegionRow) -> Result<(), Objection> {
+fn stand_in(case: &Case<'_>, command: &SetRegionState) -> Result<(), Objection> {
     let Some(stand_in) = command.stand_in else { return Ok(()) };
-    if command.state == RegionState::Active || !row.entry.stand_ins.items().contains(&stand_in) {
+    let is_declared = case.state.stand_ins(command.region).any(|region| region == stand_in);
+    if command.state == RegionState::Active || !is_declared {
         return Err(Objection::Invalid);
     }
     if !case.state.is_active(stand_in) {

@@ -177,7 +177,8 @@ impl Authority {
             return Err(Objection::Invalid);
         }
         let proposer = case.header.region;
-        let stands_in = !owner.serves() && owner.entry.stand_ins.items().contains(&proposer);
+        let stands_in =
+            !owner.serves() && case.state.stand_ins(command.owner).any(|region| region == proposer);
         if command.owner == proposer || stands_in {
             return Ok(Self::Owner);
         }

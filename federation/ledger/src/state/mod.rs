@@ -23,7 +23,7 @@ pub use cut::{CutRow, Indexes, LedgerPosition, ListRow, Owner};
 pub use logouts::{EndedLogin, Logouts, login_key};
 pub use rows::{
     ConfigRow, Cosigner, FederationRow, Head, KeyRow, KeyState, LogRow, MarkedHead, MemberRow,
-    PendingAction, PendingRow, Quota, RegionRow, StagedPolicy, Window,
+    PendingAction, PendingRow, Quota, RegionRow, StagedPolicy, Window, Withdrawal,
 };
 pub use shards::{ROWS_PER_SHARD_MAX, SHARDS, ShardedMap, Spread};
 
@@ -72,6 +72,24 @@ impl State {
     pub(super) fn may_propose(&self, region: RegionNumber) -> bool {
         self.regions.get(&region).is_some_and(|row| !row.revoked)
             && self.members.values().any(|member| member.region == region)
+    }
+
+    /// Returns the regions that may stand in for `home`: those of the policy that it has not withdrawn.
+    pub(super) fn stand_ins(&self, home: RegionNumber) -> impl Iterator<Item = RegionNumber> {
+        let declared =
+            self.regions.get(&home).into_iter().flat_map(|row| row.entry.stand_ins.items());
+        declared.copied().filter(move |stand_in| {
+            let withdrawal = Withdrawal { home, stand_in: *stand_in };
+            !self.pending.contains_key(&PendingAction::RemoveStandIn(withdrawal))
+        })
+    }
+
+    /// Returns the stand-ins of the policy that `home` has withdrawn.
+    pub(super) fn withdrawn_stand_ins(&self, home: RegionNumber) -> BTreeSet<RegionNumber> {
+        let all = self.pending.keys().filter_map(PendingAction::withdrawal);
+        all.filter(|withdrawal| withdrawal.home == home)
+            .map(|withdrawal| withdrawal.stand_in)
+            .collect()
     }
 
     pub(super) fn active(&self) -> impl Iterator<Item = RegionNumber> {

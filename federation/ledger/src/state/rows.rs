@@ -235,6 +235,27 @@ replicable! {
         Leave(Leave),
         /// See [`ActivateConfig`].
         ActivateConfig(ActivateConfig),
+        /// The removal of a withdrawn stand-in from the policy, which needs every active region. The
+        /// stand-in has no rights meanwhile, and the row does not expire.
+        RemoveStandIn(Withdrawal),
+    }
+}
+
+replicable! {
+    /// A stand-in that its home region no longer accepts.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    pub struct Withdrawal {
+        /// The home region.
+        pub home: RegionNumber,
+        /// The stand-in.
+        pub stand_in: RegionNumber,
+    }
+}
+
+impl PendingAction {
+    /// Returns the withdrawal that waits for the policy, if the action is one.
+    pub(crate) const fn withdrawal(&self) -> Option<&Withdrawal> {
+        if let Self::RemoveStandIn(withdrawal) = self { Some(withdrawal) } else { None }
     }
 }
 

@@ -3,15 +3,16 @@
 
 use exequatur_core::fixed::List;
 use exequatur_ledger::{
-    ActivateConfig, AnnounceConfig, Command, ConfigScope, IdentityKey, Leave, Objection, Outcome,
-    PolicyVersion, RegionEntry, RegionState, RevokeRegion, Tick,
+    ActivateConfig, AnnounceConfig, Command, ConfigScope, IdentityKey, KeyPurpose, Leave,
+    Objection, Outcome, PENDING_WAIT, PolicyVersion, RegionEntry, RegionState, RevokeKey,
+    RevokeRegion, Target, Tick,
 };
 
 use super::{
     regions::{evacuate, set},
     world::{
-        World, entries, entry, identity, identity_pair, node, policy, refused, region, signed,
-        ticket,
+        BLOCK, DAY, LIFT, NOW, World, entries, entry, identity, identity_pair, kid, ledger_key,
+        node, policy, refused, region, revoke, signed, ticket,
     },
 };
 
@@ -184,4 +185,81 @@ fn region_config_versions_only_increase() {
     assert_eq!(world.propose(1, own(other)), refused(Objection::Conflict));
     assert_eq!(world.propose(1, own(policy(6))), Outcome::Applied);
     assert_eq!(world.ledger.config(region(1)).unwrap().own, Some(policy(6)));
+}
+
+fn withdraw(version: u64, stand_ins: &[u16]) -> Command {
+    let stand_ins = List::new(stand_ins.iter().copied().map(region).collect()).unwrap();
+    let scope = ConfigScope::WithdrawnStandIns(stand_ins);
+    Command::AnnounceConfig(AnnounceConfig { policy: policy(version), scope })
+}
+
+/// Proposes a command under the rules of level 2.
+fn propose_at_2(world: &mut World, number: u16, command: Command) -> Outcome {
+    let proposal = world.make_at_level(number, 2, command);
+    world.apply(&proposal)
+}
+
+#[test]
+fn a_region_withdraws_a_stand_in_alone() {
+    assert_eq!(World::new(3, 1).propose(1, withdraw(1, &[2])), refused(Objection::Invalid));
+    let world = &mut World::at_level(3, 2);
+    assert_eq!(propose_at_2(world, 1, withdraw(1, &[3])), refused(Objection::Invalid));
+    assert_eq!(propose_at_2(world, 1, withdraw(2, &[2])), refused(Objection::WrongState));
+    let evacuation = set(1, RegionState::Evacuated, Some(2));
+    assert_eq!(propose_at_2(world, 2, evacuation.clone()), Outcome::Pending);
+    assert_eq!(propose_at_2(world, 1, withdraw(1, &[2])), Outcome::Applied);
+    assert_eq!(propose_at_2(world, 1, withdraw(1, &[2])), Outcome::Duplicate);
+    // The stand-in's own list is about its own stand-ins.
+    assert_eq!(propose_at_2(world, 2, withdraw(1, &[])), Outcome::Duplicate);
+    assert_eq!(propose_at_2(world, 3, evacuation), refused(Objection::Invalid));
+
+    // Neither time nor another change of the policy brings its rights back.
+    for _ in 0..=2 * PENDING_WAIT.seconds() / 60 {
+        world.now += 60;
+        for number in 1..=3 {
+            propose_at_2(world, number, Command::Tick(Tick {}));
+        }
+    }
+    let switch = |world: &mut World, version, regions: Vec<RegionEntry>| {
+        for number in 1..=3 {
+            propose_at_2(world, number, stage(policy(version), regions.clone()));
+        }
+        propose_at_2(world, 2, activate(policy(version)));
+        assert_eq!(propose_at_2(world, 3, activate(policy(version))), Outcome::Applied);
+    };
+    switch(world, 2, entries(3));
+    assert_eq!(propose_at_2(world, 1, set(1, RegionState::Evacuated, None)), Outcome::Applied);
+    let of_client = |mode| revoke(1, Target::Client(7), mode, NOW + DAY);
+    for mode in [BLOCK, LIFT] {
+        assert_eq!(propose_at_2(world, 2, of_client(mode)), refused(Objection::NotAuthorised));
+    }
+
+    // The region can accept it again, and a policy without it ends the withdrawal.
+    assert_eq!(propose_at_2(world, 1, withdraw(2, &[])), Outcome::Applied);
+    assert_eq!(propose_at_2(world, 2, of_client(BLOCK)), Outcome::Applied);
+    assert_eq!(propose_at_2(world, 1, withdraw(2, &[2])), Outcome::Applied);
+    switch(world, 3, vec![entry(1, &[]), entry(2, &[]), entry(3, &[])]);
+    switch(world, 4, entries(3));
+    assert!(world.ledger.stand_ins(region(1)).eq([region(2)]));
+}
+
+#[test]
+fn of_two_regions_one_alone_revokes_evacuates_and_replaces_the_other_but_not_of_three() {
+    for (count, outcome) in [(2, Outcome::Applied), (3, Outcome::Pending)] {
+        let mut world = World::new(count, 1);
+        world.activate(1, "a", KeyPurpose::AccessToken);
+        let key = RevokeKey { region: region(1), kid: kid(&ledger_key("a")) };
+        assert_eq!(world.propose(2, Command::RevokeKey(key)), outcome);
+        assert_eq!(world.propose(2, set(1, RegionState::Evacuated, Some(2))), outcome);
+        // The region cannot return alone.
+        world.propose(1, set(1, RegionState::Active, None));
+        assert_eq!(world.ledger.serves(region(1)), count == 3);
+
+        let mut replaced = entries(count);
+        replaced[0].identity = identity(77);
+        assert_eq!(world.propose(2, stage(policy(2), replaced)), Outcome::Applied);
+        world.propose(2, activate(policy(2)));
+        let identity_key = world.ledger.region(region(1)).unwrap().entry.identity;
+        assert_eq!(identity_key == identity(77), count == 2);
+    }
 }

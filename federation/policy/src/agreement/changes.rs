@@ -6,7 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use exequatur_core::{region::RegionId, time::UnixTime};
+use exequatur_core::{
+    region::{RegionId, RegionNumber},
+    time::UnixTime,
+};
 use exequatur_ledger::membership::Applicant;
 use serde::{Deserialize, Serialize};
 
@@ -79,15 +82,39 @@ impl Agreements {
     fn own_changes(&self, facts: &ChangeFacts<'_>) -> Vec<DocumentChange> {
         let (here, own) = (facts.here(), &facts.compiled.description);
         let mut roles = own.roles.clone();
-        let link = |other: &RegionId| self.link(facts.compiled, other);
-        roles
-            .stand_ins
-            .retain(|other| link(other).is_some_and(|it| it.outgoing().stand_in.is_some()));
+        roles.stand_ins.retain(|other| self.is_approved_stand_in(facts, other));
         let changes = [
             DocumentChange::Profile(here.clone(), own.profile.clone()),
             DocumentChange::Roles(here.clone(), roles),
         ];
         changes.into_iter().filter(|_| facts.active.contains(here)).collect()
+    }
+
+    fn is_approved_stand_in(&self, facts: &ChangeFacts<'_>, other: &RegionId) -> bool {
+        self.link(facts.compiled, other).is_some_and(|link| link.outgoing().stand_in.is_some())
+    }
+
+    /// Returns the stand-ins that the document gives this region, although its file or the approvals no
+    /// longer do. `withdrawn` has those that the ledger knows as such. Out of service, only the file
+    /// withdraws one: a region that has lost its database must not lose the stand-in that serves it too.
+    #[must_use]
+    pub fn withdrawn_stand_ins(
+        &self,
+        facts: &ChangeFacts<'_>,
+        withdrawn: &BTreeSet<RegionNumber>,
+    ) -> BTreeSet<RegionNumber> {
+        let CompiledConfig { federation, description, .. } = facts.compiled;
+        let declared =
+            federation.regions.get(facts.here()).into_iter().flat_map(|own| &own.roles.stand_ins);
+        let declared =
+            declared.filter_map(|name| Some((name, federation.regions.get(name)?.number)));
+        let is_kept = |name: &RegionId, number: &RegionNumber| {
+            let is_away = !facts.active.contains(facts.here());
+            description.roles.stand_ins.contains(name)
+                && (self.is_approved_stand_in(facts, name)
+                    || is_away && !withdrawn.contains(number))
+        };
+        declared.filter(|(name, number)| !is_kept(name, number)).map(|(_, number)| number).collect()
     }
 
     /// Returns whether another region may propose a change. Only a region describes itself, and it

@@ -604,6 +604,37 @@ fn region_stages_no_stand_in_role_that_it_has_not_approved() {
 }
 
 #[test]
+fn region_withdraws_a_stand_in_that_its_file_or_the_approvals_lack() {
+    let named = "stand_ins = { us-east = \"US\" }\n[listen]";
+    let mut world = World::new();
+    world.regions[EU].edit("[listen]", named);
+    world.regions[US].text += STAND_IN;
+    world.approve(EU, US).unwrap();
+    world.approve(US, EU).unwrap();
+    world.activate(&world.staged(EU, &[]).unwrap());
+    let none = BTreeSet::new();
+    let us = BTreeSet::from([world.document.regions[&world.name(US)].number]);
+    let withdrawn = |world: &World, is_active: bool, known: &BTreeSet<_>| {
+        let active = BTreeSet::from_iter(is_active.then(|| world.name(EU)));
+        let facts = ChangeFacts {
+            compiled: &world.compiled(EU),
+            staged: &BTreeMap::new(),
+            active: &active,
+        };
+        world.regions[EU].agreements.withdrawn_stand_ins(&facts, known)
+    };
+    assert_eq!(withdrawn(&world, true, &us), none);
+
+    world.regions[US].edit(STAND_IN, "");
+    world.talk();
+    assert_eq!(withdrawn(&world, true, &none), us);
+    assert_eq!(withdrawn(&world, false, &none), none);
+    assert_eq!(withdrawn(&world, false, &us), us);
+    world.regions[EU].edit(named, "[listen]");
+    assert_eq!(withdrawn(&world, false, &none), us);
+}
+
+#[test]
 fn wider_document_gives_a_region_no_users_and_no_stand_in() {
     let mut world = World::new();
     world.activate(&world.users(EU, &["eu", "uk"]));

@@ -1,7 +1,9 @@
 //! Stages and activates federation documents.
 
+use exequatur_core::{fixed::List, region::RegionNumber};
 use exequatur_ledger::{
-    ActivateConfig, AnnounceConfig, Command, ConfigScope, PolicyVersion, StagedPolicy,
+    ActivateConfig, AnnounceConfig, Command, ConfigScope, PolicyVersion, STAND_INS_MAX,
+    StagedPolicy,
 };
 
 use super::{Consensus, control::ControlError};
@@ -11,6 +13,16 @@ impl Consensus {
     pub async fn stage_policy(&self, staged: StagedPolicy) -> Result<(), ControlError> {
         let StagedPolicy { policy, regions } = staged;
         let scope = ConfigScope::Federation(regions);
+        self.decide(Command::AnnounceConfig(AnnounceConfig { policy, scope })).await
+    }
+
+    /// Withdraws exactly these of the stand-ins that the document `policy` gives this region.
+    pub async fn withdraw_stand_ins(
+        &self,
+        policy: PolicyVersion,
+        stand_ins: List<RegionNumber, STAND_INS_MAX>,
+    ) -> Result<(), ControlError> {
+        let scope = ConfigScope::WithdrawnStandIns(stand_ins);
         self.decide(Command::AnnounceConfig(AnnounceConfig { policy, scope })).await
     }
 

@@ -16,12 +16,11 @@ impl Consensus {
         let (region, state) = (self.region_number(&change.region)?, change.state);
         let stand_in = change.stand_in.as_ref().map(|name| self.region_number(name)).transpose()?;
         let ledger = self.ledger();
-        if let (Some(number), Some(name)) = (stand_in, &change.stand_in) {
-            let row = ledger.region(region);
-            if !row.is_some_and(|row| row.entry.stand_ins.items().contains(&number)) {
-                let (region, stand_in) = (change.region.clone(), name.clone());
-                return Err(ControlError::NoStandIn { region, stand_in });
-            }
+        if let (Some(number), Some(name)) = (stand_in, &change.stand_in)
+            && !ledger.stand_ins(region).any(|declared| declared == number)
+        {
+            let (region, stand_in) = (change.region.clone(), name.clone());
+            return Err(ControlError::NoStandIn { region, stand_in });
         }
         if state == RegionState::Evacuated && stand_in.is_some() && ledger.drill(region).is_some() {
             if region != self.own.region {

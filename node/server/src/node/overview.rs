@@ -179,7 +179,7 @@ impl FederationWatch {
                 region: name(region),
                 serves: row.serves(),
                 served_by: row.stand_in.filter(|_| !row.serves()).map(name),
-                stand_ins: row.entry.stand_ins.items().iter().copied().map(name).collect(),
+                stand_ins: ledger.stand_ins(region).map(name).collect(),
                 revision: ledger.config(region).and_then(|row| row.own).map(|it| it.version),
                 silent_seconds: self.silence(&ledger, region),
                 nodes: nodes

@@ -3,18 +3,47 @@
 use std::collections::BTreeMap;
 
 use exequatur_core::issuer::stand_in_issuer;
+use exequatur_operator::{ManageRequest, manage::Overview};
 use exequatur_policy::{
     config::CompiledConfig,
     trust::{Marker, ServicesHome, Upstream, UserHome},
 };
 use serde_json::{Value, json};
 
-use crate::{CliError, Output, files::CheckedFiles};
+use crate::{CliError, Output, connection::Connection, files::CheckedFiles};
 
 pub(super) fn write(files: &CheckedFiles, output: &mut Output<'_>) -> Result<(), CliError> {
+    let mut compiled = files.load()?.compiled;
+    remove_withdrawn_stand_ins(&mut compiled, files)?;
     // The file is JSON in either format.
-    let file = federation(&files.load()?.compiled);
+    let file = federation(&compiled);
     output.text(|out| writeln!(out, "{file:#}"))
+}
+
+/// Removes the stand-ins that the document has only until every region has agreed to the next one. Clients
+/// must send them no tokens. The region's file shows its own, and a running node knows those of others.
+fn remove_withdrawn_stand_ins(
+    compiled: &mut CompiledConfig,
+    files: &CheckedFiles,
+) -> Result<(), CliError> {
+    let regions = &mut compiled.federation.regions;
+    if let Some(own) = regions.get_mut(&compiled.policy.region) {
+        own.roles.stand_ins.retain(|stand_in| compiled.policy.stand_ins.contains(stand_in));
+    }
+    let has_stand_ins = regions.values().any(|region| !region.roles.stand_ins.is_empty());
+    if has_stand_ins && files.federation.is_none() && files.files.has_running_node() {
+        let overview: Overview =
+            Connection::local(&files.files).manage(&ManageRequest::Overview)?;
+        for (name, region) in regions {
+            // A node that has just joined has no ledger yet.
+            let Some(known) = overview.region(name.as_str()) else { continue };
+            region
+                .roles
+                .stand_ins
+                .retain(|stand_in| known.stand_ins.contains(&stand_in.to_string()));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the content of the file for client libraries.

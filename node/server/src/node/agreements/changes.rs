@@ -8,8 +8,11 @@ use std::{
 };
 
 use exequatur_cluster::consensus::{SharedLedger, control::ControlError};
-use exequatur_core::region::{RegionId, RegionNumber};
-use exequatur_ledger::PolicyVersion;
+use exequatur_core::{
+    fixed::List,
+    region::{RegionId, RegionNumber},
+};
+use exequatur_ledger::{Feature, PolicyVersion, STAND_INS_MAX};
 use exequatur_membership::LoadedConfig;
 use exequatur_platform::{clock::every, failpoint, sync::lock};
 use exequatur_policy::{
@@ -79,8 +82,9 @@ impl AgreementKeeper {
         loop {
             let staged = self.staged();
             self.find_staged(&staged).await;
+            let withdrawn = Box::pin(self.withdraw_stand_ins()).await;
             let outcome = Box::pin(self.stage()).await;
-            lock(&self.staging).fault = outcome.err();
+            lock(&self.staging).fault = withdrawn.and(outcome).err();
             let other_staged = async {
                 while self.staged() == staged {
                     SharedLedger::follow(&mut published).await;
@@ -114,15 +118,53 @@ impl AgreementKeeper {
         }
     }
 
-    /// Returns the document that the region must stage, unless the ledger has that.
-    fn document_to_stage(&self) -> Option<FederationDocument> {
-        let ((_, progress), view) = (self.in_force()?, self.federation_view());
-        let (document, own) = (&view.configured.compiled.federation, self.consensus.own().region);
-        let announced = self.consensus.ledger().config(own).and_then(|row| row.own);
-        // A machine that is behind must not undo what another one has staged.
-        if progress.revision > 0 && announced.is_some_and(|it| it.version > progress.revision) {
+    /// Returns the state of the federation, unless this machine lacks the latest revision or document. It
+    /// must not undo what another machine of the region has proposed.
+    fn current_view(&self) -> Option<FederationView> {
+        let (_, progress) = self.in_force()?;
+        let view = self.federation_view();
+        let announced =
+            self.consensus.ledger().config(self.consensus.own().region).and_then(|row| row.own);
+        let is_behind =
+            progress.revision > 0 && announced.is_some_and(|own| own.version > progress.revision);
+        (!is_behind).then_some(view)
+    }
+
+    /// Returns the document in force and the stand-ins that the region withdraws from it, unless the
+    /// ledger has that.
+    fn stand_ins_to_withdraw(&self) -> Option<(PolicyVersion, List<RegionNumber, STAND_INS_MAX>)> {
+        let ledger = self.consensus.ledger();
+        let view =
+            self.current_view().filter(|_| ledger.has_feature(Feature::StandInWithdrawal))?;
+        let known = ledger.withdrawn_stand_ins(self.consensus.own().region);
+        let due = self.agreements().withdrawn_stand_ins(&view.facts(), &known);
+        if due == known {
             return None;
         }
+        // A valid document has no more stand-ins than the list takes.
+        let due = List::new(due.into_iter().collect()).ok()?;
+        Some((view.configured.compiled.federation.policy(), due))
+    }
+
+    /// Ends the rights of stand-ins that the document still has, without waiting for other regions.
+    pub(super) async fn withdraw_stand_ins(&self) -> Result<(), String> {
+        if self.stand_ins_to_withdraw().is_none() {
+            return Ok(());
+        }
+        // This machine may not have read the approvals yet.
+        self.change(|_, _| Ok(())).await.map_err(|error| error.to_string())?;
+        let Some((policy, stand_ins)) = self.stand_ins_to_withdraw() else { return Ok(()) };
+        match self.consensus.withdraw_stand_ins(policy, stand_ins).await {
+            // All regions may have changed the document meanwhile.
+            Err(error) if self.stand_ins_to_withdraw().is_some() => Err(error.to_string()),
+            Ok(()) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Returns the document that the region must stage, unless the ledger has that.
+    fn document_to_stage(&self) -> Option<FederationDocument> {
+        let view = self.current_view()?;
+        let (document, own) = (&view.configured.compiled.federation, self.consensus.own().region);
         let next = self.change_to_stage(&view);
         let next = next.and_then(|change| change.apply(document).ok().flatten());
         let is_staged = self.staged().remove(&own) == next.as_ref().map(FederationDocument::policy);

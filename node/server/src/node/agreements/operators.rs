@@ -243,6 +243,12 @@ impl AgreementKeeper {
             }
         }
         let is_settled = self.change(|_, _| Ok(())).await.is_ok();
+        let withdrawn = within(COPY_MAX, Box::pin(self.withdraw_stand_ins())).await;
+        if let Err(cause) = withdrawn.unwrap_or_else(|_| Err("no answer in time".to_owned())) {
+            outcome.pending.push(format!(
+                "the ledger has not confirmed the change of stand-ins ({cause}). The nodes keep trying"
+            ));
+        }
         let copies = || {
             let agreements = self.agreements();
             let stand_ins =
