@@ -1,8 +1,13 @@
 //! `status` and `revoke show` on a region of one machine, and who is named as the operator.
 
-use std::{fs, process::Command};
+use std::{
+    fs,
+    io::{Read as _, Write as _},
+    net::TcpStream,
+    process::Command,
+};
 
-use exequatur_testkit::{keys::Key, wait::wait_for};
+use exequatur_testkit::{http::HttpRequest, keys::Key, wait::wait_for};
 use serde_json::json;
 
 use crate::region::{REGION, Region};
@@ -92,4 +97,62 @@ fn a_change_and_a_reading_of_personal_data_name_their_operator() {
         assert_eq!([&record["action"], &record["operator"]], ["read_personal_data", &name]);
         node
     });
+}
+
+/// Starts a node with these keys of `[listen]`, and calls `check` with its operations address.
+fn with_operations(keys: &str, check: impl FnOnce(&str)) {
+    let region = Region::with(&REGION.replace("[listen]", &format!("[listen]\n{keys}")));
+    region.run(&["init"]).done();
+    let mut node = region.serve();
+    let line = node.wait_for_line("operations=");
+    check(line.split_once("operations=").unwrap().1.trim());
+}
+
+fn is_misdirected(address: &str, path: &str, headers: &[(&str, &str)]) -> bool {
+    let request = HttpRequest::new("GET", path);
+    let request =
+        headers.iter().fold(request, |request, (name, value)| request.header(name, value));
+    request.send(address).status == 421
+}
+
+#[test]
+fn the_operations_listener_refuses_the_names_of_strangers() {
+    with_operations("", |address| {
+        for path in ["/", "/metrics", "/readyz", "/livez", "/jwks"] {
+            for host in ["evil.example:9090", "127.0.0.1.evil.example", "localhost.evil.example"] {
+                assert!(is_misdirected(address, path, &[("Host", host)]), "{host}{path}");
+            }
+            for host in [address, "LOCALHOST:1", "[::1]:9090", "10.1.2.3:9090"] {
+                assert!(!is_misdirected(address, path, &[("Host", host)]), "{host}{path}");
+            }
+        }
+        // HAProxy's check names no host.
+        let mut stream = TcpStream::connect(address).unwrap();
+        stream.write_all(b"GET /livez HTTP/1.0\r\n\r\n").unwrap();
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).unwrap();
+        assert!(answer.contains(" 200 "), "{answer}");
+    });
+}
+
+#[test]
+fn a_public_operations_listener_answers_collectors_by_any_name_until_names_are_listed() {
+    let named = ("Host", "eu1.example:9090");
+    let browser = ("User-Agent", "Mozilla/5.0");
+    with_operations("operations_public = true", |address| {
+        assert!(!is_misdirected(address, "/metrics", &[named, ("User-Agent", "Prometheus/3.5.0")]));
+        assert!(!is_misdirected(address, "/readyz", &[named]));
+        assert!(is_misdirected(address, "/", &[named]));
+        for header in [browser, ("Accept-Language", "en"), ("Referer", "http://eu1.example/")] {
+            assert!(is_misdirected(address, "/metrics", &[named, header]), "{header:?}");
+        }
+    });
+    with_operations("operations_public = true\noperations_hosts = ['EU1.example']", |address| {
+        assert!(!is_misdirected(address, "/", &[named, browser]));
+        assert!(is_misdirected(address, "/metrics", &[("Host", "eu2.example:9090")]));
+    });
+    let with_port =
+        Region::with(&REGION.replace("[listen]", "[listen]\noperations_hosts = ['a:1']"));
+    let refused = with_port.run(&["config", "check"]);
+    assert!(format!("{}{}", refused.out, refused.err).contains("`a:1` is not a DNS name"));
 }

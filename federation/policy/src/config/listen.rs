@@ -7,10 +7,10 @@ use serde::Deserialize;
 
 use super::{
     diagnostic::Report,
-    key::{At, Key, Required},
+    key::{At, Key, List, Required},
     region::RegionFile,
     scalar::{MachineFile, SecretFile},
-    settings::{Listen, TlsFiles, Transport},
+    settings::{Listen, OperationsHosts, TlsFiles, Transport},
 };
 
 #[derive(Deserialize, JsonSchema)]
@@ -34,6 +34,11 @@ pub(super) struct ListenTable {
     /// firewall or network policy.
     #[schemars(extend("default" = false))]
     pub(super) operations_public: Key<bool>,
+    /// The DNS names by which `operations` is reached, without a port. IP addresses and `localhost`
+    /// always work. Requests for other names are refused, because a web page could use them to read the
+    /// listener through an operator's browser (DNS rebinding). With `operations_public` and without this
+    /// key, probes and collectors may use any name, but browsers may not.
+    pub(super) operations_hosts: Key<List<String>>,
     /// Certificate of the public endpoints. Needed unless `plain_http` is set.
     pub(super) tls: Key<TlsTable>,
     /// Serve the public endpoints without TLS, only on loopback: behind a proxy on the same
@@ -77,6 +82,7 @@ pub(super) fn listen(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<L
     ];
     check_distinct(&addresses, report);
     check_operations(table, operations, report);
+    let operations_hosts = operations_hosts(table, report);
     let transport = transport(table, public, report);
     Some(Listen {
         public: public?,
@@ -85,7 +91,23 @@ pub(super) fn listen(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<L
         peer,
         admin,
         operations: operations?,
+        operations_hosts,
     })
+}
+
+fn operations_hosts(table: &At<ListenTable>, report: &mut Report<'_>) -> OperationsHosts {
+    let is_in_name = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
+    for name in table.operations_hosts.texts() {
+        if name.value.is_empty() || !name.value.chars().all(is_in_name) {
+            let message = format!("`{}` is not a DNS name", name.value);
+            let hint = "write it without scheme, port or wildcard, as in eu1.example".to_owned();
+            report.error(&name.location, message, Some(hint));
+        }
+    }
+    OperationsHosts {
+        names: table.operations_hosts.strings(),
+        any_for_programs: table.operations_public.is_true() && !table.operations_hosts.is_set,
+    }
 }
 
 fn address(text: &At<String>, report: &mut Report<'_>) -> Option<SocketAddr> {

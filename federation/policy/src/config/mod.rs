@@ -88,8 +88,8 @@ pub use secret::{SecretHashError, parse_secret_hash, secret_hash_text};
 pub use settings::{
     Admin, ArchiveContent, ArchiveTarget, Audit, AuditArchive, AuditStream, Bucket,
     ClusterSettings, EndpointLimits, KeyLocation, KeyProvider, Keys, Listen, NodeSettings, OnLoss,
-    ProxySettings, StatusLists, StoreEngine, StoreSettings, StreamFormat, StreamTarget, TlsFiles,
-    Transit, TransitAuth, Transport, UpstreamFetch, UpstreamIntrospection,
+    OperationsHosts, ProxySettings, StatusLists, StoreEngine, StoreSettings, StreamFormat,
+    StreamTarget, TlsFiles, Transit, TransitAuth, Transport, UpstreamFetch, UpstreamIntrospection,
 };
 pub use shared_rules::{shared_rules, with_users};
 pub use stand_in::{ServedCopy, StandInRule};

@@ -103,6 +103,35 @@ pub struct Listen {
     pub admin: Option<SocketAddr>,
     /// The address of the health and metrics endpoints.
     pub operations: SocketAddr,
+    /// The hosts that requests to that address may name.
+    pub operations_hosts: OperationsHosts,
+}
+
+/// The hosts for which the operations listener answers. It has no login, so a web page could otherwise
+/// point its own DNS name at the listener, and read it through an operator's browser (DNS rebinding).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OperationsHosts {
+    /// The DNS names of `listen.operations_hosts`.
+    pub names: Vec<String>,
+    /// True if programs other than browsers may use any name. A collector on another machine knows the
+    /// node by a name that the node cannot find out.
+    pub any_for_programs: bool,
+}
+
+impl OperationsHosts {
+    /// Returns whether a request for `host` is answered. `host` has no port, and an IPv6 address is in
+    /// brackets. No DNS server decides about addresses and `localhost` (RFC 6761 section 6.3).
+    #[must_use]
+    pub fn admit(&self, host: &str, may_be_browser: bool) -> bool {
+        let is_address = host.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok();
+        let is_host = |name: &str| {
+            name.trim_end_matches('.').eq_ignore_ascii_case(host.trim_end_matches('.'))
+        };
+        is_address
+            || is_host("localhost")
+            || self.names.iter().any(|name| is_host(name))
+            || self.any_for_programs && !may_be_browser
+    }
 }
 
 /// The transport of the public endpoints.

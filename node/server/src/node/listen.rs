@@ -2,6 +2,11 @@
 
 use std::{net::SocketAddr, path::Path, sync::Arc};
 
+use axum::{
+    extract::{Request, State},
+    middleware::{self, Next},
+    response::{IntoResponse as _, Response},
+};
 use exequatur_membership::{LoadedConfig, admin_socket, resolve};
 use exequatur_operator::{AdminEndpoint, AdminListenError, AdminListener};
 use exequatur_platform::{
@@ -11,15 +16,17 @@ use exequatur_platform::{
         limits::Limits,
         listener::Listener,
         serve::Server,
+        target::authority,
         tls::{Tls, any_client_certificate, no_client_certificates},
     },
     telemetry::metrics::Metrics,
 };
 use exequatur_policy::{
-    config::{NodeSettings, Transport},
+    config::{NodeSettings, OperationsHosts, Transport},
     operator::Roles,
 };
 use futures_util::FutureExt as _;
+use http::{StatusCode, header, request::Parts};
 use tokio::sync::watch;
 
 use super::{Machine, shutdown::OPERATIONS_MAX};
@@ -51,6 +58,7 @@ pub(super) struct Listeners<L> {
     pub(super) public_address: SocketAddr,
     operations: L,
     pub(super) operations_address: SocketAddr,
+    operations_hosts: Arc<OperationsHosts>,
     tls: Tls,
     /// The listener for clients with certificates.
     certified: Option<MutualTlsListener<L>>,
@@ -114,6 +122,7 @@ pub(super) async fn bind<M: Machine>(
         public_address,
         operations,
         operations_address,
+        operations_hosts: Arc::new(settings.listen.operations_hosts.clone()),
         tls,
         certified,
         watch,
@@ -159,6 +168,33 @@ async fn bound<M: Machine>(
     machine.listen(address).await.map_err(|source| ListenError::Bind { key, address, source })
 }
 
+/// Refuses a request to the operations listener for a host that is not one of its own. Only HTTP/1.0 can
+/// name none, as the checks of balancers do and browsers never do.
+async fn check_host(
+    State(hosts): State<Arc<OperationsHosts>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let (parts, body) = request.into_parts();
+    if authority(&parts).is_none_or(|named| hosts.admit(named.host(), may_be_browser(&parts))) {
+        return next.run(Request::from_parts(parts, body)).await;
+    }
+    let text = "This listener does not answer for that host. Use its IP address or `localhost`, or add the \
+                name to `listen.operations_hosts` and restart the node.\n";
+    (StatusCode::MISDIRECTED_REQUEST, text).into_response()
+}
+
+/// Returns whether a request is for the status page, or has a header that browsers add and that probes
+/// and collectors do not.
+fn may_be_browser(parts: &Parts) -> bool {
+    let agent = parts.headers.get(header::USER_AGENT);
+    parts.uri.path() == "/"
+        || [header::ACCEPT_LANGUAGE, header::ORIGIN, header::REFERER]
+            .iter()
+            .any(|name| parts.headers.contains_key(name))
+        || agent.is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"))
+}
+
 impl<L: Listener> Listeners<L> {
     pub(super) fn certified_address(&self) -> Option<SocketAddr> {
         self.certified.as_ref().map(|certified| certified.address)
@@ -194,8 +230,9 @@ impl<L: Listener> Listeners<L> {
             let meters = metrics.connections("mtls");
             (Server { service, tls, limits, meters }, listener)
         });
+        let known_hosts = middleware::from_fn_with_state(self.operations_hosts, check_host);
         let operations = Server {
-            service: operations.merge(facade.keys_router()),
+            service: operations.merge(facade.keys_router()).layer(known_hosts),
             tls: Tls::Plain,
             limits: Limits { drain: OPERATIONS_MAX, ..Limits::public() },
             meters: metrics.connections("operations"),
