@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use exequatur_core::{region::RegionId, time::UnixTime};
+use exequatur_core::{fixed::FixedBytes, region::RegionId, time::UnixTime};
 use exequatur_verify::jose::KeyId;
 use serde::Serialize;
 
@@ -358,6 +358,22 @@ pub struct Border {
     pub purpose: String,
     /// The code of the legal basis.
     pub legal_basis: &'static str,
+}
+
+impl Event {
+    /// Returns the event that a node is about to trust a new content of a file which no revision has.
+    /// `key` is the configuration key, and `thumbprints` are those of the keys in the file (RFC 7638).
+    ///
+    /// The node does not know who wrote the file, so the operator is `file`.
+    #[must_use]
+    pub fn file_loaded(key: &str, path: &str, sha256: [u8; 32], thumbprints: &[String]) -> Self {
+        Self::OperatorActing {
+            operator: "file".to_owned(),
+            action: "load_file",
+            target: Some(format!("{key} {path:?} with SHA-256 {}", FixedBytes(sha256))),
+            reason: (!thumbprints.is_empty()).then(|| format!("keys: {}", thumbprints.join(", "))),
+        }
+    }
 }
 
 impl AuditRecord {

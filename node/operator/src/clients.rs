@@ -1,6 +1,7 @@
 //! The CA certificates for operators: a PEM file that is reloaded while the node runs. A changed
 //! file applies from the next handshake and the next request. An invalid file is reported, and the
-//! previous one stays in use.
+//! previous one stays in use. The file decides who is an operator, so a new content is used only after
+//! the audit log has its digest.
 
 use std::{
     fmt, io,
@@ -10,12 +11,13 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use aws_lc_rs::digest::{Digest, SHA256, digest};
+use exequatur_audit::Event;
 use exequatur_core::time::UnixTime;
 use exequatur_platform::{
     net::{certificate::pair::read_at_most, tls::provider},
     telemetry::metrics::Metrics,
 };
+use exequatur_verify::jose::sha256;
 use rustls::{
     DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
     client::danger::HandshakeSignatureValid,
@@ -29,6 +31,8 @@ use rustls_pki_types::{
     pem::{self, PemObject as _},
 };
 
+use super::AdminService;
+
 /// The maximum size of the file in bytes. About fifty certificates fit.
 const PEM_BYTES_MAX: u64 = 256 * 1024;
 
@@ -40,7 +44,7 @@ pub(super) struct ClientsWatch {
     path: PathBuf,
     metrics: Arc<Metrics>,
     current: Arc<CurrentClients>,
-    seen: Digest,
+    seen: [u8; 32],
 }
 
 /// An error while loading the CA certificates for operators.
@@ -55,6 +59,8 @@ pub enum ClientsError {
     Pem { path: PathBuf, source: pem::Error },
     #[error("`{}` (`admin.client_ca`) contains no usable CA certificate: {reason}", path.display())]
     Unusable { path: PathBuf, reason: String },
+    #[error("the audit log cannot record the new content of `{}` (`admin.client_ca`): {reason}", path.display())]
+    Unrecorded { path: PathBuf, reason: String },
 }
 
 impl ClientsWatch {
@@ -62,7 +68,12 @@ impl ClientsWatch {
     pub(super) async fn open(path: PathBuf, metrics: Arc<Metrics>) -> Result<Self, ClientsError> {
         let bytes = read(&path).await?;
         let current = Arc::new(CurrentClients(ArcSwap::from_pointee(verifier(&path, &bytes)?)));
-        Ok(Self { path, metrics, current, seen: digest(&SHA256, &bytes) })
+        Ok(Self { path, metrics, current, seen: sha256(&bytes) })
+    }
+
+    /// Returns the event about the content that was read last.
+    pub(super) fn event(&self) -> Event {
+        Event::file_loaded("client_ca", &self.path.display().to_string(), self.seen, &[])
     }
 
     /// Returns the verifier for handshakes. It changes with later reloads.
@@ -70,24 +81,32 @@ impl ClientsWatch {
         Arc::clone(&self.current)
     }
 
-    /// Reads the file, and uses its content if it is new and valid. Returns whether it did. The
-    /// error for the same content is reported only once.
-    pub(super) async fn reload_if_changed(&mut self) -> Result<bool, ClientsError> {
+    /// Reads the file, and uses its content if it is new and valid, and `record` has saved the event
+    /// about it. Returns whether it did. The error for the same invalid content is reported only once.
+    pub(super) async fn reload_if_changed<F: Future<Output = Result<(), String>>>(
+        &mut self,
+        record: impl FnOnce(Event) -> F,
+    ) -> Result<bool, ClientsError> {
         let bytes = read(&self.path).await?;
-        let found = digest(&SHA256, &bytes);
-        if found.as_ref() == self.seen.as_ref() {
+        let before = std::mem::replace(&mut self.seen, sha256(&bytes));
+        if before == self.seen {
             return Ok(false);
         }
-        self.seen = found;
-        self.current.0.store(Arc::new(verifier(&self.path, &bytes)?));
+        let verifier = verifier(&self.path, &bytes)?;
+        if let Err(reason) = record(self.event()).await {
+            // The next round tries again.
+            self.seen = before;
+            return Err(ClientsError::Unrecorded { path: self.path.clone(), reason });
+        }
+        self.current.0.store(Arc::new(verifier));
         Ok(true)
     }
 
     /// Reloads the file every `interval`. This method never returns.
-    pub(super) async fn watch(mut self, interval: Duration) {
+    pub(super) async fn watch(mut self, interval: Duration, service: AdminService) {
         loop {
             tokio::time::sleep(interval).await;
-            match self.reload_if_changed().await {
+            match self.reload_if_changed(|event| service.record(event)).await {
                 Ok(false) => {}
                 Ok(true) => tracing::info!("reloaded the CA certificates for operators"),
                 Err(error) => {

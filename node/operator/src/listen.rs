@@ -3,6 +3,7 @@
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
+use exequatur_audit::Event;
 use exequatur_platform::{
     clock::Clock,
     entropy::Entropy,
@@ -117,6 +118,16 @@ impl AdminListener {
         }
     }
 
+    /// Returns the audit event about the CAs with which the listener begins, or `None` for a Unix socket.
+    /// The listener records later contents of their file by itself.
+    #[must_use]
+    pub fn authorities_event(&self) -> Option<Event> {
+        match &self.bound {
+            BoundListener::Unix(_) => None,
+            BoundListener::Tcp { watches, .. } => Some(watches.1.event()),
+        }
+    }
+
     /// Serves requests until `stop` resolves and all running actions have ended. The service's
     /// worker must run at the same time.
     pub async fn serve(
@@ -133,10 +144,11 @@ impl AdminListener {
             }
             BoundListener::Tcp { listener, tls, watches } => {
                 let (certificate, clients) = *watches;
+                let recorder = service.clone();
                 let service = service.router(Some(clients.current()));
                 let served = Server { service, tls, limits, meters }.serve(listener, stop);
                 let certificate = certificate.watch(POLL_INTERVAL);
-                let clients = clients.watch(POLL_INTERVAL);
+                let clients = clients.watch(POLL_INTERVAL, recorder);
                 let watched = async { tokio::join!(certificate, clients) };
                 tokio::select! {
                     drained = served => drained,

@@ -8,7 +8,7 @@ use axum::{
     middleware::{Next, from_fn, from_fn_with_state},
     response::{IntoResponse as _, Response as HttpResponse},
 };
-use exequatur_audit::Event;
+use exequatur_audit::{AuditRecord, Event};
 use exequatur_cluster::consensus::control::Cluster;
 use exequatur_issuance::audit::{AuditLog, CountedRefusals, CounterKey};
 use exequatur_platform::{
@@ -132,6 +132,12 @@ impl AdminService {
             None => router,
         };
         router.layer(from_fn(only_grpc))
+    }
+
+    /// Records an event that belongs to no request.
+    pub(super) async fn record(&self, event: Event) -> Result<(), String> {
+        let record = AuditRecord::new(self.0.clock.now(), None, event);
+        self.0.audit.record_only(&record).await.map(drop).map_err(|error| error.to_string())
     }
 
     /// Authenticates the caller, and applies its rate limit.

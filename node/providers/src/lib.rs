@@ -28,7 +28,7 @@ pub use introspection::{IntrospectionError, Introspector, IntrospectorError};
 pub use issuer::KeyAges;
 pub use keys::{DuplicateIssuer, IssuerStatus, KeyRequest, KeySets, KeysError, Sender};
 pub use proxy::{Proxy, ProxyError};
-pub use source::{IssuerSource, RefreshError, read_key_file};
+pub use source::{IssuerSource, KeyFileRecorder, RefreshError, read_key_file};
 
 #[cfg(test)]
 mod discovery_test;

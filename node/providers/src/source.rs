@@ -8,6 +8,7 @@ use std::{
 
 use exequatur_policy::config::KeyLocation;
 use exequatur_verify::jose::{JwkSet, JwkSetError, sha256};
+use futures_util::future::BoxFuture;
 
 use super::{
     DiscoveryError, DocumentFetcher, FetchError, FetchLimits, RemoteUrl, UrlError, discover,
@@ -20,6 +21,21 @@ pub struct IssuerSource {
     issuer: String,
     location: Location,
     fetch: Arc<dyn DocumentFetcher>,
+    recorder: Option<Arc<dyn KeyFileRecorder>>,
+}
+
+/// Keeps a trace of the keys that a node takes from files.
+pub trait KeyFileRecorder: Send + Sync {
+    /// Is called after each reading of a valid file, with the SHA-256 of its content.
+    ///
+    /// # Errors
+    /// The content is new and cannot be recorded. Its keys are then not used.
+    fn record_keys<'a>(
+        &'a self,
+        path: &'a Path,
+        digest: [u8; 32],
+        keys: &'a JwkSet,
+    ) -> BoxFuture<'a, Result<(), FetchError>>;
 }
 
 /// A [`KeyLocation`] with its URL parsed and its path resolved.
@@ -46,7 +62,13 @@ impl IssuerSource {
             KeyLocation::File(path) => Location::File(directory.join(path)),
             KeyLocation::Url(url) => Location::Url(RemoteUrl::configured(url)?),
         };
-        Ok(Self { issuer: issuer.to_owned(), location, fetch })
+        Ok(Self { issuer: issuer.to_owned(), location, fetch, recorder: None })
+    }
+
+    /// Lets the keys of a file be used only after `recorder` has recorded them.
+    #[must_use]
+    pub fn with_recorder(self, recorder: Arc<dyn KeyFileRecorder>) -> Self {
+        Self { recorder: Some(recorder), ..self }
     }
 
     /// Returns the exact issuer.
@@ -66,7 +88,16 @@ impl IssuerSource {
     /// Fetches the keys. `known` is the URL that an earlier discovery has found.
     pub(super) async fn load(&self, known: Option<RemoteUrl>) -> Result<FetchedKeys, RefreshError> {
         let (url, discovered) = match (&self.location, known) {
-            (Location::File(path), _) => return load_file(path).await,
+            (Location::File(path), _) => {
+                let keys = load_file(path).await?;
+                if let Some(recorder) = &self.recorder {
+                    recorder
+                        .record_keys(path, keys.digest, &keys.set)
+                        .await
+                        .map_err(RefreshError::File)?;
+                }
+                return Ok(keys);
+            }
             (Location::Url(url), _) => (url.clone(), false),
             (Location::Discovery(_), Some(url)) => (url, false),
             (Location::Discovery(issuer), None) => {

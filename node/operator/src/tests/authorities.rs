@@ -190,6 +190,7 @@ async fn valid_new_cas_apply_from_the_next_handshake() {
     fs::write(&path, &old.pem).unwrap();
     let mut watch = ClientsWatch::open(path.clone(), Arc::new(Metrics::new())).await.unwrap();
     let current = watch.current();
+    let recorded = |_| std::future::ready(Ok(()));
     let at = |authority: &Authority, seconds| {
         let pair = authority.sign_after(OPERATOR, |leaf| {
             leaf.not_before = rcgen::date_time_ymd(2020, 1, 1);
@@ -201,16 +202,18 @@ async fn valid_new_cas_apply_from_the_next_handshake() {
     assert!(!at(&old, 1_500_000_000) && !at(&old, 1_900_000_000), "too early, too late");
     assert!(!current.accept(&[], UnixTime::from_seconds(1_750_000_000)));
     assert!(accepts(&old) && !accepts(&new));
-    assert!(!watch.reload_if_changed().await.unwrap());
+    assert!(!watch.reload_if_changed(recorded).await.unwrap());
     for bad in ["", "no PEM", &"x".repeat(300_000), "-----BEGIN CERTIFICATE-----\nAAAA\n"] {
         fs::write(&path, bad).unwrap();
-        watch.reload_if_changed().await.unwrap_err();
+        watch.reload_if_changed(recorded).await.unwrap_err();
         assert!(accepts(&old), "the old ones stay in use");
     }
     fs::write(&path, &new.pem).unwrap();
-    assert!(watch.reload_if_changed().await.unwrap());
+    let unrecorded = watch.reload_if_changed(|_| std::future::ready(Err("full".to_owned()))).await;
+    assert!(matches!(unrecorded, Err(ClientsError::Unrecorded { .. })) && !accepts(&new));
+    assert!(watch.reload_if_changed(recorded).await.unwrap());
     assert!(accepts(&new) && !accepts(&old));
     fs::remove_file(&path).unwrap();
-    let error = watch.reload_if_changed().await.unwrap_err();
+    let error = watch.reload_if_changed(recorded).await.unwrap_err();
     assert!(matches!(error, ClientsError::Read { .. }), "{error}");
 }

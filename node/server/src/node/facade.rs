@@ -16,7 +16,7 @@ use exequatur_issuance::{
 };
 use exequatur_keystore::{KeyStore, Secrets};
 use exequatur_ledger::KeyPurpose;
-use exequatur_membership::{LoadedConfig, resolve};
+use exequatur_membership::{LoadedConfig, read_file, resolve};
 use exequatur_platform::{
     blocking::{self, BlockingExecutor},
     clock::{Clock, within},
@@ -32,13 +32,15 @@ use exequatur_policy::{
 };
 use exequatur_providers::{
     DocumentFetcher, DuplicateIssuer, Egress, EgressError, Introspector, IssuerSource, KeyAges,
-    KeySets,
+    KeySets, RootsError,
 };
+use exequatur_verify::jose::sha256;
 use tokio::sync::watch;
 
 use super::{
     Machine, StartError,
     agreements::{Approvals, Package, RegionSecrets},
+    trusted_files::{RecordedAuthorities, TrustedFiles},
 };
 use crate::facade::{ClientAuthorities, Documents, ServedRegion};
 
@@ -53,6 +55,7 @@ pub(super) struct RevisionBuilder {
     /// The secrets of the start. A new version takes effect with a restart.
     pub(super) secrets: Secrets,
     fetchers: Box<Fetchers>,
+    pub(super) trusted_files: Arc<TrustedFiles>,
     clock: Arc<dyn Clock>,
     blocking: Arc<dyn BlockingExecutor>,
     /// What other regions have approved, which limits each revision.
@@ -106,6 +109,7 @@ impl RevisionBuilder {
             keys,
             secrets,
             fetchers: Box::new(move |egress| machine.fetcher(egress)),
+            trusted_files: Arc::new(TrustedFiles::new(Arc::clone(&clock))),
             clock,
             blocking,
             approvals: watch::Sender::default(),
@@ -340,10 +344,22 @@ impl Preparation<'_> {
         upstream: Option<(&UpstreamFetch, &Providers)>,
     ) -> Result<Arc<dyn DocumentFetcher>, EgressError> {
         let egress = egress(self.configured);
-        (self.builder.fetchers)(&upstream.map_or(egress, |(upstream, providers)| Egress {
-            ca_pem: providers.authorities(upstream),
-            ..egress.for_upstream(upstream)
-        }))
+        let Some((upstream, providers)) = upstream else { return (self.builder.fetchers)(&egress) };
+        let egress =
+            Egress { ca_pem: providers.authorities(upstream), ..egress.for_upstream(upstream) };
+        let (Some(file), None) = (egress.ca_file, egress.ca_pem) else {
+            return (self.builder.fetchers)(&egress);
+        };
+        // The revision lacks this file. It is read once, so that the record is of what is trusted.
+        let path = egress.directory.join(file);
+        let content = read_file(&path).map_err(|error| RootsError::Unreadable {
+            path: path.clone(),
+            reason: error.to_string(),
+        })?;
+        let pem = String::from_utf8_lossy(&content);
+        let fetcher = (self.builder.fetchers)(&Egress { ca_pem: Some(&pem), ..egress })?;
+        let files = Arc::clone(&self.builder.trusted_files);
+        Ok(Arc::new(RecordedAuthorities { files, path, digest: sha256(&content), fetcher }))
     }
 
     fn issuer_keys(
@@ -356,12 +372,11 @@ impl Preparation<'_> {
         let signing = providers.fetches.iter().filter(|(_, it)| it.introspection.is_none());
         for (issuer, fetch) in signing {
             let fetcher = self.fetcher(Some((fetch, providers)))?;
-            sources.push(IssuerSource::new(
-                issuer,
-                &fetch.keys,
-                &self.configured.directory,
-                fetcher,
-            )?);
+            let source =
+                IssuerSource::new(issuer, &fetch.keys, &self.configured.directory, fetcher)?;
+            sources.push(
+                source.with_recorder(Arc::<TrustedFiles>::clone(&self.builder.trusted_files)),
+            );
         }
         let before = self.earlier.and_then(|earlier| earlier.providers.get(&policy.region));
         let is_unchanged =

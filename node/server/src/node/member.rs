@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use exequatur_audit::Event;
 use exequatur_cluster::consensus::{Consensus, StandInResponder};
 use exequatur_drill::DrillRunner;
 use exequatur_issuance::{drills::Drills, issuance_gate::IssuanceGate, keyring::KeyRing};
@@ -56,6 +57,11 @@ impl Member {
     ) -> Self {
         let registry = Arc::clone(&cluster.registry);
         Self { issuance_gate, anchoring, sender, admin, registry }
+    }
+
+    /// Returns the event about the operators' CA of the start, if operators connect over TCP.
+    pub(super) fn operators_authorities(&self) -> Vec<Event> {
+        self.admin.0.iter().filter_map(AdminListener::authorities_event).collect()
     }
 
     /// Starts all tasks. The operator service runs until `stopped`. Returns the routes of the

@@ -36,6 +36,7 @@ mod status_lists;
 mod status_page;
 mod subjects;
 mod tasks;
+mod trusted_files;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -237,6 +238,7 @@ impl<M: Machine> Node<M> {
         let (ring, policy) = (Arc::clone(signers.ring()), &configured.compiled.federation.policy());
         let issuance_gate = gate_of_member(consensus, policy, &ring, &seams, &drills);
         let state = early.shared_state(&opened, &store, view_age, consensus, metrics, &seams);
+        builder.trusted_files.record_in(&state.audit);
         let publisher = early.publisher(&state, &signers, &live, &seams);
         let DatabaseParts { writer, sender, anchoring, .. } = opened;
         let member = Member::new(issuance_gate.clone(), anchoring, sender, admin, &cluster);
@@ -394,6 +396,7 @@ impl<M: Machine> Node<M> {
         parts.forever(publisher.run());
         let (stopping, stopped) = watch::channel(false);
         let leaving = Arc::clone(&cluster.consensus);
+        let operators_authorities = member.operators_authorities();
         let operations = member.serve(&mut parts, &serving, &leaving, tasks, &stopped);
         let restart = cluster.restart.clone();
         database_lock::compare_clocks(hold.as_mut(), store.as_ref(), age, &leaving).await;
@@ -411,7 +414,8 @@ impl<M: Machine> Node<M> {
         let listening = Box::pin(async {
             let facade = &active.facade;
             let policy = facade.load().policy().digest;
-            record_start(state, &key_rotator.keys, &policy, revision).await?;
+            record_start(state, &key_rotator.keys, &policy, revision, operators_authorities)
+                .await?;
             listeners.serve(endpoints, facade, operations, leaving.draining(), stop).await;
             Ok(())
         });

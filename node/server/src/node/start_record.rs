@@ -9,12 +9,13 @@ use exequatur_verify::jose::base64url;
 
 use crate::facade::SharedState;
 
-/// Records the start of the node.
+/// Records the start of the node, and then the events about the `files` that it has read for it.
 pub(super) async fn record_start(
     state: &SharedState,
     ring: &KeyRing,
     policy: &[u8; 32],
     revision: Option<u64>,
+    files: Vec<Event>,
 ) -> Result<(), RecordError> {
     let mut keys: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (purpose, kid, _) in ring.list() {
@@ -27,5 +28,8 @@ pub(super) async fn record_start(
         kid: ring.signing(KeyPurpose::AccessToken).map(|(kid, _)| kid),
         keys,
     };
-    state.audit.record_only(&AuditRecord::new(state.clock.now(), None, event)).await.map(drop)
+    for event in std::iter::once(event).chain(files) {
+        state.audit.record_only(&AuditRecord::new(state.clock.now(), None, event)).await?;
+    }
+    Ok(())
 }
