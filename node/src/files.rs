@@ -1,7 +1,8 @@
 //! The region file, which most commands need, and the federation document that it is compiled with.
 
 use std::{
-    fs, io,
+    fs::{self, File},
+    io::{self, Write as _},
     os::unix::{
         fs::{MetadataExt as _, chown},
         net::UnixStream,
@@ -217,11 +218,14 @@ pub(super) fn install(path: &Path, text: &str) -> io::Result<()> {
         return Ok(());
     }
     let Ok(path) = path.canonicalize() else { return fs::write(path, text) };
-    let (old, new) = (fs::metadata(&path)?, path.with_added_extension("new"));
+    let old = fs::metadata(&path)?;
     if old.permissions().readonly() {
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the file is read-only"));
     }
-    let replaced = fs::write(&new, text)
+    // The temporary name must not be that of an existing file, which would be lost.
+    let new = path.with_added_extension(format!("{}.new", std::process::id()));
+    let replaced = File::create_new(&new)?
+        .write_all(text.as_bytes())
         .and_then(|()| chown(&new, Some(old.uid()), Some(old.gid())))
         .and_then(|()| fs::set_permissions(&new, old.permissions()))
         .and_then(|()| fs::rename(&new, path));
