@@ -90,7 +90,9 @@ pub use keystore::{
 };
 pub use listen::ListenError;
 pub use machine::{Host, Machine};
-pub use named_files::{FileFault, FileFaultKind, check_files, check_machine};
+pub use named_files::{
+    FileFault, FileFaultKind, ReservedFiles, check_files, check_machine, real_path,
+};
 pub use offline_record::{OfflineRecordError, is_node_running, record_offline};
 pub use revisions::SavedRevision;
 pub use start_error::StartError;

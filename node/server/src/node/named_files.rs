@@ -2,8 +2,9 @@
 //! would prevent the node from starting.
 
 mod machine;
+mod reserved;
 
-use std::{fs::File, io::ErrorKind, path::PathBuf};
+use std::{fs::File, io::ErrorKind};
 
 use exequatur_core::time::UnixTime;
 use exequatur_membership::{LoadedConfig, resolve};
@@ -12,14 +13,14 @@ use exequatur_platform::{
     net::certificate::{PairFiles, pair::PairContents},
     private_file::{self, PrivateFileError},
 };
-use exequatur_policy::config::{
-    ArchiveTarget, ConfigPart, FileContent, NamedFile, StoreEngine, StreamTarget, Transport,
-};
+use exequatur_policy::config::{FileContent, NamedFile, Transport};
 use exequatur_providers::{Proxy, ProxyError, TrustRoots, read_bearer_token, read_key_file};
 
 use crate::facade::ClientAuthorities;
 
 pub use machine::check_machine;
+pub(super) use reserved::reserved_file_faults;
+pub use reserved::{ReservedFiles, real_path};
 
 /// A fault in a file that the configuration names. The node does not start with it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,39 +106,6 @@ fn pairs(configured: &LoadedConfig) -> Vec<(&str, &str)> {
     pairs
 }
 
-/// Returns the keys of a revision that name a file of the machine settings, each with its value. An
-/// operator on another machine could otherwise have the HSM's PIN sent to a server, or have audit
-/// events appended to the key file.
-fn files_of_the_machine(configured: &LoadedConfig) -> Vec<(&'static str, String)> {
-    let (settings, files) = (&configured.compiled.settings, &configured.compiled.files);
-    let real = |path: &str| resolve(&configured.directory, path).canonicalize().ok();
-    let secrets = files.iter().filter(|file| file.part == ConfigPart::Machine && file.is_secret());
-    let database =
-        if let StoreEngine::Sqlite(path) = &settings.store.engine { Some(path) } else { None };
-    let data = [&settings.cluster.directory, &settings.cluster.anchor].into_iter().chain(database);
-    let own: Vec<PathBuf> =
-        secrets.map(|file| &file.path).chain(data).filter_map(|it| real(it)).collect();
-
-    let named = files.iter().filter(|file| file.part == ConfigPart::Revision);
-    let named = named.map(|file| (file.key, &file.path, file.path.clone()));
-    let streams = settings.audit.streams.iter().filter_map(|stream| match &stream.to {
-        StreamTarget::File(path) => Some(("to", path, format!("file:{path}"))),
-        StreamTarget::StandardOutput => None,
-    });
-    let archives = settings.audit.archives.iter().filter_map(|archive| match &archive.to {
-        ArchiveTarget::Folder(path) => Some(("to", path, format!("file:{path}"))),
-        ArchiveTarget::Bucket(_) => None,
-    });
-    let is_own =
-        |path: &str| real(path).is_some_and(|it| own.iter().any(|own| it.starts_with(own)));
-    named
-        .chain(streams)
-        .chain(archives)
-        .filter(|(_, path, _)| is_own(path))
-        .map(|(key, _, it)| (key, it))
-        .collect()
-}
-
 /// Finds the faults in the files that the configuration names. Whether a missing file is an error
 /// depends on the machine: see [`FileFaultKind`].
 pub async fn check_files(configured: &LoadedConfig, now: UnixTime) -> Vec<FileFault> {
@@ -170,13 +138,7 @@ pub async fn check_files(configured: &LoadedConfig, now: UnixTime) -> Vec<FileFa
     {
         faults.push(unusable("credentials_file", file, error.to_string()));
     }
-    for (key, value) in files_of_the_machine(configured) {
-        let message = format!(
-            "`{value}` is a secret or data of the node itself, which `{key}` must not name: use \
-             another file"
-        );
-        faults.push(unusable(key, &value, message));
-    }
+    faults.extend(reserved_file_faults(configured));
     if let Err(error) = ClientAuthorities::load(&configured.compiled.policy) {
         faults.push(unusable("id", error.client().as_str(), with_causes(&error)));
     }

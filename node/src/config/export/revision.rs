@@ -1,30 +1,40 @@
 //! `exequatur config export revision`: writes a revision to this machine's files.
+//!
+//! Another operator may have chosen the paths in the revision, and this command may run as root. So it
+//! creates files only below the region file's directory, and replaces only those that the machine's own
+//! region file names as public files.
 
 use std::{
-    fs,
+    fs::{self, File},
+    io::{self, Write as _},
     path::{Component, Path},
 };
 
 use clap::Args;
-use exequatur_membership::{read_text, resolve};
+use exequatur_membership::{LoadedConfig, Sources, read_text, resolve};
 use exequatur_operator::{
     ManageRequest,
     manage::{Plan, ShownRevision},
 };
-use exequatur_policy::config::with_machine_settings;
+use exequatur_policy::config::{SourceFile, with_machine_settings};
+use exequatur_server::node::{ReservedFiles, real_path};
 use serde_json::json;
 
 use crate::{
     CliError, Exit, Output,
     connection::Connection,
-    files::{install, parent},
+    files::{compile, install, parent},
     init::lock,
     plan::{compile_for_node, source},
 };
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The region file keeps its machine settings. Changes that were never applied are lost.")]
+The region file keeps its machine settings. Changes that were never applied are lost.
+
+Other files are created below the directory of the region file, or replaced if the present region file
+names them as keys of clients, conditions or authorities. If the revision names any other existing
+file, or one of the machine settings, nothing is written.")]
 pub(super) struct Revision {
     /// The number of the revision. The default is the one in force.
     #[arg(value_name = "REVISION")]
@@ -36,36 +46,37 @@ pub(super) struct Revision {
 impl Revision {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let shown: ShownRevision = self.connection.manage(&ManageRequest::Show(self.revision))?;
-        let (config, ShownRevision { revision, content }) =
-            (&self.connection.files().config, shown);
+        let ShownRevision { revision, content, .. } = shown;
+        let config = &self.connection.files().config;
         let _lock = config.exists().then(|| lock(config)).transpose()?;
         // A broken file gets the machine settings with which the node runs.
         let own = self.connection.files().load().ok();
-        let own =
-            own.and_then(|own| with_machine_settings(&content.region, &own.content.region).ok());
+        let merged = own
+            .as_ref()
+            .and_then(|own| with_machine_settings(&content.region, &own.content.region).ok());
+        let region = SourceFile {
+            name: config.display().to_string(),
+            text: merged.unwrap_or(content.region),
+        };
+        // The result has only the files that the revision names, whatever else came with it.
+        let sources = self.connection.files().sources(region, None);
+        let next = compile(Sources { files: Some(content.files), ..sources })?;
         let mut files = Vec::new();
-        for (name, text) in content.files {
-            let path = resolve(&parent(config), &name);
-            if read_text(&path).is_ok_and(|present| present == text) {
+        let reserved: Vec<_> = own.iter().chain([&next]).map(ReservedFiles::unwritable).collect();
+        for (name, text) in &next.content.files {
+            let path = resolve(&next.directory, name);
+            if read_text(&path).is_ok_and(|present| present == *text) {
                 continue;
             }
-            // Another operator has chosen the path, and this command may run as root.
-            if !Path::new(&name)
-                .components()
-                .all(|it| matches!(it, Component::Normal(_) | Component::CurDir))
-            {
-                let text = format_args!(
-                    "nothing was written, because `{name}` differs and is outside the directory of the \
-                     region file: take it from `exequatur config show --output json`"
-                );
+            if let Some(obstacle) = obstacle(name, &next.directory, own.as_ref(), &reserved) {
+                let text = format_args!("nothing was written, because {name:?} {obstacle}");
                 return Err(CliError::new(Exit::Local, text));
             }
             files.push((path, text));
         }
-        files.push((config.clone(), own.unwrap_or(content.region)));
+        files.push((config.clone(), &next.content.region));
         for (path, text) in &files {
-            let written = fs::create_dir_all(parent(path)).and_then(|()| install(path, text));
-            written.map_err(|error| CliError::unwritten(path, error))?;
+            write(path, text).map_err(|error| CliError::unwritten(path, error))?;
         }
         // The node learns that the files match, also if they are edited at once.
         let configured = compile_for_node(&self.connection)?;
@@ -77,4 +88,49 @@ impl Revision {
             writeln!(out, "wrote revision {revision} to `{}`", written.join("`, `"))
         })
     }
+}
+
+/// Returns why a file of the revision must not be written, with the next step. `own` is the machine's
+/// present configuration, if it compiles.
+fn obstacle(
+    name: &str,
+    directory: &Path,
+    own: Option<&LoadedConfig>,
+    reserved: &[ReservedFiles],
+) -> Option<&'static str> {
+    let path = real_path(&resolve(directory, name));
+    if reserved.iter().any(|files| files.contains(&path)) {
+        return Some(
+            "is a secret, a setting or data of this machine: apply a revision that names another file",
+        );
+    }
+    let mut public = own.iter().flat_map(|own| own.content.files.keys());
+    let is_public = public.any(|file| real_path(&resolve(directory, file)) == path);
+    // Hidden files, such as `.profile` or `.ssh/authorized_keys`, have a meaning for other programs.
+    let is_plain = |component: Component<'_>| match component {
+        Component::Normal(part) => is_public || !part.as_encoded_bytes().starts_with(b"."),
+        Component::CurDir => true,
+        Component::ParentDir | Component::Prefix(_) | Component::RootDir => false,
+    };
+    // The machine's operator may have linked a file of the configuration to another place.
+    let is_inside = is_public || path.starts_with(real_path(directory));
+    if !is_inside || !Path::new(name).components().all(is_plain) {
+        return Some(
+            "differs, and is hidden or outside the directory of the region file: take it from \
+             `exequatur config show --output json`",
+        );
+    }
+    (!is_public && path.symlink_metadata().is_ok()).then_some(
+        "has another content, and the present region file does not name it as a public file. If \
+         nothing else needs it, move it away and repeat the command",
+    )
+}
+
+/// Replaces a file, or creates it without following a symbolic link that leads nowhere.
+fn write(path: &Path, text: &str) -> io::Result<()> {
+    if path.exists() {
+        return install(path, text);
+    }
+    fs::create_dir_all(parent(path))?;
+    File::create_new(path)?.write_all(text.as_bytes())
 }
