@@ -3,6 +3,7 @@
 //! Every key whose value differs is named, with both values. Changes of access also get a sentence
 //! in plain words.
 
+mod irreversible;
 mod sentences;
 
 use std::collections::BTreeSet;
@@ -15,6 +16,7 @@ use crate::{
 };
 use sentences::restrictions;
 
+pub use irreversible::{ActiveBlocks, AffectedData, Count, IrreversibleChange};
 pub(crate) use sentences::{node_permits, permits};
 
 /// A permission, described in a sentence.

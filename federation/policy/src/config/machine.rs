@@ -53,7 +53,11 @@ pub fn with_machine_settings(revision: &str, machine: &str) -> Result<String, Me
 }
 
 /// Replaces the value at a path below a table, or removes it.
-fn replace(table: &mut Item, path: &[&str], setting: Option<&Item>) -> Result<(), MergeError> {
+pub(super) fn replace(
+    table: &mut Item,
+    path: &[&str],
+    setting: Option<&Item>,
+) -> Result<(), MergeError> {
     let (table, [key, rest @ ..]) = (table.as_table_like_mut().ok_or(MergeError)?, path) else {
         return Ok(());
     };

@@ -13,6 +13,7 @@ use super::{
     NamedFile,
     check::integer,
     machine::machine_keys,
+    periods::period_text,
     scalar::Format,
     schema::{Field, Kind, Mark, REGION},
 };
@@ -103,7 +104,7 @@ impl ConfigValues {
     }
 
     /// Returns the keys of the contents of the files that conditions name.
-    fn condition_files(&self) -> BTreeSet<String> {
+    pub(crate) fn condition_files(&self) -> BTreeSet<String> {
         let is_file = |key: &str| key.starts_with("condition[") && key.ends_with("].file");
         let files = self.0.iter().filter(|(key, _)| is_file(key));
         files.map(|(_, path)| format!("content of file {path}")).collect()
@@ -280,11 +281,7 @@ fn string_text(text: &str, format: Option<Format>) -> String {
         return fingerprint(text.as_bytes());
     }
     let duration = Ttl::parse(text).ok().filter(|_| format == Some(Format::Duration));
-    let Some(seconds) = duration.map(Ttl::seconds) else { return format!("{text:?}") };
-    let mut units = [(86_400, 'd'), (3_600, 'h'), (60, 'm')].into_iter();
-    let exact = units.find(|(size, _)| seconds > 0 && seconds % size == 0);
-    let (size, unit) = exact.unwrap_or((1, 's'));
-    format!("\"{}{unit}\"", seconds / size)
+    format!("{:?}", duration.map_or_else(|| text.to_owned(), period_text))
 }
 
 fn fingerprint(bytes: &[u8]) -> String {

@@ -1,0 +1,493 @@
+//! Finds the changes of a configuration that going back to the earlier one does not undo.
+//!
+//! Most keys only decide the next request. A few are part of the name under which something is
+//! stored, here or at a service, or decide when it is deleted. While such a change is in force, a
+//! blocked user gets tokens, a service opens second accounts, or records are erased, and all of that
+//! remains afterwards. So an operator must consent to it separately.
+//!
+//! The comparison uses the compiled values, because a preset or a default can change them without the
+//! key that they belong to.
+
+use std::collections::BTreeSet;
+
+use exequatur_core::time::Ttl;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    claims::Pointer,
+    config::{ArchiveContent, Audit, CompiledConfig, period_text},
+    region_policy::RegionPolicy,
+    residency::{ClaimAction, ClaimRule, Destination},
+    trust::{ServicesHome, Upstream},
+};
+
+/// What happens to users who get another name.
+const USERS_ARE_NEW: &str = "blocks, disabled accounts and logouts no longer apply to them, and they \
+    get another `sub` at every service";
+
+/// A change that a rollback does not undo.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IrreversibleChange {
+    /// The key or table, such as `upstream["global"].issuer`.
+    pub key: String,
+    /// What happens, as a sentence without a full stop.
+    pub effect: String,
+    /// A way to the same goal without that effect, if there is one.
+    pub advice: Option<String>,
+    /// The stored data that the change concerns.
+    pub data: AffectedData,
+    /// The amounts of that data. Only a node can count them.
+    pub counts: Vec<Count>,
+}
+
+/// The stored data that a change concerns.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum AffectedData {
+    /// The blocks, stored logins and records of a provider's users.
+    Users {
+        /// The name of the `[[upstream]]`.
+        upstream: String,
+        /// Its tenant, if it has several.
+        tenant: Option<String>,
+        /// The values of `iss` in their tokens.
+        issuers: Vec<String>,
+    },
+    /// All recorded tokens.
+    Tokens,
+    /// The recorded tokens for this resource or outside server.
+    TokensFor(String),
+    /// The recorded tokens with this claim.
+    TokensWithClaim(String),
+    /// The unexpired tokens of these clients.
+    TokensOfClients(BTreeSet<String>),
+    /// The personal parts of the records whose age is between two periods.
+    PersonalParts {
+        /// The new period.
+        older_than: Ttl,
+        /// The period in force.
+        younger_than: Ttl,
+    },
+    /// The records of requests that are older than this.
+    RequestsOlderThan(Ttl),
+    /// The records of changes that are older than this.
+    ChangesOlderThan(Ttl),
+    /// The effect names all that there is to count.
+    Named,
+}
+
+/// An amount of stored data.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Count {
+    /// What was counted, in the plural.
+    pub what: String,
+    /// The amount.
+    pub number: u64,
+    /// False if counting took too long or met unreadable data, so that there may be more.
+    pub is_complete: bool,
+}
+
+/// What is blocked in a region. Some changes are harmless unless they get round a block.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ActiveBlocks {
+    /// True if a user or a service is blocked, or an account is disabled.
+    pub has_subjects: bool,
+    /// The numbers of the blocked clients.
+    pub clients: BTreeSet<u32>,
+    /// The numbers of the suspended transfer rules.
+    pub transfers: BTreeSet<u32>,
+}
+
+impl IrreversibleChange {
+    /// Returns all such changes from the configuration `old` to `new`, without counts.
+    #[must_use]
+    pub fn between(
+        old: &CompiledConfig,
+        new: &CompiledConfig,
+        blocked: &ActiveBlocks,
+    ) -> Vec<Self> {
+        let mut changes = Vec::from_iter(region_issuer(old, new));
+        for upstream in
+            old.policy.upstreams.values().filter(|upstream| upstream.iss == upstream.issuer)
+        {
+            changes.extend(provider(upstream, old, new, blocked));
+        }
+        changes.extend(resources(&old.policy, &new.policy));
+        changes.extend(pseudonymous_claims(&old.policy, &new.policy));
+        changes.extend(transfers(&old.policy, &new.policy, blocked));
+        changes.extend(clients(&old.policy, &new.policy, blocked));
+        changes.extend(audit(&old.settings.audit, &new.settings.audit));
+        changes
+    }
+
+    /// Returns the entry for a configuration that replaces one which cannot be read. Any of the
+    /// changes may be among the differences.
+    #[must_use]
+    pub fn unknown() -> Self {
+        let effect = "it cannot be read, so nothing shows that these files keep its issuers, \
+            pseudonyms and audit periods";
+        Self::new("the revision in force", effect, AffectedData::Named)
+    }
+
+    fn new(key: impl Into<String>, effect: impl Into<String>, data: AffectedData) -> Self {
+        Self { key: key.into(), effect: effect.into(), advice: None, data, counts: Vec::new() }
+    }
+
+    fn with_advice(self, advice: impl Into<String>) -> Self {
+        Self { advice: Some(advice.into()), ..self }
+    }
+}
+
+fn region_issuer(old: &CompiledConfig, new: &CompiledConfig) -> Option<IrreversibleChange> {
+    let before = &old.description.profile.issuer;
+    let after = &new.description.profile.issuer;
+    (before != after).then(|| {
+        let effect = format!(
+            "tokens name {after:?} instead of {before:?}: services that know a user by `iss` and \
+             `sub` see new users, and visitors from here get another `sub` in other regions"
+        );
+        IrreversibleChange::new("region.issuer", effect, AffectedData::Tokens)
+    })
+}
+
+/// Compares what identifies the users of one issuer and tenant. Pseudonyms, the digests in
+/// revocations and the names in audit records are all made of issuer, tenant and subject.
+fn provider(
+    before: &Upstream,
+    old: &CompiledConfig,
+    new: &CompiledConfig,
+    blocked: &ActiveBlocks,
+) -> Vec<IrreversibleChange> {
+    let issuer = &before.issuer;
+    let change = |key: &str, effect: String| {
+        let data = AffectedData::Users {
+            upstream: before.name.clone(),
+            tenant: before.tenant.clone(),
+            issuers: std::iter::once(issuer).chain(&before.aliases).cloned().collect(),
+        };
+        IrreversibleChange::new(format!("upstream[{:?}]{key}", before.name), effect, data)
+    };
+    let has_same_users =
+        |other: &&Upstream| other.issuer == *issuer && other.tenant == before.tenant;
+    let Some(after) = new.policy.upstreams.get(issuer).filter(has_same_users) else {
+        return vec![lost_issuer(before, &new.policy, change)];
+    };
+    let mut changes = Vec::new();
+    for alias in &before.aliases {
+        if let Some(other) = new.policy.upstreams.get(alias).filter(|other| !has_same_users(other))
+        {
+            let effect = format!(
+                "tokens of the alias {alias:?} count as those of {:?}, and no longer of {issuer:?}, \
+                 so their users are new ones: {USERS_ARE_NEW}",
+                other.issuer
+            );
+            changes.push(change(".issuer_aliases", effect));
+        }
+    }
+    let mut differs = |key: &str, is_different: bool, effect: String| {
+        changes.extend(is_different.then(|| change(key, effect)));
+    };
+    let was = &before.profile;
+    let is = &after.profile;
+    // The first location with a value counts, so a further one at the end renames no user.
+    differs(
+        ".profile.subject",
+        !is.subject.starts_with(&was.subject),
+        format!(
+            "the users of {issuer:?} are identified by {} instead of {}: {USERS_ARE_NEW}",
+            locations(&is.subject),
+            locations(&was.subject)
+        ),
+    );
+    differs(
+        ".profile.session",
+        is.session != was.session,
+        format!(
+            "the sessions of {issuer:?} are identified by {} instead of {}: logouts and revoked \
+             sessions no longer apply to their tokens",
+            locations(&is.session),
+            locations(&was.session)
+        ),
+    );
+    // While the region refuses services, another mark only refuses or admits a token.
+    let had_services = before.home.services != ServicesHome::Refuse;
+    let has_services = after.home.services != ServicesHome::Refuse;
+    let has_other_marks = is.service != was.service
+        || is.possibly_service != was.possibly_service
+        || is.person != was.person;
+    differs(
+        ".profile",
+        has_other_marks && (had_services || has_services),
+        format!(
+            "other marks tell the people of {issuer:?} from its services. For those who change \
+             sides, {USERS_ARE_NEW}"
+        ),
+    );
+    differs(
+        ".profile.client",
+        had_services && has_services && !is.service_name().starts_with(was.service_name()),
+        format!(
+            "the services of {issuer:?} are named by {} instead of {}: their blocks no longer \
+             apply, and they get another `sub`",
+            locations(is.service_name()),
+            locations(was.service_name())
+        ),
+    );
+    differs(
+        ".name",
+        had_services && has_services && after.name != before.name,
+        format!(
+            "the services of {issuer:?} get another `sub`, which has the name {:?}",
+            after.name
+        ),
+    );
+    // A block belongs to the home region, and does not move with its subject.
+    let is_served_here = |upstream: &Upstream| {
+        upstream.home.services == ServicesHome::Here
+            || upstream.home.services == ServicesHome::Region(old.policy.region.clone())
+    };
+    differs(
+        ".home_region.services",
+        blocked.has_subjects && is_served_here(before) && has_services && !is_served_here(after),
+        format!(
+            "the services of {issuer:?} move to another region, where their blocks do not apply"
+        ),
+    );
+    let users = |config: &CompiledConfig| {
+        let tenant = before.tenant.as_deref().unwrap_or_default();
+        let mut all = config.description.profile.users.iter();
+        all.find(|(name, _)| name.replace("{tenant}", tenant) == *issuer)
+            .map(|(_, users)| users.clone())
+    };
+    if let Some(present) = users(old) {
+        let staying = users(new).and_then(|next| present.intersect(&next));
+        differs(
+            ".home_region",
+            blocked.has_subjects && staying.as_ref() != Some(&present),
+            format!(
+                "users of {issuer:?} leave this region, and their blocks and disabled accounts do not \
+                 apply in their next home region"
+            ),
+        );
+    }
+    changes
+}
+
+/// Describes an issuer and tenant that the new policy does not have.
+fn lost_issuer(
+    before: &Upstream,
+    new: &RegionPolicy,
+    change: impl Fn(&str, String) -> IrreversibleChange,
+) -> IrreversibleChange {
+    let issuer = &before.issuer;
+    let same_name = || new.upstreams.values().filter(|other| other.name == before.name);
+    // The old issuer may have become an alias, also of a table with another name.
+    let successor = new
+        .upstreams
+        .get(issuer)
+        .or_else(|| same_name().find(|other| other.tenant == before.tenant));
+    match successor {
+        Some(after) if after.issuer == *issuer => {
+            let effect = format!("the users of {issuer:?} get another tenant: {USERS_ARE_NEW}");
+            change(".tenants", effect)
+        }
+        Some(after) => {
+            let effect = format!(
+                "the users of {issuer:?} become new users of {:?}: {USERS_ARE_NEW}",
+                after.issuer
+            );
+            change(".issuer", effect).with_advice(format!(
+                "if the provider has moved, keep {issuer:?} as `issuer`, and add {:?} to \
+                 `issuer_aliases`",
+                after.issuer
+            ))
+        }
+        None => {
+            let effect = format!(
+                "{issuer:?} is no longer a provider. Logouts and disabled accounts that it reports \
+                 from now on are lost. If its users come back under another issuer, {USERS_ARE_NEW}"
+            );
+            change(if same_name().next().is_some() { ".tenants" } else { "" }, effect)
+        }
+    }
+}
+
+fn locations(pointers: &[Pointer]) -> String {
+    let quoted: Vec<String> = pointers.iter().map(|at| format!("{:?}", at.as_str())).collect();
+    if quoted.is_empty() { "nothing".to_owned() } else { quoted.join(" or ") }
+}
+
+fn resources(old: &RegionPolicy, new: &RegionPolicy) -> Vec<IrreversibleChange> {
+    let mut changes = Vec::new();
+    for before in old.resources.values() {
+        // A service that gets another `id` is recognised by its short name.
+        let by_audience = || new.resource(before.audience.as_deref()?);
+        let Some(after) = new.resource_by_id(&before.id).or_else(by_audience) else { continue };
+        let keys = [
+            ("sector", before.sector != after.sector),
+            ("subject", before.subject != after.subject),
+        ];
+        for (key, _) in keys.into_iter().filter(|(_, is_different)| *is_different) {
+            changes.push(IrreversibleChange::new(
+                format!("resource[{:?}].{key}", before.id),
+                "every user gets another `sub` at this service, which no longer finds their accounts",
+                AffectedData::TokensFor(before.id.clone()),
+            ));
+        }
+    }
+    changes
+}
+
+/// Finds pseudonyms that get other values. The name of the claim is an input of the HMAC too.
+fn pseudonymous_claims(old: &RegionPolicy, new: &RegionPolicy) -> Vec<IrreversibleChange> {
+    fn rules(policy: &RegionPolicy) -> impl Iterator<Item = &ClaimRule> {
+        policy.rules.iter().filter(|rule| matches!(rule.action, ClaimAction::Pseudonymise(_)))
+    }
+    let is_same_provider =
+        |a: &ClaimRule, b: &ClaimRule| a.upstream.as_deref().is_none_or(|name| b.is_for(name));
+    let keeps_values = |before: &ClaimRule, after: &ClaimRule| {
+        before.to == after.to
+            && before.action == after.action
+            && before.selector == after.selector
+            && after.from.starts_with(&before.from)
+    };
+    let is_replaced = |before: &&ClaimRule| {
+        let mut added =
+            rules(new).filter(|after| !rules(old).any(|rule| keeps_values(rule, after)));
+        !rules(new).any(|after| keeps_values(before, after))
+            && added.any(|after| {
+                is_same_provider(before, after)
+                    && (after.to == before.to || after.from == before.from)
+            })
+    };
+    let change = |before: &ClaimRule| {
+        IrreversibleChange::new(
+            format!("the claim {:?}", before.to),
+            "its pseudonyms get other values, so services no longer find what they store by them",
+            AffectedData::TokensWithClaim(before.to.clone()),
+        )
+        .with_advice(
+            "add a second rule with another `to`, and remove this one when no service needs it",
+        )
+    };
+    rules(old).filter(is_replaced).map(change).collect()
+}
+
+fn transfers(
+    old: &RegionPolicy,
+    new: &RegionPolicy,
+    blocked: &ActiveBlocks,
+) -> Vec<IrreversibleChange> {
+    let mut changes = Vec::new();
+    for (id, before) in &old.transfers {
+        let key = |name: &str| format!("transfer[{id:?}].{name}");
+        if let Some(after) = new.transfers.get(id) {
+            if let (Destination::Server(was), Destination::Server(is)) = (&before.to, &after.to)
+                && was != is
+            {
+                let effect = format!("every user has another `sub` at {is:?} than at {was:?}");
+                changes.push(IrreversibleChange::new(
+                    key("to"),
+                    effect,
+                    AffectedData::TokensFor(was.clone()),
+                ));
+            }
+            continue;
+        }
+        let mut added = new.transfers.values().filter(|rule| !old.transfers.contains_key(&rule.id));
+        if blocked.transfers.contains(&before.number())
+            && let Some(after) = added.find(|rule| rule.to == before.to)
+        {
+            let effect = format!(
+                "the rule is suspended, but {:?}, which replaces it, is not: data crosses again",
+                after.id
+            );
+            changes.push(
+                IrreversibleChange::new(key("id"), effect, AffectedData::Named)
+                    .with_advice("keep the id"),
+            );
+        }
+    }
+    changes
+}
+
+fn clients(
+    old: &RegionPolicy,
+    new: &RegionPolicy,
+    blocked: &ActiveBlocks,
+) -> Vec<IrreversibleChange> {
+    let removed: Vec<_> = old.clients.keys().filter(|id| !new.clients.contains_key(*id)).collect();
+    let mut changes = Vec::new();
+    // Removing a client is routine, and the answer to a stolen secret, so a watch must be able to do
+    // it. Losing most of them at once is what a file looks like that was cut off while it was written.
+    if removed.len() * 2 > old.clients.len() {
+        let effect = format!(
+            "this removes {} of the {} clients. Their tokens and stored logins end, and their \
+             credentials come back only with --restore-credentials",
+            removed.len(),
+            old.clients.len()
+        );
+        let data = AffectedData::TokensOfClients(removed.iter().map(ToString::to_string).collect());
+        changes.push(
+            IrreversibleChange::new("client", effect, data)
+                .with_advice("check that the file is complete"),
+        );
+    }
+    if let Some(added) = new.clients.keys().find(|id| !old.clients.contains_key(*id)) {
+        for id in removed.iter().filter(|id| blocked.clients.contains(&id.number())) {
+            let effect = format!(
+                "the client is blocked, but a block belongs to an id: if {:?} is the same program, \
+                 it gets tokens again",
+                added.as_str()
+            );
+            let key = format!("client[{:?}].id", id.as_str());
+            changes.push(
+                IrreversibleChange::new(key, effect, AffectedData::Named)
+                    .with_advice("keep the id"),
+            );
+        }
+    }
+    changes
+}
+
+fn audit(old: &Audit, new: &Audit) -> Vec<IrreversibleChange> {
+    let mut changes = Vec::new();
+    let mut shortens = |key: &str, before: Ttl, after: Ttl, effect: &str, data: AffectedData| {
+        if after < before {
+            let effect = format!(
+                "the period becomes shorter, {} instead of {}: {effect}",
+                period_text(after),
+                period_text(before)
+            );
+            changes.push(IrreversibleChange::new(key, effect, data));
+        }
+    };
+    let parts = |older_than, younger_than| AffectedData::PersonalParts { older_than, younger_than };
+    let erased = "older personal parts are erased within an hour";
+    shortens("audit.keep", old.keep, new.keep, erased, parts(new.keep, old.keep));
+    let deleted = "older records are deleted within an hour";
+    let requests = AffectedData::RequestsOlderThan(new.requests);
+    shortens("audit.records.requests", old.requests, new.requests, deleted, requests);
+    let of_changes = AffectedData::ChangesOlderThan(new.changes);
+    shortens("audit.records.changes", old.changes, new.changes, deleted, of_changes);
+    let [before, after] = [old, new].map(|audit| audit.minimum.unwrap_or_default());
+    let on_request = "older personal parts can be erased on request";
+    shortens("audit.minimum", before, after, on_request, parts(after, before));
+
+    // Another archive of records gets all that the database still has before anything is deleted.
+    let has_records = |audit: &Audit| {
+        audit.archives.iter().any(|archive| archive.content == ArchiveContent::Records)
+    };
+    if has_records(old) && !has_records(new) {
+        changes.push(IrreversibleChange::new(
+            "audit.archive",
+            "no archive gets records any more, so records are deleted after their period without a copy",
+            AffectedData::RequestsOlderThan(new.requests),
+        ));
+    }
+    changes
+}
+
+#[cfg(test)]
+#[path = "irreversible_test.rs"]
+mod tests;

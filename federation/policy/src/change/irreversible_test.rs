@@ -1,0 +1,381 @@
+//! Lists every key of the configuration as reversible or not.
+//!
+//! For a new key, ask: is anything stored under a name that depends on its value, here or at a service?
+//! Does it decide when something is deleted? If so, compare it in `IrreversibleChange::between`, and add
+//! an example to `examples`. If not, add it to [`REVERSIBLE`].
+
+use super::*;
+use crate::{
+    client::id_number,
+    config::{SourceFile, compile, keep_longer_periods, keys, machine_keys, tests::JWKS},
+};
+
+/// Keys that only decide later requests. Going back to the old value restores the old behaviour, and
+/// nothing stored is lost meanwhile. A table is here if its own presence is harmless.
+///
+/// A stream that is removed or renamed misses events, but the log keeps them, and the stream continues
+/// when its name returns. Keys that sign are destroyed only after their tokens have expired, whatever
+/// `overlap` is.
+const REVERSIBLE: &str = "
+    audit audit.archive.every audit.archive.jurisdiction audit.archive.legal_basis
+    audit.archive.legal_basis.code audit.archive.legal_basis.note audit.archive.name
+    audit.archive.s3 audit.archive.s3.ca_file audit.archive.s3.credentials_file
+    audit.archive.s3.endpoint audit.archive.s3.region audit.archive.to audit.on_loss
+    audit.records audit.stream audit.stream.events audit.stream.format audit.stream.name
+    audit.stream.to claim claim.action claim.action.coarsen claim.action.constant
+    claim.action.countries claim.action.domains claim.action.map claim.action.prefixes
+    claim.action.years claim.bytes_max claim.class claim.items_max claim.required claim.type
+    claim.upstream claim.when claim.when.at claim.when.equals client.acts_as client.auth
+    client.auth.algorithms client.auth.assertion_audience client.auth.attester
+    client.auth.certificate client.auth.certificate_authority client.auth.dns_name
+    client.auth.post client.auth.private_key_jwt client.auth.required_claims
+    client.auth.required_claims.at client.auth.required_claims.ends_with
+    client.auth.required_claims.equals client.auth.required_claims.one_of
+    client.auth.required_claims.present client.auth.required_claims.same_as
+    client.auth.required_claims.starts_with client.auth.secret_hash_file
+    client.auth.secret_sha256 client.auth.subject client.auth.subject_prefix
+    client.auth.upstream client.auth.uri_name client.bound_subject client.grants client.rate
+    client.rate.burst client.rate.per_second client.refresh_for client.resources client.scopes
+    client.tenant client.upstream_ids condition condition.file condition.id condition.policies
+    import import.claims import.from import.purposes import.scopes keys keys.access_token
+    keys.access_token.algorithm keys.access_token.overlap keys.access_token.rotate_every
+    keys.certificates limits limits.access_token_ttl limits.rate limits.rate.burst
+    limits.rate.per_second proxy proxy.credentials_file proxy.no_proxy proxy.url region
+    region.ca region.jurisdiction region.max_rtt_ms region.prefer_leader region.stand_ins
+    region.witness resource resource.acr resource.algorithm resource.audience
+    resource.auth_age_max resource.authorization_details resource.calls resource.calls.scopes
+    resource.calls.to resource.claims resource.exchange_as resource.id resource.introspect_as
+    resource.introspect_in resource.local_max resource.max_staleness resource.on_stale
+    resource.require_sender_constraint resource.scopes resource.tenant resource.token
+    resource.ttl resource.typ revocation revocation.local_max revocation.max_staleness
+    revocation.on_stale revocation.stale_ttl stand_in stand_in.algorithms
+    stand_in.bearer_token_files stand_in.introspection stand_in.introspection.client_id
+    stand_in.introspection.endpoint stand_in.introspection.secret_file stand_in.jwks_files
+    stand_in.region stand_in.shared_resources status_list status_list.publish_every
+    status_list.ttl transfer transfer.claims transfer.clients transfer.legal_basis
+    transfer.legal_basis.code transfer.legal_basis.note transfer.limits transfer.limits.acr
+    transfer.limits.expires transfer.limits.ttl transfer.owner transfer.purposes
+    transfer.resources transfer.scopes upstream.acr upstream.acr.from_amr upstream.acr.order
+    upstream.algorithms upstream.audience upstream.bearer_token_file upstream.ca_file
+    upstream.client_assertion upstream.client_assertion.age_max
+    upstream.client_assertion.audience upstream.clock_slack upstream.forward_logouts
+    upstream.home_region upstream.identity_assertions upstream.introspection
+    upstream.introspection.audience_optional upstream.introspection.client_id
+    upstream.introspection.endpoint upstream.introspection.post
+    upstream.introspection.secret_file upstream.jwks_file upstream.jwks_uri
+    upstream.lifetime_max upstream.logout_audience upstream.profile
+    upstream.profile.access_markers upstream.profile.access_markers.at
+    upstream.profile.access_markers.ends_with upstream.profile.access_markers.equals
+    upstream.profile.access_markers.one_of upstream.profile.access_markers.present
+    upstream.profile.access_markers.same_as upstream.profile.access_markers.starts_with
+    upstream.profile.access_typ upstream.profile.access_typ_absent upstream.profile.acr
+    upstream.profile.audience upstream.profile.id_markers upstream.profile.id_markers.at
+    upstream.profile.id_markers.ends_with upstream.profile.id_markers.equals
+    upstream.profile.id_markers.one_of upstream.profile.id_markers.present
+    upstream.profile.id_markers.same_as upstream.profile.id_markers.starts_with
+    upstream.profile.id_typ upstream.profile.scope upstream.profile.tenant
+    upstream.required_claims upstream.required_claims.at upstream.required_claims.ends_with
+    upstream.required_claims.equals upstream.required_claims.one_of
+    upstream.required_claims.present upstream.required_claims.same_as
+    upstream.required_claims.starts_with upstream.scopes upstream.security_events
+    upstream.security_events.audience upstream.security_events.forward
+    upstream.security_events.issuer upstream.security_events.jwks_uri
+    upstream.security_events.revocation_clients upstream.security_events.session_ids
+    upstream.security_events.subject_formats upstream.security_events.typ_optional
+";
+
+/// Keys that no revision changes. The machine settings only say where the node finds its data: a start
+/// deletes nothing, and fails with a database or a key store that is not the region's. A file with
+/// another name of the region or the federation does not compile.
+const NOT_IN_A_REVISION: &str = "
+    region.name region.federation admin admin.client_ca admin.roles admin.tls
+    admin.tls.certificate admin.tls.private_key cluster cluster.address cluster.anchor
+    cluster.directory cluster.tls cluster.tls.certificate cluster.tls.private_key
+    keys.access_token.signing keys.pkcs11 keys.pkcs11.module keys.pkcs11.pin_file
+    keys.pkcs11.session_copies keys.pkcs11.sessions keys.pkcs11.slot keys.provider keys.software
+    keys.software.file keys.software.passphrase_file keys.transit keys.transit.addresses
+    keys.transit.approle keys.transit.approle.mount keys.transit.approle.role_id
+    keys.transit.approle.secret_id_file keys.transit.ca_file keys.transit.kubernetes
+    keys.transit.kubernetes.mount keys.transit.kubernetes.role
+    keys.transit.kubernetes.token_file keys.transit.mount keys.transit.namespace
+    keys.transit.token_file limits.connections limits.requests_in_flight listen listen.admin
+    listen.mtls listen.operations listen.operations_public listen.peer listen.plain_http
+    listen.public listen.tls listen.tls.certificate listen.tls.private_key store
+    store.password_file store.url store.user_file
+";
+
+const BASE: &str = r#"
+[region]
+name = "eu-central"
+jurisdiction = "EU"
+issuer = "https://eu-central.id.example"
+[listen]
+plain_http = true
+[keys]
+provider = "software"
+software = { file = "keys", passphrase_file = "passphrase" }
+[store]
+url = "sqlite:region.db"
+[audit]
+keep = "100d"
+minimum = "10d"
+records = { requests = "200d", changes = "300d" }
+archive = [{ name = "a", to = "file:a", jurisdiction = "EU", content = "records" }]
+
+[[upstream]]
+name = "global"
+preset = "keycloak"
+issuer = "https://old.example"
+issuer_aliases = ["https://replica.example"]
+audience = ["exequatur"]
+home_region = { from = "/region", values = ["eu", "uk"], missing = "here", services = "here" }
+# profile
+
+[[upstream]]
+name = "staff"
+preset = "entra"
+issuer = "https://staff.example/{tenant}/v2.0"
+tenants = ["one", "two"]
+audience = ["exequatur"]
+
+[[upstream]]
+name = "partner"
+issuer = "https://partner.example"
+audience = ["partner"]
+
+[[claim]]
+upstream = "global"
+from = "/number"
+class = "organisation"
+action = { pseudonymise = "subject" }
+to = "employee"
+
+[[transfer]]
+id = "travel"
+to = "https://travel.example"
+clients = { gateway = "exequatur" }
+purposes = ["booking"]
+legal_basis = { code = "contract" }
+limits = { expires = 2099-12-31 }
+owner = "privacy"
+
+[[resource]]
+id = "https://api.example/orders"
+audience = "orders"
+
+[[client]]
+id = "gateway"
+auth = { private_key_jwt = "keys.jwks" }
+grants = ["token-exchange"]
+
+[[client]]
+id = "blocked"
+auth = { private_key_jwt = "keys.jwks" }
+grants = []
+
+[[client]]
+id = "last"
+auth = { private_key_jwt = "keys.jwks" }
+grants = []
+"#;
+
+fn compiled(text: &str) -> CompiledConfig {
+    let source = SourceFile { name: "region.toml".to_owned(), text: text.to_owned() };
+    compile(&source, None, &|_| Ok(JWKS.as_bytes().to_vec()))
+        .unwrap_or_else(|found| panic!("{found:#?}"))
+}
+
+fn blocks() -> ActiveBlocks {
+    ActiveBlocks {
+        has_subjects: true,
+        clients: [id_number("blocked")].into(),
+        transfers: [id_number("travel")].into(),
+    }
+}
+
+#[track_caller]
+fn edited(from: &str, to: &str) -> String {
+    assert_eq!(BASE.matches(from).count(), 1, "{from}");
+    BASE.replace(from, to)
+}
+
+fn changes(text: &str, blocks: &ActiveBlocks) -> Vec<IrreversibleChange> {
+    IrreversibleChange::between(&compiled(BASE), &compiled(text), blocks)
+}
+
+/// Returns each key that can make an irreversible change, with such a file, and the end of the key that
+/// the plan then names.
+fn examples() -> Vec<(String, String, &'static str)> {
+    let profile = |keys: &str| edited("# profile", &format!("profile = {{ {keys} }}"));
+    let claim = |line: &str| edited("to = \"employee\"", &format!("to = \"employee\"\n{line}"));
+    let resource =
+        |line: &str| edited("audience = \"orders\"", &format!("audience = \"orders\"\n{line}"));
+    let partner = "[[upstream]]\nname = \"partner\"\nissuer = \"https://partner.example\"\naudience = [\"partner\"]";
+    let alias = "issuer_aliases = [\"https://replica.example\"]";
+    let moved_alias = edited(alias, "").replace(partner, &format!("{partner}\n{alias}"));
+    let employee = "\"employee\"";
+    let mut all: Vec<_> = [
+        ("region.issuer", edited("https://eu-central.id", "https://eu.id"), "region.issuer"),
+        ("audit.keep", edited("100d", "99d"), "audit.keep"),
+        ("audit.minimum", edited("minimum = \"10d\"", ""), "audit.minimum"),
+        ("audit.records.requests", edited("200d", "199d"), "requests"),
+        ("audit.records.changes", edited("300d", "299d"), "changes"),
+        ("audit.archive", edited("archive = [", "# archive = ["), "audit.archive"),
+        ("audit.archive.content", edited("\"records\" }", "\"hashes\" }"), "audit.archive"),
+        ("upstream", edited(partner, ""), "upstream[\"partner\"]"),
+        ("upstream.name", BASE.replace("\"global\"", "\"main\""), "].name"),
+        ("upstream.preset", edited("preset = \"entra\"", ""), "profile.subject"),
+        ("upstream.issuer", edited("https://old.example", "https://old.example/"), "].issuer"),
+        ("upstream.issuer_aliases", moved_alias, "issuer_aliases"),
+        ("upstream.tenants", edited("\"one\", ", ""), "tenants"),
+        ("upstream.home_region.from", edited("/region", "/country"), "home_region"),
+        ("upstream.home_region.values", edited(", \"uk\"", ""), "home_region"),
+        ("upstream.home_region.missing", edited("missing = \"here\", ", ""), "home_region"),
+        (
+            "upstream.home_region.services",
+            edited("services = \"here\"", "services = \"us-east\""),
+            "services",
+        ),
+        (
+            "upstream.profile.subject",
+            profile("subject = [\"/email\", \"/sub\"]"),
+            "profile.subject",
+        ),
+        ("upstream.profile.session", profile("session = []"), "profile.session"),
+        ("upstream.profile.client", profile("client = [\"/app\"]"), "profile.client"),
+        ("claim.from", edited("/number", "/badge"), employee),
+        (
+            "claim.first_of",
+            edited("from = \"/number\"", "first_of = [\"/badge\", \"/number\"]"),
+            employee,
+        ),
+        ("claim.to", edited(employee, "\"worker\""), employee),
+        ("claim.action.pseudonymise", edited("\"subject\" }", "\"region\" }"), employee),
+        ("claim.each", claim("each = \"/id\""), employee),
+        ("claim.keys", claim("keys = true"), employee),
+        ("claim.split", claim("split = \"comma\""), employee),
+        ("transfer.id", edited("\"travel\"", "\"trips\""), "].id"),
+        ("transfer.to", edited("https://travel.example", "https://login.travel.example"), "].to"),
+        ("resource.sector", resource("sector = \"shop\"").replace("/orders", "/v2"), "sector"),
+        ("resource.subject", resource("subject = \"lowercase\""), "].subject"),
+        ("client", BASE.split_once("[[client]]\nid = \"blocked\"").unwrap().0.to_owned(), "client"),
+        ("client.id", edited("\"blocked\"", "\"renamed\""), "].id"),
+    ]
+    .map(|(key, text, named)| (key.to_owned(), text, named))
+    .into();
+    for table in ["service", "person"] {
+        for (key, mark) in [
+            ("", "present = true"),
+            (".at", "present = true"),
+            (".present", "present = false"),
+            (".equals", "equals = 1"),
+            (".one_of", "one_of = [1, 2]"),
+            (".starts_with", "starts_with = \"a\""),
+            (".ends_with", "ends_with = \"a\""),
+            (".same_as", "same_as = \"/sub\""),
+        ] {
+            let text = profile(&format!("{table} = [{{ at = \"/kind\", {mark} }}]"));
+            all.push((format!("upstream.profile.{table}{key}"), text, "].profile"));
+        }
+    }
+    all
+}
+
+#[test]
+fn every_key_is_listed_as_reversible_or_not() {
+    let examples = examples();
+    let irreversible = examples.iter().map(|(key, ..)| key.as_str());
+    let others = REVERSIBLE.split_whitespace().chain(NOT_IN_A_REVISION.split_whitespace());
+    let mut listed = BTreeSet::new();
+    for key in irreversible.chain(others) {
+        assert!(listed.insert(key.to_owned()), "`{key}` is listed twice");
+    }
+    let known: BTreeSet<String> = keys().iter().map(|key| key.path.replace("[]", "")).collect();
+    assert_eq!(&known - &listed, BTreeSet::new(), "list these keys: see the top of this file");
+    assert_eq!(&listed - &known, BTreeSet::new(), "these keys no longer exist");
+    for key in NOT_IN_A_REVISION.split_whitespace().filter(|key| !key.starts_with("region.")) {
+        assert!(machine_keys().iter().any(|table| key.starts_with(table.as_str())), "{key}");
+    }
+}
+
+#[test]
+fn each_irreversible_key_is_found_and_named() {
+    for (key, text, named) in examples() {
+        let found = changes(&text, &blocks());
+        assert!(found.iter().any(|change| change.key.ends_with(named)), "{key}: {found:#?}");
+    }
+}
+
+#[test]
+fn changes_that_lose_nothing_need_no_consent() {
+    for text in [
+        BASE.to_owned(),
+        edited("\"https://replica.example\"", "\"https://new.example\""),
+        edited("# profile", "jwks_uri = \"https://new.example/keys\""),
+        edited("# profile", "profile.subject = [\"/sub\", \"/oid\"]"),
+        edited("name = \"partner\"", "name = \"friend\""),
+        edited("\"two\"", "\"two\", \"three\""),
+        edited("\"uk\"", "\"uk\", \"ch\""),
+        edited("100d", "101d"),
+        edited("100d", "2400h"),
+        edited("file:a", "file:b"),
+        edited("{ pseudonymise = \"subject\" }\nto = \"employee\"", "\"drop\""),
+        edited("\"last\"", "\"next\""),
+        edited("/orders", "/v2"),
+    ] {
+        assert_eq!(changes(&text, &blocks()), [], "{text}");
+    }
+    for text in [
+        edited("\"blocked\"", "\"renamed\""),
+        edited("\"travel\"", "\"trips\""),
+        edited(", \"uk\"", ""),
+    ] {
+        assert_eq!(changes(&text, &ActiveBlocks::default()), [], "nothing is blocked: {text}");
+    }
+}
+
+#[test]
+fn an_issuer_that_becomes_an_alias_gets_the_advice_to_do_the_reverse() {
+    let swapped = edited("https://old.example", "https://new.example")
+        .replace("https://replica.example", "https://old.example");
+    for text in [swapped.clone(), swapped.replace("\"global\"", "\"main\"")] {
+        let advice = changes(&text, &blocks()).remove(0).advice.unwrap();
+        assert!(
+            advice.contains(
+                "keep \"https://old.example\" as `issuer`, and add \"https://new.example\""
+            ),
+            "{advice}"
+        );
+    }
+}
+
+#[test]
+fn a_rollback_keeps_each_longer_period() {
+    let in_force = compiled(BASE);
+    let periods =
+        "keep = \"100d\"\nminimum = \"10d\"\nrecords = { requests = \"200d\", changes = \"300d\" }";
+    for (earlier, kept, days) in [
+        ("keep = \"20s\"", 2, [100, 400, 2_557]),
+        ("records.requests = \"150d\"", 2, [150, 200, 2_557]),
+        ("records = { requests = \"1d\", changes = \"2d\" }", 4, [100, 200, 300]),
+    ] {
+        let text = edited(periods, earlier);
+        let longer =
+            keep_longer_periods(&text, &compiled(&text).settings.audit, &in_force.settings.audit);
+        let longer = longer.unwrap().unwrap();
+        let Audit { keep, requests, changes: of_changes, .. } =
+            compiled(&longer.text).settings.audit;
+        assert_eq!(
+            [keep, requests, of_changes].map(|period| period.seconds() / 86_400),
+            days,
+            "{earlier}"
+        );
+        assert_eq!(
+            (longer.kept.len(), changes(&longer.text, &blocks())),
+            (kept, Vec::new()),
+            "{earlier}"
+        );
+    }
+    let audit = &in_force.settings.audit;
+    assert_eq!(keep_longer_periods(BASE, audit, audit), Ok(None));
+}
