@@ -62,7 +62,8 @@ pub struct Sources {
     pub directory: PathBuf,
     /// The state directory.
     pub state: PathBuf,
-    /// The public files that the region file names, or `None` to read them from `directory`.
+    /// The public files that the region file names, or `None` to read them from `directory`. With them,
+    /// the compilation opens no file.
     pub files: Option<BTreeMap<String, String>>,
 }
 
@@ -88,7 +89,8 @@ impl Sources {
                 self.named_file(&file.path).ok().filter(is_public)?;
                 return read(&file.path).ok();
             }
-            read_file(&resolve(&self.directory, &file.path)).ok()
+            // The paths in a revision come from another party, who may only be a viewer.
+            self.files.is_none().then(|| read_file(&resolve(&self.directory, &file.path)).ok())?
         });
         let path = PathBuf::from(self.region.name);
         Ok(LoadedConfig {
