@@ -23,6 +23,9 @@ switch to the new revision within a second. No request fails. If one machine can
 nothing changes. Machine settings are not part of a revision, but a new `listen.peer` opens at once.
 The command proposes to other regions what needs their `exequatur approve`.
 
+A change that a rollback would not undo needs --allow-irreversible: another issuer of a provider,
+other pseudonyms, or a shorter audit period. The plan names each one, and counts what it affects.
+
 With --shadow or --share, the files become a candidate, and `exequatur status` shows what it decides
 differently. A plain apply ends the trial, and `exequatur config rollback` withdraws the candidate.
 
@@ -31,7 +34,7 @@ nothing changed, 4 in force, but a machine, a stand-in or the ledger has not con
 
 Examples:
   exequatur apply
-  exequatur apply --plan 4f1c9a0be2d37586
+  exequatur apply --plan \"$(exequatur plan --output json | jq -r .id)\"
   exequatur apply --shadow --yes
   exequatur apply --share 5% --yes")]
 pub(super) struct Apply {
@@ -51,6 +54,9 @@ pub(super) struct Apply {
     /// Also bring back secrets, keys and certificates that a revision has removed.
     #[arg(long)]
     restore_credentials: bool,
+    /// Also make the changes that the plan lists under "cannot be undone".
+    #[arg(long)]
+    allow_irreversible: bool,
     #[command(flatten)]
     trial: TrialArguments,
     #[command(flatten)]
@@ -100,6 +106,7 @@ impl Apply {
             trial,
             overwrite: self.overwrite,
             restore_credentials: self.restore_credentials,
+            allow_irreversible: self.allow_irreversible,
             reason: self.reason.clone(),
         };
         let outcome = send(&self.connection, request)?;

@@ -11,7 +11,7 @@ use exequatur_operator::{
     ManageRequest,
     manage::{Plan as NodePlan, Source},
 };
-use exequatur_policy::change::Summary;
+use exequatur_policy::change::{ActiveBlocks, Difference, IrreversibleChange, Summary};
 use exequatur_server::node::SavedRevision;
 use serde::Serialize;
 use serde_json::json;
@@ -21,7 +21,7 @@ use super::{
     config::check_on_node,
     connection::Connection,
     files::{CheckedFiles, compile, read},
-    review::{self, write_keys, write_text},
+    review::{write_irreversible, write_keys, write_text},
 };
 
 #[derive(Debug, Args)]
@@ -30,9 +30,14 @@ Sentences describe the main effects. Then each changed key follows, with both va
 secrets and the contents of public files appear as SHA-256 fingerprints. Comments, layout and the
 order of tables with `id` or `name` are no change, and files with secrets are not compared.
 
-The node builds the files with the code of its start, and changes nothing. If machine settings differ,
-or if no node runs, the command also opens the key store and the database itself. Run it as the
-node's user then. A wrong PIN uses up one of the tries that the HSM allows.
+Changes that a rollback would not undo are listed last, with the amounts of data that they affect.
+
+The node builds the files with the code of its start, and changes nothing. It opens the files that
+they name, asks new providers for their keys, and records that in the audit log. For the role
+`viewer` it does none of this, and only compares.
+
+If machine settings differ, or if no node runs, the command also opens the key store and the database
+itself. Run it as the node's user then. A wrong PIN uses up one of the tries that the HSM allows.
 
 Examples:
   exequatur plan
@@ -60,6 +65,14 @@ pub(super) struct FilesPlan {
     pub(super) source: Source,
 }
 
+/// The comparison of two region files.
+#[derive(Serialize)]
+struct Comparison {
+    #[serde(flatten)]
+    difference: Difference,
+    irreversible: Vec<IrreversibleChange>,
+}
+
 impl Plan {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let files = self.connection.files();
@@ -67,24 +80,31 @@ impl Plan {
             let new = CheckedFiles { files: files.clone(), federation: self.federation.clone() }
                 .read()?;
             let old = Files::new(old.clone()).sources(read(old)?, new.federation.clone());
-            let summary =
-                |sources| Ok::<_, CliError>(Summary::new(&compile(sources)?.compiled.policy));
-            let difference = summary(old)?.difference(&summary(new)?);
-            review::show(&difference, output)?;
-            !difference.is_empty()
+            let old = compile(old)?.compiled;
+            let new = compile(new)?.compiled;
+            let comparison = Comparison {
+                difference: Summary::new(&old.policy).difference(&Summary::new(&new.policy)),
+                irreversible: IrreversibleChange::between(&old, &new, &ActiveBlocks::default()),
+            };
+            output.result(&comparison, |out| {
+                write_text(&comparison.difference, out)?;
+                write_irreversible(&comparison.irreversible, out)
+            })?;
+            !comparison.difference.is_empty()
         } else if self.connection.is_stopped() {
             return check_without_node(files, output);
         } else {
             let planned = FilesPlan::new(&self.connection)?;
             output.result(&planned, |out| {
                 planned.write(out)?;
-                let NodePlan { id, restores, overwrites, .. } = &planned.plan;
+                let NodePlan { id, restores, overwrites, irreversible, .. } = &planned.plan;
                 let overwrite = if overwrites.is_empty() { "" } else { " --overwrite" };
                 let restore = if restores.is_empty() { "" } else { " --restore-credentials" };
+                let allow = if irreversible.is_empty() { "" } else { " --allow-irreversible" };
                 if planned.plan.has_changes {
                     writeln!(
                         out,
-                        "to apply exactly this: exequatur apply --plan {id}{overwrite}{restore}"
+                        "to apply exactly this: exequatur apply --plan {id}{overwrite}{restore}{allow}"
                     )
                 } else {
                     Ok(())
@@ -185,5 +205,9 @@ pub(super) fn write_plan(plan: &NodePlan, out: &mut dyn Write) -> io::Result<()>
     if plan.ends_trial {
         writeln!(out, "a candidate is being tried, which a plain apply ends")?;
     }
-    plan.warnings.iter().try_for_each(|warning| writeln!(out, "warning: {warning}"))
+    for period in &plan.kept_periods {
+        writeln!(out, "keeps {period}, because a rollback shortens no period")?;
+    }
+    plan.warnings.iter().try_for_each(|warning| writeln!(out, "warning: {warning}"))?;
+    write_irreversible(&plan.irreversible, out)
 }

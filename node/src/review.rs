@@ -5,7 +5,10 @@ use std::{io, path::PathBuf};
 
 use clap::Args;
 use exequatur_exchange::policy_tests::PolicyTests;
-use exequatur_policy::{change::Difference, config::ChangedValue};
+use exequatur_policy::{
+    change::{Count, Difference, IrreversibleChange},
+    config::ChangedValue,
+};
 use serde::Serialize;
 
 use super::{CliError, Exit, Output, files::CheckedFiles, run::system_seams};
@@ -68,9 +71,22 @@ impl Test {
     }
 }
 
-/// Shows the effect of a change.
-pub(super) fn show(difference: &Difference, output: &mut Output<'_>) -> Result<(), CliError> {
-    output.result(difference, |out| write_text(difference, out))
+/// Writes the changes that cannot be undone below a title, unless there are none.
+pub(super) fn write_irreversible(
+    changes: &[IrreversibleChange],
+    out: &mut dyn io::Write,
+) -> io::Result<()> {
+    if !changes.is_empty() {
+        writeln!(out, "cannot be undone:")?;
+    }
+    for IrreversibleChange { key, effect, advice, counts, .. } in changes {
+        writeln!(out, "  {key}: {effect}")?;
+        for Count { what, number, is_complete } in counts {
+            writeln!(out, "    {what}: {}{number}", if *is_complete { "" } else { "at least " })?;
+        }
+        advice.iter().try_for_each(|advice| writeln!(out, "    to avoid that, {advice}"))?;
+    }
+    Ok(())
 }
 
 /// Writes the effect of a change as text.

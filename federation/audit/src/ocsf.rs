@@ -190,7 +190,7 @@ fn classify_event(event: &ExportedEvent) -> (Class, u32, u32, u32) {
 fn operator_activity(action: &str) -> u32 {
     match action {
         "remove" | "erase_subject" => DELETE,
-        "report_subject" => READ,
+        "plan" | "report_subject" => READ,
         "approve" => ACTIVATE,
         "drain" => DEACTIVATE,
         _ => UPDATE,

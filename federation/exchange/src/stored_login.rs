@@ -128,6 +128,12 @@ impl StoredLogin {
         &self.client
     }
 
+    /// Returns `iss` of the global token that started the login.
+    #[must_use]
+    pub fn issuer(&self) -> &str {
+        self.token.issuer()
+    }
+
     /// Returns the global token that started the login.
     pub(crate) fn token(&self) -> &VerifiedToken {
         &self.token

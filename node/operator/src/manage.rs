@@ -15,7 +15,7 @@ use exequatur_issuance::drills::DrillOutcome;
 use exequatur_platform::telemetry::health::Fault;
 use exequatur_policy::{
     agreement::{Awaited, InvitedRegion, Proposal},
-    change::Difference,
+    change::{Difference, IrreversibleChange},
     config::ChangedValue,
     drill::ProbeCall,
     operator::{Action, Operator},
@@ -52,7 +52,7 @@ pub enum ManageRequest {
     DrillCall(ProbeCall),
     /// Returns the federation document that the node applies: `FederationDocument`.
     Federation,
-    /// Lists the revisions, the oldest first: [`RevisionList`].
+    /// Lists the revisions and candidates, the oldest first: [`RevisionList`].
     History,
     /// Adds or ends a hold: `bool`, which is false if the region has no such client as it names.
     Hold(HoldChange),
@@ -62,10 +62,13 @@ pub enum ManageRequest {
     Invite(InvitedRegion),
     /// Asks every node what works: [`Overview`].
     Overview,
-    /// Compares a source with the revision in force, and checks it: [`Plan`].
+    /// Compares a source with the revision in force, and checks it: [`Plan`]. The check opens the
+    /// files and calls the servers that the source names, so it is recorded, and a viewer gets none.
     Plan(Source),
     /// Returns what `/readyz` and `/livez` say: [`Probe`].
     Probe,
+    /// Returns the providers of all revisions: `ProviderHistory`.
+    Providers,
     /// Returns the proposal that a region leaves the federation, for a decision: [`Proposal`].
     Removal(RegionId),
     /// Returns the request of a region that has this fingerprint, for a decision: [`Proposal`].
@@ -74,6 +77,8 @@ pub enum ManageRequest {
     SecretUses(String),
     /// Returns a revision, by default the one in force: [`ShownRevision`].
     Show(Option<u64>),
+    /// Returns the candidate whose id begins with this text, by default the last one: [`ShownCandidate`].
+    ShowCandidate(Option<String>),
     /// Carries out one step of a report or an erasure in one region: [`SubjectAnswer`].
     Subject(Box<SubjectRequest>),
     /// Withdraws the candidate that is being tried, for this reason: `Option<ApplyOutcome>`, which is
@@ -97,8 +102,8 @@ pub struct HoldChange {
 /// A request about a user of the node's region.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubjectRequest {
-    /// The name of the `[[upstream]]`.
-    pub upstream: String,
+    /// The issuer that the user belongs or belonged to.
+    pub issuer: String,
     /// The provider's tenant, if it has several.
     pub tenant: Option<String>,
     /// The user's id at the provider. It is neither logged nor recorded, and stays in the region.
@@ -209,6 +214,9 @@ pub struct ApplyRequest {
     pub overwrite: bool,
     /// True if it may [restore credentials](Plan::restores).
     pub restore_credentials: bool,
+    /// True if it may make [changes that cannot be undone](Plan::irreversible).
+    #[serde(default)]
+    pub allow_irreversible: bool,
     /// The reason, as one line.
     pub reason: Option<String>,
 }
@@ -216,7 +224,7 @@ pub struct ApplyRequest {
 /// What would change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
-    /// Identifies the source together with what is in force: 16 hexadecimal digits.
+    /// Identifies the source together with what is in force: 64 hexadecimal digits.
     pub id: String,
     /// The revision in force, or `None` if the node has none.
     pub revision: Option<u64>,
@@ -233,6 +241,12 @@ pub struct Plan {
     pub removed_clients: Vec<String>,
     /// The credentials that come back, each with the revision that has removed it.
     pub restores: Vec<(String, u64)>,
+    /// The changes that a rollback would not undo.
+    #[serde(default)]
+    pub irreversible: Vec<IrreversibleChange>,
+    /// The audit periods in force that a rollback keeps, because the earlier revision has shorter ones.
+    #[serde(default)]
+    pub kept_periods: Vec<String>,
     /// The revisions that were made from other files since these ones last matched.
     pub overwrites: Vec<u64>,
     /// All that would go to each region to which more goes than now, in the words that its operators see.
@@ -269,8 +283,33 @@ pub struct ApplyOutcome {
 pub struct RevisionList {
     /// The headers whose signature the node has verified, the oldest first.
     pub revisions: Vec<RevisionHeader>,
-    /// The reason why earlier revisions are missing, if they are.
+    /// The candidates that are or were tried, the oldest first.
+    #[serde(default)]
+    pub candidates: Vec<TriedCandidate>,
+    /// The reason why earlier revisions or candidates are missing, if they are.
     pub gap: Option<String>,
+}
+
+/// A candidate in the history.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TriedCandidate {
+    /// The digest of its signed header, by which the audit log names it.
+    pub id: Fingerprint,
+    /// The header. Its number is that of the revision which the candidate was meant to become.
+    #[serde(flatten)]
+    pub header: RevisionHeader,
+    /// The share that it applies to now, in hundredths of a percent; `None` if its trial has ended.
+    pub share: Option<u16>,
+}
+
+/// A candidate with its files.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShownCandidate {
+    /// The [id](TriedCandidate::id) of the candidate.
+    pub candidate: Fingerprint,
+    /// The files. The region file has the machine settings that the node has started with.
+    #[serde(flatten)]
+    pub content: RevisionContent,
 }
 
 /// A revision with its files.
@@ -278,6 +317,9 @@ pub struct RevisionList {
 pub struct ShownRevision {
     /// The number of the revision.
     pub revision: u64,
+    /// The share of the candidate that is being tried beside it, in hundredths of a percent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub candidate_share: Option<u16>,
     /// The files. The region file has the machine settings that the node has started with.
     #[serde(flatten)]
     pub content: RevisionContent,
@@ -457,7 +499,8 @@ impl ManageRequest {
     #[must_use]
     pub const fn action(&self) -> Action {
         match self {
-            Self::Apply(_) | Self::Withdraw(_) => Action::Apply,
+            // To learn the uses of secrets, the node makes every machine check the revision in force.
+            Self::Apply(_) | Self::SecretUses(_) | Self::Withdraw(_) => Action::Apply,
             Self::Decide(_)
             | Self::Invite(_)
             | Self::Removal(_)
@@ -472,8 +515,9 @@ impl ManageRequest {
             | Self::Holds
             | Self::History
             | Self::Plan(_)
-            | Self::SecretUses(_)
-            | Self::Show(_) => Action::ReadConfig,
+            | Self::Providers
+            | Self::Show(_)
+            | Self::ShowCandidate(_) => Action::ReadConfig,
         }
     }
 }
@@ -514,6 +558,7 @@ impl ApplyRequest {
             trial: None,
             overwrite: false,
             restore_credentials: false,
+            allow_irreversible: false,
             reason: None,
         }
     }

@@ -4,6 +4,7 @@
 //! [`exequatur_audit::Retention`] has the rules, and [`exequatur_store::RetentionStore`] changes the
 //! rows. Deletions, holds and requests about persons are recorded before they take effect.
 
+mod census;
 mod holds;
 mod persons;
 mod prune;
@@ -15,7 +16,7 @@ use std::{sync::Arc, time::Duration};
 
 use exequatur_archiver::UnreadArchive;
 use exequatur_audit::{AuditRecord, Event, Retention};
-use exequatur_core::time::UnixTime;
+use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_issuance::audit::{AuditLog, RecordError};
 use exequatur_platform::clock::Clock;
 use exequatur_policy::{config::Audit, operator::Action};
@@ -77,6 +78,18 @@ impl Custodian {
     pub async fn erase_expired(&self) -> Result<u64, RetentionError> {
         let rules = self.rules(self.past.ok_or(RetentionError::Clock)?).await?;
         Ok(self.store.retention().erase_expired(&rules, &self.persons).await?)
+    }
+
+    /// Returns a time before which `audit.keep` has erased every personal part, or `None` if a hold or a
+    /// wrong clock may have prevented that.
+    ///
+    /// # Errors
+    /// The database fails.
+    pub async fn erased_before(&self) -> Result<Option<UnixTime>, RetentionError> {
+        /// Stored logins last for up to a day, whatever the period. Nodes erase at least once an hour.
+        const MARGIN: Ttl = Ttl::from_seconds(2 * 24 * 3_600);
+        let is_held = !self.holds().await?.by_name.is_empty();
+        Ok(self.past.filter(|_| !is_held).map(|now| now.minus(self.settings.keep).minus(MARGIN)))
     }
 
     async fn rules(&self, now: UnixTime) -> Result<Retention, RetentionError> {

@@ -3,25 +3,33 @@
 use clap::Args;
 use exequatur_operator::{
     ManageRequest,
-    manage::{ApplyOutcome, ApplyRequest, Plan, RevisionList, ShownRevision, Source},
+    manage::{
+        ApplyOutcome, ApplyRequest, Plan, RevisionList, ShownCandidate, ShownRevision, Source,
+    },
 };
 use exequatur_policy::revision::RevisionHeader;
 use exequatur_server::node::rfc3339;
 use serde_json::json;
 
 use crate::{
-    CliError, Output,
-    apply::{check_complete, send, write_outcome},
+    CliError, Format, Output,
+    apply::{check_complete, describe_share, send, write_outcome},
     connection::Connection,
+    operator::warn,
     plan::write_plan,
 };
+
+/// The number of digits of a candidate's id in the history. The node refuses a beginning that several
+/// ids have.
+const ID_DIGITS: usize = 16;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The node verifies the signature of each revision. The audit log has the same revisions as events
-`revision_applied`.")]
+`revision_applied`, and every changed key in records with the action `describe_change`. Candidates
+have no number: `exequatur config show --candidate ID` prints one.")]
 pub(crate) struct History {
-    /// Show this many of the newest revisions.
+    /// Show this many of the newest revisions, with the candidates between and after them.
     #[arg(long, value_name = "N", default_value_t = 20)]
     last: usize,
     #[command(flatten)]
@@ -35,11 +43,15 @@ Prints the region file of a revision, with the machine settings of the node that
 
 Examples:
   exequatur config show 4 > old.toml
+  exequatur config show --candidate
   exequatur config show --federation > federation.json")]
 pub(crate) struct Show {
     /// The number of the revision. The default is the one in force.
     #[arg(value_name = "REVISION")]
     revision: Option<u64>,
+    /// Print a candidate instead, by the beginning of its id. The default is the last one that was tried.
+    #[arg(long, value_name = "ID", conflicts_with_all = ["revision", "federation"])]
+    candidate: Option<Option<String>>,
     /// Print the federation document instead: what all regions have approved of each other, as JSON.
     #[arg(long, conflicts_with = "revision")]
     federation: bool,
@@ -52,6 +64,9 @@ pub(crate) struct Show {
 Makes a new revision with the content of an earlier one. It needs no file, changes none, and does not
 ask. Without a number, it withdraws a candidate that is being tried, or else goes back one revision.
 
+A rollback shortens no period of `[audit]`: it keeps the longer one. Any other change that cannot be
+undone needs --allow-irreversible.
+
 Examples:
   exequatur config rollback
   exequatur config rollback 5 --reason \"orders refuses the new claim\"")]
@@ -62,6 +77,9 @@ pub(crate) struct Rollback {
     /// Also bring back secrets, keys and certificates that a later revision has removed.
     #[arg(long)]
     restore_credentials: bool,
+    /// Also make the changes that the plan lists under "cannot be undone".
+    #[arg(long)]
+    allow_irreversible: bool,
     /// The reason, for the history and the audit log.
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
@@ -72,15 +90,32 @@ pub(crate) struct Rollback {
 impl History {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let mut list: RevisionList = self.connection.manage(&ManageRequest::History)?;
-        list.revisions.drain(..list.revisions.len().saturating_sub(self.last));
+        let hidden =
+            list.revisions.drain(..list.revisions.len().saturating_sub(self.last)).next_back();
+        list.candidates.retain(|tried| {
+            hidden.as_ref().is_none_or(|hidden| tried.header.number > hidden.number)
+        });
+        let candidates = list.candidates.iter().map(|tried| {
+            let id: String = tried.id.to_string().chars().take(ID_DIGITS).collect();
+            let state = tried.share.map(|share| format!(", which {}", describe_share(share)));
+            (
+                &tried.header,
+                "-".to_owned(),
+                format!("candidate {id}{}: ", state.unwrap_or_default()),
+            )
+        });
+        let revisions = list.revisions.iter().map(|header| {
+            let rollback = header.rollback_to.map(|to| format!("back to {to}: "));
+            (header, header.number.to_string(), rollback.unwrap_or_default())
+        });
+        // A candidate has the number of the revision that follows it, and the sort is stable.
+        let mut entries: Vec<_> = candidates.chain(revisions).collect();
+        entries.sort_by_key(|(header, ..)| header.number);
         output.result(&list, |out| {
-            for RevisionHeader { number, at, operator, reason, rollback_to, changes, .. } in
-                &list.revisions
-            {
-                let rollback = rollback_to.map(|to| format!("back to {to}: ")).unwrap_or_default();
+            for (RevisionHeader { at, operator, reason, changes, .. }, number, kind) in &entries {
                 let reason = reason.as_ref().map(|text| format!(" ({text})")).unwrap_or_default();
                 let line = format!(
-                    "{number:>4}  {}  {operator}  {rollback}{}{reason}",
+                    "{number:>4}  {}  {operator}  {kind}{}{reason}",
                     rfc3339(*at),
                     changes.join(", ")
                 );
@@ -97,7 +132,20 @@ impl Show {
             let document: serde_json::Value = self.connection.manage(&ManageRequest::Federation)?;
             return output.text(|out| writeln!(out, "{document:#}"));
         }
+        if let Some(id) = &self.candidate {
+            let shown: ShownCandidate =
+                self.connection.manage(&ManageRequest::ShowCandidate(id.clone()))?;
+            return output.result(&shown, |out| write!(out, "{}", shown.content.region));
+        }
         let shown: ShownRevision = self.connection.manage(&ManageRequest::Show(self.revision))?;
+        if let Some(share) =
+            shown.candidate_share.filter(|share| *share > 0 && output.format() == Format::Text)
+        {
+            warn(&format!(
+                "a candidate {} in place of these rules: `exequatur config show --candidate` prints it",
+                describe_share(share)
+            ));
+        }
         output.result(&shown, |out| write!(out, "{}", shown.content.region))
     }
 }
@@ -117,15 +165,19 @@ impl Rollback {
         }
         let source = Source::Revision(self.revision);
         let plan: Plan = self.connection.manage(&ManageRequest::Plan(source.clone()))?;
+        // The plan comes first, because it explains a refusal.
+        if output.format() == Format::Text {
+            output.result(&(), |out| write_plan(&plan, out))?;
+        }
         let request = ApplyRequest {
             plan: Some(plan.id.clone()),
             restore_credentials: self.restore_credentials,
+            allow_irreversible: self.allow_irreversible,
             reason: self.reason.clone(),
             ..ApplyRequest::new(source)
         };
         let outcome = send(&self.connection, request)?;
         output.result(&json!({ "plan": plan, "outcome": outcome }), |out| {
-            write_plan(&plan, out)?;
             write_outcome(&outcome, out)?;
             writeln!(
                 out,

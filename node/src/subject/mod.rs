@@ -15,6 +15,7 @@ use exequatur_operator::{
     ManageRequest,
     manage::{SubjectAnswer, SubjectRequest},
 };
+use exequatur_policy::revision::{ProviderHistory, SearchScope, SearchedIssuer};
 use indicatif::ProgressBar;
 use zeroize::Zeroizing;
 
@@ -34,9 +35,11 @@ the request, without the person. The output ends with what the command does not 
 The file has the value of the claim that `subject` of the `[[upstream]]` names, as for `exequatur
 revoke subject`. An e-mail address or a name matches nobody.
 
+The search covers every issuer that the upstream has had, also after its removal.
+
 Exit codes: 0 done in every region that was asked, 1 error here, 2 the node cannot be reached or
-cannot do it now, 3 refused, 4 nothing was found, a region has not answered, or a hold or
-`audit.minimum` has prevented an erasure.
+cannot do it now, 3 refused, 4 nothing was found, a region has not answered, the person's data may be
+under an issuer or id that was not searched, or a hold or `audit.minimum` has prevented an erasure.
 
 Examples:
   exequatur subject report --upstream global --from person.txt
@@ -51,8 +54,12 @@ pub(super) enum Subject {
 #[derive(Debug, Args)]
 pub(super) struct Person {
     /// Name of the `[[upstream]]`.
-    #[arg(long, value_name = "NAME")]
-    upstream: String,
+    #[arg(long, value_name = "NAME", required_unless_present = "issuers")]
+    upstream: Option<String>,
+    /// Search under this issuer too, such as that of a provider which the upstream has replaced. The id
+    /// must belong to the same person there. Can be repeated.
+    #[arg(long = "issuer", value_name = "ISSUER")]
+    issuers: Vec<String>,
     /// Tenant at the provider, if it has several.
     #[arg(long, value_name = "TENANT")]
     tenant: Option<String>,
@@ -81,8 +88,10 @@ impl Person {
     /// Asks the home region where the person went, and then those regions. The home region erases last,
     /// and keeps what leads to regions that have not finished.
     fn ask_all(&self, id: &str, erases: bool) -> Result<Report, CliError> {
+        let search = self.search_scope()?;
+        let id = (id, &search.issuers);
         let mut home = RegionReport::new(Reason::Home);
-        let scope = self.ask(id, None, SubjectQuery::default(), &mut home.found)?;
+        let scope = self.ask(id, None, &SubjectQuery::default(), &mut home.found)?;
         if let Some(unknown) = self.also.iter().find(|region| !scope.regions.contains(*region)) {
             let text = format_args!(
                 "`--also` takes regions, and the federation has no `{unknown}`: `exequatur status` lists them"
@@ -102,7 +111,7 @@ impl Person {
             } else {
                 let query = SubjectQuery { erases, ..SubjectQuery::default() };
                 other.fault = self
-                    .ask(id, Some(&region), query, &mut other.found)
+                    .ask(id, Some(&region), &query, &mut other.found)
                     .err()
                     .map(|it| it.to_string());
             }
@@ -112,16 +121,43 @@ impl Person {
         if erases {
             home.found = SubjectPage::default();
             let query = SubjectQuery { after: None, erases, unfinished };
-            home.fault = self.ask(id, None, query, &mut home.found).err().map(|it| it.to_string());
+            home.fault = self.ask(id, None, &query, &mut home.found).err().map(|it| it.to_string());
         }
         regions.insert(scope.home.clone(), home);
-        Ok(Report::new(erases, &scope, regions))
+        Ok(Report::new(erases, &scope, &search, regions))
     }
 
-    /// Runs all steps in one region. `found` has the results of those before a failure.
+    fn search_scope(&self) -> Result<SearchScope, CliError> {
+        let history: ProviderHistory = self.node.manage(&ManageRequest::Providers)?;
+        Ok(history.scope(self.upstream.as_deref(), self.tenant.as_deref(), &self.issuers))
+    }
+
+    /// Searches one region under each issuer. `found` has the results of the steps before a failure.
     fn ask(
         &self,
+        (id, issuers): (&str, &BTreeSet<SearchedIssuer>),
+        region: Option<&RegionId>,
+        query: &SubjectQuery,
+        found: &mut SubjectPage,
+    ) -> Result<SubjectAnswer, CliError> {
+        let mut answer = None;
+        for issuer in issuers {
+            // Each search meets the same unreadable rows.
+            let unreadable = std::mem::take(&mut found.unreadable);
+            let searched = self.ask_under(id, issuer, region, query.clone(), found);
+            found.unreadable = found.unreadable.max(unreadable);
+            answer = Some(searched?);
+        }
+        let unknown = "the region has no such upstream or tenant, and no revision that can be read had \
+            one: `[[upstream]]` of the region file lists them. For a lost revision, use --issuer";
+        answer.ok_or_else(|| CliError::new(Exit::Refused, unknown))
+    }
+
+    /// Runs all steps of one search.
+    fn ask_under(
+        &self,
         id: &str,
+        SearchedIssuer { issuer, tenant }: &SearchedIssuer,
         region: Option<&RegionId>,
         mut query: SubjectQuery,
         found: &mut SubjectPage,
@@ -129,8 +165,8 @@ impl Person {
         let progress = ProgressBar::new_spinner().with_message("searching");
         loop {
             let request = SubjectRequest {
-                upstream: self.upstream.clone(),
-                tenant: self.tenant.clone(),
+                issuer: issuer.clone(),
+                tenant: tenant.clone(),
                 value: id.to_owned(),
                 region: region.cloned(),
                 query: query.clone(),

@@ -9,6 +9,7 @@ use std::{
 use exequatur_audit::{Crossing, PersonRole, Retained, SubjectPage, SubjectRecord};
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_operator::manage::SubjectAnswer;
+use exequatur_policy::revision::SearchScope;
 use exequatur_server::node::rfc3339;
 use serde::Serialize;
 
@@ -21,7 +22,11 @@ use crate::{
 pub(super) struct Report {
     /// True if the records without `retained`, the refresh tokens and the stored claims were erased.
     erased: bool,
+    /// The issuers under which the person was searched.
+    issuers: BTreeSet<String>,
     regions: BTreeMap<RegionId, RegionReport>,
+    /// The reasons why data of the person may be under another issuer or id.
+    doubts: BTreeSet<String>,
     not_reached: Vec<String>,
 }
 
@@ -68,6 +73,7 @@ impl Report {
     pub(super) fn new(
         erased: bool,
         scope: &SubjectAnswer,
+        search: &SearchScope,
         regions: BTreeMap<RegionId, RegionReport>,
     ) -> Self {
         let records = || regions.values().flat_map(|region| &region.found.records);
@@ -80,6 +86,10 @@ impl Report {
         let fixed = |text: &str| Some(text.to_owned());
         let places = [
             fixed("the identity provider, and the clients"),
+            with_names(
+                "records under the issuers of removed providers; `--issuer` searches them",
+                &search.removed,
+            ),
             with_names(
                 "the services that got tokens",
                 records().filter(|it| !leaves(it)).map(|it| &it.resource),
@@ -107,7 +117,13 @@ impl Report {
                 "digests of the person in revocations, for up to 400 days, and in tokens until they expire",
             ),
         ];
-        Self { erased, not_reached: places.into_iter().flatten().collect(), regions }
+        Self {
+            erased,
+            issuers: search.issuers.iter().map(|searched| searched.issuer.clone()).collect(),
+            doubts: search.doubts.clone(),
+            not_reached: places.into_iter().flatten().collect(),
+            regions,
+        }
     }
 
     pub(super) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
@@ -128,6 +144,7 @@ impl Report {
                     .map(|it| format!("  {it}")),
             );
         }
+        lines.extend(with_names("Searched under", &self.issuers));
         lines.push("Not reached:".to_owned());
         lines.extend(self.not_reached.iter().map(|place| format!("  {place}")));
         // Other regions have written parts of the lines.
@@ -136,7 +153,8 @@ impl Report {
             .try_for_each(|line| writeln!(out, "{}", escape_controls(&line.replace('\n', " "))))
     }
 
-    /// Fails unless every region has finished, and one has found something.
+    /// Fails unless every region has finished, one has found something, and no other issuer or id may
+    /// have more.
     pub(super) fn check(&self) -> Result<(), CliError> {
         let unfinished = self.regions.iter().filter(|(_, region)| !region.is_finished(self.erased));
         let what = if self.erased { "the erasure" } else { "the report" };
@@ -151,15 +169,19 @@ impl Report {
         ) {
             return Err(CliError::new(Exit::Degraded, text));
         }
-        let text = match incomplete {
-            Some(text) => format!("{text}. Nothing continues by itself: repeat the command when the causes have ended"),
-            None if self.regions.values().all(|region| region.found.is_empty()) => {
+        let mut faults = Vec::from_iter(match incomplete {
+            Some(text) => Some(format!("{text}. Nothing continues by itself: repeat the command when the causes have ended")),
+            None => self.regions.values().all(|region| region.found.is_empty()).then(|| {
                 "nothing was found: the id is wrong, the person has another home region, or all was erased before"
                     .to_owned()
-            }
-            None => return Ok(()),
-        };
-        Err(CliError::new(Exit::Degraded, text))
+            }),
+        });
+        faults.extend(self.doubts.iter().map(|doubt| format!("{what} may be incomplete: {doubt}")));
+        if faults.is_empty() {
+            Ok(())
+        } else {
+            Err(CliError::new(Exit::Degraded, faults.join("\n")))
+        }
     }
 }
 

@@ -257,34 +257,6 @@ pub struct Audit {
     pub archives: Vec<AuditArchive>,
 }
 
-impl Audit {
-    /// Returns a warning for each period that is shorter than it was.
-    pub fn shortened_periods(&self, before: &Self) -> impl Iterator<Item = String> + use<> {
-        let periods = [
-            ("keep", self.keep < before.keep, "older personal parts are erased within an hour"),
-            (
-                "records.requests",
-                self.requests < before.requests,
-                "older records are deleted within an hour",
-            ),
-            (
-                "records.changes",
-                self.changes < before.changes,
-                "older records are deleted within an hour",
-            ),
-            (
-                "minimum",
-                self.minimum < before.minimum,
-                "younger personal parts are erased on request",
-            ),
-        ];
-        let shorter = periods.into_iter().filter(|(_, is_shorter, _)| *is_shorter);
-        shorter.map(|(key, _, effect)| {
-            format!("`audit.{key}` becomes shorter: {effect}. This cannot be undone")
-        })
-    }
-}
-
 /// A copy of the region's audit logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuditArchive {

@@ -5,6 +5,8 @@
 //! revision in force, so it vouches for the whole history.
 
 mod credentials;
+mod providers;
+mod record;
 #[cfg(test)]
 mod tests;
 
@@ -16,6 +18,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{change::Difference, config::ChangedValue, rollout::StopLimits};
 pub use credentials::{Credentials, secret_fingerprint};
+pub use providers::{Provider, ProviderHistory, ProviderPeriod, SearchScope, SearchedIssuer};
+pub use record::{describe_change, record_parts, without_queries};
 
 /// The maximum number of tables that a header names.
 const TABLES_NAMED_MAX: usize = 6;
@@ -61,6 +65,10 @@ pub struct RevisionHeader {
     pub changes: Vec<String>,
     /// The credentials that it removes.
     pub removed: Vec<Fingerprint>,
+    /// The digest of the signed header of the last candidate that was tried since the parent. That
+    /// header names the candidate before it. Release 0.2 ignores this member, and never writes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tried: Option<Fingerprint>,
 }
 
 /// What is in force in a region. All its machines share it.
@@ -123,6 +131,14 @@ impl TryFrom<String> for Fingerprint {
     fn try_from(text: String) -> Result<Self, Self::Error> {
         let bytes = FixedBytes::from_hex(&text).ok_or("expected 64 hexadecimal digits")?;
         Ok(Self(bytes.0))
+    }
+}
+
+impl RevisionHeader {
+    /// Returns false if the header shows that the revision has the `[[upstream]]` tables of its parent.
+    #[must_use]
+    pub fn may_change_providers(&self) -> bool {
+        self.changes.iter().any(|change| change.contains("upstream[") || change.ends_with(" more"))
     }
 }
 

@@ -18,6 +18,7 @@ fn headers(letters: &str) -> Vec<RevisionHeader> {
         rollback_to: letter.is_uppercase().then_some(1),
         changes: Vec::new(),
         removed: Vec::new(),
+        tried: None,
     };
     (1..).zip(letters.chars()).map(header).collect()
 }

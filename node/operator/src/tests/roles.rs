@@ -66,8 +66,9 @@ async fn call(client: &mut AdminClient, action: Action) -> Option<Cause> {
         Action::ReportSubject | Action::EraseSubject => {
             let query =
                 SubjectQuery { erases: action == Action::EraseSubject, ..SubjectQuery::default() };
-            let (upstream, value) = ("global".to_owned(), "ada".to_owned());
-            let request = SubjectRequest { upstream, tenant: None, value, region: None, query };
+            let issuer = "https://login.example".to_owned();
+            let value = "ada".to_owned();
+            let request = SubjectRequest { issuer, tenant: None, value, region: None, query };
             client.manage::<Value>(&ManageRequest::Subject(request.into())).await.map(drop)
         }
         Action::SetRegion => client.set_region(id(), &evacuation()).await.map(drop),

@@ -7,10 +7,17 @@ use exequatur_core::time::UnixTime;
 use exequatur_ledger::{CutRow, Ledger};
 use exequatur_operator::{
     ManageRequest, Manager,
-    manage::{ApplyOutcome, Block, Blocks, HoldChange, Overview, Probe},
+    manage::{ApplyOutcome, Block, Blocks, HoldChange, Overview, Plan, Probe},
 };
-use exequatur_policy::{client::ClientId, operator::Operator, region_policy::RegionPolicy};
+use exequatur_policy::{
+    change::{AffectedData, Count},
+    client::ClientId,
+    operator::Operator,
+    region_policy::RegionPolicy,
+    revision::{Provider, ProviderHistory, ProviderPeriod},
+};
 use exequatur_verify::jose::base64url;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::{
@@ -42,7 +49,7 @@ impl Manager for NodeManager {
         Box::pin(async move {
             Ok(match request {
                 ManageRequest::Agreements => json!(self.agreements.open_agreements().await),
-                ManageRequest::Apply(_) => json!(self.apply(operator.name(), request).await?),
+                ManageRequest::Apply(_) => json!(self.apply(operator, request).await?),
                 ManageRequest::Decide(decision) => {
                     json!(self.agreements.decide(operator.name(), &decision).await?)
                 }
@@ -74,13 +81,13 @@ impl Manager for NodeManager {
                     restart_reason: health.restart_reason().map(str::to_owned),
                     faults: health.faults(),
                 }),
+                ManageRequest::Plan(_) => json!(self.plan(operator, request).await?),
+                ManageRequest::Providers => json!(self.providers(operator).await?),
                 ManageRequest::History
-                | ManageRequest::Plan(_)
                 | ManageRequest::SecretUses(_)
                 | ManageRequest::Show(_)
-                | ManageRequest::Withdraw(_) => {
-                    self.revisions()?.ask(operator.name(), request).await?
-                }
+                | ManageRequest::ShowCandidate(_)
+                | ManageRequest::Withdraw(_) => self.revisions()?.ask(operator, request).await?,
             })
         })
     }
@@ -108,20 +115,92 @@ impl NodeManager {
         self.revisions.as_ref().ok_or_else(|| ControlError::Configuration(fixed.to_owned()))
     }
 
+    async fn ask_revisions<T: DeserializeOwned>(
+        &self,
+        operator: &Operator,
+        request: ManageRequest,
+    ) -> Result<T, ControlError> {
+        let answer = self.revisions()?.ask(operator, request).await?;
+        serde_json::from_value(answer).map_err(|error| ControlError::Local(error.to_string()))
+    }
+
+    /// Returns a plan with the amounts of data that it would affect for good. Counting takes time, so the
+    /// task that follows revisions does not do it.
+    async fn plan(
+        &self,
+        operator: &Operator,
+        request: ManageRequest,
+    ) -> Result<Plan, ControlError> {
+        let mut plan: Plan = self.ask_revisions(operator, request).await?;
+        if plan.irreversible.is_empty() {
+            return Ok(plan);
+        }
+        let affected: Vec<_> = plan.irreversible.iter().map(|change| &change.data).collect();
+        let stored =
+            async { self.serving.custodian()?.count(&affected).await.map_err(control_error) };
+        let stored = stored.await.unwrap_or_else(|error| {
+            plan.warnings.push(format!("records and stored logins were not counted: {error}"));
+            Vec::new()
+        });
+        let revocations = self.count_revocations();
+        let mut stored = stored.into_iter();
+        for change in &mut plan.irreversible {
+            if matches!(change.data, AffectedData::Users { .. }) {
+                change.counts.clone_from(&revocations);
+            }
+            change.counts.extend(stored.next().unwrap_or_default());
+        }
+        Ok(plan)
+    }
+
+    /// Counts the revocations of the region's users. The ledger has only digests of them, which do not
+    /// show the provider.
+    fn count_revocations(&self) -> Vec<Count> {
+        let TaskParts { active, state, .. } = &self.serving;
+        let view = state.revocations.ledger().load();
+        let now = state.clock.now();
+        let is_blocked = |row: &CutRow| row.blocked_until > Some(now);
+        let numbers =
+            view.ledger.revocations(active.facade.load().policy().region_number).map(|owner| {
+                [
+                    owner.subjects.iter().filter(|(_, row)| is_blocked(row)).count() as u64,
+                    owner.accounts.iter().filter(|(_, row)| is_blocked(row)).count() as u64,
+                    owner.ended_logins,
+                ]
+            });
+        let count = |(what, number): (&str, u64)| Count {
+            what: format!("{what}, of all providers"),
+            number,
+            is_complete: true,
+        };
+        let names = ["blocks of users", "disabled accounts", "logouts"];
+        names.into_iter().zip(numbers.unwrap_or_default()).map(count).collect()
+    }
+
+    async fn providers(&self, operator: &Operator) -> Result<ProviderHistory, ControlError> {
+        let custodian = self.serving.custodian()?;
+        let periods = if self.revisions.is_some() {
+            self.ask_revisions(operator, ManageRequest::Providers).await?
+        } else {
+            let providers = Some(Provider::of_policy(self.serving.active.facade.load().policy()));
+            vec![ProviderPeriod { revision: 1, until: None, providers }]
+        };
+        let erased_before = custodian.erased_before().await.map_err(control_error)?;
+        Ok(ProviderHistory { periods, erased_before })
+    }
+
     /// Applies a revision. The operator thereby approves what it sends to other regions.
     async fn apply(
         &self,
-        operator: &str,
+        operator: &Operator,
         request: ManageRequest,
     ) -> Result<ApplyOutcome, ControlError> {
         let (revisions, mut regions) = (self.revisions()?, self.agreements.approved_regions());
         let before = revisions.overview().revision.map(|header| header.number);
-        let outcome = serde_json::from_value(revisions.ask(operator, request).await?);
-        let mut outcome: ApplyOutcome =
-            outcome.map_err(|error| ControlError::Local(error.to_string()))?;
+        let mut outcome: ApplyOutcome = self.ask_revisions(operator, request).await?;
         // The plan has not shown the changes of a revision in between.
         regions.retain(|_| before.is_some_and(|before| before + 1 == outcome.revision));
-        self.agreements.complete_apply(operator, &regions, &mut outcome).await;
+        self.agreements.complete_apply(operator.name(), &regions, &mut outcome).await;
         Ok(outcome)
     }
 

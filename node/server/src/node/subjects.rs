@@ -9,12 +9,9 @@ use exequatur_cluster::consensus::{
     control::{ActionFuture, ControlError},
 };
 use exequatur_core::region::RegionNumber;
-use exequatur_exchange::{
-    guest,
-    revocation::{self, RevokedParty},
-};
+use exequatur_exchange::guest;
 use exequatur_operator::manage::{SubjectAnswer, SubjectRequest};
-use exequatur_policy::{config::ArchiveContent, url::sanitise};
+use exequatur_policy::{config::ArchiveContent, subject::Subject, url::sanitise};
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -52,16 +49,10 @@ impl SubjectService {
         request: SubjectRequest,
     ) -> Result<SubjectAnswer, ControlError> {
         let (facade, custodian) = (self.serving.active.facade.load(), self.serving.custodian()?);
-        let (SubjectRequest { upstream, tenant, value, region, query }, policy) =
-            (request, facade.policy());
-        let party = RevokedParty {
-            upstream: &upstream,
-            tenant: tenant.as_deref(),
-            value: &value,
-            service: false,
-        };
-        let user = revocation::subject(policy, party);
-        let user = user.map_err(|error| ControlError::Configuration(error.to_string()))?;
+        let SubjectRequest { issuer, tenant, value, region, query } = request;
+        let policy = facade.policy();
+        // The issuer need not be in force: records outlast an `[[upstream]]`.
+        let user = Subject { issuer: &issuer, tenant: tenant.as_deref(), value: &value };
         let page = match region {
             None => {
                 let name = PersonName::at_provider(user.issuer, user.value);

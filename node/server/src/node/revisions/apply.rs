@@ -1,7 +1,9 @@
 //! Puts a revision in force, tries a candidate, or withdraws one.
 //!
-//! 1. Every running machine builds the candidate. One that cannot stops the change.
-//! 2. The header is signed and stored, and the audit log records the operator's action.
+//! 1. The request must permit all that the plan would do. Every running machine then builds the
+//!    candidate. One that cannot stops the change.
+//! 2. The header is signed and stored, and the audit log records every difference, and the operator's
+//!    action.
 //! 3. The head is replaced, unless another operator was faster. This one write is the change.
 //! 4. The machines load it, and the ledger learns its number. Both go on without this node.
 
@@ -13,8 +15,9 @@ use exequatur_membership::LoadedConfig;
 use exequatur_operator::manage::{ApplyOutcome, ApplyRequest, Plan};
 use exequatur_platform::{entropy::draw, error_chain::with_causes, failpoint};
 use exequatur_policy::{
+    change::IrreversibleChange,
     operator::Action,
-    revision::{Fingerprint, Head, RevisionHeader, Trial, changed_tables},
+    revision::{Fingerprint, Head, RevisionHeader, Trial, changed_tables, describe_change},
     rollout::BUCKETS,
 };
 use exequatur_store::{HEAD_NOTE, Note, StoreError};
@@ -24,12 +27,14 @@ use super::{
     RevisionParts, Revisions,
     archive::encode,
     machines::MachineState,
-    plan::{CheckedPlan, refused},
+    plan::{ComparedPlan, refused},
 };
 use crate::node::sealed_store::{SealedError, with_deadline};
 
 /// The operator of a region's first revision.
 const FIRST_START: &str = "first start";
+/// The action of the audit records that have the differences of a revision or a candidate.
+const DESCRIBE_ACTION: &str = "describe_change";
 /// The time for which other machines are awaited in each step, and the database.
 const MACHINES_MAX: Duration = Duration::from_secs(10);
 /// The time for which the ledger is awaited.
@@ -47,9 +52,33 @@ fn unchanged(cause: impl std::fmt::Display) -> ControlError {
     ControlError::Local(format!("nothing was changed: {cause}"))
 }
 
+/// Returns the refusal of changes that cannot be undone, if there are any. It ends with the flag that
+/// permits them, after `command`.
+fn without_consent(changes: &[IrreversibleChange], command: &str) -> Option<String> {
+    let IrreversibleChange { key, effect, advice, .. } = changes.first()?;
+    let advice =
+        advice.as_ref().map(|advice| format!(" To avoid that, {advice}.")).unwrap_or_default();
+    let others = match changes.len() - 1 {
+        0 => String::new(),
+        count => format!(" The plan lists {count} more."),
+    };
+    Some(format!(
+        "this cannot be undone: {key}: {effect}.{advice}{others} To do it all the same, run \
+         `exequatur {command} --allow-irreversible`"
+    ))
+}
+
 /// Checks what a request permits against what its plan would do.
-fn check_request(request: &ApplyRequest, checked: &CheckedPlan) -> Result<(), String> {
-    let Plan { id, restores, overwrites, has_changes, .. } = &checked.plan;
+fn check_request(request: &ApplyRequest, checked: &ComparedPlan) -> Result<(), String> {
+    let Plan { id, restores, overwrites, irreversible, .. } = &checked.plan;
+    if let Some(digits) =
+        request.plan.as_ref().map(String::len).filter(|digits| *digits != id.len())
+    {
+        return Err(format!(
+            "the id of the plan has {digits} digits, but must have all {}: plan again",
+            id.len()
+        ));
+    }
     if request.plan.as_ref().is_some_and(|seen| seen != id) {
         return Err(
             "the files or the revision in force have changed since the plan: plan again".into()
@@ -67,11 +96,30 @@ fn check_request(request: &ApplyRequest, checked: &CheckedPlan) -> Result<(), St
              --restore-credentials"
         ));
     }
-    let Some((share, _)) = request.trial else { return Ok(()) };
-    let in_force = checked.in_force.as_ref().filter(|_| *has_changes);
+    let mut command =
+        checked.rollback_to.map_or("apply".to_owned(), |to| format!("config rollback {to}"));
+    if let Some((share, _)) = request.trial {
+        check_trial(share, checked)?;
+        // The same command without this option would put the candidate in force for all.
+        command += &match share {
+            0 => " --shadow".to_owned(),
+            share => format!(" --share {}.{:02}%", share / 100, share % 100),
+        };
+    }
+    without_consent(irreversible, &command)
+        .filter(|_| !request.allow_irreversible)
+        .map_or(Ok(()), Err)
+}
+
+fn check_trial(share: u16, checked: &ComparedPlan) -> Result<(), String> {
+    let in_force = checked.in_force.as_ref().filter(|_| checked.plan.has_changes);
     let in_force = in_force
         .ok_or("there is nothing to try: the files must differ from a revision in force")?;
-    let others = in_force.values.unshareable_changes(&checked.candidate.prepared.own.policy.values);
+    let others = in_force
+        .compiled
+        .policy
+        .values
+        .unshareable_changes(&checked.configured.compiled.policy.values);
     match others.first() {
         _ if share > BUCKETS => Err("a share is at most 100 %".into()),
         Some(key) if share > 0 => Err(format!(
@@ -93,6 +141,17 @@ impl Revisions {
     /// Makes the machine's files the first revision of a new region.
     pub(super) async fn make_first_revision(&mut self) -> Result<(), String> {
         let started = Arc::clone(&self.started);
+        // The machine's copy shows that the region is not new, but has lost its revisions.
+        let changes =
+            self.irreversible(&self.served.prepared.configured.compiled, &started.compiled);
+        if let Some(refusal) =
+            without_consent(&changes, "apply").filter(|_| self.archive.has_seen_a_revision())
+        {
+            return Err(format!(
+                "the database has no revision, and the files differ from this machine's copy of the \
+                 last one: {refusal}"
+            ));
+        }
         let header = RevisionHeader {
             region: started.compiled.policy.region.to_string(),
             number: 1,
@@ -105,6 +164,7 @@ impl Revisions {
             rollback_to: None,
             changes: Vec::new(),
             removed: Vec::new(),
+            tried: None,
         };
         let made = async {
             self.archive.keep_content(&started.content).await?;
@@ -150,8 +210,9 @@ impl Revisions {
         request: ApplyRequest,
     ) -> Result<ApplyOutcome, ControlError> {
         check_reason(request.reason.as_deref())?;
-        let checked = self.plan(request.source.clone()).await?;
+        let checked = Box::pin(self.compare(request.source.clone())).await?;
         check_request(&request, &checked).map_err(refused)?;
+        Box::pin(self.check_for_apply(operator, &checked)).await?;
         if let Some(configured) = &checked.with_port {
             self.open_peer_port(configured).await?;
         }
@@ -163,8 +224,8 @@ impl Revisions {
                 None => self.confirm(before.unwrap_or_default(), &[]).await,
             });
         }
-        let CheckedPlan { plan, candidate, parent, rollback_to, removed, is_own_file, .. } =
-            checked;
+        let ComparedPlan { plan, parent, rollback_to, removed, is_own_file, .. } = checked;
+        let candidate = Arc::clone(&self.checked);
         let number = head
             .as_ref()
             .map_or(0, |head| head.number)
@@ -184,6 +245,7 @@ impl Revisions {
             rollback_to,
             changes: changed_tables(&plan.difference),
             removed,
+            tried: head.as_ref().and_then(|head| head.trial.as_ref()).map(|trial| trial.candidate),
         };
         let tried = self
             .loaded
@@ -193,8 +255,28 @@ impl Revisions {
             .and_then(|loaded| loaded.head.running_trial())
             .filter(|_| request.trial.is_some());
         let digest = match tried {
+            // Only the share changes, so the log has the differences already.
             Some(trial) => trial.candidate,
-            None => self.archive.keep_header(header).await.map_err(unchanged)?,
+            None => {
+                let digest = self.archive.keep_header(header).await.map_err(unchanged)?;
+                let kind = if request.trial.is_some() {
+                    "candidate".to_owned()
+                } else {
+                    format!("revision {number}")
+                };
+                let values = &candidate.prepared.own.policy.values;
+                let lines = describe_change(
+                    &plan.difference,
+                    &plan.irreversible,
+                    values,
+                    &candidate.content.files,
+                );
+                let target = format!("{kind} {digest}");
+                self.record_in_parts(operator, DESCRIBE_ACTION, &target, &lines)
+                    .await
+                    .map_err(unchanged)?;
+                digest
+            }
         };
         let (next, target) = match (request.trial, head) {
             (Some((share, limits)), Some(head)) => {
@@ -213,7 +295,8 @@ impl Revisions {
         if is_own_file && next.trial.is_none() {
             self.matched = Some(digest);
         }
-        Ok(ApplyOutcome { equals: rollback_to, warnings, ..self.confirm(note, &silent).await })
+        let equals = rollback_to.filter(|_| plan.kept_periods.is_empty());
+        Ok(ApplyOutcome { equals, warnings, ..self.confirm(note, &silent).await })
     }
 
     /// Lets the other machines build a content. Returns their warnings, and the machines that were

@@ -110,6 +110,11 @@ impl Archive {
         Ok((headers, gap))
     }
 
+    /// Returns whether this machine has seen a revision that the region's identity key has signed.
+    pub(super) fn has_seen_a_revision(&self) -> bool {
+        !self.headers.is_empty()
+    }
+
     /// Returns the stored texts of the known headers up to this one, the newest first.
     pub(super) fn texts(&self, digest: Fingerprint) -> impl Iterator<Item = &String> {
         let parent = |(_, header): &&(String, RevisionHeader)| self.headers.get(&header.parent?);

@@ -9,8 +9,10 @@
 mod apply;
 mod archive;
 mod files;
+mod history;
 mod machines;
 mod plan;
+mod queue;
 mod saved;
 mod watch;
 
@@ -33,20 +35,24 @@ use exequatur_operator::{
 use exequatur_platform::{clock::every, error_chain::with_causes, telemetry::health::Condition};
 use exequatur_policy::{
     client::ClientAuth,
-    revision::{Fingerprint, Head, RevisionContent, RevisionHeader, secret_fingerprint},
+    operator::Operator,
+    revision::{
+        Fingerprint, Head, RevisionContent, RevisionHeader, record_parts, secret_fingerprint,
+    },
 };
 use exequatur_revocation::RegisteredClients;
 use exequatur_store::{HEAD_NOTE, StoreError};
 use exequatur_verify::jose::base64url;
 use serde_json::Value;
 use tokio::{
-    sync::{mpsc, oneshot, watch as latest},
+    sync::{oneshot, watch as latest},
     time::Instant,
 };
 
 use self::{
     archive::{Archive, encode},
     machines::{MachineNote, MachineState, Machines},
+    queue::{Entrance, Queue, Request},
     watch::FileWatch,
 };
 use super::{
@@ -67,8 +73,6 @@ const NOTE_MAX: Duration = Duration::from_secs(2);
 const LOAD_AGAIN: Duration = Duration::from_secs(2);
 /// The interval at which the node checks that the database still has the revision in force.
 const RESTORE_INTERVAL: Duration = Duration::from_secs(5);
-/// The maximum number of operators' requests that wait.
-const QUEUE_MAX: usize = 16;
 
 /// The revision with which a node builds its parts, before it has opened the database.
 pub(super) struct StartingRevision {
@@ -106,6 +110,8 @@ pub(super) struct Revisions {
     served: Arc<Candidate>,
     /// The content that was checked last, which is most likely the next to be loaded.
     checked: Arc<Candidate>,
+    /// The operator and the content of the last check that was recorded.
+    last_check: Option<(String, Fingerprint)>,
     load_failure: Option<(u64, Instant, String)>,
     restored_at: Option<Instant>,
     /// The header of the last revision that the machine's files have equalled.
@@ -114,7 +120,7 @@ pub(super) struct Revisions {
     saved: Option<(Fingerprint, Option<Fingerprint>)>,
     watch: FileWatch,
     condition: Condition,
-    requests: (mpsc::Sender<Request>, mpsc::Receiver<Request>),
+    requests: Queue,
     overview: latest::Sender<ConfigurationOverview>,
 }
 
@@ -137,12 +143,9 @@ struct Loaded {
     trial: Option<(Arc<Candidate>, Arc<Trial>)>,
 }
 
-/// An operator's name and request, and the channel for the answer.
-type Request = (String, ManageRequest, oneshot::Sender<Result<Value, ControlError>>);
-
 /// The operators' access to the task.
 pub(super) struct RevisionsHandle {
-    requests: mpsc::Sender<Request>,
+    requests: Entrance,
     overview: latest::Receiver<ConfigurationOverview>,
 }
 
@@ -180,13 +183,14 @@ impl RevisionsHandle {
     /// Passes a request to the task, which completes it even if the operator goes away.
     pub(super) async fn ask(
         &self,
-        operator: &str,
+        operator: &Operator,
         request: ManageRequest,
     ) -> Result<Value, ControlError> {
         let (answer, answered) = oneshot::channel();
         let busy = "too many requests about the configuration are waiting: try again later";
-        let sent = self.requests.try_send((operator.to_owned(), request, answer));
-        sent.map_err(|_| ControlError::Local(busy.to_owned()))?;
+        if !self.requests.add(Request { operator: operator.clone(), request, answer }) {
+            return Err(ControlError::Local(busy.to_owned()));
+        }
         let stops = "the node stops: `exequatur status` on another machine shows what is in force";
         answered.await.map_err(|_| ControlError::Local(stops.to_owned()))?
     }
@@ -224,20 +228,24 @@ impl Revisions {
             loaded: None,
             checked: Arc::clone(&served),
             served,
+            last_check: None,
             load_failure: None,
             restored_at: None,
             matched,
             saved: None,
             watch: FileWatch::default(),
             condition: health.condition("configuration"),
-            requests: mpsc::channel(QUEUE_MAX),
+            requests: Queue::new(),
             overview: latest::Sender::default(),
             parts,
         })
     }
 
     pub(super) fn handle(&self) -> RevisionsHandle {
-        RevisionsHandle { requests: self.requests.0.clone(), overview: self.overview.subscribe() }
+        RevisionsHandle {
+            requests: self.requests.entrance.clone(),
+            overview: self.overview.subscribe(),
+        }
     }
 
     /// Returns the number of the revision in force, if the node serves it.
@@ -254,7 +262,7 @@ impl Revisions {
                 _ = due.tick() => {}
                 () = reload.notified() => self.watch.reload(),
                 // The operator may have gone before the request began. It must not take effect then.
-                Some((operator, request, answer)) = self.requests.1.recv() => if !answer.is_closed() {
+                Some(Request { operator, request, answer }) = self.requests.next() => if !answer.is_closed() {
                     self.follow_federation().await;
                     let _ = answer.send(self.answer(&operator, request).await);
                 },
@@ -461,6 +469,31 @@ impl Revisions {
         let state = &self.parts.serving.state;
         let record = AuditRecord::new(state.clock.now(), None, event);
         state.audit.record_only(&record).await.map(drop).map_err(|error| error.to_string())
+    }
+
+    /// Records an action with all of `lines`, in as many records as they need.
+    async fn record_in_parts(
+        &self,
+        operator: &str,
+        action: &'static str,
+        target: &str,
+        lines: &[String],
+    ) -> Result<(), String> {
+        let acting = |target, reason| Event::OperatorActing {
+            operator: operator.to_owned(),
+            action,
+            target: Some(target),
+            reason,
+        };
+        let parts = record_parts(lines);
+        let count = parts.len();
+        if count == 0 {
+            return self.record(acting(target.to_owned(), None)).await;
+        }
+        for (number, part) in (1..).zip(parts) {
+            self.record(acting(format!("{target}, part {number} of {count}"), Some(part))).await?;
+        }
+        Ok(())
     }
 
     /// Lets the node serve clients, or not. `read_at` is a time before the head was read.

@@ -1,22 +1,30 @@
-//! Compares a source with the revision in force and checks it, and answers operators' other questions.
+//! Compares a source with the revision in force, and checks that this machine can serve it.
+//!
+//! These are two steps, because the source names files and servers. The comparison uses only the
+//! source itself, so a viewer may ask for it. The check opens those files, and sends their content to
+//! those servers, so it needs the role that may apply the source, and is recorded first.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use exequatur_cluster::consensus::control::ControlError;
+use exequatur_core::fixed::FixedBytes;
+use exequatur_ledger::CutRow;
 use exequatur_membership::LoadedConfig;
 use exequatur_operator::{
     ManageRequest,
-    manage::{Plan, RevisionList, SecretUses, ShownRevision, Source},
+    manage::{Plan, RevisionList, SecretUses, Source},
 };
 use exequatur_platform::{clock::within, error_chain::with_causes};
 use exequatur_policy::{
     agreement::Terms,
-    change::Summary,
+    change::{ActiveBlocks, IrreversibleChange, Summary},
     client::{ClientAuth, ClientId},
-    config::{ConfigPart, with_machine_settings},
+    config::{CompiledConfig, ConfigPart, keep_longer_periods},
+    operator::{Action, Operator},
     region_policy::RegionPolicy,
     revision::{
         Credentials, Fingerprint, History, RevisionContent, RevisionHeader, secret_fingerprint,
+        without_queries,
     },
 };
 use futures_util::future::join_all;
@@ -24,21 +32,29 @@ use serde_json::{Value, json};
 
 use super::{
     Candidate, Revisions,
+    archive::encode,
     files::{machine_changes_in, with_peer_port},
 };
-use crate::node::check_files;
+use crate::node::{check_files, named_files::reserved_file_faults};
 
 /// The time that a check waits for the keys of providers.
 const PROVIDERS_MAX: Duration = Duration::from_secs(2);
-/// The number of hexadecimal digits in the id of a plan.
-const ID_DIGITS: usize = 16;
+/// The action in the audit records of a check.
+const PLAN_ACTION: &str = "plan";
+/// What a viewer's plan says about itself.
+const NOT_CHECKED: &str = "not checked: the role `viewer` gets the differences only. The plan of an \
+    operator also opens the files that they name, and asks the providers";
 
-/// A plan, with what an apply needs of it.
-pub(super) struct CheckedPlan {
+/// A plan, with what a check and an apply need of it.
+pub(super) struct ComparedPlan {
     pub(super) plan: Plan,
-    pub(super) candidate: Arc<Candidate>,
-    /// The policy of the revision in force, if this machine can compile it.
-    pub(super) in_force: Option<Arc<RegionPolicy>>,
+    /// The content of the next revision, with its digest.
+    pub(super) content: RevisionContent,
+    pub(super) digest: Fingerprint,
+    /// That content with the machine settings of this node.
+    pub(super) configured: LoadedConfig,
+    /// The revision in force, if this machine can compile it.
+    pub(super) in_force: Option<Arc<LoadedConfig>>,
     /// The header of that revision, if it is genuine.
     pub(super) parent: Option<Fingerprint>,
     /// The earlier revision that is the source.
@@ -61,11 +77,15 @@ pub(super) fn failed(error: impl std::error::Error + 'static) -> ControlError {
     ControlError::Local(with_causes(&error))
 }
 
+fn unusable(fault: impl std::fmt::Display) -> ControlError {
+    refused(format!("this machine cannot apply it: {fault}"))
+}
+
 impl Revisions {
     /// Answers an operator's request.
     pub(super) async fn answer(
         &mut self,
-        operator: &str,
+        operator: &Operator,
         request: ManageRequest,
     ) -> Result<Value, ControlError> {
         self.poll().await.map_err(|error| {
@@ -73,13 +93,16 @@ impl Revisions {
                 "nothing was done, because the database cannot be read: {error}"
             ))
         })?;
+        let name = operator.name();
         Ok(match request {
-            ManageRequest::Apply(request) => json!(Box::pin(self.apply(operator, *request)).await?),
-            ManageRequest::History => json!(self.history().await?),
-            ManageRequest::Plan(source) => json!(self.plan(source).await?.plan),
+            ManageRequest::Apply(request) => json!(Box::pin(self.apply(name, *request)).await?),
+            ManageRequest::History => json!(self.history_with_candidates().await?),
+            ManageRequest::Plan(source) => json!(Box::pin(self.plan(operator, source)).await?),
+            ManageRequest::Providers => json!(self.provider_periods().await?),
             ManageRequest::SecretUses(client) => json!(self.secret_uses(&client).await?),
             ManageRequest::Show(number) => json!(self.show(number).await?),
-            ManageRequest::Withdraw(reason) => json!(self.withdraw(operator, reason).await?),
+            ManageRequest::ShowCandidate(id) => json!(self.show_candidate(id.as_deref()).await?),
+            ManageRequest::Withdraw(reason) => json!(self.withdraw(name, reason).await?),
             ManageRequest::Agreements
             | ManageRequest::Blocks
             | ManageRequest::Decide(_)
@@ -99,43 +122,6 @@ impl Revisions {
         })
     }
 
-    pub(super) async fn history(&mut self) -> Result<RevisionList, ControlError> {
-        let head = self.head.as_ref().map(|(_, head)| head.revision);
-        let (revisions, gap) = self.archive.history(head).await.map_err(failed)?;
-        let gap = gap.or_else(|| {
-            self.state.fault.clone().filter(|_| self.is_behind_ledger || revisions.is_empty())
-        });
-        Ok(RevisionList { revisions, gap })
-    }
-
-    /// Returns the content of a revision in a history.
-    async fn content(
-        &self,
-        history: &[RevisionHeader],
-        number: u64,
-    ) -> Result<RevisionContent, ControlError> {
-        let header = history.iter().find(|header| header.number == number).ok_or_else(|| {
-            refused(format!("there is no revision {number}: `exequatur config history` lists them"))
-        })?;
-        if header.content == self.served.digest {
-            return Ok(self.served.content.clone());
-        }
-        let content = self.archive.content(header.content).await;
-        content.map_err(|error| {
-            ControlError::Local(format!("revision {number} cannot be read: {error}"))
-        })
-    }
-
-    async fn show(&mut self, number: Option<u64>) -> Result<ShownRevision, ControlError> {
-        let history = self.history().await?;
-        let revision = number.or(history.revisions.last().map(|header| header.number));
-        let revision = revision.ok_or_else(|| refused(history.gap.unwrap_or_default()))?;
-        let mut content = self.content(&history.revisions, revision).await?;
-        content.region =
-            with_machine_settings(&content.region, &self.started.content.region).map_err(failed)?;
-        Ok(ShownRevision { revision, content })
-    }
-
     async fn secret_uses(&mut self, client: &str) -> Result<SecretUses, ControlError> {
         // Each answer comes in a new note, which has the latest uses.
         let (_, silent_nodes) = self.check_everywhere(self.served.digest).await?;
@@ -152,9 +138,83 @@ impl Revisions {
         Ok(SecretUses { last_used: last_used.collect(), silent_nodes })
     }
 
-    /// Checks that this machine can serve a content. Returns warnings.
+    async fn plan(
+        &mut self,
+        operator: &Operator,
+        mut source: Source,
+    ) -> Result<Plan, ControlError> {
+        if !operator.role().may(Action::Apply) {
+            // What the node believes about its own files decides whether an apply may undo a revision.
+            if let Source::Files { path, .. } = &mut source {
+                *path = None;
+            }
+            let mut plan = self.compare(source).await?.plan;
+            plan.warnings.push(NOT_CHECKED.to_owned());
+            return Ok(plan);
+        }
+        let ComparedPlan { mut plan, content, configured, digest, .. } =
+            self.compare(source).await?;
+        self.record_check(operator.name(), digest, &configured.compiled).await?;
+        plan.warnings.extend(self.check_compiled(content, configured).await.map_err(unusable)?);
+        Ok(plan)
+    }
+
+    /// Checks the content of an apply. The plan before it has usually been recorded, and a watch tries
+    /// the same files again and again.
+    pub(super) async fn check_for_apply(
+        &mut self,
+        operator: &str,
+        compared: &ComparedPlan,
+    ) -> Result<(), ControlError> {
+        let ComparedPlan { content, digest, configured, .. } = compared;
+        if self.last_check != Some((operator.to_owned(), *digest)) {
+            self.record_check(operator, *digest, &configured.compiled).await?;
+        }
+        self.check_compiled(content.clone(), configured.clone()).await.map(drop).map_err(unusable)
+    }
+
+    /// Records that a content is about to be checked, with the files and servers that it adds.
+    async fn record_check(
+        &mut self,
+        operator: &str,
+        digest: Fingerprint,
+        compiled: &CompiledConfig,
+    ) -> Result<(), ControlError> {
+        let added = &contacts(compiled) - &contacts(&self.served.prepared.configured.compiled);
+        let lines = Vec::from_iter(added);
+        let target = format!("content {digest}");
+        self.record_in_parts(operator, PLAN_ACTION, &target, &lines).await.map_err(|cause| {
+            ControlError::Local(format!(
+                "nothing was checked or changed, because the audit log cannot record it: {cause}"
+            ))
+        })?;
+        self.last_check = Some((operator.to_owned(), digest));
+        Ok(())
+    }
+
+    /// Checks that this machine can serve a content that another machine asks about. That machine has
+    /// recorded the check. Returns warnings.
     pub(super) async fn check(&mut self, content: RevisionContent) -> Result<Vec<String>, String> {
-        let candidate = self.prepare(content).await?;
+        let configured = self.compile(content.clone()).await?;
+        self.check_compiled(content, configured).await
+    }
+
+    async fn check_compiled(
+        &mut self,
+        content: RevisionContent,
+        configured: LoadedConfig,
+    ) -> Result<Vec<String>, String> {
+        let builder = Arc::clone(&self.parts.serving.active.builder);
+        let earlier = Arc::clone(&self.served.prepared);
+        let prepared = self.run_blocking(move || {
+            // This comes first, because the preparation reads the files that the revision names.
+            if let Some(fault) = reserved_file_faults(&configured).into_iter().next() {
+                return Err(fault.message);
+            }
+            builder.prepare(configured, Some(&earlier)).map_err(|error| with_causes(&error))
+        });
+        let prepared = Arc::new(prepared.await?);
+        let candidate = Arc::new(Candidate { digest: encode(&content).1, content, prepared });
         let configured = &candidate.prepared.configured;
         let mut warnings = Vec::new();
         for fault in check_files(configured, self.parts.serving.state.clock.now()).await {
@@ -173,22 +233,24 @@ impl Revisions {
         let _ = within(PROVIDERS_MAX, join_all(new.map(|keys| keys.refresh_due()))).await;
         let unusable = providers().flat_map(|keys| keys.status()).filter(|issuer| !issuer.usable);
         warnings.extend(unusable.map(|issuer| issuer.to_string()));
-        let before = &self.served.prepared.configured.compiled.settings.audit;
-        warnings.extend(configured.compiled.settings.audit.shortened_periods(before));
         self.checked = candidate;
         Ok(warnings)
     }
 
-    /// Returns the policy of the revision in force, unless this machine cannot even compile it.
-    async fn policy_in_force(&self, history: &[RevisionHeader]) -> Option<Arc<RegionPolicy>> {
+    /// Compiles a content with the machine settings of this node. This opens no file.
+    async fn compile(&self, content: RevisionContent) -> Result<LoadedConfig, String> {
+        let started = Arc::clone(&self.started);
+        self.run_blocking(move || started.with_revision(&content)).await
+    }
+
+    /// Returns the revision in force, unless this machine cannot even compile it.
+    async fn in_force(&self, history: &[RevisionHeader]) -> Option<Arc<LoadedConfig>> {
         let header = history.last()?;
         if header.content == self.served.digest {
-            return Some(Arc::new(self.served.prepared.configured.compiled.policy.clone()));
+            return Some(Arc::clone(&self.served.prepared.configured));
         }
-        let (content, started) =
-            (self.archive.content(header.content).await.ok()?, Arc::clone(&self.started));
-        let compiled = self.run_blocking(move || started.with_revision(&content)).await;
-        Some(Arc::new(compiled.ok()?.compiled.policy))
+        let content = self.archive.content(header.content).await.ok()?;
+        self.compile(content).await.ok().map(Arc::new)
     }
 
     /// Returns the revision for a rollback that names none. After a trial, the operator may mean its
@@ -205,10 +267,44 @@ impl Revisions {
         }
     }
 
-    pub(super) async fn plan(&mut self, source: Source) -> Result<CheckedPlan, ControlError> {
-        let RevisionList { revisions, gap } = self.history().await?;
+    /// Returns what a rollback would not undo of a change from `old` to `new`.
+    pub(super) fn irreversible(
+        &self,
+        old: &CompiledConfig,
+        new: &CompiledConfig,
+    ) -> Vec<IrreversibleChange> {
+        let now = self.parts.serving.state.clock.now();
+        let ledger = self.parts.consensus.ledger();
+        let is_blocked = |(_, row): &(&u32, &CutRow)| row.blocked_until > Some(now);
+        let blocked =
+            ledger.revocations(self.parts.consensus.own().region).map(|owner| ActiveBlocks {
+                has_subjects: owner
+                    .subjects
+                    .iter()
+                    .chain(owner.accounts.iter())
+                    .any(|(_, row)| row.blocked_until > Some(now)),
+                clients: owner
+                    .clients
+                    .iter()
+                    .filter(is_blocked)
+                    .map(|(number, _)| *number)
+                    .collect(),
+                transfers: owner
+                    .rules
+                    .iter()
+                    .filter(is_blocked)
+                    .map(|(number, _)| *number)
+                    .collect(),
+            });
+        IrreversibleChange::between(old, new, &blocked.unwrap_or_default())
+    }
+
+    /// Compares a source with the revision in force. This opens no file that the source names, and calls
+    /// no server.
+    pub(super) async fn compare(&mut self, source: Source) -> Result<ComparedPlan, ControlError> {
+        let RevisionList { revisions, gap, .. } = self.history().await?;
         let latest = revisions.last();
-        let (content, rollback_to, is_own_file) = match source {
+        let (mut content, rollback_to, is_own_file) = match source {
             Source::Files { content, path } => {
                 let own = || self.source.path.canonicalize().ok();
                 (content, None, path.is_some_and(|path| Some(path) == own()))
@@ -218,56 +314,84 @@ impl Revisions {
                 (self.content(&revisions, number).await?, Some(number), false)
             }
         };
-        let checked = self.check(content).await;
-        let warnings =
-            checked.map_err(|fault| refused(format!("this machine cannot apply it: {fault}")))?;
-        let (candidate, in_force) =
-            (Arc::clone(&self.checked), self.policy_in_force(&revisions).await);
-        let values = Fingerprint(candidate.prepared.own.policy.values.digest());
-        let has_changes = self.state.fault.is_some() || latest.is_none_or(|it| it.values != values);
+        let mut configured = self.compile(content.clone()).await.map_err(unusable)?;
+        let in_force = self.in_force(&revisions).await;
+        // Without the revision in force, the machine's last copy is the best that is known of it.
+        let old = Arc::clone(in_force.as_ref().unwrap_or(&self.served.prepared.configured));
+        let mut kept_periods = Vec::new();
+        if rollback_to.is_some() {
+            let earlier = &configured.compiled.settings.audit;
+            let kept = keep_longer_periods(&content.region, earlier, &old.compiled.settings.audit);
+            if let Some(longer) = kept.map_err(failed)? {
+                content.region = longer.text;
+                kept_periods = longer.kept;
+                configured = self.compile(content.clone()).await.map_err(unusable)?;
+            }
+        }
+        let new = &configured.compiled;
+        let digest = encode(&content).1;
+        let values = Fingerprint(new.policy.values.digest());
+        let has_changes =
+            self.state.fault.is_some() || latest.is_none_or(|header| header.values != values);
         let (note, head) = self.head.clone().unzip();
         let parent = latest.and(head.as_ref()).map(|head| head.revision);
         let mut plan = Plan {
             proposes: Terms::proposed(
                 &self.served.prepared.configured.compiled,
-                &candidate.prepared.configured.compiled,
+                new,
                 self.parts.consensus.ledger().has_feature(exequatur_ledger::Feature::LoginsInTerms),
             ),
-            id: Fingerprint::new(format!("{} {note:?} {parent:?}", candidate.digest).as_bytes())
-                .to_string(),
+            // The author of the files could make two contents with the same beginning of a digest.
+            id: Fingerprint::new(format!("{digest} {note:?} {parent:?}").as_bytes()).to_string(),
             revision: latest.map(|header| header.number),
             has_changes,
             ends_trial: head.is_some_and(|head| head.running_trial().is_some()),
-            warnings,
+            irreversible: self.irreversible(&old.compiled, new),
+            kept_periods,
             ..Plan::default()
         };
-        plan.id.truncate(ID_DIGITS);
+        // The ledger has a digest of the revision in force, which can vouch for files that equal it.
+        let is_vouched_for = self.announced().is_none_or(|announced| {
+            [&old.compiled, new]
+                .iter()
+                .any(|config| FixedBytes(config.policy.own_digest) == announced.digest)
+        });
+        if (in_force.is_none() || self.is_behind_ledger) && !is_vouched_for {
+            plan.irreversible.push(IrreversibleChange::unknown());
+        }
         plan.warnings.extend(gap.map(|gap| format!("the history is not complete, so a credential that comes back may not be recognised: {gap}")));
-        let with_port =
-            is_own_file.then(|| with_peer_port(&self.started, &candidate.content)).flatten();
-        plan.opens_peer_port = with_port.as_ref().and_then(|it| it.compiled.settings.listen.peer);
+        let with_port = is_own_file.then(|| with_peer_port(&self.started, &content)).flatten();
+        plan.opens_peer_port =
+            with_port.as_ref().and_then(|next| next.compiled.settings.listen.peer);
         if with_port.is_some() && self.parts.serving.store.is_shared() {
             plan.warnings.push("other regions can connect at once, but a further machine of this region only after a restart of this node".to_owned());
         }
         if is_own_file && with_port.is_none() {
-            plan.needs_restart = machine_changes_in(&self.started, &candidate.content.region);
+            plan.needs_restart = machine_changes_in(&self.started, &content.region);
         }
         if is_own_file {
             self.matched = if has_changes { self.matched } else { parent };
         }
         if has_changes && rollback_to.is_none() {
             let matched = match self.matched.filter(|_| is_own_file) {
-                Some(header) => {
-                    self.archive.header(header).await.ok().filter(|it| revisions.contains(it))
-                }
+                Some(header) => self
+                    .archive
+                    .header(header)
+                    .await
+                    .ok()
+                    .filter(|header| revisions.contains(header)),
                 None => None,
             };
-            plan.overwrites = History(&revisions).overwritten(values, matched.map(|it| it.number));
+            plan.overwrites =
+                History(&revisions).overwritten(values, matched.map(|header| header.number));
         }
-        let removed = compare(&mut plan, in_force.as_deref(), &candidate, History(&revisions));
-        Ok(CheckedPlan {
+        let old_policy = in_force.as_ref().map(|in_force| &in_force.compiled.policy);
+        let removed = add_differences(&mut plan, old_policy, &new.policy, History(&revisions));
+        Ok(ComparedPlan {
             plan,
-            candidate,
+            content,
+            digest,
+            configured,
             in_force,
             parent,
             rollback_to,
@@ -278,17 +402,36 @@ impl Revisions {
     }
 }
 
+/// Returns a line for each file that a check opens, and for each server that it may call.
+fn contacts(compiled: &CompiledConfig) -> BTreeSet<String> {
+    let files = compiled.files.iter().filter(|file| file.part == ConfigPart::Revision);
+    let files = files.map(|file| format!("opens {} {:?}", file.key, file.path));
+    let providers = compiled.settings.upstreams.values().filter_map(|fetch| {
+        let url = fetch.keys.url().filter(|_| fetch.introspection.is_none())?;
+        let token =
+            fetch.bearer_token_file.as_ref().map(|file| format!(" with the token in {file:?}"));
+        Some(format!("calls {url:?}{}", token.unwrap_or_default()))
+    });
+    let proxy = compiled.settings.proxy.iter().map(|proxy| {
+        let login = proxy
+            .credentials_file
+            .as_ref()
+            .map(|file| format!(" with the credentials in {file:?}"));
+        format!("calls the proxy {:?}{}", proxy.url, login.unwrap_or_default())
+    });
+    files.chain(providers).chain(proxy).map(|line| without_queries(&line)).collect()
+}
+
 /// Adds the differences between two policies to a plan. Returns the credentials that go.
-fn compare(
+fn add_differences(
     plan: &mut Plan,
     old: Option<&RegionPolicy>,
-    candidate: &Candidate,
+    new: &RegionPolicy,
     history: History<'_>,
 ) -> Vec<Fingerprint> {
-    let new = &candidate.prepared.configured.compiled.policy;
     plan.difference = old.map(Summary::new).unwrap_or_default().difference(&Summary::new(new));
     plan.difference.changed.retain(|it| ConfigPart::from_key(&it.key) == ConfigPart::Revision);
-    // The check has reported files that cannot be read.
+    // The check reports files that cannot be read.
     plan.difference.unreadable.clear();
     let clients = old.into_iter().flat_map(|old| old.clients.keys());
     let removed = clients.filter(|id| !new.clients.contains_key(*id));

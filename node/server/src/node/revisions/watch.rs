@@ -1,7 +1,8 @@
 //! Applies the machine's files without an operator: always with `run --watch`, and once after SIGHUP.
 //!
 //! Files count when all running machines have had the same ones for a while, so pods that get a new
-//! ConfigMap at different times do not fight. A watch never restores a credential.
+//! ConfigMap at different times do not fight. A watch never restores a credential, and never makes a
+//! change that cannot be undone: no person reads its plan.
 
 use std::{sync::Arc, time::Duration};
 
