@@ -22,9 +22,11 @@ mod founding;
 #[path = "../harness/mod.rs"]
 #[expect(dead_code, reason = "each test program needs a part of it")]
 mod harness;
+mod irreversible;
 mod key_store;
 mod keys;
 mod manual;
+mod named_files;
 mod new_region;
 mod region;
 mod releases;

@@ -152,8 +152,10 @@ mod long {
             fs::read_to_string(&file).unwrap().replace("requests = \"2s\"", "requests = \"1s\"");
         fs::write(&file, shorter).unwrap();
         let plan = audited.run("plan");
-        assert!((plan.out + &plan.err).contains("`audit.records.requests` becomes shorter"));
-        audited.run("apply --yes").done();
+        assert!(
+            (plan.out + &plan.err).contains("audit.records.requests: the period becomes shorter")
+        );
+        audited.run("apply --yes --allow-irreversible").done();
         wait_until("the later archive", || {
             audited.run("audit verify later --keys keys.json").code == Some(0)
         });

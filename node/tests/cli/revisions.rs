@@ -16,71 +16,80 @@ use crate::{
     region::{REGION, Region, answers},
 };
 
-const ORDERS: &str = "https://api.eu.example/orders";
+pub(crate) const ORDERS: &str = "https://api.eu.example/orders";
 /// A condition that refuses every request.
-const CLOSED: &str = "\n[[condition]]\nid = \"closed\"\npolicies = '''\n\
+pub(crate) const CLOSED: &str = "\n[[condition]]\nid = \"closed\"\npolicies = '''\n\
     forbid (principal, action, resource) when { context.time.weekday > 0 };\n'''\n";
 
 /// A region whose node runs.
-struct Running {
-    region: Region,
-    node: Process,
+pub(crate) struct Running {
+    pub(crate) region: Region,
+    pub(crate) node: Process,
 }
 
 impl Running {
-    fn start() -> Self {
-        let region = Region::new();
+    pub(crate) fn start() -> Self {
+        Self::start_in(Region::new())
+    }
+
+    pub(crate) fn start_in(region: Region) -> Self {
         region.run(&["init"]).done();
         Self { node: region.serve(), region }
     }
 
-    fn restart(&mut self, arguments: &[&str]) {
+    pub(crate) fn restart(&mut self, arguments: &[&str]) {
         assert!(self.node.terminate().success());
         self.node = self.region.start_with(arguments);
         self.node.wait_for_line("operations=");
     }
 
-    fn run(&self, arguments: &[&str]) -> Answer {
+    pub(crate) fn run(&self, arguments: &[&str]) -> Answer {
         self.region.run(arguments)
     }
 
-    fn json(&self, arguments: &[&str]) -> Value {
+    pub(crate) fn json(&self, arguments: &[&str]) -> Value {
         self.run(&[arguments, &["--output", "json"]].concat()).json()
     }
 
-    fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         fs::read_to_string(self.region.path("region.toml")).unwrap()
     }
 
-    fn write(&self, text: &str) {
+    pub(crate) fn write(&self, text: &str) {
         self.region.file("next", text);
         fs::rename(self.region.path("next"), self.region.path("region.toml")).unwrap();
     }
 
     /// Adds a client that gets tokens for itself, and returns its secret.
-    fn add_client(&self, id: &str) -> String {
+    pub(crate) fn add_client(&self, id: &str) -> String {
         let words =
             ["config", "add-client", id, "--resource", ORDERS, "--grant", "client-credentials"];
         let added = self.json(&[&words[..], &["--scope", "orders:read"]].concat());
         added["client_secret"].as_str().unwrap().to_owned()
     }
 
-    fn post(&self, request: OAuthRequest, id: &str, secret: &str) -> http::Answer {
+    pub(crate) fn post(&self, request: OAuthRequest, id: &str, secret: &str) -> http::Answer {
         let log = self.node.log();
         let address = log.split_once("public=").unwrap().1.split(' ').next().unwrap();
         request.authorization(&basic(id, secret)).http().send(address)
     }
 
-    fn token(&self, id: &str, secret: &str) -> http::Answer {
+    pub(crate) fn token(&self, id: &str, secret: &str) -> http::Answer {
         let request = OAuthRequest::new("/token").set("grant_type", "client_credentials");
         self.post(request.set("resource", ORDERS), id, secret)
     }
 
-    fn revision(&self) -> u64 {
+    /// Returns the public parts of the audit records.
+    pub(crate) fn records(&self) -> Vec<Value> {
+        let shown = self.json(&["audit", "show", "--last", "1000"]);
+        shown["records"].as_array().unwrap().iter().map(|shown| shown["record"].clone()).collect()
+    }
+
+    pub(crate) fn revision(&self) -> u64 {
         self.json(&["config", "show"])["revision"].as_u64().unwrap()
     }
 
-    fn wait_for_status(&self, text: &str) {
+    pub(crate) fn wait_for_status(&self, text: &str) {
         wait_until(text, || self.run(&["status"]).out.contains(text));
     }
 }
@@ -99,6 +108,9 @@ fn the_commands_of_the_guide_work_in_their_order() {
         match command {
             "plan" => add_rule("first"),
             "apply --shadow" => add_rule("tried"),
+            "apply --allow-irreversible" => {
+                lab.write(&(lab.text() + "\n[audit]\nkeep = \"30d\"\n"));
+            }
             "config history" => {
                 add_rule("mistake");
                 lab.run(&["apply", "--yes"]).done();
@@ -115,7 +127,7 @@ fn the_commands_of_the_guide_work_in_their_order() {
         assert_eq!(answer.code, Some(if command == "status" { 4 } else { 0 }), "{}", answer.err);
         (said, commands) = (answer.out, commands + 1);
     }
-    assert_eq!((commands, lab.revision()), (12, 8));
+    assert_eq!((commands, lab.revision()), (14, 9));
 }
 
 #[test]
@@ -272,7 +284,7 @@ fn a_candidate_is_compared_shared_and_withdrawn() {
             .failed(3)
             .contains("`audit.keep` changes too")
     );
-    lab.run(&["apply", "--shadow", "--yes"]).done();
+    lab.run(&["apply", "--shadow", "--yes", "--allow-irreversible"]).done();
     assert_eq!(lab.token("billing", &secret).status, 200);
     lab.wait_for_status("would get no token");
 
@@ -329,4 +341,73 @@ fn the_schema_for_editors_names_the_region() {
     for name in ["orders-gateway", "orders:read", "email_domain"] {
         assert!(text.contains(name), "{name}\n{text}");
     }
+}
+
+#[test]
+fn only_the_whole_id_of_a_plan_applies_it() {
+    let lab = Running::start();
+    lab.write(&format!("{REGION}{CLOSED}"));
+    let id = lab.json(&["plan"])["id"].as_str().unwrap().to_owned();
+    assert_eq!(id.len(), 64);
+    for digits in [16, 32, 63] {
+        let refused = lab.run(&["apply", "--plan", id.split_at(digits).0]);
+        assert!(refused.failed(3).contains("must have all 64"), "{}", refused.err);
+    }
+    assert!(lab.run(&["apply", "--plan", &"0".repeat(64)]).failed(3).contains("plan again"));
+    lab.run(&["apply", "--plan", &id]).done();
+}
+
+#[test]
+fn candidates_stay_in_the_history_and_the_log_has_them_whole() {
+    let lab = Running::start();
+    let email = "\n[[claim]]\nfrom = \"/email\"\nclass = \"contact\"\naction = \"keep\"\n";
+    let released = REGION.replace("claims   = [", "claims   = [\"email\", ") + email;
+    lab.write(&released);
+    lab.run(&["apply", "--share", "100%", "--yes", "--reason", "first try"]).done();
+    assert!(lab.run(&["config", "show"]).err.contains("a candidate applies to 100.00 %"));
+    assert!(lab.run(&["config", "history"]).done().contains("which applies to 100.00 %"));
+    lab.run(&["config", "rollback"]).done();
+
+    lab.region.file(
+        "night.cedar",
+        "forbid (principal, action, resource) when { context.time.weekday > 7 };",
+    );
+    let in_file = format!("{REGION}\n[[condition]]\nid = \"night\"\nfile = \"night.cedar\"\n");
+    lab.write(&in_file);
+    lab.run(&["apply", "--shadow", "--yes"]).done();
+    // These need several records, and more than the six tables that a header names.
+    let client = |number| {
+        format!(
+            "\n[[client]]\nid = \"many-{number}\"\ngrants = []\n\
+             auth = {{ private_key_jwt = \"http://127.0.0.1:9/{number}?key=not-for-the-log\" }}\n"
+        )
+    };
+    lab.write(&(REGION.to_owned() + &(0..40).map(client).collect::<String>()));
+    lab.run(&["apply", "--yes"]).done();
+
+    let history = lab.run(&["config", "history"]).done();
+    let numbers: Vec<_> =
+        history.lines().filter_map(|line| line.split_whitespace().next()).collect();
+    assert_eq!(numbers, ["1", "-", "-", "2"], "{history}");
+    assert!(history.contains("(first try)") && !history.contains("which"), "{history}");
+    let first = history.split_once("candidate ").unwrap().1.split_once(':').unwrap().0;
+    assert_eq!(lab.run(&["config", "show", "--candidate", first]).done(), released);
+    assert_eq!(lab.run(&["config", "show", "--candidate"]).done(), in_file);
+    assert!(lab.run(&["config", "show", "--candidate", ""]).failed(3).contains("several"));
+
+    let described = |target: &str| {
+        let records =
+            lab.records().into_iter().filter(|record| record["action"] == "describe_change");
+        let parts = records.filter(|record| record["target"].as_str().unwrap().starts_with(target));
+        parts.map(|record| record["reason"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
+    };
+    assert!(described(&format!("candidate {first}")).concat().contains("-> [\"email\", \"roles\""));
+    assert!(described("candidate ").concat().contains("weekday > 7"));
+    let parts = described("revision 2 ");
+    let whole = parts.concat();
+    assert!(parts.len() > 1 && !whole.contains("not-for-the-log"), "{whole}");
+    assert!(
+        (0..40).all(|number| whole.contains(&format!("client[\"many-{number}\"].id"))),
+        "{whole}"
+    );
 }

@@ -114,7 +114,7 @@ class Region:
         self.stop()
         self.process = spawn(directory or self.directory, *self.command("run"), **environment)
         wait_for("the region", is_ready, self.process)
-        run(*self.command("apply", "--yes", "--restore-credentials"), cwd=directory or self.directory)
+        run(*self.command("apply", "--yes", "--restore-credentials", "--allow-irreversible"), cwd=directory or self.directory)
 
     def status(self, directory=None):
         return subprocess.run(self.command("status"), cwd=directory or self.directory, capture_output=True, text=True)

@@ -82,7 +82,7 @@ fn every_machine_checks_a_revision_and_old_files_undo_none() {
     assert!(run(&world, 0, &["apply", "--yes"]).done().contains("in force on 2 of 2"));
     assert_eq!(released(&world, second), [false; PEOPLE]);
     let address = world.lab.sites[second].public();
-    world.lab.edit(second, |text| format!("{text}\n[audit]\nkeep = \"30d\"\n"));
+    world.lab.edit(second, |text| format!("{text}\n[audit]\nminimum = \"30d\"\n"));
     assert!(run(&world, second, &["apply", "--yes"]).refused(3).contains("config export revision"));
     run(&world, second, &["config", "export", "revision"]).done();
     let written = fs::read_to_string(world.lab.sites[second].path("region.toml")).unwrap();
@@ -150,7 +150,7 @@ fn a_secret_that_another_machine_has_just_accepted_is_not_removed() {
 fn only_one_of_two_simultaneous_applies_takes_effect() {
     let (world, second) = World::form_with_second_machine(Plan::PRODUCT, &database("race"));
     drop_claim(&world, 0);
-    world.lab.edit(second, |text| format!("{text}\n[audit]\nkeep = \"30d\"\n"));
+    world.lab.edit(second, |text| format!("{text}\n[audit]\nminimum = \"30d\"\n"));
     let sites = [0, second].map(|node| &world.lab.sites[node]);
     let codes = thread::scope(|scope| {
         let applies = sites.map(|site| scope.spawn(|| site.exequatur(&["apply", "--yes"]).code));

@@ -1,0 +1,252 @@
+//! Files and servers that another party names: what a plan opens, what an export writes, and the
+//! records of files that no revision has.
+
+use std::{fs, os::unix::fs::symlink};
+
+use exequatur_platform::net::loopback::free_port;
+use exequatur_policy::revision::Fingerprint;
+use exequatur_testkit::{
+    certificate::{Authority, write_whole},
+    keys::Key,
+    pages::Pages,
+    wait::wait_until,
+};
+
+use crate::{
+    Answer,
+    irreversible::{OLD, with_provider},
+    region::Region,
+    revisions::Running,
+};
+
+const POLICY: &str = "forbid (principal, action, resource) when { context.time.weekday > 7 };";
+
+/// A running region with the operator `ci` and the viewer `audit`, whose files are on another machine.
+struct Remote {
+    lab: Running,
+    /// The region file at the start.
+    first: String,
+    elsewhere: Region,
+    port: u16,
+}
+
+impl Remote {
+    fn start() -> Self {
+        let region = with_provider(&Key::ec());
+        let port = free_port().unwrap().port();
+        let text = fs::read_to_string(region.path("region.toml")).unwrap();
+        let first = text.replace("[listen]", &format!("[listen]\nadmin = \"127.0.0.1:{port}\""))
+            + "\n[admin]\ntls = { certificate = \"server.pem\", private_key = \"server.key\" }\n\
+               client_ca = \"operators.pem\"\n\
+               roles = { \"spiffe://test/ci\" = \"operator\", \"spiffe://test/audit\" = \"viewer\" }\n";
+        region.file("region.toml", &first);
+        let authority = Authority::new("operators");
+        region.file("operators.pem", &authority.pem);
+        region.file("ca.pem", &authority.pem);
+        for (name, of) in
+            [("server", "localhost"), ("ci", "spiffe://test/ci"), ("audit", "spiffe://test/audit")]
+        {
+            authority.sign(of).write(&region.path(""), name);
+        }
+        Self { lab: Running::start_in(region), elsewhere: Region::with(&first), first, port }
+    }
+
+    /// Runs a command over TCP with this region file.
+    fn run_as(&self, who: &str, text: &str, words: &[&str]) -> Answer {
+        self.elsewhere.file("region.toml", text);
+        let file = |name: &str| self.lab.region.path(name).display().to_string();
+        let address = format!("localhost:{}", self.port);
+        let certificate = file(&format!("{who}.pem"));
+        let key = file(&format!("{who}.key"));
+        let ca = file("ca.pem");
+        let connection = [
+            "--address",
+            &address,
+            "--tls-certificate",
+            &certificate,
+            "--tls-key",
+            &key,
+            "--ca",
+            &ca,
+        ];
+        self.elsewhere.run(&[words, &connection].concat())
+    }
+
+    /// Returns the first region file with a condition in a file of this name.
+    fn with_condition(&self, name: &str) -> String {
+        fs::create_dir_all(self.elsewhere.path(name).parent().unwrap()).unwrap();
+        self.elsewhere.file(name, POLICY);
+        format!("{}\n[[condition]]\nid = \"rule\"\nfile = \"{name}\"\n", self.first)
+    }
+}
+
+impl Running {
+    /// Returns the records with this action, as JSON.
+    fn actions(&self, action: &str) -> Vec<String> {
+        let records = self.records().into_iter().filter(|record| record["action"] == action);
+        records.map(|record| record.to_string()).collect()
+    }
+
+    fn has_recorded(&self, content: &str) -> bool {
+        self.actions("load_file")
+            .concat()
+            .contains(&Fingerprint::new(content.as_bytes()).to_string())
+    }
+}
+
+#[test]
+fn the_plan_of_a_viewer_opens_no_file_and_calls_no_server_and_that_of_an_operator_is_recorded() {
+    let remote = Remote::start();
+    let trap = Pages::start();
+    remote.lab.region.file("provider.token", "secret-token");
+    let upstream = |keys: &str| {
+        let issuer = trap.url("/trap");
+        let table = format!("issuer = \"{issuer}\"\n{keys}");
+        remote
+            .first
+            .replace("jwks_file = \"provider.jwks\"\n", "")
+            .replace(&format!("issuer = \"{OLD}\""), &table)
+    };
+    let token = upstream("bearer_token_file = \"provider.token\"");
+    // A node that opened the missing files would say so.
+    for text in [
+        token.clone(),
+        upstream(&format!("jwks_uri = \"{}\"", trap.url("/keys"))),
+        upstream("jwks_file = \"missing.jwks\""),
+        upstream("ca_file = \"missing.pem\""),
+        format!(
+            "{}\n[proxy]\nurl = \"{}\"\ncredentials_file = \"missing\"\n",
+            remote.first,
+            trap.url("")
+        ),
+    ] {
+        let plan = remote.run_as("audit", &text, &["plan"]).done();
+        assert!(plan.contains("changed keys:") && plan.contains("not checked"), "{plan}");
+        assert_eq!(trap.visits(), 0, "{text}");
+    }
+    assert_eq!(remote.lab.actions("plan"), [""; 0]);
+
+    remote.run_as("ci", &token, &["plan"]).done();
+    wait_until("the operator's check", || trap.visits() > 0);
+    let recorded = remote.lab.actions("plan").concat();
+    for part in ["spiffe://test/ci", &trap.url("/trap"), "with the token in \\\"provider.token"] {
+        assert!(recorded.contains(part), "{part}: {recorded}");
+    }
+}
+
+#[test]
+fn a_revision_names_no_file_of_the_machine() {
+    let remote = Remote::start();
+    let Remote { lab, first, elsewhere, .. } = &remote;
+    symlink("cluster", lab.region.path("link")).unwrap();
+    let refuses = |text: &str| {
+        let answer = remote.run_as("ci", text, &["apply", "--yes"]);
+        assert!(answer.failed(3).contains("which a revision must not name"), "{}", answer.err);
+    };
+    for name in [
+        "passphrase",
+        "./keys.sealed",
+        "server.pem",
+        "region.db-wal",
+        "link/new",
+        "state/revision.json",
+    ] {
+        refuses(&remote.with_condition(name));
+    }
+    for name in ["region.toml", "operators.pem", "provider.jwks"] {
+        refuses(&format!("{first}\n[[audit.stream]]\nname = \"siem\"\nto = \"file:{name}\"\n"));
+    }
+    let shared = first.replace("preset =", "ca_file = \"operators.pem\"\npreset =");
+    elsewhere.file("operators.pem", &Authority::new("foreign").pem);
+    refuses(&shared);
+    // A company may have one CA for its operators and its provider.
+    fs::copy(lab.region.path("operators.pem"), elsewhere.path("operators.pem")).unwrap();
+    remote.run_as("ci", &shared, &["apply", "--yes"]).done();
+
+    // The machine's CA changes later. The export does not bring the old one back.
+    let next = Authority::new("next").pem;
+    lab.region.file("operators.pem", &next);
+    assert!(
+        lab.run(&["config", "export", "revision"])
+            .failed(1)
+            .contains("a setting or data of this machine")
+    );
+    assert_eq!(fs::read_to_string(lab.region.path("operators.pem")).unwrap(), next);
+}
+
+#[test]
+fn an_export_replaces_only_the_public_files_that_the_machine_names() {
+    let remote = Remote::start();
+    let lab = &remote.lab;
+    let outside = tempfile::tempdir().unwrap();
+    symlink(outside.path(), lab.region.path("link")).unwrap();
+    symlink(outside.path().join("new"), lab.region.path("dangling")).unwrap();
+    lab.region.file("notes.txt", "mine");
+    for name in ["notes.txt", "ci.key", "provider.jwks", "link/new", "dangling", ".profile"] {
+        let before = fs::read(lab.region.path(name)).ok();
+        remote.run_as("ci", &remote.with_condition(name), &["apply", "--yes"]).done();
+        let export = lab.run(&["config", "export", "revision"]);
+        assert!(export.failed(1).contains("nothing was written"), "{name}: {}", export.err);
+        assert_eq!(
+            (fs::read(lab.region.path(name)).ok(), &lab.text()),
+            (before, &remote.first),
+            "{name}"
+        );
+    }
+
+    let text = remote.with_condition("rules/night.cedar");
+    for policy in [POLICY.to_owned(), POLICY.replace('7', "8")] {
+        remote.elsewhere.file("rules/night.cedar", &policy);
+        remote.run_as("ci", &text, &["apply", "--yes"]).done();
+        lab.region.file("region.toml.new", "mine");
+        lab.run(&["config", "export", "revision"]).done();
+        assert_eq!(fs::read_to_string(lab.region.path("rules/night.cedar")).unwrap(), policy);
+        assert_eq!(fs::read_to_string(lab.region.path("region.toml.new")).unwrap(), "mine");
+    }
+}
+
+#[test]
+fn a_key_in_a_file_gets_a_token_only_after_its_record() {
+    let [first, added, offline] = [(); 3].map(|()| Key::ec());
+    let mut lab = Running::start_in(with_provider(&first));
+    for (key, restarts) in [(&added, false), (&offline, true)] {
+        write_whole(&lab.region.path("provider.jwks"), &key.jwks());
+        if restarts {
+            lab.restart(&[]);
+        }
+        wait_until("a token", || lab.exchange(key, OLD, "invented").status == 200);
+        let records: Vec<_> = lab.records().iter().map(ToString::to_string).collect();
+        let loaded =
+            records.iter().position(|record| record.contains(key.public().thumbprint().as_str()));
+        let issued = records.iter().rposition(|record| record.contains("token_authorized"));
+        assert!(
+            loaded.is_some() && loaded < issued && lab.has_recorded(&key.jwks()),
+            "{records:#?}"
+        );
+    }
+}
+
+#[test]
+fn authorities_that_no_revision_has_are_recorded() {
+    let remote = Remote::start();
+    let lab = &remote.lab;
+    let present = fs::read_to_string(lab.region.path("operators.pem")).unwrap();
+    wait_until("the CA of the start", || lab.has_recorded(&present));
+    let wider = present + &Authority::new("foreign").pem;
+    write_whole(&lab.region.path("operators.pem"), &wider);
+    wait_until("the further CA", || lab.has_recorded(&wider));
+
+    // The operator's machine lacks this file, so the revision does too.
+    let pem = Authority::new("provider").pem;
+    lab.region.file("provider.pem", &pem);
+    let keys =
+        format!("ca_file = \"provider.pem\"\njwks_uri = \"{}\"", Pages::start().url("/keys"));
+    remote
+        .run_as(
+            "ci",
+            &remote.first.replace("jwks_file = \"provider.jwks\"", &keys),
+            &["apply", "--yes"],
+        )
+        .done();
+    wait_until("the provider's CA", || lab.has_recorded(&pem));
+}
