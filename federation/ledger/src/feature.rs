@@ -14,6 +14,8 @@ pub enum Feature {
     CutOffsAheadOfReplicatedTime,
     /// The database has the digests of a live token only in encrypted form.
     SealedLiveTokens,
+    /// A revision can have the key `security_events.rate`.
+    TransmitterRates,
     /// The terms of a transfer have the classes of login that it accepts.
     LoginsInTerms,
     /// A region withdraws a stand-in alone, before all regions have changed the document.
@@ -27,6 +29,7 @@ impl Feature {
         match self {
             Self::CutOffsAheadOfReplicatedTime
             | Self::SealedLiveTokens
+            | Self::TransmitterRates
             | Self::LoginsInTerms
             | Self::StandInWithdrawal => 2,
         }

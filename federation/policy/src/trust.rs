@@ -94,6 +94,8 @@ pub struct Transmitter {
     pub revocation_clients: Vec<String>,
     /// The rate at which a node accepts its tokens.
     pub rate: crate::client::Rate,
+    /// True if the region's file sets the rate. Nodes of 0.2.0 cannot read such a file.
+    pub is_rate_set: bool,
     /// True if the regions of [`Upstream::forward_logouts`] get its tokens too.
     pub forward: bool,
 }

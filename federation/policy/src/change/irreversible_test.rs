@@ -79,6 +79,7 @@ const REVERSIBLE: &str = "
     upstream.required_claims.present upstream.required_claims.same_as
     upstream.required_claims.starts_with upstream.scopes upstream.security_events
     upstream.security_events.audience upstream.security_events.forward
+    upstream.security_events.rate.burst upstream.security_events.rate.per_second
     upstream.security_events.issuer upstream.security_events.jwks_uri
     upstream.security_events.revocation_clients upstream.security_events.session_ids
     upstream.security_events.subject_formats upstream.security_events.typ_optional

@@ -157,6 +157,7 @@ pub(super) fn compile(
             per_second: rate.per_second.cloned().unwrap_or(RATE.per_second),
             burst: rate.burst.cloned().unwrap_or(RATE.burst),
         }),
+        is_rate_set: table.rate.is_set,
         forward: table.forward.is_true(),
     };
     Some((transmitter, fetch))

@@ -133,6 +133,13 @@ fn machines_of_both_releases_share_a_database() {
     world.wait_until_refused(NEW, "blocked before");
     let refusal = world.lab.sites[NEW].exequatur(&["node", "raise-level", "2"]);
     assert!(refusal.err.contains("not every node supports feature level 2"), "{refusal:?}");
+    let site = &world.lab.sites[NEW];
+    let file = site.node.read("region.toml").unwrap();
+    let events = "security_events = { audience = [\"stream\"], rate = { burst = 9 } }\n\n[[claim]]";
+    site.node.write("region.toml", &file.replacen("\n[[claim]]", events, 1)).unwrap();
+    let refusal = site.exequatur(&["apply", "--yes", "--overwrite"]);
+    assert!(refusal.err.contains("`security_events.rate` needs feature level 2"), "{refusal:?}");
+    site.node.write("region.toml", &file).unwrap();
     for (round, (here, there)) in (0..).zip([(NEW, OLD), (OLD, NEW)]) {
         let person = format!("person {round}");
         let [revoked, token] = [(); 2].map(|()| world.exchange(here, &person));

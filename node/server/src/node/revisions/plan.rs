@@ -204,6 +204,7 @@ impl Revisions {
         content: RevisionContent,
         configured: LoadedConfig,
     ) -> Result<Vec<String>, String> {
+        self.check_feature_level(&configured.compiled)?;
         let builder = Arc::clone(&self.parts.serving.active.builder);
         let earlier = Arc::clone(&self.served.prepared);
         let prepared = self.run_blocking(move || {
@@ -235,6 +236,23 @@ impl Revisions {
         warnings.extend(unusable.map(|issuer| issuer.to_string()));
         self.checked = candidate;
         Ok(warnings)
+    }
+
+    /// Checks that every node can read a content: the region's other machines, also one that is
+    /// stopped now, and its stand-ins.
+    fn check_feature_level(&self, compiled: &CompiledConfig) -> Result<(), String> {
+        let ledger = self.parts.consensus.ledger();
+        let needed = exequatur_ledger::Feature::TransmitterRates;
+        let mut streams = exequatur_exchange::signals::all_streams(&compiled.policy);
+        if ledger.has_feature(needed) || !streams.any(|stream| stream.transmitter.is_rate_set) {
+            return Ok(());
+        }
+        Err(format!(
+            "`security_events.rate` needs feature level {0}, and level {1} is in force: remove the \
+             key, or update every node and run `exequatur node raise-level {0}`",
+            needed.level(),
+            ledger.level()
+        ))
     }
 
     /// Compiles a content with the machine settings of this node. This opens no file.
