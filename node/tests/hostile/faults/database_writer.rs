@@ -9,9 +9,12 @@ use exequatur_testkit::{
     http::HttpRequest,
     jwt::payload_of,
     lab::LISTS,
-    region::{ISSUER, Variation},
+    region::{ISSUER, PAYROLL, Variation},
 };
-use exequatur_verify::status_list::{ARRAY_BYTES_MAX, StatusArray, StatusReference};
+use exequatur_verify::{
+    jose::{base64url, sha256},
+    status_list::{ARRAY_BYTES_MAX, StatusArray, StatusReference},
+};
 
 use super::{
     exchange, lost_machine::revoke, outcome, process, program, readiness, wait_for, wait_until,
@@ -152,6 +155,22 @@ fn a_token_whose_row_names_another_person_is_marked() {
     };
     assert!(is_marked(&token) && !is_marked(&another));
     assert!(reports(&lab, "audit_segment"));
+}
+
+#[test]
+fn a_copied_row_makes_no_token() {
+    let lab = Lab::start();
+    let token = lab.issued_by(&exchange(&lab).remove("audience").set("resource", PAYROLL));
+    let invented = format!("exq_{}", base64url(&[8; 32]));
+    let id = |token: &str| format!("x'{}'", hex::encode(sha256(token.as_bytes())));
+    let copy = format!(
+        "INSERT INTO stored_token SELECT {}, expires_at, sealed FROM stored_token WHERE id = {}",
+        id(&invented),
+        id(&token)
+    );
+    assert_eq!(sql(&lab, &[&copy, "SELECT changes()"]), "1");
+    assert_eq!(outcome(&lab.send(&lab.introspect(&invented))), (503, "token_unreadable"));
+    assert!(lab.is_active(&token));
 }
 
 /// Starts a program whose revision 2 refuses every request. The table `copy` has the notes of revision 1.

@@ -36,7 +36,7 @@ pub(super) fn revoke(lab: &Lab, words: &[&str]) -> String {
 }
 
 /// Lets the client `gateway` continue logins.
-fn keep_logins(lab: &Lab) {
+pub(super) fn keep_logins(lab: &Lab) {
     let file = lab.directory().join("region.toml");
     let text = fs::read_to_string(&file).unwrap();
     let before = "acts_as      = \"subject\"\n";

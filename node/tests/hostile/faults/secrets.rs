@@ -1,16 +1,20 @@
-//! The region's sealed secrets and revoked keys when its database or its key store is changed or lost.
+//! The region's sealed secrets and revoked keys when its database or its key store is changed or lost,
+//! and what its database and its log reveal.
 
 use std::fs;
 
 use exequatur_testkit::{
-    Lab,
+    Lab, MARKER,
     jwt::{header_of, payload_of},
     node::RunningNode,
+    region::{PAYROLL, SECRET, Variation},
 };
 
 use super::{
     database_writer::sql,
-    program::{ask, exequatur, initialise, succeed},
+    exchange,
+    lost_machine::keep_logins,
+    program::{self, ask, exequatur, initialise, succeed},
     wait_until,
 };
 
@@ -173,4 +177,44 @@ fn a_revoked_key_stays_revoked_with_a_new_ledger_and_a_restored_key_store() {
     assert!(!lab.is_active(&stolen));
     assert_ne!(header_of(&lab.issued())["kid"], kid);
     wait_until("a key that is destroyed again", || is_destroyed(&lab));
+}
+
+#[test]
+fn neither_log_nor_database_has_a_token_a_secret_or_a_claim() {
+    let lab = program::lab(Variation::default());
+    keep_logins(&lab);
+    initialise(exequatur(&lab, "init"));
+    let mut traced = exequatur(&lab, "run");
+    traced.args(["--log-level", "trace"]);
+    let mut node = program::run(&lab, traced);
+
+    // The person's id, session, e-mail address and one role contain the marker.
+    let global = lab.subject_token();
+    let answer = lab.send(&lab.exchange(&global));
+    assert_eq!(answer.status, 200, "{answer:?}");
+    let signed = answer.member("access_token");
+    let opaque = lab.issued_by(&exchange(&lab).remove("audience").set("resource", PAYROLL));
+    for token in [signed, &opaque] {
+        assert!(lab.is_active(token));
+        assert_eq!(lab.send(&lab.revoke(token)).status, 200);
+    }
+    assert_eq!(lab.send(&lab.exchange(&global).set("scope", "unknown")).status, 400);
+    let wrong = format!("wrong-{SECRET}");
+    assert_eq!(lab.send(&lab.exchange(&global).basic("gateway", &wrong)).status, 401);
+    assert!(node.terminate().success());
+
+    let mut database = fs::read(lab.directory().join("region.db")).unwrap();
+    // A node that stops in order leaves no write-ahead log.
+    database.extend(fs::read(lab.directory().join("region.db-wal")).unwrap_or_default());
+    let database = String::from_utf8_lossy(&database).into_owned();
+    let parts = [global.as_str(), signed].into_iter().flat_map(|token| token.split('.').skip(1));
+    let secrets = parts.chain([answer.member("refresh_token"), &opaque, SECRET, MARKER]);
+    let log = node.log();
+    // The search reads the right places. Rows with so few records are not compressed.
+    assert!(log.contains("refused a request"), "{log}");
+    assert!(database.contains("token_authorized"));
+    for secret in secrets {
+        assert!(!log.contains(secret), "the log has `{secret}`");
+        assert!(!database.contains(secret), "the database has `{secret}`");
+    }
 }

@@ -361,3 +361,43 @@ fn a_transmitter_has_a_rate_limit_that_repetitions_do_not_use_up() {
     accept(&lab, &fourth);
     assert!(!can_log_in(&lab, "fourth"));
 }
+
+#[test]
+fn the_key_of_a_transmitter_gets_no_token() {
+    let lab = running(
+        r#"{ audience = ["stream"], issuer = "org", jwks_uri = "PROVIDERS/partner/jwks" }"#,
+    );
+    let signed = |token: Jwt| token.header("kid", "partner-es").sign(&lab.keys.partner_es);
+    let event = dated(&lab, DISABLED, "ada", lab.now()).claim("iss", "org");
+    assert_eq!(settled(&lab, &request(&signed(event))).status, 202, "the key is in use");
+    for token in [lab.person(), lab.person().claim("iss", "org")] {
+        // The node fetches the provider's keys once more before it refuses an unknown one.
+        lab.clock.advance(30);
+        let answer = settled(&lab, &lab.exchange(&signed(token)));
+        assert_eq!((answer.status, answer.error_id()), (400, "subject_token_untrusted"));
+    }
+}
+
+#[test]
+fn a_stranger_gets_the_same_answers_about_known_and_unknown_users() {
+    let lab = running(STRICT);
+    let ada = login(&lab, "ada", 60);
+    let answers = |name: &str| {
+        let key = &lab.keys.unknown_es;
+        let event = request(&dated(&lab, DISABLED, name, lab.now()).sign(key));
+        let logout = logouts::request(&logouts::logout(&lab, name).sign(key));
+        let revocation = OAuthRequest::new("/eu/global-token-revocation")
+            .content_type(Some("application/json"))
+            .raw(json!({"sub_id": user(&lab, name)}).to_string());
+        [event, logout, revocation].map(|request| {
+            // A refusal is final only after a fetch of the keys, and these are 30 s apart.
+            lab.clock.advance(30);
+            let mut answer = settled(&lab, &request);
+            assert!([400, 401].contains(&answer.status), "{answer:?}");
+            answer.json.as_object_mut().unwrap().remove("request_id");
+            (answer.status, answer.json)
+        })
+    };
+    assert_eq!(answers("ada"), answers("grace"));
+    assert_eq!(ada.lives(&lab), [true; 2]);
+}
