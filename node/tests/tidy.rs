@@ -1,6 +1,6 @@
 //! Rules of the repository that the compiler cannot check: dependencies, layers, links, and a test
-//! for each refusal. Each checker is a function from text to violations. A planted violation next to
-//! it proves that the checker finds one.
+//! for each refusal and each claim. Each checker is a function from text to violations. A planted
+//! violation next to it proves that the checker finds one.
 
 #![expect(
     clippy::indexing_slicing,
@@ -10,6 +10,7 @@
 )]
 
 mod tidy {
+    mod claims;
     mod index;
     mod layers;
     mod links;

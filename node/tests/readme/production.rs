@@ -1,5 +1,5 @@
-//! The promises of `node/docs/production.md`, and its proxies: nginx and HAProxy of the
-//! distribution, each with the configuration on the page, in front of real nodes.
+//! The proxies of `node/docs/production.md`: nginx and HAProxy of the distribution, each with the
+//! configuration on the page, in front of real nodes.
 
 use std::{fs, net::SocketAddr, path::Path, process::Command};
 
@@ -13,26 +13,8 @@ use super::harness::{
     process::{Process, require, run_to_end},
     proxy::{HOST, certify, configured, haproxy, request},
     region::serve,
-    repository::root,
     site::{self, Site},
 };
-
-#[test]
-fn each_promise_names_a_test_that_exists() {
-    let page = include_str!("../../docs/production.md");
-    let section = page.split("\n## ").find(|text| text.starts_with("What a region survives"));
-    let rows = section.unwrap().lines().filter(|line| line.starts_with("| "));
-    let rows: Vec<&str> = rows.filter(|row| !row.starts_with("| fault of")).collect();
-    assert!(!rows.is_empty());
-    for row in rows {
-        assert!(row.contains("[test]("), "{row}");
-        for link in row.split("[test](").skip(1) {
-            let parts: Vec<&str> = link.split('"').collect();
-            let file = fs::read_to_string(root().join("node/docs").join(parts[0].trim())).unwrap();
-            assert!(file.contains(&format!("fn {}()", parts[1])), "{link}");
-        }
-    }
-}
 
 #[test]
 fn clients_get_tokens_and_the_feed_through_nginx() {

@@ -1,4 +1,5 @@
 //! Every relative link of a Markdown file leads somewhere: the file exists, and so does the heading.
+//! A link of the form `[test](path.rs "name")` also names a test that this file has.
 
 use std::path::{Component, Path, PathBuf};
 
@@ -9,13 +10,18 @@ use super::tree::{SourceFile, Violation, assert_bites, assert_none, files, root}
 struct Link {
     line: usize,
     target: String,
+    /// For a link with the text `test`, its title. It is empty if the link has none.
+    test: Option<String>,
 }
+
+/// How a link to a test begins.
+pub(super) const TEST_LINK: &str = "[test](";
 
 /// The relative links that lead nowhere. `read` returns a file's text, `Some("")` for a folder or a
 /// file that is no text, `None` for what does not exist.
 fn broken(file: &SourceFile, read: impl Fn(&str) -> Option<String>) -> Vec<Violation> {
     let mut found = Vec::new();
-    for Link { line, target } in links(&file.text) {
+    for Link { line, target, test } in links(&file.text) {
         let (path, heading) = target.split_once('#').unwrap_or((&target, ""));
         let path = if path.is_empty() { file.path.clone() } else { resolve(&file.path, path) };
         match read(&path) {
@@ -23,7 +29,11 @@ fn broken(file: &SourceFile, read: impl Fn(&str) -> Option<String>) -> Vec<Viola
             Some(text) if !heading.is_empty() && !has_heading(&text, heading) => {
                 found.push(file.violation(line, format!("`{target}` has no such heading")));
             }
-            Some(_) => {}
+            Some(text) => {
+                if let Some(name) = test.filter(|name| !has_test(&text, name)) {
+                    found.push(file.violation(line, format!("`{target}` has no test `{name}`")));
+                }
+            }
         }
     }
     found
@@ -42,10 +52,16 @@ fn links(text: &str) -> Vec<Link> {
         }
         let prose: String = line.split('`').step_by(2).collect::<Vec<_>>().join("``");
         let definition = prose.starts_with('[').then(|| prose.split_once("]: ")).flatten();
-        let inline = prose.split("](").skip(1).filter_map(|rest| rest.split([')', ' ']).next());
-        let targets = inline.chain(definition.and_then(|(_, rest)| rest.split(' ').next()));
-        for target in targets.filter(|target| !target.is_empty() && !has_scheme(target)) {
-            found.push(Link { line: at + 1, target: target.to_owned() });
+        let inline = prose.match_indices("](").map(|(start, bracket)| {
+            let (before, rest) = prose.split_at(start + bracket.len());
+            (rest.split(')').next().unwrap(), before.ends_with(TEST_LINK))
+        });
+        for (destination, is_test) in inline.chain(definition.map(|(_, rest)| (rest, false))) {
+            let (target, title) = destination.split_once(' ').unwrap_or((destination, ""));
+            if !target.is_empty() && !has_scheme(target) {
+                let test = is_test.then(|| title.trim_matches('"').to_owned());
+                found.push(Link { line: at + 1, target: target.to_owned(), test });
+            }
         }
     }
     found
@@ -77,6 +93,21 @@ fn has_heading(text: &str, anchor: &str) -> bool {
         let kept = heading.chars().filter(|c| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_'));
         kept.collect::<String>().to_lowercase().replace(' ', "-") == anchor
     })
+}
+
+/// Whether a Rust file declares a test of that name. A helper or a comment does not count.
+fn has_test(source: &str, name: &str) -> bool {
+    let lines = source.lines().filter(|line| !line.trim_start().starts_with("//"));
+    let code: String = lines.flat_map(str::split_whitespace).collect();
+    let has_attribute = code.match_indices(&format!("fn{name}(")).any(|(start, _)| {
+        // The attributes of a function follow the end of the item before it.
+        let attributes = code.split_at(start).0.rsplit(['{', '}', ';']).next().unwrap();
+        attributes.contains("#[test]") || attributes.contains("#[tokio::test")
+    });
+    // Macros declare the tests with SoftHSM, and those that run on both databases.
+    has_attribute
+        || code.contains(&format!("softhsm_test!({name},"))
+        || code.contains(&format!("pub(super)asyncfn{name}(fixture:&Fixture"))
 }
 
 #[test]
@@ -111,4 +142,23 @@ fn check_detects_a_broken_link() {
     assert!(broken(&SourceFile::new("README.md", text), read).is_empty());
     let up = SourceFile::new("sim/README.md", "[up](../README.md) [gone](../sim/../GONE.md)\n");
     assert_bites(&broken(&up, read), 1, "GONE");
+}
+
+#[test]
+fn check_detects_a_link_to_a_missing_test() {
+    let source = "#[test]\nfn it_holds() {}\nfn helper() {}\n// #[test] fn removed() {}\n\
+                  #[tokio::test(start_paused = true)]\nasync fn it_waits() {}\n\
+                  softhsm_test!(\n    it_signs,\n    |lab| ()\n);\n\
+                  pub(super) async fn it_saves(fixture: &Fixture) {}\n";
+    let read = |path: &str| (path == "a.rs").then(|| source.to_owned());
+    let page = |link: &str| SourceFile::new("README.md", &format!("# Top\nIt holds ({link}).\n"));
+    for name in ["it_holds", "it_waits", "it_signs", "it_saves"] {
+        assert_none(&broken(&page(&format!("[test](a.rs \"{name}\")")), read));
+    }
+    for name in ["it_fails", "it", "holds", "helper", "removed"] {
+        let links = format!("[test](a.rs \"it_holds\") [test](a.rs \"{name}\")");
+        assert_bites(&broken(&page(&links), read), 2, &format!("has no test `{name}`"));
+    }
+    assert_bites(&broken(&page("[test](a.rs)"), read), 2, "has no test ``");
+    assert_bites(&broken(&page("[test](b.rs \"it_holds\")"), read), 2, "does not exist");
 }
