@@ -121,8 +121,7 @@ fn the_level_rises_by_one_when_every_member_knows_it() {
     assert_eq!(world.ledger.level(), 2);
     let old = world.make(1, raise(3));
     assert_eq!(world.apply(&old), refused(Objection::Level));
-    let mut new = world.make(1, raise(3));
-    new.header.level = 2;
+    let new = world.make_at_level(1, 2, raise(3));
     assert_eq!(world.apply(&new), refused(Objection::NotReady));
 }
 

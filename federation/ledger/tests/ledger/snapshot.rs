@@ -249,9 +249,8 @@ fn a_snapshot_of_another_federation_or_level_is_refused_by_name() {
     raised.propose(1, Command::Join(exequatur_ledger::Join { ticket }));
     let raise = exequatur_ledger::RaiseLevel { level: 2 };
     raised.propose(1, Command::RaiseLevel(raise));
-    let mut unknown =
-        raised.make(1, Command::RaiseLevel(exequatur_ledger::RaiseLevel { level: 3 }));
-    unknown.header.level = 2;
+    let raise = exequatur_ledger::RaiseLevel { level: 3 };
+    let unknown = raised.make_at_level(1, 2, Command::RaiseLevel(raise));
     raised.apply(&unknown);
     let error = Ledger::restore(&raised.snapshot(), raised.ledger.genesis()).unwrap_err();
     assert_eq!(error, SnapshotError::Level { got: 3 });

@@ -213,6 +213,12 @@ impl World {
         self.make_of(number, 0, command)
     }
 
+    /// Returns that proposal for another feature level than the first.
+    pub(crate) fn make_at_level(&mut self, number: u16, level: u16, command: Command) -> Proposal {
+        let Proposal { header, command, .. } = self.make(number, command);
+        proposal(Header { level, ..header }, command)
+    }
+
     pub(crate) fn make_of(&mut self, number: u16, place: u16, command: Command) -> Proposal {
         let serial = self.serials.entry(node(number, place)).or_insert(0);
         *serial += 1;
