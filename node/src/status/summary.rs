@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use exequatur_cluster::consensus::control::{ClusterStatus, DrillStatus};
+use exequatur_cluster::consensus::control::{ClusterStatus, DrillStatus, NodeStatus};
 use exequatur_exchange::comparison::Comparison;
 use exequatur_operator::manage::{
     ConfigurationOverview, NodeSummary, Overview, TransmitterOverview, TrialOverview,
@@ -47,6 +47,17 @@ pub(super) fn write(
     if let Some(DrillStatus { drill, left, failed }) = status.drill {
         let failed = count_with_noun(failed, "request");
         writeln!(out, "drill {drill}: {left} s left; {failed} failed for other reasons")?;
+    }
+    // Some repairs of a release wait for its level, so an update is not finished without it.
+    let next_level = status.level.saturating_add(1);
+    let supports_next =
+        |node: &NodeStatus| node.levels.is_some_and(|levels| levels.contains(next_level));
+    if !status.nodes.is_empty() && status.nodes.iter().all(supports_next) {
+        writeln!(
+            out,
+            "every node supports feature level {next_level}: when you no longer need a way back to the \
+             older release, run `exequatur node raise-level {next_level}`"
+        )?;
     }
     let answers = || overview.regions.iter().flat_map(|region| region.nodes.values().flatten());
     let sum = |of: fn(&NodeSummary) -> u64| answers().map(of).fold(0, u64::saturating_add);

@@ -174,6 +174,9 @@ fn machines_of_both_releases_share_a_database() {
     assert_reads_everything(&world.lab, NEW);
 
     (0..3).for_each(|machine| world.lab.update(machine));
+    wait_until("the advice to raise the level", || {
+        world.lab.sites[OLD].exequatur(&["status"]).out.contains("`exequatur node raise-level 2`")
+    });
     raise_level(&world.lab, OLD);
     wait_until("the level on every machine", || {
         (0..3).all(|m| status(&world.lab, m)["level"] == 2)
