@@ -12,13 +12,14 @@ use exequatur_operator::{
 use exequatur_policy::{
     change::{AffectedData, Count},
     client::ClientId,
-    operator::Operator,
+    operator::{Action, Operator},
     region_policy::RegionPolicy,
     revision::{Provider, ProviderHistory, ProviderPeriod},
 };
 use exequatur_verify::jose::base64url;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use tokio::sync::Mutex;
 
 use super::{
     AgreementKeeper,
@@ -37,6 +38,8 @@ pub(super) struct NodeManager {
     pub(super) agreements: Arc<AgreementKeeper>,
     pub(super) subjects: Arc<SubjectService>,
     pub(super) revisions: Option<RevisionsHandle>,
+    /// Is held while the database is read for the counts in a viewer's plan.
+    pub(super) viewer_counts: Mutex<()>,
 }
 
 impl Manager for NodeManager {
@@ -136,8 +139,16 @@ impl NodeManager {
             return Ok(plan);
         }
         let affected: Vec<_> = plan.irreversible.iter().map(|change| &change.data).collect();
-        let stored =
-            async { self.serving.custodian()?.count(&affected).await.map_err(control_error) };
+        let stored = async {
+            // Viewers take turns, so that their plans cannot keep the database from saving records.
+            let is_viewer = !operator.role().may(Action::Apply);
+            let turn = is_viewer.then(|| self.viewer_counts.try_lock()).transpose();
+            let Ok(_turn) = turn else {
+                let busy = "the node is counting for another viewer: try again in a few seconds";
+                return Err(ControlError::Local(busy.to_owned()));
+            };
+            self.serving.custodian()?.count(&affected).await.map_err(control_error)
+        };
         let stored = stored.await.unwrap_or_else(|error| {
             plan.warnings.push(format!("records and stored logins were not counted: {error}"));
             Vec::new()

@@ -14,7 +14,7 @@ use exequatur_platform::seams::Seams;
 use exequatur_platform::telemetry::operations::operations_router;
 use exequatur_policy::operator::Roles;
 use exequatur_revocation::OutboxSender;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 
 use super::{
     ConfigurationTasks, anchoring::AnchorTask, background_tasks::TaskParts, control::OperatorsView,
@@ -120,6 +120,7 @@ impl Member {
             federation,
             subjects: SubjectService::new(serving, Arc::clone(consensus)),
             revisions: revisions.as_ref().map(|it| it.handle()),
+            viewer_counts: Mutex::new(()),
         });
         let page = StatusPage::new(Arc::clone(&state.clock));
         parts.forever(Arc::clone(&page).observe(Arc::clone(&view), Arc::clone(&manager)));
