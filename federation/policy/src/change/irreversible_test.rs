@@ -79,6 +79,7 @@ const REVERSIBLE: &str = "
     upstream.required_claims.present upstream.required_claims.same_as
     upstream.required_claims.starts_with upstream.scopes upstream.security_events
     upstream.security_events.audience upstream.security_events.forward
+    upstream.security_events.rate
     upstream.security_events.rate.burst upstream.security_events.rate.per_second
     upstream.security_events.issuer upstream.security_events.jwks_uri
     upstream.security_events.revocation_clients upstream.security_events.session_ids
@@ -100,7 +101,8 @@ const NOT_IN_A_REVISION: &str = "
     keys.transit.kubernetes.mount keys.transit.kubernetes.role
     keys.transit.kubernetes.token_file keys.transit.mount keys.transit.namespace
     keys.transit.token_file limits.connections limits.requests_in_flight listen listen.admin
-    listen.mtls listen.operations listen.operations_public listen.peer listen.plain_http
+    listen.mtls listen.operations listen.operations_hosts listen.operations_public listen.peer
+    listen.plain_http
     listen.public listen.tls listen.tls.certificate listen.tls.private_key store
     store.password_file store.url store.user_file
 ";
