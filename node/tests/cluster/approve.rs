@@ -177,6 +177,32 @@ fn a_weaker_login_crosses_only_after_both_regions_have_approved_it() {
 }
 
 #[test]
+fn the_receiver_takes_a_claim_only_while_the_approved_transfer_has_it() {
+    let world =
+        World::form_with(Plan::PRODUCT, |lab| add_transfer_rule(lab, HOME, "support", OTHER));
+    let lab = &world.lab;
+    let has_claim = |grant: &str| {
+        let answer = world.redeem(OTHER, grant);
+        payload_of(answer.json["access_token"].as_str().unwrap()).get("email_domain").is_some()
+    };
+    assert!(has_claim(&world.grant_with(true)));
+
+    // The `[[import]]` keeps the claim, and so does a grant that is on its way.
+    let grant = world.grant_with(true);
+    let lists_claim = || {
+        let status = lab.sites[OTHER].exequatur(&["status", "--output", "json"]).out;
+        let borders = objects_with("purposes", serde_json::from_str(&status).unwrap());
+        borders[0]["claims"].to_string().contains("email_domain")
+    };
+    assert!(lists_claim());
+    lab.edit(HOME, |text| text.replace("claims      = [\"email_domain\"]", "claims      = []"));
+    lab.apply(HOME);
+    wait_until("the narrower terms", || !lists_claim());
+    assert!(!has_claim(&grant));
+    world.lab.finish();
+}
+
+#[test]
 fn both_audit_logs_have_all_the_words_of_long_terms() {
     let world = World::form_with(Plan::PRODUCT, |_| ());
     let lab = &world.lab;
