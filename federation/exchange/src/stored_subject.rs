@@ -20,6 +20,7 @@ use crate::{
         acting::ActingParty,
         actor::Actors,
         authentication::{Login, methods},
+        restrictions::Reach,
     },
     party::KnownParty,
     token::TokenId,
@@ -48,6 +49,8 @@ pub struct StoredSubject {
     pub(crate) released: RegionalClaims,
     /// The methods of the login (`amr`), if they are known. Only conditions read them.
     pub(crate) methods: Option<Vec<String>>,
+    /// The targets that the authorization details of the global token leave open.
+    pub(crate) reach: Reach,
     /// The number of calls between services that have led to the token.
     pub(crate) calls: u8,
     /// The chain of calls (`txn`).
@@ -70,6 +73,7 @@ impl StoredSubject {
             claims: RegionalClaims::default(),
             released: RegionalClaims::default(),
             methods: None,
+            reach: Reach::default(),
             calls: 0,
             txn: token_id.chain(),
             rolled_out: None,
@@ -135,6 +139,7 @@ impl StoredSubject {
             claims,
             released,
             methods,
+            reach,
             calls,
             txn,
             rolled_out,
@@ -150,6 +155,7 @@ impl StoredSubject {
             "claims": claims.to_stored(),
             "released": released.to_stored(),
             "amr": methods,
+            "reach": reach.to_stored(),
             "calls": calls,
             "txn": txn.as_str(),
         });
@@ -189,6 +195,7 @@ impl StoredSubject {
             claims: claims("claims")?,
             released: claims("released")?,
             methods,
+            reach: Reach::from_stored(stored.get("reach"))?,
             calls: number("calls")?.try_into().ok()?,
             txn: TokenId::parse(&text("txn")?)?,
             rolled_out: stored

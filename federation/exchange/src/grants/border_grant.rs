@@ -51,7 +51,7 @@ pub(crate) fn issue(
     let is_person = matches!(subject.party, Party::Person(_));
     let orders = [subject.upstream.acr_order.as_slice()];
     let freshness = permit(context, rule, is_person, &login, orders)?;
-    restrictions::of_token(policy, &subject, None, &[])?;
+    restrictions::check_border(&subject)?;
     let projection = context.project(&subject)?;
     let carried = scope::carried_scopes(&rule.scopes, &subject);
     let scope = scope::narrow(context.scope, &rule.scopes, carried)?;

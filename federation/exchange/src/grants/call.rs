@@ -288,9 +288,8 @@ pub(crate) fn issue(
     requester::check_tenants(client, &asked.target, subject.tenant(policy))?;
     if subject.calls >= CALLS_MAX {
         let text = format!(
-            "{CALLS_MAX} calls between services have led to the subject token, or its global token \
-             has a restriction that the next token cannot carry: `authorization_details`, or \
-             `may_act` for a user of another region"
+            "{CALLS_MAX} calls between services have led to the subject token, or the user came \
+             from another region with a global token that has `may_act`"
         );
         return Err(refusal::CHAIN_TOO_LONG.because(text));
     }
@@ -400,10 +399,12 @@ fn for_service(
     let identity = subject.party.identity(subject.session.as_deref());
     let sealed =
         sealing::seal_for_call(context, token, trailer, identity, &subject.acting, asked.target)?;
+    let scope = parent.scope(context, asked, &resource.scopes)?;
+    subject.reach.check_service(resource)?;
     let content = TokenContent {
         subject: pseudonyms.known(&subject.party),
         expires: context.expiry(resource, freshness).min(token.expires()),
-        scope: parent.scope(context, asked, &resource.scopes)?,
+        scope,
         actor: actors.claim(&pseudonyms),
         authentication: floor.disclosed(&login),
         claims: subject.claims.clone(),
@@ -434,6 +435,7 @@ fn for_region(
     if asked.is_visitor {
         return Err(refusal::SECOND_BORDER.into());
     }
+    subject.reach.check_border()?;
     let (login, is_person) = (parent.login(), matches!(subject.party, KnownParty::Person { .. }));
     let freshness = permit(context, rule, is_person, &login, parent.orders(context.policy))?;
     let sector = sector(rule);

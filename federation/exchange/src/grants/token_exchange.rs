@@ -2,8 +2,7 @@
 
 use exequatur_core::refusal::Refusal;
 use exequatur_policy::{
-    calls::CALLS_MAX, client::ActorMode, freshness::DataScope, region_policy::Resource,
-    trust::ScopeRule,
+    client::ActorMode, freshness::DataScope, region_policy::Resource, trust::ScopeRule,
 };
 use serde_json::Value;
 
@@ -14,7 +13,9 @@ use crate::{
         acting::ActingParty,
         actor::{self, Actors},
         authentication::{Floor, Login},
-        requester, restrictions, revocation_check, scope,
+        requester,
+        restrictions::{self, Reach},
+        revocation_check, scope,
     },
     context::IssueContext,
     party::{KnownParty, Pseudonyms},
@@ -76,12 +77,10 @@ pub(crate) fn issue(
             restrictions
         }
         Scopes::OfToken | Scopes::Within(_) if grants_scopes => {
-            restrictions::of_token(context.policy, &subject, Some(resource), &details)?
+            restrictions::of_token(context.policy, &subject, resource, &details)?
         }
         Scopes::OfToken | Scopes::Within(_) => Vec::new(),
     };
-    // The token for the next service could not carry the restrictions.
-    let calls = if restrictions.is_empty() { 0 } else { CALLS_MAX };
     details.extend(restrictions);
     let known = if grants_scopes { resource.scopes.as_slice() } else { &[] };
     let carried = match scopes {
@@ -105,11 +104,24 @@ pub(crate) fn issue(
     let acting = ActingParty::for_exchange(context.policy, &subject, actor.as_ref(), context.now);
     let sealed = sealing::seal_for_login(context, Some(&subject), &acting, target)?;
     let actor_claim = actors.claim(&pseudonyms);
-    let chain = (!resource.calls.is_empty()).then(|| {
+    let chain = if resource.calls.is_empty() {
+        None
+    } else {
+        let reach = match scopes {
+            Scopes::Named(_) => Reach::of_assertion(&subject)?,
+            Scopes::OfToken | Scopes::Within(_) => {
+                Reach::of_token(context.policy, &subject, resource)?
+            }
+        };
         let chain = StoredSubject::new(KnownParty::from_token(&subject), actors, context.token_id);
-        let released = projection.claims.clone();
-        Box::new(StoredSubject { released, acting, calls, ..chain.with_login(&subject, &login) })
-    });
+        let chain = chain.with_login(&subject, &login);
+        Some(Box::new(StoredSubject {
+            released: projection.claims.clone(),
+            acting,
+            reach,
+            ..chain
+        }))
+    };
     let content = TokenContent {
         subject: pseudonyms.party(&subject),
         // No token is valid for longer than the tokens that it was issued for.

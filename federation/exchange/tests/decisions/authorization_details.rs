@@ -50,6 +50,9 @@ fn scopes_never_leave_the_details_of_their_token_behind() {
         json!([{"type": "export", "actions": ["read"], "before": "2020"}]),
         json!({"type": "export", "actions": ["read"]}),
         export(json!(["delete"])),
+        json!([{"type": "payment", "locations": ["https://API.eu.example:443/orders/"]}]),
+        json!([{"type": "payment", "locations": ["https://api.eu.example/%6Frders"]}]),
+        json!([{"type": "payment", "locations": ["https://api.eu.example/bank/../orders"]}]),
     ] {
         let refusal = world.ask(&claims_with_details(&details)).refusal();
         assert_eq!(refusal, "authorization_details_unsupported", "{details}");

@@ -33,6 +33,8 @@ use super::{
 /// sends it.
 type Row = (&'static str, &'static str, fn(&mut Regions) -> &'static str);
 
+const UNSUPPORTED: &str = "authorization_details_unsupported";
+
 const ROWS: &[Row] = &[
     ("1 a token of another service", "requester_not_allowed", |r| {
         refused_by("billing-api", r, |_| ())
@@ -64,10 +66,23 @@ const ROWS: &[Row] = &[
     ("10 a token without scopes", "scope_not_allowed", |r| for_detail(r, true, ORDERS, BILLING)),
     ("10 a token for a detail", "scope_not_allowed", |r| for_detail(r, true, EXPORTS, ARCHIVE)),
     ("10 a service without scopes", "", |r| for_detail(r, false, EXPORTS, ARCHIVE)),
-    ("10 a token that its global token restricts by a detail", "chain_too_long", |r| {
+    ("10 a detail for the first service", UNSUPPORTED, |r| {
+        r.eu.refusal("orders-api", &restricted_at(r, ORDERS), |_| ())
+    }),
+    ("10 a detail for the next service", UNSUPPORTED, |r| {
+        r.eu.refusal("orders-api", &restricted_at(r, BILLING), |_| ())
+    }),
+    ("10 a detail for a third service", "", |r| {
+        r.eu.refusal("orders-api", &restricted_at(r, BANK), |_| ())
+    }),
+    ("10 a detail, and a call abroad", UNSUPPORTED, |r| {
+        let token = r.eu.call("orders-api", &restricted_at(r, BANK), BILLING).unwrap();
+        r.eu.refusal("billing-api", &token, |ask| ask.request.resource = vec![US_ISSUER.to_owned()])
+    }),
+    ("10 a detail, and a border grant", UNSUPPORTED, |r| {
         let details = json!([{"type": "export", "actions": ["list"]}]);
-        let token = r.first_of(&with(&person(), &json!({ "authorization_details": details })));
-        r.eu.refusal("orders-api", &token, |_| ())
+        let claims = with(&person(), &json!({ "authorization_details": details }));
+        r.eu.world.ask(&claims).to(&[US_ISSUER], &[]).refusal()
     }),
     ("11 authorization details", "authorization_details_unsupported", |r| {
         let details = Some(r#"[{"type":"export","actions":["list"]}]"#.to_owned());
@@ -380,6 +395,15 @@ fn for_detail(regions: &Regions, is_limited: bool, service: &str, next: &str) ->
     let token = region.deliver(&ask.decide().unwrap());
     assert!(!region.payload(&token).contains_key("scope"));
     region.refusal("orders-api", &token, |ask| ask.request.resource = vec![next.to_owned()])
+}
+
+/// Returns a token for the first service, whose global token has a detail for `service`.
+fn restricted_at(regions: &Regions, service: &str) -> String {
+    let detail = match service {
+        ORDERS => json!({"type": "export", "actions": ["list"]}),
+        _ => json!({"type": "payment", "locations": [service]}),
+    };
+    regions.first_of(&with(&person(), &json!({ "authorization_details": [detail] })))
 }
 
 /// The gateway is the only client that may act for the user, and it sends the user to `us-east`.
