@@ -174,15 +174,20 @@ fn provider(
     };
     let mut changes = Vec::new();
     for alias in &before.aliases {
-        if let Some(other) = new.policy.upstreams.get(alias).filter(|other| !has_same_users(other))
-        {
-            let effect = format!(
+        let effect = match new.policy.upstreams.get(alias) {
+            Some(other) if has_same_users(&other) => continue,
+            Some(other) => format!(
                 "tokens of the alias {alias:?} count as those of {:?}, and no longer of {issuer:?}, \
                  so their users are new ones: {USERS_ARE_NEW}",
                 other.issuer
-            );
-            changes.push(change(".issuer_aliases", effect));
-        }
+            ),
+            None => format!(
+                "{alias:?} is no longer an alias of {issuer:?}. Logouts that it reports from now on \
+                 are lost. If it comes back as an issuer of its own, its users are new ones: \
+                 {USERS_ARE_NEW}"
+            ),
+        };
+        changes.push(change(".issuer_aliases", effect));
     }
     let mut differs = |key: &str, is_different: bool, effect: String| {
         changes.extend(is_different.then(|| change(key, effect)));
@@ -209,7 +214,8 @@ fn provider(
             locations(&was.session)
         ),
     );
-    // While the region refuses services, another mark only refuses or admits a token.
+    // While the region refuses services, another mark only refuses or admits a token. But blocks of
+    // services remain from before, and must still apply when the region accepts services again.
     let had_services = before.home.services != ServicesHome::Refuse;
     let has_services = after.home.services != ServicesHome::Refuse;
     let has_other_marks = is.service != was.service
@@ -217,7 +223,7 @@ fn provider(
         || is.person != was.person;
     differs(
         ".profile",
-        has_other_marks && (had_services || has_services),
+        has_other_marks && (had_services || has_services || blocked.has_subjects),
         format!(
             "other marks tell the people of {issuer:?} from its services. For those who change \
              sides, {USERS_ARE_NEW}"
@@ -225,7 +231,8 @@ fn provider(
     );
     differs(
         ".profile.client",
-        had_services && has_services && !is.service_name().starts_with(was.service_name()),
+        ((had_services && has_services) || blocked.has_subjects)
+            && !is.service_name().starts_with(was.service_name()),
         format!(
             "the services of {issuer:?} are named by {} instead of {}: their blocks no longer \
              apply, and they get another `sub`",

@@ -313,7 +313,7 @@ fn each_irreversible_key_is_found_and_named() {
 fn changes_that_lose_nothing_need_no_consent() {
     for text in [
         BASE.to_owned(),
-        edited("\"https://replica.example\"", "\"https://new.example\""),
+        edited("replica.example\"", "replica.example\", \"https://new.example\""),
         edited("# profile", "jwks_uri = \"https://new.example/keys\""),
         edited("# profile", "profile.subject = [\"/sub\", \"/oid\"]"),
         edited("name = \"partner\"", "name = \"friend\""),
@@ -334,6 +334,20 @@ fn changes_that_lose_nothing_need_no_consent() {
         edited(", \"uk\"", ""),
     ] {
         assert_eq!(changes(&text, &ActiveBlocks::default()), [], "nothing is blocked: {text}");
+    }
+}
+
+#[test]
+fn the_first_of_several_steps_round_a_block_is_found() {
+    let without_alias = edited("issuer_aliases = [\"https://replica.example\"]", "");
+    assert!(changes(&without_alias, &blocks())[0].key.ends_with("issuer_aliases"));
+
+    let refusing = edited("services = \"here\"", "services = \"refuse\"");
+    for keys in ["client = [\"/app\"]", "service = [{ at = \"/kind\", present = true }]"] {
+        let next = compiled(&refusing.replace("# profile", &format!("profile = {{ {keys} }}")));
+        let found = |blocks| IrreversibleChange::between(&compiled(&refusing), &next, &blocks);
+        assert_ne!(found(blocks()), [], "{keys}");
+        assert_eq!(found(ActiveBlocks::default()), [], "{keys}");
     }
 }
 
