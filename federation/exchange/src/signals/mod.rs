@@ -225,7 +225,8 @@ impl<'policy> Stream<'policy> {
             reused: None,
             credential: Some(Replay {
                 key,
-                made_at: None,
+                // The credential is not bound to the body, so it grants the logout of any user.
+                made_at: exequatur_policy::trust::issued_at(payload),
                 expires,
                 refusal: refusal::TRANSMITTER_UNAUTHENTICATED,
             }),

@@ -15,7 +15,10 @@ use exequatur_testkit::{
 use exequatur_verify::jose::sha256;
 use serde_json::{Value, json};
 
-use super::{logouts, security_events::settled};
+use super::{
+    logouts,
+    security_events::{STRICT, settled},
+};
 
 /// Returns the files of the database with their content.
 fn database_files(lab: &Lab) -> Vec<(PathBuf, Vec<u8>)> {
@@ -66,8 +69,9 @@ fn a_reader_cannot_confirm_a_guess_of_who_logged_out() {
     assert_eq!(confirmed.count(), 0);
 }
 
-/// Returns requests with a client assertion, an identity assertion and a DPoP proof of this moment.
-fn single_use_requests(lab: &Lab) -> [OAuthRequest; 3] {
+/// Returns requests with a client assertion, an identity assertion, a DPoP proof and the token of a
+/// global revocation, all of this moment.
+fn single_use_requests(lab: &Lab) -> [OAuthRequest; 4] {
     let exchange = lab.exchange(&lab.subject_token());
     let assertion = lab.assertion().header("kid", "signer-es").sign(&lab.keys.signer_es);
     let members = json!({"aud": ISSUER, "client_id": "bearer", "resource": ORDERS});
@@ -82,17 +86,28 @@ fn single_use_requests(lab: &Lab) -> [OAuthRequest; 3] {
         };
         exchange.clone().header("DPoP", &proof.sign(&key))
     };
+    let revoking = Jwt {
+        header: json!({"alg": "ES256", "typ": "global-token-revocation+jwt", "kid": "es"}),
+        payload: json!({"iss": lab.provider("/global"), "aud": "stream", "sub": "app",
+                        "jti": lab.jti(), "iat": lab.now(), "exp": lab.now() + 300}),
+    };
+    let user = json!({"format": "iss_sub", "iss": lab.provider("/global"), "sub": "grace"});
+    let revocation = OAuthRequest::new("/eu/global-token-revocation")
+        .authorization(&format!("Bearer {}", revoking.sign(&lab.keys.es)))
+        .content_type(Some("application/json"));
     let nonce = lab.send(&proving("".into())).header("dpop-nonce").into();
     [
         exchange.clone().assertion(&assertion),
         redemption.set("grant_type", GRANT_JWT_BEARER).set("assertion", &grant),
         proving(nonce),
+        revocation.raw(json!({ "sub_id": user }).to_string()),
     ]
 }
 
 #[test]
 fn single_use_values_from_before_a_recorded_loss_are_refused() {
-    let variation = || Variation { assertions: true, ..Variation::default() };
+    let variation =
+        || Variation { assertions: true, security_events: Some(STRICT), ..Variation::default() };
     let mut lab = Lab::prepare(variation());
     lab.initialise();
     lab.run();
@@ -102,7 +117,7 @@ fn single_use_values_from_before_a_recorded_loss_are_refused() {
     lab.run();
     let used = single_use_requests(&lab);
     for request in &used {
-        assert_eq!(settled(&lab, request).status, 200);
+        assert!(matches!(settled(&lab, request).status, 200 | 204));
     }
     lab.stop();
     database_files(&lab).into_iter().for_each(|(path, _)| fs::remove_file(path).unwrap());
@@ -112,11 +127,16 @@ fn single_use_values_from_before_a_recorded_loss_are_refused() {
 
     for moment in ["after the loss", "after the next start"] {
         let refusals = used.each_ref().map(|request| settled(&lab, request).error_id().to_owned());
-        let expected = ["client_assertion_replayed", "grant_replayed", "proof_replayed"];
+        let expected = [
+            "client_assertion_replayed",
+            "grant_replayed",
+            "proof_replayed",
+            "transmitter_unauthenticated",
+        ];
         assert_eq!(refusals, expected, "{moment}");
         lab.clock.advance(1);
         for request in single_use_requests(&lab) {
-            assert_eq!(settled(&lab, &request).status, 200, "a new value {moment}");
+            assert!(matches!(settled(&lab, &request).status, 200 | 204), "a new value {moment}");
         }
         lab.restart(variation());
     }
