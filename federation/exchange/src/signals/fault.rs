@@ -40,8 +40,9 @@ pub enum SignalFault {
     #[error("it is a token of another kind, such as an access token or a logout token")]
     OtherToken,
     #[error(
-        "it is so old that all that it could end has expired: compare the transmitter's clock with \
-         this node's"
+        "it is older than the longest lifetime of a token, so it was not applied: compare the \
+         transmitter's clock with this node's, and if the user must still be logged out, run \
+         `exequatur revoke subject`"
     )]
     Outdated,
     #[error(

@@ -173,8 +173,9 @@ pub enum LogoutFault {
     )]
     NotYetValid,
     #[error(
-        "it names no session, and `iat` is so early that all tokens from before it have expired: \
-         compare the provider's clock with this node's"
+        "it names no session, and `iat` is older than the longest lifetime of a token, so it was \
+         not applied: compare the provider's clock with this node's, and if the user must still be \
+         logged out, run `exequatur revoke subject`"
     )]
     Outdated,
     /// The logout token is accepted, but it cannot end all tokens of its login.
