@@ -179,8 +179,8 @@ fn an_event_that_cannot_be_carried_out_is_refused_with_its_remedy() {
         (about(Value::Null), "subject_formats"),
         (both, "different users"),
         (about(json!({"format": "aliases", "identifiers": aliases})), "different users"),
-        (dated(&lab, REVOKED, "ada", now - 30 * DAY), "so old"),
-        (dated(&lab, DISABLED, "ada", now - 401 * DAY), "so old"),
+        (dated(&lab, REVOKED, "ada", now - 30 * DAY), "older than"),
+        (dated(&lab, DISABLED, "ada", now - 401 * DAY), "older than"),
         (good().header("typ", "JWT"), "typ_optional"),
         (good().claim("events", json!({})), "another kind"),
     ];
