@@ -14,8 +14,8 @@ pub enum Feature {
     CutOffsAheadOfReplicatedTime,
     /// The database has the digests of a live token only in encrypted form.
     SealedLiveTokens,
-    /// A revision can have the key `security_events.rate`.
-    TransmitterRates,
+    /// An `[[upstream]]` can have the settings that came with 0.3, such as `security_events.rate`.
+    UpstreamSettings,
     /// The terms of a transfer have the classes of login that it accepts.
     LoginsInTerms,
     /// A region withdraws a stand-in alone, before all regions have changed the document.
@@ -29,7 +29,7 @@ impl Feature {
         match self {
             Self::CutOffsAheadOfReplicatedTime
             | Self::SealedLiveTokens
-            | Self::TransmitterRates
+            | Self::UpstreamSettings
             | Self::LoginsInTerms
             | Self::StandInWithdrawal => 2,
         }

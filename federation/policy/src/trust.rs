@@ -72,6 +72,8 @@ pub struct Upstream {
     /// True if an introspected token may name no audience, because the provider serves only this
     /// federation.
     pub audience_optional: bool,
+    /// The first of its settings that nodes of 0.2.0 cannot read, as messages name it.
+    pub level_2_setting: Option<&'static str>,
 }
 
 /// The sender of security events (OpenID Shared Signals Framework 1.0) and of requests for Global
@@ -94,8 +96,6 @@ pub struct Transmitter {
     pub revocation_clients: Vec<String>,
     /// The rate at which a node accepts its tokens.
     pub rate: crate::client::Rate,
-    /// True if the region's file sets the rate. Nodes of 0.2.0 cannot read such a file.
-    pub is_rate_set: bool,
     /// True if the regions of [`Upstream::forward_logouts`] get its tokens too.
     pub forward: bool,
 }

@@ -25,7 +25,7 @@ const ID_CLAIMS: [&str; 3] = ["/sub", "/uid", "/oid"];
 const RATE: Rate = Rate { per_second: 50, burst: 500 };
 
 #[derive(Deserialize, JsonSchema)]
-struct EventRateTable {
+pub(super) struct EventRateTable {
     /// Average number of tokens per second.
     #[schemars(range(min = 1, max = 1_000_000), extend("default" = 50))]
     per_second: Key<u32>,
@@ -58,7 +58,7 @@ pub(super) struct SecurityEventsTable {
     revocation_clients: Key<List<String>>,
     /// The rate at which each node accepts the transmitter's tokens. Further ones get 429. A
     /// repeated token does not count, and neither does one that ends nothing.
-    rate: Key<EventRateTable>,
+    pub(super) rate: Key<EventRateTable>,
     /// Whether the regions of `forward_logouts` get events and requests that concern a user. These
     /// identify the user, and can contain more, such as the reason for a block.
     #[schemars(extend("default" = false))]
@@ -157,7 +157,6 @@ pub(super) fn compile(
             per_second: rate.per_second.cloned().unwrap_or(RATE.per_second),
             burst: rate.burst.cloned().unwrap_or(RATE.burst),
         }),
-        is_rate_set: table.rate.is_set,
         forward: table.forward.is_true(),
     };
     Some((transmitter, fetch))

@@ -300,7 +300,15 @@ fn template(
         identity_assertions: table.identity_assertions.is_true(),
         introspected: introspection.is_some(),
         audience_optional: introspection.is_some_and(|table| table.audience_optional.is_true()),
+        level_2_setting: level_2_setting(table),
     })
+}
+
+/// Returns the first setting for which 0.2.0 would refuse the file.
+fn level_2_setting(table: &UpstreamTable) -> Option<&'static str> {
+    let events = table.security_events.get();
+    let settings = [("`security_events.rate`", events.is_some_and(|events| events.rate.is_set))];
+    settings.into_iter().find_map(|(setting, is_used)| is_used.then_some(setting))
 }
 
 /// Reads the authentication context classes of `amr` methods. Each class must be in `order`,

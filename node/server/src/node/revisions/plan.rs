@@ -242,14 +242,13 @@ impl Revisions {
     /// stopped now, and its stand-ins.
     fn check_feature_level(&self, compiled: &CompiledConfig) -> Result<(), String> {
         let ledger = self.parts.consensus.ledger();
-        let needed = exequatur_ledger::Feature::TransmitterRates;
-        let mut streams = exequatur_exchange::signals::all_streams(&compiled.policy);
-        if ledger.has_feature(needed) || !streams.any(|stream| stream.transmitter.is_rate_set) {
-            return Ok(());
-        }
+        let needed = exequatur_ledger::Feature::UpstreamSettings;
+        let newer =
+            compiled.policy.upstreams.values().find_map(|upstream| upstream.level_2_setting);
+        let Some(setting) = newer.filter(|_| !ledger.has_feature(needed)) else { return Ok(()) };
         Err(format!(
-            "`security_events.rate` needs feature level {0}, and level {1} is in force: remove the \
-             key, or update every node and run `exequatur node raise-level {0}`",
+            "{setting} needs feature level {0}, and level {1} is in force: remove it, or update \
+             every node and run `exequatur node raise-level {0}`",
             needed.level(),
             ledger.level()
         ))
