@@ -6,7 +6,7 @@ use exequatur_policy::url::sanitise;
 use exequatur_verify::jose::{JsonError, parse_object};
 use serde_json::{Map, Value};
 
-use super::{DocumentFetcher, FetchError, RemoteUrl, UrlError};
+use super::{DocumentFetcher, FetchError, FetchRequest, RemoteUrl, UrlError};
 
 /// The maximum number of entries that are kept of a list. The longest list, `claims_supported`, has
 /// a few dozen.
@@ -114,7 +114,7 @@ pub async fn fetch_metadata(
     issuer: &RemoteUrl,
 ) -> Result<IssuerMetadata, DiscoveryError> {
     let openid_url = openid_address(issuer)?;
-    let openid = match fetch.fetch(&openid_url, None).await {
+    let openid = match fetch.fetch(&openid_url, FetchRequest::Get).await {
         Ok(body) => return read(&body, &openid_url),
         Err(cause) if is_not_found(&cause) => Box::new(cause),
         Err(cause) => {
@@ -125,7 +125,7 @@ pub async fn fetch_metadata(
         }
     };
     let oauth_url = oauth_address(issuer)?;
-    match fetch.fetch(&oauth_url, None).await {
+    match fetch.fetch(&oauth_url, FetchRequest::Get).await {
         Ok(body) => read(&body, &oauth_url),
         Err(oauth) => Err(DiscoveryError::NotPublished {
             openid_url: openid_url.to_string(),

@@ -28,19 +28,32 @@ const ERROR_BYTES_MAX: usize = 8 * 1024;
 const REDIRECTS_MAX: usize = 5;
 /// Kubernetes serves its keys only under the second type (RFC 7517 section 8.5.1).
 const ACCEPT: &str = "application/json, application/jwk-set+json";
+/// A SCIM server need only support the second type (RFC 7644 section 3.8).
+const ACCEPT_OF_APIS: &str = "application/json, application/scim+json";
 const USER_AGENT: &str = concat!("exequatur/", env!("CARGO_PKG_VERSION"));
 
 /// Fetches JSON documents of global issuers.
 pub trait DocumentFetcher: Send + Sync {
     /// Returns the body of the document at `url`. It is complete, within the limits, and starts
-    /// like a JSON object. With `form`, sends a POST request and returns the response's body.
+    /// like a JSON object.
     ///
     /// Dropping the future cancels the request and closes its connection.
     fn fetch<'a>(
         &'a self,
         url: &'a RemoteUrl,
-        form: Option<PostForm>,
+        request: FetchRequest,
     ) -> BoxFuture<'a, Result<Bytes, FetchError>>;
+}
+
+/// The method of a request, with its credentials and its body.
+#[derive(Clone)]
+pub enum FetchRequest {
+    /// GET, with the fetcher's own bearer token if it has one for the server.
+    Get,
+    /// GET with this `Authorization` header. It is never printed.
+    AuthorizedGet(HeaderValue),
+    /// POST with a form.
+    Post(PostForm),
 }
 
 /// The body of a POST request.
@@ -255,6 +268,17 @@ impl HttpFetcher {
         }
     }
 
+    async fn get_authorized(
+        &self,
+        url: &RemoteUrl,
+        authorization: HeaderValue,
+    ) -> Result<Bytes, FetchError> {
+        let request = self.get.get(url.as_str()).header(header::AUTHORIZATION, authorization);
+        let response = self.send_to(url, request.header(header::ACCEPT, ACCEPT_OF_APIS)).await?;
+        check_status(&response)?;
+        self.read_document(response).await
+    }
+
     async fn send_form(&self, url: &RemoteUrl, form: PostForm) -> Result<Response, FetchError> {
         let PostForm { authorization, body, .. } = form;
         let request = self
@@ -391,11 +415,12 @@ impl DocumentFetcher for HttpFetcher {
     fn fetch<'a>(
         &'a self,
         url: &'a RemoteUrl,
-        form: Option<PostForm>,
+        request: FetchRequest,
     ) -> BoxFuture<'a, Result<Bytes, FetchError>> {
-        match form {
-            None => Box::pin(self.get_document(url)),
-            Some(form) => Box::pin(self.post_form(url, form)),
+        match request {
+            FetchRequest::Get => Box::pin(self.get_document(url)),
+            FetchRequest::AuthorizedGet(value) => Box::pin(self.get_authorized(url, value)),
+            FetchRequest::Post(form) => Box::pin(self.post_form(url, form)),
         }
     }
 }

@@ -9,8 +9,8 @@ use rustls_pki_types::PrivateKeyDer;
 use tokio::net::{TcpListener, TcpSocket};
 
 use super::{
-    DocumentFetcher as _, Egress, FetchError, FetchLimits, HttpFetcher, PostForm, Proxy, RemoteUrl,
-    TrustRoots,
+    DocumentFetcher as _, Egress, FetchError, FetchLimits, FetchRequest, HttpFetcher, PostForm,
+    Proxy, RemoteUrl, TrustRoots,
     testing::{Answer, Server, trace},
 };
 
@@ -30,7 +30,10 @@ async fn fetch_trusting(
     limits: FetchLimits,
 ) -> Result<String, FetchError> {
     let fetcher = HttpFetcher::new(roots, None, limits).unwrap();
-    fetcher.fetch(url, None).await.map(|body| String::from_utf8(body.to_vec()).unwrap())
+    fetcher
+        .fetch(url, FetchRequest::Get)
+        .await
+        .map(|body| String::from_utf8(body.to_vec()).unwrap())
 }
 
 /// Returns the result of fetching `answer` from `/doc`.
@@ -127,7 +130,7 @@ async fn refused_credentials_differ_from_server_failure() {
         let fetcher = HttpFetcher::new(&TrustRoots::none(), None, PATIENT).unwrap();
         for is_question in [true, false] {
             let form = PostForm { authorization: None, body: "token=x".into(), is_question };
-            let found = fetcher.fetch(&server.url("/doc"), Some(form)).await;
+            let found = fetcher.fetch(&server.url("/doc"), FetchRequest::Post(form)).await;
             let expected = match refuses && is_question {
                 true => FetchError::BadCredentials { status },
                 false => FetchError::Status { status },
@@ -169,18 +172,22 @@ async fn a_redirect_within_the_server_is_followed_if_it_keeps_the_method() {
     let fetcher = HttpFetcher::new(&TrustRoots::none(), None, PATIENT).unwrap();
     for status in [301, 302, 303, 307, 308] {
         server.answer("/old", Answer::redirect(status, "/new"));
-        assert_eq!(fetcher.fetch(&server.url("/old"), None).await.unwrap(), "{}", "{status}");
+        assert_eq!(
+            fetcher.fetch(&server.url("/old"), FetchRequest::Get).await.unwrap(),
+            "{}",
+            "{status}"
+        );
         let form = PostForm { authorization: None, body: "token=x".into(), is_question: false };
-        let posted = fetcher.fetch(&server.url("/old"), Some(form)).await;
+        let posted = fetcher.fetch(&server.url("/old"), FetchRequest::Post(form)).await;
         assert_eq!(posted.is_ok(), status >= 307, "{status}: {posted:?}");
     }
     let secure = format!("https://127.0.0.1:{}", server.port());
     server.answer("/old", Answer::redirect(301, &format!("{secure}/new")));
-    let other_scheme = fetcher.fetch(&server.url("/old"), None).await;
+    let other_scheme = fetcher.fetch(&server.url("/old"), FetchRequest::Get).await;
     assert_eq!(other_scheme, Err(FetchError::Redirect { to: secure }));
     server.answer("/loop", Answer::redirect(302, "/loop"));
     let before = server.requests().len();
-    let endless = fetcher.fetch(&server.url("/loop"), None).await;
+    let endless = fetcher.fetch(&server.url("/loop"), FetchRequest::Get).await;
     assert!(matches!(endless, Err(FetchError::Redirect { .. })), "{endless:?}");
     assert_eq!(server.requests().len() - before, 6);
 }
@@ -196,21 +203,24 @@ async fn a_bearer_token_is_read_for_each_fetch_and_sent_only_to_its_server() {
     server.answer("/keys", Answer::json("{}"));
     for (content, fault) in [("", "is empty"), (" \n", "is empty"), ("secret\nb", "one token")] {
         std::fs::write(directory.join("token"), content).unwrap();
-        let text = fetcher.fetch(&url, None).await.unwrap_err().to_string();
+        let text = fetcher.fetch(&url, FetchRequest::Get).await.unwrap_err().to_string();
         assert!(text.contains(fault) && !text.contains("secret"), "{text}");
     }
     assert!(server.requests().is_empty());
     for token in ["first", "second"] {
         std::fs::write(directory.join("token"), format!("{token}\n")).unwrap();
-        fetcher.fetch(&url, None).await.unwrap();
+        fetcher.fetch(&url, FetchRequest::Get).await.unwrap();
         let sent = server.requests().pop().unwrap();
         assert_eq!(sent.headers()["authorization"], format!("Bearer {token}"));
     }
     for it in [&server, &other] {
         it.answer("/keys", Answer::Whole(403, Vec::new(), String::new()));
     }
-    assert_eq!(fetcher.fetch(&url, None).await, Err(FetchError::TokenRefused { status: 403 }));
-    let elsewhere = fetcher.fetch(&other.url("/keys"), None).await;
+    assert_eq!(
+        fetcher.fetch(&url, FetchRequest::Get).await,
+        Err(FetchError::TokenRefused { status: 403 })
+    );
+    let elsewhere = fetcher.fetch(&other.url("/keys"), FetchRequest::Get).await;
     assert!(matches!(elsewhere, Err(FetchError::TokenWithheld { .. })), "{elsewhere:?}");
     assert!(!other.requests()[0].headers().contains_key("authorization"));
 }
@@ -224,7 +234,7 @@ async fn a_fault_of_the_proxy_is_named_and_nothing_is_fetched_without_it() {
     let url = RemoteUrl::configured(&format!("https://localhost:{}/doc", server.port())).unwrap();
     let through = async |port: u16, no_proxy, limits| {
         let proxy = Proxy::new("test", &format!("http://127.0.0.1:{port}"), no_proxy).unwrap();
-        HttpFetcher::new(&roots, proxy, limits).unwrap().fetch(&url, None).await
+        HttpFetcher::new(&roots, proxy, limits).unwrap().fetch(&url, FetchRequest::Get).await
     };
     let asks = Server::start_raw(b"HTTP/1.1 407 Proxy Authentication Required\r\n\r\n").await;
     let refuses = Server::start_raw(b"HTTP/1.1 403 Forbidden\r\n\r\n").await;

@@ -10,7 +10,6 @@ use std::{
     time::Duration,
 };
 
-use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use exequatur_exchange::verified::{NoAnswer, VerifiedToken};
 use exequatur_platform::{
@@ -20,13 +19,11 @@ use exequatur_platform::{
 };
 use exequatur_policy::{config::UpstreamIntrospection, trust::Upstream};
 use exequatur_verify::jose::sha256;
-use form_urlencoded::{Serializer, byte_serialize};
-use http::HeaderValue;
 use lru::LruCache;
-use zeroize::Zeroizing;
 
 use super::{
-    DocumentFetcher, FetchError, PostForm, RemoteUrl, UrlError,
+    DocumentFetcher, FetchError, FetchRequest, PostForm, RemoteUrl, UrlError,
+    credentials::Credentials,
     endpoint_state::EndpointState,
     questions::{QUESTIONS_MAX, Questions},
 };
@@ -58,14 +55,6 @@ pub struct Introspector {
     unproven: Questions,
     answers: Mutex<Answers>,
     endpoint_state: Mutex<EndpointState>,
-}
-
-/// The region's credentials at the provider (RFC 6749 section 2.3.1).
-enum Credentials {
-    /// The `Authorization` header (`client_secret_basic`).
-    Header(HeaderValue),
-    /// Parameters of the form (`client_secret_post`).
-    Form(Zeroizing<String>),
 }
 
 /// The token of a response, or `None` if the token is not active.
@@ -143,7 +132,8 @@ impl Introspector {
         let secret = secret.trim_end_matches(['\r', '\n']);
         let credentials = match settings.post {
             true => Credentials::in_form(&settings.client_id, secret),
-            false => Credentials::in_header(&settings.client_id, secret)?,
+            false => Credentials::in_header(&settings.client_id, secret)
+                .ok_or(IntrospectorError::NoText)?,
         };
         Ok(Self {
             upstream: upstream.to_owned(),
@@ -233,7 +223,7 @@ impl Introspector {
             }
             EndpointState::RefusesRegion { .. } => Some(format!(
                 "`{upstream}` refuses the region's credentials for introspection: {}",
-                self.credentials.remedy()
+                remedy(&self.credentials)
             )),
         }
     }
@@ -249,7 +239,7 @@ impl Introspector {
     /// section 2.2 requires `active: false` instead, but not every provider sends that. An error
     /// about the credentials is a [`FetchError::BadCredentials`].
     async fn send(&self, token: &str) -> Result<Option<Bytes>, IntrospectionError> {
-        match self.fetch.fetch(&self.endpoint, Some(self.form(token))).await {
+        match self.fetch.fetch(&self.endpoint, FetchRequest::Post(self.form(token))).await {
             Ok(response) => Ok(Some(response)),
             Err(FetchError::Status { status: 400 }) => Ok(None),
             Err(error) => Err(error.into()),
@@ -258,19 +248,7 @@ impl Introspector {
 
     /// Returns an introspection request (RFC 7662 section 2.1).
     fn form(&self, token: &str) -> PostForm {
-        let mut body = Serializer::new(String::new())
-            .append_pair("token", token)
-            .append_pair("token_type_hint", "access_token")
-            .finish();
-        let authorization = match &self.credentials {
-            Credentials::Header(value) => Some(value.clone()),
-            Credentials::Form(parameters) => {
-                body.push('&');
-                body.push_str(parameters);
-                None
-            }
-        };
-        PostForm { authorization, body: body.into(), is_question: true }
+        self.credentials.post([("token", token), ("token_type_hint", "access_token")])
     }
 
     fn note(&self, error: Option<&IntrospectionError>) {
@@ -284,38 +262,18 @@ impl Introspector {
     // A panic of another thread leaves both values consistent: each change is a single call.
 }
 
-impl Credentials {
-    fn in_header(client_id: &str, secret: &str) -> Result<Self, IntrospectorError> {
-        // Client id and secret are form-encoded before they are joined.
-        let encoded = |text: &str| byte_serialize(text.as_bytes()).collect::<String>();
-        let joined = Zeroizing::new(format!("{}:{}", encoded(client_id), encoded(secret)));
-        let basic = Zeroizing::new(format!("Basic {}", STANDARD.encode(joined.as_bytes())));
-        let mut value = HeaderValue::from_str(&basic).map_err(|_| IntrospectorError::NoText)?;
-        value.set_sensitive(true);
-        Ok(Self::Header(value))
-    }
-
-    fn in_form(client_id: &str, secret: &str) -> Self {
-        let parameters = Serializer::new(String::new())
-            .append_pair("client_id", client_id)
-            .append_pair("client_secret", secret)
-            .finish();
-        Self::Form(Zeroizing::new(parameters))
-    }
-
-    /// Returns what an operator can do if the provider refuses the credentials.
-    const fn remedy(&self) -> &'static str {
-        match self {
-            Self::Header(_) => {
-                "compare `client_id` and the secret with the provider's. If the secret has other \
+/// Returns what an operator can do if the provider refuses the credentials.
+const fn remedy(credentials: &Credentials) -> &'static str {
+    match credentials {
+        Credentials::Header(_) => {
+            "compare `client_id` and the secret with the provider's. If the secret has other \
                  characters than letters and digits, set `post = true` in `introspection`: some \
                  providers do not decode the `Authorization` header as RFC 6749 section 2.3.1 \
                  requires"
-            }
-            Self::Form(_) => {
-                "compare `client_id` and the secret with the provider's. If the client is \
+        }
+        Credentials::Form(_) => {
+            "compare `client_id` and the secret with the provider's. If the client is \
                  registered for `client_secret_basic`, remove `post` from `introspection`"
-            }
         }
     }
 }

@@ -28,8 +28,8 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use super::{
-    DocumentFetcher, DuplicateIssuer, FetchError, FetchLimits, HttpFetcher, IssuerSource,
-    IssuerStatus, KeyAges, KeyRequest, KeySets, KeysError, PostForm, RefreshError, RemoteUrl,
+    DocumentFetcher, DuplicateIssuer, FetchError, FetchLimits, FetchRequest, HttpFetcher,
+    IssuerSource, IssuerStatus, KeyAges, KeyRequest, KeySets, KeysError, RefreshError, RemoteUrl,
     Sender, TrustRoots,
     issuer::{UNKNOWN_KIDS_MAX, WAITING_MAX},
     testing::{Answer, Pages, Server, jwk, jwks, trace},
@@ -622,13 +622,13 @@ impl DocumentFetcher for SwitchableFetcher {
     fn fetch<'a>(
         &'a self,
         url: &'a RemoteUrl,
-        _: Option<PostForm>,
+        _: FetchRequest,
     ) -> BoxFuture<'a, Result<Bytes, FetchError>> {
         let [first, later] = &self.fetchers;
         if self.changed.load(Ordering::SeqCst) {
-            later.fetch(url, None)
+            later.fetch(url, FetchRequest::Get)
         } else {
-            first.fetch(url, None)
+            first.fetch(url, FetchRequest::Get)
         }
     }
 }

@@ -6,6 +6,7 @@
 //! while its last valid keys are fresh enough. After that, the result is "unavailable", never
 //! "invalid". Other modules decide what a key may verify.
 
+mod credentials;
 mod discovery;
 mod egress;
 mod endpoint_state;
@@ -23,7 +24,7 @@ pub use exequatur_policy::url::{RemoteUrl, UrlError};
 pub use discovery::{DiscoveryError, IssuerMetadata, discover, fetch_metadata};
 pub use egress::{Egress, EgressError, read_bearer_token};
 pub use exequatur_platform::net::roots::{RootsError, TrustRoots};
-pub use fetch::{DocumentFetcher, FetchError, FetchLimits, HttpFetcher, PostForm};
+pub use fetch::{DocumentFetcher, FetchError, FetchLimits, FetchRequest, HttpFetcher, PostForm};
 pub use introspection::{IntrospectionError, Introspector, IntrospectorError};
 pub use issuer::KeyAges;
 pub use keys::{DuplicateIssuer, IssuerStatus, KeyRequest, KeySets, KeysError, Sender};

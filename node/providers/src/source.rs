@@ -11,8 +11,8 @@ use exequatur_verify::jose::{JwkSet, JwkSetError, sha256};
 use futures_util::future::BoxFuture;
 
 use super::{
-    DiscoveryError, DocumentFetcher, FetchError, FetchLimits, RemoteUrl, UrlError, discover,
-    egress::read_file,
+    DiscoveryError, DocumentFetcher, FetchError, FetchLimits, FetchRequest, RemoteUrl, UrlError,
+    discover, egress::read_file,
 };
 
 /// An issuer and the way to fetch its keys.
@@ -104,7 +104,7 @@ impl IssuerSource {
                 (discover(&*self.fetch, issuer).await?.jwks_uri, true)
             }
         };
-        let body = self.fetch.fetch(&url, None).await;
+        let body = self.fetch.fetch(&url, FetchRequest::Get).await;
         let body = body.map_err(|cause| RefreshError::Keys { url: url.without_query(), cause })?;
         let keys = parse(&body, url.without_query())?;
         Ok(FetchedKeys { discovered: discovered.then_some(url), ..keys })

@@ -22,7 +22,7 @@ use tokio::{
 };
 use tokio_rustls::TlsAcceptor;
 
-use super::{DocumentFetcher, FetchError, PostForm, RemoteUrl};
+use super::{DocumentFetcher, FetchError, FetchRequest, PostForm, RemoteUrl};
 
 /// Returns the trace of a client's request, and the header that identifies it.
 pub(super) fn trace() -> (Option<TraceParent>, &'static str) {
@@ -42,10 +42,10 @@ pub(super) fn jwks(kids: &[&str]) -> String {
     json!({"keys": keys}).to_string()
 }
 
-/// Documents in memory, and a list of the requested URLs with the forms that were sent.
+/// Documents in memory, and a list of the requested URLs with their requests.
 pub(super) struct Pages {
     pages: Mutex<BTreeMap<String, Result<String, FetchError>>>,
-    asked: Mutex<Vec<(String, Option<PostForm>)>>,
+    asked: Mutex<Vec<(String, FetchRequest)>>,
     gate: Semaphore,
 }
 
@@ -83,7 +83,10 @@ impl Pages {
 
     /// Returns the last form that was sent.
     pub(super) fn last_form(&self) -> Option<PostForm> {
-        self.asked.lock().unwrap().iter().rev().find_map(|(_, form)| form.clone())
+        self.asked.lock().unwrap().iter().rev().find_map(|(_, request)| match request {
+            FetchRequest::Post(form) => Some(form.clone()),
+            FetchRequest::Get | FetchRequest::AuthorizedGet(_) => None,
+        })
     }
 
     pub(super) fn fetches(&self) -> usize {
@@ -95,10 +98,10 @@ impl DocumentFetcher for Pages {
     fn fetch<'a>(
         &'a self,
         url: &'a RemoteUrl,
-        form: Option<PostForm>,
+        request: FetchRequest,
     ) -> BoxFuture<'a, Result<Bytes, FetchError>> {
         Box::pin(async move {
-            self.asked.lock().unwrap().push((url.to_string(), form));
+            self.asked.lock().unwrap().push((url.to_string(), request));
             self.gate.acquire().await.unwrap().forget();
             let found = self.pages.lock().unwrap().get(url.as_str()).cloned();
             found.unwrap_or(Err(FetchError::Status { status: 404 })).map(Bytes::from)

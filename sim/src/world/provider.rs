@@ -11,7 +11,7 @@ use exequatur_dev::kit::{
     AUDIENCE,
     key::{Es256Key, KeyError},
 };
-use exequatur_providers::{DocumentFetcher, FetchError, PostForm, RemoteUrl};
+use exequatur_providers::{DocumentFetcher, FetchError, FetchRequest, RemoteUrl};
 use futures_util::future::BoxFuture;
 use serde_json::json;
 
@@ -138,7 +138,7 @@ impl DocumentFetcher for Provider {
     fn fetch<'a>(
         &'a self,
         url: &'a RemoteUrl,
-        _: Option<PostForm>,
+        _: FetchRequest,
     ) -> BoxFuture<'a, Result<Bytes, FetchError>> {
         Box::pin(async move {
             tokio::time::sleep(ROUND_TRIP).await;

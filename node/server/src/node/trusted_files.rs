@@ -15,7 +15,7 @@ use bytes::Bytes;
 use exequatur_audit::{AuditRecord, Event};
 use exequatur_issuance::audit::AuditLog;
 use exequatur_platform::clock::Clock;
-use exequatur_providers::{DocumentFetcher, FetchError, KeyFileRecorder, PostForm, RemoteUrl};
+use exequatur_providers::{DocumentFetcher, FetchError, FetchRequest, KeyFileRecorder, RemoteUrl};
 use exequatur_verify::jose::JwkSet;
 use futures_util::future::BoxFuture;
 use tokio::sync::Mutex;
@@ -91,11 +91,11 @@ impl DocumentFetcher for RecordedAuthorities {
     fn fetch<'a>(
         &'a self,
         url: &'a RemoteUrl,
-        form: Option<PostForm>,
+        request: FetchRequest,
     ) -> BoxFuture<'a, Result<Bytes, FetchError>> {
         Box::pin(async move {
             self.files.record("ca_file", &self.path, self.digest, &[]).await?;
-            self.fetcher.fetch(url, form).await
+            self.fetcher.fetch(url, request).await
         })
     }
 }

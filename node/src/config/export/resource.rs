@@ -9,7 +9,7 @@ use exequatur_policy::{
     region_policy::{self, RegionPolicy},
     url::sanitise,
 };
-use exequatur_providers::{DocumentFetcher as _, Egress, RemoteUrl};
+use exequatur_providers::{DocumentFetcher as _, Egress, FetchRequest, RemoteUrl};
 use exequatur_server::node::egress;
 use exequatur_verify::jose::parse_object;
 use serde::Serialize;
@@ -111,7 +111,7 @@ impl Metadata {
         let remote =
             |fault: String| CliError::new(Exit::Remote, format_args!("`{address}`: {fault}"));
         let fetcher = fetcher(egress)?;
-        let body = runtime()?.block_on(fetcher.fetch(address, None));
+        let body = runtime()?.block_on(fetcher.fetch(address, FetchRequest::Get));
         let body = body.map_err(|error| remote(error.to_string()))?;
         let found = parse_object(&body).map_err(|error| remote(error.to_string()))?;
         let differences = differences(expected, &found);

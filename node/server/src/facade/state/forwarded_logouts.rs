@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, num::NonZeroUsize, sync::Mutex, time::Duration}
 
 use exequatur_core::region::RegionId;
 use exequatur_platform::{clock::Clock, error_chain::with_causes, sync::lock};
-use exequatur_providers::{DocumentFetcher, PostForm, RemoteUrl};
+use exequatur_providers::{DocumentFetcher, FetchRequest, PostForm, RemoteUrl};
 use form_urlencoded::Serializer;
 use futures_util::future::join_all;
 use lru::LruCache;
@@ -121,7 +121,7 @@ impl ForwardedLogouts {
 async fn post(fetch: &dyn DocumentFetcher, address: &str, body: &str) -> Result<(), String> {
     let address = RemoteUrl::configured(address).map_err(|error| with_causes(&error))?;
     let form = PostForm { authorization: None, body: body.to_owned().into(), is_question: false };
-    fetch.fetch(&address, Some(form)).await.map_err(|error| with_causes(&error))?;
+    fetch.fetch(&address, FetchRequest::Post(form)).await.map_err(|error| with_causes(&error))?;
     Ok(())
 }
 
@@ -148,7 +148,7 @@ mod tests {
         fn fetch<'a>(
             &'a self,
             url: &'a RemoteUrl,
-            _: Option<PostForm>,
+            _: FetchRequest,
         ) -> BoxFuture<'a, Result<Bytes, FetchError>> {
             let url = url.as_str().to_owned();
             let is_down = self.down.lock().unwrap().iter().any(|down| *down == url);

@@ -36,7 +36,7 @@ use exequatur_platform::{
 use exequatur_policy::config::KeyLocation;
 use exequatur_policy::{region_policy::RegionPolicy, subject::PairwiseKey};
 use exequatur_providers::{
-    DocumentFetcher, FetchError, IssuerSource, KeyAges, KeySets, PostForm, RemoteUrl,
+    DocumentFetcher, FetchError, FetchRequest, IssuerSource, KeyAges, KeySets, RemoteUrl,
 };
 use exequatur_revocation::{
     CreatedList, Feed, IssuedAt, SharedView, StatusIndexes, ViewAge, decoys::DecoySeed,
@@ -176,7 +176,7 @@ impl DocumentFetcher for Jwks {
     fn fetch<'a>(
         &'a self,
         _: &'a RemoteUrl,
-        _: Option<PostForm>,
+        _: FetchRequest,
     ) -> BoxFuture<'a, Result<Bytes, FetchError>> {
         Box::pin(async { Ok(Bytes::from(self.0.clone())) })
     }
