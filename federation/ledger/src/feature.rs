@@ -12,6 +12,8 @@ use super::Ledger;
 pub enum Feature {
     /// A cut-off keeps its time although replicated time is more than an hour behind it.
     CutOffsAheadOfReplicatedTime,
+    /// A logout ends the logins up to its own second, which level 1 rounds up by up to three.
+    ExactLogoutTimes,
     /// The database has the digests of a live token only in encrypted form.
     SealedLiveTokens,
     /// An `[[upstream]]` can have the settings that came with 0.3, such as `security_events.rate`.
@@ -28,6 +30,7 @@ impl Feature {
     pub const fn level(self) -> u16 {
         match self {
             Self::CutOffsAheadOfReplicatedTime
+            | Self::ExactLogoutTimes
             | Self::SealedLiveTokens
             | Self::UpstreamSettings
             | Self::LoginsInTerms

@@ -72,8 +72,8 @@ pub use rules::{
 pub use snapshot::{SnapshotError, SnapshotHead, TABLE_BYTES_MAX};
 pub use state::{
     ConfigRow, Cosigner, CutRow, EndedLogin, FederationRow, Head, Indexes, KeyRow, KeyState,
-    LedgerPosition, ListRow, LogRow, Logouts, MarkedHead, MemberRow, Owner, PendingAction,
-    PendingRow, Quota, ROWS_PER_SHARD_MAX, RegionRow, SHARDS, ShardedMap, SharedRevocations,
-    Spread, StagedPolicy, Window, Withdrawal, login_key,
+    LedgerPosition, ListRow, LogRow, LogoutTable, Logouts, MarkedHead, MemberRow, Owner,
+    PendingAction, PendingRow, Quota, ROWS_PER_SHARD_MAX, RegionRow, SHARDS, ShardedMap,
+    SharedRevocations, Spread, StagedPolicy, Window, Withdrawal, login_key,
 };
 pub use usage::TableUsage;

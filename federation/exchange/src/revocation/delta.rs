@@ -112,8 +112,8 @@ impl RevocationDelta {
             }
         }
         let nothing = Logouts::default();
-        for (hours, logouts) in now.logouts.iter() {
-            let before = before.logouts.get(hours).unwrap_or(&nothing);
+        for (table, logouts) in now.logouts.iter() {
+            let before = before.logouts.get(table).unwrap_or(&nothing);
             self.add(logouts.ended_since(before));
         }
     }

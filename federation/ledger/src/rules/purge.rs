@@ -124,8 +124,8 @@ fn holds_expired(owner: &Owner, minute: u64, times: Times) -> bool {
                 || owner.subjects.any(shard, |row| is_dead(row, times))
                 || owner.accounts.any(shard, |row| is_dead(row, times))
         })
-        || owner.logouts.iter().any(|(hours, logouts)| {
-            logouts.holds_expired(|shard| is_due(shard, minute), is_forgotten(*hours, now))
+        || owner.logouts.iter().any(|(table, logouts)| {
+            logouts.holds_expired(|shard| is_due(shard, minute), is_forgotten(table.hours(), now))
         })
 }
 
@@ -149,8 +149,9 @@ fn purge_owner(owner: &mut Owner, minute: u64, times: Times) {
         return;
     }
     let kept = Arc::make_mut(&mut owner.logouts);
-    for (hours, logouts) in kept.iter_mut() {
-        let removed = logouts.purge(|shard| is_due(shard, minute), is_forgotten(*hours, now));
+    for (table, logouts) in kept.iter_mut() {
+        let removed =
+            logouts.purge(|shard| is_due(shard, minute), is_forgotten(table.hours(), now));
         owner.ended_logins = owner.ended_logins.saturating_sub(removed);
     }
     kept.retain(|_, logouts| !logouts.is_empty());

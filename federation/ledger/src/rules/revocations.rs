@@ -20,8 +20,8 @@ use super::{Case, Judgement, Verdict, effect::Effect, purge::PURGE_MARGIN};
 use crate::{
     Feature, Mode, Objection, Revoke, StatusTarget, Target,
     state::{
-        CutRow, EndedLogin, Indexes, LedgerPosition, ListRow, Owner, Quota, ROWS_PER_SHARD_MAX,
-        RegionRow, ShardedMap, State,
+        CutRow, EndedLogin, Indexes, LedgerPosition, ListRow, LogoutTable, Owner, Quota,
+        ROWS_PER_SHARD_MAX, RegionRow, ShardedMap, State,
     },
 };
 
@@ -74,7 +74,7 @@ enum Row {
     Client(u32, CutRow),
     Rule(u32, CutRow),
     /// The end of a login, and the number of hours for which it is kept.
-    Logout(FixedBytes<16>, u8, EndedLogin),
+    Logout(FixedBytes<16>, LogoutTable, EndedLogin),
 }
 
 /// Judges a revocation. It takes effect unless everything that it covers has expired, or is already
@@ -282,11 +282,17 @@ fn logout(
     if !(1..=LOGOUT_HOURS_MAX).contains(&hours) {
         return Err(Objection::Invalid);
     }
-    let ended = EndedLogin::new(case.position, expires_at.minus(logout_lifetime(hours)));
-    match owner.logouts.get(&hours).and_then(|logouts| logouts.get(digest)) {
+    let ended_at = expires_at.minus(logout_lifetime(hours));
+    let ended = if case.federation.level < Feature::ExactLogoutTimes.level() {
+        EndedLogin::rounded_up(case.position, ended_at)
+    } else {
+        EndedLogin { cutoff: case.position, ended_at }
+    };
+    let table = LogoutTable::new(hours, ended.ended_at);
+    match owner.logouts.get(&table).and_then(|logouts| logouts.get(digest)) {
         Some(known) if known.later(ended) == *known => Ok(None),
         None if owner.ended_logins >= LOGOUTS_PER_REGION_MAX => Err(Objection::TableFull),
-        Some(_) | None => Ok(Some(Row::Logout(*digest, hours, ended))),
+        Some(_) | None => Ok(Some(Row::Logout(*digest, table, ended))),
     }
 }
 
@@ -421,8 +427,8 @@ pub(super) fn take(state: &mut State, change: &Change) {
         Row::Rule(number, row) => {
             Arc::make_mut(&mut owner.rules).insert(number, row);
         }
-        Row::Logout(digest, hours, ended) => {
-            let logouts = Arc::make_mut(&mut owner.logouts).entry(hours).or_default();
+        Row::Logout(digest, table, ended) => {
+            let logouts = Arc::make_mut(&mut owner.logouts).entry(table).or_default();
             owner.ended_logins += u64::from(logouts.put(&digest, ended));
         }
     }

@@ -11,7 +11,7 @@ use serde::{
     ser::SerializeSeq,
 };
 
-use super::{EndedLogin, Logouts, ShardedMap};
+use super::{EndedLogin, LogoutTable, Logouts, ShardedMap};
 use crate::{BlockId, StatusTarget, Target};
 
 replicable! {
@@ -82,8 +82,8 @@ replicable! {
         pub clients: Arc<BTreeMap<u32, CutRow>>,
         /// Transfer rules, by number.
         pub rules: Arc<BTreeMap<u32, CutRow>>,
-        /// Sessions and persons whose logins ended, by the number of hours for which they are kept.
-        pub logouts: Arc<BTreeMap<u8, Logouts>>,
+        /// Sessions and persons whose logins ended.
+        pub logouts: Arc<BTreeMap<LogoutTable, Logouts>>,
         /// The number of revoked single tokens in all lists. It is updated with every change, and
         /// counted again when a snapshot is read.
         #[serde(skip)]

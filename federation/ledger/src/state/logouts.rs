@@ -1,13 +1,13 @@
 //! Logins that ended at their provider. Regions report millions of them a day, so each one takes
 //! six bytes: 32 bits of its digest, and a number that it shares with the others of the same
-//! seconds.
+//! second.
 //!
 //! Both can only revoke more than was requested, never less:
 //!
 //! - Two logins with the same bits end together. In a table of three million, this concerns one
 //!   login in six million, whose user logs in again.
-//! - Logins that end in the same four seconds share the position of the last of these logouts that
-//!   was committed, and the last of these seconds. A new login in the same seconds ends too.
+//! - Logins that end in the same second share the position of the last of these logouts that was
+//!   committed. At feature level 1, the same holds for four seconds, which all count as the last one.
 
 use std::sync::Arc;
 
@@ -36,7 +36,31 @@ replicable! {
     }
 }
 
-/// The ended logins of a region that are kept for the same time.
+/// Selects the table of a logout: the hours for which it is kept in the lower six bits, and above them
+/// the seconds from the logout to the end of its span.
+///
+/// A row has room only for the number of a span. With a table for each second of a span, the time is
+/// exact all the same. Level 1 uses only the last second, so its keys are the plain hours.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct LogoutTable(u8);
+
+impl LogoutTable {
+    const HOUR_BITS: u8 = 6;
+
+    pub(crate) const fn new(hours: u8, ended_at: UnixTime) -> Self {
+        const { assert!(crate::LOGOUT_HOURS_MAX < 1 << Self::HOUR_BITS) };
+        let [.., seconds_left] =
+            (SPAN_SECONDS - 1 - ended_at.seconds() % SPAN_SECONDS).to_be_bytes();
+        Self(seconds_left << Self::HOUR_BITS | hours)
+    }
+
+    pub(crate) const fn hours(self) -> u8 {
+        self.0 & ((1 << Self::HOUR_BITS) - 1)
+    }
+}
+
+/// The ended logins of a region that have the same [`LogoutTable`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Logouts {
     spans: ShardedMap<Span, EndedLogin>,
@@ -75,9 +99,9 @@ fn logout_key(Prefix(prefix): Prefix, rest: [u8; 4]) -> u64 {
 }
 
 impl EndedLogin {
-    /// Returns the end of a login at this position and time, in the form in which it is stored.
+    /// Returns the end of a login at this position and time, as feature level 1 stores it.
     #[must_use]
-    pub const fn new(cutoff: LedgerPosition, ended_at: UnixTime) -> Self {
+    pub const fn rounded_up(cutoff: LedgerPosition, ended_at: UnixTime) -> Self {
         let last = ended_at.seconds() / SPAN_SECONDS * SPAN_SECONDS + SPAN_SECONDS - 1;
         Self { cutoff, ended_at: UnixTime::from_seconds(last) }
     }
@@ -248,6 +272,7 @@ impl Part {
 }
 
 impl Replicable for Logouts {}
+impl Replicable for LogoutTable {}
 
 impl Serialize for Part {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -20,7 +20,7 @@ use super::{KeyThumbprint, LogName};
 use crate::membership::{EpochNotice, NodeId};
 
 pub use cut::{CutRow, Indexes, LedgerPosition, ListRow, Owner};
-pub use logouts::{EndedLogin, Logouts, login_key};
+pub use logouts::{EndedLogin, LogoutTable, Logouts, login_key};
 pub use rows::{
     ConfigRow, Cosigner, FederationRow, Head, KeyRow, KeyState, LogRow, MarkedHead, MemberRow,
     PendingAction, PendingRow, Quota, RegionRow, StagedPolicy, Window, Withdrawal,

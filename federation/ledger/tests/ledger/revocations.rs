@@ -591,3 +591,22 @@ fn a_cut_off_keeps_its_time_while_replicated_time_stands_still() {
         assert_eq!(row.expires_at, at(NOW + kept + longest), "level {level}, {behind} s");
     }
 }
+
+#[test]
+fn logouts_of_neighbouring_seconds_keep_their_times_from_level_2_on() {
+    let first = NOW / 4 * 4 - 4;
+    for (level, expected) in [(1, [3, 3, 3, 3]), (2, [0, 1, 2, 3])] {
+        let mut world = World::at_level(2, level);
+        for second in 0..4_u8 {
+            let end = first + u64::from(second) + 2 * DAY;
+            let logout = revoke(1, session(second.into()), Mode::Logout(LOGOUT_HOURS_MAX), end);
+            let proposal = world.make_at_level(1, level, logout);
+            assert_eq!(world.apply(&proposal), Outcome::Applied);
+        }
+        let owner = world.ledger.revocations(region(1)).unwrap();
+        let ended_at =
+            |second| owner.ended_login(&session(second)).unwrap().ended_at.seconds() - first;
+        assert_eq!([0, 1, 2, 3].map(ended_at), expected, "level {level}");
+        assert_eq!(owner.ended_logins, 4);
+    }
+}
