@@ -12,6 +12,7 @@ pub mod conditions;
 pub mod config;
 pub mod details;
 pub mod drill;
+pub mod events;
 pub mod federation;
 pub mod freshness;
 pub mod operator;

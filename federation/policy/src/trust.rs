@@ -18,7 +18,10 @@ use exequatur_core::{
 use exequatur_verify::jose::{VerifiableAlgorithm, numeric_date};
 use serde_json::{Map, Value};
 
-use crate::claims::{GlobalClaims, Pointer, elements};
+use crate::{
+    claims::{GlobalClaims, Pointer, elements},
+    events::EffectRule,
+};
 
 /// An exact issuer whose tokens a region accepts. An `[[upstream]]` becomes one `Upstream` for
 /// each tenant and alias.
@@ -94,6 +97,8 @@ pub struct Transmitter {
     pub typ_optional: bool,
     /// The accepted `sub` values of requests for Global Token Revocation.
     pub revocation_clients: Vec<String>,
+    /// The effects that differ from the defaults. The first rule that matches an event applies.
+    pub effects: Vec<EffectRule>,
     /// The rate at which a node accepts its tokens.
     pub rate: crate::client::Rate,
     /// True if the regions of [`Upstream::forward_logouts`] get its tokens too.

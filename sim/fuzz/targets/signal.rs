@@ -12,7 +12,10 @@ use exequatur_exchange::{
     signals::{Protocol, all_streams},
 };
 use exequatur_fixtures::region::RegionFiles;
-use exequatur_policy::region_policy::RegionPolicy;
+use exequatur_policy::{
+    events::{EVENT_TYPES, EventEffect},
+    region_policy::RegionPolicy,
+};
 use exequatur_verify::jose::parse_object;
 use libfuzzer_sys::fuzz_target;
 use serde_json::json;
@@ -35,7 +38,8 @@ fuzz_target!(|text: &str| {
     let (stream, input) = (all_streams(&POLICY).next().unwrap(), json!(payload).to_string());
     for protocol in [Protocol::SecurityEvent, Protocol::GlobalRevocation(text)] {
         let Ok(signal) = stream.read(protocol, &payload, NOW.into()) else { continue };
-        for event in signal.events.iter().filter(|it| !["unknown", "verification"].contains(it)) {
+        let acting = EVENT_TYPES.iter().filter(|(.., effect)| *effect != EventEffect::None);
+        for event in acting.map(|(_, name, _)| name).filter(|name| signal.events.contains(name)) {
             assert!(signal.targets().any(|(cause, _)| cause == *event), "nothing is done");
         }
         for (event, target) in signal.targets() {

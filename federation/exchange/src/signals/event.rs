@@ -1,9 +1,12 @@
-//! The types of security events, their times, and what each asks for.
+//! The times of security events, and what each asks for.
 
 use std::time::Duration;
 
 use exequatur_core::time::{Ttl, UnixTime};
-use exequatur_policy::trust::{Transmitter, Upstream};
+use exequatur_policy::{
+    events::{EVENT_TYPES, EventEffect as Effect},
+    trust::{Transmitter, Upstream},
+};
 use serde_json::{Map, Value};
 
 use super::{SignalFault, subject::EventSubject};
@@ -12,32 +15,11 @@ use crate::{
     verified::AHEAD_MAX,
 };
 
-/// The types that the region knows: `https://schemas.openid.net/secevent/PROFILE/event-type/NAME`.
-const TYPES: [(&str, &str, Option<Effect>); 12] = [
-    ("caep", "session-revoked", Some(Effect::EndSession)),
-    ("caep", "credential-change", Some(Effect::EndLogins)),
-    ("risc", "sessions-revoked", Some(Effect::EndLogins)),
-    ("risc", "credential-compromise", Some(Effect::EndLogins)),
-    ("risc", "account-credential-change-required", Some(Effect::EndLogins)),
-    ("oauth", "tokens-revoked", Some(Effect::EndLogins)),
-    ("risc", "account-disabled", Some(Effect::Block)),
-    ("risc", "account-purged", Some(Effect::Block)),
-    ("risc", "account-enabled", Some(Effect::Release)),
-    ("ssf", "verification", None),
-    ("sse", "verification", None),
-    ("risc", "verification", None),
-];
+const VERIFICATION: &str = "verification";
+const UNKNOWN: &str = "unknown";
 
 /// A greater time is in milliseconds. As seconds, it would be in the year 5138.
 const SECONDS_MAX: u64 = 100_000_000_000;
-
-#[derive(Clone, Copy)]
-enum Effect {
-    EndSession,
-    EndLogins,
-    Block,
-    Release,
-}
 
 /// What an event asks for. See the variants of [`RevocationTarget`].
 pub(super) enum Action {
@@ -91,11 +73,18 @@ impl Reader<'_> {
     ) -> Result<(&'static str, Vec<Action>), SignalFault> {
         let parts = uri.strip_prefix("https://schemas.openid.net/secevent/");
         let parts = parts.and_then(|rest| rest.split_once("/event-type/"));
-        Ok(match TYPES.into_iter().find(|(profile, name, _)| parts == Some((profile, name))) {
-            Some((_, name, Some(effect))) => (name, self.actions(effect, event)?),
-            Some((_, name, None)) => (name, Vec::new()),
-            None => ("unknown", Vec::new()),
-        })
+        if let Some(("ssf" | "sse" | "risc", VERIFICATION)) = parts {
+            return Ok((VERIFICATION, Vec::new()));
+        }
+        let known =
+            EVENT_TYPES.into_iter().find(|(profile, name, _)| parts == Some((profile, name)));
+        let Some((_, name, default)) = known else { return Ok((UNKNOWN, Vec::new())) };
+        let rule = self.transmitter.effects.iter().find(|rule| rule.matches(name, event));
+        let effect = rule.map_or(default, |rule| rule.effect);
+        // An event without an effect need not name a subject that the region can read.
+        let actions =
+            if effect == Effect::None { Vec::new() } else { self.actions(effect, event)? };
+        Ok((name, actions))
     }
 
     fn actions(&self, effect: Effect, event: &Value) -> Result<Vec<Action>, SignalFault> {
@@ -103,6 +92,9 @@ impl Reader<'_> {
         let subject = EventSubject::read(subjects, self.upstream, self.transmitter)?;
         let user = || subject.user.map(str::to_owned).ok_or(SignalFault::Unmapped);
         let (exact, at) = self.time(event);
+        // `iat` says when the event was sent, and so identifies no login.
+        let spares_second = effect == Effect::EndEarlierLogins && has_timestamp(event);
+        let at = at.minus(Ttl::from_seconds(spares_second.into()));
         // The replay entry of an older event is gone, and it must not affect later logins again.
         let recent_user = user().ok().filter(|_| self.present.earliest < at.plus(self.reach));
         let logins = recent_user.clone().map(|user| Action::EndLogins(user, at));
@@ -112,7 +104,10 @@ impl Reader<'_> {
                 Some(Action::EndSession { session: session.to_owned(), user: recent_user, at }),
                 logins.filter(|_| subject.is_ambiguous),
             ],
-            (Effect::EndSession | Effect::EndLogins, _) => user().map(|_| [logins, None])?,
+            (Effect::None, _) => return Ok(Vec::new()),
+            (Effect::EndSession | Effect::EndEarlierLogins | Effect::EndLogins, _) => {
+                user().map(|_| [logins, None])?
+            }
             (Effect::Block, _) => [lasts.then_some(Action::Block(user()?, exact)), logins],
             // It grants access, so a guess must not place it after a block.
             (Effect::Release, _) => {

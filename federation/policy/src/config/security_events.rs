@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{
-    diagnostic::Report,
+    diagnostic::{Report, meant},
     key::{At, Key, List, Required},
     preset::Product,
     schema::Mark,
@@ -15,6 +15,7 @@ use super::{
 };
 use crate::{
     client::Rate,
+    events::{EVENT_TYPES, EffectRule, EventEffect},
     trust::{Profile, SubjectFormat, Transmitter, Upstream},
 };
 
@@ -32,6 +33,24 @@ pub(super) struct EventRateTable {
     /// Maximum number of tokens in a burst.
     #[schemars(range(min = 1, max = 1_000_000), extend("default" = 500))]
     burst: Key<u32>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct EffectTable {
+    /// The type of the event: the last part of its URI, such as "credential-change".
+    #[schemars(transform = Mark::Label)]
+    event: Required<String>,
+    /// Only events whose `credential_type` is one of these, such as "password".
+    credential_type: Key<List<String>>,
+    /// Only events whose `change_type` is one of these: "create", "revoke", "update" or "delete".
+    change_type: Key<List<String>>,
+    /// Only events whose `initiating_entity` is one of these: "admin", "user", "policy" or "system".
+    initiating_entity: Key<List<String>>,
+    /// "end-session" ends the session that the event names, or else all logins of its user.
+    /// "end-logins" ends the user's logins up to the second of the event, and "end-earlier-logins"
+    /// those before that second. "block" also refuses new logins. Only "account-enabled" can have
+    /// "release", which ends that block.
+    effect: Required<EventEffect>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -56,6 +75,8 @@ pub(super) struct SecurityEventsTable {
     /// The region's client ids at the provider, which requests to `/global-token-revocation` have
     /// as `sub`. By default the region accepts no such request.
     revocation_clients: Key<List<String>>,
+    /// Effects of events in place of their defaults. The first table that matches an event applies.
+    pub(super) effects: Key<List<EffectTable>>,
     /// The rate at which each node accepts the transmitter's tokens. Further ones get 429. A
     /// repeated token does not count, and neither does one that ends nothing.
     pub(super) rate: Key<EventRateTable>,
@@ -120,6 +141,55 @@ pub(super) fn check(upstream: &At<UpstreamTable>, profile: &Profile, report: &mu
     for (_, location, message, hint) in faults.into_iter().filter(|(applies, ..)| *applies) {
         report.error(location, message, Some(hint.to_owned()));
     }
+    for rule in table.effects.items() {
+        rule.check(report);
+    }
+}
+
+impl EffectTable {
+    fn event_type(&self) -> Option<(&'static str, &'static str, EventEffect)> {
+        EVENT_TYPES.into_iter().find(|(_, name, _)| self.event.as_str() == Some(name))
+    }
+
+    fn filters(&self) -> impl Iterator<Item = &Key<List<String>>> {
+        let all = [&self.credential_type, &self.change_type, &self.initiating_entity];
+        all.into_iter().filter(|filter| filter.is_set)
+    }
+
+    fn check(&self, report: &mut Report<'_>) {
+        for filter in self.filters().filter(|filter| filter.items().is_empty()) {
+            let message = format!("`{}` is empty, so no event would match", filter.name);
+            report.error(
+                &filter.location,
+                message,
+                Some("list a value, or remove the key".to_owned()),
+            );
+        }
+        let Some(event) = self.event.as_str() else { return };
+        let Some((_, _, default)) = self.event_type() else {
+            let known = EVENT_TYPES.map(|(_, name, _)| name);
+            let hint =
+                meant(event, &known).or_else(|| Some(format!("write one of {}", known.join(", "))));
+            report.error(
+                &self.event.location,
+                format!("`{event}` is not a known type of event"),
+                hint,
+            );
+            return;
+        };
+        // A blocked user can cause some events, and must not end the block with them.
+        if self.effect.cloned() == Some(EventEffect::Release) && default != EventEffect::Release {
+            let message = format!("`{event}` cannot end a block: only `account-enabled` can");
+            report.error(&self.effect.location, message, Some("choose another effect".to_owned()));
+        }
+    }
+
+    fn rule(&self) -> Option<EffectRule> {
+        let (_, event, _) = self.event_type()?;
+        let members =
+            self.filters().map(|filter| (filter.name.clone(), filter.strings())).collect();
+        Some(EffectRule { event, members, effect: self.effect.cloned()? })
+    }
 }
 
 /// Returns the transmitter of one tenant, and the place of its keys if it has its own.
@@ -153,6 +223,7 @@ pub(super) fn compile(
         session_ids: table.session_ids.cloned().unwrap_or(names_sessions),
         typ_optional: table.typ_optional.is_true(),
         revocation_clients: table.revocation_clients.strings(),
+        effects: table.effects.items().iter().filter_map(|table| table.rule()).collect(),
         rate: table.rate.get().map_or(RATE, |rate| Rate {
             per_second: rate.per_second.cloned().unwrap_or(RATE.per_second),
             burst: rate.burst.cloned().unwrap_or(RATE.burst),

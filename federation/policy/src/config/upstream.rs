@@ -307,7 +307,10 @@ fn template(
 /// Returns the first setting for which 0.2.0 would refuse the file.
 fn level_2_setting(table: &UpstreamTable) -> Option<&'static str> {
     let events = table.security_events.get();
-    let settings = [("`security_events.rate`", events.is_some_and(|events| events.rate.is_set))];
+    let settings = [
+        ("`security_events.rate`", events.is_some_and(|events| events.rate.is_set)),
+        ("`security_events.effects`", events.is_some_and(|events| events.effects.is_set)),
+    ];
     settings.into_iter().find_map(|(setting, is_used)| is_used.then_some(setting))
 }
 

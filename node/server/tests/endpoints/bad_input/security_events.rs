@@ -259,7 +259,8 @@ fn verifications_and_unknown_events_are_acknowledged_and_counted() {
     let ada = login(&lab, "ada", 60);
     for (kind, counted) in [
         ("ssf/event-type/verification", "verification"),
-        ("caep/event-type/device-compliance-change", "unknown"),
+        ("caep/event-type/device-compliance-change", "device-compliance-change"),
+        ("caep/event-type/session-presented", "unknown"),
     ] {
         accept(&lab, &event(&lab, kind, &user(&lab, "ada"), &json!({"state": "1"})));
         let line = format!(r#"security_events_total{{upstream="global",type="{counted}"}} 1"#);
@@ -400,4 +401,55 @@ fn a_stranger_gets_the_same_answers_about_known_and_unknown_users() {
     };
     assert_eq!(answers("ada"), answers("grace"));
     assert_eq!(ada.lives(&lab), [true; 2]);
+}
+
+const CHANGED: &str = "caep/event-type/credential-change";
+
+/// Keycloak dates the event with `auth_time` of the login that has set the credential, or a second
+/// earlier, and sends it up to 30 s later.
+#[test]
+fn a_new_credential_keeps_the_login_that_set_it_and_ends_the_earlier_ones() {
+    let lab = running(STRICT);
+    for age in 20..24 {
+        let name = format!("ada {age}");
+        let logins = [age + 1, age, age - 1].map(|age| login(&lab, &name, age));
+        accept(&lab, &dated(&lab, CHANGED, &name, lab.now() - age));
+        assert_eq!(
+            logins.map(|login| login.lives(&lab)),
+            [[false; 2], [true; 2], [true; 2]],
+            "{age}"
+        );
+    }
+    let stolen = login(&lab, "grace", 20);
+    accept(&lab, &dated(&lab, "risc/event-type/credential-compromise", "grace", lab.now() - 20));
+    assert_eq!(stolen.lives(&lab), [false; 2]);
+}
+
+#[test]
+fn the_first_matching_rule_chooses_the_effect_of_an_event() {
+    let lab = running(
+        r#"{ audience = ["stream"], effects = [
+            { event = "credential-change", credential_type = ["otp"], initiating_entity = ["user"], effect = "none" },
+            { event = "credential-change", change_type = ["revoke"], effect = "block" },
+            { event = "account-disabled", effect = "end-logins" },
+            { event = "token-claims-change", effect = "end-logins" },
+        ] }"#,
+    );
+    let own_otp =
+        json!({"credential_type": "otp", "initiating_entity": "user", "change_type": "revoke"});
+    for (kind, members, lives, returns) in [
+        (CHANGED, own_otp, true, true),
+        (CHANGED, json!({"credential_type": "otp", "initiating_entity": "admin"}), false, true),
+        (CHANGED, json!({"credential_type": "otp"}), false, true),
+        (CHANGED, json!({"credential_type": ["otp"], "initiating_entity": "user"}), false, true),
+        (CHANGED, json!({"change_type": "revoke"}), false, false),
+        (DISABLED, json!({}), false, true),
+        ("caep/event-type/token-claims-change", json!({}), false, true),
+    ] {
+        let name = format!("{kind} {members}");
+        let before = login(&lab, &name, 60);
+        accept(&lab, &event(&lab, kind, &user(&lab, &name), &members));
+        lab.clock.advance(1);
+        assert_eq!((before.lives(&lab), can_log_in(&lab, &name)), ([lives; 2], returns), "{name}");
+    }
 }
