@@ -6,7 +6,9 @@ use exequatur_core::{
     time::{Ttl, UnixTime},
 };
 use exequatur_ledger::trailer::{Ancestor, LoginTime, RuleReference};
-use exequatur_policy::{client::ClientId, region_policy::RegionPolicy};
+use exequatur_policy::{
+    client::ClientId, region_policy::RegionPolicy, subject::Subject, trust::issued_at,
+};
 use serde_json::Value;
 
 use crate::{
@@ -118,19 +120,42 @@ fn token_status(context: &IssueContext<'_>, token: &AdmittedToken<'_>) -> Revoca
     let identity = Identity::from_token(token);
     let untimed = claim(token, "auth_time").is_none() && identity.session.is_none();
     let slack = if untimed { UNTIMED_SLACK } else { token.upstream.clock_slack };
-    let of_party = login_status(context, &identity, login_time(token, context.now), slack);
+    let of_party = login_status(
+        context,
+        &identity,
+        login_time(token, context.now),
+        offline_renewal(token),
+        slack,
+    );
     let named = ActingParty::named_in(context.policy, token);
     let of_actors = named.iter().filter_map(|actor| {
-        Some(login_status(context, &actor.identity()?, actor.login, token.upstream.clock_slack))
+        Some(login_status(
+            context,
+            &actor.identity()?,
+            actor.login,
+            None,
+            token.upstream.clock_slack,
+        ))
     });
     of_actors.fold(of_party, RevocationStatus::max)
 }
 
-/// Returns the revocation status of a login, under every version of the digest key.
+/// Returns the time at which a token for offline access was issued (OpenID Connect Core section 11).
+fn offline_renewal(token: &AdmittedToken<'_>) -> Option<LoginTime> {
+    if !token.scopes().contains(&"offline_access") {
+        return None;
+    }
+    let seconds = issued_at(token.token.claims().members())?.seconds().try_into().ok()?;
+    Some(LoginTime { seconds, dates_session: true })
+}
+
+/// Returns the revocation status of a login, under every version of the digest key. `renewal` is the
+/// time of its token, if that is for offline access.
 fn login_status(
     context: &IssueContext<'_>,
     identity: &Identity<'_>,
     time: LoginTime,
+    renewal: Option<LoginTime>,
     clock_slack: Ttl,
 ) -> RevocationStatus {
     let here = context.policy.region_number;
@@ -144,7 +169,14 @@ fn login_status(
             clock_slack,
             time,
         };
-        context.revocations.login(&login, context.now)
+        let status = |login: Login| context.revocations.login(&login, context.now);
+        let Some((renewal, value)) = renewal.zip(identity.session) else { return status(login) };
+        // Offline access keeps the id of the session in which it was granted, and outlives it (OpenID
+        // Connect Back-Channel Logout section 2.7). A token from after the session's logout shows that.
+        // All other revocations still compare with the time of the login.
+        let offline = key.offline_access(here, &Subject { value, ..identity.subject });
+        let of_session = status(Login { subject: None, time: renewal, ..login });
+        of_session.max(status(Login { session: Some((here, offline.fixed())), ..login }))
     });
     asked.max().unwrap_or(RevocationStatus::Free)
 }

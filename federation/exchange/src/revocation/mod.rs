@@ -18,6 +18,7 @@ pub use delivery_outcome::DeliveryOutcome;
 pub use delta::RevocationDelta;
 pub use lists::{ListStamp, ListView};
 pub(crate) use logout_retention::logout_reach;
+pub(crate) use order::end_offline_access;
 pub use order::{
     BLOCK_MAX, OrderError, RevocationMode, RevocationTarget, RevokedParty, SESSION_CUTOFF_LIFETIME,
     TOKENS_CUTOFF_LIFETIME, order, subject,

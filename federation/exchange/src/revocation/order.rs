@@ -272,6 +272,22 @@ pub fn order(
     })
 }
 
+/// Returns the revocations after a provider has ended the offline access of a session. They refuse
+/// further global tokens. The logout of the session ends what the region has issued.
+pub(crate) fn end_offline_access(
+    policy: &RegionPolicy,
+    keys: &SealKeys,
+    party: RevokedParty<'_>,
+    at: UnixTime,
+    now: UnixTime,
+) -> Result<Vec<Revoke>, OrderError> {
+    let users = Users { policy, keys, owner: policy.region_number, now };
+    let upstream = upstream(policy, party).ok_or(OrderError::UnknownUpstream)?;
+    let ended = session(policy, party)?;
+    let of = |reader, key: &DigestKey| key.offline_access(reader, &ended).target();
+    Ok(users.logged_out(at, users.login_lifetime(upstream), of))
+}
+
 /// Returns the revocations of one target. A block also needs a cut-off with its own expiry, from
 /// which the time of the cut-off is derived. The ids of blocks and lifts follow from the view: see
 /// [`RevocationView::block`](super::RevocationView::block).

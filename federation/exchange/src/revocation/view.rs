@@ -238,6 +238,15 @@ impl RevocationView {
         self.cut(revoke.owner, &revoke.target).is_some_and(|cut| cut.block >= Some(id))
     }
 
+    /// Returns whether the ledger has this logout of a session, or a later one.
+    pub(crate) fn has_ended_session(&self, revoke: &Revoke) -> bool {
+        let Revoke { owner, target, mode, expires_at } = *revoke;
+        matches!((mode, target), (Mode::Logout(_), Target::Session(_)))
+            && self
+                .ended_login(owner, &target)
+                .is_some_and(|known| known.ended_at >= ended_at(mode, expires_at))
+    }
+
     /// Checks that the revocations of a logout token or security event leave operators their room in
     /// the ledger. Operators must be able to revoke a person, especially while a provider's key is
     /// being misused. Accounts have a table of their own.

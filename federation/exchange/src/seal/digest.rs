@@ -49,6 +49,15 @@ impl DigestKey {
         SessionDigest::from_fixed(self.digest("session", reader, session))
     }
 
+    /// Returns the digest of the offline access that was granted in a session, for one reader.
+    pub(crate) fn offline_access(
+        &self,
+        reader: RegionNumber,
+        session: &Subject<'_>,
+    ) -> SessionDigest {
+        SessionDigest::from_fixed(self.digest("offline access", reader, session))
+    }
+
     /// Returns the digest for all logins of a person whose tokens name no session, for one reader.
     /// It differs from the digest of every named session.
     #[must_use]

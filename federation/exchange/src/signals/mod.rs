@@ -285,7 +285,9 @@ impl Signal<'_> {
                 return Err(SignalFault::Simultaneous);
             }
             if !rows.iter().any(|row| !row.is_lift() && view.has_reached(row)) {
-                revocations.extend(rows);
+                // A logout token has often reported the session already. A second revocation would
+                // end only the tokens that its offline access has got since.
+                revocations.extend(rows.into_iter().filter(|row| !view.has_ended_session(row)));
             }
         }
         Ok(revocations)

@@ -10,6 +10,7 @@ use exequatur_core::{
     refusal::{self, Refusal},
     time::{Ttl, UnixTime},
 };
+use exequatur_ledger::Revoke;
 use exequatur_policy::{
     claims::Pointer,
     region_policy::RegionPolicy,
@@ -21,7 +22,10 @@ use serde_json::{Map, Value, json};
 use super::{IssuerKeys, VerifiedToken, signed_by};
 use crate::{
     cause,
-    revocation::{PERSON_CUTOFF_LIFETIME, Present, RevocationTarget, RevokedParty, logout_reach},
+    revocation::{
+        OrderError, PERSON_CUTOFF_LIFETIME, Present, RevocationMode, RevocationTarget,
+        RevokedParty, end_offline_access, logout_reach, order,
+    },
     seal::SealKeys,
     single_use::{Replay, personal_replay_key},
 };
@@ -30,6 +34,8 @@ use crate::{
 const TYPS: [&str; 2] = ["logout+jwt", "jwt"];
 /// The member of `events` that identifies a logout.
 pub(crate) const LOGGED_OUT: &str = "http://schemas.openid.net/event/backchannel-logout";
+/// The member of `events` with which Keycloak says that offline access ends too.
+const OFFLINE_ACCESS_ENDED: &str = "revoke_offline_access";
 /// Lifetime of a logout token without `exp`, which some providers omit. The specification
 /// recommends at most two minutes (section 4).
 const LIFETIME: Ttl = Ttl::from_seconds(120);
@@ -41,6 +47,8 @@ pub(crate) const AHEAD_MAX: Ttl = Ttl::from_seconds(300);
 pub struct Logout<'policy> {
     upstream: &'policy Upstream,
     ended: LogoutScope,
+    /// True if the provider has also ended the offline access that was granted in the session.
+    ends_offline_access: bool,
     /// The time up to which logins end.
     at: UnixTime,
     /// What a repetition has in common with this token, and until when that matters.
@@ -69,6 +77,26 @@ impl<'policy> Logout<'policy> {
                 RevocationTarget::LoggedOutPerson(party(person), self.at)
             }
         }
+    }
+
+    /// Returns the revocations that carry the logout out.
+    ///
+    /// # Errors
+    /// `policy` is not the one with which the logout was read.
+    pub fn revocations(
+        &self,
+        policy: &RegionPolicy,
+        keys: &SealKeys,
+        now: UnixTime,
+    ) -> Result<Vec<Revoke>, OrderError> {
+        let target = self.named();
+        let mut revocations = order(policy, keys, target, RevocationMode::Cutoff, now)?;
+        if let RevocationTarget::LoggedOut(session, _, at) = target
+            && self.ends_offline_access
+        {
+            revocations.extend(end_offline_access(policy, keys, session, at, now)?);
+        }
+        Ok(revocations)
     }
 
     /// Returns the replay entry, so that a repeated token causes no further record and no further
@@ -289,6 +317,7 @@ fn accept<'policy>(
     Ok(Logout {
         upstream,
         ended,
+        ends_offline_access: events.get(OFFLINE_ACCESS_ENDED).is_some_and(|value| *value != false),
         at: issued.unwrap_or(now.plus(upstream.clock_slack)),
         identity: identity(policy, upstream, payload, issued.map(|_| reach), now),
         faults: faults.into_iter().flatten().collect(),

@@ -1,9 +1,8 @@
 //! Logout tokens (OpenID Connect Back-Channel Logout 1.0 section 2.5).
 
 use exequatur_core::refusal::{self, Refusal};
-use exequatur_exchange::{
-    revocation::{self, RevocationMode},
-    verified::{Logout, LogoutFault, PresentedToken, RefusedLogout, logged_out, takes_logouts},
+use exequatur_exchange::verified::{
+    Logout, LogoutFault, PresentedToken, RefusedLogout, logged_out, takes_logouts,
 };
 use exequatur_verify::jose::UnverifiedJws;
 
@@ -29,11 +28,10 @@ pub(super) async fn accept(
     let now = present(call);
     let logout = logged_out(call.policy(), read, keys.as_ref(), now)
         .map_err(|refused| report_and_refuse(call, refused))?;
-    let (target, mode) = (logout.named(), RevocationMode::Cutoff);
-    let revocations = revocation::order(call.policy(), &call.facade.seal, target, mode, now.latest);
+    let revocations = logout.revocations(call.policy(), &call.facade.seal, now.latest);
     let notice = Notice {
         upstream: logout.upstream(),
-        kind: target.kind(),
+        kind: logout.named().kind(),
         signal: None,
         revocations: revocations.map_err(|_| refusal::INTERNAL_FAULT)?,
         replay: logout.replay(&call.facade.seal),

@@ -453,3 +453,36 @@ fn the_first_matching_rule_chooses_the_effect_of_an_event() {
         assert_eq!((before.lives(&lab), can_log_in(&lab, &name)), ([lives; 2], returns), "{name}");
     }
 }
+
+#[test]
+fn offline_access_outlives_a_logout_unless_the_provider_ended_it_too() {
+    let lab = running(STRICT);
+    let offline = json!({"scope": "orders:read offline_access", "auth_time": lab.now() - 60});
+    let renews = |name: &str, changes: Value| {
+        let token =
+            lab.person().with(&offline).claim("sub", name).claim("sid", name).with(&changes);
+        settled(&lab, &lab.exchange(&token.sign(&lab.keys.es))).status == 200
+    };
+    let before = Session::begin(&lab, "ada", 60, &offline);
+    let logged_out_at = lab.now();
+    let mut with_offline = logouts::logout(&lab, "grace");
+    with_offline.payload["events"]["revoke_offline_access"] = true.into();
+    for logout in [logouts::logout(&lab, "ada"), with_offline] {
+        assert_eq!(settled(&lab, &logouts::request(&logout.sign(&lab.keys.es))).status, 200);
+    }
+    lab.clock.advance(1);
+    assert_eq!(before.lives(&lab), [false; 2], "only a renewal shows that the access continues");
+    assert!(renews("ada", json!({})) && renews("ada", json!({"auth_time": null})));
+    assert!(!renews("grace", json!({})) && !renews("grace", json!({"auth_time": null})));
+    assert!(!renews("ada", json!({"scope": "orders:read"})));
+
+    // The stream reports the same logout once more.
+    let renewed = Session::begin(&lab, "ada", 60, &offline);
+    let subject = json!({"user": user(&lab, "ada"), "session": {"format": "opaque", "id": "ada"}});
+    accept(&lab, &event(&lab, REVOKED, &subject, &json!({"event_timestamp": logged_out_at})));
+    assert_eq!(renewed.lives(&lab), [true; 2]);
+
+    // What ends all logins of the user ends offline access too, however late it arrives.
+    accept(&lab, &dated(&lab, CHANGED, "ada", logged_out_at - 10));
+    assert_eq!(renewed.lives(&lab), [false; 2]);
+}
