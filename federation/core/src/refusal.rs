@@ -187,7 +187,7 @@ catalogue! {
         "Exchange the token at its home region. `home_issuer` names it: compare it with your own configuration first. To use a service of this region, get a border grant there.";
     HOME_REGION_UNKNOWN = "home_region_unknown", 400 InvalidRequest,
         "The token does not name the home region of its subject.",
-        "Add the value to `upstream.home_region.values` in the file of the user's region, or configure the provider to send the claim.";
+        "`exequatur config try TOKEN` says whether the claim is missing, has a wrong type, has a value that no region lists in `upstream.home_region.values`, or has values of different regions. Keycloak sends `organization` only with that client scope.";
     SERVICE_NOT_ALLOWED = "service_not_allowed", 400 InvalidRequest,
         "Tokens of services are not accepted from this provider.",
         "Set `upstream.home_region.services` in the file of the service's region. If the token is a person's, correct `service` in `upstream.profile`.";

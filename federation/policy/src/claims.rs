@@ -68,6 +68,12 @@ impl Pointer {
         })
     }
 
+    /// Returns whether the payload is known to lack the claim. One that cannot be read is not absent.
+    #[must_use]
+    pub fn is_absent(&self, payload: &Map<String, Value>) -> bool {
+        self.read(payload) == Ok(None) && !self.is_distributed(payload)
+    }
+
     /// Returns whether the provider omitted the claim and sent only a reference to it (OpenID
     /// Connect Core section 5.6.2; Entra's `hasgroups`).
     pub(crate) fn is_distributed(&self, payload: &Map<String, Value>) -> bool {

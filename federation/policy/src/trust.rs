@@ -298,7 +298,7 @@ impl Marker {
             Self::Any(any) => any.iter().any(|marker| marker.holds(payload)),
             Self::Not(marker) => !marker.holds(payload),
             Self::Present(p) => p.select(payload).is_some(),
-            Self::Absent(p) => p.read(payload) == Ok(None) && !p.is_distributed(payload),
+            Self::Absent(p) => p.is_absent(payload),
             Self::Equals(p, wanted) => value(p).is_some_and(|found| found == *wanted),
             Self::OneOf(p, wanted) => {
                 value(p).is_some_and(|found| wanted.iter().any(|w| *w == found))

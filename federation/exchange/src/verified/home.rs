@@ -2,6 +2,8 @@
 //! names the home region and the marks of services and people, and records nothing. Then it checks
 //! the conditions on other claims.
 
+use std::collections::BTreeMap;
+
 use exequatur_core::{
     oauth::TokenType,
     refusal::{self, Hint, Refusal, RefusalCause},
@@ -12,6 +14,7 @@ use exequatur_policy::{
     region_policy::RegionPolicy,
     trust::{Marker, ServicesHome, Upstream, UserHome},
 };
+use serde_json::Value;
 
 use super::check_kind;
 use crate::cause;
@@ -51,15 +54,8 @@ pub(super) fn at_home(
         }
         (true, ServicesHome::Region(region), _) | (false, _, UserHome::Fixed(region)) => region,
         (false, _, UserHome::Claim { from, map, missing }) => {
-            let home = match claims.at(from) {
-                None => missing.as_ref(),
-                Some(value) => value.as_str().and_then(|value| map.get(value)),
-            };
-            home.ok_or_else(|| {
-                let text = format!(
-                    "`{from}` is missing, or no region has its value in `home_region` with the \
-                     approval of the others"
-                );
+            claimed_home(claims, from, map, missing.as_ref()).map_err(|fault| {
+                let text = format!("`{from}` {fault}");
                 refusal::HOME_REGION_UNKNOWN.because(RefusalCause::from(text).at([from.as_str()]))
             })?
         }
@@ -79,4 +75,55 @@ pub(super) fn at_home(
     let refusal = refusal::HOME_REGION_ELSEWHERE
         .because(format!("the subject's home region is not `{}`", policy.region));
     Err(Refusal { hint, ..refusal })
+}
+
+/// The reason why a claim names no home region. A text follows the name of the claim.
+#[derive(Debug, thiserror::Error)]
+enum HomeFault {
+    #[error("has values of different regions: give the user values of one region only")]
+    Disagreement,
+    #[error("is missing: have the provider send it, or set `home_region.missing` in one region")]
+    Missing,
+    #[error("is {0}, but must be a text, an array of texts, or an object of objects")]
+    Type(&'static str),
+    #[error("has a value that no region has in `home_region` with the approval of the others")]
+    Unlisted,
+    #[error(
+        "cannot be read, because its path leads through a value that is not an object, or the \
+         provider sends only a reference to it: for an array, name the array itself"
+    )]
+    Unreadable,
+}
+
+/// Returns the region on which all values of a claim agree. A value that is not listed may be that of
+/// a region which still waits for approval, so it is not ignored.
+fn claimed_home<'p>(
+    claims: &GlobalClaims,
+    from: &Pointer,
+    map: &'p BTreeMap<String, RegionId>,
+    missing: Option<&'p RegionId>,
+) -> Result<&'p RegionId, HomeFault> {
+    let region = |value: &str| map.get(value).ok_or(HomeFault::Unlisted);
+    let values: Vec<&str> = match claims.at(from) {
+        None if from.is_absent(claims.members()) => return missing.ok_or(HomeFault::Missing),
+        None => return Err(HomeFault::Unreadable),
+        Some(Value::String(value)) => return region(value),
+        Some(Value::Array(items)) => {
+            let texts: Option<_> = items.iter().map(Value::as_str).collect();
+            texts.ok_or(HomeFault::Type("an array with other values than texts"))?
+        }
+        // Keycloak writes organizations so if it adds their ids or attributes.
+        Some(Value::Object(members)) if members.values().all(Value::is_object) => {
+            members.keys().map(String::as_str).collect()
+        }
+        Some(Value::Object(_)) => {
+            return Err(HomeFault::Type("an object with other values than objects"));
+        }
+        Some(Value::Bool(_)) => return Err(HomeFault::Type("a Boolean")),
+        Some(Value::Number(_)) => return Err(HomeFault::Type("a number")),
+        Some(Value::Null) => return Err(HomeFault::Type("null")),
+    };
+    let regions = values.into_iter().map(region).collect::<Result<Vec<_>, _>>()?;
+    let (home, others) = regions.split_first().ok_or(HomeFault::Type("empty"))?;
+    if others.iter().all(|other| other == home) { Ok(home) } else { Err(HomeFault::Disagreement) }
 }

@@ -52,7 +52,45 @@ fn only_a_missing_claim_falls_to_the_region_that_takes_such_users() {
     assert_eq!(refusal(&World::new(), json!(null)), "home_region_unknown");
     assert_eq!(refusal(&world, json!(null)), "");
     assert_eq!(refusal(&world, json!("us")), "home_region_elsewhere");
-    for unknown in [json!("moon"), json!(""), json!(["eu"])] {
+    for unknown in [json!("moon"), json!(""), json!([]), json!(7)] {
         assert_eq!(refusal(&world, unknown), "home_region_unknown");
+    }
+}
+
+/// Keycloak names organizations in an array, or as the keys of an object if it adds their attributes.
+#[test]
+fn several_values_name_the_home_region_if_they_agree() {
+    let world = World::new();
+    for (value, refusal, cause) in [
+        (json!(["eu"]), "", ""),
+        (json!(["eu", "eu"]), "", ""),
+        (json!({"eu": {"id": "1"}}), "", ""),
+        (json!(["us"]), "home_region_elsewhere", ""),
+        (json!(["eu", "us"]), "home_region_unknown", "different regions"),
+        (json!({"eu": {}, "us": {}}), "home_region_unknown", "different regions"),
+        (json!(["eu", "moon"]), "home_region_unknown", "no region has"),
+        (json!(["eu", 7]), "home_region_unknown", "an array with other values"),
+        (json!({"eu": false}), "home_region_unknown", "an object with other values"),
+        (json!(true), "home_region_unknown", "a Boolean"),
+    ] {
+        let ask = world.ask(&with(&ada(), &json!({ "home_region": value })));
+        assert_eq!(ask.refusal(), refusal, "{value}");
+        let said = format!("{:?}", ask.decide().err());
+        assert!(said.contains(cause), "{value}: {said}");
+    }
+}
+
+#[test]
+fn a_claim_that_cannot_be_read_is_not_missing() {
+    let edited = |text: &str| text.replace("\"/home_region\"", "\"/home_region/0\"");
+    let region =
+        edited(REGION).replacen("values = [\"eu\"]", "values = [\"eu\"], missing = \"here\"", 1);
+    let world = World::from_files(&region, &edited(FEDERATION));
+    for (change, refusal) in [
+        (json!({"home_region": null}), ""),
+        (json!({"home_region": ["us"]}), "home_region_unknown"),
+        (json!({"home_region": null, "_claim_names": {"home_region": "a"}}), "home_region_unknown"),
+    ] {
+        assert_eq!(world.ask(&with(&ada(), &change)).refusal(), refusal, "{change}");
     }
 }

@@ -18,10 +18,45 @@ use crate::{
     trust::{ServicesHome, UserHome},
 };
 
+/// Claims that users usually edit themselves: their profile (OpenID Connect Core section 5.1), and
+/// Auth0's `user_metadata`.
+const EDITABLE: [&str; 14] = [
+    "address",
+    "email",
+    "family_name",
+    "given_name",
+    "locale",
+    "middle_name",
+    "name",
+    "nickname",
+    "phone_number",
+    "preferred_username",
+    "profile",
+    "user_metadata",
+    "website",
+    "zoneinfo",
+];
+/// Claims whose values a request to the provider selects. Keycloak takes the organization from the
+/// scope, and Auth0 from a parameter.
+const SELECTABLE: [&str; 10] = [
+    "acr",
+    "aud",
+    "azp",
+    "client_id",
+    "nonce",
+    "org_id",
+    "org_name",
+    "organization",
+    "scope",
+    "scp",
+];
+
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct HomeTable {
     /// The claim that names a user's home region. All regions use the same one for a provider.
-    /// Without it, every user of the provider belongs to this region.
+    /// Without it, every user of the provider belongs to this region. The claim is a text, an array of
+    /// texts, or an object with an object for each value. Several values must all belong to one region.
+    /// Users must be able neither to edit it, nor to select it in a request.
     pub(super) from: Key<Pointer>,
     /// The values of that claim whose users belong to this region. A further one needs the approval
     /// of every region. With `[]` and without `from`, no user belongs here.
@@ -60,8 +95,29 @@ pub(super) fn users(
         let hint = "write values = [\"value\"] for the users of this region".to_owned();
         report.error(&table.from.location, "`from` needs `values`", Some(hint));
     }
+    warn_of_chosen_home(table, report);
     let from = table.from.get().filter(|_| missing || !values.is_empty())?.as_str().to_owned();
     Some(Users::Claim { from, values: values.into_iter().collect(), missing })
+}
+
+/// Warns of a claim with which users could move to a region where their blocks do not apply.
+fn warn_of_chosen_home(table: &HomeTable, report: &mut Report<'_>) {
+    let Some(from) = table.from.get() else { return };
+    let claim = from.members().first().map_or("", String::as_str);
+    let (danger, hint) = if EDITABLE.contains(&claim) {
+        ("users can usually edit", "use a claim that only administrators can change")
+    } else if SELECTABLE.contains(&claim) {
+        (
+            "a request to the provider can select a value of",
+            "give no user values of two regions, or use an attribute of the user that only \
+             administrators can change",
+        )
+    } else {
+        return;
+    };
+    let message =
+        format!("{danger} `{from}`, and so choose the home region, with its rules and blocks");
+    report.warning(&table.from.location, message, Some(hint.to_owned()));
 }
 
 /// Returns the home of an issuer's users. This region has those that both `own` and the document give

@@ -49,9 +49,9 @@ class HomeRegions:
         if may_be_service and "services" in rule and holds(rule["services"]["when"], claims):
             value, region = None, rule["services"]["fixed"]
         elif "from" in rule:
-            value = member(claims, rule["from"])
-            region = rule["map"].get(value) if isinstance(value, str) else None
-            region = rule.get("missing") if value is _ABSENT else region
+            value = _home_values(claims, rule["from"])
+            regions = {rule.get("missing")} if value is _ABSENT else {rule["map"].get(name) for name in value}
+            region = regions.pop() if len(regions) == 1 else None
         else:
             value, region = "", rule["fixed"]
         if region is None:
@@ -80,6 +80,20 @@ class HomeRegions:
             if len(subjects) >= WRONG_SUBJECTS:
                 del self._wrong[entry]
                 self._paused_until[entry] = time.monotonic() + WRONG_PAUSE_SECONDS
+
+
+def _home_values(claims: Mapping[str, Any], pointer: str) -> Any:
+    """Returns the values of the claim that names the home region, or `_ABSENT`. An unreadable claim has none."""
+    found = member(claims, pointer)
+    if found is _ABSENT:
+        steps = pointer.split("/")
+        parents = (member(claims, "/".join(steps[:end])) for end in range(2, len(steps)))
+        is_readable = all(parent is _ABSENT or parent is None or isinstance(parent, Mapping) for parent in parents)
+        return _ABSENT if is_readable and member(claims, f"/_claim_names/{steps[1]}") is _ABSENT else ()
+    if isinstance(found, Mapping) and all(isinstance(value, Mapping) for value in found.values()):
+        return tuple(found)
+    values = found if isinstance(found, list) else [found]
+    return tuple(values) if all(isinstance(value, str) for value in values) else ()
 
 
 class GlobalToken:

@@ -63,17 +63,18 @@ export class HomeRegions {
     }
     const services = mayBeService && rule.services && holds(rule.services.when, claims) ? rule.services : undefined;
     const applied: HomeRule = services ?? rule;
-    const value = 'from' in applied ? member(claims, applied.from) : Boolean(services);
+    const values = 'from' in applied ? homeValues(claims, applied.from) : [Boolean(services)];
     const homes = (it: { map: Record<string, string>; missing?: string }) =>
       new Map<unknown, string | undefined>([...Object.entries(it.map), [undefined, it.missing]]);
-    const name = 'from' in applied ? homes(applied).get(value) : applied.fixed;
+    const names = values.map((value) => ('from' in applied ? homes(applied).get(value) : applied.fixed));
+    const name = new Set(names).size === 1 ? names[0] : undefined;
     if (name === undefined) {
       throw new ExequaturError(
         'the global token is not sent, because its home region is unknown: compare the claim ' +
           `\`${'from' in rule ? rule.from : 'iss'}\` with \`home_regions\`, and get the newest file from the operators`,
       );
     }
-    const entry = JSON.stringify([issuer, value]);
+    const entry = JSON.stringify([issuer, values]);
     if (performance.now() < (this.#pausedUntil.get(entry) ?? -Infinity)) {
       throw new ExequaturError(
         `the global token is not sent, because \`${name}\` was not the home region of the last ${WRONG_SUBJECTS} ` +
@@ -97,6 +98,19 @@ export class HomeRegions {
     this.#wrong.delete(entry);
     this.#pausedUntil.set(entry, performance.now() + 1000 * WRONG_PAUSE_SECONDS);
   }
+}
+
+/** Returns the values of the claim that names the home region: `undefined` if it is missing, none if it is unreadable. */
+function homeValues(claims: Claims, pointer: string): unknown[] {
+  const found = member(claims, pointer);
+  if (found === undefined) {
+    const steps = pointer.split('/');
+    const parents = steps.slice(2).map((_, index) => member(claims, steps.slice(0, index + 2).join('/')));
+    const isReadable = parents.every((parent) => isObject(parent ?? {}));
+    return isReadable && member(claims, `/_claim_names/${steps[1]}`) === undefined ? [undefined] : [];
+  }
+  if (Array.isArray(found)) return found;
+  return isObject(found) && Object.values(found).every(isObject) ? Object.keys(found) : [found];
 }
 
 /** A global token, which only the home region receives, or a region that stands in for it. */
