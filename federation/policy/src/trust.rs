@@ -199,11 +199,12 @@ pub struct Profile {
     pub acr: Vec<Pointer>,
     /// Conditions that identify a token of a service. One of them is sufficient.
     pub service: Vec<Marker>,
-    /// Conditions that tokens of services meet, but that do not identify one. Such a token belongs
-    /// to a person only if it has a mark of a person.
-    pub possibly_service: Vec<Marker>,
-    /// Conditions that identify a token of a person. One of them is sufficient.
+    /// Conditions that show that the service is not the client after which it would be named.
+    pub other_service: Vec<Marker>,
+    /// Conditions that contradict those of `service`. A token that meets one of each is refused.
     pub person: Vec<Marker>,
+    /// Conditions of which a token without a mark of a service must meet one to be a person's.
+    pub person_proof: Vec<Marker>,
     /// The location of a claim that must equal the tenant.
     pub tenant: Option<Pointer>,
 }
@@ -223,12 +224,19 @@ pub enum Ambiguity<'p> {
         /// The mark of a person.
         person: &'p Marker,
     },
-    /// The token has only a mark that both can have.
+    /// The token of a service names another client, so a block of the service would not match it.
     #[error(
-        "the token has no mark of a person, and only a mark of a service that people can have too \
-         ({0}); in the `[[upstream]]`, set `profile.service` to marks that no person has"
+        "the token is a service's, but another client has exchanged it at the provider ({0}): send \
+         the token that the service got itself"
     )]
-    Weak(&'p Marker),
+    OtherService(&'p Marker),
+    /// The token has marks of neither.
+    #[error(
+        "the token has a mark neither of a person nor of a service; in the `[[upstream]]`, set \
+         `profile.person` to marks that only people have, or `profile.service` to marks that only \
+         services have"
+    )]
+    Unmarked,
 }
 
 impl Profile {
@@ -248,10 +256,13 @@ impl Profile {
         let holds = |marker: &&Marker| marker.holds(payload);
         let person = || self.person.iter().find(holds);
         if let Some(service) = self.service.iter().find(holds) {
+            if let Some(other) = self.other_service.iter().find(holds) {
+                return Err(Ambiguity::OtherService(other));
+            }
             return person().map_or(Ok(true), |person| Err(Ambiguity::Both { service, person }));
         }
-        let weak = self.possibly_service.iter().find(holds).filter(|_| person().is_none());
-        weak.map_or(Ok(false), |marker| Err(Ambiguity::Weak(marker)))
+        // A service loses its marks in an exchange at the provider, or by a setting of its client.
+        self.person_proof.iter().find(holds).map(|_| false).ok_or(Ambiguity::Unmarked)
     }
 }
 
@@ -273,6 +284,8 @@ pub enum Marker {
     Equals(Pointer, String),
     /// The member equals one of these texts, in the same sense.
     OneOf(Pointer, Vec<String>),
+    /// The member is a text that contains this text.
+    Contains(Pointer, String),
     /// The member is a text that ends with this text.
     EndsWith(Pointer, String),
     /// The member is a text that starts with this text.
@@ -303,6 +316,7 @@ impl Marker {
             Self::OneOf(p, wanted) => {
                 value(p).is_some_and(|found| wanted.iter().any(|w| *w == found))
             }
+            Self::Contains(p, part) => text(p).is_some_and(|t| t.contains(part.as_str())),
             Self::EndsWith(p, end) => text(p).is_some_and(|t| t.ends_with(end.as_str())),
             Self::StartsWith(p, start) => text(p).is_some_and(|t| t.starts_with(start.as_str())),
             Self::StartsOtherwise(p, start) => {
@@ -332,6 +346,7 @@ impl Marker {
             | Self::Absent(p)
             | Self::Equals(p, _)
             | Self::OneOf(p, _)
+            | Self::Contains(p, _)
             | Self::EndsWith(p, _)
             | Self::StartsWith(p, _)
             | Self::StartsOtherwise(p, _)
@@ -359,6 +374,7 @@ impl Marker {
             | Self::Not(_)
             | Self::Present(_)
             | Self::Absent(_)
+            | Self::Contains(..)
             | Self::EndsWith(..)
             | Self::StartsWith(..)
             | Self::StartsOtherwise(..)
@@ -402,6 +418,7 @@ impl fmt::Display for Marker {
             Self::Absent(p) => write!(f, "`{p}` is absent"),
             Self::Equals(p, text) => write!(f, "`{p}` is `{text}`"),
             Self::OneOf(p, texts) => write!(f, "`{p}` is `{}`", texts.join("` or `")),
+            Self::Contains(p, part) => write!(f, "`{p}` contains `{part}`"),
             Self::EndsWith(p, end) => write!(f, "`{p}` ends with `{end}`"),
             Self::StartsWith(p, start) => write!(f, "`{p}` starts with `{start}`"),
             Self::StartsOtherwise(p, start) => write!(f, "`{p}` does not start with `{start}`"),

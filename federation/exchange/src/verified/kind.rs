@@ -14,6 +14,9 @@ pub(super) enum WrongKind<'policy> {
     /// The token has `events`, as only logout tokens and other security events have.
     #[error("a token with `events` is a logout token or another security event")]
     Event,
+    /// The token is declared as an access token, but this member shows an ID token.
+    #[error("`{0}` shows that it is an ID token, not an access token")]
+    IdToken(&'static str),
     /// The provider's introspection endpoint is for access tokens.
     #[error("the provider introspects access tokens only")]
     Introspected,
@@ -28,7 +31,7 @@ pub(super) enum WrongKind<'policy> {
 impl WrongKind<'_> {
     pub(super) fn cause(self) -> RefusalCause {
         let member = match self {
-            Self::Event | Self::Introspected => None,
+            Self::Event | Self::IdToken(_) | Self::Introspected => None,
             Self::Marker(marker) => marker.member().map(Pointer::as_str),
             Self::Typ(_) => Some("typ"),
         };
@@ -69,5 +72,36 @@ pub(super) fn check_kind<'policy>(
         return Err(WrongKind::Event);
     }
     let unmet = markers.iter().find(|marker| !marker.holds(payload));
-    unmet.map_or(Ok(()), |marker| Err(WrongKind::Marker(marker)))
+    if let Some(marker) = unmet {
+        return Err(WrongKind::Marker(marker));
+    }
+    let mark = id_token_mark(upstream, typ, payload).filter(|_| kind != TokenType::IdToken);
+    mark.map_or(Ok(()), |member| Err(WrongKind::IdToken(member)))
+}
+
+/// Returns the member that shows an ID token, whatever marks of an access token it has too.
+fn id_token_mark(
+    upstream: &Upstream,
+    typ: Option<&str>,
+    payload: &Map<String, Value>,
+) -> Option<&'static str> {
+    let text = |name: &str| payload.get(name).and_then(Value::as_str);
+    // OpenID Connect Core section 3.3.2.11.
+    let hash = ["at_hash", "c_hash"].into_iter().find(|name| text(name).is_some());
+    if upstream.introspected {
+        let is_id = |kind: &str| ["id", "id_token"].iter().any(|id| kind.eq_ignore_ascii_case(id));
+        return ["token_type", "typ"]
+            .into_iter()
+            .find(|name| text(name).is_some_and(is_id))
+            .or(hash);
+    }
+    // A profile without markers, or with one for the hash, says that access tokens look like ID tokens.
+    let markers = &upstream.profile.access_markers;
+    let is_expected = || {
+        markers.is_empty()
+            || markers
+                .iter()
+                .any(|marker| matches!(marker, Marker::Present(at) if at.as_str() == "/at_hash"))
+    };
+    hash.filter(|_| typ != Some("at+jwt") && !is_expected())
 }

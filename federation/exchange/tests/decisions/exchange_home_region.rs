@@ -3,7 +3,7 @@
 use exequatur_core::refusal::Hint;
 use serde_json::json;
 
-use super::world::{FEDERATION, PARTNER, REGION, US_ISSUER, World, ada, batch, with};
+use super::world::{FEDERATION, NOW, PARTNER, REGION, US_ISSUER, World, ada, batch, with};
 
 #[test]
 fn foreign_user_is_redirected_to_the_home_issuer() {
@@ -40,7 +40,10 @@ fn services_and_people_have_separate_namespaces() {
     // A person who chose a name that looks like a service's is still a person.
     let person = world.ask(&with(&ada(), &json!({"sub": "client:global:batch"}))).payload();
     assert_eq!(person["sub"].as_str().unwrap().len(), 43);
-    let named = with(&ada(), &json!({"preferred_username": "service-account-batch"}));
+    let named = with(
+        &ada(),
+        &json!({"preferred_username": "service-account-batch", "auth_time": NOW - 100}),
+    );
     assert_eq!(world.ask(&named).payload()["sub"], world.ask(&ada()).payload()["sub"]);
 }
 

@@ -201,7 +201,8 @@ fn ambiguous_person_or_service_token_is_refused() {
         "email": null, "name": null, "given_name": null, "family_name": null,
     });
     let named = json!({"client_id": "gateway", "preferred_username": "service-account-gateway"});
-    let unmarked = json!({"client_id": null, "clientHost": null, "clientAddress": null});
+    let unmarked =
+        json!({"jti": "1", "client_id": null, "clientHost": null, "clientAddress": null});
     let public = json!({"idtyp": null, "roles": null, "azpacr": "0"});
     for (preset, case, change) in [
         ("keycloak", "access_person", bare),
@@ -257,5 +258,35 @@ fn the_time_of_a_login_at_adfs_is_a_text() {
         let service = world.policy.resources.get_mut(ORDERS).unwrap();
         service.auth_age_max = Some(exequatur_core::time::Ttl::from_seconds(age_max));
         assert_eq!(world.ask_with(&signed(&fixture, &key)).refusal(), refusal);
+    }
+}
+
+#[test]
+fn a_service_that_loses_its_marks_does_not_become_a_person() {
+    let exchanged = json!({
+        "jti": "trrtte:1", "azp": "batch", "preferred_username": "service-account-other",
+        "client_id": null, "clientHost": null, "clientAddress": null,
+    });
+    let cases = [
+        ("keycloak", "access_service", exchanged),
+        ("auth0", "access_service", json!({"sub": "other@clients", "gty": null})),
+        ("cognito", "access_service", json!({"sub": "other"})),
+        ("entra", "access_service_agent", json!({"idtyp": null})),
+        ("entra-b2c", "access_service", json!({"azpacr": null})),
+        ("google", "id_service", json!({"azp": "107"})),
+        ("okta", "access_service", json!({"sub": "a custom claim"})),
+        ("vault", "id_person", json!({"at_hash": null, "c_hash": null, "nonce": null})),
+    ];
+    let found = cases.map(|(preset, case, change)| (preset, subject(preset, case, &change)));
+    assert!(found.iter().all(|(_, subject)| subject == "subject_ambiguous"), "{found:?}");
+}
+
+#[test]
+fn a_token_with_the_hash_of_another_token_is_no_access_token() {
+    for preset in ["auth0", "entra", "entra-b2c", "okta"] {
+        for hash in ["at_hash", "c_hash"] {
+            let found = subject(preset, "access_person", &json!({ hash: "a" }));
+            assert_eq!(found, "subject_token_kind", "{preset} {hash}");
+        }
     }
 }

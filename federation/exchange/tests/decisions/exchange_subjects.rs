@@ -112,10 +112,11 @@ fn oversized_released_claims_are_refused() {
 #[test]
 fn suggested_settings_resolve_an_ambiguous_token() {
     let refreshed = with(&batch(), &json!({"sid": "s1"}));
-    let bare = with(&ada(), &json!({"client_id": "gateway", "email": null}));
+    let bare = with(&ada(), &json!({"client_id": "gateway", "email": null, "staff": 7}));
     for (claims, setting, marks, is_service) in [
         (&refreshed, "profile.person", "[{ at = \"/auth_time\", present = true }]", true),
-        (&bare, "profile.service", "[{ at = \"/clientHost\", present = true }]", false),
+        (&bare, "profile.person", "[{ at = \"/staff\", present = true }]", false),
+        (&bare, "profile.service", "[{ at = \"/client_id\", present = true }]", true),
     ] {
         let refusal = World::new().ask(claims).decide().unwrap_err();
         assert_eq!(refusal.id.as_str(), "subject_ambiguous");

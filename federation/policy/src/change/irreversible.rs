@@ -218,9 +218,7 @@ fn provider(
     // services remain from before, and must still apply when the region accepts services again.
     let had_services = before.home.services != ServicesHome::Refuse;
     let has_services = after.home.services != ServicesHome::Refuse;
-    let has_other_marks = is.service != was.service
-        || is.possibly_service != was.possibly_service
-        || is.person != was.person;
+    let has_other_marks = is.service != was.service || is.person != was.person;
     differs(
         ".profile",
         has_other_marks && (had_services || has_services || blocked.has_subjects),

@@ -27,6 +27,8 @@ const LIFETIME_MAX: Ttl = Ttl::from_seconds(24 * 3_600);
 /// The maximum lifetime of Entra's tokens. With continuous access evaluation, access tokens are
 /// valid for up to 28 hours, and `iat` is five minutes before the time of issue.
 const ENTRA_LIFETIME_MAX: Ttl = Ttl::from_seconds(29 * 3_600);
+/// The beginning of the user name of Keycloak's service accounts.
+const KEYCLOAK_SERVICE: &str = "service-account-";
 
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
@@ -138,10 +140,32 @@ fn standard() -> Profile {
         scope: at(&["/scope"]),
         acr: at(&["/acr"]),
         service: service.concat(),
-        possibly_service: same("/sub", "/cid"),
+        other_service: Vec::new(),
         person: personal(&["/sid", "/email"]),
+        person_proof: standard_person_proof(&at(&["/client_id", "/azp"])),
         tenant: None,
     }
+}
+
+/// Returns what shows a person by the standards alone, given the locations of the client:
+///
+/// - a claim about a login or a person, or `username` of a resource owner (RFC 7662 section 2.2);
+/// - a client that is not the subject, which is then a resource owner (RFC 9068 section 2.2);
+/// - the shape of an ID token, which is about an end user (OpenID Connect Core section 2).
+///
+/// Keycloak breaks the first two rules for its services, and 0.2.0 allowed no preset beside
+/// `introspection`.
+pub(super) fn standard_person_proof(client: &[Pointer]) -> Vec<Marker> {
+    let clients: Vec<&str> = client.iter().map(Pointer::as_str).chain(["/cid"]).collect();
+    let is_own = clients.iter().flat_map(|client| same("/sub", client)).collect();
+    let of_owner = all([any(all_present(&clients)), none(is_own)]);
+    let id_token = all([absent(&clients), absent(&["/scope", "/scp"]), none(same("/sub", "/aud"))]);
+    let shown = [personal(&["/sid", "/email", "/username"]), of_owner, id_token].concat();
+    [present("/auth_time"), all([any(shown), none(keycloak_service_names())])].concat()
+}
+
+fn keycloak_service_names() -> Vec<Marker> {
+    ["/preferred_username", "/username"].map(|name| starts_with(name, KEYCLOAK_SERVICE)).concat()
 }
 
 /// The header `typ` is `JWT`, or `at+jwt` if the client is configured that way. The payload's own
@@ -149,12 +173,16 @@ fn standard() -> Profile {
 /// `clientHost`, `clientAddress` and `client_id` (`clientId` before version 21), and their user is
 /// named after the client. `client_id` alone does not identify a service, because a mapper can add it
 /// to every token. The name alone does not either, because users can choose theirs.
+///
+/// Lightweight and exchanged tokens of a service lack those claims, and can have a session and an
+/// e-mail address. Only `auth_time`, an ordinary user name, or the grant shows a person. From version
+/// 26.2 on, `jti` begins with two letters each for the kinds of session, token and grant, and a colon.
 fn keycloak() -> Profile {
-    const ACCOUNT: &str = "service-account-";
     let ids = ["/client_id", "/clientId"];
-    let named = |id| pair("/preferred_username", id, ACCOUNT, Marker::SameWithBeginning);
+    let named = |id| pair("/preferred_username", id, KEYCLOAK_SERVICE, Marker::SameWithBeginning);
     let user = at(&["/preferred_username"]).into_iter();
-    let user = user.map(|name| Marker::StartsOtherwise(name, ACCOUNT.to_owned())).collect();
+    let user: Vec<_> =
+        user.map(|name| Marker::StartsOtherwise(name, KEYCLOAK_SERVICE.to_owned())).collect();
     let notes = all_present(&["/clientHost", "/clientAddress"]);
     // A service that gets refresh tokens has a session too. It must then have both of its marks.
     let mut sessions = Vec::new();
@@ -162,14 +190,35 @@ fn keycloak() -> Profile {
         let lacking = absent(&["/clientHost", "/preferred_username"]).into_iter();
         sessions.extend(lacking.map(|mark| Marker::All(vec![session.clone(), mark])));
     }
+    let own_grant = ["trrtcc:", "trltcc:", "onrtcc:", "onltcc:", "ofrtcc:", "ofltcc:"];
+    let own_grant = own_grant.map(|start| starts_with("/jti", start)).concat();
+    // After an exchange, `azp` is the client that has asked for it.
+    let is_own_account =
+        [named("/azp"), pair("/username", "/azp", KEYCLOAK_SERVICE, Marker::SameWithBeginning)];
+    let other_name =
+        all([any(keycloak_service_names()), present("/azp"), none(is_own_account.concat())]);
+    let other_id = all([
+        contains("/jti", ":"),
+        all_present(&["/client_id", "/azp"]),
+        none(same("/client_id", "/azp")),
+    ]);
+    // Authorization code, password, device authorization, and CIBA.
+    let login_grant = ["ac:", "ro:", "dg:", "ci:"].map(|grant| contains("/jti", grant)).concat();
+    let session = all_present(&["/sid", "/session_state"]);
+    let logged_in = all([any(session.clone()), any([user.clone(), login_grant].concat())]);
+    let of_older_version = all([
+        none([contains("/jti", ":"), keycloak_service_names()].concat()),
+        any([session, user.clone(), personal(&["/email"])].concat()),
+    ]);
     Profile {
         access_typ: texts(&["jwt", "at+jwt"]),
         access_markers: one_of("/typ", &["Bearer", "DPoP"]),
         id_markers: equals("/typ", "ID"),
         client: at(&["/azp", "/client_id"]),
         session: at(&["/sid", "/session_state"]),
-        service: [notes, ids.map(named).concat(), same("/sub", "/client_id")].concat(),
-        possibly_service: [all_present(&ids), named("/azp")].concat(),
+        service: [notes, ids.map(named).concat(), same("/sub", "/client_id"), own_grant].concat(),
+        other_service: [other_name, other_id].concat(),
+        person_proof: [present("/auth_time"), logged_in, of_older_version].concat(),
         person: [personal(&["/email"]), user, sessions].concat(),
         ..standard()
     }
@@ -188,6 +237,7 @@ fn entra() -> Profile {
     let delegated = Marker::All([present("/scp"), none(one_of("/scp", &["", "/"]))].concat());
     let login = personal(&["/sid", "/tfp", "/acr"]);
     let names = all_present(&["/email", "/emails", "/preferred_username", "/unique_name", "/upn"]);
+    let person = [equals("/idtyp", "user"), vec![delegated], login, names].concat();
     Profile {
         access_typ: texts(&["jwt"]),
         access_markers: any(all_present(&["/azp", "/appid"])),
@@ -196,8 +246,8 @@ fn entra() -> Profile {
         subject: at(&["/oid"]),
         scope: at(&["/scp"]),
         service: [equals("/idtyp", "app"), applications.collect()].concat(),
-        possibly_service: same("/sub", "/oid"),
-        person: [equals("/idtyp", "user"), vec![delegated], login, names].concat(),
+        person_proof: person.clone(),
+        person,
         tenant: Pointer::new("/tid").ok(),
         ..standard()
     }
@@ -210,12 +260,13 @@ fn entra_b2c() -> Preset {
     let service = [present("/azpacr"), equals("/ver", "2.0"), same("/sub", "/oid")].concat();
     let own_subject = at(&["/sub"]).into_iter();
     let own_subject = own_subject.map(|at| Marker::StartsOtherwise(at, "Not supported".to_owned()));
+    let person = [personal(&["/email", "/emails"]), equals("/ver", "1.0")].concat();
     let profile = Profile {
         subject: at(&["/oid", "/sub"]),
         acr: at(&["/acr", "/tfp"]),
         service: vec![Marker::All(service)],
-        possibly_service: present("/azpacr"),
-        person: [personal(&["/email", "/emails"]), equals("/ver", "1.0")].concat(),
+        person_proof: person.clone(),
+        person,
         tenant: None,
         ..entra()
     };
@@ -239,7 +290,8 @@ fn adfs() -> Profile {
         session: Vec::new(),
         scope: at(&["/scp"]),
         service: equals("/idtyp", "app"),
-        possibly_service: Vec::new(),
+        // The subject is the proof: only a user has one, and a token without it is refused for that.
+        person_proof: all([]),
         person: all_present(&["/upn", "/unique_name", "/email", "/nonce"]),
         ..standard()
     }
@@ -252,6 +304,7 @@ fn vault() -> Preset {
     use VerifiableAlgorithm::{EdDsa, Es256, Es384, Es512, Rs256, Rs384, Rs512};
     let issuers = ["identity/oidc", "identity/oidc/plugins"].map(|end| ends_with("/iss", end));
     let service = [issuers.concat(), same("/sub", "/aud")].concat();
+    let person = all_present(&["/at_hash", "/c_hash", "/nonce", "/auth_time"]);
     let profile = Profile {
         access_typ: texts(&["jwt", "at+jwt"]),
         access_typ_absent: true,
@@ -259,8 +312,8 @@ fn vault() -> Preset {
         id_markers: Vec::new(),
         client: Vec::new(),
         service,
-        possibly_service: Vec::new(),
-        person: all_present(&["/at_hash", "/c_hash", "/nonce", "/auth_time"]),
+        person_proof: person.clone(),
+        person,
         ..standard()
     };
     let algorithms = vec![Rs256, Rs384, Rs512, Es256, Es384, Es512, EdDsa];
@@ -281,6 +334,7 @@ fn okta() -> Profile {
         scope: at(&["/scp"]),
         service: vec![Marker::All([same("/sub", "/cid"), absent(&["/uid"])].concat())],
         person: personal(&["/sid", "/uid"]),
+        person_proof: all_present(&["/uid", "/auth_time", "/amr"]),
         ..standard()
     }
 }
@@ -289,7 +343,8 @@ fn okta() -> Profile {
 /// Only access tokens have `scope`, if at least one was granted, and an `aud` other than the client.
 /// A service's `sub`
 /// is its client id followed by `@clients`. A user of an enterprise connection may also have a
-/// `sub` with this ending, but without the client id.
+/// `sub` with this ending, but without the client id. Only the `sub` of a user names a connection,
+/// before a `|`.
 fn auth0() -> Profile {
     let for_api = [present("/azp"), none(same("/aud", "/azp")), absent(&["/nonce"])].concat();
     let access =
@@ -299,6 +354,7 @@ fn auth0() -> Profile {
         access_markers: any(access.clone()),
         id_markers: none(access),
         client: at(&["/azp", "/client_id"]),
+        person_proof: [contains("/sub", "|"), personal(&["/sid", "/email"])].concat(),
         ..standard()
     }
 }
@@ -306,6 +362,7 @@ fn auth0() -> Profile {
 /// Tokens have no `typ`. Access tokens have no `aud` unless the request named a resource. All
 /// tokens of a login have the same `origin_jti`. Tokens of services have `auth_time` too.
 fn cognito() -> Profile {
+    let person = all_present(&["/username", "/cognito:username"]);
     Profile {
         access_typ: texts(&["jwt", "at+jwt"]),
         access_typ_absent: true,
@@ -315,7 +372,8 @@ fn cognito() -> Profile {
         client: at(&["/client_id"]),
         session: at(&["/origin_jti"]),
         service: same("/sub", "/client_id"),
-        person: all_present(&["/username", "/cognito:username"]),
+        person_proof: person.clone(),
+        person,
         ..standard()
     }
 }
@@ -332,6 +390,11 @@ fn google() -> Profile {
         session: Vec::new(),
         service: service.concat(),
         person: personal(&["/sid"]),
+        person_proof: [
+            personal(&["/sid", "/at_hash"]),
+            ends_with("/azp", ".apps.googleusercontent.com"),
+        ]
+        .concat(),
         ..standard()
     }
 }
@@ -372,12 +435,24 @@ fn one_of(pointer: &str, all: &[&str]) -> Vec<Marker> {
     at(&[pointer]).into_iter().map(|p| Marker::OneOf(p, texts(all))).collect()
 }
 
+fn all<const N: usize>(markers: [Vec<Marker>; N]) -> Vec<Marker> {
+    vec![Marker::All(markers.concat())]
+}
+
 fn any(markers: Vec<Marker>) -> Vec<Marker> {
     vec![Marker::Any(markers)]
 }
 
 fn none(markers: Vec<Marker>) -> Vec<Marker> {
     vec![Marker::Not(Marker::Any(markers).into())]
+}
+
+fn starts_with(pointer: &str, start: &str) -> Vec<Marker> {
+    at(&[pointer]).into_iter().map(|p| Marker::StartsWith(p, start.to_owned())).collect()
+}
+
+fn contains(pointer: &str, part: &str) -> Vec<Marker> {
+    at(&[pointer]).into_iter().map(|p| Marker::Contains(p, part.to_owned())).collect()
 }
 
 fn ends_with(pointer: &str, end: &str) -> Vec<Marker> {

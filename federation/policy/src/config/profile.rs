@@ -41,8 +41,8 @@ pub(super) struct ProfileTable {
     pub(super) acr: Key<List<Pointer>>,
     /// Conditions that identify a service's token. One is enough.
     pub(super) service: Key<List<MarkerTable>>,
-    /// Conditions that identify a person's token, such as `auth_time` or `sid`. One is enough. A
-    /// token that also meets one of `service` is refused.
+    /// Conditions that identify a person's token, such as `auth_time` or `sid`. One is enough, and
+    /// one is needed: a token that meets one of both `person` and `service`, or of neither, is refused.
     pub(super) person: Key<List<MarkerTable>>,
     /// The claim that must equal the tenant.
     pub(super) tenant: Key<Pointer>,
@@ -67,6 +67,13 @@ pub(super) struct MarkerTable {
     pub(super) same_as: Key<Pointer>,
 }
 
+impl ProfileTable {
+    /// Returns whether the file says what shows a person.
+    pub(super) fn names_people(&self) -> bool {
+        !self.person.items().is_empty()
+    }
+}
+
 /// Returns the preset's profile with the changes in the file.
 pub(super) fn compile(own: &ProfileTable, base: Profile, report: &mut Report<'_>) -> Profile {
     for key in [&own.subject, &own.audience] {
@@ -85,6 +92,7 @@ pub(super) fn compile(own: &ProfileTable, base: Profile, report: &mut Report<'_>
     let pointers = |key: &Key<List<Pointer>>, base| if key.is_set { key.values() } else { base };
     let mut markers =
         |key: &Key<List<MarkerTable>>, base| if key.is_set { markers(key, report) } else { base };
+    let person = markers(&own.person, base.person);
     Profile {
         access_typ: typ(&own.access_typ, base.access_typ),
         access_typ_absent: own.access_typ_absent.cloned().unwrap_or(base.access_typ_absent),
@@ -98,9 +106,9 @@ pub(super) fn compile(own: &ProfileTable, base: Profile, report: &mut Report<'_>
         scope: pointers(&own.scope, base.scope),
         acr: pointers(&own.acr, base.acr),
         service: markers(&own.service, base.service),
-        // The file's marks of a service replace all of the preset's.
-        possibly_service: if own.service.is_set { Vec::new() } else { base.possibly_service },
-        person: markers(&own.person, base.person),
+        other_service: base.other_service,
+        person_proof: if own.names_people() { person.clone() } else { base.person_proof },
+        person,
         tenant: own.tenant.cloned().or(base.tenant),
     }
 }

@@ -12,7 +12,7 @@ use super::{
     federation::Federation,
     home_region::{self, HomeTable},
     key::{At, Key, List, Map, Required, present, strings},
-    preset::{Product, preset},
+    preset::{Product, preset, standard_person_proof},
     profile::{self, MarkerTable, ProfileTable},
     scalar::{AuthoritiesFile, BearerTokenFile, KeySetFile, Name, OneOf, Period, SecretFile},
     schema::{Mark, Scope},
@@ -256,10 +256,13 @@ fn template(
         // Introspection responses are about access tokens, and only `active` is required.
         preset.profile.access_markers.clear();
     }
-    let profile = match table.profile.get() {
+    let mut profile = match table.profile.get() {
         Some(own) => profile::compile(own, preset.profile, report),
         None => preset.profile,
     };
+    if !table.preset.is_set && !table.profile.get().is_some_and(ProfileTable::names_people) {
+        profile.person_proof = standard_person_proof(&profile.client);
+    }
     let clock_slack = table.clock_slack.duration();
     if let Some(slack) =
         clock_slack.as_ref().filter(|s| s.value.seconds() > CLOCK_SLACK_SECONDS_MAX)

@@ -100,6 +100,8 @@ fn condition(marker: &Marker) -> Value {
         Marker::Absent(at) => json!({ "not": { "at": at.as_str() } }),
         Marker::Equals(at, text) => json!({ "at": at.as_str(), "one_of": [text] }),
         Marker::OneOf(at, texts) => json!({ "at": at.as_str(), "one_of": texts }),
+        // No mark of a service has this form. A library refuses a rule that it does not know.
+        Marker::Contains(at, part) => json!({ "at": at.as_str(), "contains": part }),
         Marker::EndsWith(at, end) => json!({ "at": at.as_str(), "ends_with": end }),
         Marker::StartsWith(at, start) => json!({ "at": at.as_str(), "starts_with": start }),
         Marker::StartsOtherwise(at, start) => {

@@ -3,11 +3,8 @@
 
 use exequatur_verify::jose::VerifiableAlgorithm;
 
-use super::{Preset, Product, all_present, at, personal, rs256, texts};
-use crate::{
-    claims::Pointer,
-    trust::{Marker, Profile, ScopeRule},
-};
+use super::{Preset, Product, all_present, at, personal, rs256, starts_with, texts};
+use crate::trust::{Marker, Profile, ScopeRule};
 
 const GITHUB: &str = "https://token.actions.githubusercontent.com";
 const GITLAB: &str = "https://gitlab.com";
@@ -131,9 +128,4 @@ impl Product {
         matches!(preset, Some(Self::GithubActions | Self::GitlabCi | Self::Workload))
             || [GITHUB, GITLAB].contains(&issuer)
     }
-}
-
-fn starts_with(pointer: &str, start: &str) -> Vec<Marker> {
-    let marker = |at: Pointer| Marker::StartsWith(at, start.to_owned());
-    at(&[pointer]).into_iter().map(marker).collect()
 }
