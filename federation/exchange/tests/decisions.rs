@@ -39,6 +39,7 @@ mod decisions {
     mod own_tokens;
     mod properties;
     mod reach;
+    mod recorded_tokens;
     mod records;
     mod refresh;
     mod refusals;

@@ -146,8 +146,8 @@ fn for_every_example_of_every_preset_the_files_accept_the_token() {
         let desk = Desk::new(&example, &json!({}));
         let answer = desk.generate_offline();
         desk.require_accepted(&answer, &name);
-        let expected =
-            example["expected"]["kind"].as_str().unwrap().replace("jwt", "client_assertion");
+        let only_kind = if preset == "dex" { "access_token" } else { "client_assertion" };
+        let expected = example["expected"]["kind"].as_str().unwrap().replace("jwt", only_kind);
         let said = answer.json();
         assert_eq!(
             (&said["preset"], &said["token_accepted_as"]),

@@ -397,9 +397,9 @@ impl StandInTerms {
     }
 
     /// Returns the hosts that a node calls for a provider.
-    pub(crate) fn provider_hosts(fetch: &UpstreamFetch) -> Option<String> {
+    pub(crate) fn provider_hosts(fetch: &UpstreamFetch) -> impl Iterator<Item = String> {
         let endpoint = fetch.introspection.as_ref().map(|it| it.endpoint.as_str());
-        endpoint.or_else(|| fetch.keys.url()).map(host)
+        endpoint.into_iter().chain(fetch.keys.url().filter(|_| fetch.needs_keys)).map(host)
     }
 
     /// Returns the classes of the claims in the tokens of a resource.

@@ -45,7 +45,7 @@ fn short_digest(bytes: &[u8]) -> String {
 /// trusts, who operates it, and what it does as a stand-in.
 pub(crate) fn node_permits(compiled: &CompiledConfig) -> BTreeSet<Permit> {
     let mut sentences = Vec::new();
-    for UpstreamFetch { name, keys, ca_file, bearer_token_file, introspection } in
+    for UpstreamFetch { name, keys, ca_file, bearer_token_file, introspection, needs_keys: _ } in
         compiled.settings.upstreams.values()
     {
         let mut say = |text: String| sentences.push((Topic::Provider, text));

@@ -36,11 +36,13 @@ pub(super) enum Product {
     Adfs,
     Auth0,
     Cognito,
+    Dex,
     Entra,
     EntraB2c,
     GithubActions,
     GitlabCi,
     Google,
+    Hydra,
     Keycloak,
     Kubernetes,
     Okta,
@@ -79,6 +81,8 @@ pub(super) fn preset(product: Option<Product>) -> Preset {
         Some(Product::EntraB2c) => entra_b2c(),
         Some(Product::Vault) => vault(),
         Some(Product::Cognito) => rs256(cognito()),
+        Some(Product::Dex) => Preset { scopes: ScopeRule::ByPolicy, ..rs256(dex()) },
+        Some(Product::Hydra) => Preset { profile: hydra(), ..preset(None) },
         Some(Product::Entra) => Preset { lifetime_max: ENTRA_LIFETIME_MAX, ..rs256(entra()) },
         Some(Product::GithubActions) => workloads::github_actions(),
         Some(Product::GitlabCi) => workloads::gitlab_ci(),
@@ -101,6 +105,28 @@ pub(super) fn preset(product: Option<Product>) -> Preset {
             ..rs256(standard())
         },
     }
+}
+
+/// Returns the preset for a product's introspection responses, which name client and scope as RFC 7662
+/// section 2.2 does. Keycloak, Hydra and dex repeat the marks of their tokens there.
+pub(super) fn preset_for_introspection(product: Option<Product>) -> Preset {
+    let mut preset = preset(product);
+    let profile = &mut preset.profile;
+    for (locations, standard) in
+        [(&mut profile.client, "/client_id"), (&mut profile.scope, "/scope")]
+    {
+        if !locations.iter().any(|known| known.as_str() == standard) {
+            locations.extend(at(&[standard]));
+        }
+    }
+    if product.is_none() {
+        // Only `active` is required.
+        profile.access_markers.clear();
+    } else if product == Some(Product::Okta) {
+        profile.access_markers = all_present(&["/client_id", "/scope"]);
+        profile.service.extend(all([same("/sub", "/client_id"), absent(&["/uid"])]));
+    }
+    preset
 }
 
 fn rs256(profile: Profile) -> Preset {
@@ -395,6 +421,40 @@ fn google() -> Profile {
             ends_with("/azp", ".apps.googleusercontent.com"),
         ]
         .concat(),
+        ..standard()
+    }
+}
+
+/// Ory Hydra. Only access tokens have `client_id`, which is also the `sub` of a service. They name a
+/// session only if the consent application copies it into `ext`.
+fn hydra() -> Profile {
+    Profile {
+        access_typ: texts(&["jwt", "at+jwt"]),
+        id_markers: absent(&["/client_id", "/scope", "/scp"]),
+        session: at(&["/ext/sid", "/sid"]),
+        scope: at(&["/scp", "/scope"]),
+        person: personal(&["/sid", "/ext/sid"]),
+        ..standard()
+    }
+}
+
+/// The access tokens of dex are ID tokens, so the two kinds cannot be told apart, and each is accepted
+/// as the other. They have no `typ`, no scopes and no session. `sub` does not show whose token it is, so
+/// a claim of a login or of a connector's user is needed. Introspection responses have those in `ext`.
+fn dex() -> Profile {
+    let of_login = ["/c_hash", "/email", "/federated_claims"];
+    let person =
+        [all_present(&of_login), all_present(&["/ext/email", "/ext/federated_claims"])].concat();
+    Profile {
+        access_typ: texts(&["jwt"]),
+        access_typ_absent: true,
+        access_markers: Vec::new(),
+        id_markers: Vec::new(),
+        client: at(&["/azp"]),
+        session: Vec::new(),
+        service: Vec::new(),
+        person_proof: person.clone(),
+        person,
         ..standard()
     }
 }

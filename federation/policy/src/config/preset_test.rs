@@ -8,15 +8,17 @@ use serde_json::{Map, Value};
 use super::*;
 
 /// The names of the presets, in the order of the documentation.
-const PRESETS: [&str; 14] = [
+const PRESETS: [&str; 16] = [
     "adfs",
     "auth0",
     "cognito",
+    "dex",
     "entra",
     "entra-b2c",
     "github-actions",
     "gitlab-ci",
     "google",
+    "hydra",
     "keycloak",
     "kubernetes",
     "okta",

@@ -61,7 +61,7 @@ pub(super) struct SecurityEventsTable {
     /// The exact `iss` of the transmitter. By default `issuer` of the upstream.
     issuer: Key<String>,
     /// URL of the transmitter's keys. By default it has those of the upstream.
-    jwks_uri: Key<String>,
+    pub(super) jwks_uri: Key<String>,
     /// Formats of subject identifiers (RFC 9493) whose value is exactly that of `profile.subject` in
     /// the user's tokens. By default "iss_sub", if the profile reads `/sub`.
     subject_formats: Key<List<SubjectFormat>>,
@@ -105,12 +105,6 @@ pub(super) fn check(upstream: &At<UpstreamTable>, profile: &Profile, report: &mu
             &table.issuer.location,
             "`tenants` and `{tenant}` in `issuer` must be used together",
             "each tenant needs a transmitter of its own",
-        ),
-        (
-            upstream.introspection.is_set && !table.jwks_uri.is_set,
-            &table.location,
-            "an upstream with `introspection` has no keys that could verify events",
-            "write `jwks_uri` in `security_events`",
         ),
         (
             formats.is_empty(),
@@ -208,6 +202,7 @@ pub(super) fn compile(
     let fetch = url.map(|url| UpstreamFetch {
         name: format!("the transmitter of {}", upstream.name),
         keys: KeyLocation::Url(url.value),
+        needs_keys: true,
         ca_file: parent.ca_file.string(),
         bearer_token_file: None,
         introspection: None,

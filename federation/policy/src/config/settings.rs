@@ -375,8 +375,10 @@ pub struct EndpointLimits {
 pub struct UpstreamFetch {
     /// The issuer's name in rules and records.
     pub name: String,
-    /// The place of its keys. It is not read if the issuer has `introspection`.
+    /// The place of its keys.
     pub keys: KeyLocation,
+    /// False if the keys are never read, because the issuer has `introspection` and reports no logouts.
+    pub needs_keys: bool,
     /// The PEM file of the trusted CAs, or `None` for the system's CAs.
     pub ca_file: Option<String>,
     /// The file with a bearer token for the server of [`KeyLocation::url`].

@@ -200,7 +200,7 @@ impl ServedCopy {
         let unapproved = self.unapproved();
         self.upstreams.retain(|issuer, fetch| {
             let is_approved = terms.providers.contains(issuer)
-                && StandInTerms::provider_hosts(fetch).is_none_or(|it| terms.hosts.contains(&it));
+                && StandInTerms::provider_hosts(fetch).all(|host| terms.hosts.contains(&host));
             let fault = if is_approved {
                 rule.localise(issuer, fetch).err()
             } else {

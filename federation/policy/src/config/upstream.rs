@@ -12,7 +12,7 @@ use super::{
     federation::Federation,
     home_region::{self, HomeTable},
     key::{At, Key, List, Map, Required, present, strings},
-    preset::{Product, preset, standard_person_proof},
+    preset::{Product, preset, preset_for_introspection, standard_person_proof},
     profile::{self, MarkerTable, ProfileTable},
     scalar::{AuthoritiesFile, BearerTokenFile, KeySetFile, Name, OneOf, Period, SecretFile},
     schema::{Mark, Scope},
@@ -39,7 +39,8 @@ pub(super) struct UpstreamTable {
     pub(super) name: Required<Name>,
     /// The provider's product. It sets the defaults of `algorithms` and `profile`. Without a
     /// preset, tokens must be RFC 9068 access tokens or OpenID Connect ID tokens. "entra" is for Entra ID
-    /// and External ID. "workload" is for other platforms whose issuer signs only for jobs.
+    /// and External ID. "workload" is for other platforms whose issuer signs only for jobs. "dex" accepts
+    /// ID tokens as access tokens, because they cannot be told apart.
     pub(super) preset: Key<Product>,
     /// The exact `iss` of its tokens. Without `jwks_uri` or `jwks_file`, it must be an https URL, or
     /// http on loopback for development. With `tenants`, `{tenant}` stands for the tenant.
@@ -104,7 +105,8 @@ pub(super) struct UpstreamTable {
     #[schemars(extend("default" = false))]
     pub(super) identity_assertions: Key<bool>,
     /// Checks each token at the provider's introspection endpoint (RFC 7662) instead of by
-    /// signature. For opaque tokens. Only one upstream may have it.
+    /// signature. For opaque tokens. Only one upstream may have it. The checks of `preset` apply to the
+    /// responses. Logout tokens and security events are still checked by signature.
     #[schemars(transform = Mark::NotInInvite)]
     pub(super) introspection: Key<IntrospectionTable>,
     /// How far its clock may be ahead; at most 60s.
@@ -162,6 +164,15 @@ pub(super) struct AcrTable {
     pub(super) from_amr: Key<Map<String>>,
 }
 
+impl UpstreamTable {
+    /// Returns whether anything is verified with the provider's keys.
+    pub(super) fn needs_keys(&self) -> bool {
+        !self.introspection.is_set
+            || self.logout_audience.is_set
+            || self.security_events.get().is_some_and(|events| !events.jwks_uri.is_set)
+    }
+}
+
 /// The result of one `[[upstream]]` table: an entry for each exact issuer.
 pub(super) struct CompiledUpstream {
     pub(super) upstreams: Vec<Upstream>,
@@ -202,6 +213,7 @@ pub(super) fn compile(
             let fetch = UpstreamFetch {
                 name: template.name.clone(),
                 keys,
+                needs_keys: table.needs_keys(),
                 ca_file: table.ca_file.string(),
                 bearer_token_file: table.bearer_token_file.string().filter(|_| is_own),
                 introspection: introspection.clone(),
@@ -220,16 +232,19 @@ fn introspection(
 ) -> Option<UpstreamIntrospection> {
     let asked = table.introspection.get()?;
     // These keys apply only to signed tokens.
-    for other in present(&[
-        &table.preset,
-        &table.tenants,
-        &table.jwks_uri,
-        &table.jwks_file,
-        &table.bearer_token_file,
-        &table.algorithms,
-        &table.logout_audience,
-        &table.identity_assertions,
-    ]) {
+    let mut excluded = present(&[&table.tenants, &table.identity_assertions]);
+    if !table.needs_keys() {
+        excluded.extend(present(&[
+            &table.jwks_uri,
+            &table.jwks_file,
+            &table.bearer_token_file,
+            &table.algorithms,
+        ]));
+    }
+    if table.preset.cloned().is_some_and(Product::is_for_jobs) {
+        excluded.push(&table.preset);
+    }
+    for other in excluded {
         let message = format!("`{}` cannot be used with `introspection`", other.name);
         report.error(&other.location, message, Some("remove one of them".to_owned()));
     }
@@ -250,12 +265,10 @@ fn template(
     federation: &Federation,
     report: &mut Report<'_>,
 ) -> Option<Upstream> {
-    let mut preset = preset(table.preset.cloned());
     let introspection = table.introspection.get();
-    if introspection.is_some() {
-        // Introspection responses are about access tokens, and only `active` is required.
-        preset.profile.access_markers.clear();
-    }
+    let product = table.preset.cloned();
+    let preset =
+        if introspection.is_some() { preset_for_introspection(product) } else { preset(product) };
     let mut profile = match table.profile.get() {
         Some(own) => profile::compile(own, preset.profile, report),
         None => preset.profile,
@@ -312,6 +325,13 @@ fn level_2_setting(table: &UpstreamTable) -> Option<&'static str> {
     let events = table.security_events.get();
     let settings = [
         ("`security_events.rate`", events.is_some_and(|events| events.rate.is_set)),
+        ("the preset \"dex\"", table.preset.get() == Some(&Product::Dex)),
+        ("the preset \"hydra\"", table.preset.get() == Some(&Product::Hydra)),
+        ("`preset` beside `introspection`", table.introspection.is_set && table.preset.is_set),
+        (
+            "`logout_audience` or `security_events` beside `introspection`",
+            table.introspection.is_set && table.needs_keys(),
+        ),
         ("`security_events.effects`", events.is_some_and(|events| events.effects.is_set)),
     ];
     settings.into_iter().find_map(|(setting, is_used)| is_used.then_some(setting))

@@ -110,7 +110,9 @@ fn location(
         }
         return uri::endpoint(&url, report).map(|_| KeyLocation::Url(url.value));
     }
-    if let (Err(error), false) = (RemoteUrl::issuer(issuer), table.introspection.is_set) {
+    if let Err(error) = RemoteUrl::issuer(issuer)
+        && table.needs_keys()
+    {
         let message = format!("the keys cannot be discovered: {error}");
         let hint = "if that is `iss` of the tokens, name the keys with `jwks_uri` or `jwks_file`";
         report.error(&issuer.location, message, Some(hint.to_owned()));

@@ -368,8 +368,7 @@ impl Preparation<'_> {
         providers: &Providers,
     ) -> Result<KeySets, StartError> {
         let mut sources = Vec::new();
-        // Providers with an introspection endpoint need no signing keys.
-        let signing = providers.fetches.iter().filter(|(_, it)| it.introspection.is_none());
+        let signing = providers.fetches.iter().filter(|(_, fetch)| fetch.needs_keys);
         for (issuer, fetch) in signing {
             let fetcher = self.fetcher(Some((fetch, providers)))?;
             let source =

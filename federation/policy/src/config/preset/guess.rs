@@ -1,6 +1,7 @@
 //! Guesses the product behind a token or an issuer. A guess only selects the preset that a new region
 //! file suggests: nothing here is verified.
 
+use exequatur_verify::jose::from_base64url;
 use serde_json::{Map, Value};
 
 use super::workloads::owner_claims;
@@ -32,6 +33,8 @@ pub fn preset_for_token(claims: &Map<String, Value>) -> Option<&'static str> {
         ("workload", OF_OTHER_PLATFORMS.iter().any(|name| has(&[name]))),
         ("workload", ["sc://", "p://", "/eid1/"].iter().any(|start| subject.starts_with(start))),
         ("keycloak", ["Bearer", "DPoP", "ID"].contains(&text("typ")) && has(&["azp"])),
+        ("hydra", has(&["client_id", "scp", "ext"]) || has(&["rat", "auth_time", "jti"])),
+        ("dex", has(&["federated_claims"]) || is_subject_of_dex(subject)),
         ("cognito", ["access", "id"].contains(&text("token_use"))),
         ("adfs", has(&["apptype", "authmethod"])),
         ("entra-b2c", of_microsoft && user_flow.iter().any(|flow| flow.starts_with("b2c_1"))),
@@ -47,6 +50,13 @@ pub fn preset_for_token(claims: &Map<String, Value>) -> Option<&'static str> {
     // The same host can sign tokens of people, which a preset for jobs would refuse.
     let for_jobs = ["github-actions", "gitlab-ci", "kubernetes", "spiffe"];
     by_claims.or_else(|| preset_for_issuer(issuer).filter(|preset| !for_jobs.contains(preset)))
+}
+
+/// Returns whether a subject is a protobuf message of two short texts: a user's id and its connector.
+fn is_subject_of_dex(subject: &str) -> bool {
+    let bytes = from_base64url(subject).unwrap_or_default();
+    let [0x0a, length, rest @ ..] = bytes.as_slice() else { return false };
+    matches!(rest.get(usize::from(*length)..), Some([0x12, length, connector @ ..]) if connector.len() == usize::from(*length))
 }
 
 /// Suggests a preset for an issuer. The host name does not prove which product is used.

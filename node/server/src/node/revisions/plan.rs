@@ -424,7 +424,7 @@ fn contacts(compiled: &CompiledConfig) -> BTreeSet<String> {
     let files = compiled.files.iter().filter(|file| file.part == ConfigPart::Revision);
     let files = files.map(|file| format!("opens {} {:?}", file.key, file.path));
     let providers = compiled.settings.upstreams.values().filter_map(|fetch| {
-        let url = fetch.keys.url().filter(|_| fetch.introspection.is_none())?;
+        let url = fetch.keys.url().filter(|_| fetch.needs_keys)?;
         let token =
             fetch.bearer_token_file.as_ref().map(|file| format!(" with the token in {file:?}"));
         Some(format!("calls {url:?}{}", token.unwrap_or_default()))

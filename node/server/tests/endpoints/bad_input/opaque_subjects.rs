@@ -12,6 +12,8 @@ use exequatur_testkit::{
 };
 use serde_json::{Value, json};
 
+use super::{logouts, security_events::settled};
+
 const PATH: &str = "/partner/introspect";
 const SECRET: &str = "s3cret & more";
 
@@ -177,4 +179,26 @@ fn revoking_a_possible_provider_token_is_refused() {
         "token_type_not_revocable"
     );
     assert_eq!(lab.pages.asked(PATH), before, "the provider does not get the text");
+}
+
+/// Hydra's logout token has only `sid`, and Hydra calls the access token active also afterwards.
+#[test]
+fn a_logout_token_ends_the_session_of_an_opaque_token() {
+    let tables = format!(
+        "[[upstream]]\nname = 'hydra'\npreset = 'hydra'\nissuer = 'PROVIDERS/hydra'\n\
+         audience = ['{AUDIENCE}']\nlogout_audience = ['{AUDIENCE}']\njwks_uri = 'PROVIDERS/global/jwks'\n\
+         introspection = {{ endpoint = 'PROVIDERS{PATH}', client_id = 'a', secret_file = 'secret' }}\n"
+    );
+    let mut lab = Lab::prepare(Variation { tables, ..Variation::default() });
+    exequatur_platform::private_file::write_new(&lab.directory().join("secret"), b"a").unwrap();
+    lab.initialise();
+    lab.run();
+    let session = json!({"iss": lab.provider("/hydra"), "ext": {"sid": "s1"}});
+    let regional = exchanged(&lab, "opaque", &session).member("access_token").to_owned();
+    assert!(lab.is_active(&regional));
+    let changes = json!({"iss": lab.provider("/hydra"), "sub": null, "exp": null});
+    let logout = logouts::logout(&lab, "s1").with(&changes).sign(&lab.keys.es);
+    assert_eq!(settled(&lab, &logouts::request(&logout)).status, 200);
+    assert!(!lab.is_active(&regional));
+    assert_eq!(settled(&lab, &lab.exchange("opaque")).error_id(), "login_revoked");
 }
