@@ -109,7 +109,7 @@ catalogue! {
         "Configure the provider to put less into the token, such as only the groups that this region's rules read.";
     SUBJECT_TOKEN_ALGORITHM = "subject_token_algorithm", 400 InvalidRequest,
         "This region does not accept the signature algorithm of the subject token.",
-        "Add `alg` of the token's header to `algorithms` of the `[[upstream]]`. `exequatur config explain upstream.algorithms` lists the possible values. If it is none of them, choose another algorithm at the provider.";
+        "If `alg` begins with HS, the token is for its provider alone, as a refresh token of Keycloak is: send the access token. Otherwise add `alg` of the token's header to `algorithms` of the `[[upstream]]`. `exequatur config explain upstream.algorithms` lists the possible values. If it is none of them, choose another algorithm at the provider.";
     SUBJECT_TOKEN_UNTRUSTED = "subject_token_untrusted", 400 InvalidRequest,
         "The issuer or signature of the subject token does not belong to a trusted provider.",
         "Compare `iss` with the `[[upstream]]` entries and the token's key with the provider's JWKS.";
@@ -124,7 +124,7 @@ catalogue! {
         "Configure the provider to send `exp` and `iat` as numbers of seconds since 1970 (RFC 7519 section 2).";
     SUBJECT_TOKEN_EXPIRED = "subject_token_expired", 400 InvalidRequest,
         "The subject token has expired, or its provider reports that it is not active.",
-        "Get a fresh token from the provider.";
+        "Get a fresh token from the provider. With `introspection`, Keycloak calls a token active only if its `aud` has the region's client: add an Audience mapper.";
     SUBJECT_TOKEN_NOT_YET_VALID = "subject_token_not_yet_valid", 400 InvalidRequest,
         "The subject token is not valid yet: its `iat` or `nbf` is in the future.",
         "Correct the clock of the provider or of this node. `clock_slack` of the `[[upstream]]` sets how far the provider's clock may be ahead.";
@@ -133,7 +133,7 @@ catalogue! {
         "Configure a shorter lifetime at the provider, or raise `lifetime_max` of the `[[upstream]]`.";
     SUBJECT_TOKEN_AUDIENCE = "subject_token_audience", 400 InvalidRequest,
         "The subject token has no audience of this federation.",
-        "Configure the provider to add a value of the upstream's `audience` to the token's `aud`. If its introspection responses name no audience, see `audience_optional` of `introspection`.";
+        "Configure the provider to add a value of the upstream's `audience` to the token's `aud`: in Keycloak, with an Audience mapper. If its introspection responses name no audience, see `audience_optional` of `introspection`.";
     SUBJECT_TOKEN_BOUND = "subject_token_bound", 400 InvalidRequest,
         "The subject token is bound to a key (`cnf`) that this request does not prove.",
         "Send a `DPoP` header with a proof that is signed by the token's key. A gateway that exchanges other clients' tokens needs `bound_subject = \"recipient\"`. If the token is bound to a certificate, authenticate with that certificate. A service that exchanges a token of this region proves a key of its own, and authenticates with a key.";
@@ -265,7 +265,7 @@ catalogue! {
         "Ask for scopes that `scopes` of the resource lists. For a border grant, `scopes` of the `[[transfer]]` lists them.";
     SCOPE_NOT_ALLOWED = "scope_not_allowed", 400 InvalidScope,
         "The target has the requested scope, but the subject token or the client's policy does not allow it.",
-        "Ask for scopes that the subject token carries. If the provider's tokens have other scopes, set `scopes` of its `[[upstream]]`. Over a border, `scopes` of the `[[transfer]]` there and of the `[[import]]` here must list them too. The node's log names the scope.";
+        "Ask for scopes that the subject token carries: in Keycloak, each is a client scope that is assigned to the client. If the provider's tokens have other scopes, set `scopes` of its `[[upstream]]`. Over a border, `scopes` of the `[[transfer]]` there and of the `[[import]]` here must list them too. The node's log names the scope.";
     AUTHENTICATION_INSUFFICIENT = "authentication_insufficient", 400 InsufficientUserAuthentication,
         "The user's authentication is too weak or too old for the target.",
         "Have the user authenticate again with `acr_values` and `max_age` of this answer. A border grant names only `limits.acr` of its `[[transfer]]`: where that is weaker, no login helps.";

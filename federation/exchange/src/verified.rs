@@ -336,7 +336,10 @@ fn check_addressing(
         let accepted = cause::format_names(&upstream.audience);
         let text = format!("the audience is not in `audience` of the `[[upstream]]`: {accepted}");
         let members = audience_members(upstream, kind);
-        return Err(ids.audience.because(RefusalCause::from(text).at(members)));
+        return Err(ids
+            .audience
+            .because(RefusalCause::from(text).at(members))
+            .with_remedy(upstream.remedies.audience));
     }
     let service = is_service(upstream, claims)?;
     at_home(policy, upstream, claims, service)?;
@@ -370,7 +373,11 @@ fn admit_verified<'policy>(
     }
     let party = party(upstream, claims, service).map_err(|cause| {
         let is_named = service || claims.first(&upstream.profile.subject).is_some();
-        if is_named { ids.claims.because(cause) } else { ids.nameless.because(cause) }
+        if is_named {
+            ids.claims.because(cause)
+        } else {
+            ids.nameless.because(cause).with_remedy(upstream.remedies.subject)
+        }
     })?;
     let bound = KeyBinding::from_claims(claims.members());
     Ok(AdmittedToken { upstream, token, expires, party, kind, bound })
@@ -387,7 +394,11 @@ fn verify<'policy>(
     }
     if let PresentedToken::Introspected(token) = presented {
         let inactive = "the provider's introspection response says that the token is not active";
-        let token = token.ok_or_else(|| ids.expired.because(inactive))?;
+        let token = token.ok_or_else(|| {
+            let remedy =
+                policy.introspected_upstream().map_or("", |upstream| upstream.remedies.inactive);
+            ids.expired.because(inactive).with_remedy(remedy)
+        })?;
         let upstream =
             policy.upstreams.get(token.issuer()).filter(|upstream| upstream.introspected);
         return Ok((upstream.ok_or_else(untrusted)?, token));

@@ -17,6 +17,7 @@ pub mod federation;
 pub mod freshness;
 pub mod operator;
 pub mod region_policy;
+pub mod remedies;
 pub mod residency;
 pub mod revision;
 pub mod rollout;

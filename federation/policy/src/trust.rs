@@ -21,6 +21,7 @@ use serde_json::{Map, Value};
 use crate::{
     claims::{GlobalClaims, Pointer, elements},
     events::EffectRule,
+    remedies::Remedies,
 };
 
 /// An exact issuer whose tokens a region accepts. An `[[upstream]]` becomes one `Upstream` for
@@ -75,6 +76,8 @@ pub struct Upstream {
     /// True if an introspected token may name no audience, because the provider serves only this
     /// federation.
     pub audience_optional: bool,
+    /// What to change at the provider after a refusal.
+    pub remedies: Remedies,
     /// The first of its settings that nodes of 0.2.0 cannot read, as messages name it.
     pub level_2_setting: Option<&'static str>,
 }

@@ -63,6 +63,15 @@ impl Refusal {
         self.cause.as_ref()?.unreadable.as_deref()
     }
 
+    /// Adds a sentence to the cause, unless it is empty.
+    #[must_use]
+    pub fn with_remedy(mut self, remedy: &str) -> Self {
+        if let Some(cause) = self.cause.as_mut().filter(|_| !remedy.is_empty()) {
+            cause.text = format!("{}. {remedy}", cause.text).into();
+        }
+        self
+    }
+
     /// Puts the name of the configured party that the refusal concerns in front of the cause.
     #[must_use]
     pub fn with_party(mut self, party: &str) -> Self {

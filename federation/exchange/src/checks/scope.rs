@@ -55,6 +55,12 @@ fn not_granted(requested: &str, known: &[String], carried: &[&str]) -> Refusal {
     }
 }
 
+/// Says how the provider adds a scope, if [`narrow`] has refused one that its token lacks.
+pub(crate) fn with_remedy(refusal: Refusal, subject: &AdmittedToken<'_>) -> Refusal {
+    let lacks_scope = refusal.id == refusal::SCOPE_NOT_ALLOWED;
+    refusal.with_remedy(if lacks_scope { subject.upstream.remedies.scope } else { "" })
+}
+
 /// Returns the target's scopes that a list names.
 pub(crate) fn named_scopes<'k>(known: &'k [String], list: &str) -> Vec<&'k str> {
     known.iter().map(String::as_str).filter(|name| is_named(name, list)).collect()

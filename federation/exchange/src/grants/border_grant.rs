@@ -54,7 +54,8 @@ pub(crate) fn issue(
     restrictions::check_border(&subject)?;
     let projection = context.project(&subject)?;
     let carried = scope::carried_scopes(&rule.scopes, &subject);
-    let scope = scope::narrow(context.scope, &rule.scopes, carried)?;
+    let scope = scope::narrow(context.scope, &rule.scopes, carried)
+        .map_err(|refusal| scope::with_remedy(refusal, &subject))?;
     let sector = sector(rule);
     let pseudonyms = Pseudonyms::for_destination(&sector, pairwise);
     let actors = Actors::for_exchange(&subject, actor.as_ref(), None)?;

@@ -62,7 +62,9 @@ pub(crate) fn issue(
     resource.permit_bearer(context.proved.is_some())?;
     let floor = Floor::for_resource(resource);
     let login = Login::from_subject_token(&subject);
-    floor.check(&login, [subject.upstream.acr_order.as_slice()], context.now)?;
+    floor
+        .check(&login, [subject.upstream.acr_order.as_slice()], context.now)
+        .map_err(|refusal| refusal.with_remedy(subject.upstream.remedies.authentication))?;
     let projection = context.project(&subject)?;
     // Details of a stored login have not been checked against the current policy yet.
     let details = resource.details.read(context.details)?;
@@ -92,7 +94,10 @@ pub(crate) fn issue(
         }
         Scopes::Named(granted) => scope::named_scopes(known, granted),
     };
-    let scope = scope::narrow(context.scope, known, carried)?;
+    let scope = scope::narrow(context.scope, known, carried).map_err(|refusal| match scopes {
+        Scopes::OfToken => scope::with_remedy(refusal, &subject),
+        Scopes::Within(_) | Scopes::Named(_) => refusal,
+    })?;
     let pseudonyms = Pseudonyms::for_resource(resource, context.pairwise);
     let client = context.client.client();
     let acting_client = match client.acts_as {

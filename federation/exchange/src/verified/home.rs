@@ -12,7 +12,7 @@ use exequatur_core::{
 use exequatur_policy::{
     claims::{GlobalClaims, Pointer},
     region_policy::RegionPolicy,
-    trust::{Marker, ServicesHome, Upstream, UserHome},
+    trust::{Ambiguity, Marker, ServicesHome, Upstream, UserHome},
 };
 use serde_json::Value;
 
@@ -23,7 +23,10 @@ use crate::cause;
 /// not decide it.
 pub(super) fn is_service(upstream: &Upstream, claims: &GlobalClaims) -> Result<bool, Refusal> {
     let decided = upstream.profile.is_service(claims.members());
-    decided.map_err(|marks| refusal::SUBJECT_AMBIGUOUS.because(marks.to_string()))
+    decided.map_err(|marks| {
+        let remedy = if marks == Ambiguity::Unmarked { upstream.remedies.person } else { "" };
+        refusal::SUBJECT_AMBIGUOUS.because(marks.to_string()).with_remedy(remedy)
+    })
 }
 
 /// Returns whether a payload is that of a provider's token for a service, given `typ` of the header.

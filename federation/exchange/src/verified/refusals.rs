@@ -30,7 +30,11 @@ pub(super) struct Ids {
 impl Ids {
     pub(super) fn parse_refusal(&self, fault: JwsError) -> Refusal {
         let id = match fault {
-            JwsError::AlgorithmUnknown => self.algorithm,
+            JwsError::AlgorithmUnknown => {
+                let remedy = "A token with an HMAC, such as a refresh token of Keycloak, is for its \
+                              provider alone: send the access token";
+                return self.algorithm.because(fault.to_string()).with_remedy(remedy);
+            }
             JwsError::TooLarge => self.too_large,
             JwsError::WhiteSpace => self.white_space,
             JwsError::Critical

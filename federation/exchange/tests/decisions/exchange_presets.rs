@@ -10,7 +10,7 @@ use exequatur_verify::jose::{JwkSet, KeyId};
 use serde_json::{Value, json};
 
 use self::examples::EXAMPLES;
-use super::world::{ORDERS, World, with};
+use super::world::{ORDERS, World, ada, with};
 
 /// Returns the first text of a member that is a text or an array of texts.
 fn first_text(value: &Value) -> Option<&str> {
@@ -288,5 +288,19 @@ fn a_token_with_the_hash_of_another_token_is_no_access_token() {
             let found = subject(preset, "access_person", &json!({ hash: "a" }));
             assert_eq!(found, "subject_token_kind", "{preset} {hash}");
         }
+    }
+}
+
+#[test]
+fn refusals_name_the_settings_of_keycloak() {
+    let world = World::new();
+    for (change, words) in [
+        (json!({"aud": "account"}), "Audience mapper"),
+        (json!({"scope": "openid"}), "create a client scope"),
+        (json!({"sub": null}), "mapper `sub`"),
+        (json!({"jti": "onltrt:1", "sid": "s1"}), "mapper `auth_time`"),
+    ] {
+        let refusal = world.ask(&with(&ada(), &change)).decide().unwrap_err();
+        assert!(refusal.cause.unwrap().to_string().contains(words), "{change}");
     }
 }

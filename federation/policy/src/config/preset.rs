@@ -15,6 +15,7 @@ use serde::Deserialize;
 
 use crate::{
     claims::Pointer,
+    remedies::Remedies,
     trust::{Marker, Profile, ScopeRule},
 };
 
@@ -68,6 +69,7 @@ pub(super) struct Preset {
     /// Conditions that apply unless the file has conditions on the same members.
     pub(super) required_claims: Vec<Marker>,
     pub(super) scopes: ScopeRule,
+    pub(super) remedies: Remedies,
 }
 
 /// Returns the preset of a product, or the one for the standards without a provider's deviations.
@@ -81,7 +83,14 @@ pub(super) fn preset(product: Option<Product>) -> Preset {
         Some(Product::EntraB2c) => entra_b2c(),
         Some(Product::Vault) => vault(),
         Some(Product::Cognito) => rs256(cognito()),
-        Some(Product::Dex) => Preset { scopes: ScopeRule::ByPolicy, ..rs256(dex()) },
+        Some(Product::Dex) => Preset {
+            scopes: ScopeRule::ByPolicy,
+            remedies: Remedies {
+                person: "With dex, request the scope `email` or `federated:id`",
+                ..Remedies::default()
+            },
+            ..rs256(dex())
+        },
         Some(Product::Hydra) => Preset { profile: hydra(), ..preset(None) },
         Some(Product::Entra) => Preset { lifetime_max: ENTRA_LIFETIME_MAX, ..rs256(entra()) },
         Some(Product::GithubActions) => workloads::github_actions(),
@@ -94,6 +103,7 @@ pub(super) fn preset(product: Option<Product>) -> Preset {
                 VerifiableAlgorithm::Ps256,
                 VerifiableAlgorithm::EdDsa,
             ],
+            remedies: Remedies::KEYCLOAK,
             ..rs256(keycloak())
         },
         Some(Product::Kubernetes) => workloads::kubernetes(),
@@ -136,6 +146,7 @@ fn rs256(profile: Profile) -> Preset {
         lifetime_max: LIFETIME_MAX,
         required_claims: Vec::new(),
         scopes: ScopeRule::FromToken(BTreeMap::new()),
+        remedies: Remedies::default(),
     }
 }
 

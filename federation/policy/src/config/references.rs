@@ -81,6 +81,19 @@ fn check_names(tables: &Tables<'_>, federation: &Federation, report: &mut Report
     }
     let mut ids = BTreeSet::new();
     for (table, transfer) in &tables.transfers {
+        // A warning, because a revision that 0.2.0 has stored must still compile.
+        for (resource_table, resource) in &tables.resources {
+            let mut names = std::iter::once(&resource.id).chain(&resource.audience);
+            if let Some(name) = names.find(|name| transfer.to.is_server(name)) {
+                let message = format!(
+                    "`{name}` names a resource, but is also `to` of the transfer `{}`: a request for \
+                     it gets an identity assertion, and never an access token",
+                    transfer.id
+                );
+                let hint = "give the resource another name, or remove one of the two".to_owned();
+                report.warning(&resource_table.id.location, message, Some(hint));
+            }
+        }
         if !ids.insert(transfer.id.as_str()) {
             let message = format!("two transfers have the id `{}`", transfer.id);
             report.error(&table.id.location, message, None);

@@ -316,6 +316,7 @@ fn template(
         identity_assertions: table.identity_assertions.is_true(),
         introspected: introspection.is_some(),
         audience_optional: introspection.is_some_and(|table| table.audience_optional.is_true()),
+        remedies: preset.remedies,
         level_2_setting: level_2_setting(table),
     })
 }
