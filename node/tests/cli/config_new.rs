@@ -404,3 +404,32 @@ fn invalid_names_and_addresses_are_local_errors() {
     let name = init("https://id.example", "/nowhere", &["--name", "EU Central"]);
     assert!(name.failed(1).contains("`EU Central` is not a name"), "{}", name.err);
 }
+
+/// The claims are those of zitadel/oidc 3.53.0, whose example has two of Auth0's URLs.
+#[test]
+fn the_file_for_an_access_token_refuses_id_tokens_that_name_the_client_too() {
+    let url = issuer(
+        "/",
+        |url| json!({"issuer": url, "jwks_uri": format!("{url}keys"), "token_endpoint": format!("{url}oauth/token")}),
+    );
+    let example = json!({
+        "header": {"alg": "RS256", "kid": "k1", "typ": "JWT"},
+        "claims": {
+            "iss": url, "sub": "id1", "aud": ["web"], "client_id": "web", "jti": "1",
+            "iat": 1_782_000_000, "exp": 1_782_000_300,
+        },
+    });
+    let desk = Desk::new(&example, &json!({}));
+    let answer = desk.generate(&AT);
+    assert_eq!(answer.json()["preset"], Value::Null);
+    let written = desk.require_accepted(&answer, "an access token");
+    let markers = written.lines().find(|line| line.starts_with("access_markers")).unwrap();
+    assert!(markers.contains("# GUESS: "), "{markers}");
+    for change in [json!({"at_hash": "a"}), json!({"azp": "web"}), json!({"jti": null})] {
+        let other = Desk::new(&example, &change);
+        let arguments =
+            ["config", "try", &other.path("token"), "--config", &desk.path("eu/region.toml")];
+        let tried = exequatur(arguments.into_iter().chain(AT));
+        assert!(tried.out.contains("subject_token_kind"), "{change}: {}", tried.out);
+    }
+}

@@ -84,7 +84,7 @@ pub use locate::{ValueFinding, locate};
 pub use machine::{MergeError, machine_keys, with_machine_settings};
 pub use named_file::{FileContent, NamedFile};
 pub use periods::{KeptPeriods, keep_longer_periods, period_text};
-pub use preset::{owner_claim, preset_for_issuer, preset_for_token};
+pub use preset::{owner_claim, preset_for_claims, preset_for_issuer, preset_for_token};
 pub use schema::region_schema;
 pub use secret::{SecretHashError, parse_secret_hash, secret_hash_text};
 pub use settings::{

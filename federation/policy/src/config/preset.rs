@@ -19,7 +19,7 @@ use crate::{
     trust::{Marker, Profile, ScopeRule},
 };
 
-pub use guess::{owner_claim, preset_for_issuer, preset_for_token};
+pub use guess::{owner_claim, preset_for_claims, preset_for_issuer, preset_for_token};
 pub(super) use workloads::owner_claims;
 
 /// The default maximum lifetime of a token. It is Auth0's default lifetime, and the longest that

@@ -10,7 +10,7 @@ use exequatur_core::{
 use exequatur_policy::{
     claims::Pointer,
     client::SecretHash,
-    config::{KeyLocation, owner_claim, secret_hash_text},
+    config::{KeyLocation, owner_claim, preset_for_claims, secret_hash_text},
 };
 use exequatur_verify::jose::VerifiableAlgorithm;
 
@@ -52,6 +52,9 @@ impl Draft<'_> {
             _ if self.token_use == TokenUse::ClientAssertion => {
                 "[\"urn:example:exchange\"]           # only for tokens that a gateway exchanges"
                     .to_owned()
+            }
+            (Some(found), _) if self.sample.is_some_and(Sample::has_several_audiences) => {
+                format!("[{}]   # GUESS: the first of the token's audiences", toml_text(found))
             }
             (Some(found), _) => format!("[{}]", toml_text(found)),
             (None, Some("cognito" | "google")) => {
@@ -107,11 +110,18 @@ url = "sqlite:{state}region.db"
                 .to_owned(),
             format!("issuer = {}", toml_text(issuer)),
             format!("audience = {}", self.audience()),
-            "home_region = { services = \"here\" }".to_owned(),
+            guessed("home_region = { services = \"here\" }", "services need tokens too. Otherwise, write \"refuse\""),
         ];
         lines.push(match preset {
             Some(preset) => {
-                commented(&format!("preset = \"{preset}\""), "settings for this product")
+                let claims =
+                    self.sample.and_then(|sample| preset_for_claims(sample.token.payload()));
+                let reason = if claims == Some(preset) {
+                    "the token has claims that are typical of this product"
+                } else {
+                    "the provider's URLs are typical of this product"
+                };
+                guessed(&format!("preset = \"{preset}\""), reason)
             }
             None => {
                 "# No preset is known for this issuer. These are the claims of the standard (RFC \
@@ -147,7 +157,14 @@ url = "sqlite:{state}region.db"
         match self.token_use {
             TokenUse::AccessToken => {}
             TokenUse::IdToken => {
-                lines.push(commented("scopes = \"policy\"", "ID tokens have no scopes"));
+                lines.push(if preset.is_some() {
+                    commented("scopes = \"policy\"", "ID tokens have no scopes")
+                } else {
+                    guessed(
+                        "scopes = \"policy\"",
+                        "the token has the claims of an ID token, and those have no scopes",
+                    )
+                });
             }
             TokenUse::ClientAssertion => lines.extend(self.job_settings()),
         }
@@ -240,16 +257,31 @@ url = "sqlite:{state}region.db"
         };
         let client = sample.client().map(|(claim, _)| claim);
         if preset.is_none() && self.token_use == TokenUse::IdToken {
-            lines.extend(sample.id_claim().map(|claim| format!("id_markers = {}", present(claim))));
+            lines.extend(sample.id_claim().map(|claim| {
+                guessed(
+                    &format!("id_markers = {}", present(claim)),
+                    "access tokens usually lack this claim",
+                )
+            }));
         } else if preset.is_none() {
             lines.push(sample.token.short_typ().map_or_else(
                 || "access_typ_absent = true".to_owned(),
                 |typ| format!("access_typ = [{}]", toml_text(&typ)),
             ));
-            let markers = sample.access_claim().map_or_else(|| "[]".to_owned(), present);
-            lines.push(format!("access_markers = {markers}"));
+            let marker =
+                |(claim, is_present)| format!("{{ at = \"/{claim}\", present = {is_present} }}");
+            let markers: Vec<String> = sample.access_markers().into_iter().map(marker).collect();
+            lines.push(guessed(
+                &format!("access_markers = [{}]", markers.join(", ")),
+                "ID tokens usually differ in this. `exequatur config try` must refuse one",
+            ));
+            lines.push(match sample.login_claim() {
+                Some(claim) => guessed(&format!("person = {}", present(claim)), "a service has no login, and so lacks this claim"),
+                None => guessed("# person = []", "nothing shows a login, so a `sub` other than the client is a person (RFC 9068)"),
+            });
             lines.extend(client.map(|claim| format!("client = [\"/{claim}\"]")));
-            lines.push("scope = [\"/scope\", \"/scp\"]".to_owned());
+            let has_scp = sample.token.payload().contains_key("scp");
+            lines.extend(has_scp.then(|| "scope = [\"/scp\"]".to_owned()));
         }
         if self.token_use == TokenUse::AccessToken {
             let instead = self.claim_in_place_of_audience();
@@ -262,7 +294,7 @@ url = "sqlite:{state}region.db"
                 && sample.text("upn").is_none()
                 && sample.text("sub").is_some()
             {
-                lines.push("subject = [\"/sub\"]".to_owned());
+                lines.push(guessed("subject = [\"/sub\"]", "the token has no `upn`"));
             }
         }
         lines
@@ -416,6 +448,11 @@ upstream_ids = {upstream_ids}
 /// Returns a line with a comment in the column of the others.
 fn commented(line: &str, comment: &str) -> String {
     format!("{line:<48} # {comment}")
+}
+
+/// Returns a line that the token and the metadata do not prove, with the reason for it.
+fn guessed(line: &str, reason: &str) -> String {
+    commented(line, &format!("GUESS: {reason}"))
 }
 
 /// Formats a text as a comment, wrapped at spaces.

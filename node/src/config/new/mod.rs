@@ -330,7 +330,10 @@ fn warnings(draft: &Draft<'_>) -> Vec<String> {
          `listen.mtls`"
             .to_owned()
     });
-    [unverifiable, lifetime, audience, unaddressed, bound].into_iter().flatten().collect()
+    let one_kind = (draft.provider.preset == Some("dex")).then(|| {
+        "the access tokens and ID tokens of dex cannot be told apart, so the file accepts each as the other".to_owned()
+    });
+    [unverifiable, lifetime, audience, unaddressed, bound, one_kind].into_iter().flatten().collect()
 }
 
 impl NewOutput<'_> {
@@ -378,7 +381,7 @@ fn write_next_steps(
     options: &str,
     out: &mut dyn io::Write,
 ) -> io::Result<()> {
-    writeln!(out, "read the file and edit what is marked CHANGE; then run:")?;
+    writeln!(out, "read the file, edit what is marked CHANGE and check each GUESS; then run:")?;
     if system {
         writeln!(out, "  sudo -u exequatur exequatur init")?;
         return writeln!(out, "  sudo systemctl enable --now exequatur");

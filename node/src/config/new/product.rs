@@ -35,7 +35,16 @@ pub(super) fn preset(metadata: &IssuerMetadata) -> Option<&'static str> {
     preset_for_issuer(issuer)
         .or_else(|| metadata.access_token_issuer.as_ref().map(|_| "adfs"))
         .or_else(|| preset_for_endpoints(issuer, token_endpoint))
+        .or_else(|| is_auth0(metadata).then_some("auth0"))
         .or_else(|| preset_without_endpoints(metadata))
+}
+
+/// Recognises Auth0 on a custom domain. Other products have some of its paths too.
+fn is_auth0(metadata: &IssuerMetadata) -> bool {
+    let is_at = |url: &RemoteUrl, path| url.as_str().strip_prefix(&metadata.issuer) == Some(path);
+    metadata.token_endpoint.as_ref().is_some_and(|url| is_at(url, "oauth/token"))
+        && is_at(&metadata.jwks_uri, ".well-known/jwks.json")
+        && metadata.claims_supported.iter().any(|claim| claim == "identities")
 }
 
 /// Recognises platforms that give tokens to workloads by the little that their metadata contains.
@@ -60,8 +69,6 @@ fn preset_for_endpoints(issuer: &str, token_endpoint: &str) -> Option<&'static s
         Some("keycloak")
     } else if issuer.contains("/oauth2/") && token_endpoint.ends_with("/v1/token") {
         Some("okta")
-    } else if issuer.ends_with('/') && token_endpoint.ends_with("/oauth/token") {
-        Some("auth0")
     } else {
         None
     }
@@ -108,7 +115,7 @@ mod tests {
                 "https://id.example/oauth2/default/v1/token",
                 Some("okta"),
             ),
-            ("https://id.example/", "https://id.example/oauth/token", Some("auth0")),
+            ("https://id.example/", "https://id.example/oauth/token", None),
             ("https://id.example", "https://id.example/oauth/token", None),
             ("https://id.example", "", None),
         ];

@@ -12,8 +12,10 @@ use crate::{CliError, Exit, token::read_token};
 
 /// The claims that name the client: RFC 9068, OpenID Connect, Okta, and Microsoft.
 const CLIENT_CLAIMS: [&str; 4] = ["client_id", "azp", "cid", "appid"];
-/// The claims of access tokens that ID tokens do not have (RFC 9068 section 2.2).
-const ACCESS_CLAIMS: [&str; 3] = ["client_id", "scope", "scp"];
+/// The claims of access tokens (RFC 9068 section 2.2). Some ID tokens have the last one too.
+const ACCESS_CLAIMS: [&str; 3] = ["scope", "scp", "client_id"];
+/// The claims that only a login gives.
+const LOGIN_CLAIMS: [&str; 3] = ["auth_time", "amr", "sid"];
 /// The claims of ID tokens that access tokens do not have (OpenID Connect Core section 3.3.2.11).
 const ID_CLAIMS: [&str; 2] = ["at_hash", "c_hash"];
 
@@ -56,13 +58,50 @@ impl Sample {
     /// Returns the first `aud` that is no service of the provider itself. Tokens for other services
     /// have those too.
     pub(super) fn audience(&self) -> Option<&str> {
-        let all = elements(self.token.payload().get("aud")?).iter().filter_map(Value::as_str);
-        all.into_iter().find(|it| !OF_PROVIDERS.contains(it) && !it.ends_with("/userinfo"))
+        self.audiences().next()
     }
 
-    /// Returns a claim that the token has, and that an ID token would not have.
-    pub(super) fn access_claim(&self) -> Option<&'static str> {
+    pub(super) fn has_several_audiences(&self) -> bool {
+        self.audiences().count() > 1
+    }
+
+    fn audiences(&self) -> impl Iterator<Item = &str> {
+        let all = self
+            .token
+            .payload()
+            .get("aud")
+            .into_iter()
+            .flat_map(elements)
+            .filter_map(Value::as_str);
+        all.filter(|name| !OF_PROVIDERS.contains(name) && !name.ends_with("/userinfo"))
+    }
+
+    /// Returns a claim that the token has, and that an ID token usually lacks.
+    fn access_claim(&self) -> Option<&'static str> {
         ACCESS_CLAIMS.into_iter().find(|name| self.token.payload().contains_key(*name))
+    }
+
+    /// Returns the claims that distinguish tokens like this one from ID tokens, each with whether it
+    /// is present. One token cannot show what the provider's ID tokens have, so a weak mark gets the
+    /// support of others: ID tokens of zitadel/oidc have `client_id` and `azp`, but no `jti`.
+    pub(super) fn access_markers(&self) -> Vec<(&'static str, bool)> {
+        let mut wanted: Vec<_> =
+            self.access_claim().map(|claim| (claim, true)).into_iter().collect();
+        if self.token.short_typ().as_deref() != Some("at+jwt") {
+            wanted.push(("at_hash", false));
+            if self.access_claim() == Some("client_id") {
+                wanted.extend([("jti", true), ("azp", false)]);
+            }
+        }
+        wanted
+            .retain(|(claim, is_present)| self.token.payload().contains_key(*claim) == *is_present);
+        wanted
+    }
+
+    /// Returns a claim of the token that only a login gives.
+    pub(super) fn login_claim(&self) -> Option<&'static str> {
+        let is_own = self.client().is_some_and(|(_, client)| self.text("sub") == Some(client));
+        LOGIN_CLAIMS.into_iter().find(|name| !is_own && self.token.payload().contains_key(*name))
     }
 
     /// Returns a claim that the token has, and that an access token would not have.

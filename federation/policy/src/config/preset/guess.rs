@@ -20,6 +20,16 @@ const OF_OTHER_PLATFORMS: [&str; 6] = [
 /// their customers' own domains.
 #[must_use]
 pub fn preset_for_token(claims: &Map<String, Value>) -> Option<&'static str> {
+    let issuer = claims.get("iss").and_then(Value::as_str).unwrap_or_default();
+    // The same host can sign tokens of people, which a preset for jobs would refuse.
+    let for_jobs = ["github-actions", "gitlab-ci", "kubernetes", "spiffe"];
+    preset_for_claims(claims)
+        .or_else(|| preset_for_issuer(issuer).filter(|preset| !for_jobs.contains(preset)))
+}
+
+/// Suggests a preset by the claims of a token alone.
+#[must_use]
+pub fn preset_for_claims(claims: &Map<String, Value>) -> Option<&'static str> {
     let has = |names: &[&str]| names.iter().all(|name| claims.contains_key(*name));
     let text = |name: &str| claims.get(name).and_then(Value::as_str).unwrap_or_default();
     let (issuer, subject) = (text("iss"), text("sub"));
@@ -46,10 +56,7 @@ pub fn preset_for_token(claims: &Map<String, Value>) -> Option<&'static str> {
             subject.ends_with("@clients") || (subject.contains('|') && issuer.ends_with('/')),
         ),
     ];
-    let by_claims = signs.into_iter().find_map(|(preset, is_shown)| is_shown.then_some(preset));
-    // The same host can sign tokens of people, which a preset for jobs would refuse.
-    let for_jobs = ["github-actions", "gitlab-ci", "kubernetes", "spiffe"];
-    by_claims.or_else(|| preset_for_issuer(issuer).filter(|preset| !for_jobs.contains(preset)))
+    signs.into_iter().find_map(|(preset, is_shown)| is_shown.then_some(preset))
 }
 
 /// Returns whether a subject is a protobuf message of two short texts: a user's id and its connector.
