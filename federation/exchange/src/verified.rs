@@ -10,6 +10,7 @@ mod home;
 mod introspected;
 mod kind;
 mod logout;
+mod mismatch;
 mod presented;
 mod refusals;
 
@@ -47,6 +48,7 @@ pub use self::{
     assertion::{is_identity_assertion, resources_of_assertion},
     introspected::NoAnswer,
     logout::{Logout, LogoutFault, RefusedLogout, logged_out, takes_logouts},
+    mismatch::Mismatch,
     presented::{PresentedToken, TokenFacts},
 };
 

@@ -18,6 +18,7 @@ mod decisions {
     mod client_authentication;
     mod comparison;
     mod conditions;
+    mod contacts;
     mod exchange_actors;
     mod exchange_home_region;
     mod exchange_presets;

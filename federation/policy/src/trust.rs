@@ -49,7 +49,7 @@ pub struct Upstream {
     pub client_assertion: AssertionRules,
     /// The `aud` values for this federation. A token must contain one of them.
     pub audience: Vec<String>,
-    /// The accepted `aud` values of logout tokens: the region's client ids at the provider.
+    /// The accepted `aud` values of logout tokens: the clients at which users log in.
     pub logout_audience: Vec<String>,
     /// The regions that logout tokens are forwarded to, with the URL of each region's logout
     /// endpoint.
@@ -102,6 +102,8 @@ pub struct Transmitter {
     pub revocation_clients: Vec<String>,
     /// The effects that differ from the defaults. The first rule that matches an event applies.
     pub effects: Vec<EffectRule>,
+    /// The time without a token after which its stream counts as silent.
+    pub silence_max: Ttl,
     /// The rate at which a node accepts its tokens.
     pub rate: crate::client::Rate,
     /// True if the regions of [`Upstream::forward_logouts`] get its tokens too.

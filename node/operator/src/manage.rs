@@ -358,6 +358,9 @@ pub struct Overview {
     pub configuration: Option<ConfigurationOverview>,
     /// The transmitters of security events to that node's region.
     pub transmitters: Vec<TransmitterOverview>,
+    /// The clients whose logout tokens that node's region accepts. A node of 0.2.0 names none.
+    #[serde(default)]
+    pub logout_clients: Vec<LogoutClientOverview>,
     /// The transfer rules from and to that node's region. It does not know those between others.
     pub borders: Vec<BorderOverview>,
     /// The keys that sign in that node's region.
@@ -403,7 +406,18 @@ pub struct TransmitterOverview {
     pub upstream: String,
     /// Its `iss`.
     pub issuer: String,
-    /// The time at which a machine of the region last got a token that it has signed for the region.
+    /// The time at which it signed the latest token that a machine of the region has accepted.
+    pub last_heard: Option<UnixTime>,
+}
+
+/// A value of `logout_audience` in an overview.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogoutClientOverview {
+    /// The name of its `[[upstream]]`.
+    pub upstream: String,
+    /// The client's id at the provider.
+    pub client: String,
+    /// The time of the latest logout token for it that a machine of the region has accepted.
     pub last_heard: Option<UnixTime>,
 }
 

@@ -5,7 +5,8 @@ use std::io::{self, Write};
 use exequatur_cluster::consensus::control::{ClusterStatus, DrillStatus, NodeStatus};
 use exequatur_exchange::comparison::Comparison;
 use exequatur_operator::manage::{
-    ConfigurationOverview, NodeSummary, Overview, TransmitterOverview, TrialOverview,
+    ConfigurationOverview, LogoutClientOverview, NodeSummary, Overview, TransmitterOverview,
+    TrialOverview,
 };
 use exequatur_operator::status::text::{describe_node, describe_region, printable, write_open};
 use exequatur_platform::telemetry::health::Fault;
@@ -39,10 +40,14 @@ pub(super) fn write(
     write_faults(out, &overview.faults)?;
     overview.agreements.iter().try_for_each(|open| write_open(open, out))?;
     overview.configuration.iter().try_for_each(|it| write_configuration(out, it))?;
+    let heard = |at: Option<_>| {
+        at.map_or_else(|| "not heard yet".to_owned(), |at| format!("last heard at {}", rfc3339(at)))
+    };
+    for LogoutClientOverview { upstream, client, last_heard } in &overview.logout_clients {
+        writeln!(out, "logouts of `{upstream}` at the client `{client}`: {}", heard(*last_heard))?;
+    }
     for TransmitterOverview { upstream, issuer, last_heard } in &overview.transmitters {
-        let heard = last_heard.map(|at| format!("last heard at {}", rfc3339(at)));
-        let heard = heard.as_deref().unwrap_or("not heard yet");
-        writeln!(out, "security events of `{upstream}` from {issuer}: {heard}")?;
+        writeln!(out, "security events of `{upstream}` from {issuer}: {}", heard(*last_heard))?;
     }
     if let Some(DrillStatus { drill, left, failed }) = status.drill {
         let failed = count_with_noun(failed, "request");

@@ -7,6 +7,7 @@ use exequatur_policy::{
     events::{EVENT_TYPES, EventEffect as Effect},
     trust::{Transmitter, Upstream},
 };
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::{SignalFault, subject::EventSubject};
@@ -16,10 +17,30 @@ use crate::{
 };
 
 const VERIFICATION: &str = "verification";
+pub(super) const STREAM_UPDATED: &str = "stream-updated";
 const UNKNOWN: &str = "unknown";
 
 /// A greater time is in milliseconds. As seconds, it would be in the year 5138.
 const SECONDS_MAX: u64 = 100_000_000_000;
+
+/// Whether a transmitter sends events (Shared Signals Framework 1.0 section 8.1.2).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum StreamStatus {
+    Enabled,
+    Paused,
+    Disabled,
+    #[serde(other)]
+    Unknown,
+}
+
+impl StreamStatus {
+    /// Reads a `stream-updated` event. Keycloak 26.7 wraps the text in an object with the same member.
+    pub(super) fn read(event: &Value) -> Self {
+        let status = event.pointer("/status/status").or_else(|| event.get("status"));
+        status.and_then(|status| Self::deserialize(status).ok()).unwrap_or(Self::Unknown)
+    }
+}
 
 /// What an event asks for. See the variants of [`RevocationTarget`].
 pub(super) enum Action {
@@ -76,6 +97,9 @@ impl Reader<'_> {
         if let Some(("ssf" | "sse" | "risc", VERIFICATION)) = parts {
             return Ok((VERIFICATION, Vec::new()));
         }
+        if let Some(("ssf" | "sse", STREAM_UPDATED)) = parts {
+            return Ok((STREAM_UPDATED, Vec::new()));
+        }
         let known =
             EVENT_TYPES.into_iter().find(|(profile, name, _)| parts == Some((profile, name)));
         let Some((_, name, default)) = known else { return Ok((UNKNOWN, Vec::new())) };
@@ -128,6 +152,12 @@ impl Reader<'_> {
         let user = EventSubject::read(subjects, self.upstream, self.transmitter)?.user;
         let (_, at) = self.time(&Value::Null);
         Ok(Action::EndLogins(user.ok_or(SignalFault::Unmapped)?.to_owned(), at))
+    }
+
+    /// Returns `iat` of the token, if it is believable.
+    pub(super) fn sent_at(&self) -> Option<UnixTime> {
+        let time = self.stated_time(&Value::Null, self.present.latest.plus(AHEAD_MAX))?;
+        Some(UnixTime::from_seconds(time.as_secs()))
     }
 
     /// Returns the latest time that the provider's clock may show now.

@@ -1,8 +1,12 @@
 //! The reasons for which the token of a transmitter is refused.
 
 use exequatur_core::refusal::{self, Hint, Refusal};
+use exequatur_policy::trust::Transmitter;
+use exequatur_verify::jose::UnverifiedJws;
+use serde_json::Value;
 
 use super::{EVENTS_MAX, Protocol};
+use crate::verified::Mismatch;
 
 /// The fault of a transmitter's token, with the remedy. No text contains anything of the token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -99,9 +103,29 @@ impl SignalFault {
         matches!(self, Self::Expired | Self::Outdated | Self::Undated)
     }
 
+    /// Returns whether every token of a stream has the fault, so that any accepted one shows its end.
+    #[must_use]
+    pub const fn is_of_stream(self) -> bool {
+        matches!(self, Self::Audience | Self::Type)
+    }
+
+    /// Returns the value of the token that has caused the fault. These faults are found only after the
+    /// signature was checked.
+    #[must_use]
+    pub fn mismatch(self, transmitter: &Transmitter, jws: &UnverifiedJws) -> Option<Mismatch> {
+        let typ = jws.typ().map(Value::from);
+        let members = [
+            (Self::Audience, jws.payload().get("aud"), transmitter.audience.as_slice()),
+            (Self::Client, jws.payload().get("sub"), &transmitter.revocation_clients),
+            (Self::Type, typ.as_ref(), &["secevent+jwt".to_owned()]),
+        ];
+        let (_, found, expected) = members.into_iter().find(|(fault, ..)| *fault == self)?;
+        Some(Mismatch::new(found, expected))
+    }
+
     /// Returns the refusal of a request with this fault.
     #[must_use]
-    pub fn refusal(self, protocol: Protocol<'_>) -> Refusal {
+    pub fn refusal(self, protocol: Protocol<'_>, mismatch: Option<&Mismatch>) -> Refusal {
         let id = match (protocol, self) {
             (_, Self::NoRoom) => refusal::LOGOUT_NO_ROOM,
             (_, Self::TooFast) => refusal::RATE_LIMITED,
@@ -114,6 +138,9 @@ impl SignalFault {
             }
             (Protocol::GlobalRevocation(_), _) => refusal::TRANSMITTER_UNAUTHENTICATED,
         };
-        Refusal { hint: Some(Hint::Fault(self.to_string())), ..id.because(self.to_string()) }
+        Refusal {
+            hint: Some(Hint::Fault(Mismatch::for_sender(mismatch, self))),
+            ..id.because(self.to_string())
+        }
     }
 }

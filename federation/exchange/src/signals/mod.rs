@@ -6,6 +6,7 @@
 //! [`Stream::verify`] checks its signature and audience, and [`Stream::read`] returns the
 //! [`Signal`], from which the revocations follow.
 
+mod contacts;
 mod event;
 mod fault;
 mod subject;
@@ -22,8 +23,11 @@ use exequatur_policy::{
 use exequatur_verify::jose::{JwkSet, UnverifiedJws, parse_object};
 use serde_json::{Map, Value, json};
 
-use self::event::{Action, Reader, has_timestamp};
-pub use self::fault::SignalFault;
+use self::event::{Action, Reader, STREAM_UPDATED, StreamStatus, has_timestamp};
+pub use self::{
+    contacts::{Contacts, logout_upstreams, unlisted_client},
+    fault::SignalFault,
+};
 use crate::{
     revocation::{
         PERSON_CUTOFF_LIFETIME, Present, RevocationMode, RevocationTarget, RevocationView,
@@ -64,6 +68,10 @@ pub struct Signal<'policy> {
     stream: Stream<'policy>,
     /// The type of each event, from a fixed set of names.
     pub events: Vec<&'static str>,
+    /// The time at which the transmitter has signed the token, if it states a believable one.
+    pub sent_at: Option<UnixTime>,
+    /// The status that the transmitter announces for its stream.
+    status: Option<StreamStatus>,
     /// What must be done, with the type of the event that asks for it.
     actions: Vec<(&'static str, Action)>,
     /// What a repetition has in common with this signal, and until when that matters.
@@ -170,9 +178,13 @@ impl<'policy> Stream<'policy> {
         let all = payload.get("events").and_then(Value::as_object);
         let all = all.filter(|all| all.len() <= EVENTS_MAX).ok_or(SignalFault::TooMany)?;
         let (mut events, mut actions) = (Vec::new(), Vec::new());
+        let mut status = None;
         for (uri, event) in all {
             let (name, asked) = reader.event(uri, event)?;
             events.push(name);
+            if name == STREAM_UPDATED {
+                status = Some(StreamStatus::read(event));
+            }
             actions.extend(asked.into_iter().map(|action| (name, action)));
         }
         // Without a time of its own, a repetition would count from its arrival.
@@ -194,7 +206,16 @@ impl<'policy> Stream<'policy> {
         };
         let reused = actions.iter().find_map(|(_, action)| action.blocked_user()).map(release);
         let identity = (identity, until);
-        Ok(Signal { stream: *self, events, actions, identity, reused, credential: None })
+        Ok(Signal {
+            stream: *self,
+            events,
+            sent_at: reader.sent_at(),
+            status,
+            actions,
+            identity,
+            reused,
+            credential: None,
+        })
     }
 
     fn read_request(
@@ -219,6 +240,8 @@ impl<'policy> Stream<'policy> {
         Ok(Signal {
             stream: *self,
             events: vec![NAME],
+            sent_at: reader.sent_at(),
+            status: None,
             actions: vec![(NAME, reader.global_revocation(subjects)?)],
             // Another token with the same `jti` is no repetition. It is refused as a used credential.
             identity: (json!([id, subjects, payload.get("iat")]), expires),

@@ -7,7 +7,7 @@
 use std::fmt;
 
 use exequatur_core::{
-    refusal::{self, Refusal},
+    refusal::{self, Hint, Refusal},
     time::{Ttl, UnixTime},
 };
 use exequatur_ledger::Revoke;
@@ -19,7 +19,7 @@ use exequatur_policy::{
 use exequatur_verify::jose::{JwsError, UnverifiedJws};
 use serde_json::{Map, Value, json};
 
-use super::{IssuerKeys, VerifiedToken, signed_by};
+use super::{IssuerKeys, Mismatch, VerifiedToken, signed_by};
 use crate::{
     cause,
     revocation::{
@@ -50,7 +50,9 @@ pub struct Logout<'policy> {
     /// True if the provider has also ended the offline access that was granted in the session.
     ends_offline_access: bool,
     /// The time up to which logins end.
-    at: UnixTime,
+    pub(crate) at: UnixTime,
+    /// The values of `logout_audience` that the token is for.
+    pub(crate) clients: Vec<&'policy str>,
     /// What a repetition has in common with this token, and until when that matters.
     identity: (Value, UnixTime),
     /// The faults despite which the token is accepted.
@@ -147,11 +149,13 @@ pub struct RefusedLogout<'policy> {
     /// signature is invalid, or if the token is another token of the provider: its users have such
     /// tokens and could cause false alarms.
     pub fault: Option<(&'policy Upstream, LogoutFault)>,
+    /// The value that has caused the fault.
+    pub mismatch: Option<Box<Mismatch>>,
 }
 
 impl From<Refusal> for RefusedLogout<'_> {
     fn from(refusal: Refusal) -> Self {
-        Self { refusal, fault: None }
+        Self { refusal, fault: None, mismatch: None }
     }
 }
 
@@ -193,6 +197,9 @@ pub enum LogoutFault {
          its tokens, at most 48 h"
     )]
     NoRoom,
+    /// The provider can send the session, with this remedy.
+    #[error("it has no `sid`, so it ends the user's logins on all devices. {0}")]
+    NoSession(&'static str),
     #[error("it contains `nonce`, which a logout token must not have: correct it at the provider")]
     Nonce,
     #[error(
@@ -210,7 +217,8 @@ pub enum LogoutFault {
     #[error(
         "it has `sid` but no `sub` that `profile` of the `[[upstream]]` reads, and other tokens of \
          the provider name no session: configure the provider to send `sub` in logout tokens, or \
-         `sid` in access tokens"
+         `sid` in access tokens. With Hydra, the consent application must copy `login_session_id` to \
+         `session.access_token.sid`"
     )]
     SessionOnly,
     #[error("it is valid for longer than `lifetime_max` of the `[[upstream]]`: raise it")]
@@ -268,9 +276,19 @@ pub fn logged_out<'policy>(
     let token = signed_by(jws, upstream, keys);
     let token = token.map_err(|(_, cause)| untrusted.because(cause))?;
     let is_event = token.claims().members().contains_key("events");
-    accept(policy, upstream, &token, present).map_err(|fault| RefusedLogout {
-        refusal: refusal::LOGOUT_TOKEN_UNACCEPTABLE.because(fault.to_string()),
-        fault: is_event.then_some((upstream, fault)),
+    accept(policy, upstream, &token, present).map_err(|fault| {
+        let audience = token.claims().members().get("aud");
+        let mismatch = (fault == LogoutFault::Audience)
+            .then(|| Mismatch::new(audience, &upstream.logout_audience));
+        let hint = is_event.then(|| Hint::Fault(Mismatch::for_sender(mismatch.as_ref(), fault)));
+        RefusedLogout {
+            refusal: Refusal {
+                hint,
+                ..refusal::LOGOUT_TOKEN_UNACCEPTABLE.because(fault.to_string())
+            },
+            fault: is_event.then_some((upstream, fault)),
+            mismatch: mismatch.map(Box::new),
+        }
     })
 }
 
@@ -289,7 +307,10 @@ fn accept<'policy>(
     if events.get(LOGGED_OUT).is_none() && !is_listed {
         return Err(LogoutFault::Event);
     }
-    if !has_audience(payload, &upstream.logout_audience) {
+    let is_addressed = |client: &&String| has_audience(payload, std::slice::from_ref(client));
+    let clients: Vec<&str> =
+        upstream.logout_audience.iter().filter(is_addressed).map(String::as_str).collect();
+    if clients.is_empty() {
         return Err(LogoutFault::Audience);
     }
     let issued = issued_at(payload).filter(|at| *at <= now.plus(AHEAD_MAX));
@@ -307,7 +328,9 @@ fn accept<'policy>(
         (None, Some(person)) => LogoutScope::Subject(person),
         (None, None) => return Err(LogoutFault::Nameless),
     };
+    let remedy = upstream.remedies.session;
     let faults = [
+        (text("sid").is_none() && !remedy.is_empty()).then_some(LogoutFault::NoSession(remedy)),
         token.typ().is_some_and(|typ| !TYPS.contains(&typ)).then_some(LogoutFault::Type),
         (!events.get(LOGGED_OUT).is_some_and(Value::is_object)).then_some(LogoutFault::EventValue),
         payload.contains_key("nonce").then_some(LogoutFault::Nonce),
@@ -319,6 +342,7 @@ fn accept<'policy>(
         ended,
         ends_offline_access: events.get(OFFLINE_ACCESS_ENDED).is_some_and(|value| *value != false),
         at: issued.unwrap_or(now.plus(upstream.clock_slack)),
+        clients,
         identity: identity(policy, upstream, payload, issued.map(|_| reach), now),
         faults: faults.into_iter().flatten().collect(),
     })

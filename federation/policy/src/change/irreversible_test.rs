@@ -84,6 +84,7 @@ const REVERSIBLE: &str = "
     upstream.security_events.issuer upstream.security_events.jwks_uri
     upstream.security_events.revocation_clients upstream.security_events.session_ids
     upstream.security_events.subject_formats upstream.security_events.typ_optional
+    upstream.security_events.silence_max
     upstream.security_events.effects upstream.security_events.effects.change_type
     upstream.security_events.effects.credential_type upstream.security_events.effects.effect
     upstream.security_events.effects.event upstream.security_events.effects.initiating_entity

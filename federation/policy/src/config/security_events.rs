@@ -1,5 +1,6 @@
 //! `security_events` of an `[[upstream]]`: who may say that a user is logged out or disabled.
 
+use exequatur_core::time::Ttl;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -7,6 +8,7 @@ use super::{
     diagnostic::{Report, meant},
     key::{At, Key, List, Required},
     preset::Product,
+    scalar::Period,
     schema::Mark,
     settings::{KeyLocation, UpstreamFetch},
     upstream::UpstreamTable,
@@ -22,6 +24,8 @@ use crate::{
 /// The claims from which presets read an id, which is no e-mail address.
 const ID_CLAIMS: [&str; 3] = ["/sub", "/uid", "/oid"];
 
+/// The default of `silence_max`, which a quiet night does not reach.
+const SILENCE_MAX: Ttl = Ttl::from_seconds(24 * 3_600);
 /// The default of `rate`: four million events a day on each node, and a department at once.
 const RATE: Rate = Rate { per_second: 50, burst: 500 };
 
@@ -77,6 +81,9 @@ pub(super) struct SecurityEventsTable {
     revocation_clients: Key<List<String>>,
     /// Effects of events in place of their defaults. The first table that matches an event applies.
     pub(super) effects: Key<List<EffectTable>>,
+    /// Time without any token of the transmitter after which `exequatur status` warns, because a stream
+    /// can stop without a notice. By default 24h.
+    pub(super) silence_max: Key<Period>,
     /// The rate at which each node accepts the transmitter's tokens. Further ones get 429. A
     /// repeated token does not count, and neither does one that ends nothing.
     pub(super) rate: Key<EventRateTable>,
@@ -219,6 +226,7 @@ pub(super) fn compile(
         typ_optional: table.typ_optional.is_true(),
         revocation_clients: table.revocation_clients.strings(),
         effects: table.effects.items().iter().filter_map(|table| table.rule()).collect(),
+        silence_max: table.silence_max.duration().map_or(SILENCE_MAX, |time| time.value),
         rate: table.rate.get().map_or(RATE, |rate| Rate {
             per_second: rate.per_second.cloned().unwrap_or(RATE.per_second),
             burst: rate.burst.cloned().unwrap_or(RATE.burst),

@@ -73,8 +73,9 @@ pub(super) struct UpstreamTable {
     /// Audience and age of its tokens that authenticate clients (`auth.upstream`).
     #[schemars(extend("default" = {}))]
     pub(super) client_assertion: Key<AssertionTable>,
-    /// `aud` values of the logout tokens that the region accepts at `/logout`: its client ids at
-    /// the provider (OpenID Connect Back-Channel Logout). By default it accepts none.
+    /// `aud` values of the logout tokens that the region accepts at `/logout` (OpenID Connect
+    /// Back-Channel Logout): the provider's ids of all clients at which users log in. A provider notifies
+    /// only those, and not a client that merely stands for the region. By default it accepts none.
     #[schemars(transform = Mark::NotInInvite)]
     pub(super) logout_audience: Key<List<String>>,
     /// Regions that logout tokens are forwarded to, each with the URL of its `/logout`. For a
@@ -326,6 +327,7 @@ fn level_2_setting(table: &UpstreamTable) -> Option<&'static str> {
     let events = table.security_events.get();
     let settings = [
         ("`security_events.rate`", events.is_some_and(|events| events.rate.is_set)),
+        ("`security_events.silence_max`", events.is_some_and(|events| events.silence_max.is_set)),
         ("the preset \"dex\"", table.preset.get() == Some(&Product::Dex)),
         ("the preset \"hydra\"", table.preset.get() == Some(&Product::Hydra)),
         ("`preset` beside `introspection`", table.introspection.is_set && table.preset.is_set),

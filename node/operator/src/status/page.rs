@@ -77,6 +77,7 @@ impl Observation {
             "has_trial": trial.is_some_and(|trial| trial.withdrawn.is_none()),
             "approvals": String::from_utf8_lossy(&approvals).lines().collect::<Value>(),
             "transmitters": overview.transmitters,
+            "logout_clients": overview.logout_clients,
             "last_drill": overview.last_drill,
         });
         // The name makes the library escape every value.

@@ -109,8 +109,9 @@ fn revision_tasks(serving: &TaskParts, view: &Condition) -> Tasks {
         parts.forever(Arc::clone(trial).run());
     }
     let has_logouts = facade.policy().upstreams.values().any(Upstream::reports_logouts);
-    if let Some(condition) = health.optional_condition("logouts", has_logouts) {
-        state.refused_logouts.show_in(condition);
+    state.logout_channels.show_in(health.optional_condition("logouts", has_logouts));
+    if has_logouts {
+        parts.forever(Arc::clone(&facade).check_logout_channels());
     }
     let view_report = ViewReport {
         age: Arc::clone(&state.view_age),

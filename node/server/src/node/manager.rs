@@ -101,12 +101,15 @@ impl NodeManager {
     pub(super) async fn overview(&self) -> Overview {
         let TaskParts { active, health, drills, state, .. } = &self.serving;
         let (regions, served) = (self.federation.regions().await, active.prepared().await);
+        // An operator who has just tried a channel must not see the verdict of a second ago.
+        state.logout_channels.check(&served.own.policy, state.clock.now());
         Overview {
             regions,
             faults: health.faults(),
             agreements: self.agreements.open_agreements().await,
             configuration: self.revisions.as_ref().map(RevisionsHandle::overview),
-            transmitters: state.transmitters.overview(&served.own.policy),
+            transmitters: state.logout_channels.transmitters(&served.own.policy),
+            logout_clients: state.logout_channels.logout_clients(&served.own.policy),
             borders: borders(&served, &state.revocations.current(), state.clock.now()),
             signing_keys: signing_keys(&served, &state.revocations.ledger().load().ledger),
             last_drill: drills.last_outcome(),

@@ -94,7 +94,8 @@ fn json_output_has_stable_names() {
         "warnings": ["the clock of us-east is 31 s slow"],
         "degraded": [],
         "drill": null, "regions": [], "faults": [], "agreements": [], "configuration": null,
-        "transmitters": [], "borders": [], "signing_keys": [], "last_drill": null, "next": null,
+        "transmitters": [], "logout_clients": [],
+        "borders": [], "signing_keys": [], "last_drill": null, "next": null,
     });
     assert_eq!(shown, expected);
 }

@@ -25,8 +25,9 @@ pub(super) async fn accept(
     if all_streams(call.policy()).next().is_none() {
         return Err(refusal::NOT_FOUND.because("no `[[upstream]]` has `security_events`").into());
     }
-    let jws = UnverifiedJws::parse(token).map_err(|_| SignalFault::Malformed.refusal(protocol))?;
-    let streams = streams(call.policy(), &jws).map_err(|fault| fault.refusal(protocol))?;
+    let jws =
+        UnverifiedJws::parse(token).map_err(|_| SignalFault::Malformed.refusal(protocol, None))?;
+    let streams = streams(call.policy(), &jws).map_err(|fault| fault.refusal(protocol, None))?;
     let (mut accepted, mut faults) = (Vec::new(), Vec::new());
     for stream in streams {
         let keys = transmitter_keys(call, stream, &jws).await?;
@@ -37,7 +38,7 @@ pub(super) async fn accept(
     }
     faults.retain(|(_, fault)| accepted.is_empty() || !fault.may_fit_other_stream());
     if let Some((stream, fault)) = faults.into_iter().min_by_key(|it| it.1.may_fit_other_stream()) {
-        return Err(report_and_refuse(call, stream, protocol, fault).into());
+        return Err(report_and_refuse(call, stream, protocol, fault, &jws).into());
     }
     let mut form = vec![(TOKEN, token)];
     if let Protocol::GlobalRevocation(body) = protocol {
@@ -58,7 +59,6 @@ fn decide<'p>(
     keys: &JwkSet,
 ) -> Result<(Signal<'p>, Vec<Revoke>), SignalFault> {
     let (token, now) = (stream.verify(protocol, jws, keys)?, present(call));
-    call.shared.transmitters.note(call.policy(), stream, call.now);
     let signal = stream.read(protocol, token.claims().members(), now)?;
     let revocations =
         signal.revocations(&call.facade.seal, &call.shared.revocations.current(), now.latest)?;
@@ -73,11 +73,18 @@ async fn carry_out(
     forward: Option<Vec<(&'static str, &str)>>,
 ) -> Result<(), RequestRefusal> {
     let shared = call.shared;
+    shared.logout_channels.contacts().note_signal(&signal, call.now);
     if let Some((event, target)) = signal.main_target() {
         let replay = signal.replay(&call.facade.seal);
         let count = || call.facade.transmitter_rates.check(&upstream.issuer);
         if let Err(wait) = call.facade.memory.counted_signals.count_once(replay.key, count) {
-            shared.refused_logouts.add_signal(upstream, protocol, SignalFault::TooFast);
+            shared.logout_channels.add_signal(
+                upstream,
+                protocol,
+                SignalFault::TooFast,
+                None,
+                call.now,
+            );
             return Err(RequestRefusal::after(refusal::RATE_LIMITED, wait));
         }
         let notice = Notice {
@@ -90,12 +97,20 @@ async fn carry_out(
             credential: signal.credential,
             forward,
         };
-        let accepted = || shared.refused_logouts.clear_signals(upstream, protocol);
+        let accepted = || shared.logout_channels.clear_signals(upstream, protocol);
         notice.carry_out(call, accepted).await.inspect_err(|refused| {
             if refused.refusal.id == refusal::LOGOUT_NO_ROOM {
-                shared.refused_logouts.add_signal(upstream, protocol, SignalFault::NoRoom);
+                shared.logout_channels.add_signal(
+                    upstream,
+                    protocol,
+                    SignalFault::NoRoom,
+                    None,
+                    call.now,
+                );
             }
         })?;
+    } else if let Some(sent_at) = signal.sent_at {
+        shared.logout_channels.clear_stream(upstream, sent_at.plus(upstream.clock_slack));
     }
     for event in &signal.events {
         shared.metrics.count_security_event(&upstream.name, event);
@@ -109,12 +124,21 @@ fn report_and_refuse(
     stream: Stream<'_>,
     protocol: Protocol<'_>,
     fault: SignalFault,
+    jws: &UnverifiedJws,
 ) -> Refusal {
     if fault.depends_on_clock() && !call.facade.issuance_gate.is_in_step() {
         return refusal::CLOCK_APART.into();
     }
+    let mismatch = fault.mismatch(stream.transmitter, jws);
+    let refusal = fault.refusal(protocol, mismatch.as_ref());
     if fault.is_of_transmitter() {
-        call.shared.refused_logouts.add_signal(stream.upstream, protocol, fault);
+        call.shared.logout_channels.add_signal(
+            stream.upstream,
+            protocol,
+            fault,
+            mismatch,
+            call.now,
+        );
     }
-    fault.refusal(protocol)
+    refusal
 }

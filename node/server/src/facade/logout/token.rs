@@ -41,29 +41,33 @@ pub(super) async fn accept(
     };
     notice.carry_out(call, || report_accepted(call, &logout)).await.inspect_err(|refused| {
         if refused.refusal.id == refusal::LOGOUT_NO_ROOM {
-            call.shared.refused_logouts.add(logout.upstream(), LogoutFault::NoRoom);
+            call.shared.logout_channels.add(logout.upstream(), LogoutFault::NoRoom, None);
         }
     })
 }
 
 /// Reports the faults of an accepted logout token in place of the provider's earlier ones.
 fn report_accepted(call: &Call<'_>, logout: &Logout<'_>) {
-    let (facade, reported) = (call.facade, &call.shared.refused_logouts);
+    let (facade, reported) = (call.facade, &call.shared.logout_channels);
+    reported.contacts().note_logout(call.policy(), logout, call.now);
     reported.clear(logout.upstream());
     let is_in_step = facade.issuance_gate.is_in_step();
     let faults = logout.faults.iter().filter(|fault| is_in_step || !fault.depends_on_clock());
     let may_escape = facade.memory.logins.may_escape(logout).then_some(LogoutFault::SessionOnly);
-    faults.copied().chain(may_escape).for_each(|fault| reported.add(logout.upstream(), fault));
+    faults
+        .copied()
+        .chain(may_escape)
+        .for_each(|fault| reported.add(logout.upstream(), fault, None));
 }
 
 /// Returns the refusal of a logout token. Reports a fault that an operator must repair.
 fn report_and_refuse(call: &Call<'_>, refused: RefusedLogout<'_>) -> Refusal {
-    let RefusedLogout { refusal, fault } = refused;
+    let RefusedLogout { refusal, fault, mismatch } = refused;
     let Some((upstream, fault)) = fault else { return refusal };
     let id = refusal.id;
     let refusal = if fault.depends_on_clock() { call.judged_by_clock(refusal) } else { refusal };
     if refusal.id == id {
-        call.shared.refused_logouts.add(upstream, fault);
+        call.shared.logout_channels.add(upstream, fault, mismatch.map(|boxed| *boxed));
     }
     refusal
 }

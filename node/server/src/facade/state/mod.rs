@@ -4,23 +4,24 @@ mod cache;
 mod counted_signals;
 pub(super) mod documents;
 pub(super) mod forwarded_logouts;
-pub(super) mod logout_faults;
+pub(super) mod logout_channels;
 mod outages;
 pub(super) mod refusal_log;
 pub(super) mod secret_uses;
 mod seen_logins;
 mod stand_in;
 pub(super) mod swapped_tokens;
-mod transmitters;
 pub(super) mod trial;
 pub(super) mod used_proofs;
 
 use std::{
+    convert::Infallible,
     num::NonZeroU32,
     sync::{
         Arc, Weak,
         atomic::{AtomicBool, Ordering},
     },
+    time::Duration,
 };
 
 use arc_swap::ArcSwap;
@@ -40,7 +41,7 @@ use exequatur_issuance::{
     stored_tokens::StoredTokens,
 };
 use exequatur_platform::{
-    clock::Clock,
+    clock::{Clock, every},
     entropy::Entropy,
     rate::{ClientRate, ClientRateLimiter},
     telemetry::metrics::Metrics,
@@ -54,10 +55,9 @@ use exequatur_store::Store;
 
 use self::{
     cache::TokenCache, counted_signals::CountedSignals, documents::Documents,
-    forwarded_logouts::ForwardedLogouts, logout_faults::RefusedLogouts, outages::Outages,
+    forwarded_logouts::ForwardedLogouts, logout_channels::LogoutChannels, outages::Outages,
     refusal_log::RefusalLog, secret_uses::SecretUses, seen_logins::SeenLogins,
-    stand_in::ServedClients, swapped_tokens::SwappedTokens, transmitters::TransmitterContacts,
-    trial::Trial, used_proofs::UsedProofs,
+    stand_in::ServedClients, swapped_tokens::SwappedTokens, trial::Trial, used_proofs::UsedProofs,
 };
 use super::message::certificates::ClientAuthorities;
 
@@ -166,9 +166,8 @@ pub(crate) struct SharedState {
     pub(crate) view_age: Arc<ViewAge>,
     /// Sends revocations to the federation; `None` in tests that start no consensus.
     pub(crate) outbox: Option<Outbox>,
-    /// The faults of providers' logout tokens.
-    pub(crate) refused_logouts: Arc<RefusedLogouts>,
-    pub(crate) transmitters: Arc<TransmitterContacts>,
+    /// Whether the logouts of providers arrive.
+    pub(crate) logout_channels: Arc<LogoutChannels>,
     /// Assigns status list indexes to new tokens.
     pub(crate) indexes: Arc<StatusIndexes>,
     pub(crate) lists: Arc<PublishedLists>,
@@ -272,6 +271,15 @@ impl Facade {
     /// Returns what the opaque tokens of these endpoints name as their issuer.
     pub(super) fn opaque_origin(&self) -> OpaqueOrigin {
         OpaqueOrigin { region: self.seal.region, home: self.policy.region_number }
+    }
+
+    /// Judges once a second whether logouts arrive. Never returns.
+    pub(crate) async fn check_logout_channels(self: Arc<Self>) -> Infallible {
+        let mut due = every(Duration::from_secs(1));
+        loop {
+            due.tick().await;
+            self.shared.logout_channels.check(&self.policy, self.shared.clock.now());
+        }
     }
 
     /// Returns the clients that introspect opaque tokens, including those for other regions' users.

@@ -281,7 +281,6 @@ impl Lab {
             counted: Arc::new(CountedRefusals::default()),
             lacks_revision: Arc::default(),
             secret_uses: Arc::default(),
-            transmitters: Arc::default(),
             stored_tokens: Arc::new(StoredTokens::new(
                 Arc::<FaultyStore>::clone(&store),
                 seal_keys(),
@@ -292,7 +291,7 @@ impl Lab {
             revocations: Arc::new(SharedView::new(region, ledger)),
             view_age: Arc::new(ViewAge::for_member(Arc::clone(&time))),
             outbox: None,
-            refused_logouts: Arc::default(),
+            logout_channels: Arc::default(),
             indexes: Arc::new(StatusIndexes::new(&list(), Arc::<SystemEntropy>::clone(&entropy))),
             lists: Arc::default(),
             feed: Arc::new(feed.unwrap()),

@@ -16,6 +16,7 @@ use exequatur_exchange::{
     authorization::{Authorization, Origin},
     record::authorization_record,
     requested_grant::{RequestedGrant, precheck},
+    signals::unlisted_client,
     single_use::Replay,
     stored_login::Continuation,
     token::{OpaqueToken, OpaqueUse},
@@ -153,6 +154,15 @@ fn note(facade: &Facade, origin: &Origin, first_seen: bool) {
     match origin {
         Origin::Exchange(exchanged) => {
             facade.memory.logins.note(exchanged);
+            if let Some(client) = unlisted_client(&facade.policy, exchanged) {
+                let now = facade.shared.clock.now();
+                facade.shared.logout_channels.contacts().note_unlisted(
+                    &facade.policy,
+                    &exchanged.upstream,
+                    client,
+                    now,
+                );
+            }
             if first_seen {
                 let token = &exchanged.subject_token;
                 facade.subjects.keep(token.digest(), token);

@@ -7,6 +7,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use exequatur_core::time::UnixTime;
+use exequatur_exchange::signals::Contacts;
 use exequatur_issuance::drills::DrillOutcome;
 use exequatur_policy::revision::Fingerprint;
 use exequatur_store::Note;
@@ -46,8 +47,9 @@ pub(super) struct MachineNote {
     pub(super) at: UnixTime,
     /// When secrets were last used at this machine.
     pub(super) secret_uses: BTreeMap<Fingerprint, UnixTime>,
-    /// When transmitters of security events were last heard.
-    pub(super) transmitters: BTreeMap<String, UnixTime>,
+    /// What the region has heard from providers. 0.2.0 has one of its members at this level.
+    #[serde(flatten)]
+    pub(super) contacts: Contacts,
     pub(super) last_drill: Option<DrillOutcome>,
 }
 
@@ -98,9 +100,9 @@ impl Machines {
         self.notes.values().flat_map(|known| known.note.secret_uses.clone())
     }
 
-    /// Returns the contacts of transmitters with all machines, also with those that have stopped.
-    pub(super) fn transmitters(&self) -> impl Iterator<Item = (String, UnixTime)> {
-        self.notes.values().flat_map(|known| known.note.transmitters.clone())
+    /// Returns the contacts of providers with all machines, also with those that have stopped.
+    pub(super) fn contacts(&self) -> impl Iterator<Item = Contacts> {
+        self.notes.values().map(|known| known.note.contacts.clone())
     }
 
     /// Returns the last drill that each machine knows.
@@ -117,7 +119,8 @@ impl Machines {
         let before = last.map_or(&nothing, |last| &last.note);
         let is_due = !before.secret_uses.keys().eq(note.secret_uses.keys())
             || is_old && (is_shared || before.secret_uses != note.secret_uses)
-            || is_old && before.transmitters != note.transmitters
+            || is_old && before.contacts != note.contacts
+            || !before.contacts.has_stopped_streams_of(&note.contacts)
             || before.last_drill != note.last_drill
             || is_shared && before.state != note.state;
         is_due.then(|| Note {

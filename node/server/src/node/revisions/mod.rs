@@ -570,13 +570,14 @@ impl Revisions {
         let TaskParts { store, state, drills, .. } = &self.parts.serving;
         let at = state.clock.now();
         drills.note_outcomes(self.machines.drills());
-        state.transmitters.extend(self.machines.transmitters());
-        let (secret_uses, transmitters) = (state.secret_uses.all(), state.transmitters.all());
+        for heard in self.machines.contacts() {
+            state.logout_channels.contacts().merge(heard, at);
+        }
         let note = MachineNote {
             state: self.state.clone(),
             at,
-            secret_uses,
-            transmitters,
+            secret_uses: state.secret_uses.all(),
+            contacts: state.logout_channels.contacts().clone(),
             last_drill: drills.last_outcome(),
         };
         let Some(note) = self.machines.due_note(&note, store.is_shared()) else { return };

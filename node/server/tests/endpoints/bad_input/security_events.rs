@@ -486,3 +486,71 @@ fn offline_access_outlives_a_logout_unless_the_provider_ended_it_too() {
     accept(&lab, &dated(&lab, CHANGED, "ada", logged_out_at - 10));
     assert_eq!(renewed.lives(&lab), [false; 2]);
 }
+
+/// Waits until the health check `logouts` has a warning with this text, and so raises an alert.
+fn wait_for_warning(lab: &Lab, text: &str) {
+    wait_until(text, || operations(lab, "/readyz").contains(text));
+    assert!(operations(lab, "/metrics").contains(r#"condition_degraded{condition="logouts"} 1"#));
+}
+
+fn stream_event(lab: &Lab, name: &str, members: &Value) -> Jwt {
+    event(lab, &format!("ssf/event-type/{name}"), &json!({"format": "opaque", "id": "1"}), members)
+}
+
+#[test]
+fn a_stream_that_stops_is_a_warning_until_it_continues() {
+    let lab = running(STRICT);
+    let updated = |status: Value| stream_event(&lab, "stream-updated", &json!({"status": status}));
+    for (status, warning) in [
+        (json!("paused"), "is paused"),
+        (json!({"stream_id": "1", "status": "disabled"}), "is disabled"),
+        (json!(7), "has an unknown status"),
+    ] {
+        accept(&lab, &updated(status));
+        wait_for_warning(&lab, warning);
+        accept(&lab, &updated(json!("enabled")));
+        wait_until("no warning", || !operations(&lab, "/readyz").contains(warning));
+    }
+}
+
+#[test]
+fn a_repeated_event_does_not_hide_a_silent_stream() {
+    let lab = running(r#"{ audience = ["stream"], silence_max = "20s" }"#);
+    let old = stream_event(&lab, "verification", &json!({}));
+    accept(&lab, &old);
+    lab.clock.advance(21);
+    accept(&lab, &old);
+    let warning = "/global has been silent for more than 20s";
+    wait_for_warning(&lab, warning);
+    accept(&lab, &stream_event(&lab, "verification", &json!({})));
+    wait_until("no warning", || !operations(&lab, "/readyz").contains(warning));
+}
+
+#[test]
+fn a_refusal_names_the_value_found_until_a_verification_is_accepted() {
+    let lab = running(STRICT);
+    let verification = || stream_event(&lab, "verification", &json!({}));
+    let answer = push(&lab, &verification().claim("aud", json!(["receiver/7"])));
+    assert!(answer.member("description").contains("found `receiver/7`"), "{}", answer.body);
+    push(&lab, &dated(&lab, DISABLED, "ada", lab.now()).claim("sub_id", Value::Null));
+    accept(&lab, &verification().claim("iat", lab.now() - 600));
+    wait_for_warning(&lab, "found `receiver/7`, expected `stream`");
+    accept(&lab, &verification());
+    let readiness = operations(&lab, "/readyz");
+    assert!(!readiness.contains("receiver/7"), "{readiness}");
+    assert!(readiness.contains("subject_formats"), "a verification names no user: {readiness}");
+
+    let logout = logouts::logout(&lab, "ada").claim("aud", "shop").sign(&lab.keys.es);
+    assert!(lab.send(&logouts::request(&logout)).body.contains("found `shop`"));
+    wait_for_warning(&lab, "found `shop`, expected `exequatur`");
+}
+
+#[test]
+fn clients_whose_logouts_cannot_arrive_or_name_no_session_are_warnings() {
+    let lab = running(STRICT);
+    login(&lab, "ada", 60);
+    wait_for_warning(&lab, "`gateway-upstream` of `global` cannot reach this region");
+    let logout = logouts::logout(&lab, "ada").with(&json!({"sid": null})).sign(&lab.keys.es);
+    assert_eq!(settled(&lab, &logouts::request(&logout)).status, 200);
+    wait_for_warning(&lab, "Backchannel logout session required");
+}

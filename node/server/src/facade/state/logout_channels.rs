@@ -1,0 +1,220 @@
+//! The health of the channels on which providers report logouts: the tokens that this machine has
+//! refused, and what the region has heard. A refused token ends no login, and many providers send it
+//! only once, so an operator must learn of the fault.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard},
+};
+
+use exequatur_core::time::{Ttl, UnixTime};
+use exequatur_exchange::{
+    signals::{Contacts, Protocol, SignalFault, all_streams, logout_upstreams},
+    verified::{LogoutFault, Mismatch},
+};
+use exequatur_operator::manage::{LogoutClientOverview, TransmitterOverview};
+use exequatur_platform::{sync::lock, telemetry::health::Condition};
+use exequatur_policy::{region_policy::RegionPolicy, trust::Upstream};
+
+/// The source of the health check `logouts`.
+#[derive(Default)]
+pub(crate) struct LogoutChannels {
+    faults: Mutex<Faults>,
+    contacts: Mutex<Contacts>,
+}
+
+#[derive(Default)]
+struct Faults {
+    /// Every fault since the node started, by its source and its text. `None` if that source has sent
+    /// something acceptable since.
+    seen: BTreeMap<(String, String), Option<OpenFault>>,
+    /// The warnings that followed from the contacts at the last check.
+    warnings: Vec<String>,
+    condition: Option<Condition>,
+}
+
+/// The latest occurrence of a fault.
+struct OpenFault {
+    mismatch: Option<Mismatch>,
+    /// Its time, if any later token of the stream shows the end of the fault.
+    of_stream_at: Option<UnixTime>,
+}
+
+impl LogoutChannels {
+    /// Shows the faults in a condition, if the revision has one. It is always met, because the node works.
+    pub(crate) fn show_in(&self, condition: Option<Condition>) {
+        let mut faults = lock(&self.faults);
+        faults.condition = condition;
+        faults.show();
+    }
+
+    pub(crate) fn contacts(&self) -> MutexGuard<'_, Contacts> {
+        lock(&self.contacts)
+    }
+
+    /// Judges the contacts by the region's own policy. The log has each warning when it begins.
+    pub(crate) fn check(&self, policy: &RegionPolicy, now: UnixTime) {
+        let mut contacts = self.contacts();
+        contacts.expect_streams(policy, now);
+        for stream in all_streams(policy) {
+            // Another machine may have got the token that shows a repair.
+            if let Some(heard) = contacts.last_event(stream) {
+                self.clear_stream(stream.upstream, heard.minus(Ttl::from_seconds(1)));
+            }
+        }
+        let warnings = contacts.warnings(policy, now);
+        let mut faults = lock(&self.faults);
+        for reason in warnings.iter().filter(|warning| !faults.warnings.contains(warning)) {
+            tracing::warn!(reason, "logouts may not reach this region");
+        }
+        faults.warnings = warnings;
+        faults.show();
+    }
+
+    /// Adds the fault of a logout token. The log contains each fault of a provider once.
+    pub(crate) fn add(&self, upstream: &Upstream, fault: LogoutFault, mismatch: Option<Mismatch>) {
+        let issuer = upstream.issuer.as_str();
+        let (outcome, message) = if fault == LogoutFault::SessionOnly {
+            ("may end nothing", "accepted a logout token: the login may continue")
+        } else if fault.is_refused() {
+            ("are refused", "refused a logout token: the login continues")
+        } else {
+            ("are accepted despite a fault", "accepted a logout token despite a fault")
+        };
+        let open = OpenFault { mismatch, of_stream_at: None };
+        if lock(&self.faults).add(source(upstream, None), format!("{outcome}: {fault}"), open) {
+            tracing::warn!(issuer, %fault, "{message}");
+        }
+    }
+
+    /// Adds the fault of a transmitter's token.
+    pub(crate) fn add_signal(
+        &self,
+        upstream: &Upstream,
+        protocol: Protocol<'_>,
+        fault: SignalFault,
+        mismatch: Option<Mismatch>,
+        now: UnixTime,
+    ) {
+        let open = OpenFault { mismatch, of_stream_at: fault.is_of_stream().then_some(now) };
+        if lock(&self.faults).add(
+            source(upstream, Some(protocol)),
+            format!("are refused: {fault}"),
+            open,
+        ) {
+            tracing::warn!(issuer = upstream.issuer, %fault,
+                "refused the token of a transmitter: nothing changes for its user");
+        }
+    }
+
+    /// Removes the faults of a provider, because one of its logout tokens was accepted.
+    pub(crate) fn clear(&self, upstream: &Upstream) {
+        lock(&self.faults).clear(&source(upstream, None), |_| true);
+    }
+
+    /// Removes the faults of a transmitter, because one of its tokens was carried out.
+    pub(crate) fn clear_signals(&self, upstream: &Upstream, protocol: Protocol<'_>) {
+        lock(&self.faults).clear(&source(upstream, Some(protocol)), |_| true);
+    }
+
+    /// Removes the faults that all tokens of a stream had up to a time, because one was accepted then.
+    pub(crate) fn clear_stream(&self, upstream: &Upstream, up_to: UnixTime) {
+        let source = source(upstream, Some(Protocol::SecurityEvent));
+        lock(&self.faults).clear(&source, |fault| fault.of_stream_at.is_some_and(|at| at <= up_to));
+    }
+
+    pub(crate) fn transmitters(&self, policy: &RegionPolicy) -> Vec<TransmitterOverview> {
+        let contacts = self.contacts();
+        all_streams(policy)
+            .map(|stream| TransmitterOverview {
+                upstream: stream.upstream.name.clone(),
+                issuer: stream.transmitter.issuer.clone(),
+                last_heard: contacts.last_event(stream),
+            })
+            .collect()
+    }
+
+    pub(crate) fn logout_clients(&self, policy: &RegionPolicy) -> Vec<LogoutClientOverview> {
+        let contacts = self.contacts();
+        let mut clients = Vec::new();
+        for (name, upstream) in logout_upstreams(policy) {
+            clients.extend(upstream.logout_audience.iter().map(|client| LogoutClientOverview {
+                upstream: name.to_owned(),
+                client: client.clone(),
+                last_heard: contacts.last_logout(policy, name, client),
+            }));
+        }
+        clients
+    }
+}
+
+fn source(upstream: &Upstream, protocol: Option<Protocol<'_>>) -> String {
+    let tokens = match protocol {
+        None => "logout tokens",
+        Some(Protocol::SecurityEvent) => "security events",
+        Some(Protocol::GlobalRevocation(_)) => "global token revocations",
+    };
+    format!("{tokens} of {}", upstream.issuer)
+}
+
+impl Faults {
+    /// Returns whether the fault is the first of its kind from this source.
+    fn add(&mut self, source: String, text: String, open: OpenFault) -> bool {
+        let is_new = self.seen.insert((source, text), Some(open)).is_none();
+        self.show();
+        is_new
+    }
+
+    fn clear(&mut self, source: &str, has_ended: impl Fn(&OpenFault) -> bool) {
+        for (_, open) in self.seen.iter_mut().filter(|((of, _), _)| of == source) {
+            open.take_if(|fault| has_ended(fault));
+        }
+        self.show();
+    }
+
+    fn show(&self) {
+        let Some(condition) = &self.condition else { return };
+        let open = self.seen.iter().filter_map(|((source, text), open)| {
+            let values = open.as_ref()?.mismatch.as_ref().map(|values| format!(" ({values})"));
+            Some(format!("{source} {text}{}", values.unwrap_or_default()))
+        });
+        let reasons: Vec<_> = open.chain(self.warnings.iter().cloned()).collect();
+        condition.show((!reasons.is_empty()).then(|| reasons.join("; ")));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use exequatur_platform::telemetry::health::Health;
+
+    use super::*;
+    use crate::facade::tests::lab::policy;
+
+    fn upstream(issuer: &str) -> Upstream {
+        let upstream = policy().upstreams.into_values().next().unwrap();
+        Upstream { issuer: issuer.to_owned(), ..upstream }
+    }
+
+    #[test]
+    fn a_fault_is_shown_until_the_provider_sends_an_acceptable_logout_token() {
+        let (health, refused) = (Health::new(), LogoutChannels::default());
+        let (one, other) = (upstream("https://a"), upstream("https://b"));
+        refused.add(&one, LogoutFault::Nonce, None);
+        refused.show_in(Some(health.condition("logouts")));
+        let shown = || {
+            let readiness = health.readiness();
+            assert!(readiness.ready, "the node stays in rotation");
+            readiness.conditions[0].reason.as_deref().unwrap_or_default().to_owned()
+        };
+        assert!(shown().contains("`nonce`") && shown().contains(&one.issuer), "{}", shown());
+        refused.add(&one, LogoutFault::Missing("jti"), None);
+        refused.add(&other, LogoutFault::Audience, None);
+        assert_eq!(shown().matches("are refused: ").count(), 1, "{}", shown());
+        assert_eq!(shown().matches("despite a fault: ").count(), 2, "{}", shown());
+        refused.clear(&one);
+        let left = "logout tokens of https://b are refused: `aud` is not in `logout_audience`";
+        assert!(shown().starts_with(left), "{}", shown());
+        refused.clear(&other);
+        assert_eq!(shown(), "");
+    }
+}
