@@ -129,7 +129,8 @@ pub enum Event {
         upstream: String,
         /// `session`, `subject` for all sessions of the user, or `account`.
         kind: &'static str,
-        /// The type of the security event, such as `account-disabled`. A logout token has none.
+        /// The type of the security event, such as `account-disabled`, or the answer of a user API:
+        /// `user-api-disabled` or `user-api-deleted`. A logout token has none.
         #[serde(skip_serializing_if = "Option::is_none")]
         signal: Option<&'static str>,
         /// The receipt that identifies the revocations in the outbox.

@@ -371,6 +371,9 @@ catalogue! {
     CLIENT_KEYS_UNAVAILABLE = "client_keys_unavailable", 503 TemporarilyUnavailable,
         "The client's keys cannot be fetched now, and no known key verifies the assertion.",
         "Wait as `Retry-After` says, and check that the region can reach the URL of the client's keys.";
+    USER_API_UNAVAILABLE = "user_api_unavailable", 503 TemporarilyUnavailable,
+        "The provider has not confirmed for too long that the user's account is enabled.",
+        "Keep the refresh token and repeat the request after `Retry-After`, or exchange a fresh global token. `exequatur status` names the fault of the provider's `user_api`.";
     ISSUER_SILENT = "issuer_silent", 503 TemporarilyUnavailable,
         "The provider does not answer the introspection of the subject token.",
         "Repeat the request after `Retry-After`.";

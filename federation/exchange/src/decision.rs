@@ -13,6 +13,7 @@ use exequatur_ledger::Ledger;
 use exequatur_verify::jose::{JwsError, UnverifiedJws};
 
 use crate::{
+    account::AccountFacts,
     authorization::Authorization,
     checks::{TokenTarget, actor, requester, revocation_check},
     context::IssueContext,
@@ -63,6 +64,8 @@ pub enum GrantInput<'a> {
         login: Option<Box<StoredLogin>>,
         /// The earlier use of the refresh token, if any.
         used: Option<EarlierUse>,
+        /// What the provider says about the user's account.
+        account: AccountFacts,
     },
     /// No evidence: the client requests a token for itself.
     Nothing,
@@ -123,8 +126,8 @@ pub fn decide(
             }
             call::issue(context, asked, &token, subject)
         }
-        (RequestedGrant::Refresh(resource), GrantInput::Login { login, used }) => {
-            refresh_token::refresh(context, resource, login, used)
+        (RequestedGrant::Refresh(resource), GrantInput::Login { login, used, account }) => {
+            refresh_token::refresh(context, resource, login, used, account)
         }
         (RequestedGrant::Own(resource), GrantInput::Nothing) => {
             revocation_check::check(context, [])?;

@@ -7,6 +7,7 @@
 //! | [`decision`], [`introspection`], [`gateway`], [`rehearsal`], [`record`] | what a node or a command calls |
 //! | [`requested_grant`], [`grants`] | one file for each grant type |
 //! | `issue`, `conditions`, `sealing` | the steps that build a token |
+//! | [`account`] | whether the user of a stored login has left |
 //! | [`authorization`], [`stored_login`], [`stored_subject`] | the results of a grant |
 //! | [`checks`] | the checks that grants share |
 //! | [`context`], [`request`] | the input of a grant |
@@ -16,6 +17,7 @@
 //! Nothing in this crate reads a clock, a file, a socket, the environment or a source of
 //! randomness. Decisions receive everything they need as arguments.
 
+pub mod account;
 pub mod authenticate;
 pub mod authorization;
 pub mod binding;

@@ -48,6 +48,8 @@ pub struct StoredLogin {
     /// The time at which the current refresh token was issued.
     pub(crate) made: UnixTime,
     pub(crate) next: OpaqueToken,
+    /// The time since which the login is refreshed without an answer of the user API.
+    pub(crate) unconfirmed_since: Option<UnixTime>,
 }
 
 /// The refresh token in a response, with the login to store for it.
@@ -162,6 +164,7 @@ impl StoredLogin {
             trailer,
             made,
             next,
+            unconfirmed_since,
         } = self;
         let mut members = json!({
             "client": client,
@@ -184,7 +187,8 @@ impl StoredLogin {
         let bound_to = bound_to.as_ref().map(|key| ("cnf", key.to_claim()));
         let instance = instance.as_ref().map(|key| ("instance", json!(key)));
         let details = details.as_ref().map(|details| ("details", json!(details)));
-        let bounds = bound_to.into_iter().chain(instance).chain(details);
+        let unconfirmed = unconfirmed_since.map(|since| ("unconfirmed_since", json!(since)));
+        let bounds = bound_to.into_iter().chain(instance).chain(details).chain(unconfirmed);
         members.into_iter().chain(bounds.map(|(name, value)| (name.to_owned(), value))).collect()
     }
 
@@ -219,6 +223,7 @@ impl StoredLogin {
             began: time("began")?,
             until: time("until")?,
             made: time("made")?,
+            unconfirmed_since: time("unconfirmed_since"),
             next: OpaqueToken::parse(OpaqueUse::Refresh, text("next")?)?,
             reference,
             trailer: Trailer::from_bytes(&trailer)?,

@@ -24,3 +24,4 @@ pub mod rollout;
 pub mod subject;
 pub mod trust;
 pub mod url;
+pub mod user_api;

@@ -22,6 +22,7 @@ use crate::{
     claims::{GlobalClaims, Pointer, elements},
     events::EffectRule,
     remedies::Remedies,
+    user_api::UserApi,
 };
 
 /// An exact issuer whose tokens a region accepts. An `[[upstream]]` becomes one `Upstream` for
@@ -56,6 +57,8 @@ pub struct Upstream {
     pub forward_logouts: BTreeMap<RegionId, String>,
     /// The sender of security events about the provider's users.
     pub transmitter: Option<Transmitter>,
+    /// The API that is asked about a user before a login is refreshed.
+    pub user_api: Option<UserApi>,
     /// The home region of the issuer's users.
     pub home: HomeRegion,
     /// The mapping from scopes of the global token to scopes of this region.

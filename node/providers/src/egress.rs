@@ -14,7 +14,7 @@ use super::{
 };
 
 /// The maximum size of a bearer token, like that of a subject token.
-const TOKEN_BYTES_MAX: usize = 16 * 1024;
+pub(super) const TOKEN_BYTES_MAX: usize = 16 * 1024;
 
 /// The settings for requests to one server.
 #[derive(Clone, Copy, Debug)]

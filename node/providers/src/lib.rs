@@ -18,6 +18,7 @@ mod proxy;
 mod questions;
 mod schedule;
 mod source;
+mod user_api;
 
 pub use exequatur_policy::url::{RemoteUrl, UrlError};
 
@@ -30,6 +31,7 @@ pub use issuer::KeyAges;
 pub use keys::{DuplicateIssuer, IssuerStatus, KeyRequest, KeySets, KeysError, Sender};
 pub use proxy::{Proxy, ProxyError};
 pub use source::{IssuerSource, KeyFileRecorder, RefreshError, read_key_file};
+pub use user_api::UserApiClient;
 
 #[cfg(test)]
 mod discovery_test;

@@ -89,6 +89,14 @@ impl Pages {
         })
     }
 
+    /// Returns the last `Authorization` header of a GET request.
+    pub(super) fn last_authorization(&self) -> Option<http::HeaderValue> {
+        self.asked.lock().unwrap().iter().rev().find_map(|(_, request)| match request {
+            FetchRequest::AuthorizedGet(value) => Some(value.clone()),
+            FetchRequest::Get | FetchRequest::Post(_) => None,
+        })
+    }
+
     pub(super) fn fetches(&self) -> usize {
         self.asked.lock().unwrap().len()
     }

@@ -108,6 +108,8 @@ pub struct Variation {
     pub logouts: bool,
     /// The keys of `security_events` of the global issuer and of the partner, as an inline table.
     pub security_events: Option<&'static str>,
+    /// Further lines of the global issuer's `[[upstream]]`. They can contain `PROVIDERS` too.
+    pub upstream: String,
     /// Further tables. `PROVIDERS` stands for the address of the providers' server.
     pub tables: String,
     /// Whether the mail service asks for RS256.
@@ -165,6 +167,10 @@ impl Variation {
                 &format!("{partner}algorithms = [\"ES256\"]"),
                 &format!("{partner}{introspection}"),
             );
+        }
+        let further = self.upstream.replace("PROVIDERS", &providers);
+        if !further.is_empty() {
+            files = files.replace(&global, &format!("{global}{further}\n"));
         }
         if self.assertions {
             files = files.replace(&global, &format!("{global}identity_assertions = true\n"));

@@ -20,6 +20,7 @@ use exequatur_policy::{
 };
 
 use crate::{
+    account::AccountFacts,
     authorization::{Authorization, Origin},
     binding::{Confirmation, ProvedKey},
     checks::{TokenTarget, requester},
@@ -90,6 +91,7 @@ pub(crate) fn begin(
         trailer: authorization.trailer.clone(),
         made: context.now,
         next,
+        unconfirmed_since: None,
     };
     Some(Continuation { refresh_token, login: Some(login) })
 }
@@ -100,17 +102,20 @@ pub(crate) fn refresh(
     resource: &Resource,
     login: Option<Box<StoredLogin>>,
     used: Option<EarlierUse>,
+    account: AccountFacts,
 ) -> Result<Authorization, Refusal> {
-    // The provider is not asked, so the view must be as fresh as for border traffic.
+    // The provider is not asked about the session, so the view must be as fresh as for border traffic.
     context.check_freshness(&resource.freshness, DataScope::Border)?;
     let now = context.now;
     let (Some(login), Some(drawn)) = (login, context.login) else {
         return Err(UNACCEPTABLE.because("no login is stored for the token, or it has expired"));
     };
+    account.check_not_left()?;
     let subject = accept(context, &login)?;
     if used.is_some_and(|used| used.is_next_used || used.at.plus(ASKED_AGAIN) < now) {
         return Err(refusal::REFRESH_TOKEN_REUSED.into());
     }
+    let unconfirmed_since = account.check_outage(subject.upstream, &login, now)?;
     let (first, granted) = &login.granted;
     let is_first = *first == resource.id;
     let context = &IssueContext {
@@ -132,7 +137,7 @@ pub(crate) fn refresh(
     let login = used.is_none().then(|| {
         token.replays.push(login.used());
         let [next, _] = drawn.refresh_tokens.clone();
-        StoredLogin { made: now, next, ..*login }
+        StoredLogin { made: now, next, unconfirmed_since, ..*login }
     });
     token.continuation = Some(Continuation { refresh_token, login });
     Ok(token)

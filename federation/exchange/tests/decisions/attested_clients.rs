@@ -7,6 +7,7 @@ use exequatur_core::{
     time::{Ttl, UnixTime},
 };
 use exequatur_exchange::{
+    account::AccountFacts,
     authenticate::{
         Attestation, AuthenticatedClient, ClientCredentials, authenticate, challenged_until,
     },
@@ -195,7 +196,8 @@ fn refresh_is_bound_to_the_original_instance() {
             ..ExchangeRequest::default()
         };
         let login = StoredLogin::from_stored(&held).map(Box::new);
-        let result = ask.decide_by(GrantInput::Login { login, used: None });
+        let result =
+            ask.decide_by(GrantInput::Login { login, used: None, account: AccountFacts::NotAsked });
         result.map_or_else(|refusal| refusal.id.as_str(), |_| "")
     };
     assert_eq!(refresh(held["instance"].clone()), "");

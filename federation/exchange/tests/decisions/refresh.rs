@@ -9,6 +9,7 @@ use exequatur_core::{
     time::{Moment, Ttl, UnixTime},
 };
 use exequatur_exchange::{
+    account::AccountFacts,
     authorization::Authorization,
     binding::{Confirmation, ProvedKey},
     decision::GrantInput,
@@ -83,7 +84,7 @@ fn refresh_login_after(
     used: Option<EarlierUse>,
 ) -> Result<Authorization, Refusal> {
     let login = StoredLogin::from_stored(stored).map(Box::new);
-    ask.decide_by(GrantInput::Login { login, used })
+    ask.decide_by(GrantInput::Login { login, used, account: AccountFacts::NotAsked })
 }
 
 /// Returns the use of a refresh token at a second. `is_next_used` says whether the next refresh
@@ -192,7 +193,11 @@ fn refresh_token_is_bound_to_client_and_login() {
     let stored = kept(&now).to_stored();
     assert_eq!(refusal(refresh_login(&asked(&later, "keeper"), &stored)), "");
     assert_eq!(refusal(refresh_login(&asked(&later, "gateway-eu"), &stored)), "grant_not_allowed");
-    let nothing = asked(&later, "keeper").decide_by(GrantInput::Login { login: None, used: None });
+    let nothing = asked(&later, "keeper").decide_by(GrantInput::Login {
+        login: None,
+        used: None,
+        account: AccountFacts::NotAsked,
+    });
     assert_eq!(refusal(nothing), UNACCEPTABLE);
     for (name, value) in [
         ("client", json!("gateway-eu")),

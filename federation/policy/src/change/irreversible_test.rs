@@ -84,6 +84,10 @@ const REVERSIBLE: &str = "
     upstream.security_events.issuer upstream.security_events.jwks_uri
     upstream.security_events.revocation_clients upstream.security_events.session_ids
     upstream.security_events.subject_formats upstream.security_events.typ_optional
+    upstream.user_api upstream.user_api.cache_for upstream.user_api.client_id
+    upstream.user_api.control_user upstream.user_api.outage_max upstream.user_api.preset
+    upstream.user_api.scope upstream.user_api.secret_file upstream.user_api.token_endpoint
+    upstream.user_api.token_file upstream.user_api.url
     upstream.security_events.silence_max
     upstream.security_events.effects upstream.security_events.effects.change_type
     upstream.security_events.effects.credential_type upstream.security_events.effects.effect

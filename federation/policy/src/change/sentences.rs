@@ -64,6 +64,16 @@ pub(crate) fn node_permits(compiled: &CompiledConfig) -> BTreeSet<Permit> {
             ));
         }
     }
+    for upstream in compiled.policy.upstreams.values() {
+        let Some(api) = &upstream.user_api else { continue };
+        let (file, receiver) = api.credential_use();
+        let asked = format!(
+            "{} receives ids of users of {}, and can end their logins",
+            api.url, upstream.name
+        );
+        sentences.push((Topic::Provider, asked));
+        sentences.push((Topic::Provider, format!("{receiver} receives the secret in {file:?}")));
+    }
     if let Some(ca) = &compiled.description.roles.ca {
         let text = format!("the CAs {} certify nodes of this region", short_digest(ca.as_bytes()));
         sentences.push((Topic::Border, text));

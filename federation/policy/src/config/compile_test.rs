@@ -30,7 +30,7 @@ pub(crate) const EXAMPLES: [&str; 3] = [
 ];
 
 /// The shortest valid region file.
-const REGION_FILE: &str = r#"
+pub(super) const REGION_FILE: &str = r#"
 [region]
 name         = "eu-central"
 jurisdiction = "EU"

@@ -50,7 +50,10 @@ mod transit;
 mod upstream;
 mod upstream_ids;
 mod upstream_keys;
+#[cfg(test)]
+mod upstream_test;
 mod uri;
+mod user_api;
 mod values;
 mod whole_file;
 mod workload;

@@ -17,6 +17,7 @@ use crate::{
     claims::Pointer,
     remedies::Remedies,
     trust::{Marker, Profile, ScopeRule},
+    user_api::UserFormat,
 };
 
 pub use guess::{owner_claim, preset_for_claims, preset_for_issuer, preset_for_token};
@@ -57,6 +58,18 @@ impl Product {
     pub(super) const fn is_for_jobs(self) -> bool {
         use Product::{GithubActions, GitlabCi, Kubernetes, Spiffe, Workload};
         matches!(self, GithubActions | GitlabCi | Kubernetes | Spiffe | Workload)
+    }
+
+    /// Returns the format of its user API. None of these products sends an event for a disabled account.
+    pub(super) fn user_format(self) -> Option<UserFormat> {
+        let formats = [
+            (Self::Auth0, UserFormat::Auth0),
+            (Self::Entra, UserFormat::Entra),
+            (Self::EntraB2c, UserFormat::Entra),
+            (Self::Keycloak, UserFormat::Keycloak),
+            (Self::Okta, UserFormat::Okta),
+        ];
+        formats.into_iter().find_map(|(product, format)| (product == self).then_some(format))
     }
 }
 

@@ -19,6 +19,7 @@ use super::{
     key::{At, Key, List, Required},
     listen::{self, ListenTable},
     node::{self, AuditTable, KeysTable, LimitsTable, StatusListTable, StoreTable},
+    preset::Product,
     proxy::{self, ProxyTable},
     quasi, references,
     resource::{self, ResourceTable},
@@ -31,10 +32,12 @@ use super::{
 };
 use crate::{
     client::{Client, ClientAuth, ClientId},
+    events::{EffectRule, EventEffect},
     federation::RegionDescription,
     freshness::Bounds,
     region_policy::{RegionPolicy, Resource},
     residency::{ClaimAction, ClaimRule, ImportRule, TransferRule},
+    trust::Upstream,
     url::RemoteUrl,
 };
 
@@ -215,20 +218,42 @@ pub(super) fn compile(
     Some((policy, settings, own))
 }
 
-/// Warns of `refresh_for` if refresh tokens do not end with a logout.
+/// Warns of `refresh_for` if refresh tokens do not end with a logout, or when their user leaves.
 fn warn_of_lasting_logins(tables: &Tables<'_>, report: &mut Report<'_>) {
-    let upstreams = tables.upstreams.iter().flat_map(|(_, compiled)| compiled.upstreams.first());
-    let deaf: Vec<&str> =
-        upstreams.filter(|u| !u.reports_logouts()).map(|u| u.name.as_str()).collect();
-    for (table, _) in tables.clients.iter().filter(|(_, client)| client.refresh_for.is_some()) {
-        if let [first, ..] = deaf.as_slice() {
+    let mut warnings = Vec::new();
+    for (table, compiled) in &tables.upstreams {
+        let stores_logins =
+            |upstream: &&Upstream| compiled.users.is_some() && !upstream.introspected;
+        let Some(upstream) = compiled.upstreams.first().filter(stores_logins) else { continue };
+        let name = &upstream.name;
+        if !upstream.reports_logouts() {
             let message = format!(
-                "this region receives no logouts from `{first}`, so refresh tokens stay valid \
-                after a logout"
+                "this region receives no logouts from `{name}`, so refresh tokens stay valid after a logout"
             );
             let hint = "configure back-channel logout at the provider, and set `logout_audience` \
                         of the `[[upstream]]`; or set its `security_events`";
-            report.warning(&table.refresh_for.location, message, Some(hint.to_owned()));
+            warnings.push((message, hint));
+        }
+        let is_ignored = |rule: &EffectRule| {
+            rule.event == "account-disabled" && rule.effect == EventEffect::None
+        };
+        let gets_event = table.preset.cloned().and_then(Product::user_format).is_none()
+            && upstream
+                .transmitter
+                .as_ref()
+                .is_some_and(|events| !events.effects.iter().any(is_ignored));
+        if !table.user_api.is_set && !gets_event {
+            let message = format!(
+                "this region cannot hear of leavers at `{name}`: a disabled or deleted user keeps \
+                 refreshing until `refresh_for` has passed"
+            );
+            warnings
+                .push((message, "set `user_api` of the `[[upstream]]`, or remove `refresh_for`"));
+        }
+    }
+    for (table, _) in tables.clients.iter().filter(|(_, client)| client.refresh_for.is_some()) {
+        for (message, hint) in &warnings {
+            report.warning(&table.refresh_for.location, message, Some((*hint).to_owned()));
         }
     }
 }

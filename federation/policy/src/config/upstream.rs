@@ -20,6 +20,7 @@ use super::{
     settings::{KeyLocation, UpstreamFetch, UpstreamIntrospection},
     upstream_keys::{Issuers, issuers},
     uri,
+    user_api::{self, UserApiTable},
     workload::{self, AssertionTable},
 };
 use crate::{
@@ -87,6 +88,12 @@ pub(super) struct UpstreamTable {
     /// requests at `/global-token-revocation`. By default it accepts none.
     #[schemars(transform = Mark::NotInInvite)]
     pub(super) security_events: Key<SecurityEventsTable>,
+    /// The API at which the region asks whether a user is still enabled, before it refreshes a login. A
+    /// disabled or deleted user loses all logins and tokens. Stand-ins store no logins, and do not get it.
+    #[schemars(transform = Scope::Operational)]
+    #[schemars(transform = Mark::NotInInvite)]
+    #[schemars(transform = Mark::NotInCopy)]
+    pub(super) user_api: Key<UserApiTable>,
     /// URL of the provider's keys. By default the one in its discovery document.
     pub(super) jwks_uri: Key<String>,
     /// File with the provider's keys as a JWK set, in place of a URL. The node reads it again
@@ -205,6 +212,10 @@ pub(super) fn compile(
             compiled.fetches.extend(fetch.map(|fetch| (transmitter.key_set.clone(), fetch)));
             of_tenant.transmitter = Some(transmitter);
         }
+        of_tenant.user_api = table
+            .user_api
+            .at()
+            .and_then(|api| user_api::compile(api, table.preset.cloned(), &of_tenant, report));
         let server = |keys: &KeyLocation| RemoteUrl::configured(keys.url()?).ok();
         let own = server(&names.first()?.1);
         for (iss, keys) in names {
@@ -308,6 +319,7 @@ fn template(
         logout_audience: table.logout_audience.strings(),
         forward_logouts: forward_logouts(table, federation, report),
         transmitter: None,
+        user_api: None,
         home: HomeRegion { people, services },
         scopes: scopes(table, preset.scopes),
         acr_order: table.acr.at().map(|t| t.order.strings()).unwrap_or_default(),
@@ -327,6 +339,7 @@ fn level_2_setting(table: &UpstreamTable) -> Option<&'static str> {
     let events = table.security_events.get();
     let settings = [
         ("`security_events.rate`", events.is_some_and(|events| events.rate.is_set)),
+        ("`user_api`", table.user_api.is_set),
         ("`security_events.silence_max`", events.is_some_and(|events| events.silence_max.is_set)),
         ("the preset \"dex\"", table.preset.get() == Some(&Product::Dex)),
         ("the preset \"hydra\"", table.preset.get() == Some(&Product::Hydra)),

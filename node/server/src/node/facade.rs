@@ -32,7 +32,7 @@ use exequatur_policy::{
 };
 use exequatur_providers::{
     DocumentFetcher, DuplicateIssuer, Egress, EgressError, Introspector, IssuerSource, KeyAges,
-    KeySets, RootsError,
+    KeySets, RootsError, UserApiClient,
 };
 use exequatur_verify::jose::sha256;
 use tokio::sync::watch;
@@ -327,6 +327,7 @@ impl Preparation<'_> {
         let forwards = policy.upstreams.values().any(|it| !it.forward_logouts.is_empty());
         Ok(ServedRegion {
             introspector: self.introspector(policy, providers)?,
+            user_apis: self.user_apis(policy, providers)?,
             documents: Documents { certificates: keys.certificates, ..documents },
             authorities: Arc::new(ClientAuthorities::load(policy)?),
             keys: Arc::new(self.issuer_keys(policy, providers)?),
@@ -408,13 +409,51 @@ impl Preparation<'_> {
         earlier: Option<&KeySets>,
         is_unchanged: impl Fn(&str) -> bool,
     ) -> Result<KeySets, DuplicateIssuer> {
-        let proxy = &self.configured.compiled.settings.proxy;
-        let keeps_proxy =
-            self.earlier.is_some_and(|it| it.configured.compiled.settings.proxy == *proxy);
-        match earlier.filter(|_| keeps_proxy) {
+        match earlier.filter(|_| self.keeps_proxy()) {
             Some(earlier) => earlier.successor(sources, ages, is_unchanged),
             None => KeySets::new(sources, ages, Arc::clone(&self.builder.clock)),
         }
+    }
+
+    fn keeps_proxy(&self) -> bool {
+        let proxy = &self.configured.compiled.settings.proxy;
+        self.earlier.is_some_and(|earlier| earlier.configured.compiled.settings.proxy == *proxy)
+    }
+
+    /// Creates the clients for user APIs. One with the same settings as before is kept with its answers, so
+    /// that an `apply` does not ask about every user again.
+    fn user_apis(
+        &self,
+        policy: &RegionPolicy,
+        providers: &Providers,
+    ) -> Result<BTreeMap<String, Arc<UserApiClient>>, StartError> {
+        let before = self.earlier.and_then(|earlier| earlier.providers.get(&policy.region));
+        let mut clients = BTreeMap::new();
+        for (issuer, upstream) in
+            policy.upstreams.iter().filter(|(iss, upstream)| **iss == upstream.issuer)
+        {
+            let Some(api) = &upstream.user_api else { continue };
+            let keeps_route = self.keeps_proxy()
+                && before.is_some_and(|before| before.source(issuer) == providers.source(issuer));
+            let earlier = self.earlier_for(policy).and_then(|served| served.user_apis.get(issuer));
+            let client = match earlier.filter(|client| keeps_route && client.is_for(upstream)) {
+                Some(client) => Arc::clone(client),
+                None => {
+                    let fetcher =
+                        self.fetcher(providers.fetches.get(issuer).zip(Some(providers)))?;
+                    let clock = Arc::clone(&self.builder.clock);
+                    Arc::new(UserApiClient::new(
+                        upstream,
+                        api,
+                        &self.configured.directory,
+                        fetcher,
+                        clock,
+                    ))
+                }
+            };
+            clients.insert(issuer.clone(), client);
+        }
+        Ok(clients)
     }
 
     /// Creates the introspection client for the provider whose tokens need introspection, if there is

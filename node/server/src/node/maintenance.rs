@@ -17,7 +17,7 @@ use exequatur_platform::{
         metrics::Metrics,
     },
 };
-use exequatur_providers::{Introspector, IssuerStatus, KeySets};
+use exequatur_providers::{Introspector, IssuerStatus, KeySets, UserApiClient};
 use exequatur_retention::PersonalReader;
 use exequatur_revocation::{SharedView, StatusIndexes};
 use exequatur_store::Store;
@@ -54,12 +54,17 @@ impl Conditions {
 pub(super) struct RevisionView {
     issuer_keys: Arc<KeySets>,
     introspectors: Vec<Arc<Introspector>>,
+    user_apis: Vec<Arc<UserApiClient>>,
 }
 
 impl From<&ActiveRevision> for RevisionView {
     fn from(active: &ActiveRevision) -> Self {
         let facade = active.facade.load();
-        Self { issuer_keys: Arc::clone(&facade.keys), introspectors: facade.introspectors() }
+        Self {
+            issuer_keys: Arc::clone(&facade.keys),
+            introspectors: facade.introspectors(),
+            user_apis: facade.user_apis.values().cloned().collect(),
+        }
     }
 }
 
@@ -116,7 +121,7 @@ impl Maintenance {
         let mut counted = (self.revision)().issuer_keys;
         loop {
             look.tick().await;
-            let RevisionView { issuer_keys, introspectors } = (self.revision)();
+            let RevisionView { issuer_keys, introspectors, user_apis } = (self.revision)();
             fetches.update(&counted.status());
             let status = issuer_keys.status();
             if !Arc::ptr_eq(&counted, &issuer_keys) {
@@ -124,6 +129,7 @@ impl Maintenance {
                 fetches.reported = FetchCounts::totals(&status);
             }
             self.poll(&status, &introspectors);
+            self.report_user_apis(&user_apis);
         }
     }
 
@@ -160,6 +166,22 @@ impl Maintenance {
         {
             let faults = introspectors.iter().filter_map(|introspector| introspector.fault());
             report_providers(condition, &faults.collect::<Vec<_>>());
+        }
+    }
+
+    fn report_user_apis(&self, apis: &[Arc<UserApiClient>]) {
+        let Some(condition) =
+            self.conditions.health.optional_condition("user_api", !apis.is_empty())
+        else {
+            return;
+        };
+        let faults: Vec<String> = apis.iter().filter_map(|api| api.fault()).collect();
+        if faults.is_empty() {
+            condition.ready();
+        } else if apis.iter().any(|api| api.refuses_refreshes()) {
+            condition.fails_for_some(faults.join("; "));
+        } else {
+            condition.degraded(faults.join("; "));
         }
     }
 

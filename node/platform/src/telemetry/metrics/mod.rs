@@ -66,6 +66,7 @@ pub struct Metrics {
     caches: Family<CacheLabels, Counter>,
     upstream_fetches: Family<UpstreamLabels, Counter>,
     security_events: Family<[(&'static str, String); 2], Counter>,
+    user_api_requests: Family<[(&'static str, String); 2], Counter>,
     invariant_violations: Family<InvariantLabels, Counter>,
     unreadable_claims: Family<ClaimLabels, Counter>,
     connections: ConnectionFamilies,
@@ -145,6 +146,11 @@ impl Metrics {
             caches: add(r, "cache_lookups", "Cache lookups by cache and result"),
             upstream_fetches: add(r, "upstream_fetches", "Fetches from global issuers by outcome"),
             security_events: add(r, "security_events", "Acknowledged events by upstream and type"),
+            user_api_requests: add(
+                r,
+                "user_api_requests",
+                "Questions about users by upstream and result",
+            ),
             invariant_violations: add(
                 r,
                 "invariant_violations",
@@ -223,6 +229,12 @@ impl Metrics {
     pub fn count_security_event(&self, upstream: &str, event: &'static str) {
         let labels = [("upstream", upstream.to_owned()), ("type", event.to_owned())];
         self.security_events.get_or_create(&labels).inc();
+    }
+
+    /// Counts a question to a user API. `upstream` is a name in the configuration.
+    pub fn count_user_api_request(&self, upstream: &str, result: &'static str) {
+        let labels = [("upstream", upstream.to_owned()), ("result", result.to_owned())];
+        self.user_api_requests.get_or_create(&labels).inc();
     }
 
     /// Counts a token request with a claim that could not be read. `claim` is its name in the

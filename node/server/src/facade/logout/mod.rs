@@ -5,6 +5,7 @@
 //! These requests are authenticated only by the provider's signature, so a region can forward them.
 //! It sends all of them as a form to `/logout` of the other region.
 
+mod leaver;
 mod notice;
 mod signal;
 mod token;
@@ -15,6 +16,7 @@ use exequatur_platform::telemetry::metrics::Endpoint;
 use futures_util::future::join_all;
 use http::{HeaderMap, StatusCode, header::AUTHORIZATION, request::Parts};
 
+pub(super) use self::leaver::check_account;
 use super::{
     call::Call,
     message::{answer::Answer, form::Form, refused::RequestRefusal},

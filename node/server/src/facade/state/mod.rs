@@ -15,6 +15,7 @@ pub(super) mod trial;
 pub(super) mod used_proofs;
 
 use std::{
+    collections::BTreeMap,
     convert::Infallible,
     num::NonZeroU32,
     sync::{
@@ -47,7 +48,7 @@ use exequatur_platform::{
     telemetry::metrics::Metrics,
 };
 use exequatur_policy::{client::Rate, region_policy::RegionPolicy, subject::PairwiseKey};
-use exequatur_providers::{DocumentFetcher, Introspector, KeySets};
+use exequatur_providers::{DocumentFetcher, Introspector, KeySets, UserApiClient};
 use exequatur_revocation::{
     Feed, IssuedAt, Outbox, PublishedLists, SharedView, StatusIndexes, ViewAge,
 };
@@ -72,6 +73,8 @@ pub struct Facade {
     pub(super) documents: Documents,
     pub(super) authorities: Arc<ClientAuthorities>,
     pub(super) introspector: Option<Arc<Introspector>>,
+    /// The clients for the user APIs of providers, by issuer.
+    pub(crate) user_apis: BTreeMap<String, Arc<UserApiClient>>,
     pub(super) rates: ClientRateLimiter,
     /// The rates of transmitters, by the issuer of their upstream.
     pub(super) transmitter_rates: ClientRateLimiter,
@@ -137,6 +140,8 @@ pub(crate) struct ServedRegion {
     pub(crate) authorities: Arc<ClientAuthorities>,
     /// The client that introspects opaque tokens at their provider.
     pub(crate) introspector: Option<Arc<Introspector>>,
+    /// The clients for the user APIs of providers, by issuer.
+    pub(crate) user_apis: BTreeMap<String, Arc<UserApiClient>>,
     /// The keys of global issuers. Each region whose users are served has its own.
     pub(crate) keys: Arc<KeySets>,
     /// The keys that clients publish, by URL.
@@ -213,6 +218,7 @@ impl Facade {
             documents: served.documents,
             authorities: served.authorities,
             introspector: served.introspector,
+            user_apis: served.user_apis,
             keys: served.keys,
             client_keys: served.client_keys,
             neighbours: served.neighbours,

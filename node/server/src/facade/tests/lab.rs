@@ -272,6 +272,7 @@ impl Lab {
             faults: Vec::new(),
             authorities: Arc::default(),
             introspector: None,
+            user_apis: [].into(),
             keys: Arc::new(keys.unwrap()),
             client_keys: Arc::new(client_keys),
             neighbours: None,

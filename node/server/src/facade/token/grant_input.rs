@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use exequatur_core::{oauth::GRANT_TOKEN_EXCHANGE, refusal};
 use exequatur_exchange::{
+    account::AccountFacts,
     authenticate::AuthenticatedClient,
     decision::GrantInput,
     grants::RegionalSubject,
@@ -24,6 +25,7 @@ use exequatur_verify::jose::{JwsError, UnverifiedJws, sha256};
 use crate::facade::{
     call::{Call, audit_refusal},
     issuer_keys::{find_keys, issuer_keys},
+    logout::check_account,
     lookup::{find, find_login, find_parsed, find_subject, refuse_unreadable},
     message::{form::Form, refused::RequestRefusal},
     state::Facade,
@@ -84,7 +86,7 @@ pub(super) enum PresentedTokens {
     /// token.
     Call(Arc<RegionalToken>, Option<Box<StoredSubject>>, bool),
     Grant(Box<Result<UnverifiedJws, JwsError>>, Option<IssuerKeys>),
-    Login(Option<Box<StoredLogin>>, Option<EarlierUse>),
+    Login(Option<Box<StoredLogin>>, Option<EarlierUse>, AccountFacts),
     Nothing,
 }
 
@@ -105,7 +107,7 @@ impl PresentedTokens {
             Self::Grant(assertion, keys) => {
                 GrantInput::Grant { assertion: *assertion, keys, ledger }
             }
-            Self::Login(login, used) => GrantInput::Login { login, used },
+            Self::Login(login, used, account) => GrantInput::Login { login, used, account },
             Self::Nothing => GrantInput::Nothing,
         }
     }
@@ -134,11 +136,12 @@ pub(super) async fn gather_tokens(
         RequestedGrant::Own(_) => return Ok(PresentedTokens::Nothing),
         RequestedGrant::Refresh(_) => {
             let login = find_login(call.facade, form.required("refresh_token")?).await?;
-            let used = match &login {
-                Some(login) => earlier_use(call, login).await?,
-                None => None,
+            let Some(login) = login else {
+                return Ok(PresentedTokens::Login(None, None, AccountFacts::NotAsked));
             };
-            return Ok(PresentedTokens::Login(login.map(Box::new), used));
+            let account = check_account(call, &client.client().id, &login).await?;
+            let used = earlier_use(call, &login).await?;
+            return Ok(PresentedTokens::Login(Some(Box::new(login)), used, account));
         }
     }
     let text = form.required("subject_token")?;

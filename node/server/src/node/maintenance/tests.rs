@@ -45,6 +45,7 @@ async fn maintenance_of(ledger: SharedLedger, wall: UnixTime) -> (Maintenance, T
         revision: Box::new(move || RevisionView {
             issuer_keys: Arc::clone(&issuer_keys),
             introspectors: Vec::new(),
+            user_apis: Vec::new(),
         }),
         persons: PersonalReader::new(personal),
         revocations: Arc::new(SharedView::new(RegionNumber::FIRST, ledger)),

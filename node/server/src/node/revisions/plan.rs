@@ -27,7 +27,7 @@ use exequatur_policy::{
         without_queries,
     },
 };
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use serde_json::{Value, json};
 
 use super::{
@@ -231,7 +231,10 @@ impl Revisions {
         }
         let providers = || candidate.prepared.served().map(|served| &served.keys);
         let new = providers().filter(|keys| keys.status().iter().any(|issuer| issuer.fetches == 0));
-        let _ = within(PROVIDERS_MAX, join_all(new.map(|keys| keys.refresh_due()))).await;
+        let keys = within(PROVIDERS_MAX, join_all(new.map(|keys| keys.refresh_due())));
+        let user_apis = &candidate.prepared.own.user_apis;
+        let _ = join(keys, join_all(user_apis.values().map(|api| api.check()))).await;
+        warnings.extend(user_apis.values().filter_map(|api| api.fault()));
         let unusable = providers().flat_map(|keys| keys.status()).filter(|issuer| !issuer.usable);
         warnings.extend(unusable.map(|issuer| issuer.to_string()));
         self.checked = candidate;
@@ -436,7 +439,18 @@ fn contacts(compiled: &CompiledConfig) -> BTreeSet<String> {
             .map(|file| format!(" with the credentials in {file:?}"));
         format!("calls the proxy {:?}{}", proxy.url, login.unwrap_or_default())
     });
-    files.chain(providers).chain(proxy).map(|line| without_queries(&line)).collect()
+    let user_apis =
+        compiled.policy.upstreams.values().filter_map(|upstream| upstream.user_api.as_ref());
+    let user_apis = user_apis.flat_map(|api| {
+        let (file, receiver) = api.credential_use();
+        [format!("calls {:?}", api.url), format!("calls {receiver:?} with the secret in {file:?}")]
+    });
+    files
+        .chain(providers)
+        .chain(user_apis)
+        .chain(proxy)
+        .map(|line| without_queries(&line))
+        .collect()
 }
 
 /// Adds the differences between two policies to a plan. Returns the credentials that go.

@@ -14,6 +14,7 @@ mod gateways;
 mod http;
 mod identity_assertions;
 mod introspection;
+mod leavers;
 mod logouts;
 mod opaque_subjects;
 mod outside_servers;

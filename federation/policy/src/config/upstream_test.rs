@@ -1,0 +1,121 @@
+//! Tests the findings about an `[[upstream]]`, and what other nodes get of it.
+
+use super::{CompiledConfig, SourceFile, StandInCopy, compile, compile_test::REGION_FILE};
+use crate::revision::RevisionContent;
+
+const KEYCLOAK: &str = "preset = 'keycloak'";
+const API: &str = "[upstream.user_api]\nclient_id = 'reader'\nsecret_file = 'reader.secret'";
+const INTROSPECTION: &str =
+    "introspection = { endpoint = 'https://i.example', client_id = 'a', secret_file = 's' }";
+const EVENTS: &str = "[upstream.security_events]\naudience = ['a']";
+
+/// Returns a region whose client gets refresh tokens, and whose upstream ends with these lines.
+fn region(lines: &[&str]) -> String {
+    format!(
+        "{REGION_FILE}[[resource]]\nid = 'https://api.example'\n[[client]]\nid = 'gateway'\n\
+         auth.private_key_jwt = 'https://gateway.example/keys'\ngrants = ['token-exchange']\n\
+         resources = ['https://api.example']\nrefresh_for = '8h'\n[[upstream]]\nname = 'global'\n\
+         issuer = 'https://id.example/realms/a'\naudience = ['a']\n{}",
+        lines.join("\n")
+    )
+}
+
+fn compiled(lines: &[&str]) -> Result<CompiledConfig, String> {
+    let source = SourceFile { name: "region.toml".to_owned(), text: region(lines) };
+    let compiled = compile(&source, None, &|_| Err("no file".to_owned()));
+    compiled.map_err(|findings| findings.iter().map(ToString::to_string).collect())
+}
+
+fn warnings(lines: &[&str]) -> String {
+    compiled(lines).unwrap().warnings.iter().map(ToString::to_string).collect()
+}
+
+#[test]
+fn refresh_tokens_without_a_way_to_hear_of_leavers_are_a_warning() {
+    let ignored = "effects = [{ event = 'account-disabled', effect = 'none' }]";
+    for (lines, is_warned) in [
+        (&[KEYCLOAK, "logout_audience = ['a']", EVENTS][..], true),
+        (&["preset = 'okta'", EVENTS], true),
+        (&["logout_audience = ['a']"], true),
+        (&[EVENTS, ignored], true),
+        (&[EVENTS], false),
+        (&[KEYCLOAK, API], false),
+        (&["preset = 'kubernetes'"], false),
+    ] {
+        assert_eq!(warnings(lines).contains("cannot hear of leavers"), is_warned, "{lines:?}");
+    }
+}
+
+#[test]
+fn settings_that_would_miss_or_hit_everybody_are_errors() {
+    for (lines, error) in [
+        (&[API][..], "needs `preset`"),
+        (&[API, "preset = 'scim'"], "needs `url`"),
+        (&["preset = 'auth0'", API], "needs `control_user`"),
+        (&["preset = 'okta'", API], "needs `token_file`"),
+        (&[KEYCLOAK, "profile.subject = ['/staff']", API], "needs `control_user`"),
+        (&[KEYCLOAK, "profile.subject = ['/email']", API], "would count as deleted"),
+        (&[API, "preset = 'entra'"], "would count as deleted"),
+        (&[KEYCLOAK, API, "url = 'https://a.example/users'"], "once, in its path"),
+        (&[KEYCLOAK, API, "url = 'https://{id}.example/users'"], "once, in its path"),
+        (&[KEYCLOAK, API, "url = 'http://a.example/{id}'"], "neither an https URL"),
+        (&[KEYCLOAK, API, "token_file = 't'"], "cannot be used with `token_file`"),
+        (&[KEYCLOAK, API, "control_user = { a = '1' }"], "has no account for"),
+        (&[KEYCLOAK, API, "cache_for = '0s'"], "at least 1s"),
+        (
+            &[EVENTS, "effects = [{ event = 'credential-changed', effect = 'none' }]"],
+            "not a known type",
+        ),
+        (
+            &[EVENTS, "effects = [{ event = 'credential-change', effect = 'release' }]"],
+            "cannot end a block",
+        ),
+    ] {
+        let found = compiled(lines).err().unwrap_or_default();
+        assert!(found.contains(error), "{lines:?}: {found}");
+    }
+}
+
+#[test]
+fn a_home_region_that_users_can_choose_is_a_warning() {
+    for (claim, is_warned) in
+        [("/locale", true), ("/address/country", true), ("/organization", true), ("/region", false)]
+    {
+        let found = warnings(&[&format!("home_region = {{ from = '{claim}', values = ['eu'] }}")]);
+        assert_eq!(found.contains("choose the home region"), is_warned, "{claim}");
+    }
+}
+
+#[test]
+fn a_resource_that_a_transfer_hides_is_a_warning() {
+    let transfer = "[[transfer]]\nid = 'out'\nto = 'https://api.example'\nclients = { gateway = 'g' }\n\
+                    purposes = ['travel']\nowner = 'office'\nlegal_basis.code = 'contract'\n\
+                    limits.expires = 2027-12-31";
+    assert!(warnings(&[transfer]).contains("never an access token"));
+}
+
+#[test]
+fn the_copy_for_a_stand_in_has_nothing_of_the_user_api() {
+    let copy =
+        |lines| StandInCopy::new(&RevisionContent { region: region(lines), files: [].into() });
+    assert_eq!(copy(&[KEYCLOAK, API]), copy(&[KEYCLOAK]));
+}
+
+#[test]
+fn what_the_previous_release_cannot_read_needs_feature_level_2() {
+    for (lines, needs_level) in [
+        (&[KEYCLOAK, "logout_audience = ['a']", EVENTS][..], false),
+        (&[INTROSPECTION, EVENTS, "jwks_uri = 'https://k.example'"], false),
+        (&["preset = 'dex'"], true),
+        (&["preset = 'hydra'"], true),
+        (&[KEYCLOAK, API], true),
+        (&[KEYCLOAK, INTROSPECTION], true),
+        (&[INTROSPECTION, "logout_audience = ['a']"], true),
+        (&[INTROSPECTION, EVENTS], true),
+        (&[EVENTS, "effects = []"], true),
+        (&[EVENTS, "silence_max = '1h'"], true),
+    ] {
+        let upstream = compiled(lines).unwrap().policy.upstreams.into_values().next().unwrap();
+        assert_eq!(upstream.level_2_setting.is_some(), needs_level, "{lines:?}");
+    }
+}

@@ -1,0 +1,186 @@
+//! The requests to a user API: for an access token, for an account, and for the control account.
+
+use std::{path::PathBuf, sync::Arc, time::Duration};
+
+use exequatur_exchange::account::AccountState;
+use exequatur_platform::{clock::Clock, error_chain::with_causes, private_file};
+use exequatur_policy::user_api::{ApiCredential, UnreadableAccount, UserApi};
+use exequatur_verify::jose::{UnverifiedJws, parse_object};
+use http::HeaderValue;
+use serde_json::Value;
+use tokio::sync::Mutex;
+use zeroize::Zeroizing;
+
+use crate::{
+    DocumentFetcher, FetchError, FetchRequest, RemoteUrl,
+    credentials::Credentials,
+    egress::{TOKEN_BYTES_MAX, read_file},
+};
+
+/// The time for which a token of unknown lifetime is used, also one from a file.
+const TOKEN_USE: Duration = Duration::from_secs(60);
+
+/// The reason why an API gave no answer, with the next step. No text names a user.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum ApiFault {
+    #[error("too many refreshes wait for it: raise `cache_for`")]
+    Busy,
+    #[error(
+        "it does not find the control account (status 404), so no user counts as deleted: check `url` \
+         and `control_user`"
+    )]
+    ControlNotFound,
+    #[error(
+        "the client's access token is no JWT of the upstream's `issuer` with `sub`, so no user counts as \
+         deleted: check `token_endpoint`, or set `control_user`"
+    )]
+    ControlUnknown,
+    #[error("{0}: check `url` and the provider")]
+    Fetch(FetchError),
+    #[error("it refuses the credential with status {0}: the credential needs {1}")]
+    Forbidden(u16, &'static str),
+    #[error("the URL of an account is too long: shorten `url`")]
+    LongUrl,
+    #[error("the credential cannot be used: {0}")]
+    Secret(String),
+    #[error("the token endpoint: {0}: check `token_endpoint`, `client_id` and `secret_file`")]
+    TokenEndpoint(String),
+    #[error("{0}: check `url` and `preset`")]
+    Unreadable(#[from] UnreadableAccount),
+}
+
+/// Sends the requests. It keeps nothing but its access token.
+pub(super) struct Requests {
+    pub(super) api: UserApi,
+    /// The upstream's issuer and its aliases.
+    pub(super) issuers: Vec<String>,
+    /// The directory that the path of the credential is relative to.
+    pub(super) directory: PathBuf,
+    pub(super) fetch: Arc<dyn DocumentFetcher>,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) access: Mutex<Option<Access>>,
+}
+
+#[derive(Clone)]
+pub(super) struct Access {
+    authorization: HeaderValue,
+    /// The id of the client's own account at the upstream.
+    service_account: Option<String>,
+    renew_at: Duration,
+}
+
+impl Requests {
+    pub(super) async fn account_state(&self, id: &str) -> Result<AccountState, ApiFault> {
+        match self.is_enabled(id).await? {
+            Some(true) => Ok(AccountState::Active),
+            Some(false) => Ok(AccountState::Disabled),
+            // A wrong URL, a removed realm and a proxy without its route answer 404 for everybody.
+            None => self.find_control().await.map(|()| AccountState::Deleted),
+        }
+    }
+
+    /// Checks that the API finds an account that is known to exist. It need not be enabled.
+    pub(super) async fn find_control(&self) -> Result<(), ApiFault> {
+        let id = match &self.api.control_user {
+            Some(id) => id.clone(),
+            None => self.access().await?.service_account.ok_or(ApiFault::ControlUnknown)?,
+        };
+        self.is_enabled(&id).await?.map(drop).ok_or(ApiFault::ControlNotFound)
+    }
+
+    /// Returns whether an account is enabled, or `None` for status 404.
+    async fn is_enabled(&self, id: &str) -> Result<Option<bool>, ApiFault> {
+        match self.request(id).await {
+            // The provider may have ended the access token early, as with a new key.
+            Err(ApiFault::Forbidden(401, _)) => self.request(id).await,
+            outcome => outcome,
+        }
+    }
+
+    async fn request(&self, id: &str) -> Result<Option<bool>, ApiFault> {
+        let url = self.api.account_url(id).map_err(|_| ApiFault::LongUrl)?;
+        let authorization = self.access().await?.authorization;
+        match self.fetch.fetch(&url, FetchRequest::AuthorizedGet(authorization.clone())).await {
+            Ok(document) => Ok(Some(self.api.format.is_enabled(id, &document)?)),
+            Err(FetchError::Status { status: 404 }) => Ok(None),
+            Err(FetchError::Status { status: status @ (401 | 403) }) => {
+                // A right that an operator adds is only in the next token.
+                self.access.lock().await.take_if(|access| access.authorization == authorization);
+                Err(ApiFault::Forbidden(status, self.api.format.least_right()))
+            }
+            Err(error) => Err(ApiFault::Fetch(error)),
+        }
+    }
+
+    async fn access(&self) -> Result<Access, ApiFault> {
+        let mut kept = self.access.lock().await;
+        let now = self.clock.monotonic();
+        if let Some(access) = kept.as_ref().filter(|access| now < access.renew_at) {
+            return Ok(access.clone());
+        }
+        let (scheme, token, usable_for) = self.token().await?;
+        let mut authorization =
+            HeaderValue::from_str(&Zeroizing::new(format!("{scheme} {}", *token)))
+                .map_err(|_| ApiFault::Secret("the token must be one line of text".to_owned()))?;
+        authorization.set_sensitive(true);
+        // The service account of another realm would prove a URL at which none of our users exists.
+        let is_own =
+            |jws: &UnverifiedJws| self.issuers.iter().any(|issuer| jws.issuer() == Some(issuer));
+        let own = UnverifiedJws::parse(&token).ok().filter(is_own);
+        let service_account =
+            own.and_then(|jws| Some(jws.payload().get("sub")?.as_str()?.to_owned()));
+        Ok(kept
+            .insert(Access {
+                authorization,
+                service_account,
+                renew_at: now.saturating_add(usable_for),
+            })
+            .clone())
+    }
+
+    /// Returns a new token with its scheme, and the time for which it is used.
+    async fn token(&self) -> Result<(&'static str, Zeroizing<String>, Duration), ApiFault> {
+        let secret = self.secret().await?;
+        let (endpoint, id, post, parameters) = match &self.api.credential {
+            ApiCredential::Token { scheme, .. } => return Ok((scheme, secret, TOKEN_USE)),
+            ApiCredential::Client { token_endpoint, id, post, parameters, .. } => {
+                (token_endpoint, id, *post, parameters)
+            }
+        };
+        let failed = |reason: &dyn ToString| ApiFault::TokenEndpoint(reason.to_string());
+        let credentials = if post {
+            Some(Credentials::in_form(id, &secret))
+        } else {
+            Credentials::in_header(id, &secret)
+        };
+        let credentials = credentials.ok_or_else(|| failed(&"the secret fits no header"))?;
+        let parameters = parameters.iter().map(|(name, value)| (*name, value.as_str()));
+        let form = credentials.post(parameters.chain([("grant_type", "client_credentials")]));
+        let endpoint = RemoteUrl::configured(endpoint).map_err(|error| failed(&error))?;
+        let answer = self.fetch.fetch(&endpoint, FetchRequest::Post(form)).await;
+        let answer = parse_object(&answer.map_err(|error| failed(&error))?).unwrap_or_default();
+        let token = answer.get("access_token").and_then(Value::as_str);
+        let token = token.ok_or_else(|| failed(&"the answer has no `access_token`"))?;
+        let lifetime = answer.get("expires_in").and_then(Value::as_u64).map(Duration::from_secs);
+        Ok((
+            "Bearer",
+            Zeroizing::new(token.to_owned()),
+            lifetime.map_or(TOKEN_USE, |time| time / 4 * 3),
+        ))
+    }
+
+    async fn secret(&self) -> Result<Zeroizing<String>, ApiFault> {
+        let path = self.directory.join(self.api.credential_use().0);
+        let bytes = read_file(&path, TOKEN_BYTES_MAX)
+            .await
+            .map_err(|error| ApiFault::Secret(error.to_string()))?;
+        let bytes = Zeroizing::new(bytes);
+        private_file::check(&path).map_err(|error| ApiFault::Secret(with_causes(&error)))?;
+        let text = str::from_utf8(bytes.trim_ascii())
+            .ok()
+            .filter(|text| !text.is_empty() && !text.contains('\n'));
+        let fault =
+            || ApiFault::Secret(format!("`{}` must contain one line of text", path.display()));
+        Ok(Zeroizing::new(text.ok_or_else(fault)?.to_owned()))
+    }
+}
