@@ -31,6 +31,10 @@ class Browser:
     def __init__(self):
         self.session = requests.Session()
 
+    def fill(self, form, answers):
+        """Returns the fields that the person submits."""
+        return {name: answers.get(name, value) for name, value in form.fields.items()}
+
     def visit(self, url, **answers):
         """Opens a page, follows it, and submits each form with these answers. Returns the parameters with which the
         provider returns to the client, or none if it ends on a page of its own.
@@ -47,7 +51,7 @@ class Browser:
             form = Form(answer.text)
             if form.action is None:
                 return {}
-            fields = {name: answers.get(name, value) for name, value in form.fields.items()}
+            fields = self.fill(form, answers)
             target = urllib.parse.urljoin(answer.url, form.action)
             answer = self.session.post(target, data=fields, allow_redirects=False, timeout=30)
         raise Failed(f"the provider shows more than {PAGES_MAX} pages; the last is {answer.url}")
