@@ -2,7 +2,7 @@
 # Longer logic is in .ci/*.sh.
 
 .DEFAULT_GOAL := help
-BENCHMARKS := bench-apply bench-audit bench-exchange bench-federation bench-keys bench-store
+BENCHMARKS := bench-apply bench-audit bench-exchange bench-federation bench-keycloak bench-keys bench-store
 .PHONY: help demo screenshot sdk test test-long check fix fuzz $(BENCHMARKS) bench-setup cluster-campaign release test-release keep-release sim-campaign sim-mutants sim-scale drill drills interop
 
 help: ## this list
@@ -95,6 +95,7 @@ bench-exchange: ## one node: exchanges, introspections, start, memory; BASE=COMM
 bench-apply: ## three machines on PostgreSQL under load: failed requests during 100 applies, and how long a change takes
 bench-audit: ## what archive and retention cost, a million records verified, one person's found and erased; 30 minutes
 bench-federation: ## three regions: revocations a second, when others refuse, and the loss of the leader
+bench-keycloak: ## exchanges and memory beside Keycloak's, and refreshes with its user API; 10 minutes (needs Maven)
 bench-keys: ## keys in PKCS#11 modules and in Vault: sessions, batches, a key that ends under load, a seal (needs micromamba)
 bench-store: ## PostgreSQL 2 ms away, and SQLite: exchanges a second, and bytes, WAL and CPU time for a token
 

@@ -28,4 +28,9 @@ if [[ $name == keys ]]; then
     .ci/install.sh vault
     command=(.ci/hsms.sh "${command[@]}" --vault target/conda/bin/vault)
 fi
+if [[ $name == keycloak ]]; then
+    .ci/install.sh postgresql
+    .ci/keycloak.sh target/keycloak
+    JAVA_HOME=$PWD/target/keycloak/java target/keycloak/keycloak/bin/kc.sh build --db=postgres >&2
+fi
 exec "${command[@]}"

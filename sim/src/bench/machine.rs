@@ -18,7 +18,7 @@ use crate::{
 /// The core of a node that is measured alone, and of the floor.
 pub(super) const NODE_CORE: usize = 0;
 /// The core of the load generator meanwhile.
-const LOAD_CORE: usize = 1;
+pub(super) const LOAD_CORE: usize = 1;
 /// Duration of the check for busy cores before a run.
 const WATCHED: Duration = Duration::from_millis(300);
 /// Minimum idle share of the cores' time during this check, in percent.
@@ -104,7 +104,7 @@ pub(crate) fn resident_kib(process: u32) -> Option<u64> {
 }
 
 /// Returns the CPU time of a process so far.
-fn core_seconds(process: u32) -> Option<f64> {
+pub(super) fn core_seconds(process: u32) -> Option<f64> {
     let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
     Some((TICK * ticks(&stat)?).as_secs_f64())
 }

@@ -10,6 +10,7 @@ mod audit;
 mod exchange;
 mod federation;
 mod floor;
+mod keycloak;
 mod keys;
 pub(crate) mod machine;
 mod pace;
@@ -57,6 +58,8 @@ pub(crate) enum Bench {
     /// Measure three regions: revocations, the time until other regions refuse the token, and the
     /// loss of the leader.
     Federation(federation::Arguments),
+    /// Measure token exchanges and memory beside Keycloak's, and refreshes that depend on its user API.
+    Keycloak(keycloak::Arguments),
     /// Measure signing with SoftHSM2, other PKCS#11 libraries and Vault, and count requests that fail
     /// while a key is revoked.
     Keys(keys::Arguments),
@@ -105,6 +108,7 @@ impl Bench {
             Self::Audit(it) => execute(&it.options, async |run| it.measure(run).await),
             Self::Exchange(it) => execute(&it.options, async |run| it.measure(run).await),
             Self::Federation(it) => execute(&it.options, async |run| it.measure(run).await),
+            Self::Keycloak(it) => execute(&it.options, async |run| it.measure(run).await),
             Self::Keys(it) => execute(&it.options, async |run| it.measure(run).await),
             Self::Store(it) => execute(&it.options, async |run| it.measure(run).await),
             Self::Floor(it) => it.serve(),
@@ -201,7 +205,12 @@ impl Run {
 
 /// Returns the token in an answer of `/token`.
 fn access_token(answer: &[u8]) -> Result<String, LabError> {
+    token_field(answer, "access_token")
+}
+
+/// Returns a text in an answer of `/token`.
+fn token_field(answer: &[u8], name: &str) -> Result<String, LabError> {
     let answer: serde_json::Value = serde_json::from_slice(answer)?;
-    let token = answer.get("access_token").and_then(|token| token.as_str());
-    Ok(token.ok_or("an answer of `/token` has no `access_token`")?.to_owned())
+    let token = answer.get(name).and_then(|token| token.as_str());
+    Ok(token.ok_or_else(|| format!("an answer of `/token` has no `{name}`"))?.to_owned())
 }

@@ -13,7 +13,7 @@ use crate::{
 
 /// Number of rounds before those that count. They fill caches, and show how many requests a window
 /// needs.
-const TRIAL_ROUNDS: usize = 3;
+pub(super) const TRIAL_ROUNDS: usize = 3;
 /// Number of requests of the first trial, for each connection.
 const TRIAL_REQUESTS: usize = 8;
 /// Number of rounds of a measurement that takes seconds.
@@ -124,7 +124,8 @@ impl Pace {
         Ok(all)
     }
 
-    async fn window(
+    /// Measures one window. An error includes the end of the server's log.
+    pub(super) async fn window(
         self,
         traffic: Traffic,
         server: &Server<'_>,

@@ -90,6 +90,8 @@ pub(crate) struct Setup {
     pub(crate) database: Option<String>,
     /// `true` if the only region can [get more machines](Lab::add_machines).
     pub(crate) grows: bool,
+    /// The issuer of global tokens, in place of the provider of the [`Parties`].
+    pub(crate) upstream: Option<String>,
     /// The claims, resources and clients of a region, in place of the usual ones.
     pub(crate) tables: Option<String>,
     /// The only core on which nodes run.
@@ -133,6 +135,7 @@ impl Default for Setup {
             signals: false,
             database: None,
             grows: false,
+            upstream: None,
             tables: None,
             core: None,
             keep_files: false,
@@ -328,7 +331,8 @@ fn create_nodes(
     let (home, stand_in) = (region(STAND_IN.0)?, region(STAND_IN.1)?);
     let mut nodes = Vec::new();
     for (number, region) in regions.iter().enumerate() {
-        let mut file = RegionFile::new(*region, parties.provider.issuer())?;
+        let upstream = setup.upstream.as_deref().unwrap_or(parties.provider.issuer());
+        let mut file = RegionFile::new(*region, upstream)?;
         let readers = if number == 0 { others.as_slice() } else { &[] };
         file.max_rtt_ms = MAX_RTT_MS;
         let usual = || service_tables(&parties.client, readers, None);

@@ -141,16 +141,27 @@ pub(crate) async fn collect(
     connections: usize,
     count: usize,
 ) -> Result<Vec<Vec<u8>>, LoadError> {
+    collect_each(place, &vec![request; count], connections).await
+}
+
+/// Sends each request once over several connections, and returns the bodies of the responses in the
+/// order of the requests.
+pub(crate) async fn collect_each(
+    place: &Place,
+    requests: &[impl AsRef<[u8]>],
+    connections: usize,
+) -> Result<Vec<Vec<u8>>, LoadError> {
+    let share = requests.len().div_ceil(connections).max(1);
     let ask = async |first| {
         let mut connection = Connection::open(place).await?;
         let mut answers = Vec::new();
-        for _ in (first..count).step_by(connections) {
+        for request in requests.iter().skip(first).take(share).map(AsRef::as_ref) {
             let answer = tokio::time::timeout(ANSWER_WITHIN, connection.exchange(request)).await;
             answers.push(answer.map_err(|_| LoadError::Late)??.to_vec());
         }
         Ok::<_, LoadError>(answers)
     };
-    let all = try_join_all((0..connections).map(ask)).await?;
+    let all = try_join_all((0..requests.len()).step_by(share).map(ask)).await?;
     Ok(all.into_iter().flatten().collect())
 }
 

@@ -177,7 +177,8 @@ pub(crate) struct Target<'a> {
     pub(crate) resource: &'a str,
 }
 
-fn basic(id: &str, secret: &str) -> String {
+/// Returns the `Authorization` of a client whose id and secret need no encoding.
+pub(crate) fn basic(id: &str, secret: &str) -> String {
     format!("Basic {}", STANDARD.encode(format!("{id}:{secret}")))
 }
 
@@ -229,7 +230,8 @@ pub(crate) fn get(host: &str, path: &str) -> Vec<u8> {
     format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n\r\n").into_bytes()
 }
 
-fn post(host: &str, path: &str, authorization: Option<&str>, form: &str) -> Vec<u8> {
+/// Returns a request with a form that is already encoded.
+pub(crate) fn post(host: &str, path: &str, authorization: Option<&str>, form: &str) -> Vec<u8> {
     let authorization =
         authorization.map_or_else(String::new, |value| format!("Authorization: {value}\r\n"));
     format!(
