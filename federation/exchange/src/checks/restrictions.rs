@@ -8,9 +8,11 @@ use std::collections::BTreeSet;
 
 use exequatur_core::refusal::{self, Refusal, RefusalCause};
 use exequatur_policy::{
+    claims::elements,
     details::Detail,
     region_policy::{RegionPolicy, Resource},
     trust::ScopeRule,
+    url::is_same_resource,
 };
 use serde_json::Value;
 
@@ -127,7 +129,20 @@ impl Reach {
 fn concerns(policy: &RegionPolicy, detail: &Value, resource: &Resource) -> bool {
     let defines = |service: &Resource| service.details.iter().any(|(it, _)| it == kind(detail));
     let is_of_other_service = !defines(resource) && policy.resources.values().any(defines);
-    !is_of_other_service && !is_located_elsewhere(detail, resource)
+    // `locations` says more than the type does. The region's issuer stands for all of its services.
+    match detail.get("locations") {
+        None | Some(Value::Null) => !is_of_other_service,
+        Some(_) => !is_located_elsewhere(detail, resource) || names_issuer(policy, detail),
+    }
+}
+
+fn names_issuer(policy: &RegionPolicy, detail: &Value) -> bool {
+    let issuers = [Some(&policy.issuer), policy.region_issuers.get(&policy.region)];
+    let mut locations =
+        detail.get("locations").into_iter().flat_map(elements).filter_map(Value::as_str);
+    locations.any(|location| {
+        issuers.into_iter().flatten().any(|issuer| is_same_resource(location, issuer))
+    })
 }
 
 fn kind(detail: &Value) -> &str {

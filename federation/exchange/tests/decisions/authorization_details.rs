@@ -120,3 +120,16 @@ scopes    = ["orders:read"]
     let details = json!([{"type": "export", "actions": ["read"]}]);
     assert_eq!(asked(Some(&details)), "authorization_details_unsupported");
 }
+
+#[test]
+fn a_detail_that_names_the_service_or_the_region_counts_whatever_its_type() {
+    let world = world("", "");
+    let bank = "https://api.eu.example/bank";
+    for locations in
+        [json!([bank]), json!(["https://pay.example", world.policy.issuer]), json!(bank)]
+    {
+        let details = json!([{"type": "export", "actions": ["read"], "locations": locations}]);
+        let ask = world.ask(&claims_with_details(&details)).to(&[bank], &[]);
+        assert_eq!(ask.refusal(), "authorization_details_unsupported", "{details}");
+    }
+}
