@@ -68,12 +68,15 @@ impl ActingParty {
                 tenant: upstream.tenant.clone(),
                 value: value.to_owned(),
             });
-            let service = text("client_id").or(text("sub")).map(|value| KnownParty::Service {
-                upstream: upstream.name.clone(),
-                issuer: upstream.issuer.clone(),
-                tenant: upstream.tenant.clone(),
-                value: value.to_owned(),
-            });
+            let by_profile =
+                upstream.profile.service_name().iter().find_map(|at| at.select(act)?.as_str());
+            let service =
+                text("client_id").or(by_profile).or(text("sub")).map(|value| KnownParty::Service {
+                    upstream: upstream.name.clone(),
+                    issuer: upstream.issuer.clone(),
+                    tenant: upstream.tenant.clone(),
+                    value: value.to_owned(),
+                });
             parties.extend(person.into_iter().chain(service));
         }
         parties.into_iter().map(|party| Self { party, session: None, login }).collect()

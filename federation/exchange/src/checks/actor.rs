@@ -110,19 +110,16 @@ impl Actors {
             (None, Some(client)) => Some(KnownParty::Client(client.clone())),
             (None, None) => None,
         };
-        let mut actors: Vec<KnownParty> = latest.into_iter().collect();
-        let mut next = subject.token.claims().members().get("act");
-        let mut depth = 0;
-        while let Some(act) = next {
-            depth += 1;
-            let actor = if depth > ACTORS_MAX { None } else { named_actor(subject, act) };
-            actors.push(actor.ok_or_else(|| {
-                let text = format!("`act` is not a chain of at most {ACTORS_MAX} named actors");
-                refusal::SUBJECT_TOKEN_CLAIMS.because(text)
-            })?);
-            next = act.get("act");
+        // The new token does not show the actor's own actors, but a block of one must not be missed.
+        if let Some(actor) = actor {
+            named_actors(actor, refusal::ACTOR_TOKEN_CLAIMS)?;
         }
-        Ok(Self(actors))
+        Ok(Self(
+            latest
+                .into_iter()
+                .chain(named_actors(subject, refusal::SUBJECT_TOKEN_CLAIMS)?)
+                .collect(),
+        ))
     }
 
     /// Returns the actors of a token for a border grant: the delegating client, and the last actor
@@ -192,5 +189,19 @@ fn named_actor(subject: &AdmittedToken<'_>, act: &Value) -> Option<KnownParty> {
         issuer: issuer.to_owned(),
         tenant: subject.upstream.tenant.clone(),
         value: value.to_owned(),
+    })
+}
+
+/// Returns the chain in `act` of a token, or the refusal `unreadable`.
+fn named_actors(
+    token: &AdmittedToken<'_>,
+    unreadable: refusal::RefusalId,
+) -> Result<Vec<KnownParty>, Refusal> {
+    let chain =
+        std::iter::successors(token.token.claims().members().get("act"), |act| act.get("act"));
+    let actors: Option<Vec<_>> =
+        chain.take(ACTORS_MAX + 1).map(|act| named_actor(token, act)).collect();
+    actors.filter(|actors| actors.len() <= ACTORS_MAX).ok_or_else(|| {
+        unreadable.because(format!("`act` is not a chain of at most {ACTORS_MAX} named actors"))
     })
 }

@@ -54,3 +54,12 @@ fn actor_is_identified_only_by_a_pseudonym() {
     let payload = World::new().ask(&with(&ada(), &json!({ "act": act }))).payload();
     assert!(!payload.to_string().contains("canary"));
 }
+
+#[test]
+fn an_actor_token_whose_own_actors_cannot_be_read_is_refused() {
+    let deep = (0..4).fold(json!({"sub": "eve"}), |act, _| json!({"sub": "a", "act": act}));
+    for act in [json!("eve"), json!([{"sub": "eve"}]), json!({"sub": 7}), deep] {
+        let actor = with(&bob(), &json!({ "act": act }));
+        assert_eq!(World::new().ask(&ada()).actor(&actor).refusal(), "actor_token_claims", "{act}");
+    }
+}

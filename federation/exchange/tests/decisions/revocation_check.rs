@@ -203,3 +203,14 @@ fn a_person_has_one_pseudonym_and_one_revocation_under_every_alias() {
     revoke(&mut world, target, Mode::Cutoff, NOW, true);
     assert_eq!(refused(&world.ask(&there)).id, refused(&world.ask(&ada())).id);
 }
+
+#[test]
+fn a_blocked_service_in_act_is_found_by_the_claim_of_its_preset() {
+    let mut world = numbered();
+    let target = digest_key(&world).service(here(), &named("batch")).target();
+    revoke(&mut world, target, Mode::Block(BlockId::default()), NOW, true);
+    for (client, refusal) in [("batch", "login_revoked"), ("other", "")] {
+        let token = with(&ada(), &json!({"act": {"sub": "0d9b7a11", "azp": client}}));
+        assert_eq!(world.ask(&token).refusal(), refusal);
+    }
+}
