@@ -32,6 +32,8 @@ use crate::{
     url::is_same_resource,
 };
 
+/// Maximum lifetime of a token of any region.
+pub const TOKEN_LIFETIME_MAX: Ttl = Ttl::from_seconds(3_600);
 /// The compiled policy of a region.
 #[derive(Clone, Debug)]
 pub struct RegionPolicy {
@@ -252,6 +254,15 @@ impl RegionPolicy {
     #[must_use]
     pub fn issuer_of_subjects<'a>(&'a self, iss: &'a str) -> &'a str {
         self.upstreams.get(iss).map_or(iss, |upstream| &upstream.issuer)
+    }
+
+    /// Returns the longest lifetime of a token or a stored login that the region issues.
+    #[must_use]
+    pub fn issued_lifetime(&self) -> Ttl {
+        self.clients
+            .values()
+            .filter_map(|client| client.refresh_for)
+            .fold(TOKEN_LIFETIME_MAX, Ttl::max)
     }
 
     /// Returns the provider whose introspection endpoint checks opaque tokens, if there is one.

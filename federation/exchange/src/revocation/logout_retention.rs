@@ -4,8 +4,6 @@ use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_ledger::LOGOUT_HOURS_MAX;
 use exequatur_policy::{region_policy::RegionPolicy, trust::Upstream};
 
-/// Maximum lifetime of a token of any region.
-pub(super) const TOKEN_LIFETIME_MAX: Ttl = Ttl::from_seconds(3_600);
 /// The delay of a logout that needs no further hour: the ledger deletes rows an hour after their end.
 const USUAL_DELAY_SECONDS: u64 = 60;
 
@@ -20,7 +18,6 @@ pub(super) fn hours(at: UnixTime, now: UnixTime, kept: Ttl) -> Option<u8> {
 /// Returns the time after a logout at which the provider's earlier tokens have expired, and all
 /// tokens and stored logins that the region has issued for them.
 pub(crate) fn logout_reach(policy: &RegionPolicy, upstream: &Upstream) -> Ttl {
-    let stored = policy.clients.values().filter_map(|client| client.refresh_for);
-    let issued = stored.fold(TOKEN_LIFETIME_MAX, Ttl::max);
+    let issued = policy.issued_lifetime();
     Ttl::from_seconds(upstream.lifetime_max.seconds().saturating_add(issued.seconds()))
 }

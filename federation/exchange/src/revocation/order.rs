@@ -17,16 +17,13 @@ use exequatur_ledger::{
 };
 use exequatur_policy::{
     client::{ClientId, REFRESH_FOR_MAX},
-    region_policy::RegionPolicy,
+    region_policy::{RegionPolicy, TOKEN_LIFETIME_MAX},
     subject::Subject,
     trust::{Marker, Upstream},
 };
 use exequatur_verify::status_list::{ListId, StatusReference};
 
-use super::{
-    NotRevocableError, PERSON_CUTOFF_LIFETIME, Revocation,
-    logout_retention::{TOKEN_LIFETIME_MAX, hours},
-};
+use super::{NotRevocableError, PERSON_CUTOFF_LIFETIME, Revocation, logout_retention::hours};
 use crate::{
     seal::{DigestKey, SealKeys},
     token::RegionalToken,
@@ -475,9 +472,8 @@ impl Users<'_> {
     /// Returns the longest lifetime of a token or stored login of the region. A stand-in stores no
     /// logins, but those of the home region continue when it returns.
     fn issued_lifetime(&self) -> Ttl {
-        let stored = self.policy.clients.values().filter_map(|client| client.refresh_for);
         let at_home = self.is_stand_in().then_some(REFRESH_FOR_MAX);
-        stored.chain(at_home).fold(TOKEN_LIFETIME_MAX, Ttl::max)
+        at_home.into_iter().fold(self.policy.issued_lifetime(), Ttl::max)
     }
 
     /// Returns whether this region stands in for the home region.

@@ -192,6 +192,24 @@ fn provider(
     let mut differs = |key: &str, is_different: bool, effect: String| {
         changes.extend(is_different.then(|| change(key, effect)));
     };
+    let lost = format!("the logouts and events that {issuer:?} reports there from now on are lost");
+    differs(
+        ".logout_audience",
+        !before.logout_audience.is_empty() && after.logout_audience.is_empty(),
+        lost.clone(),
+    );
+    differs(".security_events", before.transmitter.is_some() && after.transmitter.is_none(), lost);
+    // The ledger keeps a logout for as long as the settings at its arrival demand.
+    let kept = before.lifetime_max.max(old.policy.issued_lifetime());
+    let needed = after.lifetime_max.max(new.policy.issued_lifetime());
+    differs(
+        if after.lifetime_max > kept { ".lifetime_max" } else { " with client.refresh_for" },
+        needed > kept && (before.reports_logouts() || before.user_api.is_some()),
+        format!(
+            "tokens or stored logins of {issuer:?} count for {needed}, but its logouts so far are kept \
+             for only {kept}. Any that lives longer works again after its logout is forgotten"
+        ),
+    );
     let was = &before.profile;
     let is = &after.profile;
     // The first location with a value counts, so a further one at the end renames no user.

@@ -35,7 +35,7 @@ const REVERSIBLE: &str = "
     client.auth.required_claims.starts_with client.auth.secret_hash_file
     client.auth.secret_sha256 client.auth.subject client.auth.subject_prefix
     client.auth.upstream client.auth.uri_name client.bound_subject client.grants client.rate
-    client.rate.burst client.rate.per_second client.refresh_for client.resources client.scopes
+    client.rate.burst client.rate.per_second client.resources client.scopes
     client.tenant client.upstream_ids condition condition.file condition.id condition.policies
     import import.claims import.from import.purposes import.scopes keys keys.access_token
     keys.access_token.algorithm keys.access_token.overlap keys.access_token.rotate_every
@@ -63,7 +63,7 @@ const REVERSIBLE: &str = "
     upstream.introspection.audience_optional upstream.introspection.client_id
     upstream.introspection.endpoint upstream.introspection.post
     upstream.introspection.secret_file upstream.jwks_file upstream.jwks_uri
-    upstream.lifetime_max upstream.logout_audience upstream.profile
+    upstream.profile
     upstream.profile.access_markers upstream.profile.access_markers.at
     upstream.profile.access_markers.ends_with upstream.profile.access_markers.equals
     upstream.profile.access_markers.one_of upstream.profile.access_markers.present
@@ -77,7 +77,7 @@ const REVERSIBLE: &str = "
     upstream.required_claims upstream.required_claims.at upstream.required_claims.ends_with
     upstream.required_claims.equals upstream.required_claims.one_of
     upstream.required_claims.present upstream.required_claims.same_as
-    upstream.required_claims.starts_with upstream.scopes upstream.security_events
+    upstream.required_claims.starts_with upstream.scopes
     upstream.security_events.audience upstream.security_events.forward
     upstream.security_events.rate
     upstream.security_events.rate.burst upstream.security_events.rate.per_second
@@ -140,6 +140,9 @@ issuer = "https://old.example"
 issuer_aliases = ["https://replica.example"]
 audience = ["exequatur"]
 home_region = { from = "/region", values = ["eu", "uk"], missing = "here", services = "here" }
+logout_audience = ["shop"]
+security_events = { audience = ["stream"], subject_formats = ["opaque"] }
+lifetime_max = "2h"
 # profile
 
 [[upstream]]
@@ -238,6 +241,14 @@ fn examples() -> Vec<(String, String, &'static str)> {
         ("upstream.preset", edited("preset = \"entra\"", ""), "profile.subject"),
         ("upstream.issuer", edited("https://old.example", "https://old.example/"), "].issuer"),
         ("upstream.issuer_aliases", moved_alias, "issuer_aliases"),
+        ("upstream.logout_audience", edited("[\"shop\"]", "[]"), "logout_audience"),
+        ("upstream.security_events", edited("security_events =", "# ="), "security_events"),
+        ("upstream.lifetime_max", edited("\"2h\"", "\"3h\""), "lifetime_max"),
+        (
+            "client.refresh_for",
+            edited("[\"token-exchange\"]", "[\"token-exchange\"]\nrefresh_for = \"3h\""),
+            "refresh_for",
+        ),
         ("upstream.tenants", edited("\"one\", ", ""), "tenants"),
         ("upstream.home_region.from", edited("/region", "/country"), "home_region"),
         ("upstream.home_region.values", edited(", \"uk\"", ""), "home_region"),
