@@ -92,7 +92,7 @@ impl Plan {
             })?;
             !comparison.difference.is_empty()
         } else if self.connection.is_stopped() {
-            return check_without_node(files, output);
+            return check_without_node(files, self.exit_code, output);
         } else {
             let planned = FilesPlan::new(&self.connection)?;
             output.result(&planned, |out| {
@@ -122,15 +122,20 @@ impl Plan {
     }
 }
 
-/// Checks the files on a machine whose node does not run.
-fn check_without_node(files: &Files, output: &mut Output<'_>) -> Result<(), CliError> {
+/// Checks the files on a machine whose node does not run. With `must_compare`, success would mean that
+/// nothing differs.
+fn check_without_node(
+    files: &Files,
+    must_compare: bool,
+    output: &mut Output<'_>,
+) -> Result<(), CliError> {
     let warnings: Vec<String> =
         check_on_node(&files.read()?)?.iter().map(ToString::to_string).collect();
     output.result(&json!({ "warnings": warnings }), |out| {
         warnings.iter().try_for_each(|warning| writeln!(out, "{warning}\n"))?;
         writeln!(out, "the files, the key store and the database pass the checks of a start")
     })?;
-    if !SavedRevision::path(&files.state_directory()).exists() {
+    if !must_compare && !SavedRevision::path(&files.state_directory()).exists() {
         return Ok(());
     }
     Err(CliError::new(

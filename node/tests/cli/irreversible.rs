@@ -316,3 +316,15 @@ fn a_person_is_found_under_former_issuers_or_the_command_says_that_it_is_not_don
     let other_id = erase("eve-oid", &["--upstream", "next", "--issuer", OLD, "--issuer", NEW]);
     assert!(other_id.failed(4).contains("identified users by `/sub` before"), "{}", other_id.err);
 }
+
+#[test]
+fn a_plan_that_has_compared_nothing_does_not_exit_as_if_nothing_differed() {
+    let region = Region::new();
+    region.run(&["init"]).done();
+    let answer = region.run(&["plan", "--exit-code"]);
+    assert!(
+        answer.code == Some(2) && answer.err.contains("nothing was compared"),
+        "{}",
+        answer.err
+    );
+}
