@@ -90,7 +90,7 @@ impl Pages {
     }
 
     /// Returns the last `Authorization` header of a GET request.
-    pub(super) fn last_authorization(&self) -> Option<http::HeaderValue> {
+    pub(super) fn last_authorization(&self) -> Option<HeaderValue> {
         self.asked.lock().unwrap().iter().rev().find_map(|(_, request)| match request {
             FetchRequest::AuthorizedGet(value) => Some(value.clone()),
             FetchRequest::Get | FetchRequest::Post(_) => None,

@@ -519,8 +519,8 @@ fn one_of(pointer: &str, all: &[&str]) -> Vec<Marker> {
     at(&[pointer]).into_iter().map(|p| Marker::OneOf(p, texts(all))).collect()
 }
 
-fn all<const N: usize>(markers: [Vec<Marker>; N]) -> Vec<Marker> {
-    vec![Marker::All(markers.concat())]
+fn all(markers: impl IntoIterator<Item = Vec<Marker>>) -> Vec<Marker> {
+    vec![Marker::All(markers.into_iter().flatten().collect())]
 }
 
 fn any(markers: Vec<Marker>) -> Vec<Marker> {

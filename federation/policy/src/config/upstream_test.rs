@@ -1,6 +1,6 @@
 //! Tests the findings about an `[[upstream]]`, and what other nodes get of it.
 
-use super::{CompiledConfig, SourceFile, StandInCopy, compile, compile_test::REGION_FILE};
+use super::{CompiledConfig, SourceFile, StandInCopy, compile, tests::REGION_FILE};
 use crate::revision::RevisionContent;
 
 const KEYCLOAK: &str = "preset = 'keycloak'";

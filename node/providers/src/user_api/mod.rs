@@ -150,7 +150,7 @@ impl UserApiClient {
         let mut health = lock(&self.health);
         match (outcome, health.outage.take()) {
             (Err(fault), earlier) => {
-                health.outage = Some((earlier.map_or(now, |(since, _)| since), fault))
+                health.outage = Some((earlier.map_or(now, |(since, _)| since), fault));
             }
             (Ok(()), Some(_)) => {
                 health.recoveries += 1;

@@ -1,5 +1,5 @@
 use exequatur_fixtures::{jwt::Jwt, keys::Key, region::RegionFiles};
-use exequatur_platform::{clock::HandClock, private_file};
+use exequatur_platform::{clock::testing::HandClock, private_file};
 use futures_util::future::join_all;
 use serde_json::json;
 use tempfile::TempDir;

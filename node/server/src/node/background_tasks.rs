@@ -105,7 +105,7 @@ fn revision_tasks(serving: &TaskParts, view: &Condition) -> Tasks {
     for introspector in facade.introspectors() {
         parts.forever(async move { introspector.keep_checked().await });
     }
-    for api in facade.user_apis.values().cloned() {
+    for api in facade.user_apis.values().map(Arc::clone) {
         parts.forever(async move { api.keep_checked().await });
     }
     if let Some(trial) = &facade.trial {
