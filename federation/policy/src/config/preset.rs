@@ -255,7 +255,7 @@ fn keycloak() -> Profile {
     // Authorization code, password, device authorization, and CIBA.
     let login_grant = ["ac:", "ro:", "dg:", "ci:"].map(|grant| contains("/jti", grant)).concat();
     let session = all_present(&["/sid", "/session_state"]);
-    let logged_in = all([any(session.clone()), any([user.clone(), login_grant].concat())]);
+    let logged_in = all([any(session.clone()), user.clone()]);
     let of_older_version = all([
         none([contains("/jti", ":"), keycloak_service_names()].concat()),
         any([session, user.clone(), personal(&["/email"])].concat()),
@@ -268,7 +268,7 @@ fn keycloak() -> Profile {
         session: at(&["/sid", "/session_state"]),
         service: [notes, ids.map(named).concat(), same("/sub", "/client_id"), own_grant].concat(),
         other_service: [other_name, other_id].concat(),
-        person_proof: [present("/auth_time"), logged_in, of_older_version].concat(),
+        person_proof: [present("/auth_time"), login_grant, logged_in, of_older_version].concat(),
         person: [personal(&["/email"]), user, sessions].concat(),
         ..standard()
     }
