@@ -77,12 +77,10 @@ impl Contacts {
     /// it again.
     pub fn note_signal(&mut self, signal: &Signal<'_>, now: UnixTime) {
         let key = stream_key(signal.stream);
-        merge(
-            &mut self.transmitters,
-            signal.sent_at.map(|at| (key.clone(), at.min(now))),
-            cmp::max,
-        );
-        let report = match (signal.status, signal.sent_at) {
+        // A time that is ahead would outweigh the announcements that follow it.
+        let sent_at = signal.sent_at.map(|at| at.min(now));
+        merge(&mut self.transmitters, sent_at.map(|at| (key.clone(), at)), cmp::max);
+        let report = match (signal.status, sent_at) {
             (Some(StreamStatus::Enabled) | None, None) => return,
             (Some(status), sent_at) => {
                 let at = sent_at.unwrap_or(now);

@@ -500,6 +500,7 @@ fn stream_event(lab: &Lab, name: &str, members: &Value) -> Jwt {
 #[test]
 fn a_stream_that_stops_is_a_warning_until_it_continues() {
     let lab = running(STRICT);
+    accept(&lab, &dated(&lab, REVOKED, "ada", lab.now()).claim("iat", lab.now() + 200));
     let updated = |status: Value| stream_event(&lab, "stream-updated", &json!({"status": status}));
     for (status, warning) in [
         (json!("paused"), "is paused"),
