@@ -184,7 +184,7 @@ fn the_place_of_a_missing_subject_is_named() {
     claims.as_object_mut().unwrap().remove("sub");
     let answer = rehearsed(&region, &claims, &[]);
     answer.failed(3);
-    let cause = "cause  the token has no subject at `/sub`\n";
+    let cause = "cause  the token has no subject at `/sub`. In Keycloak";
     assert!(answer.out.contains(cause), "{}", answer.out);
 }
 
