@@ -1,7 +1,6 @@
 //! The API at which a provider says whether an account is still enabled.
 
 use exequatur_core::time::Ttl;
-use exequatur_verify::jose::parse_object;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
@@ -76,12 +75,29 @@ pub enum UnreadableAccount {
     State(&'static str),
 }
 
+/// The members that any format needs. The others are skipped unread: users write their own profiles, and
+/// must not make their state unreadable.
+#[derive(Default, Deserialize)]
+struct AccountDocument {
+    id: Option<Value>,
+    user_id: Option<Value>,
+    #[serde(rename = "accountEnabled")]
+    account_enabled: Option<Value>,
+    active: Option<Value>,
+    blocked: Option<Value>,
+    enabled: Option<Value>,
+    status: Option<Value>,
+}
+
 impl UserApi {
     /// Returns the URL of an account. The URL is personal data, and so is the error.
     ///
     /// # Errors
-    /// The URL would be too long.
+    /// The URL would be too long, or the id is a dot segment, which would name another resource.
     pub fn account_url(&self, id: &str) -> Result<RemoteUrl, UrlError> {
+        if matches!(id, "." | "..") {
+            return Err(UrlError::Malformed { url: id.to_owned() });
+        }
         // A user may have chosen the id, so it must stay one segment (RFC 3986 section 2.3).
         let encode = |byte: u8| match byte {
             _ if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) => {
@@ -113,19 +129,20 @@ impl UserFormat {
     /// # Errors
     /// The document is about another account, or does not say it.
     pub fn is_enabled(self, id: &str, document: &[u8]) -> Result<bool, UnreadableAccount> {
-        let (id_member, state_member) = match self {
-            Self::Auth0 => ("user_id", "blocked"),
-            Self::Entra => ("id", "accountEnabled"),
-            Self::Keycloak => ("id", "enabled"),
-            Self::Okta => ("id", "status"),
-            Self::Scim => ("id", "active"),
-        };
+        let account: AccountDocument = serde_json::from_slice(document).unwrap_or_default();
+        let (id_member, found) =
+            if self == Self::Auth0 { ("user_id", account.user_id) } else { ("id", account.id) };
         // A wrong URL may give the same document for everybody.
-        let account = parse_object(document)
-            .ok()
-            .filter(|account| account.get(id_member).is_some_and(|found| found == id));
-        let account = account.ok_or(UnreadableAccount::OtherAccount(id_member))?;
-        let state = account.get(state_member);
+        if found.is_none_or(|found| found != id) {
+            return Err(UnreadableAccount::OtherAccount(id_member));
+        }
+        let (state_member, state) = match self {
+            Self::Auth0 => ("blocked", account.blocked.as_ref()),
+            Self::Entra => ("accountEnabled", account.account_enabled.as_ref()),
+            Self::Keycloak => ("enabled", account.enabled.as_ref()),
+            Self::Okta => ("status", account.status.as_ref()),
+            Self::Scim => ("active", account.active.as_ref()),
+        };
         let is_enabled = match self {
             // An account that was never blocked lacks the member.
             Self::Auth0 => state.map_or(Some(false), Value::as_bool).map(|is_blocked| !is_blocked),
@@ -170,6 +187,7 @@ mod tests {
             (Entra, r#""id": "7", "accountEnabled": false"#, Some(false)),
             (Entra, r#""id": "7", "accountEnabled": null"#, None),
             (Keycloak, r#""id": "7", "enabled": true"#, Some(true)),
+            (Keycloak, r#""id": "7", "enabled": false, "name": "\ud800""#, Some(false)),
             (Keycloak, r#""id": "8", "enabled": false"#, None),
             (Okta, r#""id": "7", "status": "LOCKED_OUT""#, Some(true)),
             (Okta, r#""id": "7", "status": "SUSPENDED""#, Some(false)),

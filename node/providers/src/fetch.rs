@@ -275,6 +275,13 @@ impl HttpFetcher {
     ) -> Result<Bytes, FetchError> {
         let request = self.get.get(url.as_str()).header(header::AUTHORIZATION, authorization);
         let response = self.send_to(url, request.header(header::ACCEPT, ACCEPT_OF_APIS)).await?;
+        // Status 404 of a page to which the server has redirected says nothing about the resource.
+        let was_redirected = reqwest::Url::parse(url.as_str()).as_ref() != Ok(response.url());
+        if was_redirected && response.status() == StatusCode::NOT_FOUND {
+            return Err(FetchError::Redirect {
+                to: sanitise(&response.url().origin().ascii_serialization()),
+            });
+        }
         check_status(&response)?;
         self.read_document(response).await
     }

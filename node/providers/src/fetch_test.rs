@@ -166,6 +166,19 @@ async fn a_redirect_to_another_server_is_not_followed() {
 }
 
 #[tokio::test]
+async fn a_missing_page_after_a_redirect_is_no_missing_resource() {
+    let server = Server::start().await;
+    server.answer("/moved", Answer::redirect(302, "/missing"));
+    server.answer("/missing", Answer::Whole(404, Vec::new(), String::new()));
+    let fetcher = HttpFetcher::new(&TrustRoots::none(), None, PATIENT).unwrap();
+    let request = FetchRequest::AuthorizedGet("Bearer a".try_into().unwrap());
+    let direct = fetcher.fetch(&server.url("/missing"), request.clone()).await;
+    assert_eq!(direct, Err(FetchError::Status { status: 404 }));
+    let redirected = fetcher.fetch(&server.url("/moved"), request).await;
+    assert!(matches!(redirected, Err(FetchError::Redirect { .. })), "{redirected:?}");
+}
+
+#[tokio::test]
 async fn a_redirect_within_the_server_is_followed_if_it_keeps_the_method() {
     let server = Server::start().await;
     server.answer("/new", Answer::json("{}"));

@@ -39,8 +39,8 @@ pub(super) enum ApiFault {
     Fetch(FetchError),
     #[error("it refuses the credential with status {0}: the credential needs {1}")]
     Forbidden(u16, &'static str),
-    #[error("the URL of an account is too long: shorten `url`")]
-    LongUrl,
+    #[error("the id of a user is only dots, or too long for `url`: give that user another id")]
+    Url,
     #[error("the credential cannot be used: {0}")]
     Secret(String),
     #[error("the token endpoint: {0}: check `token_endpoint`, `client_id` and `secret_file`")]
@@ -98,7 +98,7 @@ impl Requests {
     }
 
     async fn request(&self, id: &str) -> Result<Option<bool>, ApiFault> {
-        let url = self.api.account_url(id).map_err(|_| ApiFault::LongUrl)?;
+        let url = self.api.account_url(id).map_err(|_| ApiFault::Url)?;
         let authorization = self.access().await?.authorization;
         match self.fetch.fetch(&url, FetchRequest::AuthorizedGet(authorization.clone())).await {
             Ok(document) => Ok(Some(self.api.format.is_enabled(id, &document)?)),
