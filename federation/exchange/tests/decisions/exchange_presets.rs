@@ -198,7 +198,7 @@ fn a_user_whose_token_names_the_client_keeps_the_pseudonym() {
 fn ambiguous_person_or_service_token_is_refused() {
     let bare = json!({
         "client_id": "gateway", "auth_time": null, "sid": null, "preferred_username": null,
-        "email": null, "name": null, "given_name": null, "family_name": null,
+        "email": null, "name": null, "given_name": null, "family_name": null, "jti": null,
     });
     let named = json!({"client_id": "gateway", "preferred_username": "service-account-gateway"});
     let unmarked =
