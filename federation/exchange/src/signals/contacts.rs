@@ -138,16 +138,16 @@ impl Contacts {
         self.unlisted_clients.retain(|_, seen| now < seen.plus(UNLISTED_FOR));
     }
 
-    /// Returns whether both have the same status for every stream that has stopped. A transmitter
-    /// announces a change only once, so a machine must save it without delay.
+    /// Returns whether a channel was first heard, or a stream has stopped or continued, since `saved`.
+    /// That happens only once, so a machine must save it without delay.
     #[must_use]
-    pub fn has_stopped_streams_of(&self, other: &Self) -> bool {
+    pub fn has_news_since(&self, saved: &Self) -> bool {
         let is_stopped =
             |(_, report): &(&String, &StreamReport)| report.status != StreamStatus::Enabled;
-        self.stream_reports
-            .iter()
-            .filter(is_stopped)
-            .eq(other.stream_reports.iter().filter(is_stopped))
+        let stopped = self.stream_reports.iter().filter(is_stopped);
+        stopped.ne(saved.stream_reports.iter().filter(is_stopped))
+            || self.transmitters.keys().ne(saved.transmitters.keys())
+            || self.logout_clients.keys().ne(saved.logout_clients.keys())
     }
 
     /// Returns the time of the latest token of a stream.

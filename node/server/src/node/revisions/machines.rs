@@ -120,7 +120,7 @@ impl Machines {
         let is_due = !before.secret_uses.keys().eq(note.secret_uses.keys())
             || is_old && (is_shared || before.secret_uses != note.secret_uses)
             || is_old && before.contacts != note.contacts
-            || !before.contacts.has_stopped_streams_of(&note.contacts)
+            || note.contacts.has_news_since(&before.contacts)
             || before.last_drill != note.last_drill
             || is_shared && before.state != note.state;
         is_due.then(|| Note {
