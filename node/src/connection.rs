@@ -82,7 +82,7 @@ impl Connection {
         &self,
         request: &ManageRequest,
     ) -> Result<T, CliError> {
-        self.ask(async |node| within_rate(async || node.manage(request).await).await)
+        self.ask(async |node| node.manage(request).await)
     }
 
     /// Returns the region's files.
@@ -93,7 +93,7 @@ impl Connection {
     /// Sends a request that changes nothing.
     pub(crate) fn ask<T>(
         &self,
-        call: impl AsyncFnOnce(&mut AdminClient) -> Result<T, CallError>,
+        call: impl AsyncFnMut(&mut AdminClient) -> Result<T, CallError>,
     ) -> Result<T, CliError> {
         self.call(None, call)
     }
@@ -101,14 +101,15 @@ impl Connection {
     fn call<T>(
         &self,
         id: Option<OperatorRequestId>,
-        call: impl AsyncFnOnce(&mut AdminClient) -> Result<T, CallError>,
+        mut call: impl AsyncFnMut(&mut AdminClient) -> Result<T, CallError>,
     ) -> Result<T, CliError> {
         let target = self.target();
         runtime()?.block_on(async {
             let name = given_name();
             let connected = AdminClient::connect(&target, name.as_deref()).await;
             let mut client = connected.map_err(|error| outcome::connect_error(&error))?;
-            call(&mut client).await.map_err(|error| outcome::call_error(&error, id))
+            let answer = within_rate(async || call(&mut client).await).await;
+            answer.map_err(|error| outcome::call_error(&error, id))
         })
     }
 
@@ -154,7 +155,7 @@ impl Change {
     /// Sends a request for a change, with an id that makes it safe to repeat.
     pub(crate) fn ask<T>(
         &self,
-        call: impl AsyncFnOnce(&mut AdminClient, OperatorRequestId) -> Result<T, CallError>,
+        mut call: impl AsyncFnMut(&mut AdminClient, OperatorRequestId) -> Result<T, CallError>,
     ) -> Result<T, CliError> {
         let drawn = || OperatorRequestId::draw(&SystemEntropy::default());
         let id = self.request_id.map_or_else(drawn, Ok)?;
