@@ -14,6 +14,7 @@ mod editor;
 mod fetcher;
 pub mod files;
 mod help;
+mod in_force;
 mod init;
 mod joining;
 mod keys;
