@@ -5,11 +5,13 @@
 //! the operators' certificate authority, or to the owner of the node's Unix socket. All others are
 //! refused, including certificates of nodes that are not listed.
 
-use std::{collections::BTreeMap, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use schemars::JsonSchema;
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// The user id of root, which has full access to the node anyway.
 const ROOT: u32 = 0;
@@ -18,14 +20,46 @@ const NAME_BYTES_MAX: usize = 64;
 /// The beginning of the name of an account of the machine. Its user id follows.
 const LOCAL: &str = "unix:";
 
-/// The role of an operator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, JsonSchema)]
+/// A role that an operator can be given. Every role may read the status and the configuration.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
-    /// May read.
+    /// May read the status and the configuration.
     Viewer,
-    /// May read and make changes.
-    Operator,
+    /// May plan, apply and roll back the configuration.
+    Deployer,
+    /// May revoke, block, drain, evacuate and run drills.
+    Responder,
+    /// May report and erase what is known of one person, and add holds.
+    Privacy,
+    /// May export and verify the audit log, without its personal parts.
+    Auditor,
+    /// May do everything, also approve and change roles.
+    // 0.2.0 calls it `operator`.
+    #[serde(alias = "operator")]
+    Admin,
+}
+
+/// What a request needs of its operator. Each permission belongs to one role, and to `admin`.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "kebab-case")]
+pub enum Permission {
+    /// Reading the status and the configuration. Every role has it.
+    View,
+    /// Changing the configuration, except for roles and approvals.
+    Deploy,
+    /// Taking access away, and moving traffic during an incident or a drill.
+    Respond,
+    /// Answering one person's request, and keeping records from deletion.
+    Privacy,
+    /// Reading the audit log without its personal parts.
+    Audit,
+    /// Everything that gives access back, cannot be undone, or concerns other regions' trust.
+    Administer,
 }
 
 /// An action of the operator's service.
@@ -78,13 +112,13 @@ pub enum Action {
     EraseSubject,
 }
 
-/// An authenticated operator with a role.
+/// An authenticated operator with at least one role.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operator {
     account: String,
     /// The person behind an account of the machine.
     person: Option<String>,
-    role: Role,
+    roles: BTreeSet<Role>,
 }
 
 /// The person behind a process, which may run under a shared account.
@@ -128,7 +162,7 @@ impl fmt::Display for Person {
 
 /// The roles by SAN URI.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Roles(BTreeMap<String, Role>);
+pub struct Roles(BTreeMap<String, BTreeSet<Role>>);
 
 /// The reason why a connection has no role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -147,43 +181,41 @@ pub enum NoRole {
 }
 
 impl Role {
+    /// All roles.
+    pub const ALL: [Self; 6] =
+        [Self::Viewer, Self::Deployer, Self::Responder, Self::Privacy, Self::Auditor, Self::Admin];
+
     /// Returns the name in configuration files.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Viewer => "viewer",
-            Self::Operator => "operator",
+            Self::Deployer => "deployer",
+            Self::Responder => "responder",
+            Self::Privacy => "privacy",
+            Self::Auditor => "auditor",
+            Self::Admin => "admin",
         }
     }
 
-    /// Returns whether the role permits an action.
+    /// Returns whether the role has a permission.
     #[must_use]
-    pub const fn may(self, action: Action) -> bool {
-        match (self, action) {
-            (Self::Operator, _) | (Self::Viewer, Action::Status | Action::ReadConfig) => true,
-            (
-                Self::Viewer,
-                Action::Remove
-                | Action::TransferLeader
-                | Action::Drain
-                | Action::Snapshot
-                | Action::Entry
-                | Action::Revoke
-                | Action::RaiseLevel
-                | Action::NewOrigin
-                | Action::SetRegion
-                | Action::Attest
-                | Action::BeginDrill
-                | Action::EndDrill
-                | Action::AcknowledgeLoss
-                | Action::Apply
-                | Action::ReadPersonalData
-                | Action::ShareKey
-                | Action::Approve
-                | Action::Hold
-                | Action::ReportSubject
-                | Action::EraseSubject,
-            ) => false,
+    pub fn may(self, permission: Permission) -> bool {
+        self == Self::Admin || permission == Permission::View || permission.role() == self
+    }
+}
+
+impl Permission {
+    /// Returns the least role that has the permission.
+    #[must_use]
+    pub const fn role(self) -> Role {
+        match self {
+            Self::View => Role::Viewer,
+            Self::Deploy => Role::Deployer,
+            Self::Respond => Role::Responder,
+            Self::Privacy => Role::Privacy,
+            Self::Audit => Role::Auditor,
+            Self::Administer => Role::Admin,
         }
     }
 }
@@ -214,6 +246,16 @@ impl Action {
         Self::ReportSubject,
         Self::EraseSubject,
     ];
+
+    /// Returns the permission that the action needs.
+    #[must_use]
+    pub const fn permission(self) -> Permission {
+        if matches!(self, Self::Status | Self::ReadConfig) {
+            Permission::View
+        } else {
+            Permission::Administer
+        }
+    }
 
     /// Returns the name for audit records.
     #[must_use]
@@ -255,7 +297,14 @@ impl Operator {
         if uid != own && uid != ROOT {
             return Err(NoRole::OtherUser { uid });
         }
-        Ok(Self { account: format!("{LOCAL}{uid}"), person: None, role: Role::Operator })
+        Ok(Self { account: format!("{LOCAL}{uid}"), person: None, roles: [Role::Admin].into() })
+    }
+
+    /// Returns an operator that is no person and has no connection, such as the node's watch of its
+    /// files. The audit log names it `name`.
+    #[must_use]
+    pub fn node(name: &str) -> Self {
+        Self { account: name.to_owned(), person: None, roles: [Role::Admin].into() }
     }
 
     /// Adds the person behind an account of the machine.
@@ -264,14 +313,19 @@ impl Operator {
         Self { person: person.map(ToString::to_string), ..self }
     }
 
-    /// Checks that the operator may take an action. One that changes something, or shows data about
-    /// users, needs a name: a certificate or a person.
+    /// Checks that the audit log can name the operator: by a certificate, or as a person.
     ///
     /// # Errors
     /// Only an account of the machine is known.
-    pub fn check_named(&self, action: Action) -> Result<(), UnnamedOperator> {
+    pub fn check_named(&self) -> Result<(), UnnamedOperator> {
         let is_named = self.person.is_some() || !self.account.starts_with(LOCAL);
-        if is_named || Role::Viewer.may(action) { Ok(()) } else { Err(UnnamedOperator) }
+        if is_named { Ok(()) } else { Err(UnnamedOperator) }
+    }
+
+    /// Returns whether the operator has connected to the node's Unix socket.
+    #[must_use]
+    pub fn is_local(&self) -> bool {
+        self.account.starts_with(LOCAL)
     }
 
     /// Returns the SAN URI, or `unix:<uid>`. Rate limits apply to it.
@@ -287,22 +341,33 @@ impl Operator {
         self.person.as_ref().unwrap_or(&self.account)
     }
 
-    /// Returns the operator's role.
+    /// Returns the operator's roles.
     #[must_use]
-    pub const fn role(&self) -> Role {
-        self.role
+    pub const fn roles(&self) -> &BTreeSet<Role> {
+        &self.roles
+    }
+
+    /// Returns whether one of the operator's roles has a permission.
+    #[must_use]
+    pub fn may(&self, permission: Permission) -> bool {
+        self.roles.iter().any(|role| role.may(permission))
     }
 }
 
 impl Roles {
-    /// Returns each URI with its role.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&String, &Role)> {
+    /// Returns each URI with its roles.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&String, &BTreeSet<Role>)> {
         self.0.iter()
     }
 
-    /// Creates the list of roles. Operators that are not listed have no role.
-    pub fn new(roles: impl IntoIterator<Item = (String, Role)>) -> Self {
-        Self(roles.into_iter().collect())
+    /// Creates the list of roles. A URI may come several times. Operators that are not listed have
+    /// no role.
+    pub fn new(grants: impl IntoIterator<Item = (String, Role)>) -> Self {
+        let mut roles = BTreeMap::<_, BTreeSet<_>>::new();
+        for (uri, role) in grants {
+            roles.entry(uri).or_default().insert(role);
+        }
+        Self(roles)
     }
 
     /// Returns every SAN URI that has a role, in order.
@@ -317,8 +382,8 @@ impl Roles {
     /// There is not exactly one URI, or the URI has no role.
     pub fn certified(&self, uris: &[&str]) -> Result<Operator, NoRole> {
         let [uri] = uris else { return Err(NoRole::NotOneUri { got: uris.len() }) };
-        let role = *self.0.get(*uri).ok_or(NoRole::NotListed)?;
-        Ok(Operator { account: (*uri).to_owned(), person: None, role })
+        let roles = self.0.get(*uri).ok_or(NoRole::NotListed)?.clone();
+        Ok(Operator { account: (*uri).to_owned(), person: None, roles })
     }
 }
 
@@ -356,7 +421,7 @@ mod tests {
     const NODE: &str = "spiffe://example/region/eu-central/node/0123456789abcdef";
 
     fn roles() -> Roles {
-        Roles::new([(ALICE.to_owned(), Role::Operator), (AUDITOR.to_owned(), Role::Viewer)])
+        Roles::new([(ALICE.to_owned(), Role::Admin), (AUDITOR.to_owned(), Role::Viewer)])
     }
 
     #[test]
@@ -367,51 +432,46 @@ mod tests {
         };
         assert_eq!(local(Some("ops-1"), Some("another")).name(), "login:ops-1");
         assert_eq!(local(None, Some("login:ops-1")).name(), "unverified:login:ops-1");
-        assert_eq!(local(None, Some("ops-1")).check_named(Action::Apply), Ok(()));
+        assert_eq!(local(None, Some("ops-1")).check_named(), Ok(()));
         for unnamed in [local(None, None), local(None, Some("two\nlines"))] {
-            assert_eq!(unnamed.check_named(Action::Revoke), Err(UnnamedOperator));
-            assert_eq!(unnamed.check_named(Action::Status), Ok(()));
+            assert_eq!(unnamed.check_named(), Err(UnnamedOperator));
         }
     }
 
     #[test]
-    fn roles_permit_only_their_actions() {
-        let table = [
-            (Action::Status, true, true),
-            (Action::Remove, false, true),
-            (Action::TransferLeader, false, true),
-            (Action::Drain, false, true),
-            (Action::Snapshot, false, true),
-            (Action::Entry, false, true),
-            (Action::Revoke, false, true),
-            (Action::RaiseLevel, false, true),
-            (Action::NewOrigin, false, true),
-            (Action::SetRegion, false, true),
-            (Action::Attest, false, true),
-            (Action::BeginDrill, false, true),
-            (Action::EndDrill, false, true),
-            (Action::AcknowledgeLoss, false, true),
-            (Action::ReadConfig, true, true),
-            (Action::Apply, false, true),
-            (Action::ReadPersonalData, false, true),
-            (Action::ShareKey, false, true),
-            (Action::Approve, false, true),
-            (Action::Hold, false, true),
-            (Action::ReportSubject, false, true),
-            (Action::EraseSubject, false, true),
+    fn each_role_has_only_its_permissions() {
+        use Permission::{Administer, Audit, Deploy, Privacy, Respond, View};
+        let all = [View, Deploy, Respond, Privacy, Audit, Administer];
+        let table: [(Role, &[Permission]); 6] = [
+            (Role::Viewer, &[View]),
+            (Role::Deployer, &[View, Deploy]),
+            (Role::Responder, &[View, Respond]),
+            (Role::Privacy, &[View, Privacy]),
+            (Role::Auditor, &[View, Audit]),
+            (Role::Admin, &all),
         ];
-        assert_eq!(table.map(|(action, ..)| action), Action::ALL);
-        for (action, viewer, operator) in table {
-            assert_eq!(Role::Viewer.may(action), viewer, "viewer {action}");
-            assert_eq!(Role::Operator.may(action), operator, "operator {action}");
+        assert_eq!(table.map(|(role, _)| role), Role::ALL);
+        for (role, expected) in table {
+            let found: Vec<_> = all.into_iter().filter(|wanted| role.may(*wanted)).collect();
+            assert_eq!(found, expected, "{role}");
         }
+    }
+
+    #[test]
+    fn several_roles_add_up_but_never_to_admin() {
+        let others = Role::ALL.into_iter().filter(|role| *role != Role::Admin);
+        let roles = Roles::new(others.map(|role| (ALICE.to_owned(), role)));
+        let operator = roles.certified(&[ALICE]).unwrap();
+        assert!(operator.may(Permission::Deploy) && operator.may(Permission::Audit));
+        assert!(!operator.may(Permission::Administer));
     }
 
     #[test]
     fn a_role_belongs_to_an_exact_uri() {
-        let found = |uri: &str| roles().certified(&[uri]).map(|o| (o.name().to_owned(), o.role()));
-        assert_eq!(found(ALICE), Ok((ALICE.to_owned(), Role::Operator)));
-        assert_eq!(found(AUDITOR), Ok((AUDITOR.to_owned(), Role::Viewer)));
+        let found =
+            |uri: &str| roles().certified(&[uri]).map(|o| (o.name().to_owned(), o.roles().clone()));
+        assert_eq!(found(ALICE), Ok((ALICE.to_owned(), [Role::Admin].into())));
+        assert_eq!(found(AUDITOR), Ok((AUDITOR.to_owned(), [Role::Viewer].into())));
         let near = [
             "",
             "spiffe://example/operator",
@@ -438,14 +498,15 @@ mod tests {
     fn a_node_has_a_role_only_where_it_is_listed() {
         assert_eq!(roles().certified(&[NODE]), Err(NoRole::NotListed));
         let listed = Roles::new([(NODE.to_owned(), Role::Viewer)]);
-        assert_eq!(listed.certified(&[NODE]).unwrap().role(), Role::Viewer);
+        assert_eq!(listed.certified(&[NODE]).unwrap().roles(), &[Role::Viewer].into());
     }
 
     #[test]
     fn socket_accepts_only_the_node_user_and_root() {
-        let local = |uid| Operator::local(uid, 990).map(|o| (o.name().to_owned(), o.role()));
-        assert_eq!(local(990), Ok(("unix:990".to_owned(), Role::Operator)));
-        assert_eq!(local(0), Ok(("unix:0".to_owned(), Role::Operator)));
+        let local =
+            |uid| Operator::local(uid, 990).map(|o| (o.name().to_owned(), o.roles().clone()));
+        assert_eq!(local(990), Ok(("unix:990".to_owned(), [Role::Admin].into())));
+        assert_eq!(local(0), Ok(("unix:0".to_owned(), [Role::Admin].into())));
         for uid in [1, 989, 991, u32::MAX] {
             assert_eq!(local(uid), Err(NoRole::OtherUser { uid }));
         }

@@ -15,8 +15,8 @@ use exequatur_policy::{
 };
 
 use super::{
-    cause::{ActionFailure, Cause},
     convert,
+    error::{AdminError, Cause},
     wire::{self, act_request::Action as Message},
 };
 
@@ -123,7 +123,7 @@ impl Order {
 }
 
 /// Parses an action. Its kind is known even if its details are invalid.
-pub(super) fn read(message: Message) -> (Action, Result<Order, ActionFailure>) {
+pub(super) fn read(message: Message) -> (Action, Result<Order, AdminError>) {
     match message {
         Message::Remove(node) => (Action::Remove, self::node(node).map(Order::Remove)),
         Message::TransferLeader(to) => {
@@ -148,25 +148,25 @@ pub(super) fn read(message: Message) -> (Action, Result<Order, ActionFailure>) {
     }
 }
 
-fn record(action: Action, keys: String) -> (Action, Result<Order, ActionFailure>) {
+fn record(action: Action, keys: String) -> (Action, Result<Order, AdminError>) {
     let is_line = !keys.is_empty() && !keys.contains(char::is_control);
     let order = is_line.then_some(Order::Record(action, keys));
     (action, order.ok_or_else(|| malformed("one line of text must name the keys or the records")))
 }
 
-fn malformed(message: impl fmt::Display) -> ActionFailure {
-    ActionFailure::new(Cause::Malformed, message)
+fn malformed(message: impl fmt::Display) -> AdminError {
+    AdminError::new(Cause::Malformed, message)
 }
 
-fn region(name: &str) -> Result<RegionId, ActionFailure> {
+fn region(name: &str) -> Result<RegionId, AdminError> {
     RegionId::new(name).map_err(malformed)
 }
 
-fn node(bits: u64) -> Result<NodeId, ActionFailure> {
+fn node(bits: u64) -> Result<NodeId, AdminError> {
     NodeId::new(bits).ok_or_else(|| malformed("the request names no node"))
 }
 
-fn set_region(message: &wire::RegionChange) -> Result<Order, ActionFailure> {
+fn set_region(message: &wire::RegionChange) -> Result<Order, AdminError> {
     let state = match message.state() {
         wire::RegionState::Active => RegionState::Active,
         wire::RegionState::Draining => RegionState::Draining,
@@ -182,14 +182,14 @@ fn set_region(message: &wire::RegionChange) -> Result<Order, ActionFailure> {
     Ok(Order::SetRegion(RegionChange { region: region(&message.region)?, state, stand_in }))
 }
 
-fn attest(message: &wire::Attestation) -> Result<Order, ActionFailure> {
+fn attest(message: &wire::Attestation) -> Result<Order, AdminError> {
     let by = region(&message.region)?;
     let digest = message.digest.as_ref().try_into().map(FixedBytes);
     Ok(Order::Attest { digest: digest.map_err(|_| malformed("a digest has 32 bytes"))?, by })
 }
 
 /// Parses the plan of a drill.
-pub(super) fn drill_plan(message: &wire::DrillPlan) -> Result<DrillPlan, ActionFailure> {
+pub(super) fn drill_plan(message: &wire::DrillPlan) -> Result<DrillPlan, AdminError> {
     let drill = convert::read_drill(message.drill());
     let drill = drill.ok_or_else(|| malformed("the request names no drill"))?;
     let max = drill.length_max().seconds();

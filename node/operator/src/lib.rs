@@ -9,13 +9,14 @@
 
 mod action;
 mod caller;
-mod cause;
 mod client;
 mod clients;
 mod connect;
 mod convert;
+mod error;
 mod listen;
 pub mod manage;
+mod recorder;
 mod request;
 mod revoke;
 mod service;
@@ -29,12 +30,13 @@ mod worker;
 #[cfg(test)]
 extern crate self as exequatur_operator;
 
-pub use cause::Cause;
 pub use client::{ActionReceipt, AdminClient, CallError};
 pub use clients::ClientsError;
 pub use connect::{ConnectError, OperatorCredentials, OperatorEndpoint};
+pub use error::{AdminError, Cause};
 pub use listen::{AdminEndpoint, AdminListenError, AdminListener};
 pub use manage::{ManageRequest, Manager};
+pub use recorder::{Durability, Intent, RecordedAction, Recorder};
 pub use request::OperatorRequestId;
 pub use revoke::{
     RequestedRevocation, RevocationEffect, RevocationReceipt, RevokeError, RevokeFuture, Revoker,

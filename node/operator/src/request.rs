@@ -6,7 +6,7 @@ use bytes::Bytes;
 use exequatur_core::fixed::FixedBytes;
 use exequatur_platform::entropy::{Entropy, EntropyError, draw};
 
-use super::cause::{ActionFailure, Cause};
+use super::error::{AdminError, Cause};
 
 /// A request id of 128 random bits. A node runs a request with the same id only once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,11 +25,11 @@ impl OperatorRequestId {
     }
 
     /// Reads the id of a message.
-    pub(super) fn read(bytes: &[u8]) -> Result<Self, ActionFailure> {
+    pub(super) fn read(bytes: &[u8]) -> Result<Self, AdminError> {
         bytes.try_into().map(|bytes| Self(FixedBytes(bytes))).map_err(|_| {
             let got = bytes.len();
             let text = format_args!("the request id has {got} bytes, but must have 16");
-            ActionFailure::new(Cause::Malformed, text)
+            AdminError::new(Cause::Malformed, text)
         })
     }
 

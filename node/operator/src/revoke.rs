@@ -18,7 +18,7 @@ use zeroize::Zeroize as _;
 
 use super::{
     OperatorRequestId,
-    cause::{ActionFailure, Cause},
+    error::{AdminError, Cause},
     wire::{self, revoke_request::Target},
 };
 
@@ -122,8 +122,8 @@ const REASON_CHARS_MAX: usize = 200;
 /// Parses a revocation request.
 pub(super) fn read(
     message: &wire::RevokeRequest,
-) -> Result<(OperatorRequestId, RequestedRevocation<'_>), ActionFailure> {
-    let malformed = |why: &str| ActionFailure::new(Cause::Malformed, why);
+) -> Result<(OperatorRequestId, RequestedRevocation<'_>), AdminError> {
+    let malformed = |why: &str| AdminError::new(Cause::Malformed, why);
     let id = OperatorRequestId::read(&message.request_id)?;
     let measure = match (message.mode(), message.seconds) {
         (wire::RevokeMode::Cutoff, None) => RevocationMode::Cutoff,
@@ -257,7 +257,7 @@ impl From<wire::RevokeReply> for RevocationReceipt {
     }
 }
 
-impl From<RevokeError> for ActionFailure {
+impl From<RevokeError> for AdminError {
     fn from(error: RevokeError) -> Self {
         let cause = match error {
             RevokeError::Control(error) => return error.into(),

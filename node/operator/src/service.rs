@@ -16,7 +16,7 @@ use exequatur_platform::{
     net::listener::RemotePeer,
     rate::{ClientRate, ClientRateLimiter},
 };
-use exequatur_policy::operator::{Action, Operator, Role, Roles};
+use exequatur_policy::operator::{Action, Operator, Permission, Roles};
 use http::{StatusCode, Version, header};
 use tokio::{
     sync::{mpsc, oneshot},
@@ -28,9 +28,10 @@ use super::{
     ManageRequest, Manager, OperatorRequestId, Revoker,
     action::{self, Order, drill_plan},
     caller,
-    cause::{ActionFailure, Cause},
     clients::CurrentClients,
-    convert, revoke,
+    convert,
+    error::{AdminError, Cause},
+    revoke,
     wire::{self, admin_server::AdminServer},
     worker::{self, AdminWorker, CompletedAction, Job},
 };
@@ -141,31 +142,31 @@ impl AdminService {
     }
 
     /// Authenticates the caller, and applies its rate limit.
-    fn operator<T>(&self, request: &Request<T>) -> Result<Operator, ActionFailure> {
+    fn operator<T>(&self, request: &Request<T>) -> Result<Operator, AdminError> {
         let operator = self.authenticate(request)?;
         self.check_rate(&operator)?;
         Ok(operator)
     }
 
     /// Unknown callers are only counted, so that they cannot cause disk writes.
-    fn authenticate<T>(&self, request: &Request<T>) -> Result<Operator, ActionFailure> {
+    fn authenticate<T>(&self, request: &Request<T>) -> Result<Operator, AdminError> {
         let shared = &self.0;
         let Some(remote) = request.extensions().get::<RemotePeer>() else {
-            return Err(ActionFailure::new(Cause::NoRole, "the caller cannot be identified"));
+            return Err(AdminError::new(Cause::NoRole, "the caller cannot be identified"));
         };
         let given = request.metadata().get(OPERATOR_NAME).and_then(|name| name.to_str().ok());
         let operator = caller::operator(remote, given, &shared.roles, shared.own_uid);
         operator.map_err(|no_role| {
             shared.counted.count(CounterKey::Stranger(no_role.as_str()), shared.clock.now());
-            ActionFailure::new(Cause::NoRole, no_role)
+            AdminError::new(Cause::NoRole, no_role)
         })
     }
 
-    fn check_rate(&self, operator: &Operator) -> Result<(), ActionFailure> {
+    fn check_rate(&self, operator: &Operator) -> Result<(), AdminError> {
         let shared = &self.0;
         shared.rates.check(operator.account()).map_err(|early| {
             shared.counted.count(CounterKey::Stranger("admin_rate_limited"), shared.clock.now());
-            ActionFailure::new(Cause::RateLimited, early)
+            AdminError::new(Cause::RateLimited, early)
         })
     }
 
@@ -175,22 +176,22 @@ impl AdminService {
         operator: Operator,
         id: OperatorRequestId,
         order: Order,
-    ) -> Result<CompletedAction, ActionFailure> {
+    ) -> Result<CompletedAction, AdminError> {
         let (answer, answered) = oneshot::channel();
         if self.0.queue.try_send(Job { operator, id, order, answer }).is_err() {
             let text = "too many actions are waiting on this node: try again later";
-            return Err(ActionFailure::new(Cause::Overloaded, text));
+            return Err(AdminError::new(Cause::Overloaded, text));
         }
         match timeout(ANSWER_MAX, answered).await {
             Ok(Ok(outcome)) => outcome,
             Ok(Err(_stopped)) => {
                 let text = "the node is stopping, and the action may or may not take effect: \
                             check the status of another node";
-                Err(ActionFailure::new(Cause::Deadline, text))
+                Err(AdminError::new(Cause::Deadline, text))
             }
             Err(_late) => {
                 let text = "no answer in time: check the status, then repeat the action";
-                Err(ActionFailure::new(Cause::Deadline, text))
+                Err(AdminError::new(Cause::Deadline, text))
             }
         }
     }
@@ -202,8 +203,8 @@ impl AdminService {
         operator: &Operator,
         action: Action,
         read: Option<(OperatorRequestId, Order)>,
-        unmet: ActionFailure,
-    ) -> ActionFailure {
+        unmet: AdminError,
+    ) -> AdminError {
         let (id, order) = read.unzip();
         let target = order.as_ref().and_then(Order::target);
         let event = Event::OperatorRefused {
@@ -225,12 +226,10 @@ impl wire::admin_server::Admin for AdminService {
         request: Request<wire::StatusRequest>,
     ) -> Result<Response<wire::StatusReply>, Status> {
         let operator = self.operator(&request)?;
-        if !operator.role().may(Action::Status) {
-            return Err(ActionFailure::new(
-                Cause::NotPermitted,
-                "this role may not read the status",
-            )
-            .into());
+        if !operator.may(Permission::View) {
+            return Err(
+                AdminError::new(Cause::NotPermitted, "this role may not read the status").into()
+            );
         }
         let (cluster, checks) = (&self.0.cluster, request.get_ref().check_voters);
         let status = if checks { cluster.checked_status().await } else { cluster.status() };
@@ -263,14 +262,13 @@ impl wire::admin_server::Admin for AdminService {
         request: Request<wire::EntryRequest>,
     ) -> Result<Response<wire::EntryReply>, Status> {
         let operator = self.operator(&request)?;
-        if !operator.role().may(Action::Entry) {
-            let text =
-                format!("the role `{}` may not see the log: ask an operator", operator.role());
-            let unmet = ActionFailure::new(Cause::NotPermitted, text);
+        if !operator.may(Permission::Administer) {
+            let text = "this role may not see the log: ask an admin";
+            let unmet = AdminError::new(Cause::NotPermitted, text);
             return Err(self.refuse(&operator, Action::Entry, None, unmet).await.into());
         }
         let entry = self.0.cluster.entry(request.into_inner().index).await;
-        let entry = entry.map_err(ActionFailure::from)?;
+        let entry = entry.map_err(AdminError::from)?;
         Ok(Response::new(wire::EntryReply { entry: entry.seal().into() }))
     }
 
@@ -292,7 +290,7 @@ impl wire::admin_server::Admin for AdminService {
         match self.0.revoker.revoke(&operator, id, &revocation).await {
             Ok(revoked) => Ok(Response::new(revoked.into())),
             Err(error) => {
-                let unmet = ActionFailure::from(error);
+                let unmet = AdminError::from(error);
                 // The audit log has just failed, so the refusal cannot be recorded either.
                 if unmet.cause == Cause::AuditUnavailable {
                     return Err(unmet.into());
@@ -309,7 +307,7 @@ impl wire::admin_server::Admin for AdminService {
         let operator = self.operator(&request)?;
         check_permitted(&operator, Action::Status)?;
         let plan = drill_plan(request.get_ref())?;
-        let obstacle = self.0.cluster.plan_drill(plan).await.map_err(ActionFailure::from)?;
+        let obstacle = self.0.cluster.plan_drill(plan).await.map_err(AdminError::from)?;
         let obstacle = obstacle.map(|obstacle| obstacle.to_string());
         Ok(Response::new(wire::PlanDrillReply { obstacle }))
     }
@@ -331,12 +329,12 @@ impl wire::admin_server::Admin for AdminService {
             check_permitted(&operator, action)?;
             let answer = timeout(ANSWER_MAX, self.0.manager.answer(&operator, request)).await;
             let late = "no answer in time: `exequatur status` shows the revision in force";
-            Ok(answer.map_err(|_| ActionFailure::new(Cause::Deadline, late))??)
+            Ok(answer.map_err(|_| AdminError::new(Cause::Deadline, late))??)
         };
         match answered.await {
             Ok(reply) => Ok(Response::new(wire::ManageReply { reply: reply.to_string().into() })),
-            Err(unmet @ ActionFailure { cause: Cause::NotPermitted | Cause::Refused, .. })
-                if !Role::Viewer.may(action) && action != Action::BeginDrill =>
+            Err(unmet @ AdminError { cause: Cause::NotPermitted | Cause::Refused, .. })
+                if action.permission() != Permission::View && action != Action::BeginDrill =>
             {
                 Err(self.refuse(&operator, action, None, unmet).await.into())
             }
@@ -375,17 +373,19 @@ async fn still_certified(
         return next.run(request).await;
     }
     let text = "the operators' CA no longer accepts this certificate: renew it";
-    Status::from(ActionFailure::new(Cause::NoRole, text)).into_http()
+    Status::from(AdminError::new(Cause::NoRole, text)).into_http()
 }
 
-fn check_permitted(operator: &Operator, action: Action) -> Result<(), ActionFailure> {
-    let role = operator.role();
-    if role.may(action) {
-        let named = operator.check_named(action);
-        return named.map_err(|unnamed| ActionFailure::new(Cause::NotPermitted, unnamed));
+fn check_permitted(operator: &Operator, action: Action) -> Result<(), AdminError> {
+    if action.permission() == Permission::View {
+        return Ok(());
     }
-    let text = format!("the role `{role}` may not {}: ask an operator", words(action));
-    Err(ActionFailure::new(Cause::NotPermitted, text))
+    if operator.may(action.permission()) {
+        let named = operator.check_named();
+        return named.map_err(|unnamed| AdminError::new(Cause::NotPermitted, unnamed));
+    }
+    let text = format!("the role `viewer` may not {}: ask an operator", words(action));
+    Err(AdminError::new(Cause::NotPermitted, text))
 }
 
 fn check_size(message: &impl prost::Message) -> Result<(), Status> {

@@ -16,7 +16,7 @@ use tokio::{
 use super::{
     OperatorRequestId,
     action::{ActionOutput, Order},
-    cause::{ActionFailure, Cause},
+    error::{AdminError, Cause},
 };
 
 /// The maximum number of waiting actions. There are few operators, and each action waits for the
@@ -35,7 +35,7 @@ pub(super) struct Job {
     pub(super) operator: Operator,
     pub(super) id: OperatorRequestId,
     pub(super) order: Order,
-    pub(super) answer: oneshot::Sender<Result<CompletedAction, ActionFailure>>,
+    pub(super) answer: oneshot::Sender<Result<CompletedAction, AdminError>>,
 }
 
 /// The result of a completed action.
@@ -91,13 +91,13 @@ impl AdminWorker {
         operator: &Operator,
         id: OperatorRequestId,
         order: Order,
-    ) -> Result<CompletedAction, ActionFailure> {
+    ) -> Result<CompletedAction, AdminError> {
         let known = self.remembered.iter().find(|r| r.id == id && r.operator == operator.name());
         if let Some(known) = known {
             if known.order != order {
                 let text =
                     "the request id was already used for another request: generate a new one";
-                return Err(ActionFailure::new(Cause::RequestIdReused, text));
+                return Err(AdminError::new(Cause::RequestIdReused, text));
             }
             return Ok(CompletedAction { returned: known.returned.clone(), repeated: true });
         }
@@ -105,13 +105,13 @@ impl AdminWorker {
         if attests && self.audit.halted().is_some() {
             let text = "the audit log does not match the one anchored in the ledger, so it cannot \
                         attest anything";
-            return Err(ActionFailure::new(Cause::AuditUnavailable, text));
+            return Err(AdminError::new(Cause::AuditUnavailable, text));
         }
         self.record_acting(operator, id, &order).await?;
         let acting = order.clone().execute(self.cluster.as_ref(), operator.name());
         let outcome = match timeout(ACTION_MAX, acting).await {
-            Ok(outcome) => outcome.map_err(ActionFailure::from),
-            Err(_late) => Err(ActionFailure::new(Cause::Deadline, late())),
+            Ok(outcome) => outcome.map_err(AdminError::from),
+            Err(_late) => Err(AdminError::new(Cause::Deadline, late())),
         };
         // The node does not learn the outcome of what the command line does.
         if !matches!(order, Order::Record(..)) {
@@ -135,7 +135,7 @@ impl AdminWorker {
         operator: &Operator,
         id: OperatorRequestId,
         order: &Order,
-    ) -> Result<(), ActionFailure> {
+    ) -> Result<(), AdminError> {
         let event = Event::OperatorActing {
             operator: operator.name().to_owned(),
             action: order.action().as_str(),
@@ -152,7 +152,7 @@ impl AdminWorker {
         operator: &Operator,
         id: OperatorRequestId,
         order: &Order,
-        outcome: &Result<ActionOutput, ActionFailure>,
+        outcome: &Result<ActionOutput, AdminError>,
     ) {
         let outcome = outcome.as_ref().map_or_else(|unmet| unmet.cause.as_str(), |_| "done");
         let action = order.action();
@@ -175,12 +175,12 @@ pub(super) async fn record(
     clock: &dyn Clock,
     id: Option<OperatorRequestId>,
     event: Event,
-) -> Result<(), ActionFailure> {
+) -> Result<(), AdminError> {
     let record = AuditRecord::new(clock.now(), id.map(|id| id.to_string()), event);
     audit.record_only(&record).await.map(|_| ()).map_err(|why| {
         let text =
             format_args!("nothing was done, because the audit log cannot record the action: {why}");
-        ActionFailure::new(Cause::AuditUnavailable, text)
+        AdminError::new(Cause::AuditUnavailable, text)
     })
 }
 

@@ -83,10 +83,15 @@ pub(crate) fn node_permits(compiled: &CompiledConfig) -> BTreeSet<Permit> {
             .push((Topic::Provider, format!("this region serves {}", users.describe(provider))));
     }
     if let Some(Admin { client_ca, roles, .. }) = &compiled.settings.admin {
-        for (uri, role) in roles.iter() {
+        for (uri, role) in roles.iter().flat_map(|(uri, all)| all.iter().map(move |one| (uri, one)))
+        {
             let may = match role {
                 Role::Viewer => "read the node's state",
-                Role::Operator => "read the node's state and make changes",
+                Role::Deployer => "plan, apply and roll back the configuration",
+                Role::Responder => "revoke, block, drain, evacuate and run drills",
+                Role::Privacy => "report and erase one person's data, and add holds",
+                Role::Auditor => "export and verify the audit log",
+                Role::Admin => "do everything",
             };
             let text = format!("`{uri}` may {may}, with a certificate of the CAs in {client_ca:?}");
             sentences.push((Topic::Operator, text));

@@ -53,9 +53,26 @@ pub(super) struct AdminTable {
     pub(super) tls: Required<TlsTable>,
     /// PEM file of the CA that signs operators' certificates.
     pub(super) client_ca: Required<AuthoritiesFile>,
-    /// Maps the SAN URI of an operator's certificate to a role: `viewer` may read, `operator` may
-    /// also make changes. Operators that are not listed are refused.
-    pub(super) roles: Required<Map<Role>>,
+    /// Maps the SAN URI of an operator's certificate to a role. `operator` is the earlier name of
+    /// `admin`. Operators that are not listed are refused.
+    pub(super) roles: Required<Map<MachineRole>>,
+}
+
+/// A role in `admin.roles`, where the name of 0.2.0 stays valid.
+#[derive(Deserialize)]
+#[serde(transparent)]
+pub(super) struct MachineRole(Role);
+
+impl JsonSchema for MachineRole {
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        "MachineRole".into()
+    }
+
+    fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        let names: Vec<&str> =
+            Role::ALL.map(Role::as_str).into_iter().chain(["operator"]).collect();
+        schemars::json_schema!({ "type": "string", "enum": names })
+    }
 }
 
 /// Reads `[cluster]`.
@@ -107,7 +124,7 @@ pub(super) fn admin(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<Op
             let hint = "use a URI such as \"spiffe://example/operator/audit\"".to_owned();
             report.error(&role.location, message, Some(hint));
         }
-        roles.insert(name.clone(), role.value);
+        roles.insert(name.clone(), role.value.0);
     }
     if table.roles.is_set && roles.is_empty() {
         let message = "`roles` is empty, so every operator would be refused";

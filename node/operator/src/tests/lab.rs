@@ -85,7 +85,7 @@ impl Lab {
         let cluster = Arc::new(MemoryCluster::new(as_store()));
         let counted = Arc::new(CountedRefusals::default());
         let clock = Arc::new(SystemClock::start());
-        let roles = [(OPERATOR.to_owned(), Role::Operator), (VIEWER.to_owned(), Role::Viewer)];
+        let roles = [(OPERATOR.to_owned(), Role::Admin), (VIEWER.to_owned(), Role::Viewer)];
         let (service, worker) = AdminService::new(AdminParts {
             cluster: Arc::clone(&cluster) as _,
             revoker: Arc::clone(&cluster) as _,

@@ -131,10 +131,10 @@ async fn the_nodes_own_user_may_do_everything_on_the_socket() {
 #[tokio::test]
 async fn an_operator_may_do_everything_and_a_viewer_only_look() {
     let lab = Lab::remote().await;
-    for (uri, role) in [(VIEWER, Role::Viewer), (OPERATOR, Role::Operator)] {
+    for (uri, role) in [(VIEWER, Role::Viewer), (OPERATOR, Role::Admin)] {
         let mut client = lab.connect_as(uri).await;
         for action in Action::ALL {
-            let expected = (!role.may(action)).then_some(Cause::NotPermitted);
+            let expected = (!role.may(action.permission())).then_some(Cause::NotPermitted);
             assert_eq!(call(&mut client, action).await, expected, "{role} {action}");
         }
     }

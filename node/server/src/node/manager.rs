@@ -12,7 +12,7 @@ use exequatur_operator::{
 use exequatur_policy::{
     change::{AffectedData, Count},
     client::ClientId,
-    operator::{Action, Operator},
+    operator::{Operator, Permission},
     region_policy::RegionPolicy,
     revision::{Provider, ProviderHistory, ProviderPeriod},
 };
@@ -144,7 +144,7 @@ impl NodeManager {
         let affected: Vec<_> = plan.irreversible.iter().map(|change| &change.data).collect();
         let stored = async {
             // Viewers take turns, so that their plans cannot keep the database from saving records.
-            let is_viewer = !operator.role().may(Action::Apply);
+            let is_viewer = !operator.may(Permission::Deploy);
             let turn = is_viewer.then(|| self.viewer_counts.try_lock()).transpose();
             let Ok(_turn) = turn else {
                 let busy = "the node is counting for another viewer: try again in a few seconds";

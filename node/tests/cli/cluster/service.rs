@@ -141,7 +141,7 @@ async fn serve(
     *cluster.status.lock().unwrap() = status();
     let keys = PersonalKeys::only(ReaderKey::new(&[7; 32]));
     let (audit, writer) = open_log(Arc::clone(&store), entropy.clone(), keys).await.unwrap();
-    let roles = [(OPERATOR.to_owned(), Role::Operator), (VIEWER.to_owned(), Role::Viewer)];
+    let roles = [(OPERATOR.to_owned(), Role::Admin), (VIEWER.to_owned(), Role::Viewer)];
     let (service, worker) = AdminService::new(AdminParts {
         cluster: Arc::clone(&cluster) as _,
         revoker: Arc::clone(&cluster) as _,

@@ -20,7 +20,7 @@ use exequatur_policy::{
     change::{ActiveBlocks, IrreversibleChange, Summary},
     client::{ClientAuth, ClientId},
     config::{CompiledConfig, ConfigPart, keep_longer_periods},
-    operator::{Action, Operator},
+    operator::{Operator, Permission},
     region_policy::RegionPolicy,
     revision::{
         Credentials, Fingerprint, History, RevisionContent, RevisionHeader, secret_fingerprint,
@@ -143,7 +143,7 @@ impl Revisions {
         operator: &Operator,
         mut source: Source,
     ) -> Result<Plan, ControlError> {
-        if !operator.role().may(Action::Apply) {
+        if !operator.may(Permission::Deploy) {
             // What the node believes about its own files decides whether an apply may undo a revision.
             if let Source::Files { path, .. } = &mut source {
                 *path = None;

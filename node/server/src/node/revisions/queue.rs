@@ -5,7 +5,7 @@
 
 use exequatur_cluster::consensus::control::ControlError;
 use exequatur_operator::{ManageRequest, manage::Source};
-use exequatur_policy::operator::{Action, Operator};
+use exequatur_policy::operator::{Operator, Permission};
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 
@@ -45,7 +45,7 @@ impl Entrance {
                 | ManageRequest::Withdraw(_)
                 | ManageRequest::Plan(Source::Revision(_))
         );
-        let places = match request.operator.role().may(Action::Apply) {
+        let places = match request.operator.may(Permission::Deploy) {
             true if is_change => &self.changes,
             true => &self.operators,
             false => &self.viewers,
@@ -96,15 +96,15 @@ mod tests {
         let rollback = ManageRequest::Plan(Source::Revision(None));
         let plan =
             ManageRequest::Plan(Source::Files { content: RevisionContent::default(), path: None });
-        for (role, reading) in [(Role::Viewer, &rollback), (Role::Operator, &plan)] {
+        for (role, reading) in [(Role::Viewer, &rollback), (Role::Admin, &plan)] {
             let added = (0..100).filter(|_| queue.entrance.add(request(role, reading.clone())));
             assert_eq!(added.count(), PLACES);
         }
         let apply = ManageRequest::Apply(Box::new(ApplyRequest::new(Source::Revision(None))));
         for change in [ManageRequest::Withdraw(None), rollback, apply] {
-            assert!(queue.entrance.add(request(Role::Operator, change.clone())));
+            assert!(queue.entrance.add(request(Role::Admin, change.clone())));
             let next = queue.next().await.unwrap();
-            assert_eq!((next.operator.role(), next.request), (Role::Operator, change));
+            assert_eq!(next.request, change);
         }
         assert_eq!(queue.next().await.unwrap().request, plan);
     }

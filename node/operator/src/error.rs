@@ -49,11 +49,15 @@ pub enum Cause {
     VoterRules,
 }
 
-/// A cause with a message for the operator.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct ActionFailure {
-    pub(super) cause: Cause,
-    pub(super) message: String,
+/// The reason why a request was not carried out: a stable cause for programs, and a message for
+/// the operator.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct AdminError {
+    /// The kind of the error.
+    pub cause: Cause,
+    /// What failed, and the next step. It contains neither secrets nor personal data.
+    pub message: String,
 }
 
 impl Cause {
@@ -113,13 +117,29 @@ impl Cause {
     }
 }
 
-impl ActionFailure {
-    pub(super) fn new(cause: Cause, message: impl fmt::Display) -> Self {
-        Self { cause, message: format!("{message}") }
+impl AdminError {
+    /// Creates an error with any cause.
+    pub fn new(cause: Cause, message: impl fmt::Display) -> Self {
+        Self { cause, message: message.to_string() }
+    }
+
+    /// Creates the error for a request that the rules do not permit. Repeating it does not help.
+    pub fn refused(message: impl fmt::Display) -> Self {
+        Self::new(Cause::Refused, message)
+    }
+
+    /// Creates the error for a request that the node cannot carry out now.
+    pub fn local(message: impl fmt::Display) -> Self {
+        Self::new(Cause::Local, message)
+    }
+
+    /// Creates the error for a request that is invalid whatever the state of the node.
+    pub fn malformed(message: impl fmt::Display) -> Self {
+        Self::new(Cause::Malformed, message)
     }
 }
 
-impl From<ControlError> for ActionFailure {
+impl From<ControlError> for AdminError {
     fn from(error: ControlError) -> Self {
         let cause = match &error {
             ControlError::NotLeader { .. } => Cause::NotLeader,
@@ -148,8 +168,8 @@ impl From<ControlError> for ActionFailure {
     }
 }
 
-impl From<ActionFailure> for Status {
-    fn from(ActionFailure { cause, message }: ActionFailure) -> Self {
+impl From<AdminError> for Status {
+    fn from(AdminError { cause, message }: AdminError) -> Self {
         let (id, code) = cause.id_and_code();
         let mut status = Self::new(code, message);
         status.metadata_mut().insert(KEY, MetadataValue::from_static(id));
@@ -166,7 +186,7 @@ mod tests {
     #[test]
     fn every_cause_round_trips_through_grpc_status() {
         for cause in Cause::ALL {
-            assert_eq!(Cause::from_status(&ActionFailure::new(cause, "why").into()), Some(cause));
+            assert_eq!(Cause::from_status(&AdminError::new(cause, "why").into()), Some(cause));
         }
         let ids: BTreeSet<&str> = Cause::ALL.map(Cause::as_str).into();
         assert_eq!(ids.len(), Cause::ALL.len());
