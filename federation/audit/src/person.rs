@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, fmt};
 
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_verify::jose::sha256;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Retained;
@@ -52,7 +53,9 @@ pub struct Guest {
 pub struct PersonName(pub [u8; 32]);
 
 /// The role of a person in a token.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum PersonRole {
     /// The token is for the person.
@@ -62,7 +65,7 @@ pub enum PersonRole {
 }
 
 /// One step of a search for a person's data in one region.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SubjectQuery {
     /// The end of the last step.
     pub after: Option<SearchCursor>,
@@ -74,7 +77,7 @@ pub struct SubjectQuery {
 
 /// The last row that a search has read. It reads the tables in this order, so that records which are
 /// packed meanwhile are found in their tile.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum SearchCursor {
     /// A segment, by its log and its first record.
@@ -86,7 +89,7 @@ pub enum SearchCursor {
 }
 
 /// What a search has found.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct SubjectPage {
     /// The records whose personal part names the person.
     pub records: Vec<SubjectRecord>,
@@ -102,7 +105,7 @@ pub struct SubjectPage {
 }
 
 /// A token that names a person.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct SubjectRecord {
     /// The number of the log, in hexadecimal digits.
     pub log: String,
@@ -133,7 +136,7 @@ pub struct SubjectRecord {
 }
 
 /// The part of a [`Border`](crate::Border) that concerns the person.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct Crossing {
     /// The region or the outside server to which the person went; `None` at the destination.
     pub to: Option<String>,

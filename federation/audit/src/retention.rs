@@ -5,6 +5,7 @@
 use std::{collections::BTreeMap, ops::Range};
 
 use exequatur_core::time::{Ttl, UnixTime};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::EventKind;
@@ -32,7 +33,8 @@ pub struct RecordFacts {
 }
 
 /// Records that are neither deleted nor erased, as for a lawsuit.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "LegalHold")]
 pub struct Hold {
     /// The first second.
     pub from: UnixTime,
@@ -69,7 +71,7 @@ pub struct Retention {
 }
 
 /// The reason why a personal part is not erased on request.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Retained {
     /// A hold covers the record. Other regions do not learn its name.

@@ -1,15 +1,17 @@
 //! The only containers allowed in replicated values: byte arrays of fixed length, and lists with a
 //! fixed maximum length. Neither can contain free text.
 
-use std::{fmt, marker::PhantomData};
+use std::{borrow::Cow, fmt, marker::PhantomData};
 
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
-    de::{Error, SeqAccess, Visitor},
+    de::{Error, SeqAccess, Unexpected, Visitor},
     ser::SerializeTuple,
 };
 
-/// An array of `N` bytes, serialised without a length prefix.
+/// An array of `N` bytes. Binary formats have it without a length prefix, and JSON has it as
+/// lower-case hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FixedBytes<const N: usize>(pub [u8; N]);
 
@@ -60,6 +62,9 @@ impl<const N: usize> fmt::Debug for FixedBytes<N> {
 
 impl<const N: usize> Serialize for FixedBytes<N> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if serializer.is_human_readable() {
+            return serializer.collect_str(self);
+        }
         let mut tuple = serializer.serialize_tuple(N)?;
         for byte in &self.0 {
             tuple.serialize_element(byte)?;
@@ -87,7 +92,34 @@ impl<'de, const N: usize> Deserialize<'de> for FixedBytes<N> {
                 Ok(FixedBytes(bytes))
             }
         }
+        if deserializer.is_human_readable() {
+            let text = String::deserialize(deserializer)?;
+            return Self::from_hex(&text).ok_or_else(|| {
+                let expected = format!("{} lower-case hexadecimal digits", 2 * N);
+                Error::invalid_value(Unexpected::Str(&text), &expected.as_str())
+            });
+        }
         deserializer.deserialize_tuple(N, Bytes)
+    }
+}
+
+impl<const N: usize> JsonSchema for FixedBytes<N> {
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn schema_name() -> Cow<'static, str> {
+        format!("FixedBytes{N}").into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        let digits = 2 * N;
+        // In some validators `$` also matches before a final line break, which the length excludes.
+        json_schema!({
+            "type": "string",
+            "pattern": format!("^[0-9a-f]{{{digits}}}$"),
+            "maxLength": digits,
+        })
     }
 }
 
@@ -171,6 +203,16 @@ mod tests {
         assert_eq!(bytes, [1, 2, 3]);
         assert_eq!(postcard::from_bytes::<FixedBytes<3>>(&bytes).unwrap(), FixedBytes([1, 2, 3]));
         assert!(postcard::from_bytes::<FixedBytes<4>>(&bytes).is_err());
+    }
+
+    #[test]
+    fn fixed_bytes_are_hexadecimal_in_json() {
+        let bytes = FixedBytes([0x0a, 0xff]);
+        assert_eq!(serde_json::to_string(&bytes).unwrap(), r#""0aff""#);
+        assert_eq!(serde_json::from_str::<FixedBytes<2>>(r#""0aff""#).unwrap(), bytes);
+        assert!(serde_json::from_str::<FixedBytes<2>>("[10, 255]").is_err());
+        let schema = schemars::schema_for!(FixedBytes<2>);
+        assert_eq!(schema.get("pattern").unwrap(), "^[0-9a-f]{4}$");
     }
 
     #[test]

@@ -3,6 +3,7 @@
 
 use std::{fmt, num::NonZeroU16};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Longest name of a region or jurisdiction, in bytes. Every metric label and SAN URI contains such
@@ -10,19 +11,28 @@ use serde::{Deserialize, Serialize};
 pub const NAME_BYTES_MAX: usize = 32;
 
 /// The name of one region, for example `eu-central`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(try_from = "String")]
+#[schemars(extend("pattern" = "^[a-z0-9]([a-z0-9-]*[a-z0-9])?$", "maxLength" = NAME_BYTES_MAX))]
 pub struct RegionId(String);
 
 /// The number of a region in the ledger. An invite assigns it, and no other region ever
 /// gets it. Replicated data contains numbers instead of names.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(transparent)]
 pub struct RegionNumber(NonZeroU16);
 
 /// The name of a legal unit, for example `EU`. A jurisdiction can contain several regions.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(try_from = "String")]
+#[schemars(extend("pattern" = "^[A-Za-z0-9]([A-Za-z0-9-]*[A-Za-z0-9])?$"))]
+#[schemars(extend("maxLength" = NAME_BYTES_MAX))]
 pub struct Jurisdiction(String);
 
 /// The error for an invalid name.

@@ -6,6 +6,7 @@
 use std::{collections::BTreeMap, fmt};
 
 use exequatur_core::refusal::Refusal;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -17,7 +18,7 @@ const KINDS_MAX: usize = 200;
 const EXAMPLES_MAX: usize = 3;
 
 /// A difference between two versions, for the requests of a client for a target.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct VersionDifference {
     /// The client.
     pub client: String,
@@ -28,8 +29,9 @@ pub struct VersionDifference {
 }
 
 /// A change by the new version.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "DecisionChange")]
 pub enum Change {
     /// Only the new version refuses the request. The text names the reason.
     Refused(String),
@@ -52,7 +54,7 @@ pub enum Change {
 }
 
 /// The differences between two versions, with counts.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Comparison {
     /// The number of requests that both versions decided.
     pub compared: u64,
@@ -63,7 +65,7 @@ pub struct Comparison {
 }
 
 /// A difference with its frequency.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CountedDifference {
     /// The difference.
     pub difference: VersionDifference,

@@ -10,6 +10,7 @@ use exequatur_core::{
     time::UnixTime,
 };
 use exequatur_verify::status_list::ListId;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{IdentityKey, KeyPurpose, KeyThumbprint, Kind, LedgerKey, Signature};
@@ -334,7 +335,8 @@ replicable! {
 
 replicable! {
     /// The service state of a region.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+    #[serde(rename_all = "snake_case")]
     pub enum RegionState {
         /// The region is in service.
         Active,

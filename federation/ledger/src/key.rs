@@ -4,6 +4,7 @@ use std::fmt;
 
 use exequatur_core::{fixed::FixedBytes, replicable};
 use exequatur_verify::jose::{Algorithm, JwkError, PublicKey, base64url, from_base64url};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A signature of P-256 (`r || s`, `s` in the lower half of the order) or Ed25519.
@@ -41,7 +42,8 @@ replicable! {
 
 replicable! {
     /// The purpose of a published key.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+    #[serde(rename_all = "snake_case")]
     pub enum KeyPurpose {
         /// Access tokens.
         AccessToken,

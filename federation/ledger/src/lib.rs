@@ -16,6 +16,7 @@ mod entry;
 pub mod envelope;
 mod failover;
 mod feature;
+pub mod identity_text;
 mod issuance;
 mod key;
 mod ledger;

@@ -6,6 +6,7 @@ mod region_loss;
 use std::fmt;
 
 use exequatur_core::{region::RegionId, time::Ttl};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use region_loss::{Interruption, LossScene, StandInState};
@@ -15,7 +16,10 @@ pub use region_loss::{Interruption, LossScene, StandInState};
 const FAILED_MAX: u64 = 10;
 
 /// The kind of failure that is simulated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
 pub enum Drill {
     /// The leader stops at once, as in a power failure, and then restarts.
     LeaderLoss,
@@ -26,7 +30,8 @@ pub enum Drill {
 }
 
 /// A drill that an operator requests.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct DrillPlan {
     /// The kind of failure.
     pub drill: Drill,
@@ -37,7 +42,7 @@ pub struct DrillPlan {
 }
 
 /// The result of one call to the operator's service, which the command that began a drill has made.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ProbeCall {
     /// The address of the service, without its query.
     pub url: String,
@@ -73,8 +78,12 @@ pub struct Scene {
 }
 
 /// The reason why a drill may not start or continue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize, JsonSchema,
+)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
+#[serde(rename_all = "snake_case")]
+#[schemars(rename = "DrillObstacle")]
 pub enum Obstacle {
     #[error("this node is not the leader: start the drill at the leader")]
     NotLeader,

@@ -13,6 +13,8 @@ use exequatur_cluster::consensus::control::{ControlError, DrillStatus};
 use exequatur_core::time::Ttl;
 use exequatur_platform::{clock::Clock, sync::lock, telemetry::metrics::Metrics};
 use exequatur_policy::drill::{Drill, DrillPlan, Interruption, ProbeCall};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
 
 /// The time before the leader stops, in which the caller gets its answer and the action is
@@ -26,7 +28,7 @@ const PROBE_CALLS_MAX: usize = 256;
 pub type Departure = Result<(), ControlError>;
 
 /// The end of a drill. A later one compares as greater.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct DrillOutcome {
     /// The time of its end.
     pub ended_at: exequatur_core::time::UnixTime,

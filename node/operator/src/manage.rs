@@ -22,6 +22,7 @@ use exequatur_policy::{
     revision::{Fingerprint, RevisionContent, RevisionHeader},
     rollout::StopLimits,
 };
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -89,7 +90,7 @@ pub enum ManageRequest {
 }
 
 /// The beginning or the end of a hold.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HoldChange {
     /// The name of the hold.
     pub name: String,
@@ -100,7 +101,7 @@ pub struct HoldChange {
 }
 
 /// A request about a user of the node's region.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SubjectRequest {
     /// The issuer that the user belongs or belonged to.
     pub issuer: String,
@@ -121,7 +122,7 @@ impl std::fmt::Debug for SubjectRequest {
 }
 
 /// What a step has found, and where else the user's data may be.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct SubjectAnswer {
     /// The findings.
     pub page: SubjectPage,
@@ -138,7 +139,7 @@ pub struct SubjectAnswer {
 }
 
 /// An operator's decision about a proposal.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Decision {
     /// The region that the proposal is about.
     pub region: RegionId,
@@ -149,7 +150,7 @@ pub struct Decision {
 }
 
 /// Something that is not in force, because an approval is missing or on its way.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OpenAgreement {
     /// The region that it is about, by whose name operators approve it.
     pub region: RegionId,
@@ -166,8 +167,9 @@ pub struct OpenAgreement {
 }
 
 /// The subject of an agreement.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "AgreementSubject")]
 pub enum Subject {
     /// A border or a stand-in between this region and the other one.
     Border,
@@ -186,8 +188,9 @@ impl OpenAgreement {
 }
 
 /// What a revision is made from.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "RevisionSource")]
 pub enum Source {
     /// An operator's files.
     Files {
@@ -201,7 +204,7 @@ pub enum Source {
 }
 
 /// A request to put a revision in force, or to try it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ApplyRequest {
     /// The source of the revision.
     pub source: Source,
@@ -222,7 +225,7 @@ pub struct ApplyRequest {
 }
 
 /// What would change.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Plan {
     /// Identifies the source together with what is in force: 64 hexadecimal digits.
     pub id: String,
@@ -258,7 +261,7 @@ pub struct Plan {
 }
 
 /// What is in force after a request.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ApplyOutcome {
     /// The revision in force.
     pub revision: u64,
@@ -279,7 +282,7 @@ pub struct ApplyOutcome {
 }
 
 /// The revisions of a region.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RevisionList {
     /// The headers whose signature the node has verified, the oldest first.
     pub revisions: Vec<RevisionHeader>,
@@ -291,7 +294,7 @@ pub struct RevisionList {
 }
 
 /// A candidate in the history.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TriedCandidate {
     /// The digest of its signed header, by which the audit log names it.
     pub id: Fingerprint,
@@ -303,7 +306,7 @@ pub struct TriedCandidate {
 }
 
 /// A candidate with its files.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ShownCandidate {
     /// The [id](TriedCandidate::id) of the candidate.
     pub candidate: Fingerprint,
@@ -313,7 +316,7 @@ pub struct ShownCandidate {
 }
 
 /// A revision with its files.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ShownRevision {
     /// The number of the revision.
     pub revision: u64,
@@ -326,7 +329,7 @@ pub struct ShownRevision {
 }
 
 /// The uses of a client's secrets.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SecretUses {
     /// When each secret was last used at any machine since the client has two, in the order of the file.
     pub last_used: Vec<Option<UnixTime>>,
@@ -335,7 +338,7 @@ pub struct SecretUses {
 }
 
 /// The answers of the probes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Probe {
     /// True if the node should get requests.
     pub ready: bool,
@@ -346,7 +349,7 @@ pub struct Probe {
 }
 
 /// What works in a federation, as one node has just found out.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Overview {
     /// The faults of that node.
     pub faults: Vec<Fault>,
@@ -370,7 +373,7 @@ pub struct Overview {
 }
 
 /// A transfer rule in an overview, as far as it is approved.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BorderOverview {
     /// The id of the rule.
     pub rule: String,
@@ -389,7 +392,7 @@ pub struct BorderOverview {
 }
 
 /// A key that signs, in an overview.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct KeyOverview {
     /// What it signs.
     pub purpose: String,
@@ -400,7 +403,7 @@ pub struct KeyOverview {
 }
 
 /// A transmitter of security events in an overview.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TransmitterOverview {
     /// The name of its `[[upstream]]`.
     pub upstream: String,
@@ -411,7 +414,7 @@ pub struct TransmitterOverview {
 }
 
 /// A value of `logout_audience` in an overview.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LogoutClientOverview {
     /// The name of its `[[upstream]]`.
     pub upstream: String,
@@ -422,7 +425,7 @@ pub struct LogoutClientOverview {
 }
 
 /// A region in an overview.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RegionOverview {
     /// The name of the region.
     pub region: String,
@@ -442,7 +445,7 @@ pub struct RegionOverview {
 
 /// What a node tells every other one about itself. It has no operators' names and no reasons, which
 /// may name clients or hosts.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct NodeSummary {
     /// The revision that it has loaded.
@@ -460,7 +463,7 @@ pub struct NodeSummary {
 }
 
 /// The configuration of a region in an overview.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ConfigurationOverview {
     /// The revision that the node has loaded.
     pub revision: Option<RevisionHeader>,
@@ -471,7 +474,7 @@ pub struct ConfigurationOverview {
 }
 
 /// A trial in an overview.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TrialOverview {
     /// The operator who began it.
     pub operator: String,
@@ -484,7 +487,7 @@ pub struct TrialOverview {
 }
 
 /// The blocks and suspensions that the ledger has of a region, and of those that it stands in for.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Blocks {
     /// The blocks of operators.
     pub blocks: Vec<Block>,
@@ -495,7 +498,7 @@ pub struct Blocks {
 }
 
 /// A block of a client or a subject, or the suspension of a transfer rule.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Block {
     /// The region that the target belongs to.
     pub region: String,

@@ -13,7 +13,8 @@ use exequatur_ledger::Objection;
 use exequatur_platform::entropy::EntropyError;
 use exequatur_policy::operator::Operator;
 use exequatur_verify::status_list::ListId;
-use serde::Serialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use zeroize::Zeroize as _;
 
 use super::{
@@ -37,7 +38,7 @@ pub struct RequestedRevocation<'a> {
 }
 
 /// A revocation that is in force in the region.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RevocationReceipt {
     /// The id that identifies the revocation in the region. It is empty for the revocation of a
     /// region.
@@ -51,7 +52,7 @@ pub struct RevocationReceipt {
 }
 
 /// The effect of a revocation on the tokens that the requested region has issued.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RevocationEffect {
     /// The region that the client, list, token, session or subject belongs to.
     pub region: String,

@@ -8,6 +8,7 @@ use exequatur_core::{
     replicable,
     time::UnixTime,
 };
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::LedgerPosition;
@@ -130,7 +131,8 @@ replicable! {
 
 replicable! {
     /// The state of a key in its life cycle.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+    #[serde(rename_all = "snake_case")]
     pub enum KeyState {
         /// The key verifies, but does not sign yet.
         Published,

@@ -8,6 +8,7 @@ use exequatur_core::{
     time::{Ttl, UnixTime},
 };
 use exequatur_ledger::membership::{Applicant, NewRegion};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{AgreementFacts, Agreements, ChangeFacts};
@@ -23,7 +24,7 @@ pub const INVITE_TTL: Ttl = Ttl::from_seconds(86_400);
 const REQUESTS_MAX: usize = 4;
 
 /// The region that an operator invites.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct InvitedRegion {
     /// Its name.
     pub name: RegionId,

@@ -10,6 +10,7 @@ use exequatur_core::{
     region::RegionId,
     time::{Ttl, UnixTime},
 };
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{SignedStatement, Statement, Terms, changes::ChangeDecision, invites::OpenInvite};
@@ -99,7 +100,7 @@ pub struct AgreementFacts<'a> {
 }
 
 /// What waits for an operator of this region.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Proposal {
     /// The digest of what is proposed, and for whom. An approval names it.
     pub id: Fingerprint,
@@ -116,7 +117,7 @@ pub struct Proposal {
 }
 
 /// What this region waits for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Awaited {
     /// Operators of the other region have not approved all that this one offers.

@@ -7,6 +7,7 @@ use exequatur_core::{
     region::RegionId,
     time::{Ttl, UnixTime},
 };
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::quoted;
@@ -22,7 +23,7 @@ use crate::{
 };
 
 /// What a region, the home, sends to one other region. Nothing by default.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Terms {
     /// The transfers, by id.
@@ -34,7 +35,7 @@ pub struct Terms {
 }
 
 /// The part of a `[[transfer]]` that both ends approve.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TransferTerms {
     /// Maps the id of a client at home to its id at the receiver.
@@ -61,7 +62,7 @@ pub struct TransferTerms {
 }
 
 /// What a stand-in must trust, call and handle to serve the users of the home region.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct StandInTerms {
     /// The issuers of the providers.

@@ -11,6 +11,7 @@
 use std::collections::BTreeSet;
 
 use exequatur_core::time::Ttl;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -26,7 +27,7 @@ const USERS_ARE_NEW: &str = "blocks, disabled accounts and logouts no longer app
     get another `sub` at every service";
 
 /// A change that a rollback does not undo.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct IrreversibleChange {
     /// The key or table, such as `upstream["global"].issuer`.
     pub key: String,
@@ -41,7 +42,7 @@ pub struct IrreversibleChange {
 }
 
 /// The stored data that a change concerns.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum AffectedData {
     /// The blocks, stored logins and records of a provider's users.
@@ -77,7 +78,8 @@ pub enum AffectedData {
 }
 
 /// An amount of stored data.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "AffectedCount")]
 pub struct Count {
     /// What was counted, in the plural.
     pub what: String,

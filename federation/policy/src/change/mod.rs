@@ -8,6 +8,7 @@ mod sentences;
 
 use std::collections::BTreeSet;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -20,7 +21,7 @@ pub use irreversible::{ActiveBlocks, AffectedData, Count, IrreversibleChange};
 pub(crate) use sentences::{node_permits, permits};
 
 /// A permission, described in a sentence.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct Permit {
     /// The subject of the sentence.
     pub about: Topic,
@@ -29,8 +30,11 @@ pub struct Permit {
 }
 
 /// The subject of a sentence, the most critical one first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "PermitTopic")]
 pub enum Topic {
     /// Personal data that leaves the region.
     Border,
@@ -51,7 +55,7 @@ pub enum Topic {
 }
 
 /// The effect of replacing one policy by another.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Difference {
     /// The newly permitted requests and data.
     pub permits: Vec<Permit>,

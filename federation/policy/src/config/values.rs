@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_core::{fixed::FixedBytes, time::Ttl};
 use exequatur_verify::jose::sha256;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use toml::de::{DeTable, DeValue};
@@ -28,7 +29,7 @@ const UNREADABLE: &str = "no readable certificate";
 pub struct ConfigValues(BTreeMap<String, String>);
 
 /// A key with different values in two configurations.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ChangedValue {
     /// The path of the key.
     pub key: String,

@@ -3,6 +3,8 @@
 use std::{fmt, time::Duration};
 
 use exequatur_core::refusal;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 use super::{FAILED_MAX, Obstacle, Scene};
 use crate::region_policy::RegionPolicy;
@@ -12,7 +14,8 @@ use crate::region_policy::RegionPolicy;
 const UNSERVED_MAX: Duration = Duration::from_secs(10);
 
 /// The state of the stand-in, as the region in the drill sees it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
 pub enum StandInState {
     /// It would serve the region's users.
     Ready,

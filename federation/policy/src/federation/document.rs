@@ -12,9 +12,11 @@ use exequatur_core::{
     region::{Jurisdiction, RegionId, RegionNumber},
 };
 use exequatur_ledger::{
-    IdentityKey, PolicyVersion, REGIONS_MAX, RegionEntry, STAND_INS_MAX, membership::RaftTiming,
+    IdentityKey, PolicyVersion, REGIONS_MAX, RegionEntry, STAND_INS_MAX, identity_text,
+    membership::RaftTiming,
 };
 use exequatur_verify::jose::sha256;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Users, printable};
@@ -27,7 +29,7 @@ pub const RTT_MS_MAX: u32 = 5_000;
 const DESCRIPTION_BYTES_MAX: usize = 16 * 1024;
 
 /// The regions of a federation.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FederationDocument {
     /// The name of the federation.
@@ -41,13 +43,14 @@ pub struct FederationDocument {
 }
 
 /// One region of the document.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RegionDescription {
     /// The region's number in the ledger. No other region ever gets it.
     pub number: RegionNumber,
     /// The key that verifies what the region signs; `None` before `exequatur init`.
     #[serde(with = "identity_text")]
+    #[schemars(schema_with = "identity_text::schema")]
     pub identity: Option<IdentityKey>,
     /// What every region approves.
     pub profile: RegionProfile,
@@ -56,7 +59,7 @@ pub struct RegionDescription {
 }
 
 /// The part of a description that changes only if every active region approves.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RegionProfile {
     /// The region's jurisdiction.
@@ -70,7 +73,7 @@ pub struct RegionProfile {
 }
 
 /// The part of a description that follows the region's file. A new stand-in has approved it before.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RegionRoles {
     /// The regions that may stand in for this one.
@@ -272,26 +275,5 @@ fn compare(
             Err(DocumentError::SharedUsers { one, other, provider: printable(provider) })
         }
         None => Ok(()),
-    }
-}
-
-/// An identity key as text, such as `p256:…`.
-mod identity_text {
-    use exequatur_ledger::IdentityKey;
-    use serde::{Deserialize as _, Deserializer, Serialize as _, Serializer, de::Error as _};
-
-    #[expect(clippy::ref_option, reason = "serde passes the field")]
-    pub(super) fn serialize<S: Serializer>(
-        key: &Option<IdentityKey>,
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
-        key.map(|key| key.to_string()).serialize(serializer)
-    }
-
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
-        deserializer: D,
-    ) -> Result<Option<IdentityKey>, D::Error> {
-        let text = Option::<String>::deserialize(deserializer)?;
-        text.map(|text| IdentityKey::parse(&text).map_err(D::Error::custom)).transpose()
     }
 }

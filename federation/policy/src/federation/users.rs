@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_core::region::RegionId;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{claims::Pointer, trust::UserHome};
 
 /// The users of one provider that belong to a region.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Users {
     /// Every user of the provider.

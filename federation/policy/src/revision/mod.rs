@@ -14,6 +14,7 @@ use std::{collections::BTreeMap, fmt};
 
 use exequatur_core::{fixed::FixedBytes, time::UnixTime};
 use exequatur_verify::jose::sha256;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{change::Difference, config::ChangedValue, rollout::StopLimits};
@@ -25,12 +26,15 @@ pub use record::{describe_change, record_parts, without_queries};
 const TABLES_NAMED_MAX: usize = 6;
 
 /// A SHA-256 digest. Its text form is 64 hexadecimal digits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(into = "String", try_from = "String")]
+#[schemars(extend("pattern" = "^[0-9a-f]{64}$", "maxLength" = 64))]
 pub struct Fingerprint(pub [u8; 32]);
 
 /// The files of a revision.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RevisionContent {
     /// The text of the region file. Its machine settings have no effect.
     pub region: String,
@@ -40,7 +44,7 @@ pub struct RevisionContent {
 }
 
 /// Who made a revision, when, and from what.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RevisionHeader {
     /// The name of the region.
     pub region: String,

@@ -6,12 +6,13 @@
 use std::collections::BTreeSet;
 
 use exequatur_core::time::UnixTime;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::region_policy::RegionPolicy;
 
 /// An issuer and tenant of an `[[upstream]]`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Provider {
     /// The name of the `[[upstream]]`.
     pub name: String,
@@ -26,7 +27,7 @@ pub struct Provider {
 }
 
 /// A run of revisions with the same providers.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ProviderPeriod {
     /// The number of the last of these revisions.
     pub revision: u64,
@@ -37,7 +38,7 @@ pub struct ProviderPeriod {
 }
 
 /// The providers of all revisions of a region.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ProviderHistory {
     /// The periods, the one in force first.
     pub periods: Vec<ProviderPeriod>,

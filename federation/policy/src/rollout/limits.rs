@@ -9,6 +9,7 @@ use std::{
 };
 
 use exequatur_core::refusal::Refusal;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{BUCKETS, RolloutSubject};
@@ -27,7 +28,7 @@ const TIMES_MAX: u64 = 100;
 const PAUSE_FACTOR: u64 = 10;
 
 /// The limits at which a roll-out ends by itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StopLimits {
     /// The maximum share of subjects that only the new version refuses, in hundredths of a percent.
     pub refusals: u16,

@@ -7,6 +7,7 @@
 use std::fmt;
 
 use exequatur_core::{fixed::FixedBytes, issuer::STAND_IN_PATH, replicable::Replicable};
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Value, json};
 
@@ -16,7 +17,8 @@ use super::uri;
 pub const LIST_SIZE: u32 = 1 << 20;
 
 /// The id of a status list.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, JsonSchema)]
+#[schemars(with = "FixedBytes<8>")]
 pub struct ListId(u64);
 
 /// The location of a token's status.

@@ -3,15 +3,21 @@
 
 use std::{collections::BTreeSet, future::Future, pin::Pin};
 
-use exequatur_core::{fixed::Digest, region::RegionId, time::UnixTime};
+use exequatur_core::{
+    fixed::{Digest, FixedBytes},
+    region::RegionId,
+    time::UnixTime,
+};
 use exequatur_ledger::{
-    IdentityKey, KeyPurpose, KeyState, KeyThumbprint, LogEntry, RegionState,
+    IdentityKey, KeyPurpose, KeyState, KeyThumbprint, LogEntry, RegionState, identity_text,
     membership::{Build, LevelRange, NodeId},
 };
 use exequatur_policy::{
     drill::{Drill, DrillPlan, Obstacle, Scene},
     freshness::{Bounds, DataScope, Freshness, ViewFacts, judge},
 };
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 pub use super::control_error::{ControlError, RECOVER_ADVICE};
 
@@ -19,7 +25,7 @@ pub use super::control_error::{ControlError, RECOVER_ADVICE};
 const HEARD_WITHIN_MS: u64 = 5_000;
 
 /// The federation as one node sees it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterStatus {
     /// The federation's id, in hexadecimal digits.
     pub cluster: String,
@@ -79,7 +85,8 @@ pub struct ClusterStatus {
 }
 
 /// The result of the leader's check of the voters.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
 pub enum VoterCheck {
     /// No leader was asked, or it did not answer.
     NotDone,
@@ -90,11 +97,13 @@ pub enum VoterCheck {
 }
 
 /// The federation's knowledge of an audit log.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditLogStatus {
     /// The region that writes the log.
     pub region: String,
     /// The number of the log in that region.
+    #[serde(with = "log_text")]
+    #[schemars(with = "FixedBytes<8>")]
     pub log: u64,
     /// The number of anchored records.
     pub anchored: u64,
@@ -106,8 +115,23 @@ pub struct AuditLogStatus {
     pub witnessed: u64,
 }
 
+/// Serialises the number of a log as 16 hexadecimal digits, as commands show it. Many readers of JSON
+/// would round a number of 64 bits.
+mod log_text {
+    use exequatur_core::fixed::FixedBytes;
+    use serde::{Deserialize as _, Deserializer, Serialize as _, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(log: &u64, serializer: S) -> Result<S::Ok, S::Error> {
+        FixedBytes(log.to_be_bytes()).serialize(serializer)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+        FixedBytes::deserialize(deserializer).map(|bytes| u64::from_be_bytes(bytes.0))
+    }
+}
+
 /// A key of a region, according to the ledger.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct KeyStatus {
     /// The region.
     pub region: String,
@@ -120,11 +144,13 @@ pub struct KeyStatus {
     /// The time at which the key was published.
     pub published_at: UnixTime,
     /// The key itself, if it signs heads of audit logs. Other keys are in the region's JWK set.
+    #[serde(with = "identity_text")]
+    #[schemars(schema_with = "identity_text::schema")]
     pub public_key: Option<IdentityKey>,
 }
 
 /// The usage of a table of the ledger.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TableStatus {
     /// The name of the table.
     pub table: String,
@@ -145,7 +171,7 @@ impl TableStatus {
 }
 
 /// A region, according to the ledger.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RegionStatus {
     /// The name of the region.
     pub region: String,
@@ -157,7 +183,8 @@ pub struct RegionStatus {
 }
 
 /// The readiness of a region to stand in for another.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
 pub enum StandInStatus {
     /// The region can serve the other region's users when it is asked to.
     Ready,
@@ -170,7 +197,7 @@ pub enum StandInStatus {
 }
 
 /// A running drill.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DrillStatus {
     /// The type of the drill.
     pub drill: Drill,
@@ -268,7 +295,7 @@ impl ClusterStatus {
 }
 
 /// The age of a node's revocation view, measured by the region's own limits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ViewStatus {
     /// The time since the last successful probe was sent, in milliseconds. `None` if no probe has
     /// succeeded since the node started.
@@ -280,7 +307,8 @@ pub struct ViewStatus {
 }
 
 /// The state of a revocation view.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
 pub enum ViewState {
     /// The view can decide all requests.
     Fresh,
@@ -306,7 +334,8 @@ impl ViewStatus {
 }
 
 /// A change of a region's service state.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct RegionChange {
     /// The name of the region.
     pub region: RegionId,
@@ -317,7 +346,8 @@ pub struct RegionChange {
 }
 
 /// A node's role in Raft.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
 pub enum NodeState {
     /// The node leads.
     Leader,
@@ -332,7 +362,7 @@ pub enum NodeState {
 }
 
 /// A member of the federation.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeStatus {
     /// The id of the node.
     pub node: NodeId,
