@@ -20,16 +20,16 @@ use serde::Deserialize;
 
 use crate::{
     calls::Call,
-    change::Permit,
     client::{Client, ClientAuth, ClientId, ClientKeys, Grant},
     conditions::Conditions,
-    config::ConfigValues,
     details::DetailTypes,
     freshness::{Bounds, OnStale},
+    permit::Permit,
     residency::{ClaimRule, ImportRule, TransferRule},
     subject::SubjectForm,
     trust::Upstream,
     url::is_same_resource,
+    values::ConfigValues,
 };
 
 /// Maximum lifetime of a token of any region.

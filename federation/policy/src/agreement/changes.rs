@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 use super::{AgreementFacts, Agreements, PROPOSAL_TTL, Proposal};
 use crate::{
     config::CompiledConfig,
+    content::Fingerprint,
     federation::{DocumentChange, RegionRoles},
-    revision::Fingerprint,
 };
 
 /// The facts about changes of the document.

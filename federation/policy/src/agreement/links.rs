@@ -13,8 +13,8 @@ use exequatur_core::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{SignedStatement, Statement, Terms, changes::ChangeDecision, invites::OpenInvite};
-use crate::{config::CompiledConfig, revision::Fingerprint};
+use super::{SignedStatement, Statement, changes::ChangeDecision, invites::OpenInvite};
+use crate::{config::CompiledConfig, content::Fingerprint, terms::Terms};
 
 /// The time after which a proposal ends that the other region has not approved.
 pub const PROPOSAL_TTL: Ttl = Ttl::from_seconds(7 * 86_400);

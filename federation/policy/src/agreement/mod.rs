@@ -13,13 +13,13 @@ mod terms;
 #[cfg(test)]
 mod tests;
 
+pub use crate::terms::{StandInTerms, Terms, TransferTerms};
 pub use changes::{ChangeFacts, OpenChange};
 pub use invites::{INVITE_TTL, InvitedRegion};
 pub use links::{
     AgreementFacts, Agreements, Approved, Awaited, Link, PROPOSAL_TTL, Progress, Proposal,
 };
 pub use statement::{SignedStatement, Statement};
-pub use terms::{StandInTerms, Terms, TransferTerms};
 
 /// Returns names in backticks, separated by commas. Those of another region become one line of ASCII
 /// that cannot leave its backticks.

@@ -6,8 +6,7 @@ use exequatur_ledger::{IdentityKey, Signature};
 use exequatur_verify::jose::{base64url, from_base64url};
 use serde::{Deserialize, Serialize};
 
-use super::Terms;
-use crate::revision::Fingerprint;
+use crate::{content::Fingerprint, terms::Terms};
 
 /// Separates the signatures of statements from all others of the identity key.
 const DOMAIN: &[u8] = b"exequatur statement\0";

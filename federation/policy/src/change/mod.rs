@@ -12,47 +12,14 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    config::{ChangedValue, ConfigValues},
     region_policy::RegionPolicy,
+    values::{ChangedValue, ConfigValues},
 };
 use sentences::restrictions;
 
+pub use crate::permit::{Permit, Topic};
 pub use irreversible::{ActiveBlocks, AffectedData, Count, IrreversibleChange};
 pub(crate) use sentences::{node_permits, permits};
-
-/// A permission, described in a sentence.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-pub struct Permit {
-    /// The subject of the sentence.
-    pub about: Topic,
-    /// The sentence.
-    pub text: String,
-}
-
-/// The subject of a sentence, the most critical one first.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
-)]
-#[serde(rename_all = "snake_case")]
-#[schemars(rename = "PermitTopic")]
-pub enum Topic {
-    /// Personal data that leaves the region.
-    Border,
-    /// Users and data that the region accepts from another region.
-    Import,
-    /// Who may operate the node.
-    Operator,
-    /// Claims that a service gets.
-    Claim,
-    /// Requests that a client may make.
-    Client,
-    /// Providers whose tokens are accepted.
-    Provider,
-    /// Other rules for a service.
-    Service,
-    /// Requests that a condition restricts.
-    Condition,
-}
 
 /// The effect of replacing one policy by another.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

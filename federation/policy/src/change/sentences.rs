@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 
 use exequatur_verify::jose::{base64url, sha256};
 
-use super::{Permit, Topic};
 use crate::{
     calls::{CALLS_MAX, Callee},
     client::{
@@ -18,6 +17,7 @@ use crate::{
     },
     freshness::{Bounds, OnStale},
     operator::Role,
+    permit::{Permit, Topic},
     region_policy::{RegionPolicy, Resource, TokenForm},
     residency::{ClaimAction, ClaimRule, Coarsening, TransferRule},
     trust::{AssertionRules, Marker, ScopeRule, Upstream},

@@ -4,9 +4,9 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{
-    claim::Scalar,
     diagnostic::Report,
     key::{At, Key, KeyState, List, Map, names, present},
+    scalar::Scalar,
 };
 use crate::residency::{ClaimAction, ClaimClass, Coarsening, Join};
 

@@ -1,26 +1,15 @@
 //! `calls` of a `[[resource]]`: the services that a service may call for the user of a token that
 //! it has received.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use exequatur_core::region::RegionId;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{
-    diagnostic::Report,
-    federation::Federation,
     key::{At, Key, List, Map, Required, strings},
-    references::known,
-    region::Tables,
-    resource::ResourceTable,
     schema::Mark,
 };
-use crate::{
-    calls::{CALLS_MAX, Call, Callee},
-    client::{Client, Grant},
-    region_policy::{Resource, TokenForm},
-};
+use crate::calls::{Call, Callee};
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct CallTable {
@@ -34,238 +23,15 @@ pub(super) struct CallTable {
     pub(super) scopes: Key<Map<List<String>>>,
 }
 
-/// Reads the calls of one `[[resource]]` table. The function [`check`] reports errors.
-pub(super) fn compile(table: &At<ResourceTable>) -> Vec<Call> {
-    table.calls.items().iter().filter_map(read).collect()
+/// Reads the calls of one `[[resource]]` table. The module `call_graph` reports errors.
+pub(super) fn compile(tables: &[At<CallTable>]) -> Vec<Call> {
+    tables.iter().filter_map(read).collect()
 }
 
-fn read(table: &At<CallTable>) -> Option<Call> {
+pub(super) fn read(table: &At<CallTable>) -> Option<Call> {
     let to = table.to.string()?;
     // The id of a resource is a URI, so it is never the name of a region.
     let to = RegionId::new(&to).map_or(Callee::Resource(to), Callee::Region);
     let scopes = table.scopes.entries().map(|(name, gives)| (name.clone(), strings(gives)));
     Some(Call { to, scopes: scopes.collect() })
-}
-
-/// Reports calls that no chain can make: unknown names, and chains that are too long.
-pub(super) fn check(
-    tables: &Tables<'_>,
-    here: Option<&RegionId>,
-    federation: &Federation,
-    report: &mut Report<'_>,
-) {
-    let clients: Vec<&str> = tables.clients.iter().map(|(_, c)| c.id.as_str()).collect();
-    let lengths = lengths(tables);
-    for (table, resource) in &tables.resources {
-        known(
-            &tables.references(table.exchange_as.items()),
-            &clients,
-            "is not a client of this region",
-            report,
-        );
-        let mut seen = BTreeSet::new();
-        for of in table.calls.items() {
-            let Some(call) = read(of) else { continue };
-            if !seen.insert(call.to.clone()) {
-                report.error(&of.to.location, "two calls have the same target", None);
-            }
-            check_call(of, resource, &call, tables, here, federation, report);
-        }
-        if lengths.get(resource.id.as_str()) == Some(&(usize::from(CALLS_MAX) + 1)) {
-            let message = format!("a chain of calls that begins here is longer than {CALLS_MAX}");
-            let hint = "the last service would be refused: let an earlier one call it".to_owned();
-            report.error(&table.calls.location, message, Some(hint));
-        }
-    }
-}
-
-fn check_call(
-    table: &At<CallTable>,
-    caller: &Resource,
-    call: &Call,
-    tables: &Tables<'_>,
-    here: Option<&RegionId>,
-    federation: &Federation,
-    report: &mut Report<'_>,
-) {
-    let location = &table.to.location;
-    let scopes: Vec<&str> = match &call.to {
-        Callee::Resource(id) if *id == caller.id => {
-            report.error(location, "a service does not call itself", None);
-            return;
-        }
-        Callee::Resource(id) => {
-            let Some(callee) = resource(tables, id) else {
-                report_unknown(table, id, tables, federation, report);
-                return;
-            };
-            callee.scopes.iter().map(String::as_str).collect()
-        }
-        Callee::Region(region) if Some(region) == here => {
-            let hint = "name the service by its `id`".to_owned();
-            report.error(location, "it is this region", Some(hint));
-            return;
-        }
-        Callee::Region(region) => {
-            table.to.text().and_then(|to| federation.region(&to, report));
-            let rules = tables.transfers.iter().filter(|(_, t)| t.to.region() == Some(region));
-            rules.flat_map(|(_, rule)| &rule.scopes).map(String::as_str).collect()
-        }
-    };
-    let own: Vec<&str> = caller.scopes.iter().map(String::as_str).collect();
-    for (name, gives) in table.scopes.entries() {
-        known(gives, &scopes, "is not a scope of the called service", report);
-        let name = gives.with(name.clone());
-        known(&[name], &own, "is not a scope of this resource", report);
-    }
-}
-
-fn report_unknown(
-    table: &At<CallTable>,
-    to: &str,
-    tables: &Tables<'_>,
-    federation: &Federation,
-    report: &mut Report<'_>,
-) {
-    let mut regions = federation.regions.iter();
-    if let Some((region, _)) = regions.find(|(_, shared)| shared.issuer == to) {
-        let hint = format!("write to = \"{region}\"");
-        report.error(&table.to.location, "it is the issuer of a region", Some(hint));
-        return;
-    }
-    let ids = tables.resources.iter().map(|(_, resource)| resource.id.as_str());
-    let names: Vec<&str> = ids.chain(federation.region_names()).collect();
-    let problem = "is neither a resource of this region nor another region";
-    known(&tables.references(table.to.text().as_slice()), &names, problem, report);
-}
-
-fn resource<'t>(tables: &'t Tables<'_>, id: &str) -> Option<&'t Resource> {
-    tables.resources.iter().map(|(_, resource)| resource).find(|resource| resource.id == id)
-}
-
-/// Returns the number of calls in the longest chain that begins at each service. A service from
-/// which calls lead into a circle has no such number.
-fn lengths<'t>(tables: &'t Tables<'_>) -> BTreeMap<&'t str, usize> {
-    let mut lengths: BTreeMap<&str, usize> = BTreeMap::new();
-    loop {
-        let before = lengths.len();
-        for (_, resource) in &tables.resources {
-            let of = |call: &Call| match &call.to {
-                Callee::Region(_) => Some(1),
-                Callee::Resource(id) => lengths.get(id.as_str()).map(|length| length + 1),
-            };
-            let all: Option<Vec<usize>> = resource.calls.iter().map(of).collect();
-            if let Some(all) = all {
-                lengths.insert(&resource.id, all.into_iter().max().unwrap_or_default());
-            }
-        }
-        if lengths.len() == before {
-            return lengths;
-        }
-    }
-}
-
-/// Warns about calls that have no effect, or not the expected one.
-pub(super) fn warn(tables: &Tables<'_>, report: &mut Report<'_>) {
-    for (table, caller) in &tables.resources {
-        match (caller.exchange_as.is_empty(), caller.calls.is_empty()) {
-            (true, false) => {
-                let message = "no client may exchange tokens of this resource for these calls";
-                let hint = "name the client that represents the service in `exchange_as`";
-                report.warning(&table.calls.location, message, Some(hint.to_owned()));
-            }
-            (false, true) => {
-                let message = "`exchange_as` has no effect, because the resource has no `calls`";
-                report.warning(&table.exchange_as.location, message, None);
-            }
-            (true, true) | (false, false) => {}
-        }
-        let clients = tables.clients.iter().map(|(_, client)| client);
-        for client in clients.filter(|client| caller.exchange_as.contains(&client.id)) {
-            warn_of_client(table, caller, client, report);
-        }
-        for (table, call) in table.calls.items().iter().zip(&caller.calls) {
-            warn_of_call(table, caller, call, tables, report);
-        }
-    }
-    warn_of_call_cycle(tables, report);
-}
-
-fn warn_of_client(
-    table: &At<ResourceTable>,
-    caller: &Resource,
-    client: &Client,
-    report: &mut Report<'_>,
-) {
-    let location = &table.exchange_as.location;
-    if !client.grants.contains(&Grant::TokenExchange) {
-        let message = format!("`{}` does not have the grant \"token-exchange\"", client.id);
-        report.warning(location, message, None);
-    }
-    if caller.require_sender_constraint && !client.has_key() {
-        let message = format!(
-            "`{}` cannot exchange these tokens: they are bound to a key, and it does not \
-             authenticate with one",
-            client.id
-        );
-        report.warning(
-            location,
-            message,
-            Some("use `private_key_jwt` or a certificate".to_owned()),
-        );
-    }
-}
-
-fn warn_of_call(
-    table: &At<CallTable>,
-    caller: &Resource,
-    call: &Call,
-    tables: &Tables<'_>,
-    report: &mut Report<'_>,
-) {
-    let location = &table.to.location;
-    let callee = match &call.to {
-        Callee::Resource(id) => resource(tables, id),
-        Callee::Region(region) => {
-            if tables.transfers.iter().all(|(_, rule)| rule.to.region() != Some(region)) {
-                let message = format!("no transfer goes to `{region}`");
-                let hint = "add a `[[transfer]]` to that region".to_owned();
-                report.warning(location, message, Some(hint));
-            }
-            None
-        }
-    };
-    let Some(callee) = callee else { return };
-    if !callee.scopes.is_empty() && call.scopes.values().all(Vec::is_empty) {
-        let message = "the call gives no scope of the called service, so it gets no token";
-        let hint = "write scopes = { \"SCOPE HERE\" = [\"SCOPE THERE\"] }".to_owned();
-        report.warning(location, message, Some(hint));
-    }
-    if callee.sector != caller.sector && callee.form != TokenForm::Opaque {
-        let message = "the caller can read the name that the called service has for the person, \
-                       because their `sector`s differ";
-        let hint = "set token = \"opaque\" for the called service".to_owned();
-        report.warning(location, message, Some(hint));
-    }
-}
-
-/// Warns about services that call each other. A chain of such calls ends after [`CALLS_MAX`].
-fn warn_of_call_cycle(tables: &Tables<'_>, report: &mut Report<'_>) {
-    let lengths = lengths(tables);
-    let is_open = |id: &str| !lengths.contains_key(id);
-    let mut at = tables.resources.iter().find(|(_, resource)| is_open(&resource.id));
-    let mut seen = BTreeSet::new();
-    while let Some((table, resource)) = at {
-        if !seen.insert(&resource.id) {
-            let message =
-                format!("calls lead back to this service; a chain ends after {CALLS_MAX} calls");
-            report.warning(&table.calls.location, message, None);
-            return;
-        }
-        let next = resource.calls.iter().find_map(|call| match &call.to {
-            Callee::Resource(id) if is_open(id) => Some(id),
-            Callee::Resource(_) | Callee::Region(_) => None,
-        });
-        at = tables.resources.iter().find(|(_, resource)| Some(&resource.id) == next);
-    }
 }

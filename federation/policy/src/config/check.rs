@@ -13,11 +13,12 @@ use toml::{
 };
 
 use super::{
-    diagnostic::{Location, Report, meant, nearest},
+    diagnostic::{Location, Report},
     key::At,
     scalar::Format,
     schema::{Field, Kind, find},
 };
+use crate::naming::{meant, nearest};
 
 /// Reads a file whose keys are `fields`.
 pub(super) fn read<T: DeserializeOwned>(

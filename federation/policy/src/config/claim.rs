@@ -2,17 +2,17 @@
 
 use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::Value;
 
 use super::{
     action::{self, Action},
-    diagnostic::{Location, Report, meant},
+    diagnostic::{Location, Report},
     key::{At, Key, KeyState, List, Required, present},
-    scalar::Name,
+    scalar::{Name, Scalar},
     schema::Mark,
 };
 use crate::{
     claims::Pointer,
+    naming::meant,
     residency::{
         ClaimAction, ClaimClass, ClaimRule, Coarsening, RuleCondition, Selector, Separator,
         ValueBounds, ValueKind, is_linking_claim, is_protocol_claim,
@@ -78,34 +78,6 @@ pub(super) struct WhenTable {
 pub(super) enum EachSelector {
     Flag(bool),
     Member(Pointer),
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(untagged)]
-pub(super) enum Scalar {
-    Text(String),
-    Flag(bool),
-    Number(u32),
-}
-
-impl Scalar {
-    pub(super) fn to_text(&self) -> String {
-        match self {
-            Self::Text(text) => text.clone(),
-            Self::Flag(flag) => flag.to_string(),
-            Self::Number(number) => number.to_string(),
-        }
-    }
-}
-
-impl From<&Scalar> for Value {
-    fn from(scalar: &Scalar) -> Self {
-        match scalar {
-            Scalar::Text(text) => text.as_str().into(),
-            Scalar::Flag(flag) => (*flag).into(),
-            Scalar::Number(number) => (*number).into(),
-        }
-    }
 }
 
 impl ClaimTable {

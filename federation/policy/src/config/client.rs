@@ -5,9 +5,10 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{
-    Files,
-    client_auth::{self, AuthTable},
+    auth_table::AuthTable,
+    client_auth,
     diagnostic::Report,
+    files::Files,
     key::{At, Key, List, Required},
     node::{RateTable, rate},
     scalar::{Name, Period},
@@ -66,7 +67,7 @@ pub(super) fn compile(
     let id = client_id(table, report);
     let auth = table.auth.at().and_then(|auth| client_auth::compile(auth, files, report));
     let id = id?;
-    let upstream_ids = upstream_ids::compile(table, &id, report);
+    let upstream_ids = upstream_ids::compile(&table.upstream_ids, &id, report);
     Some(Client {
         auth: auth?,
         grants: table.grants.values(),

@@ -1,4 +1,4 @@
-//! Reads `[cluster]` and `[admin]`, and checks `[listen]` against them.
+//! Reads `[cluster]` and `[admin]`.
 
 use std::{
     collections::BTreeMap,
@@ -12,10 +12,9 @@ use super::{
     diagnostic::Report,
     key::{At, Key, Map, Required},
     listen::TlsTable,
-    region::RegionFile,
     scalar::AuthoritiesFile,
     schema::Mark,
-    settings::{Admin, ClusterSettings, Listen, StoreEngine, StoreSettings},
+    settings::{Admin, ClusterSettings, StoreEngine, StoreSettings},
 };
 use crate::operator::{Role, Roles};
 
@@ -76,8 +75,8 @@ impl JsonSchema for MachineRole {
 }
 
 /// Reads `[cluster]`.
-pub(super) fn cluster(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<ClusterSettings> {
-    let table = root.cluster.at()?;
+pub(super) fn cluster(key: &Key<ClusterTable>, report: &mut Report<'_>) -> Option<ClusterSettings> {
+    let table = key.at()?;
     let (directory, anchor) = (table.directory.text(), table.anchor.text());
     if let (Some(directory), Some(anchor)) = (&directory, &anchor)
         && lies_in(&anchor.value, &directory.value)
@@ -95,13 +94,13 @@ pub(super) fn cluster(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<
 /// Puts files of the node next to an SQLite database if the region file does not place them. The
 /// node may write there, but possibly not next to the region file.
 pub(super) fn place_beside_database(
-    root: &At<RegionFile>,
+    key: &Key<ClusterTable>,
     store: &StoreSettings,
     cluster: &mut ClusterSettings,
 ) {
     let StoreEngine::Sqlite(database) = &store.engine else { return };
     let Some((location, _)) = database.rsplit_once('/') else { return };
-    let Some(table) = root.cluster.get() else { return };
+    let Some(table) = key.get() else { return };
     let beside = |file: &str| format!("{location}/{file}");
     if !table.directory.is_set {
         cluster.directory = beside(&cluster.directory);
@@ -112,11 +111,11 @@ pub(super) fn place_beside_database(
 }
 
 /// Reads `[admin]`. Returns `Some(None)` if the file has no such table.
-pub(super) fn admin(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<Option<Admin>> {
-    if !root.admin.is_set {
+pub(super) fn admin(key: &Key<AdminTable>, report: &mut Report<'_>) -> Option<Option<Admin>> {
+    if !key.is_set {
         return Some(None);
     }
-    let table = root.admin.at()?;
+    let table = key.at()?;
     let mut roles = BTreeMap::new();
     for (name, role) in table.roles.entries() {
         if !name.starts_with("spiffe://") {
@@ -168,42 +167,6 @@ fn is_host(text: &str) -> bool {
     let plain = |b: u8| b.is_ascii_alphanumeric() || b == b'-' || b == b'.';
     let sized = !text.is_empty() && text.len() <= HOST_BYTES_MAX;
     sized && text.bytes().all(plain) && !text.starts_with(['.', '-'])
-}
-
-/// Checks that the tables required by the listeners exist.
-pub(super) fn check_listeners(root: &At<RegionFile>, listen: &Listen, report: &mut Report<'_>) {
-    let Some(table) = root.listen.at() else { return };
-    if has_certificate(root) && listen.peer.is_none() {
-        let message = "`cluster.tls` needs `listen.peer`: other nodes could not reach this one";
-        let hint = "write peer = \"0.0.0.0:8445\" under [listen]".to_owned();
-        report.error(&root.cluster.location, message, Some(hint));
-    }
-    if listen.admin.is_some() && !root.admin.is_set {
-        let message =
-            "the operator's service would listen on the network, but `[admin]` is missing";
-        let hint = "add the table `[admin]`, or remove `admin`".to_owned();
-        report.error(&table.admin.location, message, Some(hint));
-    }
-}
-
-/// Checks that other nodes can verify the certificate in `cluster.tls`.
-pub(super) fn check_authority(root: &At<RegionFile>, report: &mut Report<'_>) {
-    if has_certificate(root) && root.region.get().is_some_and(|region| !region.ca.is_set) {
-        let message =
-            "other nodes would refuse the certificate in `cluster.tls`: `region.ca` is missing";
-        let hint = "write ca = \"FILE\" under [region], or remove `cluster.tls`".to_owned();
-        report.error(&root.cluster.location, message, Some(hint));
-    }
-}
-
-/// Returns whether the node connects with others. A region on a single machine does not.
-pub(super) fn has_peers(root: &At<RegionFile>) -> bool {
-    root.listen.at().is_some_and(|listen| listen.peer.is_set)
-}
-
-/// Returns whether the node has a certificate of its region's CA for connections with others.
-fn has_certificate(root: &At<RegionFile>) -> bool {
-    root.cluster.at().is_some_and(|cluster| cluster.tls.is_set)
 }
 
 /// Returns whether a path is inside a directory, judged by the text alone. A relative and an

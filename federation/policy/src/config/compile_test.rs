@@ -1,6 +1,8 @@
 //! Tests of whole configurations: the compiled values, the messages about mistakes, and arbitrary
 //! text.
 
+use std::collections::BTreeMap;
+
 use exequatur_audit::EventKind;
 use exequatur_core::time::Ttl;
 use exequatur_verify::jose::{Algorithm, VerifiableAlgorithm, sha256};
@@ -15,6 +17,7 @@ use crate::{
         ActorMode, CertificateName, ClientAuth, ClientId, Grant, KnownCertificate, Rate,
         UpstreamIds,
     },
+    federation::FederationDocument,
     freshness::OnStale,
     region_policy::TokenForm,
     residency::{ClaimAction, Coarsening, Join, Selector},

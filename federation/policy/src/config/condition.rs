@@ -6,13 +6,12 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{
-    Files,
-    client_auth::file_text,
     diagnostic::Report,
+    files::{Files, file_text},
     key::{At, Key, Required},
-    region::{RegionFile, Tables},
     scalar::{LINES_BYTES_MAX, Lines, Name, PolicyFile},
     schema::Mark,
+    tables::Tables,
 };
 use crate::conditions::{AttributeType, Conditions, Finding, Source, Vocabulary};
 
@@ -32,14 +31,14 @@ pub(super) struct ConditionTable {
 
 /// Reads all `[[condition]]` tables. `tables` contains the names that the policies can use.
 pub(super) fn compile(
-    root: &At<RegionFile>,
+    conditions: &[At<ConditionTable>],
     tables: &Tables<'_>,
     files: &Files<'_>,
     report: &mut Report<'_>,
 ) -> Conditions {
     let mut ids = BTreeSet::new();
     let (mut locations, mut sources) = (Vec::new(), Vec::new());
-    for table in root.condition.items() {
+    for table in conditions {
         let text = match (table.file.is_set, table.policies.is_set) {
             (true, false) => file_text(&table.file, files, report),
             (false, true) => table.policies.text(),

@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
 use super::{
-    FileContent,
-    scalar::Format,
-    schema::{Field, Kind, Mark, REGION, find},
+    region_file::REGION,
+    scalar::{FileContent, Format},
+    schema::{Field, Kind, Mark, find},
 };
-use crate::revision::{Fingerprint, RevisionContent};
+use crate::content::{Fingerprint, RevisionContent};
 
 /// The value of a key that names something of the home region, such as a file with a secret.
 const WITHHELD: &str = "withheld";

@@ -6,13 +6,20 @@ use std::{fmt, ops::Range};
 
 use serde::Deserialize;
 
-use super::SourceFile;
-
 /// The maximum number of findings for a file. Tables are checked from top to bottom, so the first
 /// findings are kept.
 const FINDINGS_MAX: usize = 500;
 /// The last words of keys whose values are secrets.
 const SECRET_WORDS: [&str; 4] = ["passphrase", "password", "pin", "secret"];
+
+/// A configuration file that was read.
+#[derive(Clone, Debug)]
+pub struct SourceFile {
+    /// The name of the file, for messages.
+    pub name: String,
+    /// The content of the file.
+    pub text: String,
+}
 
 /// An error or warning about a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -216,28 +223,10 @@ impl fmt::Display for Diagnostic {
     }
 }
 
-/// Returns the candidate that is closest to a misspelt word, if one is close enough.
-pub(super) fn nearest<'c>(
-    word: &str,
-    candidates: impl IntoIterator<Item = &'c str>,
-) -> Option<&'c str> {
-    let tolerated = word.chars().count().div_ceil(3).max(1);
-    let near = candidates.into_iter().map(|c| (strsim::osa_distance(word, c), c));
-    near.filter(|(d, _)| *d <= tolerated).min().map(|(_, c)| c)
-}
-
-/// Returns a hint with the closest candidate, or with all candidates if none is close.
-pub(crate) fn meant(word: &str, candidates: &[&str]) -> Option<String> {
-    if let Some(near) = nearest(word, candidates.iter().copied()) {
-        return Some(format!("did you mean `{near}`?"));
-    }
-    let listed: Vec<String> = candidates.iter().map(|c| format!("`{c}`")).collect();
-    (!listed.is_empty()).then(|| format!("known names: {}", listed.join(", ")))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::naming::meant;
 
     #[test]
     fn a_finding_shows_its_line_and_a_caret() {
@@ -264,13 +253,5 @@ mod tests {
         report.error(&location(15..16), "unknown key", None);
         let shown: Vec<String> = report.into_diagnostics().into_iter().map(|d| d.excerpt).collect();
         assert_eq!(shown, ["a = *********; b", "a = *********; b"]);
-    }
-
-    #[test]
-    fn suggests_only_similar_names() {
-        let keys = ["issuer", "audience", "name"];
-        assert_eq!(nearest("isseur", keys), Some("issuer"));
-        assert_eq!(nearest("audiences", keys), Some("audience"));
-        assert_eq!(nearest("colour", keys), None);
     }
 }

@@ -2,10 +2,8 @@
 
 use serde_json::Value;
 
-use super::{
-    diagnostic::nearest,
-    schema::{REGION, paths},
-};
+use super::{region_file::REGION, schema::paths};
+use crate::naming::nearest;
 
 /// The documentation of a configuration key.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,16 +12,19 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{
-    Files,
-    diagnostic::{Report, meant},
+    diagnostic::Report,
+    files::Files,
     key::{At, Key, Map, Required},
     scalar::{Name, PolicyFile},
     schema::Scope,
     uri,
 };
-use crate::federation::{
-    DocumentChange, FederationDocument, RTT_MS_MAX, RegionDescription, RegionProfile, RegionRoles,
-    Users,
+use crate::{
+    federation::{
+        DocumentChange, FederationDocument, RTT_MS_MAX, RegionDescription, RegionProfile,
+        RegionRoles, Users,
+    },
+    naming::meant,
 };
 
 #[derive(Deserialize, JsonSchema)]

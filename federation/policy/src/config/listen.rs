@@ -8,7 +8,6 @@ use serde::Deserialize;
 use super::{
     diagnostic::Report,
     key::{At, Key, List, Required},
-    region::RegionFile,
     scalar::{MachineFile, SecretFile},
     settings::{Listen, OperationsHosts, TlsFiles, Transport},
 };
@@ -63,8 +62,8 @@ impl TlsTable {
 }
 
 /// Reads `[listen]`.
-pub(super) fn listen(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<Listen> {
-    let table = root.listen.at()?;
+pub(super) fn listen(key: &Key<ListenTable>, report: &mut Report<'_>) -> Option<Listen> {
+    let table = key.at()?;
     let mut read = |key: &Key<String>| address(key.at()?, report);
     let (public, mtls, peer) = (read(&table.public), read(&table.mtls), read(&table.peer));
     let operations = read(&table.operations);

@@ -2,10 +2,7 @@
 
 use toml::de::{DeTable, DeValue};
 
-use super::{
-    SourceFile,
-    diagnostic::{Diagnostic, Location, Report, Severity},
-};
+use super::diagnostic::{Diagnostic, Location, Report, Severity, SourceFile};
 
 /// A finding about a text value of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]

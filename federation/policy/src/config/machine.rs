@@ -6,9 +6,23 @@ use std::sync::LazyLock;
 
 use toml_edit::{DocumentMut, Item, Table};
 
-use super::schema::{Field, Mark, REGION};
+use super::{
+    region_file::REGION,
+    schema::{Field, Mark},
+};
 
 static MACHINE_KEYS: LazyLock<Vec<String>> = LazyLock::new(|| marked("", &REGION));
+
+/// The part of a configuration that a key belongs to, which determines how a change takes effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConfigPart {
+    /// A machine setting, which a node reads when it starts.
+    Machine,
+    /// The content of a file that a node reads by itself, such as a provider's `jwks_file`.
+    Reloaded,
+    /// A key or a file of a revision.
+    Revision,
+}
 
 /// The error for a text that is no region file. It does not quote the text, which may contain a
 /// secret.
@@ -80,6 +94,22 @@ pub(super) fn replace(
         _ => drop(table.insert(key, setting)),
     }
     Ok(())
+}
+
+impl ConfigPart {
+    /// Returns the part of the key with this path.
+    #[must_use]
+    pub fn from_key(key: &str) -> Self {
+        let is_below = |path: &String| {
+            key.strip_prefix(path.as_str()).is_some_and(|it| it.is_empty() || it.starts_with('.'))
+        };
+        match key.strip_prefix("content of ").and_then(|rest| rest.split(' ').next()) {
+            Some("file" | "ca_file") => Self::Revision,
+            Some(_) => Self::Reloaded,
+            None if machine_keys().iter().any(is_below) => Self::Machine,
+            None => Self::Revision,
+        }
+    }
 }
 
 #[cfg(test)]

@@ -12,8 +12,9 @@ use super::{
     archive::{ArchiveTable, archive},
     database,
     diagnostic::Report,
+    federation::RegionTable,
     key::{At, Key, KeyState, List, Required},
-    region::RegionFile,
+    lifetime::{ACCESS_TOKEN_SECONDS_MAX, token_ttl},
     scalar::{GeneratedSecretFile, MachineFile, Name, OneOf, Period, SecretFile},
     schema::{Mark, Scope},
     settings::{
@@ -24,9 +25,6 @@ use super::{
 };
 use crate::client::Rate;
 
-/// The maximum lifetime of an access token in seconds. Services that verify tokens offline accept a
-/// revoked token until it expires.
-pub(super) const ACCESS_TOKEN_SECONDS_MAX: u32 = 3_600;
 /// The maximum `ttl` of a status list. No token is valid for longer.
 const STATUS_LIST_TTL_SECONDS_MAX: u32 = ACCESS_TOKEN_SECONDS_MAX;
 const PUBLISH_SECONDS_MAX: u32 = 60;
@@ -231,8 +229,8 @@ pub(super) struct RateTable {
 }
 
 /// Reads `[keys]`.
-pub(super) fn keys(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<Keys> {
-    let table = root.keys.at()?;
+pub(super) fn keys(key: &Required<KeysTable>, report: &mut Report<'_>) -> Option<Keys> {
+    let table = key.at()?;
     let provider = key_provider(table, report);
     let access_token = table.access_token.at()?;
     let algorithm = access_token.algorithm.get()?.0;
@@ -259,8 +257,8 @@ pub(super) fn keys(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<Key
 }
 
 /// Reads `[store]`.
-pub(super) fn store(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<StoreSettings> {
-    let table = root.store.at()?;
+pub(super) fn store(key: &Required<StoreTable>, report: &mut Report<'_>) -> Option<StoreSettings> {
+    let table = key.at()?;
     let url = table.url.text()?;
     let (user_file, password_file) = (table.user_file.string(), table.password_file.string());
     let engine = match url.value.split_once(':') {
@@ -283,8 +281,12 @@ pub(super) fn store(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<St
 }
 
 /// Reads `[audit]`.
-pub(super) fn audit(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<Audit> {
-    let table = root.audit.at()?;
+pub(super) fn audit(
+    key: &Key<AuditTable>,
+    region: &Required<RegionTable>,
+    report: &mut Report<'_>,
+) -> Option<Audit> {
+    let table = key.at()?;
     let (mut names, mut targets, mut streams) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
     for table in table.stream.items() {
         let stream = audit_stream(table, report)?;
@@ -298,7 +300,7 @@ pub(super) fn audit(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<Au
         }
         streams.push(stream);
     }
-    let here = root.region.at().and_then(|region| region.jurisdiction.string());
+    let here = region.at().and_then(|region| region.jurisdiction.string());
     let mut archives: Vec<AuditArchive> = Vec::new();
     for table in table.archive.items() {
         let new = archive(table, here.as_deref(), report)?;
@@ -361,8 +363,11 @@ fn audit_stream(table: &At<StreamTable>, report: &mut Report<'_>) -> Option<Audi
 }
 
 /// Reads `[status_list]`.
-pub(super) fn status_list(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<StatusLists> {
-    let table = root.status_list.at()?;
+pub(super) fn status_list(
+    key: &Key<StatusListTable>,
+    report: &mut Report<'_>,
+) -> Option<StatusLists> {
+    let table = key.at()?;
     let ttl = table.ttl.duration()?;
     if !(1..=STATUS_LIST_TTL_SECONDS_MAX).contains(&ttl.value.seconds()) {
         report.error(&ttl.location, "`ttl` must be 1s to 1h", None);
@@ -379,11 +384,11 @@ pub(super) fn status_list(root: &At<RegionFile>, report: &mut Report<'_>) -> Opt
 
 /// Reads `[limits]`: quotas and the lifetime of access tokens.
 pub(super) fn limits(
-    root: &At<RegionFile>,
+    key: &Key<LimitsTable>,
     report: &mut Report<'_>,
 ) -> Option<(EndpointLimits, Ttl)> {
-    let table = root.limits.at()?;
-    let ttl = super::resource::token_ttl(&table.access_token_ttl.duration()?, report)?;
+    let table = key.at()?;
+    let ttl = token_ttl(&table.access_token_ttl.duration()?, report)?;
     let limits = EndpointLimits {
         connections: table.connections.cloned()?,
         requests_in_flight: table.requests_in_flight.cloned()?,

@@ -5,9 +5,9 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{
-    claim::Scalar,
     diagnostic::Report,
     key::{At, Key, KeyState, List, Required, names, present},
+    scalar::Scalar,
     schema::Mark,
 };
 use crate::{

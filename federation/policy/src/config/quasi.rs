@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{diagnostic::Report, region::Tables};
+use super::{diagnostic::Report, tables::Tables};
 use crate::residency::{ClaimAction, ClaimRule, Coarsening};
 
 /// The number of quasi-identifiers in a token that causes a warning.

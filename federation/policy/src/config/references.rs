@@ -6,17 +6,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use exequatur_core::region::RegionId;
 
 use super::{
-    calls,
-    diagnostic::{Location, Report, meant},
+    call_graph,
+    diagnostic::{Location, Report},
     federation::Federation,
     key::{At, Key},
-    region::Tables,
     resource::ResourceTable,
     scalar::Name,
+    tables::{Tables, known},
 };
 use crate::{
-    client::{ClientId, Grant},
+    client::{Client, ClientId, Grant, UpstreamIds},
     conditions::Conditions,
+    naming::meant,
     region_policy::{FOREIGN_READERS_MAX, Resource},
     residency::{ClaimAction, Destination},
 };
@@ -43,7 +44,7 @@ pub(super) fn check(
     check_transfers(tables, report);
     check_ways(tables, report);
     check_imports(tables, report);
-    calls::check(tables, here, federation, report);
+    call_graph::check(tables, here, federation, report);
 }
 
 /// Warns about entries that have no effect.
@@ -264,14 +265,6 @@ fn known_acr(acr: Option<At<String>>, tables: &Tables<'_>, report: &mut Report<'
     known(&[acr], &order, "is not in `acr.order` of any upstream", report);
 }
 
-/// Reports each text that is not one of the known names.
-pub(super) fn known(texts: &[At<String>], all: &[&str], problem: &str, report: &mut Report<'_>) {
-    for text in texts.iter().filter(|t| !all.contains(&t.value.as_str())) {
-        let message = format!("`{}` {problem}", text.value);
-        report.error(&text.location, message, meant(&text.value, all));
-    }
-}
-
 /// Warns about rules for other regions, which have no effect if the node does not connect with
 /// them.
 pub(super) fn warn_of_missing_peers(tables: &Tables<'_>, report: &mut Report<'_>) {
@@ -336,5 +329,28 @@ fn warn_of_idle_clients(tables: &Tables<'_>, report: &mut Report<'_>) {
             let hint = "list the scopes that it may request in `scopes`".to_owned();
             report.warning(location, message, Some(hint));
         }
+    }
+}
+
+/// Warns about ids that are valid for several providers. Each provider assigns ids by itself, so
+/// another provider may have given the same id to another client.
+pub(super) fn warn_of_ambiguous_ids(tables: &Tables<'_>, report: &mut Report<'_>) {
+    let names = tables.upstreams.iter().filter_map(|(table, _)| table.name.text());
+    let names: Vec<String> = names.map(|name| name.value).collect();
+    let [first, _, ..] = names.as_slice() else { return };
+    // A client without targets of its own exchanges only tokens of this region.
+    let has_target = |client: &Client| !client.resources.is_empty() || !client.transfers.is_empty();
+    let exchanging =
+        |client: &Client| client.grants.contains(&Grant::TokenExchange) && has_target(client);
+    for (table, client) in tables.clients.iter().filter(|(_, client)| exchanging(client)) {
+        let UpstreamIds::Listed(ids) = &client.upstream_ids else { continue };
+        let message = format!(
+            "`{}` may exchange tokens of every provider, if they name a client with one of its ids",
+            client.id
+        );
+        let ids: Vec<String> = ids.iter().map(|id| format!("\"{id}\"")).collect();
+        let ids = ids.join(", ");
+        let hint = format!("list the ids by provider: upstream_ids = {{ {first} = [{ids}] }}");
+        report.warning(&table.upstream_ids.location, message, Some(hint));
     }
 }

@@ -4,162 +4,33 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use exequatur_core::{issuer::stand_in_issuer, region::RegionId, time::Ttl};
-use schemars::JsonSchema;
-use serde::Deserialize;
 
 use super::{
-    Files, calls,
-    claim::{self, ClaimTable},
-    client::{self, ClientTable},
-    cluster::{self, AdminTable, ClusterTable},
-    condition::{self, ConditionTable},
+    call_graph, claim, client, cluster, condition,
     diagnostic::Report,
-    federation::{Federation, RegionTable},
-    freshness::{self, RevocationTable},
-    key::{At, Key, List, Required},
-    listen::{self, ListenTable},
-    node::{self, AuditTable, KeysTable, LimitsTable, StatusListTable, StoreTable},
+    failover,
+    federation::Federation,
+    files::Files,
+    freshness,
+    key::At,
+    listen, node,
     preset::Product,
-    proxy::{self, ProxyTable},
-    quasi, references,
-    resource::{self, ResourceTable},
-    schema::{Mark, Scope},
-    settings::NodeSettings,
-    stand_in::StandInTable,
-    transfer::{self, ImportTable, TransferTable},
-    upstream::{self, CompiledUpstream, UpstreamTable},
-    upstream_ids, workload,
+    proxy, quasi, references,
+    region_file::RegionFile,
+    resource,
+    settings::{Listen, NodeSettings},
+    tables::Tables,
+    transfer, upstream, upstream_ids, workload_checks,
 };
 use crate::{
     client::{Client, ClientAuth, ClientId},
     events::{EffectRule, EventEffect},
     federation::RegionDescription,
     freshness::Bounds,
-    region_policy::{RegionPolicy, Resource},
-    residency::{ClaimAction, ClaimRule, ImportRule, TransferRule},
+    region_policy::RegionPolicy,
     trust::Upstream,
     url::RemoteUrl,
 };
-
-#[derive(Deserialize, JsonSchema)]
-#[schemars(title = "Exequatur: one region")]
-pub(super) struct RegionFile {
-    /// What other regions know of this one.
-    pub(super) region: Required<RegionTable>,
-    /// Listening addresses of the node.
-    #[schemars(extend("default" = {}), transform = Scope::Operational)]
-    #[schemars(transform = Mark::Machine)]
-    pub(super) listen: Key<ListenTable>,
-    /// The region's signing keys.
-    #[schemars(transform = Scope::Operational)]
-    pub(super) keys: Required<KeysTable>,
-    /// The region's database.
-    #[schemars(transform = Scope::Operational)]
-    #[schemars(transform = Mark::Machine)]
-    pub(super) store: Required<StoreTable>,
-    /// This node's part in the ledger, which contains revocations and public keys.
-    #[schemars(extend("default" = {}), transform = Scope::Operational)]
-    #[schemars(transform = Mark::Machine)]
-    pub(super) cluster: Key<ClusterTable>,
-    /// Access to the operator's service over TCP. Required with `listen.admin`.
-    #[schemars(transform = Scope::Operational)]
-    #[schemars(transform = Mark::Machine)]
-    pub(super) admin: Key<AdminTable>,
-    /// The proxy for everything that the node and its commands fetch over https. Without this table,
-    /// the variables `HTTPS_PROXY` and `NO_PROXY` apply.
-    #[schemars(transform = Scope::Operational)]
-    pub(super) proxy: Key<ProxyTable>,
-    /// The audit log.
-    #[schemars(extend("default" = {}), transform = Scope::Operational)]
-    pub(super) audit: Key<AuditTable>,
-    /// How fresh the revocation view must be.
-    #[schemars(extend("default" = {}))]
-    #[schemars(transform = Mark::InCopy)]
-    pub(super) revocation: Key<RevocationTable>,
-    /// Status lists, which show services the revoked tokens without a request for each token.
-    #[schemars(extend("default" = {}), transform = Scope::Operational)]
-    pub(super) status_list: Key<StatusListTable>,
-    /// Lifetimes and quotas.
-    #[schemars(extend("default" = {}))]
-    #[schemars(transform = Mark::InCopy)]
-    pub(super) limits: Key<LimitsTable>,
-    /// A global identity provider whose tokens this region exchanges.
-    #[schemars(transform = Mark::InInvite)]
-    #[schemars(transform = Mark::InCopy)]
-    pub(super) upstream: Key<List<UpstreamTable>>,
-    /// A rule that lets one claim of a global token through. A claim without a rule is dropped.
-    #[schemars(transform = Mark::InInvite)]
-    #[schemars(transform = Mark::InCopy)]
-    pub(super) claim: Key<List<ClaimTable>>,
-    /// Policies that restrict tokens by the situation of a request: who requests what, when, from
-    /// where, and after which login. They never permit what the other rules forbid.
-    #[schemars(transform = Mark::InCopy)]
-    pub(super) condition: Key<List<ConditionTable>>,
-    /// A rule that allows users' claims to be sent to one destination outside this region. Without
-    /// a rule, nothing is sent.
-    pub(super) transfer: Key<List<TransferTable>>,
-    /// What this region accepts in border grants of another region. Without a rule, it refuses
-    /// them.
-    #[schemars(transform = Mark::InCopy)]
-    pub(super) import: Key<List<ImportTable>>,
-    /// A service that accepts this region's tokens.
-    #[schemars(transform = Mark::InCopy)]
-    pub(super) resource: Key<List<ResourceTable>>,
-    /// A program that requests or introspects tokens. After it is removed, its tokens end in every
-    /// region.
-    #[schemars(transform = Mark::InCopy)]
-    pub(super) client: Key<List<ClientTable>>,
-    /// Another region whose users, clients and services this region serves while the other is out
-    /// of service.
-    #[schemars(transform = Scope::Operational)]
-    pub(super) stand_in: Key<List<StandInTable>>,
-}
-
-/// The compiled tables of the file. Each value keeps its table, which locates findings.
-pub(super) struct Tables<'d> {
-    pub(super) upstreams: Vec<(&'d At<UpstreamTable>, CompiledUpstream)>,
-    pub(super) rules: Vec<(&'d At<ClaimTable>, ClaimRule)>,
-    pub(super) transfers: Vec<(&'d At<TransferTable>, TransferRule)>,
-    pub(super) imports: Vec<(&'d At<ImportTable>, ImportRule)>,
-    pub(super) resources: Vec<(&'d At<ResourceTable>, Resource)>,
-    pub(super) clients: Vec<(&'d At<ClientTable>, Client)>,
-    /// The ids and claims of tables with errors. References to them cause no further finding.
-    pub(super) unread: Vec<String>,
-}
-
-impl RegionFile {
-    /// Returns the names of the providers. Those with errors count too, so that a mistake causes
-    /// only one finding.
-    pub(super) fn upstream_names(&self) -> Vec<&str> {
-        self.upstream.items().iter().filter_map(|table| table.name.as_str()).collect()
-    }
-}
-
-impl Tables<'_> {
-    pub(super) fn takes_identity_assertions(&self) -> bool {
-        self.upstreams.iter().any(|(table, _)| table.identity_assertions.is_true())
-    }
-
-    /// Returns names without those of tables with errors.
-    pub(super) fn references(&self, names: &[At<String>]) -> Vec<At<String>> {
-        let mut names = names.to_vec();
-        names.retain(|name| !self.unread.contains(&name.value));
-        names
-    }
-
-    /// Returns the names of the claims that rules release.
-    pub(super) fn targets(&self) -> Vec<&str> {
-        let releasing = self.rules.iter().filter(|(_, r)| r.action != ClaimAction::Drop);
-        releasing.map(|(_, r)| r.to.as_str()).collect()
-    }
-
-    /// Returns the names of the claims that a resource can get, for this region's users and for
-    /// users of other regions.
-    pub(super) fn claims(&self) -> Vec<&str> {
-        let taken = self.imports.iter().flat_map(|(_, rule)| &rule.claims);
-        self.targets().into_iter().chain(taken.map(String::as_str)).collect()
-    }
-}
 
 /// Reads the region's file. Returns `None` if errors were reported. The caller sets the policy's
 /// digest.
@@ -170,12 +41,12 @@ pub(super) fn compile(
     report: &mut Report<'_>,
 ) -> Option<(RegionPolicy, NodeSettings, RegionDescription)> {
     let here = federation.here.as_ref();
-    let freshness = freshness::region(root, report);
+    let freshness = freshness::region(&root.revocation, report);
     let tables = tables(root, here, freshness.as_ref(), federation, files, report);
     claim::check_targets(&tables.rules, report);
     upstream::check_collisions(&tables.upstreams, federation, report);
     references::check(&tables, here, federation, report);
-    workload::check(root, &tables, report);
+    workload_checks::check(root, &tables, report);
     check_certificates(root, &tables, report);
     warn_of_lasting_logins(&tables, report);
     let settings = settings(root, report);
@@ -187,18 +58,18 @@ pub(super) fn compile(
         .region
         .at()
         .and_then(|table| federation.describe(table, users.collect(), files, report));
-    cluster::check_authority(root, report);
-    if cluster::has_peers(root) {
-        freshness::check_failover(root, federation, report);
+    check_authority(root, report);
+    if root.has_peers() {
+        failover::check(root, federation, report);
     }
-    let conditions = condition::compile(root, &tables, files, report);
+    let conditions = condition::compile(root.condition.items(), &tables, files, report);
     // These warnings are reliable only if every table was read.
     if !report.has_errors() {
         references::warn_of_unused(&tables, &conditions, report);
-        calls::warn(&tables, report);
-        upstream_ids::warn_of_ambiguous(&tables, report);
+        call_graph::warn(&tables, report);
+        references::warn_of_ambiguous_ids(&tables, report);
         quasi::check(&tables, report);
-        if !cluster::has_peers(root) {
+        if !root.has_peers() {
             references::warn_of_missing_peers(&tables, report);
         }
         if !root.upstream.is_set {
@@ -299,7 +170,7 @@ fn tables<'d>(
         }),
         resources: compiled(root.resource.items(), |t| resource::compile(t, freshness, report)),
         clients: compiled(root.client.items(), |t| {
-            upstream_ids::check(t, &names, report);
+            upstream_ids::check(&t.upstream_ids, &names, report);
             client::compile(t, default_rate, files, report)
         }),
         unread: Vec::new(),
@@ -334,18 +205,18 @@ fn compiled<T, C>(all: &[At<T>], mut compile: impl FnMut(&At<T>) -> Option<C>) -
 }
 
 fn settings(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<(NodeSettings, Ttl)> {
-    let listen = listen::listen(root, report);
-    let keys = node::keys(root, report);
-    let store = node::store(root, report);
-    let audit = node::audit(root, report);
-    let status_list = node::status_list(root, report);
-    let cluster = cluster::cluster(root, report);
-    let admin = cluster::admin(root, report);
+    let listen = listen::listen(&root.listen, report);
+    let keys = node::keys(&root.keys, report);
+    let store = node::store(&root.store, report);
+    let audit = node::audit(&root.audit, &root.region, report);
+    let status_list = node::status_list(&root.status_list, report);
+    let cluster = cluster::cluster(&root.cluster, report);
+    let admin = cluster::admin(&root.admin, report);
     let proxy = root.proxy.at().and_then(|table| proxy::compile(table, report));
     if let Some(listen) = &listen {
-        cluster::check_listeners(root, listen, report);
+        check_listeners(root, listen, report);
     }
-    let (limits, ttl) = node::limits(root, report)?;
+    let (limits, ttl) = node::limits(&root.limits, report)?;
     let mut settings = NodeSettings {
         listen: listen?,
         keys: keys?,
@@ -358,7 +229,7 @@ fn settings(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<(NodeSetti
         admin: admin?,
         proxy,
     };
-    cluster::place_beside_database(root, &settings.store, &mut settings.cluster);
+    cluster::place_beside_database(&root.cluster, &settings.store, &mut settings.cluster);
     Some((settings, ttl))
 }
 
@@ -421,4 +292,30 @@ fn stand_in_issuers(
     let approved = federation.approved().unwrap_or(own);
     let issuer = |id| Some(stand_in_issuer(&federation.regions.get(id)?.issuer, region));
     own.roles.stand_ins.intersection(&approved.roles.stand_ins).filter_map(issuer).collect()
+}
+
+/// Checks that the tables required by the listeners exist.
+fn check_listeners(root: &At<RegionFile>, listen: &Listen, report: &mut Report<'_>) {
+    let Some(table) = root.listen.at() else { return };
+    if root.has_node_certificate() && listen.peer.is_none() {
+        let message = "`cluster.tls` needs `listen.peer`: other nodes could not reach this one";
+        let hint = "write peer = \"0.0.0.0:8445\" under [listen]".to_owned();
+        report.error(&root.cluster.location, message, Some(hint));
+    }
+    if listen.admin.is_some() && !root.admin.is_set {
+        let message =
+            "the operator's service would listen on the network, but `[admin]` is missing";
+        let hint = "add the table `[admin]`, or remove `admin`".to_owned();
+        report.error(&table.admin.location, message, Some(hint));
+    }
+}
+
+/// Checks that other nodes can verify the certificate in `cluster.tls`.
+fn check_authority(root: &At<RegionFile>, report: &mut Report<'_>) {
+    if root.has_node_certificate() && root.region.get().is_some_and(|region| !region.ca.is_set) {
+        let message =
+            "other nodes would refuse the certificate in `cluster.tls`: `region.ca` is missing";
+        let hint = "write ca = \"FILE\" under [region], or remove `cluster.tls`".to_owned();
+        report.error(&root.cluster.location, message, Some(hint));
+    }
 }

@@ -14,9 +14,9 @@ use serde::Deserialize;
 use super::{
     calls::{self, CallTable},
     diagnostic::Report,
-    freshness::{self, StaleMode},
+    freshness::{StaleMode, check_begins, staleness},
     key::{At, Key, List, Map, Required, strings},
-    node::ACCESS_TOKEN_SECONDS_MAX,
+    lifetime::token_ttl,
     scalar::{Name, Period},
     schema::Mark,
     uri,
@@ -24,10 +24,14 @@ use super::{
 use crate::{
     client::ClientId,
     details::{DetailTypes, is_free},
-    freshness::Bounds,
+    freshness::{Bounds, OnStale},
     region_policy::{RegionPolicy, Resource, TokenForm},
     subject::SubjectForm,
 };
+
+/// Bounds of a resource if the region's own bounds are invalid. That error was already reported.
+const FALLBACK_BOUNDS: Bounds =
+    Bounds { max_staleness: Ttl::from_seconds(1), on_stale: OnStale::Refuse };
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct ResourceTable {
@@ -161,7 +165,7 @@ pub(super) fn compile(
         claims: table.claims.strings(),
         introspect_as: introspect_as.iter().map(|id| ClientId::new(id)).collect(),
         exchange_as: table.exchange_as.strings().iter().map(|id| ClientId::new(id)).collect(),
-        calls: calls::compile(table),
+        calls: calls::compile(table.calls.items()),
         introspect_in: introspect_in.iter().filter_map(|id| RegionId::new(id).ok()).collect(),
         sector: table.sector.string()?,
         subject: table.subject.cloned()?,
@@ -170,7 +174,7 @@ pub(super) fn compile(
         acr: table.acr.string(),
         auth_age_max: table.auth_age_max.duration().map(|d| d.value),
         require_sender_constraint: table.require_sender_constraint.is_true(),
-        freshness: freshness::resource(table, region, report),
+        freshness: freshness(table, region, report),
     })
 }
 
@@ -231,18 +235,70 @@ fn form(
     form
 }
 
-/// Returns a lifetime of access tokens, or reports that it is out of range.
-pub(super) fn token_ttl(ttl: &At<Ttl>, report: &mut Report<'_>) -> Option<Ttl> {
-    if (1..=ACCESS_TOKEN_SECONDS_MAX).contains(&ttl.value.seconds()) {
-        return Some(ttl.value);
-    }
-    let message = format!("the lifetime of a token must be 1s to {ACCESS_TOKEN_SECONDS_MAX}s");
-    let hint = "services that verify offline accept a revoked token until it expires".to_owned();
-    report.error(&ttl.location, message, Some(hint));
-    None
-}
-
 /// Checks the syntax of a scope (RFC 6749 section 3.3).
 fn is_scope_token(text: &str) -> bool {
     text.bytes().all(|b| b.is_ascii_graphic() && !b"\"\\".contains(&b))
+}
+
+/// Reads the maximum age of the revocation view. The defaults are the region's settings, and a resource
+/// can only be stricter.
+fn freshness(
+    table: &At<ResourceTable>,
+    region: Option<&Bounds>,
+    report: &mut Report<'_>,
+) -> Bounds {
+    let Some(region) = region else { return FALLBACK_BOUNDS };
+    let max_staleness = match table.max_staleness.duration() {
+        None => region.max_staleness,
+        Some(own) => {
+            check_no_longer(&own, "max_staleness", region.max_staleness, report);
+            staleness(&own, report)
+        }
+    };
+    let on_stale = on_stale(table, region.on_stale, max_staleness, report);
+    Bounds { max_staleness, on_stale }
+}
+
+fn on_stale(
+    table: &At<ResourceTable>,
+    region: OnStale,
+    max_staleness: Ttl,
+    report: &mut Report<'_>,
+) -> OnStale {
+    let own = table.on_stale.at();
+    let local_max = table.local_max.duration();
+    let refuses = table.on_stale.get() == Some(&StaleMode::Refuse);
+    let (stale_ttl, of_region) = match region {
+        OnStale::Local { stale_ttl, local_max } if !refuses => (stale_ttl, local_max),
+        OnStale::Local { .. } | OnStale::Refuse => {
+            if let Some(own) = own.filter(|_| !refuses) {
+                let message = "the region refuses requests while the revocation view is stale, \
+                               and a resource cannot be less strict";
+                let hint = "remove it here, or write on_stale = \"local\" under [revocation]";
+                report.error(&own.location, message, Some(hint.to_owned()));
+            } else if let Some(local_max) = local_max {
+                let message = "`local_max` has no effect: requests are refused as soon as the \
+                               revocation view is stale";
+                report.error(&local_max.location, message, Some("remove local_max".to_owned()));
+            }
+            return OnStale::Refuse;
+        }
+    };
+    let local_max = local_max.map_or(of_region, |own| {
+        check_no_longer(&own, "local_max", of_region, report);
+        check_begins(&own, max_staleness, report);
+        own.value
+    });
+    OnStale::Local { stale_ttl, local_max }
+}
+
+fn check_no_longer(own: &At<Ttl>, key: &str, region: Ttl, report: &mut Report<'_>) {
+    if own.value > region {
+        let message = format!(
+            "{} is longer than {region}, the region's {key}, and a resource can only be stricter",
+            own.value
+        );
+        let hint = format!("write {key} = \"{region}\" or less, or raise revocation.{key}");
+        report.error(&own.location, message, Some(hint));
+    }
 }

@@ -8,16 +8,38 @@ use exequatur_verify::jose::{Algorithm, VerifiableAlgorithm};
 use jiff::{SignedDuration, civil::Date};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
+use serde_json::Value;
 
-use super::{named_file::FileContent, schema::FORMAT};
-use crate::claims::Pointer;
+use crate::{
+    claims::Pointer,
+    naming::{NAME_BYTES_MAX, is_name},
+};
 
+/// The keyword that this program adds to JSON Schema for a [`Format`].
+pub(super) const FORMAT: &str = "x-format";
 /// The maximum length of a text in bytes. No path, URL or note needs more.
 pub(super) const TEXT_BYTES_MAX: usize = 2048;
 /// The maximum length of a text of several lines in bytes.
 pub(super) const LINES_BYTES_MAX: usize = 64 * 1024;
-/// The maximum length of a name in bytes. Every audit record contains names.
-pub(super) const NAME_BYTES_MAX: usize = 64;
+
+/// The expected content of a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum FileContent {
+    /// PEM certificates of authorities.
+    Authorities,
+    /// A bearer token. Its mode is not checked, because Kubernetes mounts tokens for every user of a
+    /// pod.
+    BearerToken,
+    /// A secret that `exequatur init` creates if it is missing.
+    GeneratedSecret,
+    /// The public keys of a provider, as a JWK set.
+    KeySet,
+    /// The machine's own certificate, or a library.
+    Other,
+    /// A secret, which other users must not be able to read.
+    Secret,
+}
 
 /// The form and the meaning of a value that is a string in the JSON Schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,12 +116,6 @@ impl Format {
             }),
         }
     }
-}
-
-/// Returns whether a text is a valid name for records and metrics.
-pub(crate) fn is_name(text: &str) -> bool {
-    let plain = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
-    !text.is_empty() && text.len() <= NAME_BYTES_MAX && text.bytes().all(plain)
 }
 
 /// Gives types the schema of a format.
@@ -237,6 +253,34 @@ impl<T: Variants> JsonSchema for OneOf<T> {
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
         let names: Vec<&str> = T::VARIANTS.iter().copied().map(T::NAME).collect();
         json_schema!({"enum": names})
+    }
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(untagged)]
+pub(super) enum Scalar {
+    Text(String),
+    Flag(bool),
+    Number(u32),
+}
+
+impl Scalar {
+    pub(super) fn to_text(&self) -> String {
+        match self {
+            Self::Text(text) => text.clone(),
+            Self::Flag(flag) => flag.to_string(),
+            Self::Number(number) => number.to_string(),
+        }
+    }
+}
+
+impl From<&Scalar> for Value {
+    fn from(scalar: &Scalar) -> Self {
+        match scalar {
+            Scalar::Text(text) => text.as_str().into(),
+            Scalar::Flag(flag) => (*flag).into(),
+            Scalar::Number(number) => (*number).into(),
+        }
     }
 }
 

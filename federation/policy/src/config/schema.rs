@@ -9,8 +9,6 @@
 //! - `#[schemars(range(min = 1, max = 64))]`: the range of a number.
 //! - `#[schemars(transform = Scope::Operational)]`: the [`Scope`], or a [`Mark`].
 
-use std::sync::LazyLock;
-
 use schemars::{
     JsonSchema, Schema,
     generate::SchemaSettings,
@@ -20,16 +18,12 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use toml::de::DeValue;
 
-use super::{region::RegionFile, scalar::Format};
+use super::scalar::{FORMAT, Format};
 
-/// The keywords that this program adds to JSON Schema.
-pub(super) const FORMAT: &str = "x-format";
+/// The keywords that this program adds to JSON Schema, besides [`FORMAT`].
 pub(super) const REQUIRED: &str = "x-required";
 const MARKS: &str = "x-marks";
 const SCOPE: &str = "x-scope";
-
-/// The keys of a region's file.
-pub(super) static REGION: LazyLock<Vec<Field>> = LazyLock::new(|| fields(&derive::<RegionFile>()));
 
 /// What a change of a key affects. It applies to the keys below it too.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,18 +87,7 @@ pub(super) enum Kind {
     Text(Format),
 }
 
-/// Returns the schema of a region's file.
-#[must_use]
-pub fn region_schema() -> Value {
-    sorted(derive::<RegionFile>())
-}
-
-fn sorted(mut schema: Value) -> Value {
-    schema.sort_all_objects();
-    schema
-}
-
-fn derive<T: JsonSchema>() -> Value {
+pub(super) fn derive<T: JsonSchema>() -> Value {
     let settings = SchemaSettings::draft2020_12().with(|it| it.inline_subschemas = true);
     let generator = settings.with_transform(RecursiveTransform(normalise)).into_generator();
     generator.into_root_schema_for::<T>().to_value()
@@ -159,7 +142,7 @@ fn keyword<T: DeserializeOwned>(schema: &Value, name: &str) -> Option<T> {
     T::deserialize(schema.get(name)?).ok()
 }
 
-fn fields(table: &Value) -> Vec<Field> {
+pub(super) fn fields(table: &Value) -> Vec<Field> {
     let required: Vec<String> = keyword(table, "required").unwrap_or_default();
     let field = |(name, schema): (&String, &Value)| Field {
         name: name.clone(),
@@ -276,6 +259,7 @@ pub(super) fn paths<'f>(fields: &'f [Field], prefix: &str) -> Vec<(String, &'f F
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::region_file::REGION;
 
     fn all() -> impl Iterator<Item = (String, &'static Field)> {
         paths(&REGION, "").into_iter()

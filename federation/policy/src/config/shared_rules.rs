@@ -10,8 +10,9 @@ use toml::{
 use toml_edit::{Array, DocumentMut, InlineTable, Item};
 
 use super::{
+    region_file::REGION,
     scalar::Format,
-    schema::{Field, Mark, REGION, find, paths},
+    schema::{Field, Mark, find, paths},
 };
 
 /// The places in the text of a region file.

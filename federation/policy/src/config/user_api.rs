@@ -5,10 +5,10 @@ use serde::Deserialize;
 
 use super::{
     diagnostic::Report,
+    issuer_name::fill_tenant,
     key::{At, Key, KeyState, Map, present},
     preset::Product,
     scalar::{Period, SecretFile},
-    upstream_keys::fill_tenant,
     uri,
 };
 use crate::{

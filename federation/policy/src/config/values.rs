@@ -3,68 +3,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use exequatur_core::{fixed::FixedBytes, time::Ttl};
+use exequatur_core::time::Ttl;
 use exequatur_verify::jose::sha256;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use toml::de::{DeTable, DeValue};
 
 use super::{
-    NamedFile,
     check::integer,
-    machine::machine_keys,
+    machine::ConfigPart,
+    named_file::NamedFile,
     periods::period_text,
+    region_file::REGION,
     scalar::Format,
-    schema::{Field, Kind, Mark, REGION},
+    schema::{Field, Kind, Mark},
 };
-
-/// The value of a file whose content is unknown.
-const UNREADABLE: &str = "no readable certificate";
-
-/// The values of a configuration, by the path of their key, such as `client["gateway"].grants`.
-/// Paths and values are printable on one line. Hashes of secrets and the contents of files are
-/// SHA-256 fingerprints.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ConfigValues(BTreeMap<String, String>);
-
-/// A key with different values in two configurations.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct ChangedValue {
-    /// The path of the key.
-    pub key: String,
-    /// The old value, or `None` if the key had neither a value nor a default.
-    pub old: Option<String>,
-    /// The new value, or `None` if the key has neither a value nor a default.
-    pub new: Option<String>,
-}
-
-/// The part of a configuration that a key belongs to, which determines how a change takes effect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ConfigPart {
-    /// A machine setting, which a node reads when it starts.
-    Machine,
-    /// The content of a file that a node reads by itself, such as a provider's `jwks_file`.
-    Reloaded,
-    /// A key or a file of a revision.
-    Revision,
-}
-
-impl ConfigPart {
-    /// Returns the part of the key with this path.
-    #[must_use]
-    pub fn from_key(key: &str) -> Self {
-        let is_below = |path: &String| {
-            key.strip_prefix(path.as_str()).is_some_and(|it| it.is_empty() || it.starts_with('.'))
-        };
-        match key.strip_prefix("content of ").and_then(|rest| rest.split(' ').next()) {
-            Some("file" | "ca_file") => Self::Revision,
-            Some(_) => Self::Reloaded,
-            None if machine_keys().iter().any(is_below) => Self::Machine,
-            None => Self::Revision,
-        }
-    }
-}
+use crate::values::{ConfigValues, fingerprint};
 
 impl ConfigValues {
     /// Returns the values of one file that has passed the check, without the files that it names.
@@ -102,43 +55,6 @@ impl ConfigValues {
         let keys = self.compare(new).into_iter().map(|changed| changed.key);
         let keys = keys.filter(|key| ConfigPart::from_key(key) == ConfigPart::Revision);
         keys.filter(|key| !is_rule(key, &files)).collect()
-    }
-
-    /// Returns the keys of the contents of the files that conditions name.
-    pub(crate) fn condition_files(&self) -> BTreeSet<String> {
-        let is_file = |key: &str| key.starts_with("condition[") && key.ends_with("].file");
-        let files = self.0.iter().filter(|(key, _)| is_file(key));
-        files.map(|(_, path)| format!("content of file {path}")).collect()
-    }
-
-    /// Returns the keys whose values differ, in the order of their paths.
-    #[must_use]
-    pub fn compare(&self, new: &Self) -> Vec<ChangedValue> {
-        let keys: BTreeSet<&String> = self.0.keys().chain(new.0.keys()).collect();
-        let change = |key: &String| {
-            let (old, new) = (self.0.get(key), new.0.get(key));
-            (old != new).then(|| ChangedValue {
-                key: key.clone(),
-                old: old.cloned(),
-                new: new.cloned(),
-            })
-        };
-        keys.into_iter().filter_map(change).collect()
-    }
-
-    /// Returns the files that both configurations name, and whose content neither knows.
-    pub(crate) fn unreadable(&self, new: &Self) -> Vec<String> {
-        let is_unreadable = |(key, value): &(&String, &String)| {
-            *value == UNREADABLE && new.0.get(*key) == Some(value)
-        };
-        self.0.iter().filter(is_unreadable).map(|(key, _)| key.clone()).collect()
-    }
-
-    /// Adds the content of a file that the configuration names by `path` in `key`. The file must
-    /// contain no secret, because a fingerprint confirms a guess.
-    pub(super) fn add_file(&mut self, key: &str, path: &str, content: Option<&[u8]>) {
-        let value = content.map_or_else(|| UNREADABLE.to_owned(), fingerprint);
-        self.0.insert(format!("content of {key} {path:?}"), value);
     }
 
     /// Adds the keys of a file that has passed the check. Returns the files that it names for the node.
@@ -283,10 +199,6 @@ fn string_text(text: &str, format: Option<Format>) -> String {
     }
     let duration = Ttl::parse(text).ok().filter(|_| format == Some(Format::Duration));
     format!("{:?}", duration.map_or_else(|| text.to_owned(), period_text))
-}
-
-fn fingerprint(bytes: &[u8]) -> String {
-    format!("fingerprint {}", FixedBytes(sha256(bytes)))
 }
 
 #[cfg(test)]

@@ -5,9 +5,11 @@ use crate::{
     change::Summary,
     config::{
         CompiledConfig, FileContent, SourceFile, compile, keys,
-        schema::{REGION, paths},
+        region_file::REGION,
+        schema::paths,
         tests::{CERTIFICATE, EXAMPLES, JWKS},
     },
+    values::ChangedValue,
 };
 
 const HASH: &str = "sha256:AAAAAAAAAAAAAAAAAAAAAA:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";

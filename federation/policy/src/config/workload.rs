@@ -1,24 +1,20 @@
 //! `required_claims`, and clients that authenticate with a token of an `[[upstream]]`.
 
 use exequatur_core::time::Ttl;
-use schemars::JsonSchema;
-use serde::Deserialize;
 
 use super::{
-    client_auth::AuthTable,
-    diagnostic::{Location, Report, meant},
+    auth_table::AuthTable,
+    diagnostic::{Location, Report},
     federation::Federation,
-    key::{At, Key, List},
+    key::At,
     preset::{Product, owner_claims},
     profile::markers,
-    region::{RegionFile, Tables},
-    scalar::Period,
-    upstream::UpstreamTable,
+    upstream_table::UpstreamTable,
 };
 use crate::{
     claims::Pointer,
-    client::{AssertionAudience, Client, ClientAuth, Workload, WorkloadSubject},
-    trust::{AssertionRules, Marker, Upstream},
+    client::{AssertionAudience, ClientAuth, Workload, WorkloadSubject},
+    trust::{AssertionRules, Marker},
 };
 
 /// The characters between the parts of a workload's `sub`.
@@ -29,18 +25,6 @@ const LONG_PREAMBLES: [&str; 2] = ["spiffe", "system"];
 const LABELS: [&str; 3] = ["ns", "project", "sa"];
 /// Claims whose value is the same for all jobs of a platform, or that a job chooses.
 const NO_IDENTITY: [&str; 2] = ["/aud", "/iss"];
-
-#[derive(Deserialize, JsonSchema)]
-pub(super) struct AssertionTable {
-    /// Values of `aud` that are accepted in place of the region's issuer, for platforms that do not
-    /// let a job choose it. Every other recipient of such a token can then authenticate with it
-    /// here. None by default.
-    pub(super) audience: Key<List<String>>,
-    /// Longest time after `iat` in which a token authenticates a client. Raise it for jobs that get
-    /// one token for their whole duration.
-    #[schemars(extend("default" = "1h"))]
-    pub(super) age_max: Key<Period>,
-}
 
 /// Reads `client_assertion` of an `[[upstream]]`.
 pub(super) fn assertion_rules(
@@ -97,7 +81,7 @@ pub(super) fn required_claims(
 /// Requires a condition on the owner of the jobs. Without it, everyone who can run a job on the
 /// platform gets an acceptable token, because a job chooses the audience of its token. Returns
 /// whether the platform is known to serve several owners.
-fn check_owner(
+pub(super) fn check_owner(
     table: &At<UpstreamTable>,
     conditions: &[Marker],
     location: &Location,
@@ -196,7 +180,7 @@ fn whole_parts(text: &str) -> &str {
 }
 
 /// Returns the parts of a prefix, without a last one that only announces the next value.
-fn values(prefix: &str) -> Vec<&str> {
+pub(super) fn values(prefix: &str) -> Vec<&str> {
     let mut parts: Vec<&str> = prefix.split(SEPARATORS).filter(|part| !part.is_empty()).collect();
     let is_path = prefix.ends_with('/');
     parts.pop_if(|last| is_path && LABELS.contains(last));
@@ -228,113 +212,8 @@ fn subject_prefix(prefix: At<String>, report: &mut Report<'_>) -> Option<Workloa
 }
 
 /// Returns the claim of a condition that can select the jobs of one owner.
-fn identifying_claim(condition: &Marker) -> Option<&str> {
+pub(super) fn identifying_claim(condition: &Marker) -> Option<&str> {
     let is_flag = |value: &String| value == "true" || value == "false";
     condition.texts().filter(|values| !values.iter().any(is_flag))?;
     condition.member().map(Pointer::as_str).filter(|at| !NO_IDENTITY.contains(at))
-}
-
-/// Checks that a client without an exact subject is not open to the jobs of others.
-fn check_selection(
-    workload: &Workload,
-    (table, upstream): (&At<UpstreamTable>, &Upstream),
-    location: &Location,
-    report: &mut Report<'_>,
-) {
-    if matches!(workload.subject, WorkloadSubject::Exact(_)) {
-        return;
-    }
-    if let WorkloadSubject::Prefix(prefix) = &workload.subject
-        && values(prefix).iter().all(|part| upstream.issuer.split('/').any(|it| it == *part))
-    {
-        let message = format!("`{prefix}` only repeats the issuer, so it selects all of its jobs");
-        report.warning(location, message, Some("continue it with a project".to_owned()));
-    }
-    let conditions = [&upstream.required_claims[..], &workload.required_claims].concat();
-    // The upstream's own check has reported a missing owner.
-    let is_checked = Product::needs_owner(table.preset.cloned(), &upstream.issuer);
-    let is_shared = !is_checked && check_owner(table, &conditions, location, report);
-    let mut claims = conditions.iter().filter_map(identifying_claim);
-    let names_id =
-        claims.any(|at| ["id", "Id", "/sub", "/namespace"].iter().any(|end| at.ends_with(end)));
-    if workload.subject == WorkloadSubject::Any && !is_shared && !names_id {
-        let message = format!(
-            "no condition names an id, so jobs of other users of `{}` may meet them all",
-            upstream.issuer
-        );
-        let hint = "add a condition with `equals` on the id of the owner or the project";
-        report.warning(location, message, Some(hint.to_owned()));
-    }
-}
-
-/// Checks that the upstreams of clients exist and can authenticate services, and that a token
-/// authenticates at most one client.
-pub(super) fn check(root: &At<RegionFile>, tables: &Tables<'_>, report: &mut Report<'_>) {
-    let names = root.upstream_names();
-    let issuer = root.region.at().and_then(|region| region.issuer.text());
-    let mut known: Vec<(&Client, &Workload)> = Vec::new();
-    for (table, client) in &tables.clients {
-        let Some(workload) = client.workload() else { continue };
-        let location = &table.auth.location;
-        let mut upstreams =
-            tables.upstreams.iter().filter_map(|(table, u)| Some((*table, u.upstreams.first()?)));
-        let found = upstreams.find(|(_, upstream)| upstream.name == workload.upstream);
-        let upstream = found.map(|(_, upstream)| upstream);
-        if !names.contains(&workload.upstream.as_str()) {
-            let message = format!("`{}` is not an upstream of this region", workload.upstream);
-            report.error(location, message, meant(&workload.upstream, &names));
-        } else if let Some(objection) = upstream.and_then(objection) {
-            let message = format!("tokens of `{}` cannot authenticate clients", workload.upstream);
-            report.error(location, message, Some(objection.to_owned()));
-        } else if let Some(found) = found {
-            check_selection(workload, found, location, report);
-        }
-        let is_exchanged = |upstream: &Upstream| {
-            let mut accepted = upstream.client_assertion.audience.iter().chain(issuer.as_deref());
-            accepted.any(|audience| upstream.audience.contains(audience))
-        };
-        if upstream.is_some_and(is_exchanged) {
-            let message = format!(
-                "a gateway that exchanges a token of `{}` could authenticate as `{}` with it",
-                workload.upstream, client.id
-            );
-            let hint = "`audience` of the upstream contains this region's \
-                        issuer, or one of `client_assertion.audience`: use another value there";
-            report.warning(location, message, Some(hint.to_owned()));
-        }
-        if let Some((other, _)) = known.iter().find(|(_, other)| share_tokens(workload, other)) {
-            let message =
-                format!("the same tokens would authenticate `{}` and `{}`", other.id, client.id);
-            let hint = "give the clients different subjects, or different values of the same member \
-                        in `required_claims`";
-            report.error(location, message, Some(hint.to_owned()));
-        }
-        known.push((client, workload));
-    }
-}
-
-/// Returns the reason why tokens of an upstream cannot authenticate clients.
-fn objection(upstream: &Upstream) -> Option<&'static str> {
-    if upstream.introspected {
-        Some("the upstream has `introspection`, but client assertions are checked by signature")
-    } else if upstream.tenant.is_some() {
-        Some(
-            "the upstream has `tenants`, which may use the same `sub`: write an `[[upstream]]` for one",
-        )
-    } else if upstream.profile.service.is_empty() {
-        Some("nothing tells its services from people: set `profile.service` of the upstream")
-    } else {
-        None
-    }
-}
-
-/// Returns whether a token could match both. A SPIFFE id is unique among all upstreams, because its
-/// token may have no `iss`.
-fn share_tokens(one: &Workload, other: &Workload) -> bool {
-    let excludes = |a: &Marker| other.required_claims.iter().any(|b| a.excludes(b));
-    // Without `iss`, the subject alone selects the upstream.
-    let is_same = one.upstream == other.upstream;
-    one.subject.overlaps(&other.subject)
-        && (is_same || (one.is_spiffe() && other.is_spiffe()))
-        && !(is_same && one.required_claims.iter().any(excludes))
 }

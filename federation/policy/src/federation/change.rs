@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     DocumentError, FederationDocument, RegionDescription, RegionProfile, RegionRoles, printable,
 };
-use crate::revision::Fingerprint;
+use crate::content::Fingerprint;
 
 /// A change of one region in the document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

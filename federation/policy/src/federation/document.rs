@@ -20,7 +20,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Users, printable};
-use crate::{claims::Pointer, config::is_name, url::RemoteUrl};
+use crate::{claims::Pointer, naming::is_name, url::RemoteUrl};
 
 /// The maximum round-trip time in milliseconds. With this value, a failover takes almost two
 /// minutes.

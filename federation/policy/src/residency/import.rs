@@ -13,13 +13,12 @@ use exequatur_core::{
 };
 use serde_json::{Map, Value};
 
+use super::TransferPurpose;
 use crate::{
-    agreement::Terms,
     claims::{RegionalClaims, UNREADABLE_CLAIM, elements},
     client::id_number,
+    terms::Terms,
 };
-
-use super::TransferPurpose;
 
 /// The maximum length in bytes of a text from another region. It equals the default of claim rules.
 const TEXT_BYTES_MAX: usize = 256;

@@ -12,13 +12,11 @@ mod transfer;
 
 pub use import::{AcceptedTransfer, ClaimedTransfer, ImportRule};
 pub use names::{PRIVATE_PREFIX, is_linking_claim, is_protocol_claim};
-pub use project::{
-    Explanation, Projection, ProjectionFault, ProjectionInput, RuleEffect, explain, project,
-};
+pub use project::{Explanation, Projection, ProjectionFault, ProjectionInput, explain, project};
 pub use purpose::{PURPOSE_TYPE, TransferPurpose, UnknownDetails, requested_purpose};
 pub use rule::{
     ClaimAction, ClaimClass, ClaimRule, Coarsening, Join, RuleCondition, Selector, Separator,
     ValueBounds, ValueKind,
 };
-pub use step::{ClaimOutcome, DropCause, Step};
+pub use step::{ClaimOutcome, DropCause, RuleEffect, Step};
 pub use transfer::{Destination, LegalBasis, LegalBasisCode, TransferLimits, TransferRule};

@@ -10,12 +10,12 @@ use exequatur_core::time::UnixTime;
 use serde_json::Map;
 
 use super::{
+    ClaimAction, ClaimRule, DropCause, Step,
     apply::{ReleasedValue, apply, check_condition, reads_elsewhere},
-    step::{step_of_rule, steps_without_rule},
+    step::{RuleEffect, step_of_rule, steps_without_rule},
 };
 use crate::{
     claims::{GlobalClaims, Pointer, RegionalClaims},
-    residency::{ClaimAction, ClaimRule, DropCause, Step},
     subject::{PairwiseKey, Subject},
 };
 
@@ -39,17 +39,6 @@ pub struct Projection {
     pub claims: RegionalClaims,
     /// The result of each rule for this upstream, in the order of the file.
     pub effects: Vec<RuleEffect>,
-}
-
-/// The result of a rule.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RuleEffect {
-    /// The position of the rule in the file, from 0.
-    pub rule: usize,
-    /// The reason why the rule released nothing, or `None` if it released a claim.
-    pub cause: Option<DropCause>,
-    /// The reason why the rule could not read its claim, or a part of it.
-    pub defect: Option<DropCause>,
 }
 
 /// The reason why no token may be issued for these claims. It names the rule, never a value.

@@ -5,10 +5,19 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
-use crate::{
-    claims::{GlobalClaims, Pointer},
-    residency::{ClaimRule, RuleEffect, is_protocol_claim},
-};
+use super::{ClaimRule, is_protocol_claim};
+use crate::claims::{GlobalClaims, Pointer};
+
+/// The result of a rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RuleEffect {
+    /// The position of the rule in the file, from 0.
+    pub rule: usize,
+    /// The reason why the rule released nothing, or `None` if it released a claim.
+    pub cause: Option<DropCause>,
+    /// The reason why the rule could not read its claim, or a part of it.
+    pub defect: Option<DropCause>,
+}
 
 /// The result for a claim.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use exequatur_verify::jose::Jwk;
 
-use super::Fingerprint;
 use crate::{
     client::{
         CertificateName, Client, ClientAuth, ClientKeys, KnownCertificate, SecretHash,
         WorkloadSubject,
     },
+    content::Fingerprint,
     region_policy::RegionPolicy,
 };
 

@@ -10,38 +10,13 @@ mod record;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, fmt};
-
-use exequatur_core::{fixed::FixedBytes, time::UnixTime};
-use exequatur_verify::jose::sha256;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-
-use crate::{change::Difference, config::ChangedValue, rollout::StopLimits};
+pub use crate::content::{Fingerprint, RevisionContent};
 pub use credentials::{Credentials, secret_fingerprint};
 pub use providers::{Provider, ProviderHistory, ProviderPeriod, SearchScope, SearchedIssuer};
 pub use record::{describe_change, record_parts, without_queries};
 
 /// The maximum number of tables that a header names.
 const TABLES_NAMED_MAX: usize = 6;
-
-/// A SHA-256 digest. Its text form is 64 hexadecimal digits.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
-)]
-#[serde(into = "String", try_from = "String")]
-#[schemars(extend("pattern" = "^[0-9a-f]{64}$", "maxLength" = 64))]
-pub struct Fingerprint(pub [u8; 32]);
-
-/// The files of a revision.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct RevisionContent {
-    /// The text of the region file. Its machine settings have no effect.
-    pub region: String,
-    /// The texts of the public files that it names, by their paths as written: clients' keys, hashes
-    /// and certificates, conditions, the authorities of providers, and copies for standing in.
-    pub files: BTreeMap<String, String>,
-}
 
 /// Who made a revision, when, and from what.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -102,41 +77,6 @@ pub struct Trial {
 /// The headers of a region's revisions, the oldest first.
 #[derive(Clone, Copy, Debug)]
 pub struct History<'h>(pub &'h [RevisionHeader]);
-
-impl Fingerprint {
-    /// Computes the digest of the JSON form of a value whose maps have texts as keys.
-    #[must_use]
-    pub fn of_json(value: &impl Serialize) -> Self {
-        Self::new(&serde_json::to_vec(value).unwrap_or_default())
-    }
-
-    /// Computes the digest of some bytes.
-    #[must_use]
-    pub fn new(bytes: &[u8]) -> Self {
-        Self(sha256(bytes))
-    }
-}
-
-impl fmt::Display for Fingerprint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        FixedBytes(self.0).fmt(f)
-    }
-}
-
-impl From<Fingerprint> for String {
-    fn from(fingerprint: Fingerprint) -> Self {
-        fingerprint.to_string()
-    }
-}
-
-impl TryFrom<String> for Fingerprint {
-    type Error = &'static str;
-
-    fn try_from(text: String) -> Result<Self, Self::Error> {
-        let bytes = FixedBytes::from_hex(&text).ok_or("expected 64 hexadecimal digits")?;
-        Ok(Self(bytes.0))
-    }
-}
 
 impl RevisionHeader {
     /// Returns false if the header shows that the revision has the `[[upstream]]` tables of its parent.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::{
     change::{Difference, IrreversibleChange},
-    config::{ChangedValue, ConfigValues},
+    values::{ChangedValue, ConfigValues},
 };
 
 /// The maximum number of bytes of text in one record. JSON can make a byte six, and a record has at

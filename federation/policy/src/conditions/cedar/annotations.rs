@@ -7,7 +7,7 @@ use exequatur_core::time::Ttl;
 
 use crate::{
     conditions::{Effect, Vocabulary},
-    config::meant,
+    naming::meant,
 };
 
 /// The annotations that a policy can have.

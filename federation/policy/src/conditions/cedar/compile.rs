@@ -13,7 +13,7 @@ use crate::{
     conditions::{
         ConditionPolicy, Effect, Finding, Source, Vocabulary, policies::CompiledConditions,
     },
-    config::is_name,
+    naming::is_name,
 };
 
 /// The maximum depth of an expression. A deeper one could exhaust the stack.

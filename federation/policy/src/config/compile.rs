@@ -1,0 +1,121 @@
+//! The steps from the text of a region's file to its [`CompiledConfig`].
+
+use std::{cell::RefCell, sync::Arc};
+
+use exequatur_verify::jose::sha256;
+use toml::de::DeTable;
+
+use super::{
+    canonical, check, cluster,
+    compiled::CompiledConfig,
+    diagnostic::{Diagnostic, Location, Report, SourceFile},
+    federation::Federation,
+    files::{Files, own_digest},
+    key::At,
+    node, region,
+    region_file::{REGION, RegionFile},
+    resource, stand_in, whole_file,
+};
+use crate::{change::node_permits, federation::FederationDocument};
+
+/// The maximum size of a configuration file in bytes. A region with 10,000 clients needs less.
+pub const FILE_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// Compiles a region's file. Without the federation document, the names of other regions are not checked.
+/// `read` resolves the path of a file that the region's file names, and returns its bytes or an error
+/// message.
+///
+/// # Errors
+/// The file has an error. The result contains all findings.
+pub fn compile(
+    region: &SourceFile,
+    federation: Option<&FederationDocument>,
+    read: &dyn Fn(&str) -> Result<Vec<u8>, String>,
+) -> Result<CompiledConfig, Vec<Diagnostic>> {
+    compile_with(region, federation, read, false)
+}
+
+pub(super) fn compile_with(
+    region: &SourceFile,
+    document: Option<&FederationDocument>,
+    read: &dyn Fn(&str) -> Result<Vec<u8>, String>,
+    is_copy: bool,
+) -> Result<CompiledConfig, Vec<Diagnostic>> {
+    let files = Files { read, seen: RefCell::default(), values: RefCell::default(), is_copy };
+    let mut report = Report::new(region);
+    let compiled = parse(region, &mut report).and_then(|(raw, table)| {
+        let report = &mut report;
+        let shared = Federation::new(table.region.at(), document, report);
+        let (mut policy, mut settings, description) =
+            region::compile(&table, &shared, &files, report)?;
+        policy.own_digest = own_digest(canonical::digest(&raw, &REGION), &files);
+        stand_in::warn_of_secrets(table.client.items(), &policy, report);
+        let stand_ins = table.stand_in.items();
+        let homes =
+            stand_in::compile(stand_ins, table.has_peers(), &policy.region, &shared, report);
+        let own = settings.keys.algorithm;
+        let of_homes =
+            homes.values().flat_map(|home| home.algorithms.iter().copied()).filter(|it| *it != own);
+        settings.keys.of_resources = resource::algorithms(&mut policy, own);
+        settings.keys.of_resources.extend(of_homes);
+        let name = table.region.get()?.federation.string()?;
+        let federation = shared.document.unwrap_or_else(|| {
+            let regions = [(policy.region.clone(), description.clone())].into();
+            FederationDocument { name, version: 1, retired: 0, regions }
+        });
+        let (files, warnings) = Default::default();
+        Some(CompiledConfig { policy, settings, federation, description, homes, files, warnings })
+    });
+    let Some(mut compiled) = compiled.filter(|_| !report.has_errors()) else {
+        return Err(report.into_diagnostics());
+    };
+    let mut values = files.values.into_inner();
+    (compiled.files, compiled.warnings) =
+        (values.add_document(&region.text), report.into_diagnostics());
+    compiled.policy.digest =
+        sha256(&[values.digest(), compiled.federation.policy().digest.0].concat());
+    compiled.policy.rules_digest = values.rules_digest();
+    compiled.policy.values = Arc::new(values);
+    compiled.policy.node_permits = Arc::new(node_permits(&compiled));
+    Ok(compiled)
+}
+
+/// Returns `cluster.directory` of a region's file, which has the node's copy of the federation document.
+/// Returns `None` if the file has an error that hides it.
+#[must_use]
+pub fn node_directory(region: &SourceFile) -> Option<String> {
+    let report = &mut Report::new(region);
+    let (_, root) = parse(region, report)?;
+    let mut cluster = cluster::cluster(&root.cluster, report)?;
+    cluster::place_beside_database(&root.cluster, &node::store(&root.store, report)?, &mut cluster);
+    Some(cluster.directory)
+}
+
+/// Parses, checks and deserializes a file. Returns it even if the check found errors.
+fn parse<'s>(
+    source: &'s SourceFile,
+    report: &mut Report<'_>,
+) -> Option<(DeTable<'s>, At<RegionFile>)> {
+    if source.text.len() > FILE_BYTES_MAX {
+        report.error(
+            &Location::FILE,
+            format!("the file is larger than {FILE_BYTES_MAX} bytes"),
+            None,
+        );
+        return None;
+    }
+    let (parsed, errors) = DeTable::parse_recoverable(&source.text);
+    if !errors.is_empty() && whole_file::has_two_regions(&source.text, report) {
+        return None;
+    }
+    for error in &errors {
+        let location = Location { span: error.span().unwrap_or(0..0), path: String::new() };
+        report.error(&location, error.message(), None);
+    }
+    if !errors.is_empty() {
+        return None;
+    }
+    whole_file::warn_of_placeholders(&source.text, report);
+    let table = check::read(parsed.get_ref(), &REGION, report)?;
+    Some((parsed.into_inner(), table))
+}

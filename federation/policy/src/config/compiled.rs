@@ -1,0 +1,51 @@
+//! The result of compiling a region's file.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use exequatur_core::region::RegionId;
+use exequatur_verify::jose::JwkSet;
+
+use super::{
+    diagnostic::Diagnostic, named_file::NamedFile, scalar::FileContent, settings::NodeSettings,
+    stand_in::StandInRule,
+};
+use crate::{
+    federation::{FederationDocument, RegionDescription},
+    region_policy::RegionPolicy,
+};
+
+/// The result of compiling a region's file.
+#[derive(Clone, Debug)]
+pub struct CompiledConfig {
+    /// The policy of the region, as if other regions had approved all its borders.
+    pub policy: RegionPolicy,
+    /// The settings of the region's nodes.
+    pub settings: NodeSettings,
+    /// The federation document. If there was none, it has only this region, without an identity key.
+    pub federation: FederationDocument,
+    /// The region as its file describes it, which other regions may not have approved.
+    pub description: RegionDescription,
+    /// The regions that this one consents to stand in for.
+    pub homes: BTreeMap<RegionId, StandInRule>,
+    /// The files that the node reads by itself.
+    pub files: Vec<NamedFile>,
+    /// The warnings.
+    pub warnings: Vec<Diagnostic>,
+}
+
+impl CompiledConfig {
+    /// Adds the files with certificate authorities and providers' keys to the values that
+    /// comparisons use. `read` returns the content of a file, or `None` if it cannot be read.
+    pub fn fingerprint_authorities(&mut self, read: impl Fn(&NamedFile) -> Option<Vec<u8>>) {
+        // Any other file may be a secret, whose fingerprint would confirm a guess.
+        let is_public = |bytes: &Vec<u8>| {
+            String::from_utf8_lossy(bytes).contains("BEGIN CERTIFICATE")
+                || JwkSet::parse(bytes).is_ok()
+        };
+        let trusted = [FileContent::Authorities, FileContent::KeySet];
+        let values = Arc::make_mut(&mut self.policy.values);
+        for file in self.files.iter().filter(|file| trusted.contains(&file.content)) {
+            values.add_file(file.key, &file.path, read(file).filter(is_public).as_deref());
+        }
+    }
+}

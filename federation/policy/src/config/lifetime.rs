@@ -1,0 +1,20 @@
+//! The limit for the lifetimes of access tokens, which several tables set.
+
+use exequatur_core::time::Ttl;
+
+use super::{diagnostic::Report, key::At};
+
+/// The maximum lifetime of an access token in seconds. Services that verify tokens offline accept a
+/// revoked token until it expires.
+pub(super) const ACCESS_TOKEN_SECONDS_MAX: u32 = 3_600;
+
+/// Returns a lifetime of access tokens, or reports that it is out of range.
+pub(super) fn token_ttl(ttl: &At<Ttl>, report: &mut Report<'_>) -> Option<Ttl> {
+    if (1..=ACCESS_TOKEN_SECONDS_MAX).contains(&ttl.value.seconds()) {
+        return Some(ttl.value);
+    }
+    let message = format!("the lifetime of a token must be 1s to {ACCESS_TOKEN_SECONDS_MAX}s");
+    let hint = "services that verify offline accept a revoked token until it expires".to_owned();
+    report.error(&ttl.location, message, Some(hint));
+    None
+}

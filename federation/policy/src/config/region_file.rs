@@ -1,0 +1,131 @@
+//! The tables of a region's file, and the schema that derives from them.
+
+use std::sync::LazyLock;
+
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::{
+    claim::ClaimTable,
+    client::ClientTable,
+    cluster::{AdminTable, ClusterTable},
+    condition::ConditionTable,
+    federation::RegionTable,
+    freshness::RevocationTable,
+    key::{Key, List, Required},
+    listen::ListenTable,
+    node::{AuditTable, KeysTable, LimitsTable, StatusListTable, StoreTable},
+    proxy::ProxyTable,
+    resource::ResourceTable,
+    schema::{Field, Mark, Scope, derive, fields},
+    stand_in::StandInTable,
+    transfer::{ImportTable, TransferTable},
+    upstream_table::UpstreamTable,
+};
+
+/// The keys of a region's file.
+pub(super) static REGION: LazyLock<Vec<Field>> = LazyLock::new(|| fields(&derive::<RegionFile>()));
+
+#[derive(Deserialize, JsonSchema)]
+#[schemars(title = "Exequatur: one region")]
+pub(super) struct RegionFile {
+    /// What other regions know of this one.
+    pub(super) region: Required<RegionTable>,
+    /// Listening addresses of the node.
+    #[schemars(extend("default" = {}), transform = Scope::Operational)]
+    #[schemars(transform = Mark::Machine)]
+    pub(super) listen: Key<ListenTable>,
+    /// The region's signing keys.
+    #[schemars(transform = Scope::Operational)]
+    pub(super) keys: Required<KeysTable>,
+    /// The region's database.
+    #[schemars(transform = Scope::Operational)]
+    #[schemars(transform = Mark::Machine)]
+    pub(super) store: Required<StoreTable>,
+    /// This node's part in the ledger, which contains revocations and public keys.
+    #[schemars(extend("default" = {}), transform = Scope::Operational)]
+    #[schemars(transform = Mark::Machine)]
+    pub(super) cluster: Key<ClusterTable>,
+    /// Access to the operator's service over TCP. Required with `listen.admin`.
+    #[schemars(transform = Scope::Operational)]
+    #[schemars(transform = Mark::Machine)]
+    pub(super) admin: Key<AdminTable>,
+    /// The proxy for everything that the node and its commands fetch over https. Without this table,
+    /// the variables `HTTPS_PROXY` and `NO_PROXY` apply.
+    #[schemars(transform = Scope::Operational)]
+    pub(super) proxy: Key<ProxyTable>,
+    /// The audit log.
+    #[schemars(extend("default" = {}), transform = Scope::Operational)]
+    pub(super) audit: Key<AuditTable>,
+    /// How fresh the revocation view must be.
+    #[schemars(extend("default" = {}))]
+    #[schemars(transform = Mark::InCopy)]
+    pub(super) revocation: Key<RevocationTable>,
+    /// Status lists, which show services the revoked tokens without a request for each token.
+    #[schemars(extend("default" = {}), transform = Scope::Operational)]
+    pub(super) status_list: Key<StatusListTable>,
+    /// Lifetimes and quotas.
+    #[schemars(extend("default" = {}))]
+    #[schemars(transform = Mark::InCopy)]
+    pub(super) limits: Key<LimitsTable>,
+    /// A global identity provider whose tokens this region exchanges.
+    #[schemars(transform = Mark::InInvite)]
+    #[schemars(transform = Mark::InCopy)]
+    pub(super) upstream: Key<List<UpstreamTable>>,
+    /// A rule that lets one claim of a global token through. A claim without a rule is dropped.
+    #[schemars(transform = Mark::InInvite)]
+    #[schemars(transform = Mark::InCopy)]
+    pub(super) claim: Key<List<ClaimTable>>,
+    /// Policies that restrict tokens by the situation of a request: who requests what, when, from
+    /// where, and after which login. They never permit what the other rules forbid.
+    #[schemars(transform = Mark::InCopy)]
+    pub(super) condition: Key<List<ConditionTable>>,
+    /// A rule that allows users' claims to be sent to one destination outside this region. Without
+    /// a rule, nothing is sent.
+    pub(super) transfer: Key<List<TransferTable>>,
+    /// What this region accepts in border grants of another region. Without a rule, it refuses
+    /// them.
+    #[schemars(transform = Mark::InCopy)]
+    pub(super) import: Key<List<ImportTable>>,
+    /// A service that accepts this region's tokens.
+    #[schemars(transform = Mark::InCopy)]
+    pub(super) resource: Key<List<ResourceTable>>,
+    /// A program that requests or introspects tokens. After it is removed, its tokens end in every
+    /// region.
+    #[schemars(transform = Mark::InCopy)]
+    pub(super) client: Key<List<ClientTable>>,
+    /// Another region whose users, clients and services this region serves while the other is out
+    /// of service.
+    #[schemars(transform = Scope::Operational)]
+    pub(super) stand_in: Key<List<StandInTable>>,
+}
+
+impl RegionFile {
+    /// Returns whether the node connects with others. A region on a single machine does not.
+    pub(super) fn has_peers(&self) -> bool {
+        self.listen.at().is_some_and(|listen| listen.peer.is_set)
+    }
+
+    /// Returns whether the node has a certificate of its region's CA for connections with others.
+    pub(super) fn has_node_certificate(&self) -> bool {
+        self.cluster.at().is_some_and(|cluster| cluster.tls.is_set)
+    }
+
+    /// Returns the names of the providers. Those with errors count too, so that a mistake causes
+    /// only one finding.
+    pub(super) fn upstream_names(&self) -> Vec<&str> {
+        self.upstream.items().iter().filter_map(|table| table.name.as_str()).collect()
+    }
+}
+
+/// Returns the schema of a region's file.
+#[must_use]
+pub fn region_schema() -> Value {
+    sorted(derive::<RegionFile>())
+}
+
+fn sorted(mut schema: Value) -> Value {
+    schema.sort_all_objects();
+    schema
+}

@@ -1,0 +1,122 @@
+//! Checks the clients that authenticate with a token of an `[[upstream]]` against the providers, and
+//! against each other.
+
+use super::{
+    diagnostic::{Location, Report},
+    key::At,
+    preset::Product,
+    region_file::RegionFile,
+    tables::Tables,
+    upstream_table::UpstreamTable,
+    workload::{check_owner, identifying_claim, values},
+};
+use crate::{
+    client::{Client, Workload, WorkloadSubject},
+    naming::meant,
+    trust::{Marker, Upstream},
+};
+
+/// Checks that the upstreams of clients exist and can authenticate services, and that a token
+/// authenticates at most one client.
+pub(super) fn check(root: &At<RegionFile>, tables: &Tables<'_>, report: &mut Report<'_>) {
+    let names = root.upstream_names();
+    let issuer = root.region.at().and_then(|region| region.issuer.text());
+    let mut known: Vec<(&Client, &Workload)> = Vec::new();
+    for (table, client) in &tables.clients {
+        let Some(workload) = client.workload() else { continue };
+        let location = &table.auth.location;
+        let mut upstreams =
+            tables.upstreams.iter().filter_map(|(table, u)| Some((*table, u.upstreams.first()?)));
+        let found = upstreams.find(|(_, upstream)| upstream.name == workload.upstream);
+        let upstream = found.map(|(_, upstream)| upstream);
+        if !names.contains(&workload.upstream.as_str()) {
+            let message = format!("`{}` is not an upstream of this region", workload.upstream);
+            report.error(location, message, meant(&workload.upstream, &names));
+        } else if let Some(objection) = upstream.and_then(objection) {
+            let message = format!("tokens of `{}` cannot authenticate clients", workload.upstream);
+            report.error(location, message, Some(objection.to_owned()));
+        } else if let Some(found) = found {
+            check_selection(workload, found, location, report);
+        }
+        let is_exchanged = |upstream: &Upstream| {
+            let mut accepted = upstream.client_assertion.audience.iter().chain(issuer.as_deref());
+            accepted.any(|audience| upstream.audience.contains(audience))
+        };
+        if upstream.is_some_and(is_exchanged) {
+            let message = format!(
+                "a gateway that exchanges a token of `{}` could authenticate as `{}` with it",
+                workload.upstream, client.id
+            );
+            let hint = "`audience` of the upstream contains this region's \
+                        issuer, or one of `client_assertion.audience`: use another value there";
+            report.warning(location, message, Some(hint.to_owned()));
+        }
+        if let Some((other, _)) = known.iter().find(|(_, other)| share_tokens(workload, other)) {
+            let message =
+                format!("the same tokens would authenticate `{}` and `{}`", other.id, client.id);
+            let hint = "give the clients different subjects, or different values of the same member \
+                        in `required_claims`";
+            report.error(location, message, Some(hint.to_owned()));
+        }
+        known.push((client, workload));
+    }
+}
+
+/// Checks that a client without an exact subject is not open to the jobs of others.
+fn check_selection(
+    workload: &Workload,
+    (table, upstream): (&At<UpstreamTable>, &Upstream),
+    location: &Location,
+    report: &mut Report<'_>,
+) {
+    if matches!(workload.subject, WorkloadSubject::Exact(_)) {
+        return;
+    }
+    if let WorkloadSubject::Prefix(prefix) = &workload.subject
+        && values(prefix).iter().all(|part| upstream.issuer.split('/').any(|it| it == *part))
+    {
+        let message = format!("`{prefix}` only repeats the issuer, so it selects all of its jobs");
+        report.warning(location, message, Some("continue it with a project".to_owned()));
+    }
+    let conditions = [&upstream.required_claims[..], &workload.required_claims].concat();
+    // The upstream's own check has reported a missing owner.
+    let is_checked = Product::needs_owner(table.preset.cloned(), &upstream.issuer);
+    let is_shared = !is_checked && check_owner(table, &conditions, location, report);
+    let mut claims = conditions.iter().filter_map(identifying_claim);
+    let names_id =
+        claims.any(|at| ["id", "Id", "/sub", "/namespace"].iter().any(|end| at.ends_with(end)));
+    if workload.subject == WorkloadSubject::Any && !is_shared && !names_id {
+        let message = format!(
+            "no condition names an id, so jobs of other users of `{}` may meet them all",
+            upstream.issuer
+        );
+        let hint = "add a condition with `equals` on the id of the owner or the project";
+        report.warning(location, message, Some(hint.to_owned()));
+    }
+}
+
+/// Returns the reason why tokens of an upstream cannot authenticate clients.
+fn objection(upstream: &Upstream) -> Option<&'static str> {
+    if upstream.introspected {
+        Some("the upstream has `introspection`, but client assertions are checked by signature")
+    } else if upstream.tenant.is_some() {
+        Some(
+            "the upstream has `tenants`, which may use the same `sub`: write an `[[upstream]]` for one",
+        )
+    } else if upstream.profile.service.is_empty() {
+        Some("nothing tells its services from people: set `profile.service` of the upstream")
+    } else {
+        None
+    }
+}
+
+/// Returns whether a token could match both. A SPIFFE id is unique among all upstreams, because its
+/// token may have no `iss`.
+fn share_tokens(one: &Workload, other: &Workload) -> bool {
+    let excludes = |a: &Marker| other.required_claims.iter().any(|b| a.excludes(b));
+    // Without `iss`, the subject alone selects the upstream.
+    let is_same = one.upstream == other.upstream;
+    one.subject.overlaps(&other.subject)
+        && (is_same || (one.is_spiffe() && other.is_spiffe()))
+        && !(is_same && one.required_claims.iter().any(excludes))
+}

@@ -1,0 +1,73 @@
+//! The values of a configuration by key, which a policy keeps for comparisons.
+//! [`config`](crate::config) collects them, and computes the digests that need its schema.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use exequatur_core::fixed::FixedBytes;
+use exequatur_verify::jose::sha256;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The value of a file whose content is unknown.
+const UNREADABLE: &str = "no readable certificate";
+
+/// The values of a configuration, by the path of their key, such as `client["gateway"].grants`.
+/// Paths and values are printable on one line. Hashes of secrets and the contents of files are
+/// SHA-256 fingerprints.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ConfigValues(pub(crate) BTreeMap<String, String>);
+
+/// A key with different values in two configurations.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ChangedValue {
+    /// The path of the key.
+    pub key: String,
+    /// The old value, or `None` if the key had neither a value nor a default.
+    pub old: Option<String>,
+    /// The new value, or `None` if the key has neither a value nor a default.
+    pub new: Option<String>,
+}
+
+impl ConfigValues {
+    /// Returns the keys whose values differ, in the order of their paths.
+    #[must_use]
+    pub fn compare(&self, new: &Self) -> Vec<ChangedValue> {
+        let keys: BTreeSet<&String> = self.0.keys().chain(new.0.keys()).collect();
+        let change = |key: &String| {
+            let (old, new) = (self.0.get(key), new.0.get(key));
+            (old != new).then(|| ChangedValue {
+                key: key.clone(),
+                old: old.cloned(),
+                new: new.cloned(),
+            })
+        };
+        keys.into_iter().filter_map(change).collect()
+    }
+
+    /// Returns the files that both configurations name, and whose content neither knows.
+    pub(crate) fn unreadable(&self, new: &Self) -> Vec<String> {
+        let is_unreadable = |(key, value): &(&String, &String)| {
+            *value == UNREADABLE && new.0.get(*key) == Some(value)
+        };
+        self.0.iter().filter(is_unreadable).map(|(key, _)| key.clone()).collect()
+    }
+
+    /// Returns the keys of the contents of the files that conditions name.
+    pub(crate) fn condition_files(&self) -> BTreeSet<String> {
+        let is_file = |key: &str| key.starts_with("condition[") && key.ends_with("].file");
+        let files = self.0.iter().filter(|(key, _)| is_file(key));
+        files.map(|(_, path)| format!("content of file {path}")).collect()
+    }
+
+    /// Adds the content of a file that the configuration names by `path` in `key`. The file must
+    /// contain no secret, because a fingerprint confirms a guess.
+    pub(crate) fn add_file(&mut self, key: &str, path: &str, content: Option<&[u8]>) {
+        let value = content.map_or_else(|| UNREADABLE.to_owned(), fingerprint);
+        self.0.insert(format!("content of {key} {path:?}"), value);
+    }
+}
+
+/// Returns the value that stands for a secret's hash or for the content of a file.
+pub(crate) fn fingerprint(bytes: &[u8]) -> String {
+    format!("fingerprint {}", FixedBytes(sha256(bytes)))
+}
