@@ -140,7 +140,9 @@ pub fn decide(
             | RequestedGrant::Own(_)
             | RequestedGrant::Refresh(_),
             _,
-        ) => Err(refusal::INTERNAL_FAULT.into()),
+        ) => {
+            Err(refusal::INTERNAL_FAULT.because("the presented tokens are those of another grant"))
+        }
     }
 }
 

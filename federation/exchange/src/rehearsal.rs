@@ -312,7 +312,8 @@ fn call(
 ) -> Result<Authorization, Refusal> {
     let policy = context.policy;
     let token = RegionalToken::from_stored(&received.token.to_payload(), &policy.issuer);
-    let token = token.ok_or(refusal::INTERNAL_FAULT)?.open(context.sealing.keys);
+    let unreadable = || refusal::INTERNAL_FAULT.because("the received token cannot be read back");
+    let token = token.ok_or_else(unreadable)?.open(context.sealing.keys);
     let (token, client) = (Arc::new(token), AuthenticatedClient::rehearsed(client));
     let subject = RegionalSubject::Own(Some(Arc::clone(&token)));
     let asked = precheck(policy, &client, request, Some(&subject))?;

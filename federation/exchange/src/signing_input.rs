@@ -19,8 +19,10 @@ pub(crate) fn build_signing_input(
     key: &KeyId,
     algorithm: Algorithm,
 ) -> Result<SigningInput, Refusal> {
-    let input = SigningInput::new(algorithm, token.typ, key, &token.members())
-        .map_err(|_| refusal::INTERNAL_FAULT)?;
+    let input =
+        SigningInput::new(algorithm, token.typ, key, &token.members()).map_err(|error| {
+            refusal::INTERNAL_FAULT.because(format!("cannot encode the token: {error}"))
+        })?;
     // A dot and the signature in base64url; RSA keys of a region have at most 3072 bits.
     let signature_bytes = match algorithm {
         Algorithm::EdDsa | Algorithm::Es256 => 87,
