@@ -1,4 +1,5 @@
-//! Each refusal has a test in which a node answers a request with it.
+//! Each refusal has a test in which a node answers a request with it, and `internal_fault` always
+//! has a cause.
 
 use std::collections::BTreeSet;
 
@@ -64,4 +65,50 @@ fn check_ignores_refusals_named_only_in_comments() {
     let test = SourceFile::new("node/server/tests/a.rs", test);
     assert!(receives_answers(&test));
     assert_bites(&unexpected(&catalogue, &[test]), 2, "`scope_lost`");
+}
+
+/// Returns the places that refuse with `internal_fault` without a cause, or that ignore the error
+/// which is the cause. Its remedy tells the operator that the log has one.
+fn without_cause(source: &SourceFile) -> Vec<Violation> {
+    let code = source.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+    let mut found = Vec::new();
+    for (at, name) in code.match_indices("INTERNAL_FAULT") {
+        let (before, rest) = code.split_at(at);
+        let after = rest.strip_prefix(name).unwrap().trim_start();
+        let line = before.rsplit('\n').next().unwrap().trim();
+        let statement = before.rsplit(';').next().unwrap().trim_start();
+        let is_mention = line.starts_with("//")
+            || statement.lines().any(|line| line.starts_with("use "))
+            || line.trim_end_matches("refusal::").trim_end().ends_with("==");
+        let has_cause = after.starts_with(".because(") && !statement.contains("map_err(|_|");
+        if !is_mention && !has_cause {
+            let message = "the cause is lost: use `map_err(internal_fault(STEP))` for an error, and \
+                           `INTERNAL_FAULT.because(TEXT)` where there is none";
+            found.push(source.violation(before.matches('\n').count() + 1, message));
+        }
+    }
+    found
+}
+
+#[test]
+fn every_internal_fault_has_a_cause() {
+    let mut sources = files(&["rs"]);
+    sources.retain(|source| !source.is_test() && source.path != CATALOGUE);
+    assert_none(&sources.iter().flat_map(without_cause).collect::<Vec<_>>());
+}
+
+#[test]
+fn check_finds_a_discarded_cause() {
+    let permitted = "use refusal::{INTERNAL_FAULT, Refusal};\n\
+                     let is_ours = id == refusal::INTERNAL_FAULT;\n\
+                     let missing = || refusal::INTERNAL_FAULT.because(\"no group\");\n";
+    for planted in [
+        "draw().map_err(|_| refusal::INTERNAL_FAULT)?;",
+        "draw().map_err(|_| refusal::INTERNAL_FAULT.because(\"it failed\"))?;",
+        "group.ok_or(INTERNAL_FAULT)?;",
+        "return Err(refusal::INTERNAL_FAULT.into());",
+    ] {
+        let source = SourceFile::new("node/server/src/a.rs", &format!("{permitted}{planted}"));
+        assert_bites(&without_cause(&source), 4, "the cause is lost");
+    }
 }

@@ -34,7 +34,10 @@ use exequatur_policy::{
 use http::{HeaderName, request::Parts};
 
 use super::{
-    message::{refused::RequestRefusal, request_id::RequestId},
+    message::{
+        refused::{RequestRefusal, internal_fault},
+        request_id::RequestId,
+    },
     state::{Facade, SharedState, refusal_log::RefusedRequest},
 };
 
@@ -173,7 +176,10 @@ impl<'f> Call<'f> {
         let keeps = [refusal::CLIENT_ASSERTION_REPLAYED, refusal::PROOF_NONCE_NEEDED].contains(&id);
         let used = self.assertion_used.load(Ordering::Relaxed);
         let replay = client.replay().filter(|_| !used && !keeps);
-        self.record(&record, kind, replay).await.err().unwrap_or(refused)
+        let Err(failed) = self.record(&record, kind, replay).await else { return refused };
+        // The client gets this refusal in place of the first, so the log needs its cause too.
+        self.log(Some(name), &failed.refusal);
+        failed
     }
 
     pub(super) fn counted_refusal(
@@ -201,7 +207,8 @@ impl<'f> Call<'f> {
             counted.count(kind, self.now);
             return Ok(());
         }
-        let item = AuditItem::from_record(record).map_err(|_| refusal::INTERNAL_FAULT)?;
+        let item =
+            AuditItem::from_record(record).map_err(internal_fault("encode the audit record"))?;
         let item = match replay {
             Some(replay) => item.once(replay),
             None => item,

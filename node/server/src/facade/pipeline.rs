@@ -288,7 +288,9 @@ impl<'f> Call<'f> {
             Err(KeysError::Unavailable { retry_after, .. }) => {
                 Err(RequestRefusal::until(unavailable, retry_after.seconds()))
             }
-            Err(KeysError::UnknownIssuer) => Err(refusal::INTERNAL_FAULT.into()),
+            Err(KeysError::UnknownIssuer) => Err(refusal::INTERNAL_FAULT
+                .because("the policy has an issuer for which the node keeps no keys")
+                .into()),
         }
     }
 

@@ -13,7 +13,7 @@ use axum::{
 };
 use exequatur_core::{fixed::Digest, refusal};
 use exequatur_issuance::audit::CounterKey;
-use exequatur_platform::{net::authority, telemetry::metrics::Endpoint};
+use exequatur_platform::{entropy::EntropyError, net::authority, telemetry::metrics::Endpoint};
 use http::{
     Uri,
     uri::{Authority, Scheme},
@@ -21,14 +21,14 @@ use http::{
 
 use super::{
     gateway::ext_authz,
-    message::{error_response::render, request_id::RequestId},
+    message::{error_response::render, refused::internal_fault, request_id::RequestId},
     pipeline,
     public::{
         authorize, challenge, error_text, in_service, in_service_redirect, jwks, metadata, refuse,
         status_list,
     },
     stack::{Routes, StackRefusal, readable_from_any_origin},
-    state::Facade,
+    state::{Facade, refusal_log::RefusedRequest},
 };
 
 /// The state of the revision in force, with its routes. All clones share it.
@@ -141,14 +141,21 @@ pub fn stack_refusal_response(
     id: Option<&RequestId>,
 ) -> Response {
     let refusal = match why {
-        StackRefusal::ContentEncoded => refusal::CONTENT_TYPE_UNSUPPORTED,
-        StackRefusal::Overloaded | StackRefusal::TimedOut => refusal::OVERLOADED,
-        StackRefusal::NoEntropy | StackRefusal::Panicked => refusal::INTERNAL_FAULT,
+        StackRefusal::ContentEncoded => refusal::CONTENT_TYPE_UNSUPPORTED.into(),
+        StackRefusal::Overloaded | StackRefusal::TimedOut => refusal::OVERLOADED.into(),
+        StackRefusal::NoEntropy => internal_fault("draw a request id")(EntropyError),
+        StackRefusal::Panicked => {
+            refusal::INTERNAL_FAULT.because("the handler panicked: standard error has its message")
+        }
     };
-    facade.shared.counted.count(CounterKey::Stranger(refusal.as_str()), facade.shared.clock.now());
-    facade.shared.metrics.requests.unanswered(refusal);
+    let shared = &facade.shared;
+    shared.counted.count(CounterKey::Stranger(refusal.id.as_str()), shared.clock.now());
+    shared.metrics.requests.unanswered(refusal.id);
     let id = id.map(RequestId::to_string).unwrap_or_default();
-    render(&facade.policy.issuer, &refusal.into(), &id, why.retry_after_seconds())
+    let endpoint = Endpoint::Unrouted.name();
+    let request = RefusedRequest { id: &id, trace_id: None, endpoint, client: None };
+    facade.memory.refusal_log.add(request, &refusal, shared.clock.monotonic());
+    render(&facade.policy.issuer, &refusal, &id, why.retry_after_seconds())
 }
 
 async fn unknown_address(State(facade): State<Arc<Facade>>, request: Request) -> Response {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use exequatur_core::{
     oauth::{GRANT_TOKEN_EXCHANGE, TokenType},
-    refusal::{self, Refusal, RefusalId},
+    refusal::{self, Refusal},
     time::UnixTime,
 };
 use exequatur_exchange::{
@@ -29,7 +29,7 @@ use super::{
     message::{
         answer::{AS_OF, Answer},
         form::Form,
-        refused::RequestRefusal,
+        refused::{RequestRefusal, internal_fault},
     },
     state::swapped_tokens::SwappedToken,
     token::{exchange_for_gateway, proofs},
@@ -300,8 +300,9 @@ fn check(
 }
 
 /// Returns the headers for the service. Each request has all of them, and none is empty.
-fn headers(token: &Introspection, authorization: HeaderValue) -> Result<HeaderMap, RefusalId> {
-    let claims = serde_json::to_vec(token.members()).map_err(|_| refusal::INTERNAL_FAULT)?;
+fn headers(token: &Introspection, authorization: HeaderValue) -> Result<HeaderMap, Refusal> {
+    let claims =
+        serde_json::to_vec(token.members()).map_err(internal_fault("encode the claims"))?;
     let roles: Vec<String> = token.roles().map(percent_encode_name).collect();
     let texts = [
         (SUBJECT, percent_encode_name(token.text("sub"))),
@@ -313,7 +314,11 @@ fn headers(token: &Introspection, authorization: HeaderValue) -> Result<HeaderMa
     let mut headers = HeaderMap::with_capacity(texts.len() + 2);
     for (name, text) in texts {
         let text = if text.is_empty() { NOTHING.to_owned() } else { text };
-        headers.insert(name, HeaderValue::try_from(text).map_err(|_| refusal::INTERNAL_FAULT)?);
+        headers.insert(
+            name,
+            HeaderValue::try_from(text)
+                .map_err(internal_fault("write a header for the service"))?,
+        );
     }
     headers.insert(AUTHORIZATION, authorization);
     // Neither logs nor the compression of HTTP/2 may remember them.

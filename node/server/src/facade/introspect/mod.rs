@@ -29,7 +29,7 @@ use super::{
     message::{
         answer::{Answer, JSON},
         form::Form,
-        refused::RequestRefusal,
+        refused::{RequestRefusal, internal_fault},
     },
     state::Facade,
 };
@@ -55,7 +55,8 @@ pub(super) async fn answer(
     let (media, body) = if wants_signed(headers) {
         (SIGNED, sign_response(call, client, &answer, as_of).await?)
     } else {
-        let body = serde_json::to_vec(answer.members()).map_err(|_| refusal::INTERNAL_FAULT)?;
+        let body =
+            serde_json::to_vec(answer.members()).map_err(internal_fault("encode the answer"))?;
         (JSON, body)
     };
     // Check the view again, because signing may have taken long.

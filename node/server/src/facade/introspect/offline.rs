@@ -13,7 +13,10 @@ use serde_json::json;
 
 use crate::facade::{
     call::Call,
-    message::{answer::Answer, refused::RequestRefusal},
+    message::{
+        answer::Answer,
+        refused::{RequestRefusal, internal_fault},
+    },
 };
 
 /// The header with the last event that a client has received (WHATWG HTML section 9.2.4).
@@ -33,7 +36,7 @@ pub(crate) async fn lists(
     let ids = call.shared.lists.ids();
     let addresses: Vec<String> = ids.into_iter().map(|id| status_list::uri(issuer, id)).collect();
     let body = serde_json::to_vec(&json!({ "status_lists": addresses }));
-    Ok(Answer::Json(body.map_err(|_| refusal::INTERNAL_FAULT)?))
+    Ok(Answer::Json(body.map_err(internal_fault("encode the answer"))?))
 }
 
 /// Opens the feed of revocations for a client that represents a resource. If the client is blocked or

@@ -1,7 +1,6 @@
 //! Asks the provider's user API before a refresh. Its word that a user has left takes the same way as a
 //! logout.
 
-use exequatur_core::refusal;
 use exequatur_exchange::{
     account::{Account, AccountFacts},
     revocation::{RevocationMode, order},
@@ -10,7 +9,10 @@ use exequatur_exchange::{
 use exequatur_policy::client::ClientId;
 
 use super::notice::{Notice, present};
-use crate::facade::{call::Call, message::refused::RequestRefusal};
+use crate::facade::{
+    call::Call,
+    message::refused::{RequestRefusal, internal_fault},
+};
 
 /// Returns what the provider says about the user of a login. If the user has left, all their logins and
 /// tokens have ended by then.
@@ -35,8 +37,7 @@ pub(in crate::facade) async fn check_account(
         upstream: account.upstream,
         kind: leaver.target.kind(),
         signal: Some(leaver.signal),
-        revocations: revocations
-            .map_err(|error| refusal::INTERNAL_FAULT.because(error.to_string()))?,
+        revocations: revocations.map_err(internal_fault("determine what to revoke"))?,
         replay: leaver.replay,
         outdated_replay: None,
         credential: None,

@@ -46,7 +46,8 @@ pub(super) async fn answer(
         Ok(_) => 1,
         Err(_) => 2,
     };
-    join_all(outcomes).await.into_iter().min_by_key(rank).ok_or(refusal::INTERNAL_FAULT)?
+    let worst = join_all(outcomes).await.into_iter().min_by_key(rank);
+    worst.ok_or_else(|| refusal::INTERNAL_FAULT.because("no region has answered the provider"))?
 }
 
 async fn answer_for(

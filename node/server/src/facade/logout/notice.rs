@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::facade::{
     call::{Call, audit_refusal},
-    message::refused::RequestRefusal,
+    message::refused::{RequestRefusal, internal_fault},
 };
 
 /// The maximum time for looking up the tokens of a login.
@@ -60,7 +60,7 @@ impl Notice<'_> {
         let outbox = call.shared.outbox.as_ref().ok_or(refusal::NOT_FOUND)?;
         let abroad = remote_revocations(call, outbox, &self.revocations).await;
         let draft = outbox.draft([self.revocations.as_slice(), &abroad].concat());
-        let draft = draft.map_err(|_| refusal::INTERNAL_FAULT)?;
+        let draft = draft.map_err(internal_fault("draft the revocation"))?;
         let item = self.audit_item(call, &draft)?;
         // Save the record first: a repeated token must not cause another proposal.
         let fault = call.shared.audit.record(item.clone()).await.err();
@@ -91,7 +91,8 @@ impl Notice<'_> {
             to: receivers.cloned().collect(),
         };
         let record = AuditRecord::new(call.now, Some(call.request_id.clone()), event);
-        let item = AuditItem::from_record(&record).map_err(|_| refusal::INTERNAL_FAULT)?;
+        let item =
+            AuditItem::from_record(&record).map_err(internal_fault("encode the audit record"))?;
         let item = item.forgetting(self.outdated_replay);
         // The log reports the first entry that it has, so a repetition is not taken for a misuse.
         Ok(self.credential.into_iter().fold(draft.attach(item).once(self.replay), AuditItem::once))

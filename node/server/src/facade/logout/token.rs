@@ -10,7 +10,10 @@ use super::notice::{Notice, present};
 use crate::facade::{
     call::Call,
     issuer_keys::issuer_keys,
-    message::{form::Form, refused::RequestRefusal},
+    message::{
+        form::Form,
+        refused::{RequestRefusal, internal_fault},
+    },
 };
 
 pub(super) async fn accept(
@@ -24,7 +27,9 @@ pub(super) async fn accept(
     let token = form.required("logout_token")?;
     let presented = PresentedToken::Read(UnverifiedJws::parse(token));
     let keys = issuer_keys(call, &presented).await?;
-    let PresentedToken::Read(read) = presented else { return Err(refusal::INTERNAL_FAULT.into()) };
+    let PresentedToken::Read(read) = presented else {
+        return Err(refusal::INTERNAL_FAULT.because("the logout token was not parsed").into());
+    };
     let now = present(call);
     let logout = logged_out(call.policy(), read, keys.as_ref(), now)
         .map_err(|refused| report_and_refuse(call, refused))?;
@@ -33,7 +38,7 @@ pub(super) async fn accept(
         upstream: logout.upstream(),
         kind: logout.named().kind(),
         signal: None,
-        revocations: revocations.map_err(|_| refusal::INTERNAL_FAULT)?,
+        revocations: revocations.map_err(internal_fault("determine what to revoke"))?,
         replay: logout.replay(&call.facade.seal),
         outdated_replay: None,
         credential: None,

@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use exequatur_core::refusal::{Refusal, RefusalId};
+use exequatur_core::refusal::{self, Refusal, RefusalId};
 use exequatur_platform::{error_chain::with_causes, rate::RetryAfter};
 
 /// A refused request.
@@ -28,6 +28,16 @@ impl RequestRefusal {
     pub(crate) fn after(id: RefusalId, wait: RetryAfter) -> Self {
         Self::until(id, u32::try_from(wait.seconds).unwrap_or(u32::MAX))
     }
+}
+
+/// Returns a function for `map_err` that refuses a request with `internal_fault`, because the node
+/// could not do a `step`, such as "encode the answer".
+///
+/// The remedy of that id sends the operator to the log with the request id. So the error becomes the
+/// cause of the refusal, which is logged with that id, as a [fault](RequestRefusal::fault) is not. The
+/// error's text must contain no value of the request.
+pub(crate) fn internal_fault<E: Error + 'static>(step: &'static str) -> impl FnOnce(E) -> Refusal {
+    move |error| refusal::INTERNAL_FAULT.because(format!("cannot {step}: {}", with_causes(&error)))
 }
 
 impl From<RefusalId> for RequestRefusal {

@@ -5,7 +5,7 @@ mod operator;
 mod revocable;
 
 use exequatur_audit::{AuditRecord, Event};
-use exequatur_core::refusal;
+use exequatur_core::refusal::{self, Refusal};
 use exequatur_exchange::{
     authenticate::AuthenticatedClient,
     revocation::{Revocation, RevokeDecision, revoke},
@@ -21,7 +21,11 @@ use self::revocable::{RevocableText, find_revocable};
 use super::{
     call::{Call, audit_refusal},
     lookup::find_login,
-    message::{answer::Answer, form::Form, refused::RequestRefusal},
+    message::{
+        answer::Answer,
+        form::Form,
+        refused::{RequestRefusal, internal_fault},
+    },
 };
 
 pub(super) async fn answer(
@@ -82,15 +86,21 @@ pub(super) async fn end_reused(call: &Call<'_>, refresh_token: &str) -> Result<(
     let Some(login) = find_login(call.facade, refresh_token).await? else { return Ok(()) };
     let record =
         AuditRecord::new(call.now, Some(call.request_id.clone()), login_ended_event(&login, true));
-    let item = AuditItem::from_record(&record).map_err(|_| refusal::INTERNAL_FAULT)?;
-    let outbox = call.shared.outbox.as_ref().ok_or(refusal::INTERNAL_FAULT)?;
+    let item =
+        AuditItem::from_record(&record).map_err(internal_fault("encode the audit record"))?;
+    let outbox = outbox(call)?;
     let draft = outbox.draft(vec![outbox.token_revocation(login.revocation())]);
-    let draft = draft.map_err(|_| refusal::INTERNAL_FAULT)?;
+    let draft = draft.map_err(internal_fault("draft the revocation"))?;
     call.shared.audit.record(draft.attach(item)).await.map_err(|e| audit_refusal(&e))?;
     let mut delivery = outbox.deliver(&draft);
     delivery.propose().await;
     delivery.end(Instant::now()).await;
     Ok(())
+}
+
+fn outbox<'f>(call: &Call<'f>) -> Result<&'f Outbox, Refusal> {
+    let missing = || refusal::INTERNAL_FAULT.because("the node has no outbox for revocations");
+    call.shared.outbox.as_ref().ok_or_else(missing)
 }
 
 fn item(
@@ -99,7 +109,8 @@ fn item(
     event: Event,
 ) -> Result<AuditItem, RequestRefusal> {
     let record = AuditRecord::new(call.now, Some(call.request_id.clone()), event);
-    let item = AuditItem::from_record(&record).map_err(|_| refusal::INTERNAL_FAULT)?;
+    let item =
+        AuditItem::from_record(&record).map_err(internal_fault("encode the audit record"))?;
     Ok(match client.replay() {
         Some(replay) => item.once(replay),
         None => item,
@@ -119,9 +130,9 @@ async fn send(
     revocation: Revocation,
     item: AuditItem,
 ) -> Result<Answer, RequestRefusal> {
-    let outbox = call.shared.outbox.as_ref().ok_or(refusal::INTERNAL_FAULT)?;
+    let outbox = outbox(call)?;
     let draft = outbox.draft(vec![outbox.token_revocation(revocation)]);
-    let draft = draft.map_err(|_| refusal::INTERNAL_FAULT)?;
+    let draft = draft.map_err(internal_fault("draft the revocation"))?;
     let item = draft.attach(item);
     // If the client used an assertion, save the record first: a repeated assertion must not cause a
     // proposal.

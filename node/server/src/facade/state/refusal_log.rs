@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_core::refusal::{Refusal, RefusalId};
+use exequatur_core::refusal::{INTERNAL_FAULT, Refusal, RefusalId};
 use exequatur_platform::sync::lock;
 use exequatur_policy::client::ClientId;
 
@@ -58,7 +58,7 @@ struct Window {
 
 impl RefusalLog {
     /// Logs the cause of a refusal. Without one, the description of its id is the cause, if the
-    /// request of an authenticated client is at fault. Faults of the node are logged elsewhere.
+    /// request of an authenticated client is at fault. Outages of the node are logged elsewhere.
     pub(crate) fn add(&self, request: RefusedRequest<'_>, refusal: &Refusal, now: Duration) {
         let RefusedRequest { id: request_id, trace_id, endpoint, client } = request;
         let cause = match &refusal.cause {
@@ -76,9 +76,18 @@ impl RefusalLog {
             }
             window.reserve_line(client, refusal.id, cause.clone())
         };
-        if has_line {
-            let client = client.map(ClientId::as_str);
-            let error_id = refusal.id.as_str();
+        if !has_line {
+            return;
+        }
+        let client = client.map(ClientId::as_str);
+        let error_id = refusal.id.as_str();
+        // No health check reports such a fault, so a log without `info` must have it too.
+        if refusal.id == INTERNAL_FAULT {
+            tracing::warn!(
+                request_id, trace_id, endpoint, client, error_id, %cause,
+                "failed to process a request"
+            );
+        } else {
             tracing::info!(
                 request_id, trace_id, endpoint, client, error_id, %cause,
                 "refused a request"
@@ -116,7 +125,8 @@ impl Window {
         cause: Cow<'static, str>,
     ) -> bool {
         let lines = self.lines.entry((client.cloned(), id, cause)).or_default();
-        let is_stranger = client.is_none();
+        // Strangers must not be able to hide a fault of the node. Its causes are few.
+        let is_stranger = client.is_none() && id != INTERNAL_FAULT;
         if *lines >= LINES_MAX || (is_stranger && self.strangers >= STRANGERS_LINES_MAX) {
             *self.unlogged.entry((client.cloned(), id)).or_default() += 1;
             return false;
@@ -195,5 +205,17 @@ mod tests {
         }
         log.report(START + WINDOW);
         assert_eq!(lines.take().len(), 61, "60 lines, and one with the count");
+    }
+
+    #[test]
+    fn strangers_cannot_hide_an_internal_fault() {
+        let (log, lines) = (RefusalLog::default(), LogLines::default());
+        let _listening = lines.listen();
+        for number in 0..STRANGERS_LINES_MAX {
+            let refusal = CLIENT_AUTHENTICATION_FAILED.because(format!("client {number}"));
+            log.add(by("r", None), &refusal, START);
+        }
+        log.add(by("r", None), &INTERNAL_FAULT.because("no entropy"), START);
+        assert_eq!(lines.take().last().unwrap(), "failed to process a request");
     }
 }

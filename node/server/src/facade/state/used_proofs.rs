@@ -59,7 +59,8 @@ impl UsedProofs {
         let group = self.group_index(subject);
         let mut table = lock(&self.table);
         let Table { used, groups } = &mut *table;
-        let group = groups.get_mut(group).ok_or(refusal::INTERNAL_FAULT)?;
+        let missing = || refusal::INTERNAL_FAULT.because("the table of used proofs lacks a group");
+        let group = groups.get_mut(group).ok_or_else(missing)?;
         if group.dropped.is_some_and(|dropped| proof.expires <= dropped) {
             let text = "`iat` is no later than that of a proof that this node had no room for";
             return Err(refusal::PROOF_INVALID.because(text));

@@ -5,13 +5,16 @@ use std::{sync::Arc, time::Duration};
 
 use axum::{body::Body, extract::Request};
 use bytes::Bytes;
-use exequatur_core::time::Ttl;
+use exequatur_core::{
+    oauth::{GRANT_TOKEN_EXCHANGE, TokenType},
+    time::Ttl,
+};
 use exequatur_exchange::seal::{ReaderKey, SealKeys, Versions};
 use exequatur_issuance::{audit::faulty::FaultyStore, stored_tokens::StoredTokens};
 use exequatur_ledger::{Mode, Revoke, Target};
 use exequatur_platform::{
     clock::Clock as _,
-    entropy::{NoEntropy, SystemEntropy},
+    entropy::{EntropyError, NoEntropy, SystemEntropy},
     net::BodyError,
     telemetry::{logs::testing::LogLines, metrics::Endpoint},
 };
@@ -23,11 +26,12 @@ use http_body_util::StreamBody;
 use tokio::sync::watch;
 use tower::ServiceExt as _;
 
-use super::lab::{Lab, ORDERS, PAYROLL, RELAY, read, seal_keys};
+use super::lab::{Lab, ORDERS, PAYROLL, RELAY, read, request, seal_keys};
 use crate::facade::{
+    message::request_id::RequestId,
     pipeline::serve,
     router::{router, stack_refusal_response},
-    stack::{StackLimits, StackParts, fixed, stack},
+    stack::{StackLimits, StackParts, StackRefusal, fixed, stack},
 };
 
 #[tokio::test]
@@ -35,8 +39,56 @@ async fn without_randomness_nothing_is_issued() {
     let mut lab = Lab::start().await;
     lab.confirm();
     lab.facade_mut().shared.entropy = Arc::new(NoEntropy);
-    assert_eq!(lab.exchange(ORDERS).await.error(), (503, "internal_fault".to_owned()));
+    let cause = format!("cannot draw the id of the token: {EntropyError}");
+    assert_logs_internal_fault(&lab, exchange_request(&lab), &cause).await;
     assert!(lab.records("token_authorized").await.is_empty());
+}
+
+#[tokio::test]
+async fn log_says_that_the_status_list_has_no_free_index() {
+    let lab = Lab::start().await;
+    lab.confirm();
+    lab.facade.shared.indexes.retire(|_| true);
+    let cause = "the status list is full and the next one is not saved yet";
+    assert_logs_internal_fault(&lab, exchange_request(&lab), cause).await;
+}
+
+#[tokio::test]
+async fn log_says_that_a_handler_panicked() {
+    let lab = Lab::start().await;
+    let lines = LogLines::default();
+    let _listening = lines.listen();
+    let id = RequestId::draw(&SystemEntropy::default()).unwrap();
+    let answer = read(stack_refusal_response(&lab.facade, StackRefusal::Panicked, Some(&id))).await;
+    assert_eq!(answer.error(), (503, "internal_fault".to_owned()));
+    assert_line(&lines, &id, "the handler panicked");
+}
+
+fn exchange_request(lab: &Lab) -> Request {
+    let token = lab.provider_token("alice");
+    request(&[
+        ("grant_type", GRANT_TOKEN_EXCHANGE),
+        ("subject_token", &token),
+        ("subject_token_type", TokenType::AccessToken.urn()),
+        ("resource", ORDERS),
+    ])
+}
+
+/// Follows the remedy of `internal_fault`: looks for the cause in the log by the request id.
+async fn assert_logs_internal_fault(lab: &Lab, mut request: Request, cause: &str) {
+    let lines = LogLines::default();
+    let _listening = lines.listen();
+    let id = RequestId::draw(&SystemEntropy::default()).unwrap();
+    request.extensions_mut().insert(id);
+    let answer = read(serve(&lab.facade, Endpoint::Token, request).await).await;
+    assert_eq!(answer.error(), (503, "internal_fault".to_owned()));
+    assert_line(&lines, &id, cause);
+}
+
+fn assert_line(lines: &LogLines, id: &RequestId, cause: &str) {
+    let logged = lines.take_with_fields();
+    let has_both = |line: &String| line.contains(&id.to_string()) && line.contains(cause);
+    assert!(logged.iter().any(has_both), "no line has `{id}` and `{cause}`: {logged:?}");
 }
 
 /// The token may be valid, so the node must not report it as inactive.
@@ -165,7 +217,7 @@ async fn a_request_above_the_limit_gets_retry_after() {
 #[tokio::test]
 async fn a_request_that_is_shed_counts_against_availability() {
     let lab = Lab::start().await;
-    stack_refusal_response(&lab.facade, crate::facade::stack::StackRefusal::Overloaded, None);
+    stack_refusal_response(&lab.facade, StackRefusal::Overloaded, None);
     let metrics = lab.facade.shared.metrics.text().unwrap();
     assert!(metrics.contains(r#"request_failures_total{endpoint="unrouted"} 1"#));
     assert!(metrics.contains(r#"requests_total{endpoint="unrouted",outcome="overloaded"} 1"#));

@@ -34,7 +34,7 @@ use http::HeaderMap;
 use super::grant_input::PresentedTokens;
 use crate::facade::{
     call::{Call, PROOF},
-    message::refused::RequestRefusal,
+    message::refused::{RequestRefusal, internal_fault},
     state::Facade,
 };
 
@@ -67,7 +67,7 @@ pub(super) fn gather<'f>(
     tokens: PresentedTokens,
     proved: Option<ProvedKey>,
     keeps_login: bool,
-) -> Result<(Facts, ReservedIndexes<'f>), RefusalId> {
+) -> Result<(Facts, ReservedIndexes<'f>), Refusal> {
     let (facade, shared) = (call.facade, call.shared);
     // Read the age of the view first, then the ledger position for the new token, then the
     // revocations. A revocation that arrives in between has a later position than the token, and so
@@ -78,15 +78,17 @@ pub(super) fn gather<'f>(
     let ledger = shared.revocations.ledger().load();
 
     let key = signing_key(facade, grant)?;
-    let reserve = || shared.indexes.reserve().map_err(|_| refusal::INTERNAL_FAULT);
+    let reserve =
+        || shared.indexes.reserve().map_err(internal_fault("reserve an index of the status list"));
     let indexes = ReservedIndexes(reserve()?, keeps_login.then(reserve).transpose()?);
     let refresh_token = || random_opaque_token(facade, OpaqueUse::Refresh);
     let login = match &indexes.1 {
         Some(index) => Some((index.reference(), [refresh_token()?, refresh_token()?])),
         None => None,
     };
-    let token_id =
-        TokenId::new(draw(shared.entropy.as_ref()).map_err(|_| refusal::INTERNAL_FAULT)?);
+    let token_id = TokenId::new(
+        draw(shared.entropy.as_ref()).map_err(internal_fault("draw the id of the token"))?,
+    );
     let (now, network, status) = (call.now, call.network, indexes.0.reference());
     let facts = Facts {
         tokens,
@@ -178,8 +180,9 @@ fn signing_key(
 pub(super) fn random_opaque_token(
     facade: &Facade,
     used: OpaqueUse,
-) -> Result<OpaqueToken, RefusalId> {
-    let bytes = draw(facade.shared.entropy.as_ref()).map_err(|_| refusal::INTERNAL_FAULT)?;
+) -> Result<OpaqueToken, Refusal> {
+    let bytes =
+        draw(facade.shared.entropy.as_ref()).map_err(internal_fault("draw an opaque token"))?;
     Ok(OpaqueToken::new(used, &facade.opaque_origin().mark(bytes)))
 }
 

@@ -128,7 +128,7 @@ pub(super) async fn gather_tokens(
             let presented = PresentedToken::Read(UnverifiedJws::parse(form.required("assertion")?));
             let keys = issuer_keys(call, &presented).await?;
             let PresentedToken::Read(assertion) = presented else {
-                return Err(refusal::INTERNAL_FAULT.into());
+                return Err(refusal::INTERNAL_FAULT.because("the assertion was not parsed").into());
             };
             return Ok(PresentedTokens::Grant(Box::new(assertion), keys));
         }
@@ -146,7 +146,8 @@ pub(super) async fn gather_tokens(
     }
     let text = form.required("subject_token")?;
     let client = client.client().id.as_str();
-    let SubjectToken { presented, .. } = subject.ok_or(refusal::INTERNAL_FAULT)?;
+    let unread = || refusal::INTERNAL_FAULT.because("the subject token was not read");
+    let SubjectToken { presented, .. } = subject.ok_or_else(unread)?;
     let subject = gather_token(call, client, text, presented).await?;
     let actor = match form.optional("actor_token")? {
         Some(text) => {
@@ -166,7 +167,9 @@ async fn gather_call(
 ) -> Result<PresentedTokens, RequestRefusal> {
     let Some(RegionalSubject::Own(Some(token))) = subject.and_then(|subject| subject.regional)
     else {
-        return Err(refusal::INTERNAL_FAULT.into());
+        return Err(refusal::INTERNAL_FAULT
+            .because("the subject token of a call is not of this region")
+            .into());
     };
     let subject = find_subject(call.facade, form.required("subject_token")?).await?;
     let has_actor = form.optional("actor_token")?.is_some();

@@ -39,7 +39,11 @@ use self::{
 };
 use super::{
     call::{Call, audit_refusal, signing_refusal},
-    message::{answer::Answer, form::Form, refused::RequestRefusal},
+    message::{
+        answer::Answer,
+        form::Form,
+        refused::{RequestRefusal, internal_fault},
+    },
     revoke::end_reused,
     state::Facade,
 };
@@ -199,8 +203,9 @@ fn audit_item(
     };
     let subject = shared.stored_tokens.seal_subject(authorization, opaque, &record);
     let stored = stored.and_then(|stored| Ok(stored.into_iter().chain(login?).chain(subject?)));
-    let stored = stored.map_err(|_| refusal::INTERNAL_FAULT)?;
-    let item = AuditItem::from_record(&record).map_err(|_| refusal::INTERNAL_FAULT)?;
+    let stored = stored.map_err(internal_fault("seal the stored data of the token"))?;
+    let item =
+        AuditItem::from_record(&record).map_err(internal_fault("encode the audit record"))?;
     let mut item = item.storing(stored).issuing(authorization);
     item.append.seals_issued =
         shared.revocations.ledger().load().ledger.has_feature(Feature::SealedLiveTokens);
@@ -230,7 +235,11 @@ async fn record(
         }
         Err(RecordError::Replayed { key }) => {
             let used = replays.iter().find(|replay| replay.key == key);
-            Err(used.map_or_else(|| refusal::INTERNAL_FAULT.into(), Replay::refused).into())
+            let unknown = || {
+                refusal::INTERNAL_FAULT
+                    .because("the audit log reports the reuse of a value that the request lacks")
+            };
+            Err(used.map_or_else(unknown, Replay::refused).into())
         }
         Err(error) => Err(audit_refusal(&error)),
     }
@@ -285,7 +294,10 @@ async fn record_undelivered(
 ) -> RequestRefusal {
     let (audit, now) = (&call.shared.audit, call.shared.clock.now());
     let record = AuditRecord::new(now, Some(call.request_id.clone()), event);
-    let Ok(item) = AuditItem::from_record(&record) else { return refusal::INTERNAL_FAULT.into() };
+    let item = match AuditItem::from_record(&record) {
+        Ok(item) => item,
+        Err(error) => return internal_fault("encode the audit record")(error).into(),
+    };
     let saved = match audit.record(item.clone().taking_back(authorization)).await {
         // Another request has returned the next refresh token in the meantime, so it stays valid.
         Err(RecordError::Replayed { .. }) => audit.record(item).await,

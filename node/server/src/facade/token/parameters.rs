@@ -1,6 +1,5 @@
 //! The parameters of a token request, and the JSON response.
 
-use exequatur_core::refusal;
 use exequatur_exchange::{request::ExchangeRequest, verified::resources_of_assertion};
 use exequatur_issuance::issuer::SignedAuthorization;
 use serde::Serialize;
@@ -8,7 +7,11 @@ use serde_json::Value;
 
 use crate::facade::{
     call::Call,
-    message::{answer::Answer, form::Form, refused::RequestRefusal},
+    message::{
+        answer::Answer,
+        form::Form,
+        refused::{RequestRefusal, internal_fault},
+    },
 };
 
 /// The response of RFC 8693 section 2.2.1 and RFC 6749 section 5.1.
@@ -70,6 +73,6 @@ pub(super) fn render(
         authorization_details: token.authorization_details(),
     };
     let mut json = Vec::with_capacity(answer.access_token.len() + OTHER_MEMBERS_BYTES);
-    serde_json::to_writer(&mut json, &answer).map_err(|_| refusal::INTERNAL_FAULT)?;
+    serde_json::to_writer(&mut json, &answer).map_err(internal_fault("encode the answer"))?;
     Ok(Answer::Json(json))
 }
