@@ -2,12 +2,12 @@
 
 use std::{fs, path::PathBuf};
 
+use exequatur_control::SavedRevision;
 use exequatur_membership::{LoadedConfig, Sources, resolve};
 use exequatur_operator::{
     ManageRequest,
     manage::{ApplyOutcome, ApplyRequest, Plan},
 };
-use exequatur_server::node::SavedRevision;
 
 use crate::{
     CliError, Exit,

@@ -12,6 +12,7 @@ use std::{
 };
 
 use clap::Args;
+use exequatur_control::SavedRevision;
 pub use exequatur_membership::Sources;
 use exequatur_membership::{
     LoadedConfig, SavedDocumentError, address_in_environment, admin_socket, read_text, resolve,
@@ -22,7 +23,7 @@ use exequatur_policy::{
     config::{Diagnostic, Severity, SourceFile, node_directory},
     federation::FederationDocument,
 };
-use exequatur_server::node::{SavedRevision, check_file_access};
+use exequatur_server::node::check_file_access;
 
 use super::{CliError, Exit, operator::warn, output::count_with_noun};
 

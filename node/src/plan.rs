@@ -6,13 +6,13 @@ use std::{
 };
 
 use clap::Args;
+use exequatur_control::SavedRevision;
 use exequatur_membership::LoadedConfig;
 use exequatur_operator::{
     ManageRequest,
     manage::{Plan as NodePlan, Source},
 };
 use exequatur_policy::change::{ActiveBlocks, Difference, IrreversibleChange, Summary};
-use exequatur_server::node::SavedRevision;
 use serde::Serialize;
 use serde_json::json;
 

@@ -8,9 +8,13 @@ use std::{
     time::Duration,
 };
 
+use exequatur_control::AgreementKeeper;
 use exequatur_membership::saved_document;
-use exequatur_operator::manage::{Decision, OpenAgreement, Subject};
-use exequatur_server::node::AgreementKeeper;
+use exequatur_operator::{
+    AdminError, Intent, RecordedAction, Recorder,
+    manage::{Decision, OpenAgreement, Subject},
+};
+use exequatur_policy::operator::Operator;
 
 use super::{WorldState, invariants::approved, lock, region::Region, sites::SITES, time::elapsed};
 
@@ -59,17 +63,31 @@ impl WorldState {
     }
 }
 
+/// Acts on a node's agreements as its operator, with the records of an operator's request.
+pub(super) async fn act<T, F: Future<Output = Result<T, AdminError>>>(
+    recorder: &Recorder,
+    effect: impl FnOnce(RecordedAction) -> F,
+) -> Result<T, AdminError> {
+    Box::pin(recorder.act(&Operator::node("operator"), Intent::new("approve", None), effect)).await
+}
+
 /// Approves a proposal, if it waits for this region.
-pub(super) async fn approve(agreements: &AgreementKeeper, open: &OpenAgreement) {
+pub(super) async fn approve(
+    agreements: &AgreementKeeper,
+    recorder: &Recorder,
+    open: &OpenAgreement,
+) {
     if let Some(proposal) = open.unapproved() {
         let decision = Decision { region: open.region.clone(), id: proposal.id, approves: true };
-        let _ = Box::pin(agreements.decide("operator", &decision)).await;
+        let _ = act(recorder, |action| async move { agreements.decide(&action, &decision).await })
+            .await;
     }
 }
 
 /// Approves at one node of a world for as long as it runs.
 pub(super) async fn operate(
     agreements: &AgreementKeeper,
+    recorder: &Recorder,
     shared: &WorldState,
     region: &Region,
 ) -> Infallible {
@@ -88,7 +106,7 @@ pub(super) async fn operate(
                     Subject::Border => lock(&approvals.borders).insert((here, other)),
                     Subject::Document | Subject::Request => lock(&approvals.changes).insert(here),
                 };
-                approve(agreements, open).await;
+                approve(agreements, recorder, open).await;
             }
             if about().all(|open| open.subject != Subject::Border)
                 && elapsed() >= *settled.entry(other).or_insert_with(|| elapsed() + IN_FLIGHT)

@@ -18,20 +18,21 @@ use std::{
 use exequatur_cluster::consensus::{
     AgreeResponder as _, Consensus, SeededRuntime, control::NodeStatus,
 };
+use exequatur_control::AgreementKeeper;
 use exequatur_core::region::{Jurisdiction, RegionId};
 use exequatur_ledger::membership::{
     JoinAnswer, RegionInvite,
     voters::{VOTER_REGIONS_MIN, all_voters},
 };
 use exequatur_membership::{FoundingGuard, InitialisedNode, Joining, MemberMachine};
-use exequatur_operator::manage::Decision;
+use exequatur_operator::{Recorder, manage::Decision};
 use exequatur_policy::agreement::InvitedRegion;
-use exequatur_server::node::{AgreementKeeper, Node};
+use exequatur_server::node::Node;
 use rand::{SeedableRng as _, rngs::SmallRng};
 
 use super::{
     LOOK_EVERY, WorldError,
-    approvals::{APPROVES_EVERY, approve},
+    approvals::{APPROVES_EVERY, act, approve},
     machine::SimulatedHost,
     network::Wire,
     provider::Provider,
@@ -197,6 +198,7 @@ impl Formation {
         }
         let node =
             Box::pin(Node::start_on(region.configured()?, Arc::new(self.machine(region)))).await?;
+        let recorder = node.recorder();
         let (agreements, is_settled) = (node.agreements(), Rc::<Cell<bool>>::default());
         let member = Member {
             consensus: node.consensus(),
@@ -211,7 +213,7 @@ impl Formation {
             .collect();
         let operator = async {
             if place == 0 {
-                Box::pin(self.admit_all(&agreements)).await?;
+                Box::pin(self.admit_all(&agreements, &recorder)).await?;
             }
             self.nodes.borrow_mut().insert(place, member);
             loop {
@@ -222,7 +224,7 @@ impl Formation {
                         .all(|it| late.contains(&it.region.as_str()) && it.unapproved().is_none()),
                 );
                 for open in &open {
-                    approve(&agreements, open).await;
+                    approve(&agreements, &recorder, open).await;
                 }
             }
         };
@@ -233,16 +235,21 @@ impl Formation {
     }
 
     /// Admits the other regions one by one. No other region has to agree, because none has a node yet.
-    async fn admit_all(&self, host: &AgreementKeeper) -> Result<(), Box<dyn Error>> {
+    async fn admit_all(
+        &self,
+        host: &AgreementKeeper,
+        recorder: &Recorder,
+    ) -> Result<(), Box<dyn Error>> {
         let mut applicants = Vec::new();
         for next in self.regions.iter().take(self.layout.regions).skip(1) {
-            let joining = Box::pin(self.invite(host, next)).await?;
+            let joining = Box::pin(self.invite(host, recorder, next)).await?;
             let region = RegionId::new(next.site.name)?;
             while host.answer_applicant(joining.request().clone()).await != JoinAnswer::Pending {
                 tokio::time::sleep(LOOK_EVERY).await;
             }
             let id = host.request(&region, &joining.fingerprint()).await?.id;
-            Box::pin(host.decide("operator", &Decision { region, id, approves: true })).await?;
+            let decision = Decision { region, id, approves: true };
+            act(recorder, |action| async move { host.decide(&action, &decision).await }).await?;
             while !matches!(
                 host.answer_applicant(joining.request().clone()).await,
                 JoinAnswer::Admitted { .. }
@@ -265,6 +272,7 @@ impl Formation {
     async fn invite(
         &self,
         host: &AgreementKeeper,
+        recorder: &Recorder,
         next: &Arc<Region>,
     ) -> Result<Joining, Box<dyn Error>> {
         let invited = InvitedRegion {
@@ -273,7 +281,8 @@ impl Formation {
             issuer: next.site.issuer(),
             users: next.site.name.to_owned(),
         };
-        let invite = Box::pin(host.invite("operator", &invited)).await?;
+        let invite =
+            act(recorder, |action| async move { host.invite(&action, &invited).await }).await?;
         let made = initialise(next, &self.machine(next), Some(invite), false).await?;
         Ok(made.joining.ok_or("an invited region has no request")?)
     }

@@ -94,7 +94,9 @@ async fn serve(
     (place, region): (usize, &Region),
     operator: MachineOperator,
 ) -> Result<String, WorldError> {
-    let (consensus, agreements) = (node.consensus(), node.agreements());
+    let consensus = node.consensus();
+    let agreements = node.agreements();
+    let recorder = node.recorder();
     tokio::select! {
         ended = Box::pin(node.serve_on(std::future::pending())) => Ok(match ended {
             Ok(()) => "it was told to stop".to_owned(),
@@ -102,7 +104,7 @@ async fn serve(
         }),
         Err(error) = operator.run() => Err(error),
         never = observe(shared, place, &consensus) => match never {},
-        never = approvals::operate(&agreements, shared, region) => match never {},
+        never = approvals::operate(&agreements, &recorder, shared, region) => match never {},
     }
 }
 

@@ -39,4 +39,4 @@ pub use state::{
     Facade,
     documents::{Documents, DocumentsError},
 };
-pub(crate) use state::{ServedRegion, SharedState, trial::Trial};
+pub(crate) use state::{ServedRegion, SharedState};

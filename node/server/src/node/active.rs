@@ -3,6 +3,7 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
+use exequatur_control::Trial;
 use exequatur_core::{fixed::FixedBytes, time::Ttl};
 use exequatur_issuance::{issuance_gate::IssuanceGate, keyring::Signers};
 use exequatur_membership::{DocumentFollower, KnownDocument, LoadedConfig, OwnConfiguration};
@@ -15,7 +16,7 @@ use tokio::{
 };
 
 use super::facade::{PreparedRevision, RevisionBuilder};
-use crate::facade::{ActiveFacade, Facade, ServedRegion, SharedState, Trial};
+use crate::facade::{ActiveFacade, Facade, ServedRegion, SharedState};
 
 /// The pause before a revision that could not be built is tried again.
 const BUILD_AGAIN: Duration = Duration::from_secs(2);

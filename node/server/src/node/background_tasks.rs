@@ -8,6 +8,7 @@ use exequatur_issuance::{
     key_rotation::KeyRotator,
 };
 use exequatur_membership::{LoadedConfig, resolve};
+use exequatur_operator::Recorder;
 use exequatur_platform::{
     seams::Seams,
     telemetry::health::{Condition, Health},
@@ -35,6 +36,14 @@ pub(super) struct TaskParts {
     pub(super) health: Arc<Health>,
     pub(super) drills: Arc<Drills>,
     pub(super) seams: Seams,
+}
+
+impl TaskParts {
+    /// Returns the recorder of operators' actions.
+    pub(super) fn recorder(&self) -> Recorder {
+        let SharedState { audit, clock, entropy, outbox, .. } = &self.state;
+        Recorder::new(audit.clone(), Arc::clone(clock), Arc::clone(entropy), outbox.clone())
+    }
 }
 
 /// Creates the tasks that every node runs.

@@ -4,9 +4,9 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
-    time::Duration,
 };
 
+use exequatur_control::{Approvals, Package, RegionSecrets, run_blocking};
 use exequatur_core::region::RegionId;
 use exequatur_exchange::seal::SealKeys;
 use exequatur_issuance::{
@@ -18,10 +18,7 @@ use exequatur_keystore::{KeyStore, Secrets};
 use exequatur_ledger::KeyPurpose;
 use exequatur_membership::{LoadedConfig, read_file, resolve};
 use exequatur_platform::{
-    blocking::{self, BlockingExecutor},
-    clock::{Clock, within},
-    error_chain::with_causes,
-    failpoint,
+    blocking::BlockingExecutor, clock::Clock, error_chain::with_causes, failpoint,
 };
 use exequatur_policy::{
     agreement::{Approved, Terms},
@@ -39,7 +36,6 @@ use tokio::sync::watch;
 
 use super::{
     Machine, StartError,
-    agreements::{Approvals, Package, RegionSecrets},
     trusted_files::{RecordedAuthorities, TrustedFiles},
 };
 use crate::facade::{ClientAuthorities, Documents, ServedRegion};
@@ -146,12 +142,7 @@ impl RevisionBuilder {
         &self,
         work: impl FnOnce() -> Result<T, String> + Send + 'static,
     ) -> Result<T, String> {
-        /// A key store or a file system may hang.
-        const WORK_MAX: Duration = Duration::from_secs(30);
-        match within(WORK_MAX, blocking::run(Arc::clone(&self.blocking), work)).await {
-            Ok(done) => done.unwrap_or_else(|error| Err(error.to_string())),
-            Err(_) => Err("the key store or the file system does not answer".to_owned()),
-        }
+        run_blocking(&self.blocking, work).await
     }
 
     /// Prepares a revision. This reads files and the key store, and changes nothing. It takes over

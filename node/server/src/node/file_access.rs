@@ -3,11 +3,10 @@
 
 use std::path::PathBuf;
 
+use exequatur_control::SavedRevision;
 use exequatur_membership::{LoadedConfig, resolve};
 use exequatur_platform::private_file::{ForeignFiles, RequiredAccess};
 use exequatur_policy::config::{KeyProvider, StoreEngine};
-
-use super::SavedRevision;
 
 /// The ends of the names of files that a process creates next to the node's data.
 const BESIDE: [&str; 3] = [".lock", "-shm", "-wal"];

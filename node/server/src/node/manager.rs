@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use exequatur_cluster::consensus::control::{ActionFuture, ControlError};
+use exequatur_control::{RegionControl, RevisionsHandle};
 use exequatur_core::time::UnixTime;
 use exequatur_ledger::{CutRow, Ledger};
 use exequatur_operator::{
-    ManageRequest, Manager,
-    manage::{ApplyOutcome, Block, Blocks, HoldChange, Overview, Plan, Probe},
+    AdminError, Cause, Intent, ManageRequest, Manager, RecordedAction,
+    manage::{Block, Blocks, HoldChange, Overview, Plan, Probe, Source},
 };
 use exequatur_policy::{
     change::{AffectedData, Count},
@@ -17,17 +18,14 @@ use exequatur_policy::{
     revision::{Provider, ProviderHistory, ProviderPeriod},
 };
 use exequatur_verify::jose::base64url;
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
 use super::{
-    AgreementKeeper,
     background_tasks::TaskParts,
     inventory::{borders, signing_keys},
     overview::FederationWatch,
     retention::control_error,
-    revisions::RevisionsHandle,
     subjects::SubjectService,
 };
 
@@ -35,9 +33,8 @@ use super::{
 pub(super) struct NodeManager {
     pub(super) serving: TaskParts,
     pub(super) federation: Arc<FederationWatch>,
-    pub(super) agreements: Arc<AgreementKeeper>,
+    pub(super) control: RegionControl,
     pub(super) subjects: Arc<SubjectService>,
-    pub(super) revisions: Option<RevisionsHandle>,
     /// Is held while the database is read for the counts in a viewer's plan.
     pub(super) viewer_counts: Mutex<()>,
 }
@@ -51,10 +48,25 @@ impl Manager for NodeManager {
         let TaskParts { active, health, drills, .. } = &self.serving;
         Box::pin(async move {
             Ok(match request {
-                ManageRequest::Agreements => json!(self.agreements.open_agreements().await),
-                ManageRequest::Apply(_) => json!(self.apply(operator, request).await?),
+                ManageRequest::Agreements => {
+                    json!(self.control.agreements().open_agreements().await)
+                }
+                ManageRequest::Apply(request) => {
+                    let reason = request.reason.clone();
+                    json!(
+                        self.act(operator, "apply", reason, |action| async move {
+                            self.control.apply(&action, *request).await
+                        })
+                        .await?
+                    )
+                }
                 ManageRequest::Decide(decision) => {
-                    json!(self.agreements.decide(operator.name(), &decision).await?)
+                    json!(
+                        self.act(operator, "approve", None, |action| async move {
+                            self.control.agreements().decide(&action, &decision).await
+                        })
+                        .await?
+                    )
                 }
                 ManageRequest::Blocks => json!(self.blocks()),
                 ManageRequest::DrillCall(call) => json!(drills.add_probe_call(call)),
@@ -69,14 +81,32 @@ impl Manager for NodeManager {
                     json!(self.subjects.serve(operator.name(), *request).await?)
                 }
                 ManageRequest::Invite(region) => json!(base64url(
-                    &self.agreements.invite(operator.name(), &region).await?.seal()
+                    &self
+                        .act(operator, "approve", None, |action| async move {
+                            self.control.agreements().invite(&action, &region).await
+                        })
+                        .await?
+                        .seal()
                 )),
-                ManageRequest::Removal(region) => json!(self.agreements.removal(&region)?),
+                ManageRequest::Removal(region) => {
+                    json!(self.control.agreements().removal(&region).map_err(old_error)?)
+                }
                 ManageRequest::Request(region, fingerprint) => {
-                    json!(self.agreements.request(&region, &fingerprint).await?)
+                    json!(
+                        self.control
+                            .agreements()
+                            .request(&region, &fingerprint)
+                            .await
+                            .map_err(old_error)?
+                    )
                 }
                 ManageRequest::WithdrawInvite(region) => {
-                    json!(self.agreements.withdraw_invite(operator.name(), &region).await?)
+                    json!(
+                        self.act(operator, "approve", None, |action| async move {
+                            self.control.agreements().withdraw_invite(&action, &region).await
+                        })
+                        .await?
+                    )
                 }
                 ManageRequest::Overview => json!(self.overview().await),
                 ManageRequest::Probe => json!(Probe {
@@ -84,13 +114,29 @@ impl Manager for NodeManager {
                     restart_reason: health.restart_reason().map(str::to_owned),
                     faults: health.faults(),
                 }),
-                ManageRequest::Plan(_) => json!(self.plan(operator, request).await?),
-                ManageRequest::Providers => json!(self.providers(operator).await?),
-                ManageRequest::History
-                | ManageRequest::SecretUses(_)
-                | ManageRequest::Show(_)
-                | ManageRequest::ShowCandidate(_)
-                | ManageRequest::Withdraw(_) => self.revisions()?.ask(operator, request).await?,
+                ManageRequest::Plan(source) => json!(self.plan(operator, source).await?),
+                ManageRequest::Providers => json!(self.providers().await?),
+                ManageRequest::History => {
+                    json!(self.revisions()?.history().await.map_err(old_error)?)
+                }
+                ManageRequest::SecretUses(client) => {
+                    json!(self.revisions()?.secret_uses(client).await.map_err(old_error)?)
+                }
+                ManageRequest::Show(number) => {
+                    json!(self.revisions()?.show(number).await.map_err(old_error)?)
+                }
+                ManageRequest::ShowCandidate(id) => {
+                    json!(self.revisions()?.show_candidate(id).await.map_err(old_error)?)
+                }
+                ManageRequest::Withdraw(reason) => {
+                    let revisions = self.revisions()?;
+                    json!(
+                        self.act(operator, "apply", reason.clone(), |action| async move {
+                            revisions.withdraw(&action, reason).await
+                        })
+                        .await?
+                    )
+                }
             })
         })
     }
@@ -106,8 +152,8 @@ impl NodeManager {
         Overview {
             regions,
             faults: health.faults(),
-            agreements: self.agreements.open_agreements().await,
-            configuration: self.revisions.as_ref().map(RevisionsHandle::overview),
+            agreements: self.control.agreements().open_agreements().await,
+            configuration: self.control.revisions().ok().map(RevisionsHandle::overview),
             transmitters: state.logout_channels.transmitters(&served.own.policy),
             logout_clients: state.logout_channels.logout_clients(&served.own.policy),
             borders: borders(&served, &state.revocations.current(), state.clock.now()),
@@ -117,27 +163,30 @@ impl NodeManager {
     }
 
     fn revisions(&self) -> Result<&RevisionsHandle, ControlError> {
-        let fixed = "this node is part of another program, and has no revisions";
-        self.revisions.as_ref().ok_or_else(|| ControlError::Configuration(fixed.to_owned()))
+        self.control.revisions().map_err(old_error)
     }
 
-    async fn ask_revisions<T: DeserializeOwned>(
+    async fn act<T, F: Future<Output = Result<T, AdminError>>>(
         &self,
         operator: &Operator,
-        request: ManageRequest,
+        action: &'static str,
+        reason: Option<String>,
+        effect: impl FnOnce(RecordedAction) -> F,
     ) -> Result<T, ControlError> {
-        let answer = self.revisions()?.ask(operator, request).await?;
-        serde_json::from_value(answer).map_err(|error| ControlError::Local(error.to_string()))
+        let intent = Intent { reason, ..Intent::new(action, None) };
+        Box::pin(self.serving.recorder().act(operator, intent, effect)).await.map_err(old_error)
     }
 
     /// Returns a plan with the amounts of data that it would affect for good. Counting takes time, so the
     /// task that follows revisions does not do it.
-    async fn plan(
-        &self,
-        operator: &Operator,
-        request: ManageRequest,
-    ) -> Result<Plan, ControlError> {
-        let mut plan: Plan = self.ask_revisions(operator, request).await?;
+    async fn plan(&self, operator: &Operator, source: Source) -> Result<Plan, ControlError> {
+        let revisions = self.revisions()?;
+        let mut plan = if operator.may(Permission::Deploy) {
+            let check = |action| async move { revisions.check(&action, source).await };
+            self.act(operator, "plan", None, check).await?
+        } else {
+            revisions.compare(source).await.map_err(old_error)?
+        };
         if plan.irreversible.is_empty() {
             return Ok(plan);
         }
@@ -191,31 +240,16 @@ impl NodeManager {
         names.into_iter().zip(numbers.unwrap_or_default()).map(count).collect()
     }
 
-    async fn providers(&self, operator: &Operator) -> Result<ProviderHistory, ControlError> {
+    async fn providers(&self) -> Result<ProviderHistory, ControlError> {
         let custodian = self.serving.custodian()?;
-        let periods = if self.revisions.is_some() {
-            self.ask_revisions(operator, ManageRequest::Providers).await?
+        let periods = if let Ok(revisions) = self.control.revisions() {
+            revisions.provider_periods().await.map_err(old_error)?
         } else {
             let providers = Some(Provider::of_policy(self.serving.active.facade.load().policy()));
             vec![ProviderPeriod { revision: 1, until: None, providers }]
         };
         let erased_before = custodian.erased_before().await.map_err(control_error)?;
         Ok(ProviderHistory { periods, erased_before })
-    }
-
-    /// Applies a revision. The operator thereby approves what it sends to other regions.
-    async fn apply(
-        &self,
-        operator: &Operator,
-        request: ManageRequest,
-    ) -> Result<ApplyOutcome, ControlError> {
-        let (revisions, mut regions) = (self.revisions()?, self.agreements.approved_regions());
-        let before = revisions.overview().revision.map(|header| header.number);
-        let mut outcome: ApplyOutcome = self.ask_revisions(operator, request).await?;
-        // The plan has not shown the changes of a revision in between.
-        regions.retain(|_| before.is_some_and(|before| before + 1 == outcome.revision));
-        self.agreements.complete_apply(operator.name(), &regions, &mut outcome).await;
-        Ok(outcome)
     }
 
     /// Returns false if the hold names a client that no served region has now.
@@ -247,6 +281,14 @@ impl NodeManager {
             blocks: policies.flat_map(|policy| blocks(&view.ledger, policy, now)).collect(),
             pending: self.federation.summary().pending_revocations,
         }
+    }
+}
+
+fn old_error(AdminError { cause, message }: AdminError) -> ControlError {
+    if cause == Cause::Refused {
+        ControlError::Configuration(message)
+    } else {
+        ControlError::Local(message)
     }
 }
 

@@ -71,7 +71,7 @@ impl Member {
         parts: &mut Tasks,
         serving: &TaskParts,
         consensus: &Arc<Consensus>,
-        ConfigurationTasks { revisions, agreements }: ConfigurationTasks,
+        ConfigurationTasks { revisions, control }: ConfigurationTasks,
         stopped: &watch::Receiver<bool>,
     ) -> axum::Router {
         let TaskParts { active, state, store, key_rotator, health, drills, .. } = serving;
@@ -113,13 +113,12 @@ impl Member {
         parts.forever(runner.run());
         let federation = FederationWatch::new(serving, Arc::clone(consensus));
         parts.forever(Arc::clone(&federation).run());
-        parts.forever(Arc::clone(&agreements).run());
+        parts.forever(Arc::clone(control.agreements()).run());
         let manager = Arc::new(NodeManager {
-            agreements,
+            control,
             serving: serving.clone(),
             federation,
             subjects: SubjectService::new(serving, Arc::clone(consensus)),
-            revisions: revisions.as_ref().map(|it| it.handle()),
             viewer_counts: Mutex::new(()),
         });
         let page = StatusPage::new(Arc::clone(&state.clock));

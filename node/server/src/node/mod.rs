@@ -2,15 +2,16 @@
 //! other module connects the parts.
 
 mod active;
-mod agreements;
 mod anchoring;
 mod background_tasks;
 mod ceremony;
+mod configuration;
 mod control;
 mod database_lock;
 mod facade;
 mod file_access;
 mod health_exchange;
+mod installer;
 mod inventory;
 mod key_store_watch;
 mod keystore;
@@ -25,9 +26,7 @@ mod named_files;
 mod offline_record;
 mod overview;
 mod retention;
-mod revisions;
 mod revoking;
-mod sealed_store;
 mod shutdown;
 mod start_error;
 mod start_record;
@@ -42,6 +41,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use axum::Router;
 use exequatur_cluster::consensus::Consensus;
+use exequatur_control::AgreementKeeper;
 use exequatur_issuance::{
     audit::{AuditWriter, RecordError, WriterError},
     drills::Drills,
@@ -51,7 +51,7 @@ use exequatur_ledger::KeyPurpose;
 use exequatur_membership::{
     ClusterFault, ClusterPart, LoadedConfig, ViewParts, follow_epoch, location, with_own_identity,
 };
-use exequatur_operator::Revoker;
+use exequatur_operator::{Recorder, Revoker};
 use exequatur_platform::{clock::within, seams::Seams, telemetry::metrics::Metrics};
 use exequatur_policy::{config::NodeSettings, freshness::ViewFacts};
 use exequatur_revocation::{Cascade, FeedNotifier, Isolation, Publisher, ViewAge};
@@ -68,11 +68,10 @@ use tokio::{
 use self::{
     active::{ActiveRevision, RevisionSettings},
     background_tasks::TaskParts,
+    configuration::{ConfigurationTasks, prepare_start},
     facade::RevisionBuilder,
     member::{Member, gate_of_member},
-    revisions::{RevisionParts, Revisions, StartingRevision},
     revoking::OperatorsRevoker,
-    sealed_store::SealedStore,
     start_record::record_start,
     startup_state::{DatabaseParts, EarlyParts, open_region},
 };
@@ -81,7 +80,6 @@ use crate::facade::{
     stack::{Routes, fixed},
 };
 
-pub use agreements::AgreementKeeper;
 pub use ceremony::{CeremonyRecord, rfc3339};
 pub use facade::egress;
 pub use file_access::check_file_access;
@@ -94,7 +92,6 @@ pub use named_files::{
     FileFault, FileFaultKind, ReservedFiles, check_files, check_machine, real_path,
 };
 pub use offline_record::{OfflineRecordError, is_node_running, record_offline};
-pub use revisions::SavedRevision;
 pub use start_error::StartError;
 
 /// A node that is built and has opened its listeners, but does not serve requests yet.
@@ -108,24 +105,6 @@ pub struct Node<M: Machine = Host> {
     member: Member,
     publisher: Publisher,
     tasks: ConfigurationTasks,
-}
-
-/// The tasks that follow what the node serves.
-struct ConfigurationTasks {
-    /// Follows the revisions of the region, unless the node is part of another program.
-    revisions: Option<Box<Revisions>>,
-    agreements: Arc<AgreementKeeper>,
-}
-
-impl ConfigurationTasks {
-    /// Loads what is in force, and returns the number of the revision.
-    async fn begin(&mut self) -> Option<u64> {
-        Box::pin(self.agreements.begin()).await;
-        let revisions = self.revisions.as_mut()?;
-        // Without the database, the check of the tokens that follows ends the start.
-        let _ = Box::pin(revisions.poll()).await;
-        revisions.number()
-    }
 }
 
 /// A part of the node that must not end has ended.
@@ -205,11 +184,11 @@ impl<M: Machine> Node<M> {
         let keys = machine.open_keys(&configured)?;
         let configured = with_own_identity(configured, keys.as_ref())?;
         let builder = Box::pin(RevisionBuilder::open(&configured, &keys, &machine)).await?;
-        let starting = StartingRevision::prepare(configured, &builder)?;
-        let early = EarlyParts::new(&starting.prepared, &builder, &metrics, &seams)?;
-        let configured = Arc::clone(&starting.prepared.configured);
+        let (prepared, starting) = prepare_start(configured, &builder)?;
+        let early = EarlyParts::new(&prepared, &builder, &metrics, &seams)?;
+        let configured = Arc::clone(&prepared.configured);
         let (settings, directory) = (&configured.compiled.settings, &configured.directory);
-        let live = RevisionSettings::new(&starting.prepared);
+        let live = RevisionSettings::new(&prepared);
         let (location, sharing) = (location(settings, directory), sharing_mode(settings));
         let hold = machine.hold_database(&location, sharing).await?;
         Box::pin(follow_epoch(&configured, &keys, &machine, &metrics)).await?;
@@ -247,8 +226,8 @@ impl<M: Machine> Node<M> {
         let (audit, database) = (state.audit.clone(), Arc::clone(&store));
         let rotator = KeyRotator::new(ring, audit, database, keys, live.node.subscribe(), &seams);
         let parts = active::FacadeParts { shared: state.clone(), signers, issuance_gate };
-        let (prepared, documents) =
-            (Arc::clone(&starting.prepared), Arc::clone(&cluster.documents));
+        let secrets = Arc::clone(&prepared.secrets);
+        let documents = Arc::clone(&cluster.documents);
         let serving = TaskParts {
             active: Arc::new(ActiveRevision::new(prepared, live, parts, builder, documents)),
             state,
@@ -258,16 +237,8 @@ impl<M: Machine> Node<M> {
             drills,
             seams,
         };
-        let entropy = Arc::clone(&serving.seams.entropy);
-        let sealed =
-            SealedStore { store: Arc::clone(&serving.store), entropy, keys: early.sealing_keys };
-        let agreements =
-            AgreementKeeper::new(&serving, &cluster, sealed.clone(), &starting.prepared.secrets);
-        let parts = RevisionParts::new(&serving, &cluster);
-        let tasks = ConfigurationTasks {
-            revisions: Revisions::new(starting, parts, sealed).map(Box::new),
-            agreements,
-        };
+        let tasks =
+            ConfigurationTasks::new(starting, &serving, &cluster, early.sealing_keys, secrets);
         let endpoints = serving.active.facade.routes();
         Ok(Self { serving, endpoints, writer, hold, listeners, cluster, member, publisher, tasks })
     }
@@ -332,7 +303,13 @@ impl<M: Machine> Node<M> {
     /// Returns the region's agreements with others. The simulator's operators approve them.
     #[must_use]
     pub fn agreements(&self) -> Arc<AgreementKeeper> {
-        Arc::clone(&self.tasks.agreements)
+        Arc::clone(self.tasks.control.agreements())
+    }
+
+    /// Returns the recorder with which the simulator's operators act.
+    #[must_use]
+    pub fn recorder(&self) -> Recorder {
+        self.serving.recorder()
     }
 
     /// Returns the drills of this node. The simulator begins them.
@@ -377,7 +354,7 @@ impl<M: Machine> Node<M> {
         let TaskParts { active, state, key_rotator, drills, .. } = &serving;
         let SharedState { revocations: view, view_age: age, feed, .. } = state;
         let store = Arc::clone(&serving.store);
-        let revision = tasks.begin().await;
+        let revision = tasks.begin(&cluster.consensus).await;
         let mut cascade = build_cascade(&serving);
         if let Err(error) = read_revocations(key_rotator, &mut cascade).await {
             cluster.stop().await;

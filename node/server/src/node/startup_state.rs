@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use exequatur_cluster::consensus::Consensus;
+use exequatur_control::SealingKeys;
 use exequatur_issuance::{
     audit::{AuditLog, AuditWriter, OutboxRow, PersonalKeys, open_log},
     keyring::Signers,
@@ -28,7 +29,6 @@ use super::{
     anchoring::AnchorTask,
     facade::{PreparedRevision, RevisionBuilder},
     losses::loss_parts,
-    sealed_store::SealingKeys,
     status_lists::{EarlierLists, draw_list},
 };
 use crate::facade::SharedState;

@@ -4,7 +4,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, MutexGuard},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use exequatur_core::time::{Ttl, UnixTime};
@@ -20,7 +20,7 @@ use exequatur_policy::{region_policy::RegionPolicy, trust::Upstream};
 #[derive(Default)]
 pub(crate) struct LogoutChannels {
     faults: Mutex<Faults>,
-    contacts: Mutex<Contacts>,
+    contacts: Arc<Mutex<Contacts>>,
 }
 
 #[derive(Default)]
@@ -50,6 +50,11 @@ impl LogoutChannels {
 
     pub(crate) fn contacts(&self) -> MutexGuard<'_, Contacts> {
         lock(&self.contacts)
+    }
+
+    /// Returns the contacts for the machine's note, through which other machines add theirs.
+    pub(crate) fn shared_contacts(&self) -> Arc<Mutex<Contacts>> {
+        Arc::clone(&self.contacts)
     }
 
     /// Judges the contacts by the region's own policy. The log has each warning when it begins.

@@ -7,11 +7,9 @@ pub(super) mod forwarded_logouts;
 pub(super) mod logout_channels;
 mod outages;
 pub(super) mod refusal_log;
-pub(super) mod secret_uses;
 mod seen_logins;
 mod stand_in;
 pub(super) mod swapped_tokens;
-pub(super) mod trial;
 pub(super) mod used_proofs;
 
 use std::{
@@ -26,6 +24,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
+use exequatur_control::{SecretUses, Trial};
 use exequatur_core::refusal::{self, RefusalId};
 use exequatur_exchange::{
     foreign::ForeignToken,
@@ -57,8 +56,8 @@ use exequatur_store::Store;
 use self::{
     cache::TokenCache, counted_signals::CountedSignals, documents::Documents,
     forwarded_logouts::ForwardedLogouts, logout_channels::LogoutChannels, outages::Outages,
-    refusal_log::RefusalLog, secret_uses::SecretUses, seen_logins::SeenLogins,
-    stand_in::ServedClients, swapped_tokens::SwappedTokens, trial::Trial, used_proofs::UsedProofs,
+    refusal_log::RefusalLog, seen_logins::SeenLogins, stand_in::ServedClients,
+    swapped_tokens::SwappedTokens, used_proofs::UsedProofs,
 };
 use super::message::certificates::ClientAuthorities;
 

@@ -13,6 +13,7 @@ use std::{
 use axum::{body::Body, extract::Request, response::Response};
 use bytes::Bytes;
 use exequatur_cluster::consensus::SharedLedger;
+use exequatur_control::Trial;
 use exequatur_core::{
     fixed::FixedBytes,
     region::RegionNumber,
@@ -59,7 +60,6 @@ use serde_json::{Value, json};
 use tokio::{sync::oneshot, task::JoinSet};
 
 use crate::facade::{
-    Trial,
     pipeline::serve,
     state::{Facade, ServedRegion, SharedState, documents::Documents},
 };

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use exequatur_control::{ComparedRequest, Trial};
 use exequatur_core::refusal::Refusal;
 use exequatur_exchange::{
     authenticate::{AuthenticatedClient, DetachedClient},
@@ -16,13 +17,7 @@ use exequatur_policy::{
 };
 
 use super::facts::Facts;
-use crate::facade::{
-    call::Call,
-    state::{
-        Facade,
-        trial::{ComparedRequest, Trial},
-    },
-};
+use crate::facade::{call::Call, state::Facade};
 
 /// A permitted request.
 pub(super) struct Decision<'f> {

@@ -6,13 +6,13 @@
 
 use std::path::{Component, Path, PathBuf};
 
+use exequatur_control::SavedRevision;
 use exequatur_membership::{LoadedConfig, admin_socket, read_text, resolve};
 use exequatur_policy::config::{
     ArchiveTarget, ConfigPart, FileContent, NamedFile, StoreEngine, StreamTarget,
 };
 
 use super::{FileFault, FileFaultKind};
-use crate::node::SavedRevision;
 
 /// The ends of the names of files that a process creates next to the node's data.
 const BESIDE: [&str; 6] = ["", ".lock", ".new", "-journal", "-shm", "-wal"];

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, atomic::Ordering};
 
+use exequatur_control::Trial;
 use exequatur_policy::{
     client::{ClientId, Rate},
     region_policy::RegionPolicy,
@@ -10,10 +11,7 @@ use exequatur_policy::{
 use futures_util::FutureExt as _;
 use serde_json::json;
 
-use crate::facade::{
-    Trial,
-    tests::lab::{Lab, ORDERS, RELAY, files, policy},
-};
+use crate::facade::tests::lab::{Lab, ORDERS, RELAY, files, policy};
 
 const BANK: &str = "https://api.eu.example/bank";
 

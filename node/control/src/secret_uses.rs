@@ -12,11 +12,11 @@ use exequatur_policy::{
 
 /// The last use of secrets at this node, by their fingerprints.
 #[derive(Debug, Default)]
-pub(crate) struct SecretUses(Mutex<BTreeMap<Fingerprint, UnixTime>>);
+pub struct SecretUses(Mutex<BTreeMap<Fingerprint, UnixTime>>);
 
 impl SecretUses {
     /// Notes that a client has authenticated with a secret, if it has two.
-    pub(crate) fn note(&self, client: &Client, secret: &str, now: UnixTime) {
+    pub fn note(&self, client: &Client, secret: &str, now: UnixTime) {
         if let ClientAuth::Secret { hashes, .. } = &client.auth
             && hashes.len() > 1
         {

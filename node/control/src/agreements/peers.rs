@@ -6,11 +6,12 @@
 use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
 
 use exequatur_cluster::{
-    consensus::{AgreeFuture, AgreeRequest, AgreeResponder, AgreeResponse, control::ControlError},
+    consensus::{AgreeFuture, AgreeRequest, AgreeResponder, AgreeResponse},
     identity::seal_for,
 };
 use exequatur_core::region::{RegionId, RegionNumber};
 use exequatur_ledger::membership::{JoinAnswer, RegionRequest};
+use exequatur_operator::AdminError;
 use exequatur_platform::{clock::every, sync::lock};
 use exequatur_policy::{
     agreement::{Link, SignedStatement},
@@ -62,7 +63,7 @@ fn route(binding: Fingerprint, from: &RegionId) -> Vec<u8> {
 
 impl AgreeResponder for AgreementKeeper {
     fn answer(&self, from: RegionNumber, request: AgreeRequest) -> AgreeFuture<'_> {
-        let refused = |error: ControlError| AgreeResponse {
+        let refused = |error: AdminError| AgreeResponse {
             refusal: Some(error.to_string()),
             ..AgreeResponse::default()
         };
@@ -114,14 +115,14 @@ impl AgreementKeeper {
     ) -> Result<bool, String> {
         let (configured, _) =
             self.in_force().ok_or("this node lacks the revision or the document in force")?;
-        let number = self.consensus.region_number(region).map_err(|error| error.to_string())?;
+        let number = self.federation.region_number(region).map_err(|error| error.to_string())?;
         if configured.compiled.binding(region) != Some(link.binding) {
             return Ok(false);
         }
         let request = AgreeRequest { statement: statement.clone().into(), package: None };
-        let nodes = self.consensus.region_nodes(number);
+        let nodes = self.federation.region_nodes(number);
         let answers =
-            join_all(nodes.iter().map(|node| self.consensus.agree(*node, request.clone()))).await;
+            join_all(nodes.iter().map(|node| self.federation.agree(*node, request.clone()))).await;
         let answers: Vec<_> =
             nodes.iter().zip(answers).filter_map(|(node, it)| Some((*node, it.ok()?))).collect();
         if answers.is_empty() {
@@ -139,7 +140,7 @@ impl AgreementKeeper {
                 &package.encode(),
             );
             let package = Some(sealed.ok_or("its public key is not valid")?.into());
-            let answer = self.consensus.agree(*node, AgreeRequest { package, ..request }).await;
+            let answer = self.federation.agree(*node, AgreeRequest { package, ..request }).await;
             return answer
                 .map_err(|it| it.to_string())?
                 .refusal
@@ -194,7 +195,7 @@ impl AgreementKeeper {
         &self,
         from: RegionNumber,
         request: AgreeRequest,
-    ) -> Result<AgreeResponse, ControlError> {
+    ) -> Result<AgreeResponse, AdminError> {
         let configured = self.configured();
         let unknown = || unchanged("this region does not know the region that asks");
         let (region, _) = configured.compiled.federation.region(from).ok_or_else(unknown)?;
@@ -217,12 +218,12 @@ impl AgreementKeeper {
         let has = |approvals: &super::Approvals| {
             approvals.get(region).and_then(|(it, _)| it.package) == named
         };
-        let mut needs_package = is_wanted && !has(&self.serving.active.builder.approvals.borrow());
+        let mut needs_package = is_wanted && !has(&self.served.approvals().borrow());
         if let Some(sealed) = request.package.filter(|_| needs_package) {
             self.keep_package(region, &link, &sealed).await?;
             needs_package = false;
         }
-        let has_package = named.is_none() || has(&self.serving.active.prepared().await.approvals);
+        let has_package = named.is_none() || has(&self.served.installed().await.1);
         Ok(AgreeResponse { needs_package, has_package, ..AgreeResponse::default() })
     }
 
@@ -232,7 +233,7 @@ impl AgreementKeeper {
         region: &RegionId,
         link: &Link,
         sealed: &[u8],
-    ) -> Result<(), ControlError> {
+    ) -> Result<(), AdminError> {
         let named = link.theirs().and_then(|theirs| theirs.package);
         let bytes =
             self.receiver.as_ref().and_then(|key| key.open(&route(link.binding, region), sealed));

@@ -8,7 +8,7 @@ use exequatur_core::fixed::FixedBytes;
 use exequatur_policy::revision::{Fingerprint, RevisionContent, RevisionHeader};
 use exequatur_verify::jose::{base64url, from_base64url};
 
-use crate::node::sealed_store::{SealedError, SealedStore, local};
+use crate::sealed_store::{SealedError, SealedStore, local};
 
 /// Separates the signatures of headers from all others of the identity key.
 const DOMAIN: &[u8] = b"exequatur configuration revision\0";

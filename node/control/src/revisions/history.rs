@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
-use exequatur_cluster::consensus::control::ControlError;
-use exequatur_operator::manage::{RevisionList, ShownCandidate, ShownRevision, TriedCandidate};
+use exequatur_operator::{
+    AdminError,
+    manage::{RevisionList, ShownCandidate, ShownRevision, TriedCandidate},
+};
 use exequatur_policy::{
     config::with_machine_settings,
     revision::{Provider, ProviderPeriod, RevisionContent, RevisionHeader},
@@ -13,11 +15,11 @@ use super::{
     Revisions,
     plan::{failed, refused},
 };
-use crate::node::sealed_store::SealedError;
+use crate::sealed_store::SealedError;
 
 impl Revisions {
     /// Returns the revisions, without candidates.
-    pub(super) async fn history(&mut self) -> Result<RevisionList, ControlError> {
+    pub(super) async fn history(&mut self) -> Result<RevisionList, AdminError> {
         let head = self.head.as_ref().map(|(_, head)| head.revision);
         let (revisions, gap) = self.archive.history(head).await.map_err(failed)?;
         let gap = gap.or_else(|| {
@@ -27,7 +29,7 @@ impl Revisions {
     }
 
     /// Returns the revisions with the candidates that were tried between them.
-    pub(super) async fn history_with_candidates(&mut self) -> Result<RevisionList, ControlError> {
+    pub(super) async fn history_with_candidates(&mut self) -> Result<RevisionList, AdminError> {
         let mut list = self.history().await?;
         let head = self.head.as_ref().map(|(_, head)| head.clone());
         let running = head.as_ref().and_then(|head| head.running_trial());
@@ -58,12 +60,12 @@ impl Revisions {
         &self,
         history: &[RevisionHeader],
         number: u64,
-    ) -> Result<RevisionContent, ControlError> {
+    ) -> Result<RevisionContent, AdminError> {
         let header = history.iter().find(|header| header.number == number).ok_or_else(|| {
             refused(format!("there is no revision {number}: `exequatur config history` lists them"))
         })?;
         self.content_of(header).await.map_err(|error| {
-            ControlError::Local(format!("revision {number} cannot be read: {error}"))
+            AdminError::local(format!("revision {number} cannot be read: {error}"))
         })
     }
 
@@ -74,16 +76,13 @@ impl Revisions {
         self.archive.content(header.content).await
     }
 
-    fn with_own_settings(&self, content: RevisionContent) -> Result<RevisionContent, ControlError> {
+    fn with_own_settings(&self, content: RevisionContent) -> Result<RevisionContent, AdminError> {
         let region =
             with_machine_settings(&content.region, &self.started.content.region).map_err(failed)?;
         Ok(RevisionContent { region, ..content })
     }
 
-    pub(super) async fn show(
-        &mut self,
-        number: Option<u64>,
-    ) -> Result<ShownRevision, ControlError> {
+    pub(super) async fn show(&mut self, number: Option<u64>) -> Result<ShownRevision, AdminError> {
         let history = self.history().await?;
         let revision = number.or(history.revisions.last().map(|header| header.number));
         let revision = revision.ok_or_else(|| refused(history.gap.unwrap_or_default()))?;
@@ -97,7 +96,7 @@ impl Revisions {
     pub(super) async fn show_candidate(
         &mut self,
         prefix: Option<&str>,
-    ) -> Result<ShownCandidate, ControlError> {
+    ) -> Result<ShownCandidate, AdminError> {
         const LISTS: &str = "`exequatur config history --output json` lists the whole ids";
         let mut found = self.history_with_candidates().await?.candidates;
         found.retain(|tried| prefix.is_none_or(|prefix| tried.id.to_string().starts_with(prefix)));
@@ -115,13 +114,13 @@ impl Revisions {
             )));
         }
         let content = self.content_of(&header).await.map_err(|error| {
-            ControlError::Local(format!("candidate {id} cannot be read: {error}"))
+            AdminError::local(format!("candidate {id} cannot be read: {error}"))
         })?;
         Ok(ShownCandidate { candidate: id, content: self.with_own_settings(content)? })
     }
 
     /// Returns the providers of all revisions, those in force first.
-    pub(super) async fn provider_periods(&mut self) -> Result<Vec<ProviderPeriod>, ControlError> {
+    pub(super) async fn provider_periods(&mut self) -> Result<Vec<ProviderPeriod>, AdminError> {
         let revisions = self.history().await?.revisions;
         let mut periods = Vec::new();
         let mut later: Option<&RevisionHeader> = None;
@@ -149,9 +148,11 @@ impl Revisions {
     async fn providers_of(
         &self,
         header: &RevisionHeader,
-    ) -> Result<Option<Vec<Provider>>, ControlError> {
+    ) -> Result<Option<Vec<Provider>>, AdminError> {
         if header.content == self.served.digest {
-            return Ok(Some(Provider::of_policy(&self.served.prepared.configured.compiled.policy)));
+            return Ok(Some(Provider::of_policy(
+                &self.served.prepared.configured().compiled.policy,
+            )));
         }
         let content = match self.archive.content(header.content).await {
             Ok(content) => content,

@@ -26,7 +26,7 @@ struct SecretVersions(BTreeMap<u16, Secret>);
 
 /// The region's secrets as of the start of the node. A new version takes effect with a restart, once
 /// every machine has it.
-pub(in crate::node) struct RegionSecrets {
+pub struct RegionSecrets {
     pairwise: Secret,
     digests: SecretVersions,
     trailers: SecretVersions,
@@ -34,20 +34,22 @@ pub(in crate::node) struct RegionSecrets {
 
 /// What another region needs for the approved terms.
 #[derive(Serialize, Deserialize)]
-pub(in crate::node) struct Package {
+pub struct Package {
     /// The keys of the sender's trailers for the receiver.
     border: SecretVersions,
-    pub(in crate::node) stand_in: Option<StandInPackage>,
+    /// What the receiver needs as a stand-in, if it is one.
+    pub stand_in: Option<StandInPackage>,
 }
 
 /// What a stand-in needs.
 #[derive(Serialize, Deserialize)]
-pub(in crate::node) struct StandInPackage {
+pub struct StandInPackage {
     pairwise: Secret,
     digests: SecretVersions,
     /// The digest of the configuration that the home region announces in the ledger.
-    pub(in crate::node) configuration: Fingerprint,
-    pub(in crate::node) copy: StandInCopy,
+    pub configuration: Fingerprint,
+    /// The part of that configuration which a stand-in serves by.
+    pub copy: StandInCopy,
 }
 
 impl Drop for Secret {
@@ -76,7 +78,11 @@ impl SecretVersions {
 }
 
 impl RegionSecrets {
-    pub(in crate::node) fn read(secrets: &Secrets) -> Result<Self, RegionKeysError> {
+    /// Copies all versions of the secrets.
+    ///
+    /// # Errors
+    /// The secret for pseudonyms is missing.
+    pub fn read(secrets: &Secrets) -> Result<Self, RegionKeysError> {
         let pairwise =
             secrets.get(PAIRWISE).ok_or(RegionKeysError::SecretMissing { name: PAIRWISE })?;
         let (digests, trailers) =
@@ -84,7 +90,9 @@ impl RegionSecrets {
         Ok(Self { pairwise: Secret(*pairwise.expose()), digests, trailers })
     }
 
-    pub(in crate::node) fn pairwise(&self) -> PairwiseKey {
+    /// Returns the key for pseudonyms.
+    #[must_use]
+    pub fn pairwise(&self) -> PairwiseKey {
         PairwiseKey::new(&self.pairwise.0)
     }
 
@@ -110,12 +118,8 @@ impl RegionSecrets {
         )
     }
 
-    /// Returns the same as keys that seal.
-    pub(in crate::node) fn border_keys(
-        &self,
-        binding: Fingerprint,
-        newest: u16,
-    ) -> Option<Versions<ReaderKey>> {
+    /// Returns the keys that seal for the region of a binding, up to a version.
+    pub fn border_keys(&self, binding: Fingerprint, newest: u16) -> Option<Versions<ReaderKey>> {
         self.border(binding, newest).keys(ReaderKey::new)
     }
 
@@ -150,7 +154,8 @@ impl Package {
         self.border.0.keys().next_back().copied()
     }
 
-    pub(in crate::node) fn border_keys(&self) -> Option<Versions<ReaderKey>> {
+    /// Returns the keys that open the sender's trailers.
+    pub fn border_keys(&self) -> Option<Versions<ReaderKey>> {
         self.border.keys(ReaderKey::new)
     }
 
@@ -174,7 +179,7 @@ impl Package {
 
 impl StandInPackage {
     /// Returns the home region's keys for pseudonyms and for digests.
-    pub(in crate::node) fn keys(&self) -> Option<(PairwiseKey, Versions<DigestKey>)> {
+    pub fn keys(&self) -> Option<(PairwiseKey, Versions<DigestKey>)> {
         Some((PairwiseKey::new(&self.pairwise.0), self.digests.keys(DigestKey::new)?))
     }
 }

@@ -2,15 +2,15 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use exequatur_audit::Event;
-use exequatur_cluster::consensus::control::ControlError;
 use exequatur_core::region::RegionId;
-use exequatur_operator::manage::{ApplyOutcome, Decision, OpenAgreement, Subject};
+use exequatur_operator::{
+    AdminError, Intent, RecordedAction,
+    manage::{ApplyOutcome, Decision, OpenAgreement, Subject},
+};
 use exequatur_platform::{clock::within, sync::lock};
 use exequatur_policy::{
     agreement::{Awaited, Link, OpenChange, Proposal, Terms},
     federation::DocumentChange,
-    operator::Action,
 };
 use tokio::time::sleep;
 
@@ -63,13 +63,14 @@ impl AgreementKeeper {
     }
 
     async fn open_borders(&self) -> Vec<OpenAgreement> {
-        let (agreements, served) = (self.agreements(), self.serving.active.prepared().await);
-        let compiled = &served.configured.compiled;
+        let agreements = self.agreements();
+        let (configured, approvals) = self.served.installed().await;
+        let compiled = &configured.compiled;
         let open = |region: &RegionId| {
             let (proposal, link) =
                 (agreements.proposal(compiled, region), agreements.link(compiled, region));
             let is_on_its_way =
-                |link| !self.is_told(region, link) || !is_served(&served.approvals, region, link);
+                |link| !self.is_told(region, link) || !is_served(&approvals, region, link);
             let awaited = link.and_then(|link| {
                 link.awaited().or_else(|| is_on_its_way(link).then_some(Awaited::Delivery))
             });
@@ -98,7 +99,11 @@ impl AgreementKeeper {
     /// # Errors
     /// The proposal has changed, the region's file does not consent to it, or the node cannot record or
     /// save the decision.
-    pub async fn decide(&self, operator: &str, decision: &Decision) -> Result<(), ControlError> {
+    pub async fn decide(
+        &self,
+        action: &RecordedAction,
+        decision: &Decision,
+    ) -> Result<(), AdminError> {
         let (Decision { region, id, approves }, view) = (decision, self.federation_view());
         let removal = DocumentChange::Remove(region.clone());
         let proposes =
@@ -107,28 +112,29 @@ impl AgreementKeeper {
         if let Some(change) =
             change.or(proposes.then_some(removal)).filter(|it| it.region() == region)
         {
-            return self.decide_change(operator, &change, *approves).await;
+            return self.decide_change(action, &change, *approves).await;
         }
         let checked =
             self.agreements().check_decision(&self.configured().compiled, region, *id, *approves);
-        let Proposal { words, .. } = checked.map_err(ControlError::Configuration)?;
+        let Proposal { words, .. } = checked.map_err(AdminError::refused)?;
         let target =
             format!("{} of {id} with {region}", if *approves { "approval" } else { "rejection" });
         let decided =
             self.change(|agreements, facts| agreements.decide(facts, region, *id, *approves));
-        self.recorded(operator, target, &words, decided).await
+        describe(action, target, &words).await?;
+        decided.await
     }
 
     async fn decide_change(
         &self,
-        operator: &str,
+        action: &RecordedAction,
         change: &DocumentChange,
         approves: bool,
-    ) -> Result<(), ControlError> {
+    ) -> Result<(), AdminError> {
         let view = self.federation_view();
         let (facts, document) = (view.facts(), &view.configured.compiled.federation);
         if approves && let Ok(Some(next)) = change.apply(document) {
-            self.check_revision(&next).await.map_err(ControlError::Configuration)?;
+            self.check_revision(&next).await.map_err(AdminError::refused)?;
         }
         let Proposal { id, words, .. } = self.agreements().open_change(&facts, change).proposal;
         let proposes = matches!(change, DocumentChange::Remove(_))
@@ -146,45 +152,24 @@ impl AgreementKeeper {
             if approves { "approval" } else { "rejection" },
             change.region()
         );
-        self.recorded(operator, target, &words, decided).await
+        describe(action, target, &words).await?;
+        decided.await
     }
 
-    /// Records an operator's action with all its words before it begins, and its outcome.
-    pub(super) async fn recorded(
+    /// Records an approval that an apply implies as an action of its own, so that a search of the log
+    /// for `approve` finds every approval.
+    async fn approve_for<F: Future<Output = Result<(), AdminError>>>(
         &self,
-        operator: &str,
-        target: String,
-        words: &[String],
-        action: impl Future<Output = Result<(), ControlError>>,
-    ) -> Result<(), ControlError> {
-        let (operator, name, target) =
-            (operator.to_owned(), Action::Approve.as_str(), Some(target));
-        for reason in reasons(words) {
-            self.record(Event::OperatorActing {
-                operator: operator.clone(),
-                action: name,
-                target: target.clone(),
-                reason: Some(reason),
-            })
-            .await?;
-        }
-        let done = action.await;
-        let outcome = match &done {
-            Ok(()) => "done",
-            Err(ControlError::Configuration(_)) => "refused",
-            Err(_) => "deadline",
-        };
-        if let Err(error) =
-            self.record(Event::OperatorActed { operator, action: name, target, outcome }).await
-        {
-            tracing::error!(%error, outcome, "cannot record the outcome of an operator's action in the audit log");
-        }
-        done
+        apply: &RecordedAction,
+        approval: impl FnOnce(RecordedAction) -> F,
+    ) -> Result<(), AdminError> {
+        let intent = Intent::new("approve", Some(format!("part of the apply {}", apply.id())));
+        self.recorder.act(apply.operator(), intent, approval).await
     }
 
     /// Returns the regions for which the next apply approves what it sends. With this region itself, it
     /// approves what the file says about the region.
-    pub(in crate::node) fn approved_regions(&self) -> Vec<RegionId> {
+    pub(crate) fn approved_regions(&self) -> Vec<RegionId> {
         let (agreements, compiled) = (self.agreements(), &self.configured().compiled);
         let regions = compiled.federation.regions.keys();
         let is_approved = |region: &&RegionId| {
@@ -212,9 +197,9 @@ impl AgreementKeeper {
 
     /// Approves what an operator's revision sends to some regions, waits for the stand-ins, and adds
     /// the result to the outcome.
-    pub(in crate::node) async fn complete_apply(
+    pub(crate) async fn complete_apply(
         &self,
-        operator: &str,
+        action: &RecordedAction,
         regions: &[RegionId],
         outcome: &mut ApplyOutcome,
     ) {
@@ -227,7 +212,11 @@ impl AgreementKeeper {
             .unapproved_profile()
             .filter(|it| in_force.is_some() && regions.contains(it.region()));
         if let Some(change) = own
-            && let Err(error) = self.decide_change(operator, &change, true).await
+            && let Err(error) = self
+                .approve_for(action, |approval| async move {
+                    self.decide_change(&approval, &change, true).await
+                })
+                .await
         {
             outcome.pending.push(format!(
                 "the other regions are not asked to approve the file, because {error}"
@@ -238,7 +227,8 @@ impl AgreementKeeper {
                 .as_ref()
                 .and_then(|(it, _)| self.agreements().proposal(&it.compiled, region));
             let Some(terms) = proposal.and_then(|proposal| proposal.outgoing) else { continue };
-            if let Err(error) = self.offer(operator, region, &terms).await {
+            let offer = |approval| async move { self.offer(&approval, region, &terms).await };
+            if let Err(error) = self.approve_for(action, offer).await {
                 outcome.pending.push(format!("nothing is proposed to {region}, because {error}. Run `exequatur approve {region}`"));
             }
         }
@@ -278,17 +268,30 @@ impl AgreementKeeper {
 
     async fn offer(
         &self,
-        operator: &str,
+        action: &RecordedAction,
         region: &RegionId,
         terms: &Terms,
-    ) -> Result<(), ControlError> {
+    ) -> Result<(), AdminError> {
         let policy = &self.configured().compiled.policy;
         let offered =
             self.change(|agreements, facts| agreements.offer(facts, region, terms.clone()));
         let target = format!("offer {} to {region}", terms.id());
-        self.recorded(operator, target, &terms.describe(&policy.region, region, policy), offered)
-            .await
+        describe(action, target, &terms.describe(&policy.region, region, policy)).await?;
+        offered.await
     }
+}
+
+/// Records all words of what an operator decides about, before the decision takes effect.
+pub(super) async fn describe(
+    action: &RecordedAction,
+    target: String,
+    words: &[String],
+) -> Result<(), AdminError> {
+    for part in reasons(words) {
+        action.describe(&target, &[part]).await?;
+    }
+    action.set_target(target);
+    Ok(())
 }
 
 /// Returns the words of a proposal as the reasons of one or more audit records. Several are numbered, so

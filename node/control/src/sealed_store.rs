@@ -38,21 +38,25 @@ pub(super) enum SealedError {
 
 /// The keys that encrypt, sign and verify.
 #[derive(Clone)]
-pub(super) struct SealingKeys {
+pub struct SealingKeys {
     seal: Versions<ReaderKey>,
     identity: Option<Arc<dyn Signer>>,
 }
 
 /// The region's database with these keys.
 #[derive(Clone)]
-pub(super) struct SealedStore {
+pub struct SealedStore {
     pub(super) store: Arc<dyn Store>,
-    pub(super) entropy: Arc<dyn Entropy>,
-    pub(super) keys: SealingKeys,
+    entropy: Arc<dyn Entropy>,
+    keys: SealingKeys,
 }
 
 impl SealingKeys {
-    pub(super) fn read(keys: &dyn KeyStore, secrets: &Secrets) -> Result<Self, RegionKeysError> {
+    /// Takes the keys from the region's key store and secrets.
+    ///
+    /// # Errors
+    /// The key store does not answer, or a secret is missing.
+    pub fn read(keys: &dyn KeyStore, secrets: &Secrets) -> Result<Self, RegionKeysError> {
         let identity = keys.find(Purpose::Identity, IDENTITY_ALGORITHM)?;
         Ok(Self { seal: revision_key(secrets)?, identity })
     }
@@ -72,6 +76,12 @@ pub(super) fn local(error: impl std::error::Error + 'static) -> SealedError {
 }
 
 impl SealedStore {
+    /// Creates the store. Nonces come from `entropy`.
+    #[must_use]
+    pub fn new(store: Arc<dyn Store>, entropy: Arc<dyn Entropy>, keys: SealingKeys) -> Self {
+        Self { store, entropy, keys }
+    }
+
     /// Encrypts data, so that it opens only under this id.
     pub(super) fn seal(&self, id: Fingerprint, bytes: &[u8]) -> Result<Vec<u8>, SealedError> {
         let nonce = draw(self.entropy.as_ref()).map_err(local)?;

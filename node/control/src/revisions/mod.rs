@@ -9,6 +9,7 @@
 mod apply;
 mod archive;
 mod files;
+mod handle;
 mod history;
 mod machines;
 mod plan;
@@ -19,50 +20,46 @@ mod watch;
 use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
-    sync::{Arc, atomic::Ordering},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
 use exequatur_audit::{AuditRecord, Event};
-use exequatur_cluster::consensus::{Consensus, control::ControlError};
 use exequatur_core::fixed::FixedBytes;
+use exequatur_exchange::signals::Contacts;
+use exequatur_issuance::{audit::AuditLog, drills::Drills};
 use exequatur_ledger::PolicyVersion;
-use exequatur_membership::{ClusterPart, LoadedConfig, OwnConfiguration, PeerPort, RegionSource};
+use exequatur_membership::{LoadedConfig, OwnConfiguration, RegionSource};
 use exequatur_operator::{
-    ManageRequest,
+    AdminError, Recorder,
     manage::{ConfigurationOverview, TrialOverview},
 };
-use exequatur_platform::{clock::every, error_chain::with_causes, telemetry::health::Condition};
+use exequatur_platform::{
+    clock::every,
+    error_chain::with_causes,
+    seams::Seams,
+    sync::lock,
+    telemetry::health::{Condition, Health},
+};
 use exequatur_policy::{
     client::ClientAuth,
-    operator::Operator,
-    revision::{
-        Fingerprint, Head, RevisionContent, RevisionHeader, record_parts, secret_fingerprint,
-    },
+    revision::{Fingerprint, Head, RevisionContent, RevisionHeader, secret_fingerprint},
 };
-use exequatur_revocation::RegisteredClients;
 use exequatur_store::{HEAD_NOTE, StoreError};
 use exequatur_verify::jose::base64url;
-use serde_json::Value;
-use tokio::{
-    sync::{oneshot, watch as latest},
-    time::Instant,
-};
+use tokio::{sync::watch as latest, time::Instant};
 
 use self::{
     archive::{Archive, encode},
     machines::{MachineNote, MachineState, Machines},
-    queue::{Entrance, Queue, Request},
+    queue::{Job, Queue},
     watch::FileWatch,
 };
-use super::{
-    StartError,
-    active::{Installed, send_if_changed},
-    background_tasks::TaskParts,
-    facade::{PreparedRevision, RevisionBuilder},
+use crate::{
+    Installer, LedgerReader, Prepared, SecretUses, Standing, Trial, run_blocking,
     sealed_store::{SealedError, SealedStore, with_deadline},
 };
-use crate::facade::Trial;
+pub use handle::RevisionsHandle;
 pub use saved::SavedRevision;
 
 /// The interval at which the notes are read.
@@ -75,23 +72,47 @@ const LOAD_AGAIN: Duration = Duration::from_secs(2);
 const RESTORE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The revision with which a node builds its parts, before it has opened the database.
-pub(super) struct StartingRevision {
-    pub(super) prepared: Arc<PreparedRevision>,
-    content: RevisionContent,
+pub struct StartingRevision {
+    /// The parts of that revision: of the saved one if they can be built, or else of the files.
+    pub prepared: Arc<dyn Prepared>,
+    /// Its content.
+    pub content: RevisionContent,
     /// The configuration of the machine's files.
-    files: LoadedConfig,
-    saved: Option<SavedRevision>,
+    pub files: LoadedConfig,
+    /// The machine's copy of the last revision that it has loaded.
+    pub saved: Option<SavedRevision>,
 }
 
 /// The dependencies of the task.
-pub(super) struct RevisionParts {
-    serving: TaskParts,
-    consensus: Arc<Consensus>,
-    port: PeerPort,
+pub struct RevisionParts {
+    /// The node that serves the revisions.
+    pub installer: Arc<dyn Installer>,
+    /// The ledger, which knows the number of the revision in force if the database loses it.
+    pub ledger: Arc<dyn LedgerReader>,
+    /// The region's database.
+    pub sealed: SealedStore,
+    /// The log for what the node does by itself, such as loading a revision.
+    pub audit: AuditLog,
+    /// Records the applies of the watch.
+    pub recorder: Recorder,
+    /// What travels in the machine's note besides revisions.
+    pub observations: Observations,
+    /// The clock, random numbers, and threads for compilations.
+    pub seams: Seams,
+}
+
+/// What a machine observes while it serves requests. Its note tells the others, and their notes add to it.
+pub struct Observations {
+    /// When clients last used their secrets.
+    pub secret_uses: Arc<SecretUses>,
+    /// What the region has heard from providers.
+    pub contacts: Arc<Mutex<Contacts>>,
+    /// The drills, with the outcome of the last one.
+    pub drills: Arc<Drills>,
 }
 
 /// The task that follows and makes revisions.
-pub(super) struct Revisions {
+pub struct Revisions {
     parts: RevisionParts,
     /// The configuration of the machine's files at the start, which has the machine settings,
     /// with the document that the node applies now.
@@ -120,7 +141,7 @@ pub(super) struct Revisions {
     saved: Option<(Fingerprint, Option<Fingerprint>)>,
     watch: FileWatch,
     condition: Condition,
-    requests: Queue,
+    requests: Queue<Job>,
     overview: latest::Sender<ConfigurationOverview>,
 }
 
@@ -128,7 +149,7 @@ pub(super) struct Revisions {
 struct Candidate {
     digest: Fingerprint,
     content: RevisionContent,
-    prepared: Arc<PreparedRevision>,
+    prepared: Arc<dyn Prepared>,
 }
 
 /// The head that the node has loaded.
@@ -143,75 +164,15 @@ struct Loaded {
     trial: Option<(Arc<Candidate>, Arc<Trial>)>,
 }
 
-/// The operators' access to the task.
-pub(super) struct RevisionsHandle {
-    requests: Entrance,
-    overview: latest::Receiver<ConfigurationOverview>,
-}
-
-impl StartingRevision {
-    /// Prepares the machine's copy of the revision in force, so that files which were never applied
-    /// cannot prevent a start. Without a usable copy, it prepares the files.
-    pub(super) fn prepare(
-        files: LoadedConfig,
-        builder: &RevisionBuilder,
-    ) -> Result<Self, StartError> {
-        let saved = files.source.as_ref().and_then(|_| SavedRevision::read(&files.state));
-        let copy = saved.as_ref().and_then(|saved| {
-            let prepared = builder.prepare(files.with_revision(&saved.content).ok()?, None).ok()?;
-            Some((prepared, saved.content.clone()))
-        });
-        let (prepared, content) = match copy {
-            Some(copy) => copy,
-            None => (builder.prepare(files.clone(), None)?, files.content.clone()),
-        };
-        Ok(Self { prepared: Arc::new(prepared), content, files, saved })
-    }
-}
-
-impl RevisionParts {
-    pub(super) fn new(serving: &TaskParts, cluster: &ClusterPart) -> Self {
-        Self {
-            serving: serving.clone(),
-            consensus: Arc::clone(&cluster.consensus),
-            port: cluster.port.clone(),
-        }
-    }
-}
-
-impl RevisionsHandle {
-    /// Passes a request to the task, which completes it even if the operator goes away.
-    pub(super) async fn ask(
-        &self,
-        operator: &Operator,
-        request: ManageRequest,
-    ) -> Result<Value, ControlError> {
-        let (answer, answered) = oneshot::channel();
-        let busy = "too many requests about the configuration are waiting: try again later";
-        if !self.requests.add(Request { operator: operator.clone(), request, answer }) {
-            return Err(ControlError::Local(busy.to_owned()));
-        }
-        let stops = "the node stops: `exequatur status` on another machine shows what is in force";
-        answered.await.map_err(|_| ControlError::Local(stops.to_owned()))?
-    }
-
-    pub(super) fn overview(&self) -> ConfigurationOverview {
-        self.overview.borrow().clone()
-    }
-}
-
 impl Revisions {
-    /// Creates the task, unless the node has no region file to follow.
-    pub(super) fn new(
-        starting: StartingRevision,
-        parts: RevisionParts,
-        objects: SealedStore,
-    ) -> Option<Self> {
+    /// Creates the task, unless the node has no region file to follow. It reports in the health check
+    /// `configuration`.
+    #[must_use]
+    pub fn new(starting: StartingRevision, parts: RevisionParts, health: &Health) -> Option<Self> {
         let StartingRevision { prepared, content, files, saved } = starting;
         let source = files.source.clone()?;
-        let TaskParts { health, .. } = &parts.serving;
         let region = files.compiled.policy.region.to_string();
-        let mut archive = Archive::new(objects, region);
+        let mut archive = Archive::new(parts.sealed.clone(), region);
         let matched = saved.as_ref().and_then(|saved| saved.matched);
         for text in saved.into_iter().flat_map(|saved| saved.headers) {
             archive.verify(text);
@@ -221,7 +182,7 @@ impl Revisions {
             started: Arc::new(files),
             source,
             archive,
-            machines: Machines::new(parts.consensus.own().node.to_string()),
+            machines: Machines::new(parts.ledger.own().node.to_string()),
             state: MachineState::default(),
             head: None,
             is_behind_ledger: false,
@@ -241,7 +202,9 @@ impl Revisions {
         })
     }
 
-    pub(super) fn handle(&self) -> RevisionsHandle {
+    /// Returns the operators' access to the task.
+    #[must_use]
+    pub fn handle(&self) -> RevisionsHandle {
         RevisionsHandle {
             requests: self.requests.entrance.clone(),
             overview: self.overview.subscribe(),
@@ -249,23 +212,20 @@ impl Revisions {
     }
 
     /// Returns the number of the revision in force, if the node serves it.
-    pub(super) fn number(&self) -> Option<u64> {
+    #[must_use]
+    pub fn number(&self) -> Option<u64> {
         self.loaded.as_ref().filter(|_| self.state.fault.is_none()).map(|it| it.head.number)
     }
 
     /// Follows revisions and files, and answers operators. Never returns.
-    pub(super) async fn run(mut self: Box<Self>) -> Infallible {
+    pub async fn run(mut self: Box<Self>) -> Infallible {
         let (mut due, reload) = (every(POLL_INTERVAL), Arc::clone(&self.source.reload));
         loop {
             tokio::select! {
                 biased;
                 _ = due.tick() => {}
                 () = reload.notified() => self.watch.reload(),
-                // The operator may have gone before the request began. It must not take effect then.
-                Some(Request { operator, request, answer }) = self.requests.next() => if !answer.is_closed() {
-                    self.follow_federation().await;
-                    let _ = answer.send(self.answer(&operator, request).await);
-                },
+                Some(job) = self.requests.next() => job(&mut self).await,
             }
             if self.poll().await.is_ok() {
                 self.withdraw_if_exceeded().await;
@@ -274,15 +234,24 @@ impl Revisions {
         }
     }
 
+    /// Reads the head before an operator's request, which must not act on an old one.
+    async fn refresh(&mut self) -> Result<(), AdminError> {
+        self.poll().await.map_err(|error| {
+            AdminError::local(format_args!(
+                "nothing was done, because the database cannot be read: {error}"
+            ))
+        })
+    }
+
     /// Reads the notes, loads what is in force, and tells the other machines.
     ///
     /// # Errors
     /// The database cannot be read. The node continues with what it knows.
-    pub(super) async fn poll(&mut self) -> Result<(), StoreError> {
+    pub async fn poll(&mut self) -> Result<(), StoreError> {
         self.follow_federation().await;
         // INVARIANT: read the ledger before the database, which has each revision first.
         let (announced, began) = (self.announced(), Instant::now());
-        let note_read = self.parts.serving.state.view_age.begin_revision_read();
+        let note_read = self.parts.installer.begin_head_read();
         let mut read = self.read_notes().await;
         let mut fault = None;
         if read.is_ok() && self.head.is_none() && announced.is_none() {
@@ -309,14 +278,13 @@ impl Revisions {
 
     /// Returns the revision that the ledger knows of.
     fn announced(&self) -> Option<PolicyVersion> {
-        let consensus = &self.parts.consensus;
-        consensus.ledger().config(consensus.own().region).and_then(|row| row.own)
+        let reader = &self.parts.ledger;
+        reader.ledger().config(reader.own().region).and_then(|row| row.own)
     }
 
     async fn read_notes(&mut self) -> Result<(), StoreError> {
-        let TaskParts { store, state, .. } = &self.parts.serving;
-        let notes = with_deadline(NOTE_MAX, store.notes()).await?;
-        self.machines.read(&notes, state.clock.now());
+        let notes = with_deadline(NOTE_MAX, self.parts.sealed.store.notes()).await?;
+        self.machines.read(&notes, self.parts.seams.clock.now());
         let head = notes.iter().find(|note| note.name == HEAD_NOTE);
         let head = head.map(|note| Ok((note.revision, serde_json::from_slice(&note.value)?)));
         self.head =
@@ -361,7 +329,7 @@ impl Revisions {
                 return Err(fault);
             }
         }
-        let digest = FixedBytes(self.served.prepared.own.policy.own_digest);
+        let digest = FixedBytes(self.served.prepared.policy().own_digest);
         if announced.is_some_and(|it| it.version == number && it.digest != digest) {
             return Err(format!(
                 "the ledger has another revision {number} than this machine: run `exequatur apply`"
@@ -382,24 +350,20 @@ impl Revisions {
         let mut trial = earlier.and_then(|loaded| loaded.trial.clone());
         if let Some((running, header)) = head.running_trial().zip(candidate.as_ref()) {
             let tried = self.candidate(header.content).await?;
-            let policy = Arc::clone(&tried.prepared.own.policy);
+            let policy = Arc::clone(tried.prepared.policy());
             let earlier = trial.as_ref().map(|(_, trial)| trial.as_ref());
             trial =
                 Some((tried, Arc::new(Trial::new(policy, running.share, running.limits, earlier))));
         }
         let running = head.running_trial().and(trial.as_ref());
         let running = running.map(|(it, trial)| (Arc::clone(&it.prepared), Arc::clone(trial)));
-        let TaskParts { active, state, .. } = &self.parts.serving;
-        active
-            .install(Installed { revision: Arc::clone(&revision.prepared), trial: running })
-            .await?;
-        state.metrics.regions.revision.set(head.number.try_into().unwrap_or(i64::MAX));
-        let clients = Arc::new(revision.prepared.own.policy.client_numbers.clone());
+        self.parts.installer.install(head.number, Arc::clone(&revision.prepared), running).await?;
+        let clients = Arc::new(revision.prepared.policy().client_numbers.clone());
         self.served = revision;
         let loaded =
             Loaded { note, head: head.clone(), header: header.clone(), clients, candidate, trial };
         let before = self.loaded.replace(loaded).map(|before| before.head.revision);
-        self.forget_secret_uses();
+        self.retain_secret_uses();
         // The record of the start names the first revision.
         if self.state.files.is_some() && before != Some(head.revision) {
             self.record_loaded(head.revision, header).await;
@@ -420,8 +384,9 @@ impl Revisions {
 
     /// Builds a content on this machine, with the function that a start uses.
     async fn prepare(&self, content: RevisionContent) -> Result<Arc<Candidate>, String> {
-        let (builder, earlier) = (&self.parts.serving.active.builder, &self.served.prepared);
-        let prepared = builder.build(Arc::clone(&self.started), content.clone(), earlier).await?;
+        let configured = self.compile(content.clone()).await?;
+        let earlier = Arc::clone(&self.served.prepared);
+        let prepared = self.parts.installer.prepare(configured, earlier).await?;
         Ok(Arc::new(Candidate { digest: encode(&content).1, content, prepared }))
     }
 
@@ -429,14 +394,12 @@ impl Revisions {
         &self,
         work: impl FnOnce() -> Result<T, String> + Send + 'static,
     ) -> Result<T, String> {
-        self.parts.serving.active.builder.run_blocking(work).await
+        run_blocking(&self.parts.seams.blocking, work).await
     }
 
     /// Takes over what the node has built since, for a change of the federation.
     async fn follow_federation(&mut self) {
-        let active = &self.parts.serving.active;
-        let document = Arc::clone(&active.documents.known().borrow().applied.document);
-        let prepared = active.prepared().await;
+        let (document, prepared) = self.parts.installer.installed().await;
         if self.started.compiled.federation != *document {
             self.started = Arc::new(self.started.with_document(&document));
         }
@@ -450,7 +413,7 @@ impl Revisions {
     async fn record_loaded(&self, digest: Fingerprint, header: RevisionHeader) {
         let RevisionHeader { number: revision, operator, reason, changes, .. } = header;
         tracing::info!(revision, "a revision of the configuration is in force");
-        let policy_sha256 = base64url(&self.served.prepared.own.policy.digest);
+        let policy_sha256 = base64url(&self.served.prepared.policy().digest);
         let revision_sha256 = digest.to_string();
         let event = Event::RevisionApplied {
             revision,
@@ -466,55 +429,24 @@ impl Revisions {
     }
 
     async fn record(&self, event: Event) -> Result<(), String> {
-        let state = &self.parts.serving.state;
-        let record = AuditRecord::new(state.clock.now(), None, event);
-        state.audit.record_only(&record).await.map(drop).map_err(|error| error.to_string())
-    }
-
-    /// Records an action with all of `lines`, in as many records as they need.
-    async fn record_in_parts(
-        &self,
-        operator: &str,
-        action: &'static str,
-        target: &str,
-        lines: &[String],
-    ) -> Result<(), String> {
-        let acting = |target, reason| Event::OperatorActing {
-            operator: operator.to_owned(),
-            action,
-            target: Some(target),
-            reason,
-        };
-        let parts = record_parts(lines);
-        let count = parts.len();
-        if count == 0 {
-            return self.record(acting(target.to_owned(), None)).await;
-        }
-        for (number, part) in (1..).zip(parts) {
-            self.record(acting(format!("{target}, part {number} of {count}"), Some(part))).await?;
-        }
-        Ok(())
+        let record = AuditRecord::new(self.parts.seams.clock.now(), None, event);
+        self.parts.audit.record_only(&record).await.map(drop).map_err(|error| error.to_string())
     }
 
     /// Lets the node serve clients, or not. `read_at` is a time before the head was read.
     fn set_fault(&mut self, fault: Option<String>, read_at: Option<Instant>) {
-        let TaskParts { active, state, .. } = &self.parts.serving;
-        state.lacks_revision.store(fault.is_some(), Ordering::Relaxed);
-        let loaded = self.loaded.as_ref().filter(|_| fault.is_none());
-        let digest = FixedBytes(self.served.prepared.own.policy.own_digest);
-        let announcement =
-            loaded.map(|it| OwnConfiguration { digest, revision: Some(it.head.number) });
-        send_if_changed(&active.settings.announcement, announcement);
-        if let Some((loaded, at)) = loaded.zip(read_at) {
-            let clients =
-                RegisteredClients { numbers: Arc::clone(&loaded.clients), as_of: Some(at) };
-            active.settings.clients.send_replace(Some(clients));
-        }
+        let digest = FixedBytes(self.served.prepared.policy().own_digest);
+        let standing = self.loaded.as_ref().filter(|_| fault.is_none()).map(|loaded| Standing {
+            announcement: OwnConfiguration { digest, revision: Some(loaded.head.number) },
+            clients: Arc::clone(&loaded.clients),
+            read_at,
+        });
+        self.parts.installer.set_standing(standing);
         self.state.fault = fault;
     }
 
     /// Keeps the uses of the secrets of clients that have two, also those from before a restart.
-    fn forget_secret_uses(&self) {
+    fn retain_secret_uses(&self) {
         let of_client = |auth: &ClientAuth| {
             if let ClientAuth::Secret { hashes, .. } = auth
                 && hashes.len() > 1
@@ -523,9 +455,9 @@ impl Revisions {
             }
             Vec::new()
         };
-        let clients = self.served.prepared.own.policy.clients.values();
+        let clients = self.served.prepared.policy().clients.values();
         let rotating: BTreeSet<_> = clients.flat_map(|client| of_client(&client.auth)).collect();
-        let uses = &self.parts.serving.state.secret_uses;
+        let uses = &self.parts.observations.secret_uses;
         uses.extend(self.machines.secret_uses());
         uses.retain(|secret| rotating.contains(secret));
     }
@@ -567,17 +499,18 @@ impl Revisions {
     }
 
     async fn write_note(&mut self) {
-        let TaskParts { store, state, drills, .. } = &self.parts.serving;
-        let at = state.clock.now();
+        let Observations { secret_uses, contacts, drills } = &self.parts.observations;
+        let store = &self.parts.sealed.store;
+        let at = self.parts.seams.clock.now();
         drills.note_outcomes(self.machines.drills());
         for heard in self.machines.contacts() {
-            state.logout_channels.contacts().merge(heard, at);
+            lock(contacts).merge(heard, at);
         }
         let note = MachineNote {
             state: self.state.clone(),
             at,
-            secret_uses: state.secret_uses.all(),
-            contacts: state.logout_channels.contacts().clone(),
+            secret_uses: secret_uses.all(),
+            contacts: lock(contacts).clone(),
             last_drill: drills.last_outcome(),
         };
         let Some(note) = self.machines.due_note(&note, store.is_shared()) else { return };

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use exequatur_cluster::{consensus::control::ControlError, identity::federation_digest};
+use exequatur_cluster::identity::federation_digest;
 use exequatur_core::region::RegionId;
 use exequatur_ledger::membership::{
     HostFederation, JoinAnswer, NewRegion, RegionInvitation, RegionInvite, RegionRequest,
     RegionRequestError, Registration,
 };
+use exequatur_operator::{AdminError, Cause, RecordedAction};
 use exequatur_platform::clock::within;
 use exequatur_policy::{
     agreement::{Agreements, INVITE_TTL, InvitedRegion, Proposal},
@@ -15,15 +16,15 @@ use exequatur_policy::{
 };
 use tokio::time::sleep;
 
-use super::{AgreementKeeper, unchanged};
+use super::{AgreementKeeper, operators::describe, unchanged};
 
 /// The time that an invite waits until the document has the region's own file, and the ledger its address.
 const CURRENT_MAX: Duration = Duration::from_secs(8);
 /// The interval at which that is checked.
 const CURRENT_LOOK: Duration = Duration::from_millis(50);
 
-fn refused(text: impl Into<String>) -> ControlError {
-    ControlError::Configuration(text.into())
+fn refused(text: impl Into<String>) -> AdminError {
+    AdminError::refused(text.into())
 }
 
 impl AgreementKeeper {
@@ -33,17 +34,17 @@ impl AgreementKeeper {
     /// The region could not join, or the node cannot record, sign or save the invite.
     pub async fn invite(
         &self,
-        operator: &str,
+        action: &RecordedAction,
         invited: &InvitedRegion,
-    ) -> Result<RegionInvite, ControlError> {
+    ) -> Result<RegionInvite, AdminError> {
         if !self.has_peers() {
             return Err(refused(
                 "other regions could not reach this node: set `listen.peer` in the region file, and run `exequatur apply`",
             ));
         }
-        let own = self.consensus.own().region;
+        let own = self.federation.own().region;
         let has_address =
-            || self.registry.reachable().iter().any(|known| known.node.region() == own);
+            || self.federation.reachable().iter().any(|known| known.node.region() == own);
         let is_described = || {
             let compiled = self.in_force().map(|(configured, _)| configured);
             compiled.is_some_and(|it| {
@@ -86,14 +87,14 @@ impl AgreementKeeper {
         let NewRegion { name, jurisdiction, issuer, users, .. } = region;
         let words =
             [format!("{name} ({jurisdiction}) with the issuer {issuer} and the users {users:?}")];
-        self.recorded(operator, format!("invite of {name}"), &words, kept).await?;
+        describe(action, format!("invite of {name}"), &words).await?;
+        kept.await?;
         Ok(invite)
     }
 
-    async fn sign_invite(&self, region: NewRegion) -> Result<RegionInvite, ControlError> {
-        let (configured, expires_at) =
-            (self.configured(), self.serving.state.clock.now().plus(INVITE_TTL));
-        let known = self.consensus.ledger().id().zip(configured.compiled.description.identity);
+    async fn sign_invite(&self, region: NewRegion) -> Result<RegionInvite, AdminError> {
+        let (configured, expires_at) = (self.configured(), self.seams.clock.now().plus(INVITE_TTL));
+        let known = self.federation.ledger().id().zip(configured.compiled.description.identity);
         let (ledger, identity) =
             known.ok_or_else(|| unchanged("the ledger is not initialized yet"))?;
         let invitation = RegionInvitation {
@@ -105,7 +106,7 @@ impl AgreementKeeper {
             identity,
             federation: configured.compiled.federation.canonical(),
             rules: with_users(&shared_rules(&configured.content.region), &region.users),
-            nodes: self.registry.reachable(),
+            nodes: self.federation.reachable(),
             region,
             expires_at,
         };
@@ -122,14 +123,15 @@ impl AgreementKeeper {
     /// There is none, or the node cannot record or save that.
     pub async fn withdraw_invite(
         &self,
-        operator: &str,
+        action: &RecordedAction,
         region: &RegionId,
-    ) -> Result<(), ControlError> {
+    ) -> Result<(), AdminError> {
         let withdrawn = self.change(|agreements, _| {
             let none = || format!("this region has no open invite for `{region}`");
             agreements.withdraw_invite(region).then_some(()).ok_or_else(none)
         });
-        self.recorded(operator, format!("end of the invite of {region}"), &[], withdrawn).await
+        action.set_target(format!("end of the invite of {region}"));
+        withdrawn.await
     }
 
     /// Returns the request of a region that has this fingerprint.
@@ -140,7 +142,7 @@ impl AgreementKeeper {
         &self,
         region: &RegionId,
         fingerprint: &str,
-    ) -> Result<Proposal, ControlError> {
+    ) -> Result<Proposal, AdminError> {
         self.change(|_, _| Ok(())).await?;
         let agreements = self.agreements();
         let known =
@@ -159,23 +161,24 @@ impl AgreementKeeper {
 
     /// Answers a request to join. Anyone can send one, so only a valid one with news reaches the database.
     pub(super) async fn take_request(&self, request: RegionRequest) -> JoinAnswer {
-        let (Some((configured, _)), Some(ledger)) = (self.in_force(), self.consensus.ledger().id())
+        let (Some((configured, _)), Some(ledger)) =
+            (self.in_force(), self.federation.ledger().id())
         else {
             return JoinAnswer::Unavailable(
                 "the node lacks the revision or the document in force".to_owned(),
             );
         };
         let (document, applicant) = (&configured.compiled.federation, &request.applicant);
-        let mut nodes: Vec<Registration> = self.registry.reachable();
+        let mut nodes: Vec<Registration> = self.federation.reachable();
         // The machines of a region that returns may have their old addresses.
         nodes.retain(|known| known.node.region() != applicant.region.number);
         let checked = request.check(&HostFederation {
             federation: federation_digest(&document.name),
             ledger,
-            genesis: self.registry.genesis(),
+            genesis: self.federation.genesis(),
             identities: &document.identities(),
             nodes: &nodes,
-            now: self.serving.state.clock.now(),
+            now: self.seams.clock.now(),
         });
         let is_admitted =
             document.identities().get(&applicant.region.number) == Some(&applicant.identity);
@@ -205,7 +208,7 @@ impl AgreementKeeper {
             .await
         {
             Ok(()) => JoinAnswer::Pending,
-            Err(ControlError::Configuration(reason)) => JoinAnswer::Refused(reason),
+            Err(AdminError { cause: Cause::Refused, message }) => JoinAnswer::Refused(message),
             Err(_) => JoinAnswer::Unavailable("the node cannot save the request now".to_owned()),
         }
     }

@@ -28,29 +28,36 @@ type Job = Box<dyn FnOnce() -> Option<ComparedRequest> + Send>;
 
 /// A candidate, and its differences from the revision in force.
 #[derive(Clone)]
-pub(crate) struct Trial {
-    pub(crate) candidate: Arc<RegionPolicy>,
-    pub(crate) version: RulesVersion,
+pub struct Trial {
+    /// The policy of the candidate.
+    pub candidate: Arc<RegionPolicy>,
+    /// The version by which audit records name its rules.
+    pub version: RulesVersion,
     /// The number of buckets of subjects that it applies to: 0 for a shadow.
-    pub(crate) share: u16,
+    pub share: u16,
     limits: StopLimits,
     queue: Arc<(mpsc::Sender<Job>, AsyncMutex<mpsc::Receiver<Job>>)>,
     measurement: Arc<Mutex<(DifferenceTally, SubjectWindow)>>,
 }
 
 /// Both decisions about a request, each with its duration.
-pub(crate) struct ComparedRequest {
-    pub(crate) request_id: String,
-    pub(crate) client: String,
-    pub(crate) subject: RolloutSubject,
-    pub(crate) in_force: (Result<Authorization, Refusal>, Duration),
-    pub(crate) candidate: (Result<Authorization, Refusal>, Duration),
+pub struct ComparedRequest {
+    /// The id of the request in the audit log.
+    pub request_id: String,
+    /// The id of its client.
+    pub client: String,
+    /// The user or client that it is about.
+    pub subject: RolloutSubject,
+    /// The decision of the revision in force.
+    pub in_force: (Result<Authorization, Refusal>, Duration),
+    /// The decision of the candidate.
+    pub candidate: (Result<Authorization, Refusal>, Duration),
 }
 
 impl Trial {
     /// Begins a trial. `earlier` is one of the same candidate with another share: its differences
     /// still count, but the limits start again.
-    pub(crate) fn new(
+    pub fn new(
         candidate: Arc<RegionPolicy>,
         share: u16,
         limits: StopLimits,
@@ -69,19 +76,19 @@ impl Trial {
     }
 
     /// Returns the same trial with its candidate compiled again. Both count together.
-    pub(crate) fn with_candidate(&self, candidate: Arc<RegionPolicy>) -> Self {
+    pub fn with_candidate(&self, candidate: Arc<RegionPolicy>) -> Self {
         Self { candidate, ..self.clone() }
     }
 
     /// Queues a comparison, which `prepare` returns, unless too many wait.
-    pub(crate) fn compare_later(&self, prepare: impl FnOnce() -> Job) {
+    pub fn compare_later(&self, prepare: impl FnOnce() -> Job) {
         if let Ok(place) = self.queue.0.try_reserve() {
             place.send(prepare());
         }
     }
 
     /// Runs the queued comparisons. Never returns.
-    pub(crate) async fn run(self: Arc<Self>) -> Infallible {
+    pub async fn run(self: Arc<Self>) -> Infallible {
         let mut jobs = self.queue.1.lock().await;
         while let Some(job) = jobs.recv().await {
             job().inspect(|request| self.count(request));
@@ -103,12 +110,12 @@ impl Trial {
     }
 
     /// Returns the differences so far.
-    pub(crate) fn comparison(&self) -> Comparison {
+    pub fn comparison(&self) -> Comparison {
         lock(&self.measurement).0.comparison()
     }
 
     /// Returns the reason to withdraw the candidate from its share, if it exceeds a limit.
-    pub(crate) fn exceeded_limit(&self) -> Option<String> {
+    pub fn exceeded_limit(&self) -> Option<String> {
         (self.share > 0).then(|| lock(&self.measurement).1.exceeds(&self.limits)).flatten()
     }
 }

@@ -18,30 +18,29 @@ use std::{
 };
 
 use exequatur_audit::{AuditRecord, Event};
-use exequatur_cluster::{
-    consensus::{Consensus, control::ControlError},
-    identity::ReceiverKey,
-};
+use exequatur_cluster::identity::ReceiverKey;
 use exequatur_core::region::RegionId;
+use exequatur_issuance::audit::AuditLog;
 use exequatur_ledger::Feature;
-use exequatur_membership::{ClusterPart, LoadedConfig, Registry};
-use exequatur_platform::{clock::every, error_chain::with_causes, sync::lock};
+use exequatur_membership::{LoadedConfig, OwnConfiguration};
+use exequatur_operator::{AdminError, Recorder};
+use exequatur_platform::{clock::every, error_chain::with_causes, seams::Seams, sync::lock};
 use exequatur_policy::{
     agreement::{AgreementFacts, Agreements, Approved, Link, Progress, SignedStatement},
-    operator::Action,
     revision::Fingerprint,
 };
 use exequatur_store::{AGREEMENTS_NOTE, Note};
 use exequatur_verify::jose::base64url;
+use futures_util::future::BoxFuture;
 use tokio::sync::{Mutex as AsyncMutex, Semaphore, watch};
 
 use self::{changes::Staging, peers::Contact};
-use super::{
-    background_tasks::TaskParts,
+use crate::{
+    Federation,
     sealed_store::{SealedError, SealedStore, local, with_deadline},
 };
 
-pub(super) use package::{Package, RegionSecrets};
+pub use package::{Package, RegionSecrets, StandInPackage};
 
 /// The interval at which the note is read.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -49,15 +48,55 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const NOTE_MAX: Duration = Duration::from_secs(2);
 /// The number of attempts to replace it while other machines do the same.
 const ATTEMPTS: usize = 4;
+/// The action in the record of a package that leaves the region.
+const SHARE_KEY: &str = "share_key";
 
 /// What is approved with each region, and the package that it has sent.
-pub(super) type Approvals = BTreeMap<RegionId, (Approved, Option<Arc<Package>>)>;
+pub type Approvals = BTreeMap<RegionId, (Approved, Option<Arc<Package>>)>;
+
+/// What agreements need of the node that serves the revision in force.
+pub trait ServedRevision: Send + Sync {
+    /// Returns the configuration that the node serves.
+    fn configured(&self) -> watch::Receiver<Arc<LoadedConfig>>;
+
+    /// Returns what the node tells the ledger of it: `None` while it lacks the revision in force.
+    fn announcement(&self) -> watch::Receiver<Option<OwnConfiguration>>;
+
+    /// Returns the approvals that limit each revision. The node follows their changes.
+    fn approvals(&self) -> &watch::Sender<Arc<Approvals>>;
+
+    /// Returns the configuration and the approvals by which requests are decided now.
+    fn installed(&self) -> BoxFuture<'_, (Arc<LoadedConfig>, Arc<Approvals>)>;
+
+    /// Serves by the present approvals at once.
+    fn follow_approvals(&self) -> BoxFuture<'_, Result<(), String>>;
+}
+
+/// The dependencies of an [`AgreementKeeper`].
+pub struct AgreementParts {
+    /// The node that serves what is approved.
+    pub served: Arc<dyn ServedRevision>,
+    /// The other regions.
+    pub federation: Arc<dyn Federation>,
+    /// The region's database.
+    pub sealed: SealedStore,
+    /// The secrets from which the keys for other regions follow.
+    pub secrets: Arc<RegionSecrets>,
+    /// The log for keys that leave or arrive.
+    pub audit: AuditLog,
+    /// Records the approvals that an apply implies.
+    pub recorder: Recorder,
+    /// The clock, and threads for compilations.
+    pub seams: Seams,
+}
 
 /// Keeps the agreements of a node's region.
 pub struct AgreementKeeper {
-    serving: TaskParts,
-    consensus: Arc<Consensus>,
-    registry: Arc<Registry>,
+    served: Arc<dyn ServedRevision>,
+    federation: Arc<dyn Federation>,
+    audit: AuditLog,
+    recorder: Recorder,
+    seams: Seams,
     sealed: SealedStore,
     secrets: Arc<RegionSecrets>,
     receiver: Option<ReceiverKey>,
@@ -85,8 +124,8 @@ struct Outgoing {
     package: Arc<Package>,
 }
 
-fn unchanged(cause: impl std::fmt::Display) -> ControlError {
-    ControlError::Local(format!("the agreements cannot be changed now: {cause}"))
+fn unchanged(cause: impl std::fmt::Display) -> AdminError {
+    AdminError::local(format!("the agreements cannot be changed now: {cause}"))
 }
 
 /// Returns the id under which a revision of the note is encrypted, so that none can replace another.
@@ -95,19 +134,19 @@ fn note_id(revision: u64) -> Fingerprint {
 }
 
 impl AgreementKeeper {
-    pub(super) fn new(
-        serving: &TaskParts,
-        cluster: &ClusterPart,
-        sealed: SealedStore,
-        secrets: &Arc<RegionSecrets>,
-    ) -> Arc<Self> {
+    /// Creates the keeper, which knows no agreement before [`Self::begin`].
+    #[must_use]
+    pub fn new(parts: AgreementParts) -> Arc<Self> {
+        let AgreementParts { served, federation, sealed, secrets, audit, recorder, seams } = parts;
         Arc::new(Self {
-            serving: serving.clone(),
-            consensus: Arc::clone(&cluster.consensus),
-            registry: Arc::clone(&cluster.registry),
+            served,
+            federation,
+            audit,
+            recorder,
+            seams,
             sealed,
-            secrets: Arc::clone(secrets),
             receiver: secrets.receiver_key(),
+            secrets,
             revision: AsyncMutex::default(),
             agreements: watch::Sender::default(),
             packages: Mutex::default(),
@@ -119,7 +158,7 @@ impl AgreementKeeper {
     }
 
     fn configured(&self) -> Arc<LoadedConfig> {
-        Arc::clone(&self.serving.active.settings.configured.borrow())
+        Arc::clone(&self.served.configured().borrow())
     }
 
     fn agreements(&self) -> Arc<Agreements> {
@@ -127,26 +166,25 @@ impl AgreementKeeper {
     }
 
     fn has_peers(&self) -> bool {
-        *self.registry.has_peers().borrow()
+        *self.federation.has_peers().borrow()
     }
 
     /// Reads the agreements before the node serves, so that a restart closes no border.
-    pub(super) async fn begin(self: &Arc<Self>) {
+    pub async fn begin(&self) {
         if self.has_peers() {
             // The next attempt reports the cause.
             let _ = self.read(&mut *self.revision.lock().await).await;
-            let _ = self.serving.active.rebuild().await;
+            let _ = self.served.follow_approvals().await;
         }
-        self.consensus.agree_with(Arc::<Self>::downgrade(self));
     }
 
     /// Follows the note and the configuration, and tells the other regions. Never returns.
-    pub(super) async fn run(self: Arc<Self>) -> Infallible {
+    pub async fn run(self: Arc<Self>) -> Infallible {
         // The sender lives as long as `self`.
-        let _ = self.registry.has_peers().wait_for(|has_peers| *has_peers).await;
+        let _ = self.federation.has_peers().wait_for(|has_peers| *has_peers).await;
         let follow = async {
             let mut due = every(POLL_INTERVAL);
-            let mut revisions = self.serving.active.settings.announcement.subscribe();
+            let mut revisions = self.served.announcement();
             loop {
                 let settled = self.change(|_, _| Ok(())).await;
                 *lock(&self.fault) = settled.err().map(|error| error.to_string());
@@ -187,7 +225,7 @@ impl AgreementKeeper {
 
     /// Lets the node serve by these agreements.
     async fn publish(&self, agreements: Agreements) -> Result<(), SealedError> {
-        let sender = &self.serving.active.builder.approvals;
+        let sender = self.served.approvals();
         let (before, mut approvals) = (Arc::clone(&sender.borrow()), Approvals::new());
         for (region, link) in &agreements.links {
             let mut approved = link.approved();
@@ -211,20 +249,22 @@ impl AgreementKeeper {
         if terms(&approvals) != terms(&before) {
             sender.send_replace(Arc::new(approvals));
         }
-        super::active::send_if_changed(&self.agreements, Arc::new(agreements));
+        if *self.agreements() != agreements {
+            self.agreements.send_replace(Arc::new(agreements));
+        }
         Ok(())
     }
 
     /// Returns the configuration in force and the progress of this machine, unless it lacks the
     /// revision or the document in force.
     fn in_force(&self) -> Option<(Arc<LoadedConfig>, Progress)> {
-        let announced = (*self.serving.active.settings.announcement.borrow())?;
-        let (configured, policy) = (self.configured(), self.consensus.ledger().policy());
+        let announced = (*self.served.announcement().borrow())?;
+        let (configured, policy) = (self.configured(), self.federation.ledger().policy());
         let compiled = &configured.compiled;
         let is_in_force = announced.digest.0 == compiled.policy.own_digest
             && compiled.federation.policy() == policy;
         let (revision, policy) =
-            (announced.revision.unwrap_or_default(), (self.consensus.epoch(), policy.version));
+            (announced.revision.unwrap_or_default(), (self.federation.epoch(), policy.version));
         is_in_force
             .then(|| (configured, Progress { revision, policy, secrets: self.secrets.count() }))
     }
@@ -233,7 +273,7 @@ impl AgreementKeeper {
     async fn change(
         &self,
         change: impl Fn(&mut Agreements, &AgreementFacts<'_>) -> Result<(), String>,
-    ) -> Result<(), ControlError> {
+    ) -> Result<(), AdminError> {
         let failed = |error: SealedError| unchanged(with_causes(&error));
         let mut known = self.revision.lock().await;
         for _ in 0..ATTEMPTS {
@@ -245,12 +285,12 @@ impl AgreementKeeper {
             let facts = AgreementFacts {
                 compiled: &configured.compiled,
                 progress,
-                has_logins: self.consensus.ledger().has_feature(Feature::LoginsInTerms),
-                now: self.serving.state.clock.now(),
+                has_logins: self.federation.ledger().has_feature(Feature::LoginsInTerms),
+                now: self.seams.clock.now(),
             };
             let mut next = Agreements::clone(&before);
             next.settle(&facts);
-            change(&mut next, &facts).map_err(ControlError::Configuration)?;
+            change(&mut next, &facts).map_err(AdminError::refused)?;
             next.settle(&facts);
             for (region, link) in &mut next.links {
                 self.renew_statement(&configured, &facts, region, link).await?;
@@ -276,7 +316,7 @@ impl AgreementKeeper {
     ) -> Result<Option<u64>, SealedError> {
         // A database that has lost the note may have lost the packages too.
         if stored != known {
-            let approvals = Arc::clone(&self.serving.active.builder.approvals.borrow());
+            let approvals = Arc::clone(&self.served.approvals().borrow());
             for package in approvals.values().filter_map(|(_, package)| package.as_ref()) {
                 self.sealed.write(&package.encode()).await?;
             }
@@ -298,7 +338,7 @@ impl AgreementKeeper {
         facts: &AgreementFacts<'_>,
         region: &RegionId,
         link: &mut Link,
-    ) -> Result<(), ControlError> {
+    ) -> Result<(), AdminError> {
         let key = self.receiver.as_ref().map(|key| base64url(key.public())).unwrap_or_default();
         let outgoing = self.outgoing(configured, region, link);
         let Some(statement) =
@@ -316,7 +356,7 @@ impl AgreementKeeper {
         link.sent = Some(statement.signed(signature));
         if let Some(Outgoing { package, .. }) = outgoing.filter(|it| Some(it.id) != named) {
             let what = format!("{} to {region}", package.names());
-            self.record_hand_over(Action::ShareKey.as_str(), &what, link).await?;
+            self.record_hand_over(SHARE_KEY, &what, link).await?;
         }
         Ok(())
     }
@@ -352,7 +392,7 @@ impl AgreementKeeper {
         action: &'static str,
         what: &str,
         link: &Link,
-    ) -> Result<(), ControlError> {
+    ) -> Result<(), AdminError> {
         let statements = link.sent.iter().chain(&link.received).map(SignedStatement::id);
         let statements: Vec<String> = statements.map(|id| id.to_string()).collect();
         let reason = Some(format!("approved by the statements {}", statements.join(" and ")));
@@ -365,14 +405,12 @@ impl AgreementKeeper {
         .await
     }
 
-    async fn record(&self, event: Event) -> Result<(), ControlError> {
-        let state = &self.serving.state;
-        if state.audit.halted().is_some() {
+    async fn record(&self, event: Event) -> Result<(), AdminError> {
+        if self.audit.halted().is_some() {
             return Err(unchanged("the audit log is halted"));
         }
-        state
-            .audit
-            .record_only(&AuditRecord::new(state.clock.now(), None, event))
+        self.audit
+            .record_only(&AuditRecord::new(self.seams.clock.now(), None, event))
             .await
             .map(drop)
             .map_err(unchanged)

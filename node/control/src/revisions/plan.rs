@@ -4,46 +4,37 @@
 //! source itself, so a viewer may ask for it. The check opens those files, and sends their content to
 //! those servers, so it needs the role that may apply the source, and is recorded first.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc};
 
-use exequatur_cluster::consensus::control::ControlError;
 use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::CutRow;
 use exequatur_membership::LoadedConfig;
 use exequatur_operator::{
-    ManageRequest,
+    AdminError, RecordedAction,
     manage::{Plan, RevisionList, SecretUses, Source},
 };
-use exequatur_platform::{clock::within, error_chain::with_causes};
+use exequatur_platform::error_chain::with_causes;
 use exequatur_policy::{
     agreement::Terms,
     change::{ActiveBlocks, IrreversibleChange, Summary},
     client::{ClientAuth, ClientId},
     config::{CompiledConfig, ConfigPart, keep_longer_periods},
-    operator::{Operator, Permission},
     region_policy::RegionPolicy,
     revision::{
         Credentials, Fingerprint, History, RevisionContent, RevisionHeader, secret_fingerprint,
         without_queries,
     },
 };
-use futures_util::future::{join, join_all};
-use serde_json::{Value, json};
 
 use super::{
     Candidate, Revisions,
     archive::encode,
     files::{machine_changes_in, with_peer_port},
 };
-use crate::node::{check_files, named_files::reserved_file_faults};
 
-/// The time that a check waits for the keys of providers.
-const PROVIDERS_MAX: Duration = Duration::from_secs(2);
-/// The action in the audit records of a check.
-const PLAN_ACTION: &str = "plan";
 /// What a viewer's plan says about itself.
-const NOT_CHECKED: &str = "not checked: the role `viewer` gets the differences only. The plan of an \
-    operator also opens the files that they name, and asks the providers";
+const NOT_CHECKED: &str = "not checked: without the role `deployer`, a plan has the differences only. \
+    The plan of a deployer also opens the files that they name, and asks the providers";
 
 /// A plan, with what a check and an apply need of it.
 pub(super) struct ComparedPlan {
@@ -68,127 +59,92 @@ pub(super) struct ComparedPlan {
 }
 
 /// Returns the error for a request that the rules do not permit.
-pub(super) fn refused(text: impl Into<String>) -> ControlError {
-    ControlError::Configuration(text.into())
+pub(super) fn refused(text: impl Into<String>) -> AdminError {
+    AdminError::refused(text.into())
 }
 
 /// Returns the error for a request that the node cannot do now.
-pub(super) fn failed(error: impl std::error::Error + 'static) -> ControlError {
-    ControlError::Local(with_causes(&error))
+pub(super) fn failed(error: impl std::error::Error + 'static) -> AdminError {
+    AdminError::local(with_causes(&error))
 }
 
-fn unusable(fault: impl std::fmt::Display) -> ControlError {
+fn unusable(fault: impl std::fmt::Display) -> AdminError {
     refused(format!("this machine cannot apply it: {fault}"))
 }
 
 impl Revisions {
-    /// Answers an operator's request.
-    pub(super) async fn answer(
-        &mut self,
-        operator: &Operator,
-        request: ManageRequest,
-    ) -> Result<Value, ControlError> {
-        self.poll().await.map_err(|error| {
-            ControlError::Local(format!(
-                "nothing was done, because the database cannot be read: {error}"
-            ))
-        })?;
-        let name = operator.name();
-        Ok(match request {
-            ManageRequest::Apply(request) => json!(Box::pin(self.apply(name, *request)).await?),
-            ManageRequest::History => json!(self.history_with_candidates().await?),
-            ManageRequest::Plan(source) => json!(Box::pin(self.plan(operator, source)).await?),
-            ManageRequest::Providers => json!(self.provider_periods().await?),
-            ManageRequest::SecretUses(client) => json!(self.secret_uses(&client).await?),
-            ManageRequest::Show(number) => json!(self.show(number).await?),
-            ManageRequest::ShowCandidate(id) => json!(self.show_candidate(id.as_deref()).await?),
-            ManageRequest::Withdraw(reason) => json!(self.withdraw(name, reason).await?),
-            ManageRequest::Agreements
-            | ManageRequest::Blocks
-            | ManageRequest::Decide(_)
-            | ManageRequest::DrillCall(_)
-            | ManageRequest::Federation
-            | ManageRequest::Hold(_)
-            | ManageRequest::Holds
-            | ManageRequest::Invite(_)
-            | ManageRequest::Overview
-            | ManageRequest::Probe
-            | ManageRequest::Removal(_)
-            | ManageRequest::Request(..)
-            | ManageRequest::Subject(_)
-            | ManageRequest::WithdrawInvite(_) => {
-                return Err(refused("the request is not about a revision"));
-            }
-        })
-    }
-
-    async fn secret_uses(&mut self, client: &str) -> Result<SecretUses, ControlError> {
+    pub(super) async fn secret_uses(&mut self, client: &str) -> Result<SecretUses, AdminError> {
         // Each answer comes in a new note, which has the latest uses.
         let (_, silent_nodes) = self.check_everywhere(self.served.digest).await?;
-        let found = self.served.prepared.own.policy.clients.get(&ClientId::new(client));
+        let found = self.served.prepared.policy().clients.get(&ClientId::new(client));
         let Some(ClientAuth::Secret { hashes, .. }) = found.map(|client| &client.auth) else {
             return Err(refused(format!(
                 "the revision in force has no client `{client}` with a secret"
             )));
         };
-        let uses = &self.parts.serving.state.secret_uses;
+        let uses = &self.parts.observations.secret_uses;
         uses.extend(self.machines.secret_uses());
         let uses = uses.all();
         let last_used = hashes.iter().map(|hash| uses.get(&secret_fingerprint(hash)).copied());
         Ok(SecretUses { last_used: last_used.collect(), silent_nodes })
     }
 
-    async fn plan(
-        &mut self,
-        operator: &Operator,
-        mut source: Source,
-    ) -> Result<Plan, ControlError> {
-        if !operator.may(Permission::Deploy) {
-            // What the node believes about its own files decides whether an apply may undo a revision.
-            if let Source::Files { path, .. } = &mut source {
-                *path = None;
-            }
-            let mut plan = self.compare(source).await?.plan;
-            plan.warnings.push(NOT_CHECKED.to_owned());
-            return Ok(plan);
+    pub(super) async fn unchecked_plan(&mut self, mut source: Source) -> Result<Plan, AdminError> {
+        // What the node believes about its own files decides whether an apply may undo a revision.
+        if let Source::Files { path, .. } = &mut source {
+            *path = None;
         }
+        let mut plan = self.compare(source).await?.plan;
+        plan.warnings.push(NOT_CHECKED.to_owned());
+        Ok(plan)
+    }
+
+    pub(super) async fn plan(
+        &mut self,
+        action: &RecordedAction,
+        source: Source,
+    ) -> Result<Plan, AdminError> {
         let ComparedPlan { mut plan, content, configured, digest, .. } =
             self.compare(source).await?;
-        self.record_check(operator.name(), digest, &configured.compiled).await?;
+        self.record_check(action, digest, &configured.compiled).await?;
         plan.warnings.extend(self.check_compiled(content, configured).await.map_err(unusable)?);
         Ok(plan)
     }
 
-    /// Checks the content of an apply. The plan before it has usually been recorded, and a watch tries
-    /// the same files again and again.
+    /// Checks the content of an apply. The plan before it has usually recorded the details.
     pub(super) async fn check_for_apply(
         &mut self,
-        operator: &str,
+        action: &RecordedAction,
         compared: &ComparedPlan,
-    ) -> Result<(), ControlError> {
-        let ComparedPlan { content, digest, configured, .. } = compared;
-        if self.last_check != Some((operator.to_owned(), *digest)) {
-            self.record_check(operator, *digest, &configured.compiled).await?;
+    ) -> Result<(), AdminError> {
+        if !self.has_recorded_check(action.operator().name(), compared.digest) {
+            self.record_check(action, compared.digest, &compared.configured.compiled).await?;
         }
+        self.check_here(compared).await
+    }
+
+    /// Checks that this machine can serve a content whose check is recorded.
+    pub(super) async fn check_here(&mut self, compared: &ComparedPlan) -> Result<(), AdminError> {
+        let ComparedPlan { content, configured, .. } = compared;
         self.check_compiled(content.clone(), configured.clone()).await.map(drop).map_err(unusable)
+    }
+
+    /// Returns whether the last check in the audit log is that of this operator and content.
+    pub(super) fn has_recorded_check(&self, operator: &str, content: Fingerprint) -> bool {
+        self.last_check.as_ref().is_some_and(|(name, last)| name == operator && *last == content)
     }
 
     /// Records that a content is about to be checked, with the files and servers that it adds.
     async fn record_check(
         &mut self,
-        operator: &str,
+        action: &RecordedAction,
         digest: Fingerprint,
         compiled: &CompiledConfig,
-    ) -> Result<(), ControlError> {
-        let added = &contacts(compiled) - &contacts(&self.served.prepared.configured.compiled);
+    ) -> Result<(), AdminError> {
+        let added = &contacts(compiled) - &contacts(&self.served.prepared.configured().compiled);
         let lines = Vec::from_iter(added);
-        let target = format!("content {digest}");
-        self.record_in_parts(operator, PLAN_ACTION, &target, &lines).await.map_err(|cause| {
-            ControlError::Local(format!(
-                "nothing was checked or changed, because the audit log cannot record it: {cause}"
-            ))
-        })?;
-        self.last_check = Some((operator.to_owned(), digest));
+        action.describe(&format!("content {digest}"), &lines).await?;
+        self.last_check = Some((action.operator().name().to_owned(), digest));
         Ok(())
     }
 
@@ -205,46 +161,16 @@ impl Revisions {
         configured: LoadedConfig,
     ) -> Result<Vec<String>, String> {
         self.check_feature_level(&configured.compiled)?;
-        let builder = Arc::clone(&self.parts.serving.active.builder);
         let earlier = Arc::clone(&self.served.prepared);
-        let prepared = self.run_blocking(move || {
-            // This comes first, because the preparation reads the files that the revision names.
-            if let Some(fault) = reserved_file_faults(&configured).into_iter().next() {
-                return Err(fault.message);
-            }
-            builder.prepare(configured, Some(&earlier)).map_err(|error| with_causes(&error))
-        });
-        let prepared = Arc::new(prepared.await?);
-        let candidate = Arc::new(Candidate { digest: encode(&content).1, content, prepared });
-        let configured = &candidate.prepared.configured;
-        let mut warnings = Vec::new();
-        for fault in check_files(configured, self.parts.serving.state.clock.now()).await {
-            let named = configured
-                .compiled
-                .files
-                .iter()
-                .find(|file| file.path == fault.value && file.key == fault.key);
-            if named.is_none_or(|file| file.part == ConfigPart::Revision) {
-                return Err(fault.message);
-            }
-            warnings.push(format!("the node would not start again: {}", fault.message));
-        }
-        let providers = || candidate.prepared.served().map(|served| &served.keys);
-        let new = providers().filter(|keys| keys.status().iter().any(|issuer| issuer.fetches == 0));
-        let keys = within(PROVIDERS_MAX, join_all(new.map(|keys| keys.refresh_due())));
-        let user_apis = &candidate.prepared.own.user_apis;
-        let _ = join(keys, join_all(user_apis.values().map(|api| api.check()))).await;
-        warnings.extend(user_apis.values().filter_map(|api| api.fault()));
-        let unusable = providers().flat_map(|keys| keys.status()).filter(|issuer| !issuer.usable);
-        warnings.extend(unusable.map(|issuer| issuer.to_string()));
-        self.checked = candidate;
+        let (prepared, warnings) = self.parts.installer.check(configured, earlier).await?;
+        self.checked = Arc::new(Candidate { digest: encode(&content).1, content, prepared });
         Ok(warnings)
     }
 
     /// Checks that every node can read a content: the region's other machines, also one that is
     /// stopped now, and its stand-ins.
     fn check_feature_level(&self, compiled: &CompiledConfig) -> Result<(), String> {
-        let ledger = self.parts.consensus.ledger();
+        let ledger = self.parts.ledger.ledger();
         let needed = exequatur_ledger::Feature::UpstreamSettings;
         let newer =
             compiled.policy.upstreams.values().find_map(|upstream| upstream.level_2_setting);
@@ -258,7 +184,7 @@ impl Revisions {
     }
 
     /// Compiles a content with the machine settings of this node. This opens no file.
-    async fn compile(&self, content: RevisionContent) -> Result<LoadedConfig, String> {
+    pub(super) async fn compile(&self, content: RevisionContent) -> Result<LoadedConfig, String> {
         let started = Arc::clone(&self.started);
         self.run_blocking(move || started.with_revision(&content)).await
     }
@@ -267,7 +193,7 @@ impl Revisions {
     async fn in_force(&self, history: &[RevisionHeader]) -> Option<Arc<LoadedConfig>> {
         let header = history.last()?;
         if header.content == self.served.digest {
-            return Some(Arc::clone(&self.served.prepared.configured));
+            return Some(Arc::clone(self.served.prepared.configured()));
         }
         let content = self.archive.content(header.content).await.ok()?;
         self.compile(content).await.ok().map(Arc::new)
@@ -275,7 +201,7 @@ impl Revisions {
 
     /// Returns the revision for a rollback that names none. After a trial, the operator may mean its
     /// candidate, and not know that it was withdrawn.
-    fn previous(&self, history: &[RevisionHeader]) -> Result<u64, ControlError> {
+    fn previous(&self, history: &[RevisionHeader]) -> Result<u64, AdminError> {
         let previous = history.iter().rev().nth(1).map(|header| header.number);
         let trial = self.head.as_ref().and_then(|(_, head)| head.trial.as_ref());
         match (trial.and_then(|trial| trial.withdrawn.as_ref()), previous) {
@@ -293,11 +219,11 @@ impl Revisions {
         old: &CompiledConfig,
         new: &CompiledConfig,
     ) -> Vec<IrreversibleChange> {
-        let now = self.parts.serving.state.clock.now();
-        let ledger = self.parts.consensus.ledger();
+        let now = self.parts.seams.clock.now();
+        let ledger = self.parts.ledger.ledger();
         let is_blocked = |(_, row): &(&u32, &CutRow)| row.blocked_until > Some(now);
         let blocked =
-            ledger.revocations(self.parts.consensus.own().region).map(|owner| ActiveBlocks {
+            ledger.revocations(self.parts.ledger.own().region).map(|owner| ActiveBlocks {
                 has_subjects: owner
                     .subjects
                     .iter()
@@ -321,7 +247,7 @@ impl Revisions {
 
     /// Compares a source with the revision in force. This opens no file that the source names, and calls
     /// no server.
-    pub(super) async fn compare(&mut self, source: Source) -> Result<ComparedPlan, ControlError> {
+    pub(super) async fn compare(&mut self, source: Source) -> Result<ComparedPlan, AdminError> {
         let RevisionList { revisions, gap, .. } = self.history().await?;
         let latest = revisions.last();
         let (mut content, rollback_to, is_own_file) = match source {
@@ -337,7 +263,7 @@ impl Revisions {
         let mut configured = self.compile(content.clone()).await.map_err(unusable)?;
         let in_force = self.in_force(&revisions).await;
         // Without the revision in force, the machine's last copy is the best that is known of it.
-        let old = Arc::clone(in_force.as_ref().unwrap_or(&self.served.prepared.configured));
+        let old = Arc::clone(in_force.as_ref().unwrap_or(self.served.prepared.configured()));
         let mut kept_periods = Vec::new();
         if rollback_to.is_some() {
             let earlier = &configured.compiled.settings.audit;
@@ -357,9 +283,9 @@ impl Revisions {
         let parent = latest.and(head.as_ref()).map(|head| head.revision);
         let mut plan = Plan {
             proposes: Terms::proposed(
-                &self.served.prepared.configured.compiled,
+                &self.served.prepared.configured().compiled,
                 new,
-                self.parts.consensus.ledger().has_feature(exequatur_ledger::Feature::LoginsInTerms),
+                self.parts.ledger.ledger().has_feature(exequatur_ledger::Feature::LoginsInTerms),
             ),
             // The author of the files could make two contents with the same beginning of a digest.
             id: Fingerprint::new(format!("{digest} {note:?} {parent:?}").as_bytes()).to_string(),
@@ -383,7 +309,7 @@ impl Revisions {
         let with_port = is_own_file.then(|| with_peer_port(&self.started, &content)).flatten();
         plan.opens_peer_port =
             with_port.as_ref().and_then(|next| next.compiled.settings.listen.peer);
-        if with_port.is_some() && self.parts.serving.store.is_shared() {
+        if with_port.is_some() && self.parts.sealed.store.is_shared() {
             plan.warnings.push("other regions can connect at once, but a further machine of this region only after a restart of this node".to_owned());
         }
         if is_own_file && with_port.is_none() {

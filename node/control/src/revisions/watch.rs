@@ -6,13 +6,18 @@
 
 use std::{sync::Arc, time::Duration};
 
-use exequatur_operator::manage::{ApplyRequest, Source};
-use exequatur_policy::revision::History;
+use exequatur_operator::{
+    AdminError, Intent,
+    manage::{ApplyRequest, Source},
+};
+use exequatur_policy::{operator::Operator, revision::History};
 use tokio::time::Instant;
 
 use super::{
     Revisions,
+    apply::check_request,
     files::{self, ValidFiles},
+    plan::failed,
 };
 
 /// The operator of the revisions that a watch makes.
@@ -24,6 +29,8 @@ const READ_INTERVAL: Duration = Duration::from_secs(1);
 const SETTLED_AFTER: Duration = Duration::from_secs(2);
 /// The pause after a refusal, whose cause may go away. SIGHUP waits as long for the other machines.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
+/// The longest pause after applies that have failed although a rehearsal found no fault.
+const RETRY_MAX: Duration = Duration::from_secs(600);
 
 /// What a node knows about its own files.
 #[derive(Default)]
@@ -37,6 +44,8 @@ pub(super) struct FileWatch {
     asked_at: Option<Instant>,
     /// The last refusal of these files, with its time.
     refused: Option<(Instant, String)>,
+    /// The number of recorded applies of these files that have failed.
+    failures: u32,
 }
 
 /// What a round of the watch has found.
@@ -57,6 +66,13 @@ impl FileWatch {
     /// Lets the files be compared with the machine settings again.
     pub(super) fn forget_files(&mut self) {
         (self.read_at, self.valid) = (None, None);
+    }
+
+    /// Returns whether the pause after a refusal lasts. Each recorded failure after the first doubles it.
+    fn pauses(&self) -> bool {
+        let factor = 2_u32.saturating_pow(self.failures.saturating_sub(1));
+        let pause = RETRY_AFTER.saturating_mul(factor).min(RETRY_MAX);
+        self.refused.as_ref().is_some_and(|(at, _)| at.elapsed() < pause)
     }
 
     pub(super) fn refusal(&self) -> Option<String> {
@@ -105,7 +121,7 @@ impl Revisions {
                 let source = Source::Files { content: files.content.clone(), path: None };
                 let request = ApplyRequest { overwrite: true, ..ApplyRequest::new(source) };
                 let why =
-                    Box::pin(self.apply(WATCH, request)).await.err().map(|error| error.to_string());
+                    Box::pin(self.apply_as_watch(request)).await.err().map(|error| error.message);
                 self.watch.refused = why.clone().map(|why| (Instant::now(), why));
                 why
             }
@@ -113,6 +129,36 @@ impl Revisions {
         if let (Some(why), Some(_)) = (why, self.watch.asked_at.take()) {
             tracing::warn!("SIGHUP has applied nothing: {why}");
         }
+    }
+
+    /// Applies the files. The audit log has their first refusal. Further attempts are rehearsed without a
+    /// record, so that files which stay as they are do not fill the log.
+    async fn apply_as_watch(&mut self, request: ApplyRequest) -> Result<(), AdminError> {
+        if self.watch.refused.is_some() {
+            self.rehearse(&request).await?;
+        } else {
+            self.watch.failures = 0;
+        }
+        let recorder = self.parts.recorder.clone();
+        let task = &mut *self;
+        let apply = |action| async move { Box::pin(task.apply(&action, request)).await };
+        let applied = recorder.act(&Operator::node(WATCH), Intent::new("apply", None), apply).await;
+        if applied.is_err() {
+            self.watch.failures = self.watch.failures.saturating_add(1);
+        }
+        applied.map(drop)
+    }
+
+    /// Repeats the checks of an apply, as far as the audit log has them already.
+    async fn rehearse(&mut self, request: &ApplyRequest) -> Result<(), AdminError> {
+        let compared = Box::pin(self.compare(request.source.clone())).await?;
+        check_request(request, &compared).map_err(AdminError::refused)?;
+        if self.has_recorded_check(WATCH, compared.digest) {
+            Box::pin(self.check_here(&compared)).await?;
+            self.archive.keep_content(&compared.content).await.map_err(failed)?;
+            self.check_everywhere(compared.digest).await?;
+        }
+        Ok(())
     }
 
     async fn round(&mut self) -> Round {
@@ -152,8 +198,7 @@ impl Revisions {
         let before = self.machines.running().filter(|(node, _)| **node < self.machines.own).count();
         let turn = SETTLED_AFTER * (u32::try_from(before).unwrap_or_default() + 1);
         let is_settled = self.watch.agreed_at.get_or_insert_with(Instant::now).elapsed() >= turn;
-        let pauses = self.watch.refused.as_ref().is_some_and(|(at, _)| at.elapsed() < RETRY_AFTER);
-        if self.watch.asked_at.is_some() || is_settled && !pauses {
+        if self.watch.asked_at.is_some() || is_settled && !self.watch.pauses() {
             return Round::Due(files);
         }
         Round::Waiting("the files have just changed".to_owned())

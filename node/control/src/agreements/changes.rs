@@ -7,13 +7,13 @@ use std::{
     sync::Arc,
 };
 
-use exequatur_cluster::consensus::{SharedLedger, control::ControlError};
 use exequatur_core::{
     fixed::List,
     region::{RegionId, RegionNumber},
 };
 use exequatur_ledger::{Feature, PolicyVersion, STAND_INS_MAX};
 use exequatur_membership::LoadedConfig;
+use exequatur_operator::AdminError;
 use exequatur_platform::{clock::every, failpoint, sync::lock};
 use exequatur_policy::{
     agreement::{ChangeFacts, Proposal},
@@ -21,6 +21,7 @@ use exequatur_policy::{
 };
 
 use super::{AgreementKeeper, POLL_INTERVAL};
+use crate::run_blocking;
 
 /// What the node knows about staged documents.
 #[derive(Default)]
@@ -51,7 +52,7 @@ impl FederationView {
 impl AgreementKeeper {
     /// Returns what each region has staged in the ledger.
     fn staged(&self) -> BTreeMap<RegionNumber, PolicyVersion> {
-        let ledger = self.consensus.ledger();
+        let ledger = self.federation.ledger();
         let staged = |region| Some((region, ledger.config(region)?.staged.as_ref()?.policy));
         ledger.regions().filter_map(|(region, _)| staged(region)).collect()
     }
@@ -59,7 +60,7 @@ impl AgreementKeeper {
     /// Returns the state of the federation, without the staged documents that the node has not found yet.
     pub(super) fn federation_view(&self) -> FederationView {
         let (configured, ledger, staged) =
-            (self.configured(), self.consensus.ledger(), self.staged());
+            (self.configured(), self.federation.ledger(), self.staged());
         let (document, staging) = (&configured.compiled.federation, lock(&self.staging));
         let change = |(region, policy): (RegionNumber, PolicyVersion)| {
             let is_next =
@@ -77,41 +78,33 @@ impl AgreementKeeper {
     /// Keeps the region's staged document up to date. Never returns.
     pub(super) async fn stage_changes(&self) -> Infallible {
         let (mut due, mut agreements) = (every(POLL_INTERVAL), self.agreements.subscribe());
-        let (mut configured, mut published) =
-            (self.serving.active.settings.configured.subscribe(), self.consensus.published());
+        let mut configured = self.served.configured();
         loop {
             let staged = self.staged();
             self.find_staged(&staged).await;
             let withdrawn = Box::pin(self.withdraw_stand_ins()).await;
             let outcome = Box::pin(self.stage()).await;
             lock(&self.staging).fault = withdrawn.and(outcome).err();
-            let other_staged = async {
-                while self.staged() == staged {
-                    SharedLedger::follow(&mut published).await;
-                }
-            };
+            let is_other_staged = || self.staged() != staged;
             tokio::select! {
                 biased;
                 _ = due.tick() => {}
                 Ok(()) = agreements.changed() => {}
                 Ok(()) = configured.changed() => {}
-                () = other_staged => {}
+                () = self.federation.wait_until(&is_other_staged) => {}
             }
         }
     }
 
     /// Gets the staged documents that follow the one in force, and derives their changes.
     async fn find_staged(&self, staged: &BTreeMap<RegionNumber, PolicyVersion>) {
-        let (configured, active) = (self.configured(), &self.serving.active);
+        let configured = self.configured();
         let document = &configured.compiled.federation;
         lock(&self.staging).found.retain(|(known, _)| staged.values().any(|it| it == known));
         for policy in staged.values().filter(|it| it.version == document.version.saturating_add(1))
         {
             let is_found = lock(&self.staging).found.iter().any(|(known, _)| known == policy);
-            if !is_found
-                && let Some(next) =
-                    active.documents.find(self.serving.store.as_ref(), *policy).await
-            {
+            if !is_found && let Some(next) = self.federation.find_document(*policy).await {
                 let change = DocumentChange::between(document, &next.document);
                 lock(&self.staging).found.push((*policy, change));
             }
@@ -124,7 +117,7 @@ impl AgreementKeeper {
         let (_, progress) = self.in_force()?;
         let view = self.federation_view();
         let announced =
-            self.consensus.ledger().config(self.consensus.own().region).and_then(|row| row.own);
+            self.federation.ledger().config(self.federation.own().region).and_then(|row| row.own);
         let is_behind =
             progress.revision > 0 && announced.is_some_and(|own| own.version > progress.revision);
         (!is_behind).then_some(view)
@@ -133,10 +126,10 @@ impl AgreementKeeper {
     /// Returns the document in force and the stand-ins that the region withdraws from it, unless the
     /// ledger has that.
     fn stand_ins_to_withdraw(&self) -> Option<(PolicyVersion, List<RegionNumber, STAND_INS_MAX>)> {
-        let ledger = self.consensus.ledger();
+        let ledger = self.federation.ledger();
         let view =
             self.current_view().filter(|_| ledger.has_feature(Feature::StandInWithdrawal))?;
-        let known = ledger.withdrawn_stand_ins(self.consensus.own().region);
+        let known = ledger.withdrawn_stand_ins(self.federation.own().region);
         let due = self.agreements().withdrawn_stand_ins(&view.facts(), &known);
         if due == known {
             return None;
@@ -154,7 +147,7 @@ impl AgreementKeeper {
         // This machine may not have read the approvals yet.
         self.change(|_, _| Ok(())).await.map_err(|error| error.to_string())?;
         let Some((policy, stand_ins)) = self.stand_ins_to_withdraw() else { return Ok(()) };
-        match self.consensus.withdraw_stand_ins(policy, stand_ins).await {
+        match self.federation.withdraw_stand_ins(policy, stand_ins).await {
             // All regions may have changed the document meanwhile.
             Err(error) if self.stand_ins_to_withdraw().is_some() => Err(error.to_string()),
             Ok(()) | Err(_) => Ok(()),
@@ -164,7 +157,7 @@ impl AgreementKeeper {
     /// Returns the document that the region must stage, unless the ledger has that.
     fn document_to_stage(&self) -> Option<FederationDocument> {
         let view = self.current_view()?;
-        let (document, own) = (&view.configured.compiled.federation, self.consensus.own().region);
+        let (document, own) = (&view.configured.compiled.federation, self.federation.own().region);
         let next = self.change_to_stage(&view);
         let next = next.and_then(|change| change.apply(document).ok().flatten());
         let is_staged = self.staged().remove(&own) == next.as_ref().map(FederationDocument::policy);
@@ -189,17 +182,15 @@ impl AgreementKeeper {
         self.find_staged(&self.staged()).await;
         let Some(document) = self.document_to_stage() else { return Ok(()) };
         self.check_revision(&document).await?;
-        self.serving.active.documents.stage(self.serving.store.as_ref(), &document).await
+        self.federation.stage_document(&document).await
     }
 
     /// Checks that the revision in force compiles with a document.
     pub(super) async fn check_revision(&self, document: &FederationDocument) -> Result<(), String> {
         let (configured, document) = (self.configured(), document.clone());
-        let compiled = self
-            .serving
-            .active
-            .builder
-            .run_blocking(move || configured.recompile(Some(document)).map(drop));
+        let compiled = run_blocking(&self.seams.blocking, move || {
+            configured.recompile(Some(document)).map(drop)
+        });
         compiled.await.map_err(|fault| {
             format!("the region file would not be valid after it, so change that first: {fault}")
         })
@@ -209,15 +200,15 @@ impl AgreementKeeper {
     ///
     /// # Errors
     /// The federation has no such other region, or the region still has nodes.
-    pub fn removal(&self, region: &RegionId) -> Result<Proposal, ControlError> {
-        let (number, ledger) = (self.consensus.region_number(region)?, self.consensus.ledger());
-        if number == self.consensus.own().region {
-            return Err(ControlError::Configuration(format!(
+    pub fn removal(&self, region: &RegionId) -> Result<Proposal, AdminError> {
+        let (number, ledger) = (self.federation.region_number(region)?, self.federation.ledger());
+        if number == self.federation.own().region {
+            return Err(AdminError::refused(format!(
                 "`{region}` is this region: run the command in one that stays"
             )));
         }
         if let Some((node, _)) = ledger.members().find(|(_, member)| member.region == number) {
-            return Err(ControlError::Configuration(format!(
+            return Err(AdminError::refused(format!(
                 "`{region}` still has node {node}: stop its nodes, and remove each with `exequatur node remove`"
             )));
         }

@@ -2,21 +2,21 @@
 //!
 //! 1. The request must permit all that the plan would do. Every running machine then builds the
 //!    candidate. One that cannot stops the change.
-//! 2. The header is signed and stored, and the audit log records every difference, and the operator's
-//!    action.
+//! 2. The header is signed and stored, and the audit log records every difference.
 //! 3. The head is replaced, unless another operator was faster. This one write is the change.
 //! 4. The machines load it, and the ledger learns its number. Both go on without this node.
 
 use std::{sync::Arc, time::Duration};
 
 use exequatur_audit::Event;
-use exequatur_cluster::consensus::control::ControlError;
 use exequatur_membership::LoadedConfig;
-use exequatur_operator::manage::{ApplyOutcome, ApplyRequest, Plan};
+use exequatur_operator::{
+    AdminError, Cause, RecordedAction,
+    manage::{ApplyOutcome, ApplyRequest, Plan},
+};
 use exequatur_platform::{entropy::draw, error_chain::with_causes, failpoint};
 use exequatur_policy::{
     change::IrreversibleChange,
-    operator::Action,
     revision::{Fingerprint, Head, RevisionHeader, Trial, changed_tables, describe_change},
     rollout::BUCKETS,
 };
@@ -24,17 +24,15 @@ use exequatur_store::{HEAD_NOTE, Note, StoreError};
 use tokio::time::{Instant, sleep};
 
 use super::{
-    RevisionParts, Revisions,
+    Revisions,
     archive::encode,
     machines::MachineState,
     plan::{ComparedPlan, refused},
 };
-use crate::node::sealed_store::{SealedError, with_deadline};
+use crate::sealed_store::{SealedError, with_deadline};
 
 /// The operator of a region's first revision.
 const FIRST_START: &str = "first start";
-/// The action of the audit records that have the differences of a revision or a candidate.
-const DESCRIBE_ACTION: &str = "describe_change";
 /// The time for which other machines are awaited in each step, and the database.
 const MACHINES_MAX: Duration = Duration::from_secs(10);
 /// The time for which the ledger is awaited.
@@ -48,8 +46,8 @@ const TRIAL_BITS: u32 = 20;
 const REASON_BYTES_MAX: usize = 256;
 
 /// Returns the error of a step before the change.
-fn unchanged(cause: impl std::fmt::Display) -> ControlError {
-    ControlError::Local(format!("nothing was changed: {cause}"))
+fn unchanged(cause: impl std::fmt::Display) -> AdminError {
+    AdminError::local(format!("nothing was changed: {cause}"))
 }
 
 /// Returns the refusal of changes that cannot be undone, if there are any. It ends with the flag that
@@ -69,7 +67,7 @@ fn without_consent(changes: &[IrreversibleChange], command: &str) -> Option<Stri
 }
 
 /// Checks what a request permits against what its plan would do.
-fn check_request(request: &ApplyRequest, checked: &ComparedPlan) -> Result<(), String> {
+pub(super) fn check_request(request: &ApplyRequest, checked: &ComparedPlan) -> Result<(), String> {
     let Plan { id, restores, overwrites, irreversible, .. } = &checked.plan;
     if let Some(digits) =
         request.plan.as_ref().map(String::len).filter(|digits| *digits != id.len())
@@ -130,7 +128,7 @@ fn check_trial(share: u16, checked: &ComparedPlan) -> Result<(), String> {
     }
 }
 
-fn check_reason(reason: Option<&str>) -> Result<(), ControlError> {
+fn check_reason(reason: Option<&str>) -> Result<(), AdminError> {
     if reason.is_some_and(|it| it.len() > REASON_BYTES_MAX || it.contains(char::is_control)) {
         return Err(refused(format!("a reason is one line of at most {REASON_BYTES_MAX} bytes")));
     }
@@ -143,7 +141,7 @@ impl Revisions {
         let started = Arc::clone(&self.started);
         // The machine's copy shows that the region is not new, but has lost its revisions.
         let changes =
-            self.irreversible(&self.served.prepared.configured.compiled, &started.compiled);
+            self.irreversible(&self.served.prepared.configured().compiled, &started.compiled);
         if let Some(refusal) =
             without_consent(&changes, "apply").filter(|_| self.archive.has_seen_a_revision())
         {
@@ -158,7 +156,7 @@ impl Revisions {
             parent: None,
             content: encode(&started.content).1,
             values: Fingerprint(started.compiled.policy.values.digest()),
-            at: self.parts.serving.state.clock.now(),
+            at: self.parts.seams.clock.now(),
             operator: FIRST_START.to_owned(),
             reason: None,
             rollback_to: None,
@@ -189,15 +187,13 @@ impl Revisions {
             value: serde_json::to_vec(head).unwrap_or_default(),
         };
         let is_saved =
-            with_deadline(MACHINES_MAX, self.parts.serving.store.replace_note(note, before))
-                .await?;
+            with_deadline(MACHINES_MAX, self.parts.sealed.store.replace_note(note, before)).await?;
         Ok(is_saved.then_some(revision))
     }
 
     /// Opens the peer port of these machine settings, and goes on with them.
-    async fn open_peer_port(&mut self, configured: &LoadedConfig) -> Result<(), ControlError> {
-        let RevisionParts { serving, consensus, port } = &self.parts;
-        port.open(configured, serving.store.as_ref(), consensus).await.map_err(refused)?;
+    async fn open_peer_port(&mut self, configured: &LoadedConfig) -> Result<(), AdminError> {
+        self.parts.installer.open_peer_port(configured).await.map_err(refused)?;
         tracing::info!("this node accepts connections from other nodes now");
         (self.started, self.saved) = (Arc::new(configured.clone()), None);
         self.watch.forget_files();
@@ -206,19 +202,19 @@ impl Revisions {
 
     pub(super) async fn apply(
         &mut self,
-        operator: &str,
+        action: &RecordedAction,
         request: ApplyRequest,
-    ) -> Result<ApplyOutcome, ControlError> {
+    ) -> Result<ApplyOutcome, AdminError> {
         check_reason(request.reason.as_deref())?;
         let checked = Box::pin(self.compare(request.source.clone())).await?;
         check_request(&request, &checked).map_err(refused)?;
-        Box::pin(self.check_for_apply(operator, &checked)).await?;
+        Box::pin(self.check_for_apply(action, &checked)).await?;
         if let Some(configured) = &checked.with_port {
             self.open_peer_port(configured).await?;
         }
         let (before, head) = self.head.clone().unzip();
         if !checked.plan.has_changes {
-            let withdrawn = self.withdraw(operator, request.reason).await?;
+            let withdrawn = self.withdraw(action, request.reason).await?;
             return Ok(match withdrawn {
                 Some(outcome) => outcome,
                 None => self.confirm(before.unwrap_or_default(), &[]).await,
@@ -234,13 +230,13 @@ impl Revisions {
         self.archive.keep_content(&candidate.content).await.map_err(unchanged)?;
         let (warnings, silent) = self.check_everywhere(candidate.digest).await?;
         let header = RevisionHeader {
-            region: candidate.prepared.own.policy.region.to_string(),
+            region: candidate.prepared.policy().region.to_string(),
             number,
             parent,
             content: candidate.digest,
-            values: Fingerprint(candidate.prepared.own.policy.values.digest()),
-            at: self.parts.serving.state.clock.now(),
-            operator: operator.to_owned(),
+            values: Fingerprint(candidate.prepared.policy().values.digest()),
+            at: self.parts.seams.clock.now(),
+            operator: action.operator().name().to_owned(),
             reason: request.reason.clone(),
             rollback_to,
             changes: changed_tables(&plan.difference),
@@ -264,17 +260,14 @@ impl Revisions {
                 } else {
                     format!("revision {number}")
                 };
-                let values = &candidate.prepared.own.policy.values;
+                let values = &candidate.prepared.policy().values;
                 let lines = describe_change(
                     &plan.difference,
                     &plan.irreversible,
                     values,
                     &candidate.content.files,
                 );
-                let target = format!("{kind} {digest}");
-                self.record_in_parts(operator, DESCRIBE_ACTION, &target, &lines)
-                    .await
-                    .map_err(unchanged)?;
+                action.describe(&format!("{kind} {digest}"), &lines).await?;
                 digest
             }
         };
@@ -289,9 +282,7 @@ impl Revisions {
                 format!("revision {number} {digest}"),
             ),
         };
-        let note = self
-            .commit(operator, target, request.reason, before.unwrap_or_default(), &next)
-            .await?;
+        let note = self.commit(action, target, before.unwrap_or_default(), &next).await?;
         if is_own_file && next.trial.is_none() {
             self.matched = Some(digest);
         }
@@ -304,9 +295,9 @@ impl Revisions {
     pub(super) async fn check_everywhere(
         &mut self,
         content: Fingerprint,
-    ) -> Result<(Vec<String>, Vec<String>), ControlError> {
+    ) -> Result<(Vec<String>, Vec<String>), AdminError> {
         let number =
-            u64::from_be_bytes(draw(self.parts.serving.seams.entropy.as_ref()).map_err(unchanged)?);
+            u64::from_be_bytes(draw(self.parts.seams.entropy.as_ref()).map_err(unchanged)?);
         self.state.asks = Some((number, content));
         self.wait_for_machines(|_, machine| machine.answers.contains_key(&number)).await;
         self.state.asks = None;
@@ -340,51 +331,35 @@ impl Revisions {
         }
     }
 
-    /// Records an operator's action, and replaces the head. Returns the revision of its note.
+    /// Replaces the head for an operator. Returns the revision of its note.
     async fn commit(
         &self,
-        operator: &str,
+        action: &RecordedAction,
         target: String,
-        reason: Option<String>,
         before: u64,
         head: &Head,
-    ) -> Result<u64, ControlError> {
-        let (operator, action, target) =
-            (operator.to_owned(), Action::Apply.as_str(), Some(target));
-        let acting = Event::OperatorActing {
-            operator: operator.clone(),
-            action,
-            target: target.clone(),
-            reason,
-        };
-        self.record(acting).await.map_err(unchanged)?;
+    ) -> Result<u64, AdminError> {
+        // The records of the differences name a revision, but neither a share nor a withdrawal.
+        if head.trial.is_some() {
+            action.describe(&target, &[]).await?;
+        }
+        action.set_target(target);
         failpoint!("apply-recorded");
         let replaced = self.replace_head(before, head).await;
         failpoint!("apply-committed");
-        let (outcome, note) = match replaced {
-            Ok(Some(note)) => ("done", Ok(note)),
-            Ok(None) => {
-                let text = "nothing was changed: another operator has just changed the configuration. Plan again";
-                ("refused", Err(refused(text)))
-            }
-            Err(error) => {
-                let text = format!(
-                    "the change may or may not be in force, because {error}: `exequatur status` shows the \
-                     revision in force"
-                );
-                ("deadline", Err(ControlError::Local(text)))
-            }
-        };
-        if let Err(error) =
-            self.record(Event::OperatorActed { operator, action, target, outcome }).await
-        {
-            tracing::error!(
-                error,
-                outcome,
-                "cannot record the outcome of an operator's action in the audit log"
-            );
+        match replaced {
+            Ok(Some(note)) => Ok(note),
+            Ok(None) => Err(refused(
+                "nothing was changed: another operator has just changed the configuration. Plan again",
+            )),
+            Err(error) => Err(AdminError::new(
+                Cause::Deadline,
+                format_args!(
+                    "the change may or may not be in force, because {error}: `exequatur status` shows \
+                     the revision in force"
+                ),
+            )),
         }
-        note
     }
 
     /// Waits until the machines have loaded a head and the ledger knows of it. It does not wait again
@@ -404,9 +379,10 @@ impl Revisions {
                 None => outcome.confirmed += 1,
             }
         }
-        let (consensus, began) = (&self.parts.consensus, Instant::now());
+        let reader = &self.parts.ledger;
+        let began = Instant::now();
         let is_awaited = || {
-            consensus.ledger().serves(consensus.own().region)
+            reader.ledger().serves(reader.own().region)
                 && self.announced().is_none_or(|it| it.version < revision)
         };
         while is_awaited() && began.elapsed() < LEDGER_MAX {
@@ -429,24 +405,24 @@ impl Revisions {
     /// Withdraws the candidate that is being tried. Returns `None` if there is none.
     pub(super) async fn withdraw(
         &mut self,
-        operator: &str,
+        action: &RecordedAction,
         reason: Option<String>,
-    ) -> Result<Option<ApplyOutcome>, ControlError> {
+    ) -> Result<Option<ApplyOutcome>, AdminError> {
         check_reason(reason.as_deref())?;
-        let why = reason.clone().unwrap_or_else(|| format!("{operator} withdrew it"));
+        let why = reason.unwrap_or_else(|| format!("{} withdrew it", action.operator().name()));
         let Some((before, head, candidate)) = self.withdrawn_head(why) else { return Ok(None) };
         let note = self
-            .commit(operator, format!("withdrawal of candidate {candidate}"), reason, before, &head)
+            .commit(action, format!("withdrawal of candidate {candidate}"), before, &head)
             .await?;
         Ok(Some(self.confirm(note, &[]).await))
     }
 
     /// Withdraws the candidate if it exceeds a limit on this machine.
     pub(super) async fn withdraw_if_exceeded(&mut self) {
-        let is_current =
-            self.loaded.as_ref().map(|it| it.note) == self.head.as_ref().map(|it| it.0);
-        let trial = self.parts.serving.active.facade.load().trial.clone().filter(|_| is_current);
-        let Some(why) = trial.and_then(|trial| trial.exceeded_limit()) else { return };
+        let note = self.head.as_ref().map(|(note, _)| *note);
+        let current = self.loaded.as_ref().filter(|loaded| Some(loaded.note) == note);
+        let trial = current.and_then(|loaded| loaded.trial.as_ref());
+        let Some(why) = trial.and_then(|(_, trial)| trial.exceeded_limit()) else { return };
         let Some((before, head, candidate)) = self.withdrawn_head(why.clone()) else { return };
         // After a failure, the next round tries again.
         if let Ok(Some(_)) = self.replace_head(before, &head).await {

@@ -1,0 +1,32 @@
+//! What changes a region: the [revisions](Revisions) of its configuration, and its
+//! [agreements](AgreementKeeper) with other regions. Operators reach both through [`RegionControl`].
+//!
+//! The rules are in `exequatur_policy`. This crate applies them to the region's database, audit log and
+//! ledger. It knows neither HTTP nor the node that serves requests. It sees that node through
+//! [`Installer`] and [`ServedRevision`], and other nodes through [`LedgerReader`] and [`Federation`], so
+//! a test can replace each of them.
+
+mod agreements;
+mod blocking;
+mod federation;
+mod installer;
+mod region;
+mod revisions;
+mod sealed_store;
+mod secret_uses;
+mod trial;
+
+pub use agreements::{
+    AgreementKeeper, AgreementParts, Approvals, Package, RegionSecrets, ServedRevision,
+    StandInPackage,
+};
+pub use blocking::run_blocking;
+pub use federation::{ClusterFederation, Federation, LedgerReader};
+pub use installer::{Installer, Prepared, Standing};
+pub use region::RegionControl;
+pub use revisions::{
+    Observations, RevisionParts, Revisions, RevisionsHandle, SavedRevision, StartingRevision,
+};
+pub use sealed_store::{SealedStore, SealingKeys};
+pub use secret_uses::SecretUses;
+pub use trial::{ComparedRequest, Trial};

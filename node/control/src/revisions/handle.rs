@@ -1,0 +1,160 @@
+//! The operators' access to the task that follows revisions.
+
+use exequatur_operator::{
+    AdminError, Cause, RecordedAction,
+    manage::{
+        ApplyOutcome, ApplyRequest, ConfigurationOverview, Plan, RevisionList, SecretUses,
+        ShownCandidate, ShownRevision, Source,
+    },
+};
+use exequatur_policy::revision::ProviderPeriod;
+use futures_util::future::BoxFuture;
+use tokio::sync::{oneshot, watch};
+
+use super::{
+    Revisions,
+    queue::{Entrance, Job, Lane},
+};
+
+/// Passes requests to the task. It is cheap to clone.
+///
+/// Every request fails if the database cannot be read, or if too many of its kind are waiting.
+#[derive(Clone)]
+pub struct RevisionsHandle {
+    pub(super) requests: Entrance<Job>,
+    pub(super) overview: watch::Receiver<ConfigurationOverview>,
+}
+
+impl RevisionsHandle {
+    /// Returns what the node has loaded, as of the last half second.
+    #[must_use]
+    pub fn overview(&self) -> ConfigurationOverview {
+        self.overview.borrow().clone()
+    }
+
+    /// Compares a source with the revision in force. This opens no file that the source names and calls
+    /// no server, so it needs no record.
+    ///
+    /// # Errors
+    /// The source does not compile, or names no revision.
+    pub async fn compare(&self, source: Source) -> Result<Plan, AdminError> {
+        self.ask(Lane::Reads, |task| Box::pin(task.unchecked_plan(source))).await
+    }
+
+    /// Does the same, and checks that this machine can serve the source. The files that this opens and
+    /// the servers that it calls are recorded first.
+    ///
+    /// # Errors
+    /// The source does not compile, or this machine cannot serve it.
+    pub async fn check(&self, action: &RecordedAction, source: Source) -> Result<Plan, AdminError> {
+        // `config rollback` begins with the plan for an earlier revision.
+        let lane = if matches!(source, Source::Revision(_)) { Lane::Changes } else { Lane::Checks };
+        let action = action.clone();
+        self.ask(lane, |task| Box::pin(async move { task.plan(&action, source).await })).await
+    }
+
+    /// Puts a revision in force, or tries it. [`RegionControl::apply`](crate::RegionControl::apply) adds
+    /// what that means for other regions.
+    pub(crate) async fn apply(
+        &self,
+        action: &RecordedAction,
+        request: ApplyRequest,
+    ) -> Result<ApplyOutcome, AdminError> {
+        let action = action.clone();
+        self.ask(Lane::Changes, |task| Box::pin(async move { task.apply(&action, request).await }))
+            .await
+    }
+
+    /// Withdraws the candidate that is being tried. Returns `None` if there is none.
+    ///
+    /// # Errors
+    /// The node cannot record or save the change.
+    pub async fn withdraw(
+        &self,
+        action: &RecordedAction,
+        reason: Option<String>,
+    ) -> Result<Option<ApplyOutcome>, AdminError> {
+        let action = action.clone();
+        self.ask(Lane::Changes, |task| {
+            Box::pin(async move { task.withdraw(&action, reason).await })
+        })
+        .await
+    }
+
+    /// Returns the revisions and candidates, the oldest first.
+    ///
+    /// # Errors
+    /// The database does not answer.
+    pub async fn history(&self) -> Result<RevisionList, AdminError> {
+        self.ask(Lane::Reads, |task| Box::pin(task.history_with_candidates())).await
+    }
+
+    /// Returns a revision with its files, by default the one in force.
+    ///
+    /// # Errors
+    /// There is no such revision, or the database has lost it.
+    pub async fn show(&self, number: Option<u64>) -> Result<ShownRevision, AdminError> {
+        self.ask(Lane::Reads, move |task| Box::pin(task.show(number))).await
+    }
+
+    /// Returns the candidate whose id begins with `prefix`, by default the last one.
+    ///
+    /// # Errors
+    /// There is not exactly one such candidate, or the database has lost it.
+    pub async fn show_candidate(
+        &self,
+        prefix: Option<String>,
+    ) -> Result<ShownCandidate, AdminError> {
+        self.ask(Lane::Reads, |task| {
+            Box::pin(async move { task.show_candidate(prefix.as_deref()).await })
+        })
+        .await
+    }
+
+    /// Returns the providers of all revisions, those in force first.
+    ///
+    /// # Errors
+    /// The database does not answer.
+    pub async fn provider_periods(&self) -> Result<Vec<ProviderPeriod>, AdminError> {
+        self.ask(Lane::Reads, |task| Box::pin(task.provider_periods())).await
+    }
+
+    /// Returns when the secrets of a client were last used. To learn that, the node makes every machine
+    /// check the revision in force.
+    ///
+    /// # Errors
+    /// The revision in force has no such client with a secret.
+    pub async fn secret_uses(&self, client: String) -> Result<SecretUses, AdminError> {
+        self.ask(Lane::Checks, |task| Box::pin(async move { task.secret_uses(&client).await }))
+            .await
+    }
+
+    /// Lets the task do some work with a fresh head. Once the work has begun, the task completes it even
+    /// if the operator goes away.
+    async fn ask<T: Send + 'static>(
+        &self,
+        lane: Lane,
+        work: impl FnOnce(&mut Revisions) -> BoxFuture<'_, Result<T, AdminError>> + Send + 'static,
+    ) -> Result<T, AdminError> {
+        let (answer, answered) = oneshot::channel();
+        let job: Job = Box::new(move |task| {
+            Box::pin(async move {
+                // The operator may have gone before the request began. It must not take effect then.
+                if answer.is_closed() {
+                    return;
+                }
+                let result = match task.refresh().await {
+                    Ok(()) => work(task).await,
+                    Err(error) => Err(error),
+                };
+                let _ = answer.send(result); // The audit log has the outcome of a change.
+            })
+        });
+        if !self.requests.add(lane, job) {
+            let busy = "too many requests about the configuration are waiting: try again later";
+            return Err(AdminError::new(Cause::Overloaded, busy));
+        }
+        let stops = "the node stops: `exequatur status` on another machine shows what is in force";
+        answered.await.map_err(|_| AdminError::local(stops))?
+    }
+}

@@ -1,0 +1,100 @@
+//! Builds the tasks that follow what the node serves: revisions and agreements.
+
+use std::sync::Arc;
+
+use exequatur_cluster::consensus::Consensus;
+use exequatur_control::{
+    AgreementKeeper, AgreementParts, ClusterFederation, Observations, RegionControl, RegionSecrets,
+    RevisionParts, Revisions, SavedRevision, SealedStore, SealingKeys, StartingRevision,
+};
+use exequatur_membership::{ClusterPart, LoadedConfig};
+
+use super::{
+    StartError,
+    active::ActiveRevision,
+    background_tasks::TaskParts,
+    facade::{PreparedRevision, RevisionBuilder},
+    installer::NodeInstaller,
+};
+
+/// The tasks that follow what the node serves.
+pub(super) struct ConfigurationTasks {
+    /// Follows the revisions of the region, unless the node is part of another program.
+    pub(super) revisions: Option<Box<Revisions>>,
+    pub(super) control: RegionControl,
+}
+
+/// Prepares the machine's copy of the revision in force, so that files which were never applied
+/// cannot prevent a start. Without a usable copy, it prepares the files.
+pub(super) fn prepare_start(
+    files: LoadedConfig,
+    builder: &RevisionBuilder,
+) -> Result<(Arc<PreparedRevision>, StartingRevision), StartError> {
+    let saved = files.source.as_ref().and_then(|_| SavedRevision::read(&files.state));
+    let copy = saved.as_ref().and_then(|saved| {
+        let prepared = builder.prepare(files.with_revision(&saved.content).ok()?, None).ok()?;
+        Some((prepared, saved.content.clone()))
+    });
+    let (prepared, content) = match copy {
+        Some(copy) => copy,
+        None => (builder.prepare(files.clone(), None)?, files.content.clone()),
+    };
+    let prepared = Arc::new(prepared);
+    Ok((Arc::clone(&prepared), StartingRevision { prepared, content, files, saved }))
+}
+
+impl ConfigurationTasks {
+    pub(super) fn new(
+        starting: StartingRevision,
+        serving: &TaskParts,
+        cluster: &ClusterPart,
+        keys: SealingKeys,
+        secrets: Arc<RegionSecrets>,
+    ) -> Self {
+        let TaskParts { active, state, store, health, drills, seams, .. } = serving;
+        let sealed = SealedStore::new(Arc::clone(store), Arc::clone(&seams.entropy), keys);
+        let federation = Arc::new(ClusterFederation::new(cluster, Arc::clone(store)));
+        let agreements = AgreementKeeper::new(AgreementParts {
+            served: Arc::<ActiveRevision>::clone(active),
+            federation: Arc::<ClusterFederation>::clone(&federation),
+            sealed: sealed.clone(),
+            secrets,
+            audit: state.audit.clone(),
+            recorder: serving.recorder(),
+            seams: seams.clone(),
+        });
+        let installer = Arc::new(NodeInstaller {
+            active: Arc::clone(active),
+            state: state.clone(),
+            consensus: Arc::clone(&cluster.consensus),
+            port: cluster.port.clone(),
+        });
+        let parts = RevisionParts {
+            installer,
+            ledger: federation,
+            sealed,
+            audit: state.audit.clone(),
+            recorder: serving.recorder(),
+            observations: Observations {
+                secret_uses: Arc::clone(&state.secret_uses),
+                contacts: state.logout_channels.shared_contacts(),
+                drills: Arc::clone(drills),
+            },
+            seams: seams.clone(),
+        };
+        let revisions = Revisions::new(starting, parts, health).map(Box::new);
+        let handle = revisions.as_ref().map(|revisions| revisions.handle());
+        Self { revisions, control: RegionControl::new(handle, agreements) }
+    }
+
+    /// Loads what is in force, and returns the number of the revision.
+    pub(super) async fn begin(&mut self, consensus: &Consensus) -> Option<u64> {
+        let agreements = self.control.agreements();
+        Box::pin(agreements.begin()).await;
+        consensus.agree_with(Arc::<AgreementKeeper>::downgrade(agreements));
+        let revisions = self.revisions.as_mut()?;
+        // Without the database, the check of the tokens that follows ends the start.
+        let _ = Box::pin(revisions.poll()).await;
+        revisions.number()
+    }
+}

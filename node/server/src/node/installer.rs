@@ -1,0 +1,186 @@
+//! Connects the region's revisions and agreements to the parts that serve requests.
+
+use std::{
+    any::Any,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use exequatur_cluster::consensus::Consensus;
+use exequatur_control::{Approvals, Installer, Prepared, ServedRevision, Standing, Trial};
+use exequatur_membership::{LoadedConfig, OwnConfiguration, PeerPort};
+use exequatur_platform::{clock::within, error_chain::with_causes};
+use exequatur_policy::{
+    config::ConfigPart, federation::FederationDocument, region_policy::RegionPolicy,
+};
+use exequatur_revocation::RegisteredClients;
+use futures_util::future::{BoxFuture, join, join_all};
+use tokio::sync::watch;
+
+use super::{
+    active::{ActiveRevision, Installed, send_if_changed},
+    check_files,
+    facade::PreparedRevision,
+    named_files::reserved_file_faults,
+};
+use crate::facade::SharedState;
+
+/// The time that a check waits for the keys of providers.
+const PROVIDERS_MAX: Duration = Duration::from_secs(2);
+
+/// Prepares and installs revisions in a node.
+pub(super) struct NodeInstaller {
+    pub(super) active: Arc<ActiveRevision>,
+    pub(super) state: SharedState,
+    pub(super) consensus: Arc<Consensus>,
+    pub(super) port: PeerPort,
+}
+
+impl Prepared for PreparedRevision {
+    fn configured(&self) -> &Arc<LoadedConfig> {
+        &self.configured
+    }
+
+    fn policy(&self) -> &Arc<RegionPolicy> {
+        &self.own.policy
+    }
+}
+
+/// Returns the parts of a revision that this module has prepared.
+fn parts_of(prepared: Arc<dyn Prepared>) -> Result<Arc<PreparedRevision>, String> {
+    let prepared: Arc<dyn Any + Send + Sync> = prepared;
+    prepared.downcast().map_err(|_| "this node has not prepared the revision".to_owned())
+}
+
+/// Asks the providers of a revision whose keys the node has not fetched yet. Returns warnings.
+async fn try_providers(prepared: &PreparedRevision) -> Vec<String> {
+    let providers = || prepared.served().map(|served| &served.keys);
+    let new = providers().filter(|keys| keys.status().iter().any(|issuer| issuer.fetches == 0));
+    let keys = within(PROVIDERS_MAX, join_all(new.map(|keys| keys.refresh_due())));
+    let user_apis = &prepared.own.user_apis;
+    // Each keeps its own outcome.
+    let _ = join(keys, join_all(user_apis.values().map(|api| api.check()))).await;
+    let unusable = providers().flat_map(|keys| keys.status()).filter(|issuer| !issuer.usable);
+    let faults = user_apis.values().filter_map(|api| api.fault());
+    faults.chain(unusable.map(|issuer| issuer.to_string())).collect()
+}
+
+impl Installer for NodeInstaller {
+    fn prepare(
+        &self,
+        configured: LoadedConfig,
+        earlier: Arc<dyn Prepared>,
+    ) -> BoxFuture<'_, Result<Arc<dyn Prepared>, String>> {
+        Box::pin(async move {
+            let builder = Arc::clone(&self.active.builder);
+            let earlier = parts_of(earlier)?;
+            let prepared = self.active.builder.run_blocking(move || {
+                builder.prepare(configured, Some(&earlier)).map_err(|error| with_causes(&error))
+            });
+            let prepared: Arc<dyn Prepared> = Arc::new(prepared.await?);
+            Ok(prepared)
+        })
+    }
+
+    fn check(
+        &self,
+        configured: LoadedConfig,
+        earlier: Arc<dyn Prepared>,
+    ) -> BoxFuture<'_, Result<(Arc<dyn Prepared>, Vec<String>), String>> {
+        Box::pin(async move {
+            let builder = Arc::clone(&self.active.builder);
+            let earlier = parts_of(earlier)?;
+            let prepared = self.active.builder.run_blocking(move || {
+                // This comes first, because the preparation reads the files that the revision names.
+                if let Some(fault) = reserved_file_faults(&configured).into_iter().next() {
+                    return Err(fault.message);
+                }
+                builder.prepare(configured, Some(&earlier)).map_err(|error| with_causes(&error))
+            });
+            let prepared = Arc::new(prepared.await?);
+            let mut warnings = Vec::new();
+            for fault in check_files(&prepared.configured, self.state.clock.now()).await {
+                let mut files = prepared.configured.compiled.files.iter();
+                let named = files.find(|file| file.path == fault.value && file.key == fault.key);
+                if named.is_none_or(|file| file.part == ConfigPart::Revision) {
+                    return Err(fault.message);
+                }
+                warnings.push(format!("the node would not start again: {}", fault.message));
+            }
+            warnings.extend(try_providers(&prepared).await);
+            let prepared: Arc<dyn Prepared> = prepared;
+            Ok((prepared, warnings))
+        })
+    }
+
+    fn install(
+        &self,
+        number: u64,
+        revision: Arc<dyn Prepared>,
+        trial: Option<(Arc<dyn Prepared>, Arc<Trial>)>,
+    ) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            let trial = match trial {
+                Some((candidate, trial)) => Some((parts_of(candidate)?, trial)),
+                None => None,
+            };
+            self.active.install(Installed { revision: parts_of(revision)?, trial }).await?;
+            self.state.metrics.regions.revision.set(number.try_into().unwrap_or(i64::MAX));
+            Ok(())
+        })
+    }
+
+    fn installed(&self) -> BoxFuture<'_, (Arc<FederationDocument>, Arc<dyn Prepared>)> {
+        Box::pin(async move {
+            let document = Arc::clone(&self.active.documents.known().borrow().applied.document);
+            let prepared: Arc<dyn Prepared> = self.active.prepared().await;
+            (document, prepared)
+        })
+    }
+
+    fn set_standing(&self, standing: Option<Standing>) {
+        let settings = &self.active.settings;
+        self.state.lacks_revision.store(standing.is_none(), Ordering::Relaxed);
+        let announcement = standing.as_ref().map(|standing| standing.announcement);
+        send_if_changed(&settings.announcement, announcement);
+        if let Some(Standing { clients: numbers, read_at: as_of @ Some(_), .. }) = standing {
+            settings.clients.send_replace(Some(RegisteredClients { numbers, as_of }));
+        }
+    }
+
+    fn begin_head_read(&self) -> Box<dyn FnOnce() + Send> {
+        Box::new(self.state.view_age.begin_revision_read())
+    }
+
+    fn open_peer_port<'a>(
+        &'a self,
+        configured: &'a LoadedConfig,
+    ) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(self.port.open(configured, self.state.store.as_ref(), &self.consensus))
+    }
+}
+
+impl ServedRevision for ActiveRevision {
+    fn configured(&self) -> watch::Receiver<Arc<LoadedConfig>> {
+        self.settings.configured.subscribe()
+    }
+
+    fn announcement(&self) -> watch::Receiver<Option<OwnConfiguration>> {
+        self.settings.announcement.subscribe()
+    }
+
+    fn approvals(&self) -> &watch::Sender<Arc<Approvals>> {
+        &self.builder.approvals
+    }
+
+    fn installed(&self) -> BoxFuture<'_, (Arc<LoadedConfig>, Arc<Approvals>)> {
+        Box::pin(async move {
+            let prepared = self.prepared().await;
+            (Arc::clone(&prepared.configured), Arc::clone(&prepared.approvals))
+        })
+    }
+
+    fn follow_approvals(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(self.rebuild())
+    }
+}
