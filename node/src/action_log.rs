@@ -3,8 +3,11 @@
 
 use exequatur_keystore::Secrets;
 use exequatur_membership::LoadedConfig;
-use exequatur_operator::OperatorRequestId;
 use exequatur_policy::operator::{Action, UnnamedOperator};
+use exequatur_server::admin::{
+    disclosures::{RecordKeyHandover, RecordPersonalReading},
+    status::GetStatus,
+};
 use exequatur_server::node::{is_node_running, record_offline};
 
 use super::{
@@ -45,19 +48,16 @@ impl ActionLog<'_> {
             return Ok(runtime()?.block_on(record)?);
         }
         let own = configured.compiled.policy.region.as_str();
-        let asked = connection.ask(async |node| node.status().await)?.region;
+        let asked = connection.send(&GetStatus::default())?.region;
         if asked != own {
             let text = format_args!("the node belongs to `{asked}`: ask a node of `{own}`");
             return Err(CliError::new(Exit::Local, text));
         }
-        let id = OperatorRequestId::draw(seams.entropy.as_ref())?;
-        let recorded = connection.ask(async |node| {
-            if action == Action::ReadPersonalData {
-                node.read_personal_data(id, target).await
-            } else {
-                node.share_key(id, target).await
-            }
-        });
+        let recorded = if action == Action::ReadPersonalData {
+            connection.send(&RecordPersonalReading { records: target.to_owned() })
+        } else {
+            connection.send(&RecordKeyHandover { keys: target.to_owned() })
+        };
         recorded.map(drop)
     }
 }

@@ -4,11 +4,11 @@ use std::io::{self, Write};
 
 use clap::Args;
 use exequatur_operator::{
-    ManageRequest,
     manage::{ApplyOutcome, ApplyRequest},
     status::text::write_open,
 };
 use exequatur_policy::rollout::{BUCKETS, StopLimits};
+use exequatur_server::admin::revisions::ApplyRevision;
 use serde_json::json;
 
 use super::{
@@ -139,7 +139,7 @@ pub(super) fn send(
     connection: &Connection,
     request: ApplyRequest,
 ) -> Result<ApplyOutcome, CliError> {
-    connection.manage(&ManageRequest::Apply(Box::new(request)))
+    connection.send(&ApplyRevision(request))
 }
 
 /// Describes what a candidate with this share does.

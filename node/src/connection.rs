@@ -7,11 +7,16 @@ use exequatur_core::region::RegionId;
 use exequatur_ledger::membership::NodeId;
 use exequatur_membership::admin_socket;
 use exequatur_operator::{
-    AdminClient, CallError, Cause, ManageRequest, OperatorCredentials, OperatorEndpoint,
-    OperatorRequestId,
+    AdminClient, AdminRequest, CallError, Cause, OperatorCredentials, OperatorEndpoint,
+    OperatorRequestId, Receipt, RecordedRequest,
+    manage::{Plan, Source},
 };
 use exequatur_platform::entropy::SystemEntropy;
-use serde::de::DeserializeOwned;
+use exequatur_policy::operator::Permission;
+use exequatur_server::admin::{
+    revisions::{CompareRevision, PlanRevision},
+    status::GetOperator,
+};
 use tokio::time::sleep;
 
 use crate::{CliError, Files, operator::given_name, outcome, run::runtime};
@@ -77,12 +82,17 @@ impl Connection {
         self.is_local() && connect().is_err_and(|error| stopped.contains(&error.kind()))
     }
 
-    /// Sends a request about the region's configuration or state.
-    pub(crate) fn manage<T: DeserializeOwned>(
-        &self,
-        request: &ManageRequest,
-    ) -> Result<T, CliError> {
-        self.ask(async |node| node.manage(request).await)
+    /// Sends a request, and returns its reply.
+    pub(crate) fn send<R: AdminRequest>(&self, request: &R) -> Result<R::Reply, CliError> {
+        self.ask(async |node| node.send(request).await)
+    }
+
+    /// Returns what a source would change. The node also checks the source if the operator may apply it.
+    pub(crate) fn plan(&self, source: Source) -> Result<Plan, CliError> {
+        if self.send(&GetOperator {})?.may(Permission::Deploy) {
+            return self.send(&PlanRevision { source });
+        }
+        self.send(&CompareRevision { source })
     }
 
     /// Returns the region's files.
@@ -90,10 +100,10 @@ impl Connection {
         &self.files
     }
 
-    /// Sends a request that changes nothing.
+    /// Sends several requests over one connection.
     pub(crate) fn ask<T>(
         &self,
-        call: impl AsyncFnMut(&mut AdminClient) -> Result<T, CallError>,
+        call: impl AsyncFnMut(&AdminClient) -> Result<T, CallError>,
     ) -> Result<T, CliError> {
         self.call(None, call)
     }
@@ -101,14 +111,14 @@ impl Connection {
     fn call<T>(
         &self,
         id: Option<OperatorRequestId>,
-        mut call: impl AsyncFnMut(&mut AdminClient) -> Result<T, CallError>,
+        mut call: impl AsyncFnMut(&AdminClient) -> Result<T, CallError>,
     ) -> Result<T, CliError> {
         let target = self.target();
         runtime()?.block_on(async {
             let name = given_name();
             let connected = AdminClient::connect(&target, name.as_deref()).await;
-            let mut client = connected.map_err(|error| outcome::connect_error(&error))?;
-            let answer = within_rate(async || call(&mut client).await).await;
+            let client = connected.map_err(|error| outcome::connect_error(&error))?;
+            let answer = within_rate(async || call(&client).await).await;
             answer.map_err(|error| outcome::call_error(&error, id))
         })
     }
@@ -134,7 +144,7 @@ pub(crate) async fn within_rate<T>(
     const PAUSE: Duration = Duration::from_millis(250);
     for _ in 0..20 {
         match call().await {
-            Err(CallError::Unmet { cause: Cause::RateLimited, .. }) => sleep(PAUSE).await,
+            Err(error) if error.cause() == Some(Cause::RateLimited) => sleep(PAUSE).await,
             answer => return answer,
         }
     }
@@ -153,13 +163,13 @@ impl Change {
     }
 
     /// Sends a request for a change, with an id that makes it safe to repeat.
-    pub(crate) fn ask<T>(
+    pub(crate) fn send<R: RecordedRequest>(
         &self,
-        mut call: impl AsyncFnMut(&mut AdminClient, OperatorRequestId) -> Result<T, CallError>,
-    ) -> Result<T, CliError> {
+        request: &R,
+    ) -> Result<Receipt<R::Reply>, CliError> {
         let drawn = || OperatorRequestId::draw(&SystemEntropy::default());
         let id = self.request_id.map_or_else(drawn, Ok)?;
-        self.connection.call(Some(id), async |client| call(client, id).await)
+        self.connection.call(Some(id), async |node| node.send_with_id(Some(id), request).await)
     }
 }
 

@@ -7,11 +7,15 @@ use std::io::{self, Write};
 
 use clap::{Args, Subcommand, ValueEnum};
 use exequatur_core::{region::RegionId, time::Ttl};
-use exequatur_operator::{ManageRequest, manage::Overview};
+use exequatur_operator::manage::Overview;
 use exequatur_policy::{
     config::CompiledConfig,
     drill::{Drill as Kind, DrillPlan, Interruption},
     region_policy::RegionPolicy,
+};
+use exequatur_server::admin::{
+    drills::{BeginDrill, EndDrill, PlanDrill},
+    status::{GetOverview, GetStatus},
 };
 use serde::Serialize;
 
@@ -136,7 +140,7 @@ impl Drill {
             Self::Start(start) if start.dry_run => start.show_plan(output),
             Self::Start(start) => start.run(output),
             Self::Stop(Stop { change }) => {
-                let done = change.ask(async |node, id| node.end_drill(id).await)?;
+                let done = change.send(&EndDrill {})?;
                 outcome::done(output, "end_drill", None, done, "the drill is over")
             }
             Self::Report(report) => report.run(output),
@@ -163,8 +167,8 @@ impl Start {
             return Ok(DrillPlan { drill, length, stand_in });
         }
         let node = self.change.connection();
-        let home = node.ask(async |node| node.status().await)?.region;
-        let overview: Overview = node.manage(&ManageRequest::Overview)?;
+        let home = node.send(&GetStatus::default())?.region;
+        let overview: Overview = node.send(&GetOverview {})?;
         let stand_in = overview.preferred_stand_in(&home).ok_or_else(|| {
             let text = format_args!("`{home}` has no stand-in: name one in its `stand_ins`, or start the drill `evacuation`");
             CliError::new(Exit::Refused, text)
@@ -181,8 +185,8 @@ impl Start {
             self.probe.prepare(&configured, stand_in)?;
         }
         let policy = configured.compiled.policy;
-        let status = self.change.connection().ask(async |node| node.status().await)?;
-        let obstacle = self.change.connection().ask(async |node| node.plan_drill(&plan).await)?;
+        let status = self.change.connection().send(&GetStatus::default())?;
+        let obstacle = self.change.connection().send(&PlanDrill(plan.clone()))?.obstacle;
         let planned = PlanOutput {
             drill: kind.as_str(),
             seconds: plan.length.seconds(),
@@ -232,7 +236,7 @@ impl Start {
                     .text(|out| write_lost(out, &lost).and_then(|()| write_records(out, &plan)))?;
             }
         }
-        let done = self.change.ask(async |node, id| node.begin_drill(id, &plan).await)?;
+        let done = self.change.send(&BeginDrill(plan.clone()))?;
         let (seconds, stop) = (plan.length.seconds(), "`exequatur drill stop` ends the drill");
         let text = match plan.drill {
             Kind::LeaderLoss => {

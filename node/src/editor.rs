@@ -4,10 +4,8 @@ use std::{fs, path::PathBuf};
 
 use exequatur_control::SavedRevision;
 use exequatur_membership::{LoadedConfig, Sources, resolve};
-use exequatur_operator::{
-    ManageRequest,
-    manage::{ApplyOutcome, ApplyRequest, Plan},
-};
+use exequatur_operator::manage::{ApplyOutcome, ApplyRequest, Plan};
+use exequatur_server::admin::revisions::ApplyRevision;
 
 use crate::{
     CliError, Exit,
@@ -58,8 +56,7 @@ impl<'a> Editor<'a> {
             });
         }
         let configured = compile_for_node(connection)?;
-        let plan: Plan =
-            connection.manage(&ManageRequest::Plan(source(connection, &configured)))?;
+        let plan: Plan = connection.plan(source(connection, &configured))?;
         let text = if plan.ends_trial {
             "a candidate is being tried: end that with `exequatur apply` or `exequatur config rollback`"
         } else if plan.has_changes {
@@ -100,7 +97,7 @@ impl<'a> Editor<'a> {
             return Ok(Edited::Written(format!("changed `{name}`. The node does not run: {next}")));
         }
         let request = ApplyRequest::new(source(self.connection, &edited));
-        match self.connection.manage(&ManageRequest::Apply(Box::new(request))) {
+        match self.connection.send(&ApplyRevision(request)) {
             Ok(outcome) => Ok(Edited::Applied(outcome)),
             Err(error) if error.exit == Exit::Refused => {
                 install(&path, &before).map_err(|cause| CliError::unwritten(&path, cause))?;

@@ -4,8 +4,9 @@
 //! reads rules asks the node, and the region file counts only if no node runs.
 
 use exequatur_membership::{LoadedConfig, Sources, first_error};
-use exequatur_operator::{ManageRequest, manage::ShownRevision};
+use exequatur_operator::manage::ShownRevision;
 use exequatur_policy::config::SourceFile;
+use exequatur_server::admin::revisions::{GetFederationDocument, GetRevision};
 
 use crate::{CliError, Exit, connection::Connection};
 
@@ -25,8 +26,8 @@ impl Connection {
     /// Asks the node for the revision in force, and compiles it. This opens no file, so it works in any
     /// directory, and for the role `viewer`.
     pub(crate) fn configuration_in_force(&self) -> Result<RevisionInForce, CliError> {
-        let ShownRevision { revision, content, .. } = self.manage(&ManageRequest::Show(None))?;
-        let document = self.manage(&ManageRequest::Federation)?;
+        let ShownRevision { revision, content, .. } = self.send(&GetRevision { number: None })?;
+        let document = self.send(&GetFederationDocument {})?;
         let region = SourceFile { name: format!("revision {revision}"), text: content.region };
         let sources = self.files().sources(region, Some(document));
         let compiled = Sources { files: Some(content.files), ..sources }.compile();

@@ -1,7 +1,9 @@
 //! The outcome of a request, as text and exit code.
 
 use exequatur_ledger::membership::NodeId;
-use exequatur_operator::{ActionReceipt, CallError, Cause, ConnectError, OperatorRequestId};
+use exequatur_operator::{
+    AdminError, CallError, Cause, ConnectError, Done, OperatorRequestId, Receipt,
+};
 use serde::Serialize;
 
 use crate::{CliError, Exit, Output};
@@ -20,7 +22,7 @@ pub(crate) fn done(
     output: &mut Output<'_>,
     action: &'static str,
     node: Option<NodeId>,
-    done: ActionReceipt,
+    done: Receipt<Done>,
     text: &str,
 ) -> Result<(), CliError> {
     let node = node.map(|node| node.to_string());
@@ -53,8 +55,10 @@ pub(crate) fn connect_error(error: &ConnectError) -> CliError {
 /// Converts the error of a request that failed, or whose outcome is unknown.
 pub(crate) fn call_error(error: &CallError, id: Option<OperatorRequestId>) -> CliError {
     let (exit, unknown) = match error {
-        CallError::Unmet { cause: Cause::Pending, .. } => return CliError::pending(error),
-        CallError::Unmet { cause, .. } => (exit(*cause), *cause == Cause::Deadline),
+        CallError::Node(AdminError { cause: Cause::Pending, .. }) => {
+            return CliError::pending(error);
+        }
+        CallError::Node(AdminError { cause, .. }) => (exit(*cause), *cause == Cause::Deadline),
         CallError::Broken { .. } => (Exit::Remote, true),
         CallError::NotUnderstood { .. } => (Exit::Remote, true),
     };
@@ -74,6 +78,7 @@ const fn exit(cause: Cause) -> Exit {
         | Cause::InProgress
         | Cause::Local
         | Cause::NoQuorum
+        | Cause::NoRoute
         | Cause::NotLeader
         | Cause::Overloaded
         | Cause::RateLimited => Exit::Remote,

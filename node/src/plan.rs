@@ -8,11 +8,9 @@ use std::{
 use clap::Args;
 use exequatur_control::SavedRevision;
 use exequatur_membership::LoadedConfig;
-use exequatur_operator::{
-    ManageRequest,
-    manage::{Plan as NodePlan, Source},
-};
+use exequatur_operator::manage::{Plan as NodePlan, Source};
 use exequatur_policy::change::{ActiveBlocks, Difference, IrreversibleChange, Summary};
+use exequatur_server::admin::revisions::GetFederationDocument;
 use serde::Serialize;
 use serde_json::json;
 
@@ -147,7 +145,7 @@ fn check_without_node(
 /// Compiles the region file with the federation document that the node applies.
 pub(super) fn compile_for_node(connection: &Connection) -> Result<LoadedConfig, CliError> {
     let (files, region) = (connection.files(), read(&connection.files().config)?);
-    compile(files.sources(region, Some(connection.manage(&ManageRequest::Federation)?)))
+    compile(files.sources(region, Some(connection.send(&GetFederationDocument {})?)))
 }
 
 /// Returns compiled files as the source of a revision.
@@ -160,7 +158,7 @@ impl FilesPlan {
     pub(super) fn new(connection: &Connection) -> Result<Self, CliError> {
         let configured = compile_for_node(connection)?;
         let source = source(connection, &configured);
-        let mut plan: NodePlan = connection.manage(&ManageRequest::Plan(source.clone()))?;
+        let mut plan: NodePlan = connection.plan(source.clone())?;
         if !plan.needs_restart.is_empty() {
             check_on_node(&connection.files().read()?)?;
         }

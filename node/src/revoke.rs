@@ -7,17 +7,23 @@ mod show;
 use std::{
     io::Read as _,
     path::{Path, PathBuf},
-    time::Duration,
 };
 
 use clap::{Args, Subcommand, ValueEnum};
-use exequatur_core::time::Ttl;
-use exequatur_exchange::revocation::{RevocationMode, RevocationTarget, RevokedParty};
-use exequatur_operator::{AdminClient, RequestedRevocation};
+use exequatur_core::{region::RegionId, time::Ttl};
+use exequatur_operator::PersonalText;
+use exequatur_server::admin::revocations::{
+    BlockTarget, BlockedSubject, LiftBlock, RevocationRequest, RevokeClient, RevokeRegion,
+    RevokeSession, RevokeStatusList, RevokeSubject, RevokeToken, SuspendTransfer,
+};
 use exequatur_verify::status_list::ListId;
 use zeroize::Zeroizing;
 
-use super::{CliError, Exit, Output, connection::Change, revoked};
+use super::{
+    CliError, Exit, Output,
+    connection::{Change, region},
+    revoked,
+};
 
 /// The maximum size of a value: a token has at most 2 KiB, a subject 255 characters.
 const VALUE_BYTES_MAX: u64 = 3 * 1_024;
@@ -130,8 +136,8 @@ regions other than that one must run this command. The first one exits with code
 region accepts signatures of the revoked region's keys.")]
 pub(super) struct Region {
     /// Name of the region.
-    #[arg(value_name = "REGION")]
-    region: String,
+    #[arg(value_name = "REGION", value_parser = region)]
+    region: RegionId,
     #[command(flatten)]
     why: ReasonArguments,
     #[command(flatten)]
@@ -244,71 +250,72 @@ enum Origin {
 
 impl Revoke {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let mut text = Zeroizing::new(String::new());
-        let (revocation, change) = match self {
-            Self::Client(client) => {
-                let target = RevocationTarget::Client(&client.client);
-                let (measure, home) = (client.how.measure()?, client.home.home.as_deref());
-                (RequestedRevocation { measure, home, ..cutoff(target) }, &client.change)
+        match self {
+            Self::Client(Client { client, how, home, change }) => {
+                let request = RevokeClient {
+                    client: client.clone(),
+                    block: how.block()?,
+                    home: home.home.clone(),
+                };
+                ask(output, &request, change)
             }
             Self::Lift(lift) => {
-                let home = lift.home.home.as_deref();
-                let lifted = cutoff(lift.target(&mut text)?);
-                (
-                    RequestedRevocation { measure: RevocationMode::Lift, home, ..lifted },
-                    &lift.change,
-                )
+                let request = LiftBlock { target: lift.target()?, home: lift.home.home.clone() };
+                ask(output, &request, &lift.change)
             }
-            Self::Show(show) => return show.run(output),
-            Self::StatusList(list) => (cutoff(RevocationTarget::List(list.list)), &list.change),
-            Self::Region(region) => {
-                let target = RevocationTarget::Region(&region.region);
-                let reason = region.why.reason.as_deref();
-                (RequestedRevocation { reason, ..cutoff(target) }, &region.change)
+            Self::Show(show) => show.run(output),
+            Self::StatusList(List { list, change }) => {
+                ask(output, &RevokeStatusList { list: *list }, change)
             }
-            Self::Session(session) => {
-                let target = RevocationTarget::Session(session.of.read(false, &mut text)?);
-                let home = session.home.home.as_deref();
-                (RequestedRevocation { home, ..cutoff(target) }, &session.change)
+            Self::Region(Region { region, why, change }) => ask(
+                output,
+                &RevokeRegion { region: region.clone(), reason: why.reason.clone() },
+                change,
+            ),
+            Self::Session(Session { of, home, change }) => {
+                let request = RevokeSession {
+                    upstream: of.upstream.clone(),
+                    tenant: of.tenant.clone(),
+                    value: personal_value(&of.from)?,
+                    home: home.home.clone(),
+                };
+                ask(output, &request, change)
             }
-            Self::Subject(subject) => {
-                let party = subject.of.read(subject.service, &mut text)?;
-                let (measure, home) = (subject.how.measure()?, subject.home.home.as_deref());
-                let target = RevocationTarget::Subject(party);
-                (RequestedRevocation { measure, home, ..cutoff(target) }, &subject.change)
+            Self::Subject(Subject { of, service, how, home, change }) => {
+                let request = RevokeSubject {
+                    upstream: of.upstream.clone(),
+                    tenant: of.tenant.clone(),
+                    value: personal_value(&of.from)?,
+                    service: *service,
+                    block: how.block()?,
+                    home: home.home.clone(),
+                };
+                ask(output, &request, change)
             }
-            Self::Token(token) => {
-                let target = RevocationTarget::TokenText(value(&token.from, &mut text)?);
-                (cutoff(target), &token.change)
+            Self::Token(Token { from, change }) => {
+                ask(output, &RevokeToken { token: personal_value(from)? }, change)
             }
             Self::Transfer(Transfer { rule, length, change }) => {
-                let measure = RevocationMode::Block(*length);
-                (RequestedRevocation { measure, ..cutoff(RevocationTarget::Rule(rule)) }, change)
+                ask(output, &SuspendTransfer { rule: rule.clone(), block: *length }, change)
             }
-        };
-        ask(output, &revocation, change)
+        }
     }
 }
 
 /// Sends a revocation to a node, and reports the result.
 pub(super) fn ask(
     output: &mut Output<'_>,
-    revocation: &RequestedRevocation<'_>,
+    request: &impl RevocationRequest,
     change: &Change,
 ) -> Result<(), CliError> {
-    let ask = async |client: &mut AdminClient, id| client.revoke(id, revocation).await;
-    revoked::answer(output, revocation, &change.ask(ask)?)
-}
-
-pub(super) const fn cutoff(target: RevocationTarget<'_>) -> RequestedRevocation<'_> {
-    RequestedRevocation { target, measure: RevocationMode::Cutoff, home: None, reason: None }
+    revoked::answer(output, &request.revocation(), &change.send(request)?.reply)
 }
 
 impl RevokeOptions {
-    fn measure(&self) -> Result<RevocationMode, CliError> {
+    /// Returns the length of the block, or `None` for a cutoff.
+    fn block(&self) -> Result<Option<Ttl>, CliError> {
         match (self.mode, self.length) {
-            (Mode::Cutoff, None) => Ok(RevocationMode::Cutoff),
-            (Mode::Block, Some(length)) => Ok(RevocationMode::Block(length)),
+            (Mode::Cutoff, None) | (Mode::Block, Some(_)) => Ok(self.length),
             (Mode::Cutoff, Some(_)) => {
                 let text = "--for needs `--mode block`: a cutoff is permanent";
                 Err(CliError::new(Exit::Local, text))
@@ -318,33 +325,23 @@ impl RevokeOptions {
     }
 }
 
-impl ProviderArguments {
-    fn read<'a>(
-        &'a self,
-        service: bool,
-        text: &'a mut Zeroizing<String>,
-    ) -> Result<RevokedParty<'a>, CliError> {
-        let (tenant, value) = (self.tenant.as_deref(), value(&self.from, text)?);
-        Ok(RevokedParty { upstream: &self.upstream, tenant, value, service })
-    }
-}
-
 impl Lift {
-    fn target<'a>(
-        &'a self,
-        text: &'a mut Zeroizing<String>,
-    ) -> Result<RevocationTarget<'a>, CliError> {
+    fn target(&self) -> Result<BlockTarget, CliError> {
         if let Some(rule) = &self.transfer {
-            return Ok(RevocationTarget::Rule(rule));
+            return Ok(BlockTarget::Transfer(rule.clone()));
         }
         match (&self.client, &self.upstream, &self.from) {
-            (Some(client), ..) => Ok(RevocationTarget::Client(client)),
+            (Some(client), ..) => Ok(BlockTarget::Client(client.clone())),
             (None, Some(upstream), Some(from)) => {
-                let (tenant, value) = (self.tenant.as_deref(), value(from, text)?);
-                let party = RevokedParty { upstream, tenant, value, service: self.service };
+                let subject = BlockedSubject {
+                    upstream: upstream.clone(),
+                    tenant: self.tenant.clone(),
+                    value: personal_value(from)?,
+                    service: self.service,
+                };
                 Ok(match self.origin {
-                    Origin::Operator => RevocationTarget::Subject(party),
-                    Origin::Provider => RevocationTarget::Enabled(party, Duration::ZERO),
+                    Origin::Operator => BlockTarget::Subject(subject),
+                    Origin::Provider => BlockTarget::Account(subject),
                 })
             }
             (None, ..) => {
@@ -354,6 +351,10 @@ impl Lift {
             }
         }
     }
+}
+
+fn personal_value(from: &Path) -> Result<PersonalText, CliError> {
+    Ok(value(from, &mut Zeroizing::default())?.to_owned().into())
 }
 
 /// Reads a value from a file or standard input into `text`, and returns it without the end of its

@@ -3,7 +3,9 @@
 use std::io;
 
 use exequatur_exchange::revocation::{RevocationMode, RevocationTarget, RevokedParty};
-use exequatur_operator::{RequestedRevocation, RevocationEffect, RevocationReceipt};
+use exequatur_server::admin::revocations::{
+    RequestedRevocation, RevocationEffect, RevocationReceipt,
+};
 use serde::Serialize;
 
 use super::{CliError, Exit, Output, output::count_with_noun};
@@ -234,7 +236,7 @@ mod tests {
         agreed: bool,
         may_return: bool,
     ) -> (String, String) {
-        let revocation = RequestedRevocation { target, measure, home: None, reason: None };
+        let revocation = RequestedRevocation { target, measure, home: None };
         let revoked = RevocationReceipt { receipt: "r-1".to_owned(), agreed, may_return, effect };
         let mut out = Vec::new();
         let ended = answer(&mut Output::new(format, &mut out), &revocation, &revoked);

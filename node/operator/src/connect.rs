@@ -1,20 +1,21 @@
-//! Connects a client to an operator service, over its Unix socket or over TLS with an operator's
+//! Connects a client to a node's admin API, over its Unix socket or over TLS with an operator's
 //! certificate.
 
 use std::{
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 
+use bytes::Bytes;
 use exequatur_platform::{
     net::{certificate::pair::KEY_BYTES_MAX, tls::provider},
     private_file::{self, PrivateFileError},
-    sync::lock,
 };
-use http::Uri;
-use hyper_util::rt::TokioIo;
+use http_body_util::Full;
+use hyper::client::conn::http2::{self, SendRequest};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rustls::{ClientConfig, RootCertStore, version::TLS13};
 use rustls_pki_types::{
     CertificateDer, PrivateKeyDer, ServerName,
@@ -23,28 +24,18 @@ use rustls_pki_types::{
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpStream, UnixStream},
+    task::JoinSet,
     time::timeout,
 };
 use tokio_rustls::TlsConnector;
-use tonic::{
-    Request, Status,
-    metadata::{Ascii, MetadataValue},
-    service::{Interceptor, interceptor::InterceptedService},
-    transport::{Channel, Endpoint},
-};
-
-use super::{
-    service::{OPERATOR_NAME, REPLY_BYTES_MAX, REQUEST_BYTES_MAX},
-    wire::admin_client::AdminClient as Stub,
-};
 
 /// The time limit from the first packet to the end of the handshake, even on the slowest
 /// connection.
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 
-/// The maximum time of a call. It is longer than the service's own limit, so that the service can
-/// report the outcome.
-const CALL_MAX: Duration = Duration::from_secs(75);
+/// The interval of pings, and the time limit for their answers. They reveal a lost node during a long
+/// request.
+const PING: Duration = Duration::from_secs(10);
 
 /// The address of an operator service, and the credentials for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,46 +87,28 @@ pub enum ConnectError {
     Unreachable { address: String, source: io::Error },
     #[error("`{place}` did not answer within {} s", CONNECT_MAX.as_secs())]
     Slow { place: String },
-    #[error("the server is not an Exequatur operator service, or it rejects the certificate")]
-    Protocol(#[source] tonic::transport::Error),
+    #[error("the server is not the admin API of an Exequatur node, or it rejects the certificate")]
+    Protocol(#[source] hyper::Error),
 }
 
-pub(super) type AdminStub = Stub<InterceptedService<Channel, GivenName>>;
-
-/// Adds the name that an operator has given to each request.
-#[derive(Clone, Debug)]
-pub(super) struct GivenName(Option<MetadataValue<Ascii>>);
-
-impl Interceptor for GivenName {
-    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some(name) = &self.0 {
-            request.metadata_mut().insert(OPERATOR_NAME, name.clone());
-        }
-        Ok(request)
-    }
-}
+/// The sending half of a connection, and the task that drives it.
+type Connection = (SendRequest<Full<Bytes>>, JoinSet<()>);
 
 /// Connects within [`CONNECT_MAX`].
-pub(super) async fn stub(
-    target: &OperatorEndpoint,
-    name: Option<&str>,
-) -> Result<AdminStub, ConnectError> {
+pub(super) async fn open(target: &OperatorEndpoint) -> Result<Connection, ConnectError> {
     let place = match target {
         OperatorEndpoint::Unix(path) => path.display().to_string(),
         OperatorEndpoint::Tcp { address, .. } => address.clone(),
     };
     let connected = timeout(CONNECT_MAX, async {
         match target {
-            OperatorEndpoint::Unix(path) => channel_over(unix(path).await?).await,
+            OperatorEndpoint::Unix(path) => handshake(unix(path).await?).await,
             OperatorEndpoint::Tcp { address, credentials } => {
-                channel_over(tls(address, credentials).await?).await
+                handshake(tls(address, credentials).await?).await
             }
         }
     });
-    let channel = connected.await.unwrap_or(Err(ConnectError::Slow { place }))?;
-    Ok(Stub::with_interceptor(channel, GivenName(name.and_then(|name| name.parse().ok())))
-        .max_decoding_message_size(REPLY_BYTES_MAX)
-        .max_encoding_message_size(REQUEST_BYTES_MAX))
+    connected.await.unwrap_or(Err(ConnectError::Slow { place }))
 }
 
 async fn unix(path: &Path) -> Result<UnixStream, ConnectError> {
@@ -193,22 +166,16 @@ fn client_config(files: &OperatorCredentials) -> Result<ClientConfig, ConnectErr
     Ok(config)
 }
 
-/// Returns a channel over this connection. It never opens another one.
-async fn channel_over<Io>(io: Io) -> Result<Channel, ConnectError>
+async fn handshake<Io>(io: Io) -> Result<Connection, ConnectError>
 where
     Io: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let io = Mutex::new(Some(TokioIo::new(io)));
-    let connector = tower::service_fn(move |_: Uri| {
-        let io = lock(&io).take();
-        std::future::ready(io.ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected)))
-    });
-    // The name is never resolved, because the connection already exists.
-    Endpoint::from_static("http://node.admin")
-        .timeout(CALL_MAX)
-        .http2_keep_alive_interval(Duration::from_secs(10))
-        .keep_alive_timeout(Duration::from_secs(10))
-        .connect_with_connector(connector)
-        .await
-        .map_err(ConnectError::Protocol)
+    let mut builder = http2::Builder::new(TokioExecutor::new());
+    builder.timer(TokioTimer::new()).keep_alive_interval(PING).keep_alive_timeout(PING);
+    let handshake = builder.handshake(TokioIo::new(io)).await;
+    let (sender, connection) = handshake.map_err(ConnectError::Protocol)?;
+    let mut task = JoinSet::new();
+    // Requests report the error of the connection.
+    task.spawn(async move { drop(connection.await) });
+    Ok((sender, task))
 }

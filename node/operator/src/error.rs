@@ -1,52 +1,82 @@
-//! The error format of the operator service: a stable id next to gRPC's status code, and one
-//! sentence for the operator.
+//! The one error type of the admin API: a stable cause, and a message for the operator.
 
 use std::fmt;
 
 use exequatur_cluster::consensus::control::ControlError;
-use tonic::{Code, Status, metadata::MetadataValue};
+use http::StatusCode;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
-/// The metadata key for the id of the cause.
-const KEY: &str = "exequatur-cause";
+/// Defines [`Cause`] from one table, so that no cause lacks its id or its status.
+macro_rules! causes {
+    ($($(#[$doc:meta])* $name:ident = $id:literal, $status:ident;)*) => {
+        /// The reason why a request was not carried out. The ids are stable: scripts and auditors depend
+        /// on them.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+        pub enum Cause {
+            $($(#[$doc])* #[serde(rename = $id)] $name,)*
+        }
 
-/// The reason why an action was not carried out. Ids are stable: scripts and auditors depend on
-/// them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Cause {
+        impl Cause {
+            /// All causes.
+            pub const ALL: &[Self] = &[$(Self::$name),*];
+
+            /// Returns the id in responses and audit records.
+            #[must_use]
+            pub const fn as_str(self) -> &'static str {
+                match self {
+                    $(Self::$name => $id,)*
+                }
+            }
+
+            /// Returns the status of the response (RFC 9110, section 15).
+            #[must_use]
+            pub const fn status(self) -> StatusCode {
+                match self {
+                    $(Self::$name => StatusCode::$status,)*
+                }
+            }
+        }
+    };
+}
+
+causes! {
     /// The audit log cannot be written, so nothing was done.
-    AuditUnavailable,
+    AuditUnavailable = "audit_unavailable", SERVICE_UNAVAILABLE;
     /// The action did not end in time. It may or may not have taken effect.
-    Deadline,
+    Deadline = "deadline", GATEWAY_TIMEOUT;
     /// Another change of the members is in progress.
-    InProgress,
-    /// An error on this node.
-    Local,
+    InProgress = "in_progress", CONFLICT;
+    /// The node, its database or its key store has failed.
+    Local = "local", INTERNAL_SERVER_ERROR;
     /// The request is malformed.
-    Malformed,
+    Malformed = "malformed", BAD_REQUEST;
     /// The caller has no role.
-    NoRole,
+    NoRole = "no_role", FORBIDDEN;
     /// Too few voters can be reached.
-    NoQuorum,
+    NoQuorum = "no_quorum", SERVICE_UNAVAILABLE;
+    /// The node has no request with this method and path.
+    NoRoute = "no_route", NOT_FOUND;
     /// The node is not the leader, and only the leader can do this.
-    NotLeader,
-    /// The caller's role does not permit the action.
-    NotPermitted,
+    NotLeader = "not_leader", CONFLICT;
+    /// The caller's roles do not permit the request.
+    NotPermitted = "not_permitted", FORBIDDEN;
     /// The object does not exist, or cannot be revoked in this way.
-    NotRevocable,
+    NotRevocable = "not_revocable", CONFLICT;
     /// Too many actions are waiting.
-    Overloaded,
+    Overloaded = "overloaded", SERVICE_UNAVAILABLE;
     /// The action takes effect once another region requests the same.
-    Pending,
+    Pending = "pending", CONFLICT;
     /// The operator sends too many requests.
-    RateLimited,
-    /// The ledger refused the action.
-    Refused,
+    RateLimited = "rate_limited", TOO_MANY_REQUESTS;
+    /// The ledger or the region's rules do not permit the action.
+    Refused = "refused", CONFLICT;
     /// The request id was used for another request.
-    RequestIdReused,
-    /// The node does not exist.
-    Unknown,
+    RequestIdReused = "request_id_reused", UNPROCESSABLE_ENTITY;
+    /// The node, region or entry does not exist.
+    Unknown = "unknown_node", NOT_FOUND;
     /// The node is the only voter, or cannot lead.
-    VoterRules,
+    VoterRules = "voter_rules", CONFLICT;
 }
 
 /// The reason why a request was not carried out: a stable cause for programs, and a message for
@@ -58,63 +88,6 @@ pub struct AdminError {
     pub cause: Cause,
     /// What failed, and the next step. It contains neither secrets nor personal data.
     pub message: String,
-}
-
-impl Cause {
-    /// All causes.
-    pub const ALL: [Self; 17] = [
-        Self::AuditUnavailable,
-        Self::Deadline,
-        Self::InProgress,
-        Self::Local,
-        Self::Malformed,
-        Self::NoRole,
-        Self::NoQuorum,
-        Self::NotLeader,
-        Self::NotPermitted,
-        Self::NotRevocable,
-        Self::Overloaded,
-        Self::Pending,
-        Self::RateLimited,
-        Self::Refused,
-        Self::RequestIdReused,
-        Self::Unknown,
-        Self::VoterRules,
-    ];
-
-    /// Returns the stable id.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        self.id_and_code().0
-    }
-
-    const fn id_and_code(self) -> (&'static str, Code) {
-        match self {
-            Self::AuditUnavailable => ("audit_unavailable", Code::Unavailable),
-            Self::Deadline => ("deadline", Code::DeadlineExceeded),
-            Self::InProgress => ("in_progress", Code::Aborted),
-            Self::Local => ("local", Code::Internal),
-            Self::Malformed => ("malformed", Code::InvalidArgument),
-            Self::NoRole => ("no_role", Code::PermissionDenied),
-            Self::NoQuorum => ("no_quorum", Code::Unavailable),
-            Self::NotLeader => ("not_leader", Code::FailedPrecondition),
-            Self::NotPermitted => ("not_permitted", Code::PermissionDenied),
-            Self::NotRevocable => ("not_revocable", Code::FailedPrecondition),
-            Self::Overloaded => ("overloaded", Code::ResourceExhausted),
-            Self::Pending => ("pending", Code::FailedPrecondition),
-            Self::RateLimited => ("rate_limited", Code::ResourceExhausted),
-            Self::Refused => ("refused", Code::FailedPrecondition),
-            Self::RequestIdReused => ("request_id_reused", Code::InvalidArgument),
-            Self::Unknown => ("unknown_node", Code::NotFound),
-            Self::VoterRules => ("voter_rules", Code::FailedPrecondition),
-        }
-    }
-
-    /// Returns the cause in a status, or `None` if this service did not create the status.
-    pub(super) fn from_status(status: &Status) -> Option<Self> {
-        let id = status.metadata().get(KEY)?.to_str().ok()?;
-        Self::ALL.into_iter().find(|cause| cause.as_str() == id)
-    }
 }
 
 impl AdminError {
@@ -165,31 +138,5 @@ impl From<ControlError> for AdminError {
             ControlError::Local(_) => Cause::Local,
         };
         Self::new(cause, error)
-    }
-}
-
-impl From<AdminError> for Status {
-    fn from(AdminError { cause, message }: AdminError) -> Self {
-        let (id, code) = cause.id_and_code();
-        let mut status = Self::new(code, message);
-        status.metadata_mut().insert(KEY, MetadataValue::from_static(id));
-        status
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-
-    #[test]
-    fn every_cause_round_trips_through_grpc_status() {
-        for cause in Cause::ALL {
-            assert_eq!(Cause::from_status(&AdminError::new(cause, "why").into()), Some(cause));
-        }
-        let ids: BTreeSet<&str> = Cause::ALL.map(Cause::as_str).into();
-        assert_eq!(ids.len(), Cause::ALL.len());
-        assert_eq!(Cause::from_status(&Status::unavailable("a proxy says so")), None);
     }
 }

@@ -1,59 +1,49 @@
-//! The operator service of a node, and its client, which the command line uses. The service speaks
-//! gRPC over a Unix socket or over mutual TLS.
+//! The machinery of a node's admin API, and its client. The API is JSON over HTTP, on a Unix socket or
+//! over mutual TLS.
 //!
-//! [`exequatur_policy::operator`] defines the permissions of each role.
-//! [`Cluster`](exequatur_cluster::consensus::control::Cluster) runs the actions. This module
-//! authenticates callers, records every action before it takes effect, and runs one action at a
-//! time. Revocations and changes of the configuration do not wait for other actions. The service offers no
-//! reflection and no compression. The port for other nodes does not serve these methods.
+//! A request is one type that implements [`AdminRequest`], and [`RecordedRequest`] if it changes something.
+//! The requests of a node and their handlers are in `exequatur_server::admin`. Each takes the same way:
+//!
+//! 1. [`AdminService`] identifies the caller, and finds the route in an [`Api`].
+//! 2. The dispatcher checks the permission, the rate and the request id.
+//! 3. The [`Recorder`] writes a record, runs the handler with a [`Recorded`] request, and records the
+//!    outcome.
+//!
+//! [`exequatur_policy::operator`] defines the permissions of each role. The port for other nodes does not
+//! serve this API.
 
-mod action;
+mod api;
 mod caller;
 mod client;
 mod clients;
 mod connect;
-mod convert;
+mod dispatcher;
 mod error;
 mod listen;
 pub mod manage;
+mod openapi;
+mod protocol;
 mod recorder;
 mod request;
-mod revoke;
+mod request_id;
 mod service;
 mod socket;
 pub mod status;
 #[cfg(test)]
 mod tests;
-mod worker;
 
-// Tests of the command line use the cluster of these tests, by the names that this crate has there.
-#[cfg(test)]
-extern crate self as exequatur_operator;
-
-pub use client::{ActionReceipt, AdminClient, CallError};
+pub use api::{Api, Routes};
+pub use client::{AdminClient, CallError, Receipt};
 pub use clients::ClientsError;
 pub use connect::{ConnectError, OperatorCredentials, OperatorEndpoint};
+pub use dispatcher::AdminWorker;
 pub use error::{AdminError, Cause};
 pub use listen::{AdminEndpoint, AdminListenError, AdminListener};
-pub use manage::{ManageRequest, Manager};
+pub use protocol::REQUEST_BYTES_MAX;
 pub use recorder::{Durability, Intent, RecordedAction, Recorder};
-pub use request::OperatorRequestId;
-pub use revoke::{
-    RequestedRevocation, RevocationEffect, RevocationReceipt, RevokeError, RevokeFuture, Revoker,
+pub use request::{
+    AdminRequest, Authorized, Done, Lane, PersonalText, Recorded, RecordedRequest, Route,
 };
-pub use service::{AdminParts, AdminService};
+pub use request_id::OperatorRequestId;
+pub use service::{AdminService, RoleSource, ServiceParts};
 pub use socket::{SocketError, check_socket_path};
-pub use worker::AdminWorker;
-
-/// The messages and stubs that are generated from `proto/admin.proto`.
-#[expect(
-    unreachable_pub,
-    unnameable_types,
-    unused_qualifications,
-    clippy::allow_attributes,
-    clippy::allow_attributes_without_reason,
-    reason = "generated code; the protocol file documents it"
-)]
-mod wire {
-    include!("../proto/admin.rs");
-}

@@ -21,12 +21,9 @@ use tokio::net::TcpListener;
 use super::{
     AdminService, SocketError,
     clients::{ClientsError, ClientsWatch},
-    service::REQUEST_BYTES_MAX,
+    protocol::REQUEST_BYTES_MAX,
     socket::OperatorSocket,
 };
-
-/// The ALPN name of HTTP/2, which gRPC requires.
-const ALPN_HTTP2: &[u8] = b"h2";
 
 /// The maximum number of open connections. Each command uses one, and there are few operators.
 const CONNECTIONS_MAX: usize = 64;
@@ -166,7 +163,7 @@ fn mutual(certificate: &CertificateWatch, clients: &ClientsWatch) -> Result<Tls,
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(clients.current())
         .with_cert_resolver(certificate.current());
-    config.alpn_protocols = vec![ALPN_HTTP2.to_vec()];
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     config.max_early_data_size = 0;
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
@@ -175,7 +172,7 @@ fn mutual(certificate: &CertificateWatch, clients: &ClientsWatch) -> Result<Tls,
 
 const fn limits() -> Limits {
     Limits {
-        // The limit is twice the maximum size of a message, so that a message that is too long gets
+        // The limit is twice the maximum size of a request, so that a request that is too long gets
         // a specific error.
         body_bytes_max: 2 * REQUEST_BYTES_MAX,
         connections_max: CONNECTIONS_MAX,

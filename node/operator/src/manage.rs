@@ -1,5 +1,4 @@
-//! Requests about a region's configuration and about the state of its federation, with their
-//! answers. They travel as JSON.
+//! The data in requests and replies about a region's configuration and the state of its federation.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,119 +6,20 @@ use std::{
     path::PathBuf,
 };
 
-use exequatur_audit::{Hold, SubjectPage, SubjectQuery};
-use exequatur_cluster::consensus::control::ActionFuture;
+use exequatur_audit::SubjectPage;
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_exchange::comparison::Comparison;
 use exequatur_issuance::drills::DrillOutcome;
 use exequatur_platform::telemetry::health::Fault;
 use exequatur_policy::{
-    agreement::{Awaited, InvitedRegion, Proposal},
+    agreement::{Awaited, Proposal},
     change::{Difference, IrreversibleChange},
     config::ChangedValue,
-    drill::ProbeCall,
-    operator::{Action, Operator},
     revision::{Fingerprint, RevisionContent, RevisionHeader},
     rollout::StopLimits,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
-
-/// The part of a node that answers these requests.
-pub trait Manager: Send + Sync {
-    /// Answers an operator whose role permits the request.
-    fn answer<'a>(
-        &'a self,
-        operator: &'a Operator,
-        request: ManageRequest,
-    ) -> ActionFuture<'a, Value>;
-}
-
-/// A request, with the type of its answer.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum ManageRequest {
-    /// Lists what is not settled with other regions: `Vec<OpenAgreement>`.
-    Agreements,
-    /// Puts a revision in force, or tries it: [`ApplyOutcome`].
-    Apply(Box<ApplyRequest>),
-    /// Lists blocks and suspensions: [`Blocks`].
-    Blocks,
-    /// Approves or rejects a proposal: `()`.
-    Decide(Decision),
-    /// Adds a call of the operator's service to the figures of the drill: `bool`, which is false once the
-    /// drill has been recorded.
-    DrillCall(ProbeCall),
-    /// Returns the federation document that the node applies: `FederationDocument`.
-    Federation,
-    /// Lists the revisions and candidates, the oldest first: [`RevisionList`].
-    History,
-    /// Adds or ends a hold: `bool`, which is false if the region has no such client as it names.
-    Hold(HoldChange),
-    /// Lists the holds: `BTreeMap<String, Hold>`.
-    Holds,
-    /// Invites a region: the frame of the invite in base64url, as a `String`.
-    Invite(InvitedRegion),
-    /// Asks every node what works: [`Overview`].
-    Overview,
-    /// Compares a source with the revision in force, and checks it: [`Plan`]. The check opens the
-    /// files and calls the servers that the source names, so it is recorded, and a viewer gets none.
-    Plan(Source),
-    /// Returns what `/readyz` and `/livez` say: [`Probe`].
-    Probe,
-    /// Returns the providers of all revisions: `ProviderHistory`.
-    Providers,
-    /// Returns the proposal that a region leaves the federation, for a decision: [`Proposal`].
-    Removal(RegionId),
-    /// Returns the request of a region that has this fingerprint, for a decision: [`Proposal`].
-    Request(RegionId, String),
-    /// Returns when the secrets of a client were last used: [`SecretUses`].
-    SecretUses(String),
-    /// Returns a revision, by default the one in force: [`ShownRevision`].
-    Show(Option<u64>),
-    /// Returns the candidate whose id begins with this text, by default the last one: [`ShownCandidate`].
-    ShowCandidate(Option<String>),
-    /// Carries out one step of a report or an erasure in one region: [`SubjectAnswer`].
-    Subject(Box<SubjectRequest>),
-    /// Withdraws the candidate that is being tried, for this reason: `Option<ApplyOutcome>`, which is
-    /// `None` if there is none.
-    Withdraw(Option<String>),
-    /// Ends the invite for a region, with its requests: `()`.
-    WithdrawInvite(RegionId),
-}
-
-/// The beginning or the end of a hold.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct HoldChange {
-    /// The name of the hold.
-    pub name: String,
-    /// The records to hold, or `None` to end the hold.
-    pub hold: Option<Hold>,
-    /// The reason, as one line.
-    pub reason: Option<String>,
-}
-
-/// A request about a user of the node's region.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct SubjectRequest {
-    /// The issuer that the user belongs or belonged to.
-    pub issuer: String,
-    /// The provider's tenant, if it has several.
-    pub tenant: Option<String>,
-    /// The user's id at the provider. It is neither logged nor recorded, and stays in the region.
-    pub value: String,
-    /// The other region that is searched, or `None` for the node's own.
-    pub region: Option<RegionId>,
-    /// The step.
-    pub query: SubjectQuery,
-}
-
-impl std::fmt::Debug for SubjectRequest {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SubjectRequest").field("region", &self.region).finish_non_exhaustive()
-    }
-}
 
 /// What a step has found, and where else the user's data may be.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
@@ -140,6 +40,7 @@ pub struct SubjectAnswer {
 
 /// An operator's decision about a proposal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct Decision {
     /// The region that the proposal is about.
     pub region: RegionId,
@@ -205,6 +106,7 @@ pub enum Source {
 
 /// A request to put a revision in force, or to try it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct ApplyRequest {
     /// The source of the revision.
     pub source: Source,
@@ -214,8 +116,10 @@ pub struct ApplyRequest {
     /// share 0.
     pub trial: Option<(u16, StopLimits)>,
     /// True if it may undo [revisions from other files](Plan::overwrites).
+    #[serde(default)]
     pub overwrite: bool,
     /// True if it may [restore credentials](Plan::restores).
+    #[serde(default)]
     pub restore_credentials: bool,
     /// True if it may make [changes that cannot be undone](Plan::irreversible).
     #[serde(default)]
@@ -509,34 +413,6 @@ pub struct Block {
     pub name: Option<String>,
     /// The end of the block.
     pub until: UnixTime,
-}
-
-impl ManageRequest {
-    /// Returns the action that the request needs permission for.
-    #[must_use]
-    pub const fn action(&self) -> Action {
-        match self {
-            // To learn the uses of secrets, the node makes every machine check the revision in force.
-            Self::Apply(_) | Self::SecretUses(_) | Self::Withdraw(_) => Action::Apply,
-            Self::Decide(_)
-            | Self::Invite(_)
-            | Self::Removal(_)
-            | Self::Request(..)
-            | Self::WithdrawInvite(_) => Action::Approve,
-            Self::Agreements | Self::Blocks | Self::Overview | Self::Probe => Action::Status,
-            Self::DrillCall(_) => Action::BeginDrill,
-            Self::Hold(_) => Action::Hold,
-            Self::Subject(request) if request.query.erases => Action::EraseSubject,
-            Self::Subject(_) => Action::ReportSubject,
-            Self::Federation
-            | Self::Holds
-            | Self::History
-            | Self::Plan(_)
-            | Self::Providers
-            | Self::Show(_)
-            | Self::ShowCandidate(_) => Action::ReadConfig,
-        }
-    }
 }
 
 impl Overview {

@@ -1,403 +1,259 @@
-//! The gRPC methods of the operator service. Each method authenticates the caller, checks the role,
-//! parses the request, and passes it to the worker.
+//! The HTTP side of the admin API. It identifies the caller, finds the route, and hands the request to
+//! the dispatcher.
 
-use std::{fmt, num::NonZeroU32, sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use axum::{
-    extract::{Request as HttpRequest, State},
-    middleware::{Next, from_fn, from_fn_with_state},
-    response::{IntoResponse as _, Response as HttpResponse},
+    body::Body,
+    extract::Request,
+    response::{IntoResponse as _, Response},
 };
-use exequatur_audit::{AuditRecord, Event};
-use exequatur_cluster::consensus::control::Cluster;
-use exequatur_issuance::audit::{AuditLog, CountedRefusals, CounterKey};
+use bytes::Bytes;
+use exequatur_audit::Event;
+use exequatur_issuance::audit::CountedRefusals;
 use exequatur_platform::{
     clock::Clock,
-    net::listener::RemotePeer,
-    rate::{ClientRate, ClientRateLimiter},
+    login::user_name,
+    net::listener::{RemoteOrigin, RemotePeer},
 };
-use exequatur_policy::operator::{Action, Operator, Permission, Roles};
-use http::{StatusCode, Version, header};
-use tokio::{
-    sync::{mpsc, oneshot},
-    time::timeout,
-};
-use tonic::{Request, Response, Status, service::Routes};
+use exequatur_policy::operator::{NoRole, Operator, Person, Roles};
+use http::{HeaderMap, HeaderValue, Method, StatusCode, header, request::Parts};
+use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 
 use super::{
-    ManageRequest, Manager, OperatorRequestId, Revoker,
-    action::{self, Order, drill_plan},
-    caller,
+    AdminError, AdminWorker, Api, Cause, Durability, OperatorRequestId, Recorder,
+    api::{Operation, Parser},
+    caller::with_uris,
     clients::CurrentClients,
-    convert,
-    error::{AdminError, Cause},
-    revoke,
-    wire::{self, admin_server::AdminServer},
-    worker::{self, AdminWorker, CompletedAction, Job},
+    dispatcher::{Call, Dispatcher, Reply},
+    protocol::{ErrorBody, IDEMPOTENCY_KEY, JSON, OPERATOR_NAME, REPLAYED, REQUEST_ID},
 };
 
-/// The maximum size of a request in bytes: the files of a region with 10,000 clients fit.
-pub(super) const REQUEST_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// The maximum size of an action or a revocation, which becomes part of an audit record.
-pub(super) const ACTION_BYTES_MAX: usize = 4 * 1024;
-/// The metadata with the name of an operator who has no login.
-pub(super) const OPERATOR_NAME: &str = "exequatur-operator";
+/// Returns the roles that are in force. It is asked for each request, so that the removal of an operator
+/// also applies to open connections.
+pub type RoleSource = Arc<dyn Fn() -> Result<Arc<Roles>, AdminError> + Send + Sync>;
 
-/// The maximum size of a response in bytes. The status of a thousand nodes fits, and so does a
-/// plan that adds 10,000 clients.
-pub(super) const REPLY_BYTES_MAX: usize = 32 * 1024 * 1024;
-
-/// The maximum time of a request, including those queued before it. After that, the caller receives
-/// an error that asks for a check of the status.
-const ANSWER_MAX: Duration = Duration::from_secs(60);
-
-/// The rate limit of each operator. It is sufficient for a person, or for a script that reads the
-/// status. Each action writes two audit records, which must not displace the records of clients.
-const RATE: ClientRate = ClientRate { per_second: FIVE, burst: THIRTY };
-const FIVE: NonZeroU32 = NonZeroU32::MIN.saturating_add(4);
-const THIRTY: NonZeroU32 = NonZeroU32::MIN.saturating_add(29);
-
-/// The dependencies of the service.
-pub struct AdminParts {
-    /// The cluster that the actions read and change.
-    pub cluster: Arc<dyn Cluster>,
-    /// The implementation of revocations.
-    pub revoker: Arc<dyn Revoker>,
-    /// The region's configuration, and the overview of the federation.
-    pub manager: Arc<dyn Manager>,
-    /// The audit log, in which every action is recorded first.
-    pub audit: AuditLog,
-    /// The counter for refusals of unauthenticated callers.
+/// What the service needs besides its routes.
+pub struct ServiceParts {
+    /// The writer of the records of actions and refusals.
+    pub recorder: Recorder,
+    /// The counter for refusals that get no record of their own.
     pub counted: Arc<CountedRefusals>,
-    /// The clock for audit records.
+    /// The clock for rate limits and certificates.
     pub clock: Arc<dyn Clock>,
     /// The roles of operators that connect over TCP.
-    pub roles: Roles,
+    pub roles: RoleSource,
 }
 
-/// The operator service of a node. It is cheap to clone.
+/// The admin API of a node. It is cheap to clone.
 #[derive(Clone)]
 pub struct AdminService(Arc<ServiceState>);
 
 struct ServiceState {
-    cluster: Arc<dyn Cluster>,
-    revoker: Arc<dyn Revoker>,
-    manager: Arc<dyn Manager>,
-    audit: AuditLog,
-    counted: Arc<CountedRefusals>,
+    endpoints: Vec<(Operation, Parser)>,
+    dispatcher: Dispatcher,
+    recorder: Recorder,
     clock: Arc<dyn Clock>,
-    roles: Roles,
+    roles: RoleSource,
     own_uid: u32,
-    rates: ClientRateLimiter,
-    queue: mpsc::Sender<Job>,
 }
 
 impl AdminService {
     /// Creates the service, and the worker that the supervisor runs. Both have a handle on the
     /// audit log, so the log's writer ends only after both are dropped.
     #[must_use]
-    pub fn new(parts: AdminParts) -> (Self, AdminWorker) {
-        let AdminParts { cluster, revoker, manager, audit, counted, clock, roles } = parts;
-        let (queue, worker) =
-            AdminWorker::new(Arc::clone(&cluster), audit.clone(), Arc::clone(&clock));
-        let own_uid = rustix::process::geteuid().as_raw();
-        let local = [own_uid, 0].map(|uid| format!("unix:{uid}"));
-        let names = roles.names().map(str::to_owned).chain(local);
-        let rates = ClientRateLimiter::new(names.map(|name| (name, RATE)), Arc::clone(&clock));
+    pub fn new<S>(api: Api<S>, state: &S, parts: ServiceParts) -> (Self, AdminWorker) {
+        let ServiceParts { recorder, counted, clock, roles } = parts;
+        let (dispatcher, worker) = Dispatcher::new(recorder.clone(), counted, Arc::clone(&clock));
+        let endpoints = api.endpoints.into_iter().map(|(operation, bind)| (operation, bind(state)));
         let shared = ServiceState {
-            cluster,
-            revoker,
-            audit,
-            counted,
+            endpoints: endpoints.collect(),
+            dispatcher,
+            recorder,
             clock,
             roles,
-            own_uid,
-            rates,
-            queue,
-            manager,
+            own_uid: rustix::process::geteuid().as_raw(),
         };
         (Self(Arc::new(shared)), worker)
     }
 
-    /// Returns the router for a listener's requests. Over TLS, `clients` checks the certificate
-    /// again for each request. So an expired certificate, or one of a removed CA, is also refused
-    /// on an open connection.
+    /// Returns the router for a listener's requests. `clients` has the CAs of a TLS listener.
     pub(super) fn router(self, clients: Option<Arc<CurrentClients>>) -> axum::Router {
-        let clock = Arc::clone(&self.0.clock);
-        let server = AdminServer::new(self)
-            .max_decoding_message_size(REQUEST_BYTES_MAX)
-            .max_encoding_message_size(REPLY_BYTES_MAX);
-        let router = Routes::new(server).prepare().into_axum_router();
-        let router = match clients {
-            Some(clients) => router.layer(from_fn_with_state((clients, clock), still_certified)),
-            None => router,
-        };
-        router.layer(from_fn(only_grpc))
+        axum::Router::new().fallback(move |request: Request| async move {
+            Box::pin(self.respond(request, clients.as_deref())).await
+        })
     }
 
     /// Records an event that belongs to no request.
     pub(super) async fn record(&self, event: Event) -> Result<(), String> {
-        let record = AuditRecord::new(self.0.clock.now(), None, event);
-        self.0.audit.record_only(&record).await.map(drop).map_err(|error| error.to_string())
+        let recorded = self.0.recorder.record(None, event, Durability::Required).await;
+        recorded.map_err(|error| error.to_string())
     }
 
-    /// Authenticates the caller, and applies its rate limit.
-    fn operator<T>(&self, request: &Request<T>) -> Result<Operator, AdminError> {
-        let operator = self.authenticate(request)?;
-        self.check_rate(&operator)?;
-        Ok(operator)
+    async fn respond(&self, request: Request, clients: Option<&CurrentClients>) -> Response {
+        let (head, body) = request.into_parts();
+        if media_type(&head.headers).is_some_and(|media| media.starts_with("application/grpc")) {
+            return refuse_grpc();
+        }
+        let admitted =
+            refuse_browser(&head.headers).and_then(|()| self.authenticate(&head, clients));
+        let operator = match admitted {
+            Ok(operator) => operator,
+            Err(error) => return error_response(error),
+        };
+        let at_path = || self.0.endpoints.iter().filter(|(op, _)| op.route.path == head.uri.path());
+        let Some(endpoint) = at_path().find(|(op, _)| op.route.method == head.method) else {
+            return no_route(
+                &at_path().map(|(op, _)| op.route.method.as_str()).collect::<Vec<_>>(),
+            );
+        };
+        let id = match self.request_id(&head.headers) {
+            Ok(id) => id,
+            Err(error) => return error_response(error),
+        };
+        let (operation, parser) = endpoint;
+        let dispatched = async {
+            let input = read_input(&head, body, operation.bytes_max).await?;
+            self.0
+                .dispatcher
+                .dispatch(Call { operator, id, operation, parser, input: &input })
+                .await
+        };
+        let mut response = match dispatched.await {
+            Ok(Reply { json, is_repeated }) => {
+                let replayed = is_repeated.then_some([(REPLAYED, "true")]);
+                (replayed, json_response(StatusCode::OK, json)).into_response()
+            }
+            Err(error) => error_response(error),
+        };
+        response.headers_mut().extend(id.to_string().try_into().ok().map(|id| (REQUEST_ID, id)));
+        response
     }
 
-    /// Unknown callers are only counted, so that they cannot cause disk writes.
-    fn authenticate<T>(&self, request: &Request<T>) -> Result<Operator, AdminError> {
-        let shared = &self.0;
-        let Some(remote) = request.extensions().get::<RemotePeer>() else {
+    /// Identifies the caller: by the user id at the other end of the Unix socket, or by the only SAN URI
+    /// of the client's certificate.
+    fn authenticate(
+        &self,
+        head: &Parts,
+        clients: Option<&CurrentClients>,
+    ) -> Result<Operator, AdminError> {
+        let Some(remote) = head.extensions.get::<RemotePeer>() else {
             return Err(AdminError::new(Cause::NoRole, "the caller cannot be identified"));
         };
-        let given = request.metadata().get(OPERATOR_NAME).and_then(|name| name.to_str().ok());
-        let operator = caller::operator(remote, given, &shared.roles, shared.own_uid);
+        let chain = remote.certificates.as_deref().unwrap_or_default();
+        let operator = match (remote.origin, chain.first()) {
+            (RemoteOrigin::Local { uid, login }, _) => {
+                let given = head.headers.get(OPERATOR_NAME).and_then(|name| name.to_str().ok());
+                let person = Person::select(login.map(user_name), given);
+                Operator::local(uid, self.0.own_uid).map(|local| local.with_person(person.as_ref()))
+            }
+            (RemoteOrigin::Network(_), None) => Err(NoRole::NoCertificate),
+            (RemoteOrigin::Network(_), Some(leaf)) => {
+                // The handshake may be long ago: the certificate has expired, or its CA was removed.
+                if !clients.is_some_and(|clients| clients.accept(chain, self.0.clock.now())) {
+                    let text = "the operators' CA no longer accepts this certificate: renew it";
+                    return Err(AdminError::new(Cause::NoRole, text));
+                }
+                let roles = (self.0.roles)()?;
+                with_uris(leaf, |uris| roles.certified(uris))
+            }
+        };
         operator.map_err(|no_role| {
-            shared.counted.count(CounterKey::Stranger(no_role.as_str()), shared.clock.now());
+            self.0.dispatcher.count(no_role.as_str());
             AdminError::new(Cause::NoRole, no_role)
         })
     }
 
-    fn check_rate(&self, operator: &Operator) -> Result<(), AdminError> {
-        let shared = &self.0;
-        shared.rates.check(operator.account()).map_err(|early| {
-            shared.counted.count(CounterKey::Stranger("admin_rate_limited"), shared.clock.now());
-            AdminError::new(Cause::RateLimited, early)
+    fn request_id(&self, headers: &HeaderMap) -> Result<OperatorRequestId, AdminError> {
+        let Some(key) = headers.get(IDEMPOTENCY_KEY) else { return self.0.recorder.draw_id() };
+        key.to_str().ok().and_then(OperatorRequestId::from_hex).ok_or_else(|| {
+            AdminError::malformed(
+                "`Idempotency-Key` must be 32 hexadecimal digits in lower case: \
+                 `openssl rand -hex 16` makes one",
+            )
         })
     }
-
-    /// Passes an action to its worker, and waits for the outcome.
-    async fn execute(
-        &self,
-        operator: Operator,
-        id: OperatorRequestId,
-        order: Order,
-    ) -> Result<CompletedAction, AdminError> {
-        let (answer, answered) = oneshot::channel();
-        if self.0.queue.try_send(Job { operator, id, order, answer }).is_err() {
-            let text = "too many actions are waiting on this node: try again later";
-            return Err(AdminError::new(Cause::Overloaded, text));
-        }
-        match timeout(ANSWER_MAX, answered).await {
-            Ok(Ok(outcome)) => outcome,
-            Ok(Err(_stopped)) => {
-                let text = "the node is stopping, and the action may or may not take effect: \
-                            check the status of another node";
-                Err(AdminError::new(Cause::Deadline, text))
-            }
-            Err(_late) => {
-                let text = "no answer in time: check the status, then repeat the action";
-                Err(AdminError::new(Cause::Deadline, text))
-            }
-        }
-    }
-
-    /// Records that an operator was refused. If the record cannot be written, returns that error
-    /// instead.
-    async fn refuse(
-        &self,
-        operator: &Operator,
-        action: Action,
-        read: Option<(OperatorRequestId, Order)>,
-        unmet: AdminError,
-    ) -> AdminError {
-        let (id, order) = read.unzip();
-        let target = order.as_ref().and_then(Order::target);
-        let event = Event::OperatorRefused {
-            operator: operator.name().to_owned(),
-            action: action.as_str(),
-            target,
-            cause: unmet.cause.as_str(),
-        };
-        let (audit, clock) = (&self.0.audit, self.0.clock.as_ref());
-        let recorded = worker::record(audit, clock, id, event).await;
-        recorded.err().unwrap_or(unmet)
-    }
 }
 
-#[tonic::async_trait]
-impl wire::admin_server::Admin for AdminService {
-    async fn status(
-        &self,
-        request: Request<wire::StatusRequest>,
-    ) -> Result<Response<wire::StatusReply>, Status> {
-        let operator = self.operator(&request)?;
-        if !operator.may(Permission::View) {
-            return Err(
-                AdminError::new(Cause::NotPermitted, "this role may not read the status").into()
-            );
-        }
-        let (cluster, checks) = (&self.0.cluster, request.get_ref().check_voters);
-        let status = if checks { cluster.checked_status().await } else { cluster.status() };
-        Ok(Response::new(convert::reply(status)))
-    }
-
-    async fn act(
-        &self,
-        request: Request<wire::ActRequest>,
-    ) -> Result<Response<wire::Done>, Status> {
-        let operator = self.operator(&request)?;
-        check_size(request.get_ref())?;
-        let wire::ActRequest { request_id, action } = request.into_inner();
-        let unknown = || Status::unimplemented("this node does not support the action");
-        let (action, order) = action::read(action.ok_or_else(unknown)?);
-        let read = order.and_then(|order| Ok((OperatorRequestId::read(&request_id)?, order)));
-        if let Err(unmet) = check_permitted(&operator, action) {
-            return Err(self.refuse(&operator, action, read.ok(), unmet).await.into());
-        }
-        let (id, order) = match read {
-            Ok(read) => read,
-            Err(unmet) => return Err(self.refuse(&operator, action, None, unmet).await.into()),
-        };
-        let CompletedAction { returned, repeated } = self.execute(operator, id, order).await?;
-        Ok(Response::new(wire::Done { repeated, statement: returned.statement }))
-    }
-
-    async fn entry(
-        &self,
-        request: Request<wire::EntryRequest>,
-    ) -> Result<Response<wire::EntryReply>, Status> {
-        let operator = self.operator(&request)?;
-        if !operator.may(Permission::Administer) {
-            let text = "this role may not see the log: ask an admin";
-            let unmet = AdminError::new(Cause::NotPermitted, text);
-            return Err(self.refuse(&operator, Action::Entry, None, unmet).await.into());
-        }
-        let entry = self.0.cluster.entry(request.into_inner().index).await;
-        let entry = entry.map_err(AdminError::from)?;
-        Ok(Response::new(wire::EntryReply { entry: entry.seal().into() }))
-    }
-
-    async fn revoke(
-        &self,
-        request: Request<wire::RevokeRequest>,
-    ) -> Result<Response<wire::RevokeReply>, Status> {
-        let operator = self.operator(&request)?;
-        check_size(request.get_ref())?;
-        let message = request.into_inner();
-        let asked =
-            check_permitted(&operator, Action::Revoke).and_then(|()| revoke::read(&message));
-        let (id, revocation) = match asked {
-            Ok(asked) => asked,
-            Err(unmet) => {
-                return Err(self.refuse(&operator, Action::Revoke, None, unmet).await.into());
-            }
-        };
-        match self.0.revoker.revoke(&operator, id, &revocation).await {
-            Ok(revoked) => Ok(Response::new(revoked.into())),
-            Err(error) => {
-                let unmet = AdminError::from(error);
-                // The audit log has just failed, so the refusal cannot be recorded either.
-                if unmet.cause == Cause::AuditUnavailable {
-                    return Err(unmet.into());
-                }
-                Err(self.refuse(&operator, Action::Revoke, None, unmet).await.into())
-            }
-        }
-    }
-
-    async fn plan_drill(
-        &self,
-        request: Request<wire::DrillPlan>,
-    ) -> Result<Response<wire::PlanDrillReply>, Status> {
-        let operator = self.operator(&request)?;
-        check_permitted(&operator, Action::Status)?;
-        let plan = drill_plan(request.get_ref())?;
-        let obstacle = self.0.cluster.plan_drill(plan).await.map_err(AdminError::from)?;
-        let obstacle = obstacle.map(|obstacle| obstacle.to_string());
-        Ok(Response::new(wire::PlanDrillReply { obstacle }))
-    }
-
-    async fn manage(
-        &self,
-        request: Request<wire::ManageRequest>,
-    ) -> Result<Response<wire::ManageReply>, Status> {
-        let operator = self.authenticate(&request)?;
-        let unknown = |_| Status::unimplemented("this node does not support the request");
-        let request: ManageRequest =
-            serde_json::from_slice(&request.get_ref().request).map_err(unknown)?;
-        // A busy script of the same user must not fail a liveness probe.
-        if request != ManageRequest::Probe {
-            self.check_rate(&operator)?;
-        }
-        let action = request.action();
-        let answered = async {
-            check_permitted(&operator, action)?;
-            let answer = timeout(ANSWER_MAX, self.0.manager.answer(&operator, request)).await;
-            let late = "no answer in time: `exequatur status` shows the revision in force";
-            Ok(answer.map_err(|_| AdminError::new(Cause::Deadline, late))??)
-        };
-        match answered.await {
-            Ok(reply) => Ok(Response::new(wire::ManageReply { reply: reply.to_string().into() })),
-            Err(unmet @ AdminError { cause: Cause::NotPermitted | Cause::Refused, .. })
-                if action.permission() != Permission::View && action != Action::BeginDrill =>
-            {
-                Err(self.refuse(&operator, action, None, unmet).await.into())
-            }
-            Err(unmet) => Err(unmet.into()),
-        }
-    }
-}
-
-impl fmt::Debug for AdminService {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("AdminService").field("roles", &self.0.roles).finish_non_exhaustive()
-    }
-}
-
-/// Accepts only HTTP/2 requests with gRPC's media type. An attacker could make a browser send other
-/// requests with an operator's certificate.
-async fn only_grpc(request: HttpRequest, next: Next) -> HttpResponse {
-    if request.version() != Version::HTTP_2 {
-        return StatusCode::HTTP_VERSION_NOT_SUPPORTED.into_response();
-    }
-    let media = request.headers().get(header::CONTENT_TYPE).map(http::HeaderValue::as_bytes);
-    if !media.is_some_and(|media| media.starts_with(b"application/grpc")) {
-        return StatusCode::UNSUPPORTED_MEDIA_TYPE.into_response();
-    }
-    next.run(request).await
-}
-
-async fn still_certified(
-    State((clients, clock)): State<(Arc<CurrentClients>, Arc<dyn Clock>)>,
-    request: HttpRequest,
-    next: Next,
-) -> HttpResponse {
-    let certificates =
-        request.extensions().get::<RemotePeer>().and_then(|r| r.certificates.as_ref());
-    if certificates.is_some_and(|chain| clients.accept(chain, clock.now())) {
-        return next.run(request).await;
-    }
-    let text = "the operators' CA no longer accepts this certificate: renew it";
-    Status::from(AdminError::new(Cause::NoRole, text)).into_http()
-}
-
-fn check_permitted(operator: &Operator, action: Action) -> Result<(), AdminError> {
-    if action.permission() == Permission::View {
+/// Refuses what a browser sends. A hostile page could otherwise use an operator's certificate that is
+/// installed in the browser. Browsers add `Sec-Fetch-Site` to each request over TLS and `Origin` to each
+/// `POST`, and no page can remove either (Fetch Metadata, section 2.3; RFC 6454, section 7).
+fn refuse_browser(headers: &HeaderMap) -> Result<(), AdminError> {
+    if !headers.contains_key(header::ORIGIN) && !headers.contains_key("sec-fetch-site") {
         return Ok(());
     }
-    if operator.may(action.permission()) {
-        let named = operator.check_named();
-        return named.map_err(|unnamed| AdminError::new(Cause::NotPermitted, unnamed));
-    }
-    let text = format!("the role `viewer` may not {}: ask an operator", words(action));
-    Err(AdminError::new(Cause::NotPermitted, text))
+    let text = "the admin API does not serve browsers: send the request without `Origin` and \
+                `Sec-Fetch-Site`, for example with curl";
+    Err(AdminError::new(Cause::NoRole, text))
 }
 
-fn check_size(message: &impl prost::Message) -> Result<(), Status> {
-    let got = message.encoded_len();
-    if got <= ACTION_BYTES_MAX {
-        return Ok(());
-    }
-    Err(Status::out_of_range(format!(
-        "the request has {got} bytes, but at most {ACTION_BYTES_MAX} fit"
-    )))
+/// Tells the command line of 0.2, which speaks gRPC, what to do. It shows the message of a status that has
+/// a cause.
+fn refuse_grpc() -> Response {
+    const FAILED_PRECONDITION: &str = "9";
+    let headers = [
+        ("content-type", "application/grpc"),
+        ("grpc-status", FAILED_PRECONDITION),
+        ("exequatur-cause", Cause::Refused.as_str()),
+        ("grpc-message", "the node runs a later release than this command: use the node's release"),
+    ];
+    (headers, Body::empty()).into_response()
 }
 
-fn words(action: Action) -> String {
-    action.as_str().replace('_', " ")
+/// Returns the query of a `GET`, or the body of a `POST`.
+async fn read_input(head: &Parts, body: Body, bytes_max: usize) -> Result<Bytes, AdminError> {
+    let query = head.uri.query().unwrap_or_default();
+    if head.method == Method::GET {
+        return Ok(Bytes::copy_from_slice(query.as_bytes()));
+    }
+    // To ignore it would let `?dry_run=true` do the real thing.
+    if !query.is_empty() {
+        return Err(AdminError::malformed(
+            "a POST has no query: send the fields as JSON in the body",
+        ));
+    }
+    let body = Limited::new(body, bytes_max).collect().await.map_err(|error| {
+        if error.is::<LengthLimitError>() {
+            return AdminError::malformed(format_args!("the body has more than {bytes_max} bytes"));
+        }
+        AdminError::malformed(format_args!("the body cannot be read: {error}"))
+    })?;
+    let body = body.to_bytes();
+    let is_json = media_type(&head.headers).is_some_and(|media| media.eq_ignore_ascii_case(JSON));
+    if !body.is_empty() && !is_json {
+        return Err(AdminError::malformed(format_args!("`Content-Type` must be `{JSON}`")));
+    }
+    Ok(body)
+}
+
+fn media_type(headers: &HeaderMap) -> Option<&str> {
+    Some(headers.get(header::CONTENT_TYPE)?.to_str().ok()?.split(';').next()?.trim())
+}
+
+/// Answers a request for a path that has only the methods `allowed` (RFC 9110, section 15.5.6).
+fn no_route(allowed: &[&str]) -> Response {
+    if allowed.is_empty() {
+        let text = "this node has no such request: check whether it runs an older release, or see \
+                    `GET /v1/openapi.json`";
+        return error_response(AdminError::new(Cause::NoRoute, text));
+    }
+    let allowed = allowed.join(", ");
+    let error = AdminError::new(Cause::NoRoute, format_args!("this path takes only {allowed}"));
+    (StatusCode::METHOD_NOT_ALLOWED, [(header::ALLOW, allowed)], error_response(error))
+        .into_response()
+}
+
+fn error_response(AdminError { cause, message }: AdminError) -> Response {
+    // A name and a text always have a JSON form.
+    let json = serde_json::to_vec(&ErrorBody { cause, message }).unwrap_or_default();
+    let mut response = json_response(cause.status(), json.into());
+    if matches!(cause, Cause::RateLimited | Cause::Overloaded) {
+        response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(1));
+    }
+    response
+}
+
+fn json_response(status: StatusCode, json: Bytes) -> Response {
+    (status, [(header::CONTENT_TYPE, JSON), (header::CACHE_CONTROL, "no-store")], json)
+        .into_response()
 }

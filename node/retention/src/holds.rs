@@ -1,7 +1,7 @@
 //! The holds of a region. They are one note in its database, which all nodes read.
 
 use exequatur_audit::{Hold, Holds};
-use exequatur_policy::operator::Action;
+use exequatur_operator::RecordedAction;
 use exequatur_store::{HOLDS_NOTE, Note, StoreError};
 use serde_json::json;
 
@@ -11,7 +11,7 @@ use crate::{Custodian, RetentionError};
 const HOLDS_MAX: usize = 256;
 /// The maximum length of a name in bytes.
 const NAME_BYTES_MAX: usize = 64;
-/// The maximum length of a client or a reason in characters.
+/// The maximum length of a client's id in characters.
 const TEXT_CHARS_MAX: usize = 200;
 
 /// The reason why a hold was not added or ended.
@@ -24,7 +24,7 @@ pub enum HoldError {
     Name,
     #[error("the hold ends before it begins: swap its ends")]
     Period,
-    #[error("a client and a reason are one line of 1 to {TEXT_CHARS_MAX} characters")]
+    #[error("the id of a client is one line of 1 to {TEXT_CHARS_MAX} characters")]
     Text,
     #[error("the region has {HOLDS_MAX} holds: replace some of them by a wider one")]
     TooMany,
@@ -47,38 +47,25 @@ impl Custodian {
     /// Adds a hold, or ends it if `hold` is `None`. It is in force on all nodes when this returns.
     ///
     /// # Errors
-    /// The request is not valid, or cannot be recorded or saved.
+    /// The request is not valid, or cannot be saved.
     pub async fn set_hold(
         &self,
-        operator: &str,
+        _: &RecordedAction,
         name: &str,
         hold: Option<Hold>,
-        reason: Option<String>,
     ) -> Result<(), RetentionError> {
         let mut holds = self.holds().await?;
-        check(&holds, name, hold.as_ref(), reason.as_deref())?;
-        let target = match &hold {
-            Some(hold) => format!("add {name} {}", json!(hold)),
-            None => format!("end {name}"),
-        };
+        check(&holds, name, hold.as_ref())?;
         holds.by_name.remove(name);
         holds.by_name.extend(hold.map(|hold| (name.to_owned(), hold)));
         let (revision, value) = (holds.revision + 1, json!(holds.by_name).to_string().into_bytes());
-        let save = async {
-            let is_saved =
-                self.store.write_note(Note { name: HOLDS_NOTE.into(), revision, value }).await?;
-            is_saved.then_some(()).ok_or(StoreError::HoldsChanged)
-        };
-        self.act((operator, reason), (Action::Hold, target), save).await
+        let is_saved =
+            self.store.write_note(Note { name: HOLDS_NOTE.into(), revision, value }).await?;
+        Ok(is_saved.then_some(()).ok_or(StoreError::HoldsChanged)?)
     }
 }
 
-fn check(
-    holds: &Holds,
-    name: &str,
-    hold: Option<&Hold>,
-    reason: Option<&str>,
-) -> Result<(), HoldError> {
+fn check(holds: &Holds, name: &str, hold: Option<&Hold>) -> Result<(), HoldError> {
     let is_name = name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b));
     if !is_name || !(1..=NAME_BYTES_MAX).contains(&name.len()) {
         return Err(HoldError::Name);
@@ -86,7 +73,7 @@ fn check(
     let is_line = |text: &str| {
         !text.contains(char::is_control) && (1..=TEXT_CHARS_MAX).contains(&text.chars().count())
     };
-    if !reason.into_iter().chain(hold.and_then(|hold| hold.client.as_deref())).all(is_line) {
+    if !hold.and_then(|hold| hold.client.as_deref()).is_none_or(is_line) {
         return Err(HoldError::Text);
     }
     match (hold, holds.by_name.contains_key(name)) {

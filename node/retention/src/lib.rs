@@ -19,7 +19,7 @@ use exequatur_audit::{AuditRecord, Event, Retention};
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_issuance::audit::{AuditLog, RecordError};
 use exequatur_platform::clock::Clock;
-use exequatur_policy::{config::Audit, operator::Action};
+use exequatur_policy::config::Audit;
 use exequatur_store::{LogId, Store, StoreError};
 
 pub use self::{holds::HoldError, persons::PersonalReader};
@@ -100,32 +100,5 @@ impl Custodian {
     async fn record(&self, event: Event) -> Result<(), RetentionError> {
         self.audit.record_only(&AuditRecord::new(self.clock.now(), None, event)).await?;
         Ok(())
-    }
-
-    /// Records an action of an operator, carries it out, and records its outcome.
-    async fn act(
-        &self,
-        (operator, reason): (&str, Option<String>),
-        (action, target): (Action, String),
-        effect: impl Future<Output = Result<(), StoreError>>,
-    ) -> Result<(), RetentionError> {
-        let (operator, action, target) = (operator.to_owned(), action.as_str(), Some(target));
-        let acting = Event::OperatorActing {
-            operator: operator.clone(),
-            action,
-            target: target.clone(),
-            reason,
-        };
-        self.record(acting).await?;
-        let done = effect.await;
-        let outcome = if done.is_ok() { "done" } else { "failed" };
-        if self.record(Event::OperatorActed { operator, action, target, outcome }).await.is_err() {
-            tracing::error!(
-                action,
-                outcome,
-                "cannot record the outcome of an action in the audit log"
-            );
-        }
-        Ok(done?)
     }
 }

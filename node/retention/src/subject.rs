@@ -7,13 +7,13 @@ use std::{
 };
 
 use exequatur_audit::{
-    Crossing, Event, PersonName, PersonRole, RecordFacts, Retained, Retention, SearchCursor,
-    SubjectPage, SubjectQuery, SubjectRecord,
+    Crossing, PersonName, PersonRole, RecordFacts, Retained, Retention, SearchCursor, SubjectPage,
+    SubjectQuery, SubjectRecord,
 };
-use exequatur_core::{region::RegionId, time::UnixTime};
+use exequatur_core::time::UnixTime;
 use exequatur_exchange::stored_login::StoredLogin;
 use exequatur_issuance::stored_tokens::split_stored;
-use exequatur_policy::operator::Action;
+use exequatur_operator::RecordedAction;
 use exequatur_store::{LogId, StoredRecord};
 use serde::Deserialize;
 use tokio::time::Instant;
@@ -48,13 +48,14 @@ struct Members {
 }
 
 impl Custodian {
-    /// Carries out one step of a report or an erasure, and records it without the person's name.
+    /// Carries out one step of a report or an erasure, whose outcome is recorded without the
+    /// person's name.
     ///
     /// # Errors
-    /// The step cannot be recorded, or the database fails. It can be repeated.
+    /// The database fails. The step can be repeated.
     pub async fn serve_subject(
         &self,
-        operator: &str,
+        action: &RecordedAction,
         name: &PersonName,
         query: &SubjectQuery,
     ) -> Result<SubjectPage, RetentionError> {
@@ -62,42 +63,23 @@ impl Custodian {
         let now = self.past.or_else(|| (!needs_time).then(|| self.clock.now()));
         let rules = self.rules(now.ok_or(RetentionError::Clock)?).await?;
         let Findings { page, erasable, stored } = self.search(name, query, &rules).await?;
-        if page.is_empty() && query.after.is_some() {
+        let found = page.records.len();
+        let entries = stored.len();
+        if !query.erases {
+            action.set_target(format!("personal parts: {found}, stored entries: {entries}"));
             return Ok(page);
         }
-        let (rows, found) = (self.store.retention(), page.records.len());
-        if query.erases {
-            let erased: usize = erasable.values().map(BTreeSet::len).sum();
-            let target =
-                format!("personal parts: {erased} of {found}, stored entries: {}", stored.len());
-            let erase = async {
-                for (log, records) in &erasable {
-                    rows.erase_parts(*log, records, &rules, &self.persons).await?;
-                }
-                rows.delete_stored(&stored).await
-            };
-            self.act((operator, None), (Action::EraseSubject, target), erase).await?;
-        } else {
-            let target = format!("personal parts: {found}, stored entries: {}", stored.len());
-            self.act((operator, None), (Action::ReportSubject, target), async { Ok(()) }).await?;
+        let erased: usize = erasable.values().map(BTreeSet::len).sum();
+        action
+            .set_target(format!("personal parts: {erased} of {found}, stored entries: {entries}"));
+        if !page.is_empty() {
+            let rows = self.store.retention();
+            for (log, records) in &erasable {
+                rows.erase_parts(*log, records, &rules, &self.persons).await?;
+            }
+            rows.delete_stored(&stored).await?;
         }
         Ok(page)
-    }
-
-    /// Records that a step is sent to another region, which records it without the operator's name.
-    ///
-    /// # Errors
-    /// The audit log fails.
-    pub async fn record_forwarding(
-        &self,
-        operator: &str,
-        to: &RegionId,
-        query: &SubjectQuery,
-    ) -> Result<(), RetentionError> {
-        let action =
-            if query.erases { Action::EraseSubject } else { Action::ReportSubject }.as_str();
-        let (operator, target) = (operator.to_owned(), Some(format!("in {to}")));
-        self.record(Event::OperatorActing { operator, action, target, reason: None }).await
     }
 
     async fn search(

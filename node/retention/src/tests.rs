@@ -9,8 +9,10 @@ use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_exchange::seal::{ReaderKey, Versions};
 use exequatur_issuance::audit::{faulty::FaultyStore, open_log};
 use exequatur_ledger::FinalHead;
+use exequatur_operator::{Intent, RecordedAction, Recorder};
 use exequatur_platform::seams::Seams;
 use exequatur_policy::config::{AuditStream, OnLoss, StreamFormat, StreamTarget};
+use exequatur_policy::operator::Operator;
 use exequatur_store::{StoredEdge, StreamPosition, read_records, verify};
 use tokio::task::JoinSet;
 
@@ -84,6 +86,19 @@ impl Lab {
         }
     }
 
+    /// Returns the proof that an operator's action has begun.
+    async fn action(&self) -> RecordedAction {
+        let Custodian { audit, clock, .. } = &self.0;
+        let recorder = Recorder::new(
+            audit.clone(),
+            Arc::clone(clock),
+            Arc::new(SystemEntropy::default()),
+            None,
+        );
+        let keep = |action| std::future::ready(Ok(action));
+        recorder.act(&Operator::node("ops"), Intent::new("test", None), keep).await.unwrap()
+    }
+
     async fn deleted(&self) -> Vec<(u64, u64)> {
         let verified = verify(self.0.store.as_ref(), None).await.unwrap();
         verified.deleted.iter().map(|range| (range.start, range.end)).collect()
@@ -93,7 +108,7 @@ impl Lab {
         let (mut all, mut query) =
             (SubjectPage::default(), SubjectQuery { erases, ..SubjectQuery::default() });
         loop {
-            all.extend(self.0.serve_subject("ops", &name, &query).await?);
+            all.extend(self.0.serve_subject(&self.action().await, &name, &query).await?);
             query.after = all.next;
             if all.next.is_none() {
                 return Ok(all);
@@ -159,7 +174,7 @@ async fn records_are_deleted_unless_they_are_held_or_not_streamed() {
     lab.0.settings.streams.push(AuditStream { name, to, format, events: None });
     let (store, log) = (Arc::clone(&lab.0.store), lab.0.store.log());
     store.move_stream("soc", None, StreamPosition::new(log, 511)).await.unwrap();
-    lab.0.set_hold("ops", "case", Some(hold(90, 110, Some("later"))), None).await.unwrap();
+    lab.0.set_hold(&lab.action().await, "case", Some(hold(90, 110, Some("later")))).await.unwrap();
     assert_eq!(lab.prune().await.unwrap(), 245);
     assert_eq!(lab.deleted().await, [(0, 100), (111, 256)]);
     assert!(
@@ -169,7 +184,7 @@ async fn records_are_deleted_unless_they_are_held_or_not_streamed() {
     );
 
     store.move_stream("soc", Some(511), StreamPosition::new(log, 512)).await.unwrap();
-    lab.0.set_hold("ops", "case", None, None).await.unwrap();
+    lab.0.set_hold(&lab.action().await, "case", None).await.unwrap();
     assert_eq!(lab.0.erase_expired().await.unwrap(), 11 + 256 + 8);
     assert_eq!(lab.prune().await.unwrap(), 11 + 256);
     assert_eq!((lab.deleted().await, lab.prune().await.unwrap()), (vec![(0, 512)], 0));
@@ -197,7 +212,7 @@ async fn nothing_goes_while_the_clocks_differ_or_the_log_is_not_the_regions() {
 async fn a_hold_and_the_minimum_period_win_over_an_erasure() {
     let mut lab = Lab::new().await;
     lab.0.settings.minimum = Some(Ttl::from_seconds(DAY.seconds() + 150));
-    lab.0.set_hold("ops", "case", Some(hold(100, 199, None)), None).await.unwrap();
+    lab.0.set_hold(&lab.action().await, "case", Some(hold(100, 199, None))).await.unwrap();
     let name = PersonName::at_provider(ISSUER, "user-7");
     let erased = lab.serve(name, true).await.unwrap().records;
     let actor = erased.iter().find(|record| record.role == PersonRole::Actor).unwrap();
@@ -241,7 +256,7 @@ async fn a_region_finds_only_its_own_guests() {
 async fn a_hold_is_never_replaced_or_invented() {
     let lab = Lab::new().await;
     let custodian = &lab.0;
-    custodian.set_hold("ops", "case", Some(hold(1, 2, None)), None).await.unwrap();
+    custodian.set_hold(&lab.action().await, "case", Some(hold(1, 2, None))).await.unwrap();
     for (name, hold, expected) in [
         ("case", Some(hold(1, 1, None)), "exists"),
         ("other", None, "has no hold `other`"),
@@ -249,7 +264,8 @@ async fn a_hold_is_never_replaced_or_invented() {
         ("other", Some(hold(1, 2, Some("a\nb"))), "one line"),
         ("an other", Some(hold(1, 2, None)), "letters"),
     ] {
-        let error = custodian.set_hold("ops", name, hold, None).await.unwrap_err().to_string();
+        let error =
+            custodian.set_hold(&lab.action().await, name, hold).await.unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
     assert_eq!(

@@ -1,4 +1,5 @@
 //! The OAuth endpoints and the composition root of a node.
 
+pub mod admin;
 pub mod facade;
 pub mod node;

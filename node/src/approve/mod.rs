@@ -10,7 +10,6 @@ use std::{
 use clap::Args;
 use exequatur_core::region::RegionId;
 use exequatur_operator::{
-    ManageRequest,
     manage::{Decision, OpenAgreement, Subject},
     status::text::write_open,
 };
@@ -18,6 +17,9 @@ use exequatur_policy::{
     agreement::{Awaited, Proposal, Terms},
     client::ClientId,
     revision::Fingerprint,
+};
+use exequatur_server::admin::agreements::{
+    DecideProposal, GetJoinProposal, ListAgreements, WithdrawInvite,
 };
 use serde_json::json;
 use tokio::time::sleep;
@@ -93,16 +95,17 @@ impl Approve {
         let connection = &self.connection;
         let open = open_with(connection, region)?;
         let proposal = match &self.fingerprint {
-            Some(fingerprint) => {
-                connection.manage(&ManageRequest::Request(region.clone(), fingerprint.clone()))?
-            }
+            Some(fingerprint) => connection.send(&GetJoinProposal {
+                region: region.clone(),
+                fingerprint: fingerprint.clone(),
+            })?,
             None => match self.select(&open, is_meant) {
                 Some(proposal) => proposal.clone(),
                 None if self.reject
                     && self.proposal.is_none()
                     && open.iter().all(|it| it.subject != Subject::Border) =>
                 {
-                    connection.manage::<()>(&ManageRequest::WithdrawInvite(region.clone()))?;
+                    connection.send(&WithdrawInvite { region: region.clone() })?;
                     let ended = json!({ "region": region, "approved": false });
                     return output.result(&ended, |out| {
                         writeln!(out, "the invite for {region} is no longer valid")
@@ -121,7 +124,7 @@ impl Approve {
     }
 
     fn list(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let all: Vec<OpenAgreement> = self.connection.manage(&ManageRequest::Agreements)?;
+        let all: Vec<OpenAgreement> = self.connection.send(&ListAgreements {})?;
         output.result(&json!({ "agreements": all }), |out| {
             for open in &all {
                 write_open(open, out)?;
@@ -162,7 +165,7 @@ impl Approve {
 
 /// Returns what is not settled about a region.
 fn open_with(connection: &Connection, region: &RegionId) -> Result<Vec<OpenAgreement>, CliError> {
-    let mut all: Vec<OpenAgreement> = connection.manage(&ManageRequest::Agreements)?;
+    let mut all: Vec<OpenAgreement> = connection.send(&ListAgreements {})?;
     all.retain(|open| open.region == *region);
     Ok(all)
 }
@@ -185,7 +188,7 @@ impl Deciding<'_> {
                 write!(out, "\nadded to `{}`:\n{lines}\n", connection.files().config.display())
             })?;
         }
-        connection.manage::<()>(&ManageRequest::Decide(Decision {
+        connection.send(&DecideProposal(Decision {
             region: region.clone(),
             id: proposal.id,
             approves,

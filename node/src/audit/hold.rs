@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use clap::{Args, Subcommand};
 use exequatur_audit::Hold;
 use exequatur_core::time::Ttl;
-use exequatur_operator::{ManageRequest, manage::HoldChange};
+use exequatur_server::admin::holds::{AddHold, ListHolds, ReleaseHold};
 use exequatur_server::node::rfc3339;
+use serde_json::json;
 
 use super::period::{Moment, period};
 use crate::{CliError, Exit, Output, connection::Connection, revoke::ReasonArguments};
@@ -65,7 +66,7 @@ impl HoldCommand {
             }
             Self::End(change) => change.send(None, output),
             Self::List(node) => {
-                let holds: BTreeMap<String, Hold> = node.manage(&ManageRequest::Holds)?;
+                let holds: BTreeMap<String, Hold> = node.send(&ListHolds {})?;
                 output.result(&holds, |out| {
                     if holds.is_empty() {
                         writeln!(out, "no record is held")?;
@@ -81,9 +82,14 @@ impl HoldCommand {
 
 impl Change {
     fn send(&self, hold: Option<Hold>, output: &mut Output<'_>) -> Result<(), CliError> {
-        let change = HoldChange { name: self.name.clone(), hold, reason: self.why.reason.clone() };
-        let knows_client: bool = self.node.manage(&ManageRequest::Hold(change.clone()))?;
-        output.result(&change, |out| match &change.hold {
+        let name = self.name.clone();
+        let reason = self.why.reason.clone();
+        let shown = json!({ "name": name, "hold": hold, "reason": reason });
+        let knows_client = match hold.clone() {
+            Some(hold) => self.node.send(&AddHold { name, hold, reason })?.knows_client,
+            None => self.node.send(&ReleaseHold { name, reason }).map(|_| true)?,
+        };
+        output.result(&shown, |out| match &hold {
             Some(hold) => {
                 writeln!(out, "`{}` holds {}", self.name, describe(hold))?;
                 writeln!(out, "what was deleted or erased before does not come back")

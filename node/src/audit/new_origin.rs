@@ -1,6 +1,7 @@
 //! `exequatur audit new-origin`: starts a new audit log in place of a halted one.
 
 use clap::Args;
+use exequatur_server::admin::nodes::BeginAuditLog;
 
 use super::super::{CliError, Output, connection::Change, outcome};
 
@@ -17,7 +18,7 @@ pub(crate) struct NewOrigin {
 
 impl NewOrigin {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let done = self.change.ask(async |node, id| node.new_origin(id).await)?;
+        let done = self.change.send(&BeginAuditLog {})?;
         let text = "the node is no longer halted";
         outcome::done(output, "new_origin", None, done, text)
     }

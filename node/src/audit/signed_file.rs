@@ -4,6 +4,7 @@ use std::{fs, path::Path};
 
 use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::{KeyPurpose, KeyState};
+use exequatur_server::admin::status::GetStatus;
 use exequatur_verify::jose::sha256;
 use serde_json::{Value, json};
 
@@ -30,7 +31,7 @@ pub(super) fn verify(
     {
         return refused("the statement is about another file");
     }
-    let status = node.ask(async |node| node.status().await)?;
+    let status = node.send(&GetStatus::default())?;
     let known = status.keys.iter().find(|key| (key.purpose, key.kid) == (KeyPurpose::Audit, kid));
     let Some(key) = known else {
         return refused(

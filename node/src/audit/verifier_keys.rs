@@ -7,6 +7,7 @@ use exequatur_ledger::{
     KeyPurpose, KeyState, LogName, log_verifier_key, membership::ClusterId, witness_verifier_key,
 };
 use exequatur_policy::federation::{FederationDocument, RegionDescription};
+use exequatur_server::admin::status::GetStatus;
 use exequatur_store::LogId;
 
 use super::super::{CliError, Exit, Files, Output, connection::Connection, run::system_seams};
@@ -31,7 +32,7 @@ pub(crate) struct VerifierKeys {
 impl VerifierKeys {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let configured = self.files.load_or_copy()?;
-        let status = Connection::local(&self.files).ask(async |node| node.status().await)?;
+        let status = Connection::local(&self.files).send(&GetStatus::default())?;
         let cluster = ClusterId::from_hex(&status.cluster).ok_or_else(|| {
             let text = "this node has not received the ledger yet: see `exequatur status`";
             CliError::new(Exit::Remote, text)

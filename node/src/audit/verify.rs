@@ -16,6 +16,7 @@ use exequatur_cluster::consensus::control::AuditLogStatus;
 use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::{LogName, TreeHead, read_checkpoint};
 use exequatur_platform::error_chain::with_causes;
+use exequatur_server::admin::status::GetStatus;
 use exequatur_server::node::rfc3339;
 use exequatur_store::{Head, LogId, RecordId, VerifiedLog, VerifyError, verify, verify_each};
 use exequatur_verify::jose::{base64url, from_base64url};
@@ -24,7 +25,7 @@ use serde::Serialize;
 use super::{
     super::{
         CliError, Exit, Output,
-        connection::{Connection, RemoteArguments, within_rate},
+        connection::{Connection, RemoteArguments},
     },
     Log,
     bundle::{Trust, read_note},
@@ -275,7 +276,7 @@ impl Verify {
     /// Returns the roots of this region's logs that the federation has stored.
     fn known(&self) -> Result<Vec<AuditLogStatus>, CliError> {
         let node = Connection::local(self.log.files());
-        let mut status = node.ask(async |node| within_rate(async || node.status().await).await)?;
+        let mut status = node.send(&GetStatus::default())?;
         status.audit_logs.retain(|log| log.region == status.region);
         Ok(status.audit_logs)
     }

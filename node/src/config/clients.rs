@@ -5,15 +5,13 @@ use clap::Args;
 use exequatur_core::time::Ttl;
 use exequatur_exchange::authenticate::SECRET_CHARS;
 use exequatur_membership::LoadedConfig;
-use exequatur_operator::{
-    ManageRequest,
-    manage::{ApplyOutcome, SecretUses},
-};
+use exequatur_operator::manage::{ApplyOutcome, SecretUses};
 use exequatur_platform::entropy::{Entropy, EntropyError, draw};
 use exequatur_policy::{
     client::{ClientAuth, ClientId, SecretHash},
     config::secret_hash_text,
 };
+use exequatur_server::admin::revisions::GetSecretUses;
 use serde::Serialize;
 use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, value};
 use zeroize::Zeroizing;
@@ -213,8 +211,7 @@ impl RotateSecret {
 
     /// Checks that the old secret may go, and returns when it was last used, in words.
     fn confirm_unused(&self, configured: &LoadedConfig) -> Result<String, CliError> {
-        let uses: SecretUses =
-            self.connection.manage(&ManageRequest::SecretUses(self.id.clone()))?;
+        let uses: SecretUses = self.connection.send(&GetSecretUses { client: self.id.clone() })?;
         let now = system_seams().clock.now();
         let [old, new] =
             [0, 1].map(|at| uses.last_used.get(at).copied().flatten().map(|at| now.since(at)));

@@ -1,13 +1,13 @@
 //! `exequatur config history`, `config show` and `config rollback`.
 
 use clap::Args;
-use exequatur_operator::{
-    ManageRequest,
-    manage::{
-        ApplyOutcome, ApplyRequest, Plan, RevisionList, ShownCandidate, ShownRevision, Source,
-    },
+use exequatur_operator::manage::{
+    ApplyOutcome, ApplyRequest, Plan, RevisionList, ShownCandidate, ShownRevision, Source,
 };
 use exequatur_policy::revision::RevisionHeader;
+use exequatur_server::admin::revisions::{
+    GetCandidate, GetFederationDocument, GetRevision, ListRevisions, WithdrawCandidate,
+};
 use exequatur_server::node::rfc3339;
 use serde_json::json;
 
@@ -89,7 +89,7 @@ pub(crate) struct Rollback {
 
 impl History {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let mut list: RevisionList = self.connection.manage(&ManageRequest::History)?;
+        let mut list: RevisionList = self.connection.send(&ListRevisions {})?;
         let hidden =
             list.revisions.drain(..list.revisions.len().saturating_sub(self.last)).next_back();
         list.candidates.retain(|tried| {
@@ -129,15 +129,14 @@ impl History {
 impl Show {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         if self.federation {
-            let document: serde_json::Value = self.connection.manage(&ManageRequest::Federation)?;
+            let document = serde_json::json!(self.connection.send(&GetFederationDocument {})?);
             return output.text(|out| writeln!(out, "{document:#}"));
         }
         if let Some(id) = &self.candidate {
-            let shown: ShownCandidate =
-                self.connection.manage(&ManageRequest::ShowCandidate(id.clone()))?;
+            let shown: ShownCandidate = self.connection.send(&GetCandidate { id: id.clone() })?;
             return output.result(&shown, |out| write!(out, "{}", shown.content.region));
         }
-        let shown: ShownRevision = self.connection.manage(&ManageRequest::Show(self.revision))?;
+        let shown: ShownRevision = self.connection.send(&GetRevision { number: self.revision })?;
         if let Some(share) =
             shown.candidate_share.filter(|share| *share > 0 && output.format() == Format::Text)
         {
@@ -153,9 +152,8 @@ impl Show {
 impl Rollback {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         if self.revision.is_none()
-            && let Some(outcome) = self
-                .connection
-                .manage::<Option<ApplyOutcome>>(&ManageRequest::Withdraw(self.reason.clone()))?
+            && let Some(outcome) =
+                self.connection.send(&WithdrawCandidate { reason: self.reason.clone() })?
         {
             output.result(&outcome, |out| {
                 writeln!(out, "the candidate is withdrawn")?;
@@ -164,7 +162,7 @@ impl Rollback {
             return check_complete(&outcome);
         }
         let source = Source::Revision(self.revision);
-        let plan: Plan = self.connection.manage(&ManageRequest::Plan(source.clone()))?;
+        let plan: Plan = self.connection.plan(source.clone())?;
         // The plan comes first, because it explains a refusal.
         if output.format() == Format::Text {
             output.result(&(), |out| write_plan(&plan, out))?;

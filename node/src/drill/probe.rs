@@ -16,9 +16,9 @@ use exequatur_core::{
     region::RegionId,
 };
 use exequatur_membership::LoadedConfig;
-use exequatur_operator::ManageRequest;
 use exequatur_policy::{drill::ProbeCall, url::sanitise};
 use exequatur_providers::{Egress, HttpFetcher, PostForm, RemoteUrl};
+use exequatur_server::admin::drills::ReportProbeCall;
 use exequatur_server::node::egress;
 use exequatur_verify::jose::parse_object;
 use http::{HeaderValue, StatusCode};
@@ -222,7 +222,7 @@ impl Probe<'_> {
         let (mut counts, mut last, mut unreported) = (CallCounts::default(), None, 0);
         loop {
             let (started, call) = (Instant::now(), runtime.block_on(self.call_serving()));
-            match node.manage(&ManageRequest::DrillCall(call.clone())) {
+            match node.send(&ReportProbeCall(call.clone())).map(|receipt| receipt.is_counted) {
                 Ok(false) => break,
                 Ok(true) => unreported = 0,
                 Err(_) if unreported < UNREPORTED_MAX => unreported += 1,

@@ -13,11 +13,9 @@ use exequatur_core::{
     time::{Ttl, UnixTime},
 };
 use exequatur_drill::{Figures, NODE_LOST, Observation, Verdict};
-use exequatur_operator::{
-    ManageRequest,
-    manage::{Overview, RegionOverview},
-};
+use exequatur_operator::manage::{Overview, RegionOverview};
 use exequatur_policy::{drill::Drill, operator::Action};
+use exequatur_server::admin::{drills::AttestReport, status::GetOverview};
 use exequatur_server::node::rfc3339;
 use exequatur_verify::jose::sha256;
 use serde::{Deserialize, Serialize};
@@ -218,7 +216,8 @@ impl Report {
         let report = figures.report(federation, Some(signer.as_str()));
         let written = report.write(folder, &figures.charts()).map_err(unwritten)?;
         let digest = FixedBytes(sha256(&fs::read(&written.json).map_err(unwritten)?));
-        let statement = change.ask(async |node, id| node.attest_in(id, &signer, &digest).await)?;
+        let statement =
+            change.send(&AttestReport { region: signer.clone(), digest })?.reply.statement;
         fs::write(&written.statement, statement).map_err(unwritten)?;
         Ok(signer)
     }
@@ -257,7 +256,7 @@ impl ReportOutput {
 
 /// Returns another region that is in service and answers: the stand-in, if it does.
 fn choose_signer(figures: &Figures, change: &Change) -> Result<RegionId, CliError> {
-    let overview: Overview = change.connection().manage(&ManageRequest::Overview)?;
+    let overview: Overview = change.connection().send(&GetOverview {})?;
     let can_sign = |it: &&RegionOverview| {
         it.serves && it.region != figures.region && it.nodes.values().any(Option::is_some)
     };

@@ -6,6 +6,7 @@ use clap::Args;
 use exequatur_cluster::consensus::control::KeyStatus;
 use exequatur_core::time::UnixTime;
 use exequatur_ledger::{KeyState, KeyThumbprint};
+use exequatur_server::admin::status::GetStatus;
 use exequatur_server::node::rfc3339;
 use exequatur_verify::jose::base64url;
 use serde::Serialize;
@@ -47,7 +48,7 @@ impl List {
         if let Some(kid) = &self.kid {
             return show(kid, &self.files, output);
         }
-        let status = Connection::local(&self.files).ask(async |node| node.status().await)?;
+        let status = Connection::local(&self.files).send(&GetStatus::default())?;
         let keys: Vec<ListedKey> = status.keys.into_iter().map(ListedKey::from_status).collect();
         output.result(&keys, |out| write(out, &keys))
     }

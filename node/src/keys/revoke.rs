@@ -1,16 +1,16 @@
 //! `exequatur keys revoke`: revokes a key that may have been stolen, and replaces it.
 
 use clap::Args;
-use exequatur_exchange::revocation::RevocationTarget;
+use exequatur_core::region::RegionId;
 use exequatur_ledger::KeyThumbprint;
-use exequatur_operator::RequestedRevocation;
+use exequatur_server::admin::revocations::RevokeKey;
 use exequatur_verify::jose::base64url;
 
 use super::{
     super::{
         CliError, Output,
-        connection::Change,
-        revoke::{ReasonArguments, ask, cutoff},
+        connection::{Change, region},
+        revoke::{ReasonArguments, ask},
     },
     effect::{KeyChange, observe},
     thumbprint,
@@ -45,8 +45,8 @@ pub(in super::super) struct Revoke {
     #[arg(value_name = "KID", value_parser = thumbprint, allow_hyphen_values = true)]
     kid: KeyThumbprint,
     /// The region that the key belongs to. The default is the region of the region file.
-    #[arg(long, value_name = "REGION")]
-    region: Option<String>,
+    #[arg(long, value_name = "REGION", value_parser = region)]
+    region: Option<RegionId>,
     #[command(flatten)]
     why: ReasonArguments,
     #[command(flatten)]
@@ -55,19 +55,22 @@ pub(in super::super) struct Revoke {
 
 impl Revoke {
     pub(in super::super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let mut revoke = |region: &str| {
-            let target = RevocationTarget::Key(region, self.kid);
-            let reason = self.why.reason.as_deref();
-            ask(output, &RequestedRevocation { reason, ..cutoff(target) }, &self.change)
+        let mut revoke = |region: &RegionId| {
+            let request = RevokeKey {
+                region: region.clone(),
+                kid: self.kid,
+                reason: self.why.reason.clone(),
+            };
+            ask(output, &request, &self.change)
         };
         // The key of another region can be revoked from a machine without a region file.
         let configured = self.change.connection().files().load_or_copy();
-        let own = configured.as_ref().ok().map(|own| own.compiled.policy.region.as_str());
-        if let Some(region) = self.region.as_deref().filter(|region| Some(*region) != own) {
+        let own = configured.as_ref().ok().map(|own| &own.compiled.policy.region);
+        if let Some(region) = self.region.as_ref().filter(|region| Some(*region) != own) {
             return revoke(region);
         }
         let configured = configured?;
-        revoke(configured.compiled.policy.region.as_str())?;
+        revoke(&configured.compiled.policy.region)?;
         let node = configured.compiled.settings.listen.operations;
         observe(node, KeyChange::Revoked(&base64url(self.kid.bytes())))?.require(node)
     }

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use exequatur_ledger::membership::NodeId;
+use exequatur_server::admin::nodes;
 
 use crate::{
     CliError, Output,
@@ -29,7 +30,7 @@ pub(crate) struct AcknowledgeLoss {
 
 impl AcknowledgeLoss {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let done = self.change.ask(async |node, id| node.acknowledge_loss(id, self.node).await)?;
+        let done = self.change.send(&nodes::AcknowledgeLoss { node: self.node })?;
         let text = format!("the loss of data at node {} is no longer reported", self.node);
         outcome::done(output, "acknowledge_loss", Some(self.node), done, &text)
     }

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use exequatur_ledger::membership::NodeId;
+use exequatur_server::admin::nodes::{DrainNode, TransferLeader};
 
 use crate::{
     CliError, Output,
@@ -32,11 +33,11 @@ pub(crate) struct Drain {
 impl Drain {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         if !self.leadership_only {
-            let done = self.change.ask(async |node, id| node.drain(id).await)?;
+            let done = self.change.send(&DrainNode {})?;
             let text = "the node is drained: it can be stopped";
             return outcome::done(output, "drain", None, done, text);
         }
-        let done = self.change.ask(async |node, id| node.transfer_leader(id, self.to).await)?;
+        let done = self.change.send(&TransferLeader { to: self.to })?;
         let text = match self.to {
             Some(node) => format!("node {node} leads now"),
             None => "another voter leads now".to_owned(),

@@ -5,9 +5,11 @@ use std::io::{self, Write};
 
 use clap::Args;
 use exequatur_ledger::{EntryPayload, Header, LogEntry, Proposal};
+use exequatur_server::admin::nodes::GetEntry;
+use exequatur_verify::jose::from_base64url;
 use serde::Serialize;
 
-use crate::{CliError, Output, connection::Connection};
+use crate::{CliError, Exit, Output, connection::Connection};
 
 /// The number of bytes in a line of the dump.
 const BYTES_A_LINE: usize = 16;
@@ -53,7 +55,10 @@ struct ShownCommand {
 
 impl Entry {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let entry = self.connection.ask(async |node| node.entry(self.index).await)?;
+        let entry = self.connection.send(&GetEntry { index: self.index })?;
+        let entry = from_base64url(&entry.frame).and_then(|frame| LogEntry::open(&frame).ok());
+        let other = "this program cannot read the entry: use the program of the node's release";
+        let entry = entry.ok_or_else(|| CliError::new(Exit::Remote, other))?;
         let frame = entry.seal();
         let shown = describe_entry(&entry, &frame);
         output.result(&shown, |out| write(out, &shown, &frame))

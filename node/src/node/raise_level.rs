@@ -1,6 +1,7 @@
 //! `exequatur node raise-level`: activates the next feature level in every region.
 
 use clap::Args;
+use exequatur_server::admin::nodes;
 
 use crate::{CliError, Output, connection::Change, outcome};
 
@@ -24,7 +25,7 @@ pub(crate) struct RaiseLevel {
 impl RaiseLevel {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let level = self.level;
-        let done = self.change.ask(async |node, id| node.raise_level(id, level).await)?;
+        let done = self.change.send(&nodes::RaiseLevel { level })?;
         let text = format!("feature level {level} is in force");
         outcome::done(output, "raise_level", None, done, &text)
     }

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use exequatur_ledger::membership::NodeId;
+use exequatur_server::admin::nodes::RemoveNode;
 
 use crate::{
     CliError, Exit, Output,
@@ -43,7 +44,7 @@ impl Remove {
             );
             return Err(CliError::new(Exit::Local, text));
         }
-        let done = self.change.ask(async |node, id| node.remove(id, self.node).await)?;
+        let done = self.change.send(&RemoveNode { node: self.node })?;
         let text = format!("node {} is permanently removed", self.node);
         outcome::done(output, "remove", Some(self.node), done, &text)
     }

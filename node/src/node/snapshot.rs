@@ -1,6 +1,7 @@
 //! `exequatur node debug snapshot`: makes a node write a snapshot.
 
 use clap::Args;
+use exequatur_server::admin::nodes::WriteSnapshot;
 
 use crate::{CliError, Output, connection::Change, outcome};
 
@@ -12,7 +13,7 @@ pub(crate) struct Snapshot {
 
 impl Snapshot {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let done = self.change.ask(async |node, id| node.snapshot(id).await)?;
+        let done = self.change.send(&WriteSnapshot {})?;
         outcome::done(output, "snapshot", None, done, "a snapshot is written")
     }
 }

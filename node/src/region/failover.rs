@@ -3,10 +3,13 @@
 use std::time::Duration;
 
 use clap::Args;
-use exequatur_cluster::consensus::control::RegionChange;
 use exequatur_core::region::RegionId;
 use exequatur_ledger::RegionState;
-use exequatur_operator::{ActionReceipt, ManageRequest, manage::Overview};
+use exequatur_operator::{Done, Receipt, manage::Overview};
+use exequatur_server::admin::{
+    regions::SetRegionState,
+    status::{GetOverview, GetStatus},
+};
 use tokio::time::sleep;
 
 use crate::{
@@ -76,13 +79,14 @@ pub(crate) struct Return {
 
 impl Evacuate {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let overview: Overview = self.change.connection().manage(&ManageRequest::Overview)?;
+        let overview: Overview = self.change.connection().send(&GetOverview {})?;
         let home = &self.region;
         let stand_in = match &self.stand_in {
             None if !self.no_stand_in => overview.preferred_stand_in(home.as_str()),
             named => named.clone(),
         };
-        let change = RegionChange { region: home.clone(), state: RegionState::Evacuated, stand_in };
+        let change =
+            SetRegionState { region: home.clone(), state: RegionState::Evacuated, stand_in };
         let done = request(&self.change, &change, change.stand_in.is_some())?;
         let serving = change.stand_in.as_ref().map_or("no region", RegionId::as_str);
         let text = format!("{home} is evacuated, and {serving} stands in for it");
@@ -101,11 +105,11 @@ impl Evacuate {
 impl Return {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let (node, home) = (self.change.connection(), self.region.as_str());
-        let overview: Overview = node.manage(&ManageRequest::Overview)?;
+        let overview: Overview = node.send(&GetOverview {})?;
         let is_served = overview.region(home).is_some_and(|it| it.served_by.is_some());
-        let is_here = node.ask(async |node| node.status().await)?.region == home;
+        let is_here = node.send(&GetStatus::default())?.region == home;
         let (region, state) = (self.region.clone(), RegionState::Active);
-        let change = RegionChange { region, state, stand_in: None };
+        let change = SetRegionState { region, state, stand_in: None };
         let done = request(&self.change, &change, is_served && !is_here)?;
         outcome::done(output, "return", None, done, &format!("{home} is in service"))
     }
@@ -114,10 +118,10 @@ impl Return {
 /// Requests a change. If the part of a second region `follows` by itself, waits for it.
 fn request(
     asked: &Change,
-    change: &RegionChange,
+    change: &SetRegionState,
     follows: bool,
-) -> Result<ActionReceipt, CliError> {
-    let ask = || asked.ask(async |node, id| node.set_region(id, change).await);
+) -> Result<Receipt<Done>, CliError> {
+    let ask = || asked.send(change);
     match ask() {
         // The request is recorded, and needs another region.
         Err(error) if follows && error.exit == Exit::Degraded => {}
@@ -125,7 +129,7 @@ fn request(
     }
     let serves = change.state == RegionState::Active;
     for round in 0..ASKED_MAX {
-        let status = asked.connection().ask(async |node| node.status().await)?;
+        let status = asked.connection().send(&GetStatus::default())?;
         let mut regions = status.regions.iter();
         if round.is_multiple_of(ASKED_AGAIN)
             && regions.any(|row| row.region == change.region.as_str() && row.serves == serves)
@@ -145,7 +149,7 @@ fn request(
 }
 
 /// Says why the other region's part did not follow.
-fn explain_missing_agreement(change: &RegionChange) -> String {
+fn explain_missing_agreement(change: &SetRegionState) -> String {
     let region = &change.region;
     if change.state == RegionState::Active {
         return format!(

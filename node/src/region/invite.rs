@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use clap::Args;
 use exequatur_core::region::{Jurisdiction, RegionId};
 use exequatur_ledger::membership::{RegionInvite, fingerprint};
-use exequatur_operator::ManageRequest;
 use exequatur_policy::{
     agreement::InvitedRegion,
     federation::{FederationDocument, Users},
 };
+use exequatur_server::admin::agreements::InviteRegion;
 use exequatur_verify::jose::from_base64url;
 use serde_json::json;
 
@@ -61,7 +61,7 @@ impl Invite {
             issuer: self.issuer.clone(),
             users: self.users.clone().unwrap_or_else(|| name.clone()),
         };
-        let frame: String = self.connection.manage(&ManageRequest::Invite(invited))?;
+        let frame: String = self.connection.send(&InviteRegion(invited))?.frame;
         let frame = from_base64url(&frame).unwrap_or_default();
         let invitation = RegionInvite::open(&frame)?.invitation;
         write(&to, &frame).map_err(with_to)?;

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use exequatur_core::region::RegionId;
-use exequatur_operator::ManageRequest;
+use exequatur_server::admin::agreements::GetRemovalProposal;
 
 use crate::{CliError, Output, approve::Deciding, connection::Connection};
 
@@ -27,7 +27,7 @@ pub(crate) struct Remove {
 
 impl Remove {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let proposal = self.connection.manage(&ManageRequest::Removal(self.region.clone()))?;
+        let proposal = self.connection.send(&GetRemovalProposal { region: self.region.clone() })?;
         Deciding {
             connection: &self.connection,
             region: &self.region,

@@ -1,10 +1,8 @@
 //! `exequatur revoke show`: lists the blocks and suspensions that are in force.
 
 use clap::Args;
-use exequatur_operator::{
-    ManageRequest,
-    manage::{Block, Blocks},
-};
+use exequatur_operator::manage::{Block, Blocks};
+use exequatur_server::admin::revocations::ListBlocks;
 use exequatur_server::node::rfc3339;
 
 use crate::{CliError, Output, connection::Connection, output::count_with_noun};
@@ -21,7 +19,7 @@ pub(crate) struct Show {
 
 impl Show {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let found: Blocks = self.connection.manage(&ManageRequest::Blocks)?;
+        let found: Blocks = self.connection.send(&ListBlocks {})?;
         output.result(&found, |out| {
             for Block { region, kind, name, until } in &found.blocks {
                 let verb = if kind == "transfer" { "suspended" } else { "blocked" };

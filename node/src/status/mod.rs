@@ -10,11 +10,11 @@ use exequatur_cluster::consensus::control::{
     ViewState, ViewStatus,
 };
 use exequatur_operator::{
-    ManageRequest,
     manage::{Overview, Probe},
     status::{Condition, next_command},
 };
 use exequatur_platform::clock::{Clock as _, SystemClock};
+use exequatur_server::admin::status::{GetHealth, GetOverview, GetStatus};
 use serde_json::{Value, json};
 
 use super::{
@@ -58,9 +58,8 @@ impl Status {
             return self.probe(output);
         }
         let (status, overview): (_, Overview) = self.connection.ask(async |node| {
-            let mut other = node.clone();
-            let status = within_rate(async || node.checked_status().await);
-            let overview = within_rate(async || other.manage(&ManageRequest::Overview).await);
+            let status = within_rate(async || node.send(&GetStatus { check_voters: true }).await);
+            let overview = within_rate(async || node.send(&GetOverview {}).await);
             tokio::try_join!(status, overview)
         })?;
         let now = SystemClock::start().now();
@@ -87,7 +86,7 @@ impl Status {
     }
 
     fn probe(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let probe: Probe = self.connection.manage(&ManageRequest::Probe)?;
+        let probe: Probe = self.connection.send(&GetHealth {})?;
         output.result(&probe, |out| summary::write_faults(out, &probe.faults))?;
         match probe.restart_reason {
             Some(reason) if self.live => {

@@ -11,11 +11,9 @@ use std::{
 use clap::{Args, Subcommand};
 use exequatur_audit::{SubjectPage, SubjectQuery};
 use exequatur_core::region::RegionId;
-use exequatur_operator::{
-    ManageRequest,
-    manage::{SubjectAnswer, SubjectRequest},
-};
+use exequatur_operator::manage::SubjectAnswer;
 use exequatur_policy::revision::{ProviderHistory, SearchScope, SearchedIssuer};
+use exequatur_server::admin::subjects::{EraseSubject, ListProviders, ReportSubject, SubjectStep};
 use indicatif::ProgressBar;
 use zeroize::Zeroizing;
 
@@ -128,7 +126,7 @@ impl Person {
     }
 
     fn search_scope(&self) -> Result<SearchScope, CliError> {
-        let history: ProviderHistory = self.node.manage(&ManageRequest::Providers)?;
+        let history: ProviderHistory = self.node.send(&ListProviders {})?;
         Ok(history.scope(self.upstream.as_deref(), self.tenant.as_deref(), &self.issuers))
     }
 
@@ -164,15 +162,19 @@ impl Person {
     ) -> Result<SubjectAnswer, CliError> {
         let progress = ProgressBar::new_spinner().with_message("searching");
         loop {
-            let request = SubjectRequest {
+            let step = SubjectStep {
                 issuer: issuer.clone(),
                 tenant: tenant.clone(),
-                value: id.to_owned(),
+                value: id.to_owned().into(),
                 region: region.cloned(),
-                query: query.clone(),
+                after: query.after,
+                unfinished: query.unfinished.clone(),
             };
-            let mut answer: SubjectAnswer =
-                self.node.manage(&ManageRequest::Subject(request.into()))?;
+            let mut answer = if query.erases {
+                self.node.send(&EraseSubject(step))?
+            } else {
+                self.node.send(&ReportSubject(step))?
+            };
             found.extend(std::mem::take(&mut answer.page));
             query.after = found.next.take();
             if query.after.is_none() {

@@ -4,11 +4,8 @@
 use std::{fs, path::Path};
 
 /// Interfaces: crate, name of the file, and package.
-const INTERFACES: [(&str, &str, &str); 3] = [
-    ("cluster", "peer", "exequatur.peer.v1"),
-    ("operator", "admin", "exequatur.admin.v1"),
-    ("server", "ext_authz", "envoy.service.auth.v3"),
-];
+const INTERFACES: [(&str, &str, &str); 2] =
+    [("cluster", "peer", "exequatur.peer.v1"), ("server", "ext_authz", "envoy.service.auth.v3")];
 
 #[test]
 fn the_generated_code_is_up_to_date() {

@@ -20,7 +20,6 @@ const HOMES: [(&str, &[&str]); 11] = [
 
 /// Protobuf types stay in conversions and services.
 const RPC: &[&str] = &[
-    "node/operator/src",
     "node/cluster/src/consensus/convert",
     "node/cluster/src/consensus/network",
     "node/cluster/src/consensus/service",

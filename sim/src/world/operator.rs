@@ -8,15 +8,15 @@ use exequatur_core::{
     region::{RegionId, RegionNumber},
     time::Ttl,
 };
-use exequatur_exchange::revocation::{RevocationMode, RevocationTarget, RevokedParty};
+use exequatur_exchange::revocation::{RevocationTarget, RevokedParty};
 use exequatur_issuance::drills::Drills;
 use exequatur_ledger::{Command, KeyPurpose, KeyRow, KeyState, RegionState, SetRegionState};
-use exequatur_operator::{OperatorRequestId, RequestedRevocation, Revoker};
-use exequatur_platform::entropy::Entropy;
+use exequatur_operator::{AdminError, Durability, Intent, Recorder};
 use exequatur_policy::{
     drill::{Drill, DrillPlan, StandInState},
     operator::Operator,
 };
+use exequatur_server::admin::revocations::{RequestedRevocation, RevocationReceipt, Revoker};
 use exequatur_server::node::Node;
 use exequatur_verify::jose::base64url;
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
@@ -30,7 +30,7 @@ use super::{
     region::Region,
     scale,
     sites::{SITES, neighbour},
-    time::{SeededEntropy, elapsed},
+    time::elapsed,
     tokens::{LogoutRecord, RevocationExtent, TokenIndex},
 };
 
@@ -54,7 +54,8 @@ pub(crate) struct MachineOperator {
     pub(crate) regions: Vec<Arc<Region>>,
     pub(crate) shared: Arc<WorldState>,
     pub(crate) consensus: Arc<Consensus>,
-    pub(crate) revoker: Arc<dyn Revoker>,
+    pub(crate) revoker: Revoker,
+    pub(crate) recorder: Recorder,
     pub(crate) drills: Arc<Drills>,
     pub(crate) seed: u64,
     /// The time from which on the operator only returns regions to service.
@@ -72,7 +73,18 @@ impl MachineOperator {
     ) -> Self {
         let (consensus, revoker, drills) = (node.consensus(), node.revoker(), node.drills());
         let region = regions.get(place).map_or(place, |machine| machine.home);
-        Self { place, region, regions, shared, consensus, revoker, drills, seed, until }
+        Self {
+            place,
+            region,
+            regions,
+            shared,
+            consensus,
+            revoker,
+            recorder: node.recorder(),
+            drills,
+            seed,
+            until,
+        }
     }
 
     /// Works until the node ends.
@@ -81,12 +93,11 @@ impl MachineOperator {
             return load.run(&self).await;
         }
         let mut draws = SmallRng::seed_from_u64(self.seed);
-        let entropy = SeededEntropy::new(!self.seed);
         let operator = Operator::local(0, 0).map_err(WorldError::prepared)?;
         loop {
             let pause = Duration::from_millis(draws.random_range(PAUSE_MS.0..PAUSE_MS.1));
             match self.rest(pause).await {
-                Some(Order::EndKey) => self.end_key(&operator, &entropy).await?,
+                Some(Order::EndKey) => self.end_key(&operator).await,
                 Some(Order::Evacuate) => self.evacuate().await,
                 Some(Order::Write) => self.write_alone().await,
                 Some(Order::Snapshot) => self.note("snapshot", &self.consensus.snapshot().await),
@@ -98,13 +109,13 @@ impl MachineOperator {
             }
             let act = if elapsed() < self.until { draws.random_range(0..100_u32) } else { 100 };
             match act {
-                0..36 => self.revoke(&mut draws, &operator, &entropy).await?,
+                0..36 => self.revoke(&mut draws, &operator).await,
                 36..55 => self.note("hand-over", &self.consensus.hand_over(None).await),
                 55..90 if self.shared.traits.has_stand_ins => self.drill(&mut draws).await,
                 55..74 => self.note("snapshot", &self.consensus.snapshot().await),
                 74..81 => self.evacuate().await,
                 81..86 => self.drill(&mut draws).await,
-                86..92 => self.end_key(&operator, &entropy).await?,
+                86..92 => self.end_key(&operator).await,
                 _ => self.propose_returns().await,
             }
         }
@@ -137,14 +148,9 @@ impl MachineOperator {
     }
 
     /// Revokes all tokens of a user, or one of the user's sessions.
-    async fn revoke(
-        &self,
-        draws: &mut SmallRng,
-        operator: &Operator,
-        entropy: &dyn Entropy,
-    ) -> Result<(), WorldError> {
+    async fn revoke(&self, draws: &mut SmallRng, operator: &Operator) {
         let tokens = &self.shared.tokens;
-        let Some(site) = SITES.get(self.region) else { return Ok(()) };
+        let Some(site) = SITES.get(self.region) else { return };
         let number = draws.random_range(0..PEOPLE);
         let person = (self.region, number);
         tokens.sentence(person);
@@ -155,7 +161,7 @@ impl MachineOperator {
         } else {
             let all = tokens.for_person(person);
             let Some(token) = all.get(draws.random_range(0..all.len().max(1))) else {
-                return Ok(());
+                return;
             };
             let ended = tokens.session(*token).unwrap_or_default();
             session = Some(ended.clone());
@@ -171,26 +177,31 @@ impl MachineOperator {
         } else {
             ("person revoked", RevocationTarget::Subject(party))
         };
-        let id = OperatorRequestId::draw(entropy).map_err(WorldError::prepared)?;
-        let revocation = RequestedRevocation {
-            target,
-            measure: RevocationMode::Cutoff,
-            home: None,
-            reason: None,
-        };
-        let done = self.revoker.revoke(operator, id, &revocation).await;
+        let done = self.cut_off(operator, target).await;
         self.note(kind, &done);
         let how = match done {
             Ok(revoked) if revoked.agreed => RevocationExtent::Everywhere,
             Ok(_) => RevocationExtent::AtHome,
-            Err(_) => return Ok(()),
+            Err(_) => return,
         };
         let answered = elapsed();
         tokens.logged_out(LogoutRecord { person, session, asked, answered, how, by: self.place });
         for token in concerned {
             tokens.revoked(token, self.place, how, asked, answered);
         }
-        Ok(())
+    }
+
+    /// Revokes a target, with the records of an operator's request.
+    async fn cut_off(
+        &self,
+        operator: &Operator,
+        target: RevocationTarget<'_>,
+    ) -> Result<RevocationReceipt, AdminError> {
+        let intent = Intent { durability: Durability::Deferrable, ..Intent::new("revoke", None) };
+        let revoke = |action| async move {
+            self.revoker.revoke(&action, &RequestedRevocation::cutoff(target)).await
+        };
+        Box::pin(self.recorder.act(operator, intent, revoke)).await
     }
 
     /// Writes entries to the log if this node leads and has lost its followers. The next leader
@@ -215,36 +226,27 @@ impl MachineOperator {
     }
 
     /// Revokes the key that signs the region's tokens, as if it had been stolen.
-    async fn end_key(&self, operator: &Operator, entropy: &dyn Entropy) -> Result<(), WorldError> {
+    async fn end_key(&self, operator: &Operator) {
         let (tokens, ledger) = (&self.shared.tokens, self.consensus.ledger());
         let (Some(site), Some(region)) = (SITES.get(self.region), self.regions.get(self.region))
         else {
-            return Ok(());
+            return;
         };
         let signs =
             |row: &KeyRow| row.purpose == KeyPurpose::AccessToken && row.state == KeyState::Active;
         let key = ledger.keys().find(|(of, _, row)| *of == region.number && signs(row));
-        let Some((_, kid, _)) = key else { return Ok(()) };
+        let Some((_, kid, _)) = key else { return };
         let name = base64url(kid.bytes());
         tokens.key_ends(&name);
         let asked = elapsed();
         tokens.asked(&tokens.signed_by(&name), asked);
-        let id = OperatorRequestId::draw(entropy).map_err(WorldError::prepared)?;
-        let target = RevocationTarget::Key(site.name, kid);
-        let ended = RequestedRevocation {
-            target,
-            measure: RevocationMode::Cutoff,
-            home: None,
-            reason: None,
-        };
-        let done = self.revoker.revoke(operator, id, &ended).await;
+        let done = self.cut_off(operator, RevocationTarget::Key(site.name, kid)).await;
         self.note("key ended", &done);
         if done.is_ok_and(|ended| ended.agreed) {
             for token in tokens.signed_by(&name) {
                 tokens.revoked(token, self.place, RevocationExtent::Everywhere, asked, elapsed());
             }
         }
-        Ok(())
     }
 
     /// Returns the number of this region, if it may leave service. Operators agree that one region

@@ -1,5 +1,4 @@
-//! The operator's view of a federation and the actions on it, as plain data and one trait. This is
-//! the interface between the operator service and consensus; it contains no implementation.
+//! The operator's view of a federation, as plain data.
 
 use std::{collections::BTreeSet, future::Future, pin::Pin};
 
@@ -9,11 +8,11 @@ use exequatur_core::{
     time::UnixTime,
 };
 use exequatur_ledger::{
-    IdentityKey, KeyPurpose, KeyState, KeyThumbprint, LogEntry, RegionState, identity_text,
+    IdentityKey, KeyPurpose, KeyState, KeyThumbprint, RegionState, identity_text,
     membership::{Build, LevelRange, NodeId},
 };
 use exequatur_policy::{
-    drill::{Drill, DrillPlan, Obstacle, Scene},
+    drill::{Drill, Scene},
     freshness::{Bounds, DataScope, Freshness, ViewFacts, judge},
 };
 use schemars::JsonSchema;
@@ -387,55 +386,3 @@ pub struct NodeStatus {
 
 /// The pending result of an operator's action.
 pub type ActionFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, ControlError>> + Send + 'a>>;
-
-/// The operators' interface to a federation, through one of its nodes.
-pub trait Cluster: Send + Sync {
-    /// Returns the status that this node knows, without asking other nodes.
-    fn status(&self) -> ClusterStatus;
-
-    /// Returns the status after the leader has checked the voters, which may take seconds.
-    fn checked_status(&self) -> Pin<Box<dyn Future<Output = ClusterStatus> + Send + '_>> {
-        Box::pin(std::future::ready(self.status()))
-    }
-
-    /// Removes a node permanently.
-    fn remove(&self, node: NodeId) -> ActionFuture<'_, ()>;
-
-    /// Transfers leadership to this voter, or to the most suitable one.
-    fn transfer_leader(&self, to: Option<NodeId>) -> ActionFuture<'_, ()>;
-
-    /// Prepares this node to stop: it reports that it is not ready, gives up leadership, and
-    /// accepts no new proposals.
-    fn drain(&self) -> ActionFuture<'_, ()>;
-
-    /// Writes a snapshot now.
-    fn snapshot(&self) -> ActionFuture<'_, ()>;
-
-    /// Raises the federation's feature level by one, if every node supports the new level.
-    fn raise_level(&self, level: u16) -> ActionFuture<'_, ()>;
-
-    /// Takes a region out of service or brings it back. The region can do this itself, or other
-    /// regions together.
-    fn set_region(&self, change: RegionChange) -> ActionFuture<'_, ()>;
-
-    /// Stops the reports that a node has lost data.
-    fn acknowledge_loss(&self, node: NodeId) -> ActionFuture<'_, ()>;
-
-    /// Starts another audit log in place of a halted one.
-    fn new_origin(&self) -> ActionFuture<'_, ()>;
-
-    /// Lets another region record the digest of a file, and returns its signed statement.
-    fn attest_in(&self, region: RegionId, digest: Digest) -> ActionFuture<'_, String>;
-
-    /// Returns the reason why a drill may not begin on this node now, or `None` if it may.
-    fn plan_drill(&self, plan: DrillPlan) -> ActionFuture<'_, Option<Obstacle>>;
-
-    /// Starts a drill on this node for a limited time. `operator` has requested it.
-    fn begin_drill(&self, plan: DrillPlan, operator: &str) -> ActionFuture<'_, ()>;
-
-    /// Stops the drill early.
-    fn end_drill(&self) -> ActionFuture<'_, ()>;
-
-    /// Returns the committed entry at an index, or the last one with a command other than the time.
-    fn entry(&self, index: Option<u64>) -> ActionFuture<'_, LogEntry>;
-}

@@ -20,17 +20,18 @@ use super::{
         clients::{ClientsError, ClientsWatch},
     },
     lab::{Lab, NODE, OPERATOR, expired},
+    requests::Look,
 };
 
 /// Returns whether a client with this certificate can make a call. With TLS 1.3, the client learns
 /// of a refusal at its first read.
 async fn is_admitted(lab: &Lab, pair: &Pair) -> bool {
-    let mut client = match lab.with(pair).await {
+    let client = match lab.with(pair).await {
         Ok(client) => client,
         Err(ConnectError::Unreachable { .. } | ConnectError::Protocol(_)) => return false,
         Err(other) => panic!("{other}"),
     };
-    match client.status().await {
+    match client.send(&Look::default()).await {
         Ok(_) => true,
         Err(CallError::Broken { .. }) => false,
         Err(other) => panic!("{other}"),
@@ -118,21 +119,21 @@ async fn each_connection_proves_its_certificate_again() {
 #[tokio::test]
 async fn removing_a_ca_closes_its_open_connections() {
     let lab = Lab::remote().await;
-    let mut client = lab.connect_as(OPERATOR).await;
-    client.status().await.unwrap();
+    let client = lab.connect_as(OPERATOR).await;
+    client.send(&Look::default()).await.unwrap();
     let another = Authority::new("operators");
     fs::write(lab.path("clients.pem"), &another.pem).unwrap();
     tokio::time::pause();
     tokio::time::advance(exequatur_platform::net::certificate::POLL_INTERVAL).await;
     tokio::time::resume();
     let refused = loop {
-        match client.status().await {
+        match client.send(&Look::default()).await {
             Ok(_) => tokio::task::yield_now().await,
-            Err(CallError::Unmet { cause: Cause::RateLimited, .. }) => {}
+            Err(error) if error.cause() == Some(Cause::RateLimited) => {}
             Err(other) => break other,
         }
     };
-    assert!(matches!(refused, CallError::Unmet { cause: Cause::NoRole, .. }), "{refused}");
+    assert_eq!(refused.cause(), Some(Cause::NoRole), "{refused}");
     assert!(is_admitted(&lab, &another.sign(OPERATOR)).await);
 }
 

@@ -5,6 +5,7 @@ use std::{
     sync::Arc,
 };
 
+use arc_swap::ArcSwap;
 use exequatur_exchange::seal::ReaderKey;
 use exequatur_issuance::audit::{
     AuditLog, CountedRefusals, PersonalKeys, faulty::FaultyStore, open_log,
@@ -25,10 +26,10 @@ use tokio::{sync::oneshot, task::JoinSet};
 
 use super::{
     super::{
-        AdminClient, AdminEndpoint, AdminListener, AdminParts, AdminService, ConnectError,
-        OperatorCredentials, OperatorEndpoint, OperatorRequestId,
+        AdminClient, AdminEndpoint, AdminListener, AdminService, CallError, Cause, ConnectError,
+        OperatorCredentials, OperatorEndpoint, OperatorRequestId, Recorder, ServiceParts,
     },
-    cluster::MemoryCluster,
+    requests::{self, Handlers},
 };
 
 pub(super) const OPERATOR: &str = "spiffe://test/operator/alice";
@@ -36,7 +37,8 @@ pub(super) const VIEWER: &str = "spiffe://test/operator/audit";
 pub(super) const NODE: &str = "spiffe://test/region/eu-central/node/0000000000000001";
 
 pub(super) struct Lab {
-    pub(super) cluster: Arc<MemoryCluster>,
+    pub(super) handlers: Arc<Handlers>,
+    pub(super) roles: Arc<ArcSwap<Roles>>,
     pub(super) store: Arc<FaultyStore>,
     pub(super) audit: AuditLog,
     pub(super) counted: Arc<CountedRefusals>,
@@ -82,19 +84,20 @@ impl Lab {
         let keys = PersonalKeys::only(ReaderKey::new(&[7; 32]));
         let (audit, writer) =
             open_log(as_store(), Arc::new(SystemEntropy::default()), keys).await.unwrap();
-        let cluster = Arc::new(MemoryCluster::new(as_store()));
+        let handlers = Arc::new(Handlers::new(as_store()));
         let counted = Arc::new(CountedRefusals::default());
         let clock = Arc::new(SystemClock::start());
         let roles = [(OPERATOR.to_owned(), Role::Admin), (VIEWER.to_owned(), Role::Viewer)];
-        let (service, worker) = AdminService::new(AdminParts {
-            cluster: Arc::clone(&cluster) as _,
-            revoker: Arc::clone(&cluster) as _,
-            manager: Arc::clone(&cluster) as _,
-            audit: audit.clone(),
+        let roles = Arc::new(ArcSwap::from_pointee(Roles::new(roles)));
+        let in_force = Arc::clone(&roles);
+        let entropy = Arc::new(SystemEntropy::default());
+        let parts = ServiceParts {
+            recorder: Recorder::new(audit.clone(), Arc::clone(&clock) as _, entropy, None),
             counted: Arc::clone(&counted),
             clock: Arc::clone(&clock) as _,
-            roles: Roles::new(roles),
-        });
+            roles: Arc::new(move || Ok(in_force.load_full())),
+        };
+        let (service, worker) = AdminService::new(requests::api(), &handlers, parts);
         let metrics = Arc::new(Metrics::new());
         let entropy = SystemEntropy::default();
         let listener = AdminListener::bind(endpoint, clock, &entropy, &metrics).await.unwrap();
@@ -106,7 +109,8 @@ impl Lab {
         let mut server = JoinSet::new();
         server.spawn(listener.serve(service, async { drop(stopped.await) }));
         Self {
-            cluster,
+            handlers,
+            roles,
             store,
             audit,
             counted,
@@ -177,4 +181,15 @@ pub(super) fn expired(leaf: &mut CertificateParams) {
 
 pub(super) fn id() -> OperatorRequestId {
     OperatorRequestId::draw(&SystemEntropy::default()).unwrap()
+}
+
+/// Returns the cause for which the node has refused a request, or `None` if it has not.
+pub(super) fn cause<T>(outcome: Result<T, CallError>) -> Option<Cause> {
+    outcome.err().map(|error| error.cause().unwrap_or_else(|| panic!("{error}")))
+}
+
+pub(super) async fn until(mut holds: impl FnMut() -> bool) {
+    while !holds() {
+        tokio::task::yield_now().await;
+    }
 }

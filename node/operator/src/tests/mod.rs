@@ -1,9 +1,8 @@
-//! Tests of the operator service with a real Unix socket, real mutual TLS on loopback and a real
-//! audit log. Only the cluster is simulated.
+//! Tests of the dispatcher, the listeners and the client, with a small API of their own.
 
 mod audit;
 mod authorities;
-mod cluster;
 mod hostile;
 mod lab;
+mod requests;
 mod roles;

@@ -33,6 +33,8 @@ pub use message::{
     form, request_id,
 };
 pub(crate) use neighbours::Neighbours;
+pub(crate) use revoke::operator::RevokeError;
+pub use revoke::operator::{RequestedRevocation, RevocationEffect, RevocationReceipt};
 pub(crate) use router::ActiveFacade;
 pub use router::{router, stack_refusal_response};
 pub use state::{

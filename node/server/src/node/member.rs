@@ -9,20 +9,19 @@ use exequatur_drill::DrillRunner;
 use exequatur_issuance::{drills::Drills, issuance_gate::IssuanceGate, keyring::KeyRing};
 use exequatur_ledger::PolicyVersion;
 use exequatur_membership::{ClusterPart, Registry, RequiredProposals};
-use exequatur_operator::{AdminListener, AdminParts, AdminService};
+use exequatur_operator::AdminListener;
 use exequatur_platform::seams::Seams;
 use exequatur_platform::telemetry::operations::operations_router;
 use exequatur_policy::operator::Roles;
 use exequatur_revocation::OutboxSender;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::watch;
 
 use super::{
-    ConfigurationTasks, anchoring::AnchorTask, background_tasks::TaskParts, control::OperatorsView,
-    health_exchange::HealthExchange, key_store_watch::KeyStoreWatch, manager::NodeManager,
-    overview::FederationWatch, revoking::OperatorsRevoker, status_page::StatusPage,
-    subjects::SubjectService, tasks::Tasks,
+    ConfigurationTasks, admin_api, anchoring::AnchorTask, background_tasks::TaskParts,
+    health_exchange::HealthExchange, key_store_watch::KeyStoreWatch, overview::FederationWatch,
+    status_page::StatusPage, tasks::Tasks,
 };
-use crate::facade::Neighbours;
+use crate::{admin::NodeView, facade::Neighbours};
 
 /// The parts for these tasks before the node serves requests.
 pub(super) struct Member {
@@ -94,15 +93,11 @@ impl Member {
         parts.spawn(self.sender.run(health.condition("revocations"), Arc::clone(&state.view_age)));
         answer_neighbours(parts, serving, consensus);
         exchange_health(parts, serving, consensus);
-        let view = Arc::new(OperatorsView {
-            consensus: Arc::clone(consensus),
-            view_age: Arc::clone(&state.view_age),
-            audit: state.audit.clone(),
-            drills: Arc::clone(drills),
-            facade: active.facade.clone(),
-        });
+        let federation = FederationWatch::new(serving, Arc::clone(consensus));
+        let agreements = Arc::clone(control.agreements());
+        let admin = admin_api::connect(serving, consensus, control, Arc::clone(&federation));
         let runner = DrillRunner {
-            region: Arc::<OperatorsView>::clone(&view),
+            region: Arc::<NodeView>::clone(&admin.view),
             drills: Arc::clone(drills),
             consensus: Arc::clone(consensus),
             audit: state.audit.clone(),
@@ -111,33 +106,20 @@ impl Member {
             clock: Arc::clone(&state.clock),
         };
         parts.forever(runner.run());
-        let federation = FederationWatch::new(serving, Arc::clone(consensus));
-        parts.forever(Arc::clone(&federation).run());
-        parts.forever(Arc::clone(control.agreements()).run());
-        let manager = Arc::new(NodeManager {
-            control,
-            serving: serving.clone(),
-            federation,
-            subjects: SubjectService::new(serving, Arc::clone(consensus)),
-            viewer_counts: Mutex::new(()),
-        });
-        let page = StatusPage::new(Arc::clone(&state.clock));
-        parts.forever(Arc::clone(&page).observe(Arc::clone(&view), Arc::clone(&manager)));
-        parts.spawn(keep_alive(Arc::clone(&manager.subjects)));
+        parts.forever(federation.run());
+        parts.forever(agreements.run());
+        let page = StatusPage::new(Arc::clone(&state.clock), Arc::clone(&state.metrics));
+        parts.forever(
+            Arc::clone(&page).observe(Arc::clone(&admin.view), Arc::clone(&admin.overview)),
+        );
+        parts.spawn(keep_alive(Arc::clone(&admin.subjects)));
         if let Some(revisions) = revisions {
             parts.forever(revisions.run());
         }
         let (listeners, roles) = self.admin;
-        let admin = AdminParts {
-            manager,
-            revoker: Arc::new(OperatorsRevoker::new(serving, Arc::clone(consensus))),
-            cluster: view,
-            audit: state.audit.clone(),
-            counted: Arc::clone(&state.counted),
-            clock: Arc::clone(&state.clock),
-            roles,
-        };
-        serve_operators(parts, listeners, admin, stopped);
+        let roles = Arc::new(roles);
+        let roles = Arc::new(move || Ok(Arc::clone(&roles)));
+        admin_api::serve(parts, serving, &admin, listeners, roles, stopped);
         operations_router(Arc::clone(health), Arc::clone(&state.metrics)).merge(page.router())
     }
 }
@@ -176,36 +158,4 @@ fn answer_neighbours(parts: &mut Tasks, serving: &TaskParts, consensus: &Consens
 async fn keep_alive<T: ?Sized>(responder: Arc<T>) {
     std::future::pending::<()>().await;
     drop(responder);
-}
-
-/// Starts the operator service. Its tasks do not end before the other tasks of the node.
-fn serve_operators(
-    parts: &mut Tasks,
-    listeners: Vec<AdminListener>,
-    admin: AdminParts,
-    stopped: &watch::Receiver<bool>,
-) {
-    if listeners.is_empty() {
-        return;
-    }
-    let (service, worker) = AdminService::new(admin);
-    parts.spawn(async move {
-        worker.run().await;
-        // The worker ends with the listener when the node stops. The task must not end before the
-        // others.
-        std::future::pending::<()>().await;
-    });
-    for listener in listeners {
-        let (service, mut stopped) = (service.clone(), stopped.clone());
-        parts.spawn(async move {
-            let stop = async move {
-                // An error means that the node has been dropped, which also ends the service.
-                let _ = stopped.wait_for(|stopped| *stopped).await;
-            };
-            listener.serve(service, stop).await;
-            // The listener has ended because the node is stopping. The task must not end before the
-            // others.
-            std::future::pending::<()>().await;
-        });
-    }
 }

@@ -2,11 +2,11 @@
 //! other module connects the parts.
 
 mod active;
+mod admin_api;
 mod anchoring;
 mod background_tasks;
 mod ceremony;
 mod configuration;
-mod control;
 mod database_lock;
 mod facade;
 mod file_access;
@@ -20,20 +20,17 @@ mod listen;
 mod losses;
 mod machine;
 mod maintenance;
-mod manager;
 mod member;
 mod named_files;
 mod offline_record;
 mod overview;
 mod retention;
-mod revoking;
 mod shutdown;
 mod start_error;
 mod start_record;
 mod startup_state;
 mod status_lists;
 mod status_page;
-mod subjects;
 mod tasks;
 mod trusted_files;
 
@@ -51,7 +48,7 @@ use exequatur_ledger::KeyPurpose;
 use exequatur_membership::{
     ClusterFault, ClusterPart, LoadedConfig, ViewParts, follow_epoch, location, with_own_identity,
 };
-use exequatur_operator::{Recorder, Revoker};
+use exequatur_operator::Recorder;
 use exequatur_platform::{clock::within, seams::Seams, telemetry::metrics::Metrics};
 use exequatur_policy::{config::NodeSettings, freshness::ViewFacts};
 use exequatur_revocation::{Cascade, FeedNotifier, Isolation, Publisher, ViewAge};
@@ -71,10 +68,10 @@ use self::{
     configuration::{ConfigurationTasks, prepare_start},
     facade::RevisionBuilder,
     member::{Member, gate_of_member},
-    revoking::OperatorsRevoker,
     start_record::record_start,
     startup_state::{DatabaseParts, EarlyParts, open_region},
 };
+use crate::admin::revocations::Revoker;
 use crate::facade::{
     SharedState,
     stack::{Routes, fixed},
@@ -326,8 +323,8 @@ impl<M: Machine> Node<M> {
 
     /// Returns the service that carries out operators' revocations.
     #[must_use]
-    pub fn revoker(&self) -> Arc<dyn Revoker> {
-        Arc::new(OperatorsRevoker::new(&self.serving, self.consensus()))
+    pub fn revoker(&self) -> Revoker {
+        admin_api::revoker(&self.serving, self.consensus())
     }
 
     /// Serves requests until `stop` resolves, then waits for running requests and closes the

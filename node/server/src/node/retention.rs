@@ -3,7 +3,7 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use exequatur_archiver::Archiver;
-use exequatur_cluster::consensus::control::ControlError;
+use exequatur_operator::AdminError;
 use exequatur_platform::{clock::every, error_chain::with_causes};
 use exequatur_retention::{Custodian, PersonalReader, RetentionError, interval};
 use exequatur_store::StoreError;
@@ -17,10 +17,10 @@ const RETRY_MAX: Duration = Duration::from_secs(600);
 
 impl TaskParts {
     /// Returns the part that ends the life of records, with the revision in force.
-    pub(super) fn custodian(&self) -> Result<Custodian, ControlError> {
+    pub(super) fn custodian(&self) -> Result<Custodian, AdminError> {
         let facade = self.active.facade.load();
         let lacks = "this node lacks the revision in force: see `exequatur status`";
-        facade.check_revision().map_err(|_| ControlError::Local(lacks.to_owned()))?;
+        facade.check_revision().map_err(|_| AdminError::local(lacks))?;
         Ok(Custodian {
             store: Arc::clone(&self.store),
             audit: self.state.audit.clone(),
@@ -43,14 +43,6 @@ impl TaskParts {
             clock: Arc::clone(&self.seams.clock),
         }
     }
-}
-
-/// Returns the error for an operator.
-pub(super) fn control_error(error: RetentionError) -> ControlError {
-    if let RetentionError::Hold(error) = error {
-        return ControlError::Configuration(error.to_string());
-    }
-    ControlError::Local(with_causes(&error))
 }
 
 /// Applies the periods as long as the node runs. The first run waits too, because the machine's clock may

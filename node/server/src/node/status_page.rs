@@ -10,12 +10,15 @@ use axum::{
     response::{Html, IntoResponse as _, Response},
     routing::get,
 };
-use exequatur_cluster::consensus::control::{Cluster, ClusterStatus, NodeState};
+use exequatur_cluster::consensus::control::{ClusterStatus, NodeState};
 use exequatur_operator::status::Observation;
-use exequatur_platform::clock::{Clock, every};
+use exequatur_platform::{
+    clock::{Clock, every},
+    telemetry::metrics::Metrics,
+};
 use http::{HeaderValue, StatusCode, Uri, header};
 
-use super::manager::NodeManager;
+use crate::admin::{NodeView, OverviewSource};
 
 /// The interval of observations, and of a browser's reloads, in seconds.
 const REFRESH_SECONDS: u64 = 5;
@@ -27,11 +30,12 @@ const CONTENT_POLICY: &str =
 pub(super) struct StatusPage {
     last: ArcSwapOption<Observation>,
     clock: Arc<dyn Clock>,
+    metrics: Arc<Metrics>,
 }
 
 impl StatusPage {
-    pub(super) fn new(clock: Arc<dyn Clock>) -> Arc<Self> {
-        Arc::new(Self { last: ArcSwapOption::empty(), clock })
+    pub(super) fn new(clock: Arc<dyn Clock>, metrics: Arc<Metrics>) -> Arc<Self> {
+        Arc::new(Self { last: ArcSwapOption::empty(), clock, metrics })
     }
 
     pub(super) fn router(self: Arc<Self>) -> Router {
@@ -41,15 +45,15 @@ impl StatusPage {
     /// Renews the observation and the metric of followers. Never returns.
     pub(super) async fn observe(
         self: Arc<Self>,
-        cluster: Arc<impl Cluster>,
-        manager: Arc<NodeManager>,
+        view: Arc<NodeView>,
+        overview: OverviewSource,
     ) -> Infallible {
         let mut due = every(Duration::from_secs(REFRESH_SECONDS));
         loop {
             due.tick().await;
             let at = self.clock.now();
-            let (status, overview) = tokio::join!(cluster.checked_status(), manager.overview());
-            manager.serving.state.metrics.regions.set_follower_lags(follower_lags(&status));
+            let (status, overview) = tokio::join!(view.checked_status(), overview());
+            self.metrics.regions.set_follower_lags(follower_lags(&status));
             self.last.store(Some(Arc::new(Observation { at, status, overview })));
         }
     }

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use exequatur_core::issuer::stand_in_issuer;
-use exequatur_operator::{ManageRequest, manage::Overview};
+use exequatur_operator::manage::Overview;
 use exequatur_policy::{
     config::CompiledConfig,
     trust::{Marker, ServicesHome, Upstream, UserHome},
 };
+use exequatur_server::admin::status::GetOverview;
 use serde_json::{Value, json};
 
 use crate::{CliError, Output, connection::Connection, files::CheckedFiles};
@@ -32,8 +33,7 @@ fn remove_withdrawn_stand_ins(
     }
     let has_stand_ins = regions.values().any(|region| !region.roles.stand_ins.is_empty());
     if has_stand_ins && files.federation.is_none() && files.files.has_running_node() {
-        let overview: Overview =
-            Connection::local(&files.files).manage(&ManageRequest::Overview)?;
+        let overview: Overview = Connection::local(&files.files).send(&GetOverview {})?;
         for (name, region) in regions {
             // A node that has just joined has no ledger yet.
             let Some(known) = overview.region(name.as_str()) else { continue };

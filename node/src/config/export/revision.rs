@@ -12,11 +12,9 @@ use std::{
 
 use clap::Args;
 use exequatur_membership::{LoadedConfig, Sources, read_text, resolve};
-use exequatur_operator::{
-    ManageRequest,
-    manage::{Plan, ShownRevision},
-};
+use exequatur_operator::manage::{Plan, ShownRevision};
 use exequatur_policy::config::{SourceFile, with_machine_settings};
+use exequatur_server::admin::revisions::GetRevision;
 use exequatur_server::node::{ReservedFiles, real_path};
 use serde_json::json;
 
@@ -45,7 +43,7 @@ pub(super) struct Revision {
 
 impl Revision {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let shown: ShownRevision = self.connection.manage(&ManageRequest::Show(self.revision))?;
+        let shown: ShownRevision = self.connection.send(&GetRevision { number: self.revision })?;
         let ShownRevision { revision, content, .. } = shown;
         let config = &self.connection.files().config;
         let _lock = config.exists().then(|| lock(config)).transpose()?;
@@ -80,8 +78,7 @@ impl Revision {
         }
         // The node learns that the files match, also if they are edited at once.
         let configured = compile_for_node(&self.connection)?;
-        let _plan: Plan =
-            self.connection.manage(&ManageRequest::Plan(source(&self.connection, &configured)))?;
+        let _plan: Plan = self.connection.plan(source(&self.connection, &configured))?;
         let written: Vec<String> =
             files.iter().map(|(path, _)| path.display().to_string()).collect();
         output.result(&json!({ "revision": revision, "written": written }), |out| {

@@ -17,10 +17,10 @@ fn each_command_runs_its_action_and_is_recorded() {
             "remove 0000000000000003",
             "node 0000000000000003 is permanently removed\n",
         ),
-        (&["drain", "--leadership-only"], "transfer_leader None", "another voter leads now\n"),
+        (&["drain", "--leadership-only"], "transfer_leader", "another voter leads now\n"),
         (
             &["drain", "--leadership-only", "--to", NODE],
-            "transfer_leader Some(0000000000000003)",
+            "transfer_leader 0000000000000003",
             "node 0000000000000003 leads now\n",
         ),
         (
@@ -33,10 +33,10 @@ fn each_command_runs_its_action_and_is_recorded() {
         (&["raise-level", "2"], "raise_level 2", "feature level 2 is in force\n"),
         (
             &["evacuate", "eu-west", "--no-stand-in"],
-            "set_region eu-west Evacuated None",
+            "set_region eu-west evacuated",
             "eu-west is evacuated, and no region stands in for it\n",
         ),
-        (&["return", "eu-west"], "set_region eu-west Active None", "eu-west is in service\n"),
+        (&["return", "eu-west"], "set_region eu-west active", "eu-west is in service\n"),
     ];
     for (arguments, asked, message) in cases {
         assert_eq!(service.run(arguments).done(), message);
@@ -138,7 +138,8 @@ fn tcp_access_is_authorised_by_certificate() {
         "the node is drained: it can be stopped\n"
     );
     let refused = service.run_as("audit", &["drain", "--leadership-only"]);
-    let message = "error: the role `viewer` may not transfer leader: ask an operator\n";
+    let message = "error: POST /v1/nodes/transfer-leader needs the role `responder` or `admin`, and this \
+                   operator has `viewer`: ask an admin\n";
     assert_eq!(refused.failed(3), message);
     let stranger = service.run_as("server", &["drain"]);
     assert!(stranger.err.contains("broke") || stranger.err.contains("reached"), "{}", stranger.err);

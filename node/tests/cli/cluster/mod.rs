@@ -3,8 +3,6 @@
 
 mod actions;
 mod entry;
-#[path = "../../../operator/src/tests/cluster.rs"]
-#[expect(dead_code, reason = "the tests of the service need more of it")]
 mod memory;
 mod service;
 mod status;

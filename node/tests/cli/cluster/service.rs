@@ -14,7 +14,7 @@ use exequatur_exchange::seal::ReaderKey;
 use exequatur_issuance::audit::{CountedRefusals, PersonalKeys, open_log};
 use exequatur_ledger::membership::{Build, LEVELS, NodeId};
 use exequatur_membership::log_binding;
-use exequatur_operator::{AdminEndpoint, AdminListener, AdminParts, AdminService};
+use exequatur_operator::{AdminEndpoint, AdminListener, AdminService, Recorder, ServiceParts};
 use exequatur_platform::{
     clock::{Clock as _, SystemClock},
     entropy::SystemEntropy,
@@ -137,20 +137,18 @@ async fn serve(
     let clock = Arc::new(SystemClock::start());
     let store =
         open(&Location::Sqlite { path: database }, &binding, OpenMode::Write).await.unwrap();
-    let cluster = Arc::new(MemoryCluster::new(Arc::clone(&store)));
-    *cluster.status.lock().unwrap() = status();
+    let cluster = Arc::new(MemoryCluster::new(status()));
     let keys = PersonalKeys::only(ReaderKey::new(&[7; 32]));
     let (audit, writer) = open_log(Arc::clone(&store), entropy.clone(), keys).await.unwrap();
     let roles = [(OPERATOR.to_owned(), Role::Admin), (VIEWER.to_owned(), Role::Viewer)];
-    let (service, worker) = AdminService::new(AdminParts {
-        cluster: Arc::clone(&cluster) as _,
-        revoker: Arc::clone(&cluster) as _,
-        manager: Arc::clone(&cluster) as _,
-        audit,
+    let roles = Arc::new(Roles::new(roles));
+    let parts = ServiceParts {
+        recorder: Recorder::new(audit, clock.clone(), entropy.clone(), None),
         counted: Arc::new(CountedRefusals::default()),
         clock: clock.clone(),
-        roles: Roles::new(roles),
-    });
+        roles: Arc::new(move || Ok(Arc::clone(&roles))),
+    };
+    let (service, worker) = AdminService::new(memory::api(), &cluster, parts);
     let metrics = Arc::new(Metrics::new());
     let listener = AdminListener::bind(endpoint, clock, entropy.as_ref(), &metrics).await.unwrap();
     let address = listener.address().map(|address| format!("localhost:{}", address.port()));

@@ -1,7 +1,7 @@
 //! `POST /revoke` (RFC 7009). The response is 200 only if the revocation is committed to the ledger.
 //! Otherwise it is 503, and the node continues to send the revocation.
 
-mod operator;
+pub(super) mod operator;
 mod revocable;
 
 use exequatur_audit::{AuditRecord, Event};

@@ -8,17 +8,19 @@ use exequatur_cluster::consensus::control::ControlError;
 use exequatur_exchange::revocation::{
     self, NotRevocableError, OrderError, RevocationMode, RevocationTarget, RevocationView,
 };
-use exequatur_issuance::audit::AuditItem;
-use exequatur_ledger::Revoke;
-use exequatur_operator::{
-    OperatorRequestId, RequestedRevocation, RevocationEffect, RevocationReceipt, RevokeError,
+use exequatur_issuance::{
+    audit::{AuditItem, RecordError},
+    stored_tokens::StoredTokenError,
 };
-use exequatur_platform::clock::within;
-use exequatur_policy::operator::Operator;
+use exequatur_ledger::{Objection, Revoke};
+use exequatur_operator::{AdminError, Cause, RecordedAction};
+use exequatur_platform::{clock::within, entropy::EntropyError};
 use exequatur_revocation::{
     Draft, Outbox, Requester, RevocationImpact, RevocationTally, SendOutcome,
 };
 use exequatur_store::Store;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::revocable::{RevocableText, find_revocable};
@@ -27,6 +29,106 @@ use crate::facade::state::{Facade, SharedState};
 /// The maximum time that an operator waits for the number of tokens that a revocation has ended.
 /// The revocation is already in force.
 const COUNT_MAX: Duration = Duration::from_secs(10);
+
+/// A revocation that an operator requests. It has no `Debug`, because a value may be personal data.
+#[derive(Clone, Copy)]
+pub struct RequestedRevocation<'a> {
+    /// The object to revoke.
+    pub target: RevocationTarget<'a>,
+    /// The kind of revocation.
+    pub measure: RevocationMode,
+    /// The name of the object's home region, if that is not the region that receives the request.
+    pub home: Option<&'a str>,
+}
+
+impl<'a> RequestedRevocation<'a> {
+    /// Creates the revocation of what was issued up to now, in the region that gets the request.
+    #[must_use]
+    pub const fn cutoff(target: RevocationTarget<'a>) -> Self {
+        Self { target, measure: RevocationMode::Cutoff, home: None }
+    }
+}
+
+/// A revocation that is in force in the region.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RevocationReceipt {
+    /// The id that identifies the revocation in the region. It is empty for the revocation of a
+    /// region.
+    pub receipt: String,
+    /// True if the revocation is committed to the ledger.
+    pub agreed: bool,
+    /// True if a person or service that logged in before the cut-off may get tokens again.
+    pub may_return: bool,
+    /// The effect on tokens, or `None` for a region, a key, a transfer rule and the end of a block.
+    pub effect: Option<RevocationEffect>,
+}
+
+/// The effect of a revocation on the tokens that the requested region has issued.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RevocationEffect {
+    /// The region that the client, list, token, session or subject belongs to.
+    pub region: String,
+    /// The number of tokens and border grants that were valid until the revocation, or `None` if
+    /// the database did not answer in time.
+    pub ended: Option<u64>,
+    /// True if the region knows the revoked object, from its configuration or from a recently
+    /// issued token.
+    pub known: bool,
+    /// True if this region may be the home region of the session or subject.
+    pub is_home: bool,
+    /// Other regions that may be the home region of the session or subject.
+    pub elsewhere: Vec<String>,
+}
+
+/// An error that prevented a revocation.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RevokeError {
+    #[error(transparent)]
+    Order(#[from] OrderError),
+    #[error("nothing was done: {0}")]
+    Committed(#[from] StoredTokenError),
+    #[error(
+        "the region has no such block. To lift a block of another region, run the \
+         command there with the same value. The block of a user has --origin operator or provider"
+    )]
+    NotBlocked,
+    #[error("this region does not stand in for that region: see `[[stand_in]]` in the region file")]
+    NoStandIn,
+    #[error("the ledger rejected the command: {0}")]
+    Refused(Objection),
+    #[error("nothing was done, because the audit log cannot record the action: {0}")]
+    Record(#[from] RecordError),
+    #[error(
+        "neither the region's database nor the federation has confirmed the revocation. It is in \
+         force on this node, which sends and records it later, but it is lost if the node stops \
+         before: repeat the command until it succeeds"
+    )]
+    Unsaved,
+    #[error("nothing was done, because the audit record cannot be encoded")]
+    Json(#[from] serde_json::Error),
+    /// There is no id for the revocation.
+    #[error(transparent)]
+    Entropy(#[from] EntropyError),
+    #[error(transparent)]
+    Control(#[from] ControlError),
+}
+
+impl From<RevokeError> for AdminError {
+    fn from(error: RevokeError) -> Self {
+        let cause = match error {
+            RevokeError::Control(error) => return error.into(),
+            RevokeError::NoStandIn | RevokeError::NotBlocked | RevokeError::Order(_) => {
+                Cause::NotRevocable
+            }
+            RevokeError::Refused(_) => Cause::Refused,
+            RevokeError::Record(_) | RevokeError::Unsaved | RevokeError::Json(_) => {
+                Cause::AuditUnavailable
+            }
+            RevokeError::Entropy(_) | RevokeError::Committed(_) => Cause::Local,
+        };
+        Self::new(cause, error)
+    }
+}
 
 impl Facade {
     /// Returns the state for the given home region: this region, or one that it stands in for.
@@ -42,8 +144,7 @@ impl Facade {
     /// database, which contains the tokens that the revocation ends.
     pub(crate) async fn revoke(
         self: &Arc<Self>,
-        operator: &Operator,
-        id: OperatorRequestId,
+        action: &RecordedAction,
         revocation: &RequestedRevocation<'_>,
         store: &dyn Store,
     ) -> Result<RevocationReceipt, RevokeError> {
@@ -81,14 +182,14 @@ impl Facade {
         let draft = outbox.draft(revocations.clone())?;
         outbox.check(&draft).map_err(RevokeError::Refused)?;
         let event = Event::OperatorRevoked {
-            operator: operator.name().to_owned(),
+            operator: action.operator().name().to_owned(),
             kind: named.kind(),
             name: named.public_name(),
             home: facade.policy.home_elsewhere().cloned(),
             mode: mode(measure),
             receipt: draft.receipt(),
         };
-        let record = AuditRecord::new(now, Some(id.to_string()), event);
+        let record = AuditRecord::new(now, Some(action.id().to_string()), event);
         let item = draft.attach(AuditItem::from_record(&record)?);
         let agreed = deliver(shared, outbox, &draft, item, is_lift).await?;
         shared.metrics.revocations.inc();

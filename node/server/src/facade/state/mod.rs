@@ -96,7 +96,7 @@ pub struct Facade {
     /// The regional tokens that gateways got for the global tokens of others.
     pub(super) swapped: SwappedTokens,
     pub(super) memory: Arc<Memory>,
-    pub(super) shared: SharedState,
+    pub(crate) shared: SharedState,
     /// The state for other regions' users, who are served here while their region is out of
     /// service.
     pub(super) stand_ins: Vec<Arc<Self>>,

@@ -1,0 +1,215 @@
+//! Requests that plan, begin and end drills, and that have their reports signed.
+
+use std::sync::Arc;
+
+use exequatur_cluster::consensus::{Consensus, StandInQuestion, control::ControlError};
+use exequatur_core::{fixed::Digest, region::RegionId};
+use exequatur_issuance::{audit::AuditLog, drills::Drills};
+use exequatur_operator::{
+    AdminError, AdminRequest, Api, Authorized, Done, Lane, Recorded, RecordedRequest, Route,
+};
+use exequatur_policy::{
+    drill::{Drill, DrillPlan, ProbeCall},
+    operator::{Action, Permission},
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{disclosures::check_not_halted, node_view::NodeView, parts::AdminParts};
+
+pub(super) fn routes(api: &mut Api<AdminParts>) {
+    api.with(|parts| Arc::clone(&parts.view)).read(plan_drill).record(begin_drill);
+    api.with(|parts| Arc::clone(&parts.drills)).record(end_drill).read(report_probe_call);
+    api.with(|parts| (Arc::clone(&parts.consensus), parts.audit.clone())).record(attest_report);
+}
+
+/// Returns whether a drill could begin on this node now. It changes nothing.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct PlanDrill(pub DrillPlan);
+
+impl AdminRequest for PlanDrill {
+    type Reply = DrillReadiness;
+    const ROUTE: Route = Route::post("/v1/drills/plan");
+    const PERMISSION: Permission = Permission::View;
+
+    fn check(&self) -> Result<(), AdminError> {
+        check_plan(&self.0)
+    }
+}
+
+/// Whether a drill could begin.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct DrillReadiness {
+    /// The reason why it could not, or `null` if it could.
+    pub obstacle: Option<String>,
+}
+
+async fn plan_drill(
+    view: Arc<NodeView>,
+    request: Authorized<PlanDrill>,
+) -> Result<DrillReadiness, AdminError> {
+    let obstacle = view.obstacle(&request.0, false).await?;
+    Ok(DrillReadiness { obstacle: obstacle.map(|obstacle| obstacle.to_string()) })
+}
+
+/// Begins a drill on this node. It ends by itself.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct BeginDrill(pub DrillPlan);
+
+impl AdminRequest for BeginDrill {
+    type Reply = Done;
+    const ROUTE: Route = Route::post("/v1/drills/begin");
+    const PERMISSION: Permission = Permission::Respond;
+
+    fn check(&self) -> Result<(), AdminError> {
+        check_plan(&self.0)
+    }
+
+    fn lane(&self) -> Lane {
+        Lane::Exclusive
+    }
+}
+
+impl RecordedRequest for BeginDrill {
+    const ACTION: &'static str = Action::BeginDrill.as_str();
+    const EXAMPLE: &'static str =
+        r#"{"drill": "region_loss", "length": 60, "stand_in": "us-east"}"#;
+
+    fn audit_target(&self) -> Option<String> {
+        let DrillPlan { drill, length, stand_in } = &self.0;
+        let plan = format!("{drill} {} s", length.seconds());
+        Some(match stand_in {
+            None => plan,
+            Some(other) => format!("{plan}, stand-in {other}"),
+        })
+    }
+}
+
+async fn begin_drill(
+    view: Arc<NodeView>,
+    request: Recorded<BeginDrill>,
+) -> Result<Done, AdminError> {
+    let (BeginDrill(plan), action) = request.into_parts();
+    if view.drills.current().is_some() {
+        return Err(ControlError::DrillInProgress.into());
+    }
+    if let Some(obstacle) = view.obstacle(&plan, true).await? {
+        return Err(ControlError::Obstacle(obstacle).into());
+    }
+    let leaves = plan.stand_in.is_some();
+    let departure = view.drills.begin(plan, action.operator().name());
+    let departure = departure.ok_or(ControlError::DrillInProgress)?;
+    if leaves {
+        departure.await.map_err(|_| AdminError::local("the node stops"))??;
+    }
+    Ok(Done {})
+}
+
+fn check_plan(DrillPlan { drill, length, stand_in }: &DrillPlan) -> Result<(), AdminError> {
+    let max = drill.length_max().seconds();
+    if !(1..=max).contains(&length.seconds()) {
+        let text = format_args!("a drill of this kind must last from 1 to {max} seconds");
+        return Err(AdminError::malformed(text));
+    }
+    if stand_in.is_some() != (*drill == Drill::RegionLoss) {
+        let text = "the loss of a region needs a stand-in, and no other drill has one";
+        return Err(AdminError::malformed(text));
+    }
+    Ok(())
+}
+
+/// Ends the drill of this node early.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct EndDrill {}
+
+impl AdminRequest for EndDrill {
+    type Reply = Done;
+    const ROUTE: Route = Route::post("/v1/drills/end");
+    const PERMISSION: Permission = Permission::Respond;
+
+    fn lane(&self) -> Lane {
+        Lane::Exclusive
+    }
+}
+
+impl RecordedRequest for EndDrill {
+    const ACTION: &'static str = "end_drill";
+    const EXAMPLE: &'static str = "{}";
+}
+
+async fn end_drill(drills: Arc<Drills>, _: Recorded<EndDrill>) -> Result<Done, AdminError> {
+    drills.end().ok_or(ControlError::NoDrill)?;
+    Ok(Done {})
+}
+
+/// Adds the result of a call to the operator's service to the figures of the running drill. The audit log
+/// gets the figures as a whole when the drill ends, and not each call.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ReportProbeCall(pub ProbeCall);
+
+impl AdminRequest for ReportProbeCall {
+    type Reply = ProbeReceipt;
+    const ROUTE: Route = Route::post("/v1/drills/probe-calls");
+    const PERMISSION: Permission = Permission::Respond;
+}
+
+/// What became of the result of a call.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ProbeReceipt {
+    /// False once the drill has been recorded.
+    pub is_counted: bool,
+}
+
+async fn report_probe_call(
+    drills: Arc<Drills>,
+    request: Authorized<ReportProbeCall>,
+) -> Result<ProbeReceipt, AdminError> {
+    Ok(ProbeReceipt { is_counted: drills.add_probe_call(request.into_inner().0) })
+}
+
+/// Lets another region record the digest of a drill's report, and returns the statement that it has signed.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AttestReport {
+    /// The region that signs.
+    pub region: RegionId,
+    /// The SHA-256 of the report.
+    pub digest: Digest,
+}
+
+impl AdminRequest for AttestReport {
+    type Reply = Attestation;
+    const ROUTE: Route = Route::post("/v1/drills/attest");
+    const PERMISSION: Permission = Permission::Respond;
+
+    fn lane(&self) -> Lane {
+        Lane::Exclusive
+    }
+}
+
+impl RecordedRequest for AttestReport {
+    const ACTION: &'static str = Action::Attest.as_str();
+    const EXAMPLE: &'static str = r#"{"region": "us-east", "digest": "0000000000000000000000000000000000000000000000000000000000000000"}"#;
+
+    fn audit_target(&self) -> Option<String> {
+        Some(format!("{} in {}", self.digest, self.region))
+    }
+}
+
+/// Another region's statement about a digest.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Attestation {
+    /// The statement as a JWS in compact form (RFC 7515, section 7.1).
+    pub statement: String,
+}
+
+async fn attest_report(
+    (consensus, audit): (Arc<Consensus>, AuditLog),
+    request: Recorded<AttestReport>,
+) -> Result<Attestation, AdminError> {
+    check_not_halted(&audit)?;
+    let region = consensus.region_number(&request.region)?;
+    let question = StandInQuestion { begins: false, attest: Some(request.digest) };
+    Ok(Attestation { statement: consensus.attested_by(region, question).await? })
+}

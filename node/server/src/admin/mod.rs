@@ -1,0 +1,66 @@
+//! The requests of operators, one file a noun. Each request is one type with its reply, its permission and
+//! its audit target, and its handler follows it. [`exequatur_operator`] has the dispatcher that they all
+//! pass, and the client.
+
+pub mod agreements;
+pub mod disclosures;
+pub mod drills;
+pub mod holds;
+mod node_view;
+pub mod nodes;
+mod parts;
+pub mod regions;
+pub mod revisions;
+pub mod revocations;
+pub mod status;
+pub mod subjects;
+
+use exequatur_operator::{AdminError, AdminRequest, Api, Authorized, Route};
+use exequatur_policy::operator::Permission;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+pub(crate) use self::{
+    node_view::NodeView,
+    parts::{AdminParts, CustodianSource, OverviewSource},
+    subjects::SubjectService,
+};
+
+/// Returns all routes.
+pub(crate) fn api() -> Api<AdminParts> {
+    let mut api = Api::default();
+    agreements::routes(&mut api);
+    disclosures::routes(&mut api);
+    drills::routes(&mut api);
+    holds::routes(&mut api);
+    nodes::routes(&mut api);
+    regions::routes(&mut api);
+    revisions::routes(&mut api);
+    revocations::routes(&mut api);
+    status::routes(&mut api);
+    subjects::routes(&mut api);
+    api.with(|_| ()).read(get_open_api);
+    api
+}
+
+/// Returns the OpenAPI document of the admin API.
+#[must_use]
+pub fn openapi() -> Value {
+    api().openapi()
+}
+
+/// Returns the OpenAPI document of the release that the node runs.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GetOpenApi {}
+
+impl AdminRequest for GetOpenApi {
+    type Reply = Map<String, Value>;
+    const ROUTE: Route = Route::get("/v1/openapi.json");
+    const PERMISSION: Permission = Permission::View;
+}
+
+async fn get_open_api((): (), _: Authorized<GetOpenApi>) -> Result<Map<String, Value>, AdminError> {
+    serde_json::from_value(openapi()).map_err(AdminError::local)
+}

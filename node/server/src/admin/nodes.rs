@@ -1,0 +1,280 @@
+//! Requests about single nodes, and about the ledger that they keep together.
+
+use std::sync::Arc;
+
+use exequatur_cluster::consensus::{Consensus, control::ControlError};
+use exequatur_issuance::audit::AuditLog;
+use exequatur_ledger::membership::NodeId;
+use exequatur_operator::{
+    AdminError, AdminRequest, Api, Authorized, Done, Lane, Recorded, RecordedRequest, Route,
+};
+use exequatur_policy::operator::Permission;
+use exequatur_verify::jose::base64url;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::parts::AdminParts;
+
+pub(super) fn routes(api: &mut Api<AdminParts>) {
+    api.with(|parts| Arc::clone(&parts.consensus))
+        .record(drain)
+        .record(transfer_leader)
+        .record(remove_node)
+        .record(acknowledge_loss)
+        .record(raise_level)
+        .record(write_snapshot)
+        .read(get_entry);
+    api.with(|parts| parts.audit.clone()).record(begin_audit_log);
+}
+
+/// Prepares the node to stop. It reports that it is not ready, gives up the leadership, and accepts no
+/// new proposals until it is restarted.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DrainNode {}
+
+impl AdminRequest for DrainNode {
+    type Reply = Done;
+    const ROUTE: Route = Route::post("/v1/nodes/drain");
+    const PERMISSION: Permission = Permission::Respond;
+
+    fn lane(&self) -> Lane {
+        Lane::Exclusive
+    }
+}
+
+impl RecordedRequest for DrainNode {
+    const ACTION: &'static str = "drain";
+    const EXAMPLE: &'static str = "{}";
+}
+
+async fn drain(consensus: Arc<Consensus>, _: Recorded<DrainNode>) -> Result<Done, AdminError> {
+    consensus.drain().await?;
+    Ok(Done {})
+}
+
+/// Transfers the leadership to another voter.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TransferLeader {
+    /// The next leader. Without it, the node chooses the most suitable voter.
+    pub to: Option<NodeId>,
+}
+
+impl AdminRequest for TransferLeader {
+    type Reply = Done;
+    const ROUTE: Route = Route::post("/v1/nodes/transfer-leader");
+    const PERMISSION: Permission = Permission::Respond;
+
+    fn lane(&self) -> Lane {
+        Lane::Exclusive
+    }
+}
+
+impl RecordedRequest for TransferLeader {
+    const ACTION: &'static str = "transfer_leader";
+    const EXAMPLE: &'static str = r#"{"to": "0123456789abcdef"}"#;
+
+    fn audit_target(&self) -> Option<String> {
+        self.to.map(|node| node.to_string())
+    }
+}
+
+async fn transfer_leader(
+    consensus: Arc<Consensus>,
+    request: Recorded<TransferLeader>,
+) -> Result<Done, AdminError> {
+    consensus.hand_over(request.to).await?;
+    Ok(Done {})
+}
+
+/// Removes a node from the federation. Its id can never return.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RemoveNode {
+    /// The node.
+    pub node: NodeId,
+}
+
+impl AdminRequest for RemoveNode {
+    type Reply = Done;
+    const ROUTE: Route = Route::post("/v1/nodes/remove");
+    const PERMISSION: Permission = Permission::Administer;
+
+    fn lane(&self) -> Lane {
+        Lane::Exclusive
+    }
+}
+
+impl RecordedRequest for RemoveNode {
+    const ACTION: &'static str = "remove";
+    const EXAMPLE: &'static str = r#"{"node": "0123456789abcdef"}"#;
+
+    fn audit_target(&self) -> Option<String> {
+        Some(self.node.to_string())
+    }
+}
+
+async fn remove_node(
+    consensus: Arc<Consensus>,
+    request: Recorded<RemoveNode>,
+) -> Result<Done, AdminError> {
+    consensus.remove(request.node).await?;
+    Ok(Done {})
+}
+
+/// Ends this node's reports that another node has lost data. It silences an alarm, so it needs `admin`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AcknowledgeLoss {
+    /// The node that has lost data.
+    pub node: NodeId,
+}
+
+impl AdminRequest for AcknowledgeLoss {
+    type Reply = Done;
+    const ROUTE: Route = Route::post("/v1/nodes/acknowledge-loss");
+    const PERMISSION: Permission = Permission::Administer;
+
+    fn lane(&self) -> Lane {
+        Lane::Exclusive
+    }
+}
+
+impl RecordedRequest for AcknowledgeLoss {
+    const ACTION: &'static str = "acknowledge_loss";
+    const EXAMPLE: &'static str = r#"{"node": "0123456789abcdef"}"#;
+
+    fn audit_target(&self) -> Option<String> {
+        Some(self.node.to_string())
+    }
+}
+
+async fn acknowledge_loss(
+    consensus: Arc<Consensus>,
+    request: Recorded<AcknowledgeLoss>,
+) -> Result<Done, AdminError> {
+    if !consensus.acknowledge_loss(request.node) {
+        return Err(ControlError::NoLoss(request.node).into());
+    }
+    Ok(Done {})
+}
+
+/// Raises the federation's feature level by one. Nodes of releases without that level cannot return.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RaiseLevel {
+    /// The new level.
+    pub level: u16,
+}
+
+impl AdminRequest for RaiseLevel {
+    type Reply = Done;
+    const ROUTE: Route = Route::post("/v1/ledger/raise-level");
+    const PERMISSION: Permission = Permission::Administer;
+
+    fn lane(&self) -> Lane {
+        Lane::Exclusive
+    }
+}
+
+impl RecordedRequest for RaiseLevel {
+    const ACTION: &'static str = "raise_level";
+    const EXAMPLE: &'static str = r#"{"level": 2}"#;
+
+    fn audit_target(&self) -> Option<String> {
+        Some(self.level.to_string())
+    }
+}
+
+async fn raise_level(
+    consensus: Arc<Consensus>,
+    request: Recorded<RaiseLevel>,
+) -> Result<Done, AdminError> {
+    consensus.raise_level(request.level).await?;
+    Ok(Done {})
+}
+
+/// Writes a snapshot of the node's ledger.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct WriteSnapshot {}
+
+impl AdminRequest for WriteSnapshot {
+    type Reply = Done;
+    const ROUTE: Route = Route::post("/v1/ledger/snapshot");
+    const PERMISSION: Permission = Permission::Administer;
+
+    fn lane(&self) -> Lane {
+        Lane::Exclusive
+    }
+}
+
+impl RecordedRequest for WriteSnapshot {
+    const ACTION: &'static str = "snapshot";
+    const EXAMPLE: &'static str = "{}";
+}
+
+async fn write_snapshot(
+    consensus: Arc<Consensus>,
+    _: Recorded<WriteSnapshot>,
+) -> Result<Done, AdminError> {
+    consensus.snapshot().await?;
+    Ok(Done {})
+}
+
+/// Returns a committed entry of the node's Raft log. Only digests protect the persons in it, so it needs
+/// `admin`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GetEntry {
+    /// The index. Without it, the last entry with a command other than a time update.
+    pub index: Option<u64>,
+}
+
+impl AdminRequest for GetEntry {
+    type Reply = Entry;
+    const ROUTE: Route = Route::get("/v1/ledger/entry");
+    const PERMISSION: Permission = Permission::Administer;
+}
+
+/// An entry of the Raft log.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Entry {
+    /// The entry as it is stored, in base64url.
+    pub frame: String,
+}
+
+async fn get_entry(
+    consensus: Arc<Consensus>,
+    request: Authorized<GetEntry>,
+) -> Result<Entry, AdminError> {
+    Ok(Entry { frame: base64url(&consensus.entry(request.index).await?.seal()) })
+}
+
+/// Starts a new audit log in place of one that has halted because it lost records.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BeginAuditLog {}
+
+impl AdminRequest for BeginAuditLog {
+    type Reply = Done;
+    const ROUTE: Route = Route::post("/v1/audit/new-origin");
+    const PERMISSION: Permission = Permission::Administer;
+
+    fn lane(&self) -> Lane {
+        Lane::Exclusive
+    }
+}
+
+impl RecordedRequest for BeginAuditLog {
+    const ACTION: &'static str = "new_origin";
+    const EXAMPLE: &'static str = "{}";
+}
+
+async fn begin_audit_log(audit: AuditLog, _: Recorded<BeginAuditLog>) -> Result<Done, AdminError> {
+    if !audit.accept_losses().await.map_err(AdminError::local)? {
+        return Err(ControlError::NotHalted.into());
+    }
+    Ok(Done {})
+}

@@ -1,0 +1,54 @@
+//! The parts of a node from which each route selects the one or two that its handler needs.
+
+use std::sync::Arc;
+
+use exequatur_cluster::consensus::Consensus;
+use exequatur_control::RegionControl;
+use exequatur_issuance::{audit::AuditLog, drills::Drills};
+use exequatur_membership::LoadedConfig;
+use exequatur_operator::{AdminError, Cause, manage::Overview};
+use exequatur_platform::{error_chain::with_causes, telemetry::health::Health};
+use exequatur_retention::{Custodian, RetentionError};
+use futures_util::future::BoxFuture;
+use tokio::sync::watch;
+
+use super::{node_view::NodeView, revocations::Revoker, subjects::SubjectService};
+use crate::facade::ActiveFacade;
+
+/// Returns the part that keeps and erases records, with the revision that is in force now.
+pub(crate) type CustodianSource = Arc<dyn Fn() -> Result<Custodian, AdminError> + Send + Sync>;
+
+/// Asks every node, and returns what works.
+pub(crate) type OverviewSource = Arc<dyn Fn() -> BoxFuture<'static, Overview> + Send + Sync>;
+
+/// What the handlers need of a node.
+pub(crate) struct AdminParts {
+    pub(crate) audit: AuditLog,
+    /// The revision in force, with the machine settings of this node.
+    pub(crate) configured: watch::Receiver<Arc<LoadedConfig>>,
+    pub(crate) consensus: Arc<Consensus>,
+    pub(crate) control: RegionControl,
+    pub(crate) custodian: CustodianSource,
+    pub(crate) drills: Arc<Drills>,
+    pub(crate) facade: ActiveFacade,
+    pub(crate) health: Arc<Health>,
+    pub(crate) overview: OverviewSource,
+    /// Returns the number of this node's revocations that the ledger does not have yet.
+    pub(crate) pending_revocations: Arc<dyn Fn() -> u64 + Send + Sync>,
+    pub(crate) revoker: Revoker,
+    pub(crate) subjects: Arc<SubjectService>,
+    pub(crate) view: Arc<NodeView>,
+}
+
+/// Returns an error of retention as an operator gets it.
+pub(super) fn retention_error(error: RetentionError) -> AdminError {
+    match error {
+        RetentionError::Hold(error) => AdminError::refused(error),
+        RetentionError::Record(_) => AdminError::new(Cause::AuditUnavailable, with_causes(&error)),
+        RetentionError::Archive(_)
+        | RetentionError::Clock
+        | RetentionError::Mismatch(_)
+        | RetentionError::NotFinal
+        | RetentionError::Store(_) => AdminError::local(with_causes(&error)),
+    }
+}

@@ -1,0 +1,380 @@
+//! Requests about the revisions of the region's configuration.
+
+use std::sync::Arc;
+
+use exequatur_control::RegionControl;
+use exequatur_ledger::CutRow;
+use exequatur_membership::LoadedConfig;
+use exequatur_operator::{
+    AdminError, AdminRequest, Api, Authorized, Lane, REQUEST_BYTES_MAX, Recorded, RecordedRequest,
+    Route,
+    manage::{
+        ApplyOutcome, ApplyRequest, Plan, RevisionList, SecretUses, ShownCandidate, ShownRevision,
+        Source,
+    },
+};
+use exequatur_policy::{
+    change::{AffectedData, Count},
+    federation::FederationDocument,
+    operator::Permission,
+    revision::Fingerprint,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Mutex, watch};
+
+use super::parts::{AdminParts, CustodianSource, retention_error};
+use crate::facade::ActiveFacade;
+
+pub(super) fn routes(api: &mut Api<AdminParts>) {
+    api.with(Planner::new).read(compare_revision).record(plan_revision);
+    api.with(|parts| parts.control.clone())
+        .record(apply_revision)
+        .record(withdraw_candidate)
+        .read(list_revisions)
+        .read(get_revision)
+        .read(get_candidate)
+        .read(get_secret_uses);
+    api.with(|parts| parts.configured.clone()).read(get_federation_document);
+}
+
+/// Returns what would change. It opens no file that the source names and calls no server, so a viewer
+/// may ask for it.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CompareRevision {
+    /// The files, or the earlier revision.
+    pub source: Source,
+}
+
+impl AdminRequest for CompareRevision {
+    type Reply = Plan;
+    const ROUTE: Route = Route::post("/v1/revisions/compare");
+    const PERMISSION: Permission = Permission::View;
+    const BYTES_MAX: usize = REQUEST_BYTES_MAX;
+}
+
+async fn compare_revision(
+    planner: Planner,
+    request: Authorized<CompareRevision>,
+) -> Result<Plan, AdminError> {
+    let mut plan = planner.control.revisions()?.compare(request.into_inner().source).await?;
+    // Viewers take turns, so that their plans cannot keep the database from saving records.
+    match planner.viewers_turn.try_lock() {
+        Ok(_turn) => planner.add_counts(&mut plan).await,
+        Err(_) if plan.irreversible.is_empty() => {}
+        Err(_) => plan.warnings.push(not_counted(
+            "the node is counting for another viewer: try again in a few seconds",
+        )),
+    }
+    Ok(plan)
+}
+
+/// Returns what would change, and checks the source as a start would. The check opens the files and calls
+/// the servers that the source names, so it is recorded.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PlanRevision {
+    /// The files, or the earlier revision.
+    pub source: Source,
+}
+
+impl AdminRequest for PlanRevision {
+    type Reply = Plan;
+    const ROUTE: Route = Route::post("/v1/revisions/plan");
+    const PERMISSION: Permission = Permission::Deploy;
+    const BYTES_MAX: usize = REQUEST_BYTES_MAX;
+
+    fn lane(&self) -> Lane {
+        lane_of(&self.source)
+    }
+}
+
+impl RecordedRequest for PlanRevision {
+    const ACTION: &'static str = "plan";
+    const EXAMPLE: &'static str = r#"{"source": {"revision": 1}}"#;
+    const KEEPS_REPLY: bool = false;
+
+    fn audit_target(&self) -> Option<String> {
+        Some(describe(&self.source))
+    }
+}
+
+async fn plan_revision(
+    planner: Planner,
+    request: Recorded<PlanRevision>,
+) -> Result<Plan, AdminError> {
+    let (PlanRevision { source }, action) = request.into_parts();
+    let mut plan = planner.control.revisions()?.check(&action, source).await?;
+    planner.add_counts(&mut plan).await;
+    Ok(plan)
+}
+
+/// Puts a revision in force on all machines of the region, or tries it. With an earlier revision as its
+/// source, this is a rollback. A change of roles needs `admin`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ApplyRevision(pub ApplyRequest);
+
+impl AdminRequest for ApplyRevision {
+    type Reply = ApplyOutcome;
+    const ROUTE: Route = Route::post("/v1/revisions/apply");
+    const PERMISSION: Permission = Permission::Deploy;
+    const BYTES_MAX: usize = REQUEST_BYTES_MAX;
+
+    fn lane(&self) -> Lane {
+        lane_of(&self.0.source)
+    }
+}
+
+impl RecordedRequest for ApplyRevision {
+    const ACTION: &'static str = "apply";
+    const EXAMPLE: &'static str =
+        r#"{"source": {"revision": 1}, "reason": "the new rule refuses all logins"}"#;
+
+    fn audit_target(&self) -> Option<String> {
+        Some(describe(&self.0.source))
+    }
+
+    fn reason(&self) -> Option<&str> {
+        self.0.reason.as_deref()
+    }
+}
+
+async fn apply_revision(
+    control: RegionControl,
+    request: Recorded<ApplyRevision>,
+) -> Result<ApplyOutcome, AdminError> {
+    let (ApplyRevision(request), action) = request.into_parts();
+    control.apply(&action, request).await
+}
+
+/// A rollback ends an outage, so neither it nor its plan waits for other work.
+const fn lane_of(source: &Source) -> Lane {
+    match source {
+        Source::Files { .. } => Lane::Ordinary,
+        Source::Revision(_) => Lane::Urgent,
+    }
+}
+
+/// Names a source in the first record of a request. The second one names the revision that it became.
+fn describe(source: &Source) -> String {
+    match source {
+        Source::Files { content, .. } => {
+            // Texts and a map with text keys always have a JSON form.
+            format!(
+                "content {}",
+                Fingerprint::new(&serde_json::to_vec(content).unwrap_or_default())
+            )
+        }
+        Source::Revision(Some(number)) => format!("rollback to revision {number}"),
+        Source::Revision(None) => "rollback".to_owned(),
+    }
+}
+
+/// Withdraws the candidate that is being tried. The reply is `null` if there is none.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct WithdrawCandidate {
+    /// The reason, as one line of at most 200 characters. Only this region's audit log gets it.
+    pub reason: Option<String>,
+}
+
+impl AdminRequest for WithdrawCandidate {
+    type Reply = Option<ApplyOutcome>;
+    const ROUTE: Route = Route::post("/v1/revisions/withdraw");
+    const PERMISSION: Permission = Permission::Deploy;
+
+    fn lane(&self) -> Lane {
+        Lane::Urgent
+    }
+}
+
+impl RecordedRequest for WithdrawCandidate {
+    const ACTION: &'static str = "apply";
+    const EXAMPLE: &'static str = "{}";
+
+    fn audit_target(&self) -> Option<String> {
+        Some("withdrawal of the candidate".to_owned())
+    }
+
+    fn reason(&self) -> Option<&str> {
+        self.reason.as_deref()
+    }
+}
+
+async fn withdraw_candidate(
+    control: RegionControl,
+    request: Recorded<WithdrawCandidate>,
+) -> Result<Option<ApplyOutcome>, AdminError> {
+    let (WithdrawCandidate { reason }, action) = request.into_parts();
+    control.revisions()?.withdraw(&action, reason).await
+}
+
+/// Returns the revisions and candidates, the oldest first.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ListRevisions {}
+
+impl AdminRequest for ListRevisions {
+    type Reply = RevisionList;
+    const ROUTE: Route = Route::get("/v1/revisions");
+    const PERMISSION: Permission = Permission::View;
+}
+
+async fn list_revisions(
+    control: RegionControl,
+    _: Authorized<ListRevisions>,
+) -> Result<RevisionList, AdminError> {
+    control.revisions()?.history().await
+}
+
+/// Returns a revision with its files.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GetRevision {
+    /// The number. Without it, the revision in force.
+    pub number: Option<u64>,
+}
+
+impl AdminRequest for GetRevision {
+    type Reply = ShownRevision;
+    const ROUTE: Route = Route::get("/v1/revisions/content");
+    const PERMISSION: Permission = Permission::View;
+}
+
+async fn get_revision(
+    control: RegionControl,
+    request: Authorized<GetRevision>,
+) -> Result<ShownRevision, AdminError> {
+    control.revisions()?.show(request.number).await
+}
+
+/// Returns a candidate with its files.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GetCandidate {
+    /// The beginning of its id. Without it, the last candidate.
+    pub id: Option<String>,
+}
+
+impl AdminRequest for GetCandidate {
+    type Reply = ShownCandidate;
+    const ROUTE: Route = Route::get("/v1/revisions/candidate");
+    const PERMISSION: Permission = Permission::View;
+}
+
+async fn get_candidate(
+    control: RegionControl,
+    request: Authorized<GetCandidate>,
+) -> Result<ShownCandidate, AdminError> {
+    control.revisions()?.show_candidate(request.into_inner().id).await
+}
+
+/// Returns when each secret of a client was last used at any machine. The node makes every machine check
+/// the revision in force to learn this, so it needs `deployer`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GetSecretUses {
+    /// The id of the client.
+    pub client: String,
+}
+
+impl AdminRequest for GetSecretUses {
+    type Reply = SecretUses;
+    const ROUTE: Route = Route::get("/v1/clients/secret-uses");
+    const PERMISSION: Permission = Permission::Deploy;
+}
+
+async fn get_secret_uses(
+    control: RegionControl,
+    request: Authorized<GetSecretUses>,
+) -> Result<SecretUses, AdminError> {
+    control.revisions()?.secret_uses(request.into_inner().client).await
+}
+
+/// Returns the federation document that the node applies.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GetFederationDocument {}
+
+impl AdminRequest for GetFederationDocument {
+    type Reply = FederationDocument;
+    const ROUTE: Route = Route::get("/v1/federation");
+    const PERMISSION: Permission = Permission::View;
+}
+
+async fn get_federation_document(
+    configured: watch::Receiver<Arc<LoadedConfig>>,
+    _: Authorized<GetFederationDocument>,
+) -> Result<FederationDocument, AdminError> {
+    Ok(configured.borrow().compiled.federation.clone())
+}
+
+/// Adds to a plan the amounts of data that it would affect for good. Counting takes time, so the task that
+/// follows revisions does not do it.
+#[derive(Clone)]
+struct Planner {
+    control: RegionControl,
+    custodian: CustodianSource,
+    facade: ActiveFacade,
+    viewers_turn: Arc<Mutex<()>>,
+}
+
+impl Planner {
+    fn new(parts: &AdminParts) -> Self {
+        Self {
+            control: parts.control.clone(),
+            custodian: Arc::clone(&parts.custodian),
+            facade: parts.facade.clone(),
+            viewers_turn: Arc::default(),
+        }
+    }
+
+    async fn add_counts(&self, plan: &mut Plan) {
+        if plan.irreversible.is_empty() {
+            return;
+        }
+        let affected: Vec<_> = plan.irreversible.iter().map(|change| &change.data).collect();
+        let stored = async { (self.custodian)()?.count(&affected).await.map_err(retention_error) };
+        let stored = stored.await.unwrap_or_else(|error| {
+            plan.warnings.push(not_counted(error));
+            Vec::new()
+        });
+        let revocations = self.count_revocations();
+        let mut stored = stored.into_iter();
+        for change in &mut plan.irreversible {
+            if matches!(change.data, AffectedData::Users { .. }) {
+                change.counts.clone_from(&revocations);
+            }
+            change.counts.extend(stored.next().unwrap_or_default());
+        }
+    }
+
+    /// Counts the revocations of the region's users. The ledger has only digests of them, which do not
+    /// show the provider.
+    fn count_revocations(&self) -> Vec<Count> {
+        let facade = self.facade.load();
+        let state = &facade.shared;
+        let view = state.revocations.ledger().load();
+        let now = state.clock.now();
+        let is_blocked = |row: &CutRow| row.blocked_until > Some(now);
+        let numbers = view.ledger.revocations(facade.policy().region_number).map(|owner| {
+            [
+                owner.subjects.iter().filter(|(_, row)| is_blocked(row)).count() as u64,
+                owner.accounts.iter().filter(|(_, row)| is_blocked(row)).count() as u64,
+                owner.ended_logins,
+            ]
+        });
+        let count = |(what, number): (&str, u64)| Count {
+            what: format!("{what}, of all providers"),
+            number,
+            is_complete: true,
+        };
+        let names = ["blocks of users", "disabled accounts", "logouts"];
+        names.into_iter().zip(numbers.unwrap_or_default()).map(count).collect()
+    }
+}
+
+fn not_counted(why: impl std::fmt::Display) -> String {
+    format!("records and stored logins were not counted: {why}")
+}

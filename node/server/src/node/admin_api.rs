@@ -1,0 +1,140 @@
+//! Connects the admin API to the parts of the node, and supervises its tasks.
+
+use std::sync::Arc;
+
+use exequatur_cluster::consensus::Consensus;
+use exequatur_control::{RegionControl, RevisionsHandle};
+use exequatur_operator::{AdminListener, AdminService, RoleSource, ServiceParts, manage::Overview};
+use tokio::sync::watch;
+
+use super::{
+    background_tasks::TaskParts,
+    inventory::{borders, signing_keys},
+    overview::FederationWatch,
+    tasks::Tasks,
+};
+use crate::admin::{
+    self, AdminParts, CustodianSource, NodeView, OverviewSource, SubjectService,
+    revocations::Revoker,
+};
+
+/// Selects what the handlers need. Other regions' requests about a person are answered as long as the
+/// result exists.
+pub(super) fn connect(
+    serving: &TaskParts,
+    consensus: &Arc<Consensus>,
+    control: RegionControl,
+    federation: Arc<FederationWatch>,
+) -> AdminParts {
+    let TaskParts { active, state, health, drills, .. } = serving;
+    let custodian: CustodianSource = Arc::new({
+        let serving = serving.clone();
+        move || serving.custodian()
+    });
+    let overview: OverviewSource = Arc::new({
+        let sources = Arc::new((serving.clone(), Arc::clone(&federation), control.clone()));
+        move || {
+            let sources = Arc::clone(&sources);
+            Box::pin(async move { overview(&sources.0, &sources.1, &sources.2).await })
+        }
+    });
+    let view = NodeView {
+        consensus: Arc::clone(consensus),
+        view_age: Arc::clone(&state.view_age),
+        drills: Arc::clone(drills),
+        facade: active.facade.clone(),
+    };
+    AdminParts {
+        audit: state.audit.clone(),
+        configured: active.settings.configured.subscribe(),
+        consensus: Arc::clone(consensus),
+        control,
+        drills: Arc::clone(drills),
+        facade: active.facade.clone(),
+        health: Arc::clone(health),
+        overview,
+        pending_revocations: Arc::new(move || federation.summary().pending_revocations),
+        revoker: revoker(serving, Arc::clone(consensus)),
+        subjects: SubjectService::new(
+            active.facade.clone(),
+            Arc::clone(&custodian),
+            Arc::clone(consensus),
+            serving.recorder(),
+        ),
+        custodian,
+        view: Arc::new(view),
+    }
+}
+
+pub(super) fn revoker(serving: &TaskParts, consensus: Arc<Consensus>) -> Revoker {
+    Revoker {
+        facade: serving.active.facade.clone(),
+        consensus,
+        key_rotator: Arc::clone(&serving.key_rotator),
+        store: Arc::clone(&serving.store),
+    }
+}
+
+/// Asks every node, and returns what works.
+async fn overview(
+    serving: &TaskParts,
+    federation: &FederationWatch,
+    control: &RegionControl,
+) -> Overview {
+    let TaskParts { active, health, drills, state, .. } = serving;
+    let regions = federation.regions().await;
+    let served = active.prepared().await;
+    // An operator who has just tried a channel must not see the verdict of a second ago.
+    state.logout_channels.check(&served.own.policy, state.clock.now());
+    Overview {
+        regions,
+        faults: health.faults(),
+        agreements: control.agreements().open_agreements().await,
+        configuration: control.revisions().ok().map(RevisionsHandle::overview),
+        transmitters: state.logout_channels.transmitters(&served.own.policy),
+        logout_clients: state.logout_channels.logout_clients(&served.own.policy),
+        borders: borders(&served, &state.revocations.current(), state.clock.now()),
+        signing_keys: signing_keys(&served, &state.revocations.ledger().load().ledger),
+        last_drill: drills.last_outcome(),
+    }
+}
+
+/// Serves the API until `stopped`. Its tasks do not end before the other tasks of the node.
+pub(super) fn serve(
+    tasks: &mut Tasks,
+    serving: &TaskParts,
+    parts: &AdminParts,
+    listeners: Vec<AdminListener>,
+    roles: RoleSource,
+    stopped: &watch::Receiver<bool>,
+) {
+    if listeners.is_empty() {
+        return;
+    }
+    let service_parts = ServiceParts {
+        recorder: serving.recorder(),
+        counted: Arc::clone(&serving.state.counted),
+        clock: Arc::clone(&serving.state.clock),
+        roles,
+    };
+    let (service, worker) = AdminService::new(admin::api(), parts, service_parts);
+    tasks.spawn(async move {
+        worker.run().await;
+        // The worker ends with the listener when the node stops. The task must not end before the
+        // others.
+        std::future::pending::<()>().await;
+    });
+    for listener in listeners {
+        let (service, mut stopped) = (service.clone(), stopped.clone());
+        tasks.spawn(async move {
+            let stop = async move {
+                // An error means that the node has been dropped, which also ends the service.
+                let _ = stopped.wait_for(|stopped| *stopped).await;
+            };
+            listener.serve(service, stop).await;
+            // The listener has ended because the node is stopping. The task must not end before the
+            // others.
+            std::future::pending::<()>().await;
+        });
+    }
+}
