@@ -128,7 +128,8 @@ fn the_plan_of_a_viewer_opens_no_file_and_calls_no_server_and_that_of_an_operato
 
     remote.run_as("ci", &token, &["plan"]).done();
     wait_until("the operator's check", || trap.visits() > 0);
-    let recorded = remote.lab.actions("plan").concat();
+    let recorded = remote.lab.actions("describe_change").concat();
+    assert!(remote.lab.actions("plan").concat().contains("spiffe://test/ci"));
     for part in ["spiffe://test/ci", &trap.url("/trap"), "with the token in \\\"provider.token"] {
         assert!(recorded.contains(part), "{part}: {recorded}");
     }

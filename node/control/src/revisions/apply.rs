@@ -18,7 +18,7 @@ use exequatur_platform::{entropy::draw, error_chain::with_causes, failpoint};
 use exequatur_policy::{
     change::IrreversibleChange,
     revision::{Fingerprint, Head, RevisionHeader, Trial, changed_tables, describe_change},
-    rollout::BUCKETS,
+    rollout::{BUCKETS, StopLimits},
 };
 use exequatur_store::{HEAD_NOTE, Note, StoreError};
 use tokio::time::{Instant, sleep};
@@ -340,8 +340,15 @@ impl Revisions {
         head: &Head,
     ) -> Result<u64, AdminError> {
         // The records of the differences name a revision, but neither a share nor a withdrawal.
-        if head.trial.is_some() {
-            action.describe(&target, &[]).await?;
+        if let Some(Trial { limits, withdrawn, .. }) = &head.trial {
+            let StopLimits { refusals, errors, delay_us } = limits;
+            let detail = withdrawn.clone().unwrap_or_else(|| {
+                format!(
+                    "limits: {refusals} refusals and {errors} errors in {BUCKETS} subjects, and a \
+                     delay of {delay_us} microseconds"
+                )
+            });
+            action.describe(&target, &[detail]).await?;
         }
         action.set_target(target);
         failpoint!("apply-recorded");
