@@ -208,6 +208,16 @@ pub(super) fn write_plan(plan: &NodePlan, out: &mut dyn Write) -> io::Result<()>
     if plan.ends_trial {
         writeln!(out, "a candidate is being tried, which a plain apply ends")?;
     }
+    if !plan.needs_admin.is_empty() {
+        writeln!(
+            out,
+            "needs the role `admin`, because it changes {}",
+            plan.needs_admin.join(" and ")
+        )?;
+    }
+    if plan.keeps_roles {
+        writeln!(out, "keeps the roles in force, because a rollback changes no role")?;
+    }
     for period in &plan.kept_periods {
         writeln!(out, "keeps {period}, because a rollback shortens no period")?;
     }

@@ -22,6 +22,8 @@ pub enum Feature {
     LoginsInTerms,
     /// A region withdraws a stand-in alone, before all regions have changed the document.
     StandInWithdrawal,
+    /// A revision can have the table `[roles]`.
+    RolesInRevision,
 }
 
 impl Feature {
@@ -34,7 +36,8 @@ impl Feature {
             | Self::SealedLiveTokens
             | Self::UpstreamSettings
             | Self::LoginsInTerms
-            | Self::StandInWithdrawal => 2,
+            | Self::StandInWithdrawal
+            | Self::RolesInRevision => 2,
         }
     }
 }

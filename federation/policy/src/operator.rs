@@ -174,7 +174,9 @@ pub enum NoRole {
     NoCertificate,
     #[error("the certificate has {got} SAN URIs, but must have exactly one")]
     NotOneUri { got: usize },
-    #[error("the certificate's SAN URI has no role: list it in `admin.roles` of the region file")]
+    #[error(
+        "the certificate's SAN URI has no role: an admin must list it in `[roles]` of the region file, and apply that"
+    )]
     NotListed,
     #[error("user {uid} is neither the node's user nor root")]
     OtherUser { uid: u32 },
@@ -368,6 +370,28 @@ impl Roles {
             roles.entry(uri).or_default().insert(role);
         }
         Self(roles)
+    }
+
+    /// Returns whether one of the roles of a SAN URI has a permission.
+    #[must_use]
+    pub fn permits(&self, uri: &str, permission: Permission) -> bool {
+        self.0.get(uri).into_iter().flatten().any(|role| role.may(permission))
+    }
+
+    /// Returns whether any operator has the role `admin`.
+    #[must_use]
+    pub fn has_admin(&self) -> bool {
+        self.0.values().any(|roles| roles.contains(&Role::Admin))
+    }
+
+    /// Returns whether `other` permits each operator all that these roles do.
+    #[must_use]
+    pub fn is_within(&self, other: &Self) -> bool {
+        let is_covered = |uri: &String, role: &Role| {
+            let mut theirs = other.0.get(uri).into_iter().flatten();
+            theirs.any(|had| had == role || *had == Role::Admin || *role == Role::Viewer)
+        };
+        self.0.iter().all(|(uri, roles)| roles.iter().all(|role| is_covered(uri, role)))
     }
 
     /// Returns every SAN URI that has a role, in order.

@@ -6,6 +6,7 @@ use exequatur_operator::{
     AdminError, RecordedAction,
     manage::{ApplyOutcome, ApplyRequest},
 };
+use exequatur_policy::operator::Permission;
 
 use crate::{AgreementKeeper, RevisionsHandle};
 
@@ -38,8 +39,8 @@ impl RegionControl {
         &self.agreements
     }
 
-    /// Puts a revision in force, or tries it. The operator thereby approves what it sends to other
-    /// regions.
+    /// Puts a revision in force, or tries it. An `admin` thereby approves what it sends to other
+    /// regions. A `deployer` approves nothing.
     ///
     /// # Errors
     /// The request does not permit all that it would do, a machine cannot serve the revision, or the
@@ -50,12 +51,23 @@ impl RegionControl {
         request: ApplyRequest,
     ) -> Result<ApplyOutcome, AdminError> {
         let revisions = self.revisions()?;
-        let mut regions = self.agreements.approved_regions();
+        let approves = action.operator().may(Permission::Administer);
+        let mut regions = if approves { self.agreements.approved_regions() } else { Vec::new() };
         let before = revisions.overview().revision.map(|header| header.number);
         let mut outcome = revisions.apply(action, request).await?;
         // The plan has not shown the changes of a revision in between.
         regions.retain(|_| before.is_some_and(|before| before + 1 == outcome.revision));
         Box::pin(self.agreements.complete_apply(action, &regions, &mut outcome)).await;
+        for open in outcome.agreements.iter().filter(|_| !approves) {
+            if open.unapproved().is_some_and(|proposal| !proposal.is_rejected) {
+                outcome.warnings.push(format!(
+                    "the apply of a deployer approves nothing: an operator with the role `admin` must \
+                     run `exequatur approve {}`",
+                    open.region
+                ));
+            }
+        }
+        outcome.warnings.dedup();
         Ok(outcome)
     }
 }

@@ -154,6 +154,12 @@ pub struct Plan {
     /// The audit periods in force that a rollback keeps, because the earlier revision has shorter ones.
     #[serde(default)]
     pub kept_periods: Vec<String>,
+    /// True if a rollback keeps the roles in force, because the earlier revision has others.
+    #[serde(default)]
+    pub keeps_roles: bool,
+    /// The changed keys that only an operator with the role `admin` may change.
+    #[serde(default)]
+    pub needs_admin: Vec<String>,
     /// The revisions that were made from other files since these ones last matched.
     pub overwrites: Vec<u64>,
     /// All that would go to each region to which more goes than now, in the words that its operators see.

@@ -88,7 +88,7 @@ const REVERSIBLE: &str = "
     upstream.user_api.control_user upstream.user_api.outage_max upstream.user_api.preset
     upstream.user_api.scope upstream.user_api.secret_file upstream.user_api.token_endpoint
     upstream.user_api.token_file upstream.user_api.url
-    upstream.security_events.silence_max
+    upstream.security_events.silence_max roles
     upstream.security_events.effects upstream.security_events.effects.change_type
     upstream.security_events.effects.credential_type upstream.security_events.effects.effect
     upstream.security_events.effects.event upstream.security_events.effects.initiating_entity

@@ -82,19 +82,21 @@ pub(crate) fn node_permits(compiled: &CompiledConfig) -> BTreeSet<Permit> {
         sentences
             .push((Topic::Provider, format!("this region serves {}", users.describe(provider))));
     }
-    if let Some(Admin { client_ca, roles, .. }) = &compiled.settings.admin {
-        for (uri, role) in roles.iter().flat_map(|(uri, all)| all.iter().map(move |one| (uri, one)))
-        {
+    if let Some(Admin { client_ca, .. }) = &compiled.settings.admin {
+        sentences.push((Topic::Operator, format!("the CAs in {client_ca:?} certify operators")));
+    }
+    for (uri, roles) in compiled.settings.effective_roles().iter() {
+        for role in roles {
             let may = match role {
-                Role::Viewer => "read the node's state",
-                Role::Deployer => "plan, apply and roll back the configuration",
+                Role::Viewer => "read the status and the configuration",
+                Role::Deployer => "plan, apply and roll back, and so get any user's token",
                 Role::Responder => "revoke, block, drain, evacuate and run drills",
                 Role::Privacy => "report and erase one person's data, and add holds",
                 Role::Auditor => "export and verify the audit log",
-                Role::Admin => "do everything",
+                Role::Admin => "do everything, also approve and change roles",
             };
-            let text = format!("`{uri}` may {may}, with a certificate of the CAs in {client_ca:?}");
-            sentences.push((Topic::Operator, text));
+            sentences
+                .push((Topic::Operator, format!("`{uri}` has the role `{role}`: it may {may}")));
         }
     }
     for home in compiled.homes.keys() {

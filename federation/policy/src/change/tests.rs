@@ -205,7 +205,7 @@ fn new_credentials_and_stronger_logins_have_a_sentence() {
     for (from, to, sentence) in [
         (order, "['urn:example:mfa', 'urn:example:pwd']", "also counts as urn:example:mfa"),
         (order, &format!("{order}, from_amr.pwd = 'urn:example:mfa'"), "`pwd` counts as"),
-        ("'viewer'", "'operator'", "`spiffe://a` may read the node's state and make changes"),
+        ("'viewer'", "'operator'", "`spiffe://a` has the role `admin`: it may do everything"),
         (&hash("A"), &format!("{}, {}", hash("A"), hash("B")), "`batch` authenticates with a"),
         ("[\"eu\"]", "['eu', 'uk']", "whose /home_region is \"eu\" or \"uk\""),
     ] {

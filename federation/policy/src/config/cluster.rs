@@ -1,9 +1,6 @@
 //! Reads `[cluster]` and `[admin]`.
 
-use std::{
-    collections::BTreeMap,
-    path::{Component, Path, PathBuf},
-};
+use std::path::{Component, Path, PathBuf};
 
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -12,18 +9,14 @@ use super::{
     diagnostic::Report,
     key::{At, Key, Map, Required},
     listen::TlsTable,
+    roles::{self, Granted},
     scalar::AuthoritiesFile,
     schema::Mark,
     settings::{Admin, ClusterSettings, StoreEngine, StoreSettings},
 };
-use crate::operator::{Role, Roles};
 
 /// The maximum length of a host name (RFC 1035 section 2.3.4).
 const HOST_BYTES_MAX: usize = 253;
-
-/// The maximum number of operators. A longer list should be replaced by one certificate for a
-/// group.
-const ROLES_MAX: usize = 256;
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct ClusterTable {
@@ -52,26 +45,9 @@ pub(super) struct AdminTable {
     pub(super) tls: Required<TlsTable>,
     /// PEM file of the CA that signs operators' certificates.
     pub(super) client_ca: Required<AuthoritiesFile>,
-    /// Maps the SAN URI of an operator's certificate to a role. `operator` is the earlier name of
-    /// `admin`. Operators that are not listed are refused.
-    pub(super) roles: Required<Map<MachineRole>>,
-}
-
-/// A role in `admin.roles`, where the name of 0.2.0 stays valid.
-#[derive(Deserialize)]
-#[serde(transparent)]
-pub(super) struct MachineRole(Role);
-
-impl JsonSchema for MachineRole {
-    fn schema_name() -> std::borrow::Cow<'static, str> {
-        "MachineRole".into()
-    }
-
-    fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
-        let names: Vec<&str> =
-            Role::ALL.map(Role::as_str).into_iter().chain(["operator"]).collect();
-        schemars::json_schema!({ "type": "string", "enum": names })
-    }
+    /// The roles of operators on this machine, in the form of `[roles]`. They count only until a
+    /// revision has that table.
+    pub(super) roles: Key<Map<Granted>>,
 }
 
 /// Reads `[cluster]`.
@@ -116,25 +92,9 @@ pub(super) fn admin(key: &Key<AdminTable>, report: &mut Report<'_>) -> Option<Op
         return Some(None);
     }
     let table = key.at()?;
-    let mut roles = BTreeMap::new();
-    for (name, role) in table.roles.entries() {
-        if !name.starts_with("spiffe://") {
-            let message = format!("`{name}` is not the SAN URI of an operator's certificate");
-            let hint = "use a URI such as \"spiffe://example/operator/audit\"".to_owned();
-            report.error(&role.location, message, Some(hint));
-        }
-        roles.insert(name.clone(), role.value.0);
-    }
-    if table.roles.is_set && roles.is_empty() {
-        let message = "`roles` is empty, so every operator would be refused";
-        report.error(&table.roles.location, message, None);
-    }
-    if roles.len() > ROLES_MAX {
-        let message = format!("`roles` has more than {ROLES_MAX} names");
-        report.error(&table.roles.location, message, None);
-    }
+    let roles = roles::read(&table.roles, report).unwrap_or_default();
     let (tls, client_ca) = (table.tls.get()?.files()?, table.client_ca.string()?);
-    Some(Some(Admin { tls, client_ca, roles: Roles::new(roles) }))
+    Some(Some(Admin { tls, client_ca, roles }))
 }
 
 /// Returns why a text is not a host and port. An IPv6 address needs brackets.

@@ -66,6 +66,18 @@ pub fn with_machine_settings(revision: &str, machine: &str) -> Result<String, Me
     Ok(merged.to_string())
 }
 
+/// Returns the region file `earlier` with the `[roles]` of `in_force`, for a rollback. An operator rolls
+/// back in a hurry, to undo something else, and must not bring back one who was removed since.
+///
+/// # Errors
+/// One of the texts is not TOML.
+pub fn keep_roles(earlier: &str, in_force: &str) -> Result<String, MergeError> {
+    let parse = |text: &str| text.parse::<DocumentMut>().map_err(|_| MergeError);
+    let mut merged = parse(earlier)?;
+    replace(merged.as_item_mut(), &["roles"], parse(in_force)?.get("roles"))?;
+    Ok(merged.to_string())
+}
+
 /// Replaces the value at a path below a table, or removes it.
 pub(super) fn replace(
     table: &mut Item,

@@ -17,7 +17,7 @@ use super::{
     preset::Product,
     proxy, quasi, references,
     region_file::RegionFile,
-    resource,
+    resource, roles,
     settings::{Listen, NodeSettings},
     tables::Tables,
     transfer, upstream, upstream_ids, workload_checks,
@@ -212,6 +212,8 @@ fn settings(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<(NodeSetti
     let status_list = node::status_list(&root.status_list, report);
     let cluster = cluster::cluster(&root.cluster, report);
     let admin = cluster::admin(&root.admin, report);
+    let roles = roles::read(&root.roles, report);
+    check_roles(root, report);
     let proxy = root.proxy.at().and_then(|table| proxy::compile(table, report));
     if let Some(listen) = &listen {
         check_listeners(root, listen, report);
@@ -227,6 +229,7 @@ fn settings(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<(NodeSetti
         upstreams: BTreeMap::new(),
         cluster: cluster?,
         admin: admin?,
+        roles,
         proxy,
     };
     cluster::place_beside_database(&root.cluster, &settings.store, &mut settings.cluster);
@@ -307,6 +310,22 @@ fn check_listeners(root: &At<RegionFile>, listen: &Listen, report: &mut Report<'
             "the operator's service would listen on the network, but `[admin]` is missing";
         let hint = "add the table `[admin]`, or remove `admin`".to_owned();
         report.error(&table.admin.location, message, Some(hint));
+    }
+}
+
+/// Warns if `[admin]` has two lists of roles to choose from, or none.
+fn check_roles(root: &At<RegionFile>, report: &mut Report<'_>) {
+    let Some(admin) = root.admin.at() else { return };
+    if root.roles.is_set && admin.roles.is_set {
+        let message = "`admin.roles` has no effect once a revision has `[roles]`";
+        let hint = "remove `admin.roles` after you have applied this file".to_owned();
+        report.warning(&admin.roles.location, message, Some(hint));
+    }
+    if !root.roles.is_set && admin.roles.entries().next().is_none() {
+        let message = "this file gives no operator a role, so `[admin]` alone lets nobody in";
+        let hint =
+            "add `[roles]` with a line such as \"spiffe://example/operator/lead\" = \"admin\"";
+        report.warning(&admin.location, message, Some(hint.to_owned()));
     }
 }
 

@@ -13,11 +13,12 @@ use super::{
     condition::ConditionTable,
     federation::RegionTable,
     freshness::RevocationTable,
-    key::{Key, List, Required},
+    key::{Key, List, Map, Required},
     listen::ListenTable,
     node::{AuditTable, KeysTable, LimitsTable, StatusListTable, StoreTable},
     proxy::ProxyTable,
     resource::ResourceTable,
+    roles::Granted,
     schema::{Field, Mark, Scope, derive, fields},
     stand_in::StandInTable,
     transfer::{ImportTable, TransferTable},
@@ -51,6 +52,11 @@ pub(super) struct RegionFile {
     #[schemars(transform = Scope::Operational)]
     #[schemars(transform = Mark::Machine)]
     pub(super) admin: Key<AdminTable>,
+    /// Maps the SAN URI of an operator's certificate to a role, or to several. Operators that are not
+    /// listed are refused. Only an `admin` may change this table, a rollback keeps it, and no later
+    /// revision may lack it. `operator` is the earlier name of `admin`.
+    #[schemars(transform = Scope::Operational)]
+    pub(super) roles: Key<Map<Granted>>,
     /// The proxy for everything that the node and its commands fetch over https. Without this table,
     /// the variables `HTTPS_PROXY` and `NO_PROXY` apply.
     #[schemars(transform = Scope::Operational)]

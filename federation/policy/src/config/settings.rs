@@ -38,8 +38,19 @@ pub struct NodeSettings {
     pub cluster: ClusterSettings,
     /// The operator's service over TCP, if configured.
     pub admin: Option<Admin>,
+    /// The table `[roles]`, if the revision has it. See [`Self::effective_roles`].
+    pub roles: Option<Roles>,
     /// The proxy, or `None` for that of the environment.
     pub proxy: Option<ProxySettings>,
+}
+
+impl NodeSettings {
+    /// Returns the roles that count: those of the revision, or without them, those of the machine.
+    #[must_use]
+    pub fn effective_roles(&self) -> Roles {
+        let of_machine = || self.admin.as_ref().map(|admin| &admin.roles);
+        self.roles.as_ref().or_else(of_machine).cloned().unwrap_or_default()
+    }
 }
 
 /// The HTTP proxy for fetches.
@@ -75,7 +86,7 @@ pub struct Admin {
     pub tls: TlsFiles,
     /// The PEM file of the CA that signs operators' certificates.
     pub client_ca: String,
-    /// The roles of the operators.
+    /// The machine's own list of roles: see [`NodeSettings::effective_roles`].
     pub roles: Roles,
 }
 

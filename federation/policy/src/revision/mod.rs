@@ -4,6 +4,7 @@
 //! identity key signs. Each header names its content and its parent by digest. The [`Head`] names the
 //! revision in force, so it vouches for the whole history.
 
+mod authority;
 mod credentials;
 mod providers;
 mod record;
@@ -11,6 +12,7 @@ mod record;
 mod tests;
 
 pub use crate::content::{Fingerprint, RevisionContent};
+pub use authority::{Author, AuthorRefusal, Succession};
 pub use credentials::{Credentials, secret_fingerprint};
 pub use providers::{Provider, ProviderHistory, ProviderPeriod, SearchScope, SearchedIssuer};
 pub use record::{describe_change, record_parts, without_queries};

@@ -150,6 +150,12 @@ impl Revisions {
                  last one: {refusal}"
             ));
         }
+        let roles = &self.served.prepared.configured().compiled.settings.roles;
+        if roles.is_some() && *roles != started.compiled.settings.roles {
+            return Err("the database has no revision, and the files have other roles than this \
+                 machine's copy of the last one: correct `[roles]`, and run `exequatur apply` on this machine"
+                .to_owned());
+        }
         let header = RevisionHeader {
             region: started.compiled.policy.region.to_string(),
             number: 1,
@@ -207,6 +213,7 @@ impl Revisions {
     ) -> Result<ApplyOutcome, AdminError> {
         check_reason(request.reason.as_deref())?;
         let checked = Box::pin(self.compare(request.source.clone())).await?;
+        self.check_author(action.operator(), &checked)?;
         check_request(&request, &checked).map_err(refused)?;
         Box::pin(self.check_for_apply(action, &checked)).await?;
         if let Some(configured) = &checked.with_port {
@@ -286,7 +293,7 @@ impl Revisions {
         if is_own_file && next.trial.is_none() {
             self.matched = Some(digest);
         }
-        let equals = rollback_to.filter(|_| plan.kept_periods.is_empty());
+        let equals = rollback_to.filter(|_| plan.kept_periods.is_empty() && !plan.keeps_roles);
         Ok(ApplyOutcome { equals, warnings, ..self.confirm(note, &silent).await })
     }
 

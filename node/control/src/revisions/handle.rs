@@ -1,5 +1,7 @@
 //! The operators' access to the task that follows revisions.
 
+use std::sync::Arc;
+
 use exequatur_operator::{
     AdminError, Cause, RecordedAction,
     manage::{
@@ -7,13 +9,14 @@ use exequatur_operator::{
         ShownCandidate, ShownRevision, Source,
     },
 };
-use exequatur_policy::revision::ProviderPeriod;
+use exequatur_policy::{operator::Roles, revision::ProviderPeriod};
 use futures_util::future::BoxFuture;
 use tokio::sync::{oneshot, watch};
 
 use super::{
     Revisions,
     queue::{Entrance, Job, Lane},
+    roles::{unknown_roles, without_foreign_path},
 };
 
 /// Passes requests to the task. It is cheap to clone.
@@ -23,6 +26,7 @@ use super::{
 pub struct RevisionsHandle {
     pub(super) requests: Entrance<Job>,
     pub(super) overview: watch::Receiver<ConfigurationOverview>,
+    pub(super) roles: watch::Receiver<Option<Arc<Roles>>>,
 }
 
 impl RevisionsHandle {
@@ -30,6 +34,15 @@ impl RevisionsHandle {
     #[must_use]
     pub fn overview(&self) -> ConfigurationOverview {
         self.overview.borrow().clone()
+    }
+
+    /// Returns the roles of the revision in force, never those of a candidate. This needs no database, so
+    /// operators can revoke while it is down.
+    ///
+    /// # Errors
+    /// The machine knows that it lacks the revision in force.
+    pub fn roles(&self) -> Result<Arc<Roles>, AdminError> {
+        self.roles.borrow().clone().ok_or_else(unknown_roles)
     }
 
     /// Compares a source with the revision in force. This opens no file that the source names and calls
@@ -49,6 +62,7 @@ impl RevisionsHandle {
     pub async fn check(&self, action: &RecordedAction, source: Source) -> Result<Plan, AdminError> {
         // `config rollback` begins with the plan for an earlier revision.
         let lane = if matches!(source, Source::Revision(_)) { Lane::Changes } else { Lane::Checks };
+        let source = without_foreign_path(source, action.operator());
         let action = action.clone();
         self.ask(lane, |task| Box::pin(async move { task.plan(&action, source).await })).await
     }
@@ -60,6 +74,8 @@ impl RevisionsHandle {
         action: &RecordedAction,
         request: ApplyRequest,
     ) -> Result<ApplyOutcome, AdminError> {
+        let source = without_foreign_path(request.source, action.operator());
+        let request = ApplyRequest { source, ..request };
         let action = action.clone();
         self.ask(Lane::Changes, |task| Box::pin(async move { task.apply(&action, request).await }))
             .await

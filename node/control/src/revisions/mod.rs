@@ -14,6 +14,7 @@ mod history;
 mod machines;
 mod plan;
 mod queue;
+mod roles;
 mod saved;
 mod watch;
 
@@ -43,6 +44,7 @@ use exequatur_platform::{
 };
 use exequatur_policy::{
     client::ClientAuth,
+    operator::Roles,
     revision::{Fingerprint, Head, RevisionContent, RevisionHeader, secret_fingerprint},
 };
 use exequatur_store::{HEAD_NOTE, StoreError};
@@ -143,6 +145,8 @@ pub struct Revisions {
     condition: Condition,
     requests: Queue<Job>,
     overview: latest::Sender<ConfigurationOverview>,
+    /// The roles of the revision in force, or `None` while this machine does not know them.
+    roles: latest::Sender<Option<Arc<Roles>>>,
 }
 
 /// A content that this machine can serve.
@@ -198,6 +202,7 @@ impl Revisions {
             condition: health.condition("configuration"),
             requests: Queue::new(),
             overview: latest::Sender::default(),
+            roles: latest::Sender::default(),
             parts,
         })
     }
@@ -208,6 +213,7 @@ impl Revisions {
         RevisionsHandle {
             requests: self.requests.entrance.clone(),
             overview: self.overview.subscribe(),
+            roles: self.roles.subscribe(),
         }
     }
 
@@ -260,6 +266,8 @@ impl Revisions {
         }
         if fault.is_none() {
             fault = self.follow_head(announced, read.as_ref().err()).await.err();
+        } else {
+            self.publish_roles(None);
         }
         self.set_fault(fault, read.is_ok().then_some(began));
         if read.is_ok() {
@@ -303,6 +311,7 @@ impl Revisions {
         let (ledgers, ours) = (announced.map_or(0, |it| it.version), self.head.as_ref());
         self.is_behind_ledger = ledgers > ours.map_or(0, |(_, head)| head.number);
         let Some((note, head)) = ours.filter(|_| !self.is_behind_ledger).cloned() else {
+            self.publish_roles(None);
             return Err(match unread {
                 Some(error) => format!("the revision in force cannot be read: {error}"),
                 None => format!(
@@ -320,7 +329,10 @@ impl Revisions {
                 return Err(fault.clone());
             }
             self.state.head = note;
+            let header = head.revision;
             if let Err(cause) = self.load(note, head).await {
+                let roles = self.read_roles(header).await;
+                self.publish_roles(roles);
                 let fault = format!(
                     "revision {number} is in force, but this machine cannot load it: {cause}. Repair \
                      that, or run `exequatur apply` with files that work"
@@ -331,10 +343,13 @@ impl Revisions {
         }
         let digest = FixedBytes(self.served.prepared.policy().own_digest);
         if announced.is_some_and(|it| it.version == number && it.digest != digest) {
+            self.publish_roles(None);
             return Err(format!(
                 "the ledger has another revision {number} than this machine: run `exequatur apply`"
             ));
         }
+        let settings = &self.served.prepared.configured().compiled.settings;
+        self.publish_roles(Some(settings.effective_roles()));
         Ok(())
     }
 

@@ -7,7 +7,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use exequatur_core::fixed::FixedBytes;
-use exequatur_ledger::CutRow;
+use exequatur_ledger::{CutRow, Feature};
 use exequatur_membership::LoadedConfig;
 use exequatur_operator::{
     AdminError, RecordedAction,
@@ -18,11 +18,11 @@ use exequatur_policy::{
     agreement::Terms,
     change::{ActiveBlocks, IrreversibleChange, Summary},
     client::{ClientAuth, ClientId},
-    config::{CompiledConfig, ConfigPart, keep_longer_periods},
+    config::{CompiledConfig, ConfigPart, keep_longer_periods, keep_roles},
     region_policy::RegionPolicy,
     revision::{
-        Credentials, Fingerprint, History, RevisionContent, RevisionHeader, secret_fingerprint,
-        without_queries,
+        Credentials, Fingerprint, History, RevisionContent, RevisionHeader, Succession,
+        secret_fingerprint, without_queries,
     },
 };
 
@@ -30,6 +30,7 @@ use super::{
     Candidate, Revisions,
     archive::encode,
     files::{machine_changes_in, with_peer_port},
+    roles::refusal_error,
 };
 
 /// What a viewer's plan says about itself.
@@ -171,10 +172,15 @@ impl Revisions {
     /// stopped now, and its stand-ins.
     fn check_feature_level(&self, compiled: &CompiledConfig) -> Result<(), String> {
         let ledger = self.parts.ledger.ledger();
-        let needed = exequatur_ledger::Feature::UpstreamSettings;
-        let newer =
+        let of_upstream =
             compiled.policy.upstreams.values().find_map(|upstream| upstream.level_2_setting);
-        let Some(setting) = newer.filter(|_| !ledger.has_feature(needed)) else { return Ok(()) };
+        let roles = compiled.settings.roles.as_ref().map(|_| "`[roles]`");
+        let lacking = [(of_upstream, Feature::UpstreamSettings), (roles, Feature::RolesInRevision)]
+            .into_iter()
+            .find_map(|(setting, needed)| {
+                Some((setting.filter(|_| !ledger.has_feature(needed))?, needed))
+            });
+        let Some((setting, needed)) = lacking else { return Ok(()) };
         Err(format!(
             "{setting} needs feature level {0}, and level {1} is in force: remove it, or update \
              every node and run `exequatur node raise-level {0}`",
@@ -274,7 +280,15 @@ impl Revisions {
                 configured = self.compile(content.clone()).await.map_err(unusable)?;
             }
         }
+        let keeps_roles = rollback_to.is_some()
+            && configured.compiled.settings.roles != old.compiled.settings.roles;
+        if keeps_roles {
+            content.region = keep_roles(&content.region, &old.content.region).map_err(failed)?;
+            configured = self.compile(content.clone()).await.map_err(unusable)?;
+        }
         let new = &configured.compiled;
+        let succession = Succession { old: &old.compiled, new };
+        succession.check().map_err(|refusal| refusal_error(&refusal))?;
         let digest = encode(&content).1;
         let values = Fingerprint(new.policy.values.digest());
         let has_changes =
@@ -285,7 +299,7 @@ impl Revisions {
             proposes: Terms::proposed(
                 &self.served.prepared.configured().compiled,
                 new,
-                self.parts.ledger.ledger().has_feature(exequatur_ledger::Feature::LoginsInTerms),
+                self.parts.ledger.ledger().has_feature(Feature::LoginsInTerms),
             ),
             // The author of the files could make two contents with the same beginning of a digest.
             id: Fingerprint::new(format!("{digest} {note:?} {parent:?}").as_bytes()).to_string(),
@@ -294,6 +308,8 @@ impl Revisions {
             ends_trial: head.is_some_and(|head| head.running_trial().is_some()),
             irreversible: self.irreversible(&old.compiled, new),
             kept_periods,
+            keeps_roles,
+            needs_admin: succession.admin_keys(),
             ..Plan::default()
         };
         // The ledger has a digest of the revision in force, which can vouch for files that equal it.
@@ -306,6 +322,15 @@ impl Revisions {
             plan.irreversible.push(IrreversibleChange::unknown());
         }
         plan.warnings.extend(gap.map(|gap| format!("the history is not complete, so a credential that comes back may not be recognised: {gap}")));
+        if old.compiled.settings.roles.is_none() && new.settings.roles.is_some() {
+            plan.warnings.push("from now on `admin.roles` has no effect on any machine".to_owned());
+        }
+        if in_force.is_none() && new.settings.roles.is_some() {
+            plan.warnings.push(
+                "the roles in force are unknown, so check that `[roles]` names no removed operator"
+                    .to_owned(),
+            );
+        }
         let with_port = is_own_file.then(|| with_peer_port(&self.started, &content)).flatten();
         plan.opens_peer_port =
             with_port.as_ref().and_then(|next| next.compiled.settings.listen.peer);

@@ -1,8 +1,8 @@
 //! Applies the machine's files without an operator: always with `run --watch`, and once after SIGHUP.
 //!
 //! Files count when all running machines have had the same ones for a while, so pods that get a new
-//! ConfigMap at different times do not fight. A watch never restores a credential, and never makes a
-//! change that cannot be undone: no person reads its plan.
+//! ConfigMap at different times do not fight. A watch never restores a credential, never gives an
+//! operator a role, and never makes a change that cannot be undone: no person reads its plan.
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,7 +21,7 @@ use super::{
 };
 
 /// The operator of the revisions that a watch makes.
-const WATCH: &str = "watch";
+pub(super) const WATCH: &str = "watch";
 /// The interval at which the files are read.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
 /// The time for which all machines must have had the same files. Each machine waits this much longer
@@ -152,6 +152,7 @@ impl Revisions {
     /// Repeats the checks of an apply, as far as the audit log has them already.
     async fn rehearse(&mut self, request: &ApplyRequest) -> Result<(), AdminError> {
         let compared = Box::pin(self.compare(request.source.clone())).await?;
+        self.check_author(&Operator::node(WATCH), &compared)?;
         check_request(request, &compared).map_err(AdminError::refused)?;
         if self.has_recorded_check(WATCH, compared.digest) {
             Box::pin(self.check_here(&compared)).await?;

@@ -21,10 +21,7 @@ use exequatur_platform::{
     },
     telemetry::metrics::Metrics,
 };
-use exequatur_policy::{
-    config::{NodeSettings, OperationsHosts, Transport},
-    operator::Roles,
-};
+use exequatur_policy::config::{NodeSettings, OperationsHosts, Transport};
 use futures_util::FutureExt as _;
 use http::{StatusCode, header, request::Parts};
 use tokio::sync::watch;
@@ -139,7 +136,7 @@ pub(super) async fn admin<M: Machine>(
     configured: &LoadedConfig,
     machine: &M,
     metrics: &Arc<Metrics>,
-) -> Result<(Vec<AdminListener>, Roles), AdminListenError> {
+) -> Result<Vec<AdminListener>, AdminListenError> {
     let (settings, directory) = (&configured.compiled.settings, &configured.directory);
     let remote = settings.listen.admin.zip(settings.admin.as_ref());
     let remote = remote.map(|(address, admin)| AdminEndpoint::Tcp {
@@ -156,7 +153,7 @@ pub(super) async fn admin<M: Machine>(
     {
         listeners.extend(machine.listen_for_operators(endpoint, metrics).await?);
     }
-    Ok((listeners, settings.admin.as_ref().map(|admin| admin.roles.clone()).unwrap_or_default()))
+    Ok(listeners)
 }
 
 /// Opens a listener on the address of a setting.

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use exequatur_audit::Event;
 use exequatur_cluster::consensus::{Consensus, StandInResponder};
+use exequatur_control::RegionControl;
 use exequatur_drill::DrillRunner;
 use exequatur_issuance::{drills::Drills, issuance_gate::IssuanceGate, keyring::KeyRing};
 use exequatur_ledger::PolicyVersion;
 use exequatur_membership::{ClusterPart, Registry, RequiredProposals};
-use exequatur_operator::AdminListener;
+use exequatur_operator::{AdminListener, RoleSource};
 use exequatur_platform::seams::Seams;
 use exequatur_platform::telemetry::operations::operations_router;
-use exequatur_policy::operator::Roles;
 use exequatur_revocation::OutboxSender;
 use tokio::sync::watch;
 
@@ -29,7 +29,7 @@ pub(super) struct Member {
     issuance_gate: IssuanceGate,
     anchoring: AnchorTask,
     sender: OutboxSender,
-    admin: (Vec<AdminListener>, Roles),
+    admin: Vec<AdminListener>,
     registry: Arc<Registry>,
 }
 
@@ -51,7 +51,7 @@ impl Member {
         issuance_gate: IssuanceGate,
         anchoring: AnchorTask,
         sender: OutboxSender,
-        admin: (Vec<AdminListener>, Roles),
+        admin: Vec<AdminListener>,
         cluster: &ClusterPart,
     ) -> Self {
         let registry = Arc::clone(&cluster.registry);
@@ -60,7 +60,7 @@ impl Member {
 
     /// Returns the event about the operators' CA of the start, if operators connect over TCP.
     pub(super) fn operators_authorities(&self) -> Vec<Event> {
-        self.admin.0.iter().filter_map(AdminListener::authorities_event).collect()
+        self.admin.iter().filter_map(AdminListener::authorities_event).collect()
     }
 
     /// Starts all tasks. The operator service runs until `stopped`. Returns the routes of the
@@ -95,6 +95,7 @@ impl Member {
         exchange_health(parts, serving, consensus);
         let federation = FederationWatch::new(serving, Arc::clone(consensus));
         let agreements = Arc::clone(control.agreements());
+        let roles = role_source(serving, &control);
         let admin = admin_api::connect(serving, consensus, control, Arc::clone(&federation));
         let runner = DrillRunner {
             region: Arc::<NodeView>::clone(&admin.view),
@@ -116,12 +117,19 @@ impl Member {
         if let Some(revisions) = revisions {
             parts.forever(revisions.run());
         }
-        let (listeners, roles) = self.admin;
-        let roles = Arc::new(roles);
-        let roles = Arc::new(move || Ok(Arc::clone(&roles)));
-        admin_api::serve(parts, serving, &admin, listeners, roles, stopped);
+        admin_api::serve(parts, serving, &admin, self.admin, roles, stopped);
         operations_router(Arc::clone(health), Arc::clone(&state.metrics)).merge(page.router())
     }
+}
+
+/// Returns the roles of the revision in force. A node without revisions keeps those of its start.
+fn role_source(serving: &TaskParts, control: &RegionControl) -> RoleSource {
+    if let Ok(revisions) = control.revisions().cloned() {
+        return Arc::new(move || revisions.roles());
+    }
+    let roles = serving.active.settings.configured.borrow().compiled.settings.effective_roles();
+    let roles = Arc::new(roles);
+    Arc::new(move || Ok(Arc::clone(&roles)))
 }
 
 /// Exchanges health with other nodes, and watches the key store, which their questions test.
