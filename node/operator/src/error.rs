@@ -45,7 +45,7 @@ causes! {
     AuditUnavailable = "audit_unavailable", SERVICE_UNAVAILABLE;
     /// The action did not end in time. It may or may not have taken effect.
     Deadline = "deadline", GATEWAY_TIMEOUT;
-    /// Another change of the members is in progress.
+    /// Another change is in progress: of the members, or a rollback.
     InProgress = "in_progress", CONFLICT;
     /// The node, its database or its key store has failed.
     Local = "local", INTERNAL_SERVER_ERROR;

@@ -28,6 +28,7 @@ use super::{
     archive::encode,
     machines::MachineState,
     plan::{ComparedPlan, refused},
+    queue::{gave_way, unless},
 };
 use crate::sealed_store::{SealedError, with_deadline};
 
@@ -44,6 +45,10 @@ const WAIT_INTERVAL: Duration = Duration::from_millis(100);
 const TRIAL_BITS: u32 = 20;
 /// The maximum length of a reason in bytes.
 const REASON_BYTES_MAX: usize = 256;
+
+/// The refusal of a change whose plan is of an earlier head.
+const OUTRUN: &str =
+    "nothing was changed: another operator has just changed the configuration. Plan again";
 
 /// Returns the error of a step before the change.
 fn unchanged(cause: impl std::fmt::Display) -> AdminError {
@@ -212,15 +217,20 @@ impl Revisions {
         request: ApplyRequest,
     ) -> Result<ApplyOutcome, AdminError> {
         check_reason(request.reason.as_deref())?;
-        let checked = Box::pin(self.compare(request.source.clone())).await?;
+        let checked =
+            unless(self.overtaken(), Box::pin(self.compare(request.source.clone()))).await??;
+        // INVARIANT: this is the head of the plan. The checks follow later ones, and the commit fails then.
+        let (before, head) = self.head.clone().unzip();
         self.check_author(action.operator(), &checked)?;
         check_request(&request, &checked).map_err(refused)?;
         Box::pin(self.check_for_apply(action, &checked)).await?;
         if let Some(configured) = &checked.with_port {
             self.open_peer_port(configured).await?;
         }
-        let (before, head) = self.head.clone().unzip();
         if !checked.plan.has_changes {
+            if self.head.as_ref().map(|(note, _)| *note) != before {
+                return Err(refused(OUTRUN));
+            }
             let withdrawn = self.withdraw(action, request.reason).await?;
             return Ok(match withdrawn {
                 Some(outcome) => outcome,
@@ -306,8 +316,13 @@ impl Revisions {
         let number =
             u64::from_be_bytes(draw(self.parts.seams.entropy.as_ref()).map_err(unchanged)?);
         self.state.asks = Some((number, content));
-        self.wait_for_machines(|_, machine| machine.answers.contains_key(&number)).await;
+        let has_answered =
+            |_: &String, machine: &MachineState| machine.answers.contains_key(&number);
+        self.wait_for_machines(has_answered, Self::is_overtaken).await;
         self.state.asks = None;
+        if self.is_overtaken() {
+            return Err(gave_way());
+        }
         let (mut warnings, mut silent) = (Vec::new(), Vec::new());
         for (node, machine) in self.machines.running() {
             match machine.answers.get(&number) {
@@ -325,13 +340,18 @@ impl Revisions {
         Ok((warnings, silent))
     }
 
-    /// Reads the notes until all other machines that run have done something, or the time is over.
-    async fn wait_for_machines(&mut self, has_done: impl Fn(&String, &MachineState) -> bool) {
+    /// Reads the notes until all other machines that run have done something, the time is over, or the
+    /// task `gives_way`.
+    async fn wait_for_machines(
+        &mut self,
+        has_done: impl Fn(&String, &MachineState) -> bool,
+        gives_way: fn(&Self) -> bool,
+    ) {
         let began = Instant::now();
         loop {
             let is_read = Box::pin(self.poll()).await.is_ok();
             let are_done = self.machines.running().all(|(node, machine)| has_done(node, machine));
-            if is_read && are_done || began.elapsed() >= MACHINES_MAX {
+            if is_read && are_done || began.elapsed() >= MACHINES_MAX || gives_way(self) {
                 return;
             }
             sleep(WAIT_INTERVAL).await;
@@ -363,9 +383,7 @@ impl Revisions {
         failpoint!("apply-committed");
         match replaced {
             Ok(Some(note)) => Ok(note),
-            Ok(None) => Err(refused(
-                "nothing was changed: another operator has just changed the configuration. Plan again",
-            )),
+            Ok(None) => Err(refused(OUTRUN)),
             Err(error) => Err(AdminError::new(
                 Cause::Deadline,
                 format_args!(
@@ -379,7 +397,10 @@ impl Revisions {
     /// Waits until the machines have loaded a head and the ledger knows of it. It does not wait again
     /// for those that were `silent`.
     async fn confirm(&mut self, note: u64, silent: &[String]) -> ApplyOutcome {
-        self.wait_for_machines(|node, machine| machine.head >= note || silent.contains(node)).await;
+        let has_loaded =
+            |node: &String, machine: &MachineState| machine.head >= note || silent.contains(node);
+        // The change goes on by itself, so even a rollback stops waiting for the next one.
+        self.wait_for_machines(has_loaded, |task| task.requests.has_rollback()).await;
         let revision = note >> TRIAL_BITS;
         let mut outcome = ApplyOutcome { revision, ..ApplyOutcome::default() };
         let all = std::iter::once((&self.machines.own, &self.state)).chain(self.machines.running());
@@ -399,7 +420,7 @@ impl Revisions {
             reader.ledger().serves(reader.own().region)
                 && self.announced().is_none_or(|it| it.version < revision)
         };
-        while is_awaited() && began.elapsed() < LEDGER_MAX {
+        while is_awaited() && began.elapsed() < LEDGER_MAX && !self.requests.has_rollback() {
             sleep(WAIT_INTERVAL).await;
         }
         if is_awaited() {

@@ -29,6 +29,13 @@ pub(super) fn encode(content: &RevisionContent) -> (Vec<u8>, Fingerprint) {
     (bytes, digest)
 }
 
+pub(super) async fn read_content(
+    objects: &SealedStore,
+    digest: Fingerprint,
+) -> Result<RevisionContent, SealedError> {
+    serde_json::from_slice(&objects.read(digest).await?).map_err(local)
+}
+
 impl Archive {
     pub(super) const fn new(objects: SealedStore, region: String) -> Self {
         Self { objects, region, headers: BTreeMap::new() }
@@ -38,7 +45,7 @@ impl Archive {
         &self,
         digest: Fingerprint,
     ) -> Result<RevisionContent, SealedError> {
-        serde_json::from_slice(&self.objects.read(digest).await?).map_err(local)
+        read_content(&self.objects, digest).await
     }
 
     pub(super) async fn keep_content(&self, content: &RevisionContent) -> Result<(), SealedError> {

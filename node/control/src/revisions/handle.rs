@@ -15,7 +15,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::{
     Revisions,
-    queue::{Entrance, Job, Lane},
+    queue::{Entrance, Job, Lane, unless},
     roles::{unknown_roles, without_foreign_path},
 };
 
@@ -51,7 +51,7 @@ impl RevisionsHandle {
     /// # Errors
     /// The source does not compile, or names no revision.
     pub async fn compare(&self, source: Source) -> Result<Plan, AdminError> {
-        self.ask(Lane::Reads, |task| Box::pin(task.unchecked_plan(source))).await
+        self.read(Lane::Reads, |task| Box::pin(task.unchecked_plan(source))).await
     }
 
     /// Does the same, and checks that this machine can serve the source. The files that this opens and
@@ -61,10 +61,11 @@ impl RevisionsHandle {
     /// The source does not compile, or this machine cannot serve it.
     pub async fn check(&self, action: &RecordedAction, source: Source) -> Result<Plan, AdminError> {
         // `config rollback` begins with the plan for an earlier revision.
-        let lane = if matches!(source, Source::Revision(_)) { Lane::Changes } else { Lane::Checks };
+        let lane =
+            if matches!(source, Source::Revision(_)) { Lane::Rollbacks } else { Lane::Checks };
         let source = without_foreign_path(source, action.operator());
         let action = action.clone();
-        self.ask(lane, |task| Box::pin(async move { task.plan(&action, source).await })).await
+        self.read(lane, |task| Box::pin(async move { task.plan(&action, source).await })).await
     }
 
     /// Puts a revision in force, or tries it. [`RegionControl::apply`](crate::RegionControl::apply) adds
@@ -76,9 +77,10 @@ impl RevisionsHandle {
     ) -> Result<ApplyOutcome, AdminError> {
         let source = without_foreign_path(request.source, action.operator());
         let request = ApplyRequest { source, ..request };
+        let is_rollback = matches!(request.source, Source::Revision(_));
+        let lane = if is_rollback { Lane::Rollbacks } else { Lane::Changes };
         let action = action.clone();
-        self.ask(Lane::Changes, |task| Box::pin(async move { task.apply(&action, request).await }))
-            .await
+        self.ask(lane, |task| Box::pin(async move { task.apply(&action, request).await })).await
     }
 
     /// Withdraws the candidate that is being tried. Returns `None` if there is none.
@@ -91,7 +93,7 @@ impl RevisionsHandle {
         reason: Option<String>,
     ) -> Result<Option<ApplyOutcome>, AdminError> {
         let action = action.clone();
-        self.ask(Lane::Changes, |task| {
+        self.ask(Lane::Rollbacks, |task| {
             Box::pin(async move { task.withdraw(&action, reason).await })
         })
         .await
@@ -102,7 +104,7 @@ impl RevisionsHandle {
     /// # Errors
     /// The database does not answer.
     pub async fn history(&self) -> Result<RevisionList, AdminError> {
-        self.ask(Lane::Reads, |task| Box::pin(task.history_with_candidates())).await
+        self.read(Lane::Reads, |task| Box::pin(task.history_with_candidates())).await
     }
 
     /// Returns a revision with its files, by default the one in force.
@@ -110,7 +112,7 @@ impl RevisionsHandle {
     /// # Errors
     /// There is no such revision, or the database has lost it.
     pub async fn show(&self, number: Option<u64>) -> Result<ShownRevision, AdminError> {
-        self.ask(Lane::Reads, move |task| Box::pin(task.show(number))).await
+        self.read(Lane::Reads, move |task| Box::pin(task.show(number))).await
     }
 
     /// Returns the candidate whose id begins with `prefix`, by default the last one.
@@ -121,7 +123,7 @@ impl RevisionsHandle {
         &self,
         prefix: Option<String>,
     ) -> Result<ShownCandidate, AdminError> {
-        self.ask(Lane::Reads, |task| {
+        self.read(Lane::Reads, |task| {
             Box::pin(async move { task.show_candidate(prefix.as_deref()).await })
         })
         .await
@@ -132,7 +134,7 @@ impl RevisionsHandle {
     /// # Errors
     /// The database does not answer.
     pub async fn provider_periods(&self) -> Result<Vec<ProviderPeriod>, AdminError> {
-        self.ask(Lane::Reads, |task| Box::pin(task.provider_periods())).await
+        self.read(Lane::Reads, |task| Box::pin(task.provider_periods())).await
     }
 
     /// Returns when the secrets of a client were last used. To learn that, the node makes every machine
@@ -141,8 +143,26 @@ impl RevisionsHandle {
     /// # Errors
     /// The revision in force has no such client with a secret.
     pub async fn secret_uses(&self, client: String) -> Result<SecretUses, AdminError> {
-        self.ask(Lane::Checks, |task| Box::pin(async move { task.secret_uses(&client).await }))
+        self.read(Lane::Checks, |task| Box::pin(async move { task.secret_uses(&client).await }))
             .await
+    }
+
+    /// Lets the task do work that changes nothing. If that gives way to a rollback, it is done again.
+    async fn read<T: Send + 'static>(
+        &self,
+        lane: Lane,
+        work: impl FnOnce(&mut Revisions) -> BoxFuture<'_, Result<T, AdminError>>
+        + Clone
+        + Send
+        + 'static,
+    ) -> Result<T, AdminError> {
+        loop {
+            let attempt = self.ask(lane, work.clone());
+            match attempt.await {
+                Err(AdminError { cause: Cause::InProgress, .. }) => {}
+                result => return result,
+            }
+        }
     }
 
     /// Lets the task do some work with a fresh head. Once the work has begun, the task completes it even
@@ -160,6 +180,10 @@ impl RevisionsHandle {
                     return;
                 }
                 let result = match task.refresh().await {
+                    // Other work loads revisions while it waits, so it chooses where it gives way.
+                    Ok(()) if lane == Lane::Reads => {
+                        unless(task.overtaken(), work(task)).await.flatten()
+                    }
                     Ok(()) => work(task).await,
                     Err(error) => Err(error),
                 };

@@ -8,6 +8,7 @@
 
 mod apply;
 mod archive;
+mod check;
 mod files;
 mod handle;
 mod history;
@@ -19,7 +20,7 @@ mod saved;
 mod watch;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     convert::Infallible,
     sync::{Arc, Mutex},
     time::Duration,
@@ -53,8 +54,9 @@ use tokio::{sync::watch as latest, time::Instant};
 
 use self::{
     archive::{Archive, encode},
+    check::AskedChecks,
     machines::{MachineNote, MachineState, Machines},
-    queue::{Job, Queue},
+    queue::{Job, Lane, Queue},
     watch::FileWatch,
 };
 use crate::{
@@ -144,6 +146,9 @@ pub struct Revisions {
     watch: FileWatch,
     condition: Condition,
     requests: Queue<Job>,
+    /// True while the task serves a rollback, which gives way to no other.
+    is_rolling_back: bool,
+    asked: AskedChecks,
     overview: latest::Sender<ConfigurationOverview>,
     /// The roles of the revision in force, or `None` while this machine does not know them.
     roles: latest::Sender<Option<Arc<Roles>>>,
@@ -201,6 +206,8 @@ impl Revisions {
             watch: FileWatch::default(),
             condition: health.condition("configuration"),
             requests: Queue::new(),
+            is_rolling_back: false,
+            asked: AskedChecks::default(),
             overview: latest::Sender::default(),
             roles: latest::Sender::default(),
             parts,
@@ -229,13 +236,34 @@ impl Revisions {
         loop {
             tokio::select! {
                 biased;
-                _ = due.tick() => {}
+                _ = due.tick(), if !self.requests.has_rollback() => {}
                 () = reload.notified() => self.watch.reload(),
-                Some(job) = self.requests.next() => job(&mut self).await,
+                Some(ended) = self.asked.running.join_next() => self.take_answer(ended),
+                Some((lane, job)) = self.requests.next() => {
+                    self.is_rolling_back = lane == Lane::Rollbacks;
+                    job(&mut self).await;
+                    self.is_rolling_back = false;
+                }
             }
-            if self.poll().await.is_ok() {
+            if !self.requests.has_rollback() && self.poll().await.is_ok() {
                 self.withdraw_if_exceeded().await;
                 self.apply_watched_files().await;
+            }
+        }
+    }
+
+    /// Returns whether the work in progress must give way to a rollback.
+    fn is_overtaken(&self) -> bool {
+        !self.is_rolling_back && self.requests.has_rollback()
+    }
+
+    /// Resolves once that is so.
+    fn overtaken(&self) -> impl Future<Output = ()> + Send + use<> {
+        let arrival = (!self.is_rolling_back).then(|| self.requests.rollback_arrival());
+        async move {
+            match arrival {
+                Some(arrival) => arrival.await,
+                None => std::future::pending().await,
             }
         }
     }
@@ -276,7 +304,7 @@ impl Revisions {
         self.read_files().await;
         if read.is_ok() {
             self.restore().await;
-            self.answer_checks().await;
+            self.answer_checks();
             self.write_note().await;
         }
         let unsaved = self.save_copy().await.err();
@@ -495,22 +523,6 @@ impl Revisions {
             }
         }
         self.restored_at = Some(Instant::now());
-    }
-
-    /// Checks the contents that other machines ask about.
-    async fn answer_checks(&mut self) {
-        let asked: BTreeMap<u64, Fingerprint> =
-            self.machines.running().filter_map(|(_, it)| it.asks).collect();
-        self.state.answers.retain(|number, _| asked.contains_key(number));
-        for (number, digest) in asked {
-            if !self.state.answers.contains_key(&number) {
-                let answer = match self.archive.content(digest).await {
-                    Ok(content) => self.check(content).await,
-                    Err(error) => Err(with_causes(&error)),
-                };
-                self.state.answers.insert(number, answer);
-            }
-        }
     }
 
     async fn write_note(&mut self) {

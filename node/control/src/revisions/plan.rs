@@ -27,9 +27,10 @@ use exequatur_policy::{
 };
 
 use super::{
-    Candidate, Revisions,
+    Revisions,
     archive::encode,
     files::{machine_changes_in, with_peer_port},
+    queue::unless,
     roles::refusal_error,
 };
 
@@ -69,7 +70,7 @@ pub(super) fn failed(error: impl std::error::Error + 'static) -> AdminError {
     AdminError::local(with_causes(&error))
 }
 
-fn unusable(fault: impl std::fmt::Display) -> AdminError {
+pub(super) fn unusable(fault: impl std::fmt::Display) -> AdminError {
     refused(format!("this machine cannot apply it: {fault}"))
 }
 
@@ -105,11 +106,11 @@ impl Revisions {
         action: &RecordedAction,
         source: Source,
     ) -> Result<Plan, AdminError> {
-        let ComparedPlan { mut plan, content, configured, digest, .. } =
-            self.compare(source).await?;
-        self.record_check(action, digest, &configured.compiled).await?;
-        plan.warnings.extend(self.check_compiled(content, configured).await.map_err(unusable)?);
-        Ok(plan)
+        let mut compared = unless(self.overtaken(), self.compare(source)).await??;
+        self.record_check(action, compared.digest, &compared.configured.compiled).await?;
+        let warnings = Box::pin(self.check_here(&compared)).await?;
+        compared.plan.warnings.extend(warnings);
+        Ok(compared.plan)
     }
 
     /// Checks the content of an apply. The plan before it has usually recorded the details.
@@ -121,13 +122,7 @@ impl Revisions {
         if !self.has_recorded_check(action.operator().name(), compared.digest) {
             self.record_check(action, compared.digest, &compared.configured.compiled).await?;
         }
-        self.check_here(compared).await
-    }
-
-    /// Checks that this machine can serve a content whose check is recorded.
-    pub(super) async fn check_here(&mut self, compared: &ComparedPlan) -> Result<(), AdminError> {
-        let ComparedPlan { content, configured, .. } = compared;
-        self.check_compiled(content.clone(), configured.clone()).await.map(drop).map_err(unusable)
+        Box::pin(self.check_here(compared)).await.map(drop)
     }
 
     /// Returns whether the last check in the audit log is that of this operator and content.
@@ -147,46 +142,6 @@ impl Revisions {
         action.describe(&format!("content {digest}"), &lines).await?;
         self.last_check = Some((action.operator().name().to_owned(), digest));
         Ok(())
-    }
-
-    /// Checks that this machine can serve a content that another machine asks about. That machine has
-    /// recorded the check. Returns warnings.
-    pub(super) async fn check(&mut self, content: RevisionContent) -> Result<Vec<String>, String> {
-        let configured = self.compile(content.clone()).await?;
-        self.check_compiled(content, configured).await
-    }
-
-    async fn check_compiled(
-        &mut self,
-        content: RevisionContent,
-        configured: LoadedConfig,
-    ) -> Result<Vec<String>, String> {
-        self.check_feature_level(&configured.compiled)?;
-        let earlier = Arc::clone(&self.served.prepared);
-        let (prepared, warnings) = self.parts.installer.check(configured, earlier).await?;
-        self.checked = Arc::new(Candidate { digest: encode(&content).1, content, prepared });
-        Ok(warnings)
-    }
-
-    /// Checks that every node can read a content: the region's other machines, also one that is
-    /// stopped now, and its stand-ins.
-    fn check_feature_level(&self, compiled: &CompiledConfig) -> Result<(), String> {
-        let ledger = self.parts.ledger.ledger();
-        let of_upstream =
-            compiled.policy.upstreams.values().find_map(|upstream| upstream.level_2_setting);
-        let roles = compiled.settings.roles.as_ref().map(|_| "`[roles]`");
-        let lacking = [(of_upstream, Feature::UpstreamSettings), (roles, Feature::RolesInRevision)]
-            .into_iter()
-            .find_map(|(setting, needed)| {
-                Some((setting.filter(|_| !ledger.has_feature(needed))?, needed))
-            });
-        let Some((setting, needed)) = lacking else { return Ok(()) };
-        Err(format!(
-            "{setting} needs feature level {0}, and level {1} is in force: remove it, or update \
-             every node and run `exequatur node raise-level {0}`",
-            needed.level(),
-            ledger.level()
-        ))
     }
 
     /// Compiles a content with the machine settings of this node. This opens no file.

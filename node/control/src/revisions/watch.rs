@@ -7,7 +7,7 @@
 use std::{sync::Arc, time::Duration};
 
 use exequatur_operator::{
-    AdminError, Intent,
+    AdminError, Cause, Intent,
     manage::{ApplyRequest, Source},
 };
 use exequatur_policy::{operator::Operator, revision::History};
@@ -120,8 +120,11 @@ impl Revisions {
             Round::Due(files) => {
                 let source = Source::Files { content: files.content.clone(), path: None };
                 let request = ApplyRequest { overwrite: true, ..ApplyRequest::new(source) };
-                let why =
-                    Box::pin(self.apply_as_watch(request)).await.err().map(|error| error.message);
+                let why = match Box::pin(self.apply_as_watch(request)).await {
+                    // A rollback went first. The next round judges the files again.
+                    Err(AdminError { cause: Cause::InProgress, .. }) => return,
+                    applied => applied.err().map(|error| error.message),
+                };
                 self.watch.refused = why.clone().map(|why| (Instant::now(), why));
                 why
             }
