@@ -7,6 +7,8 @@
 //! a test can replace each of them.
 
 mod agreements;
+#[cfg(test)]
+mod bench;
 mod blocking;
 mod federation;
 mod installer;

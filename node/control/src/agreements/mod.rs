@@ -9,6 +9,8 @@ mod joining;
 mod operators;
 mod package;
 mod peers;
+#[cfg(test)]
+mod tests;
 
 use std::{
     collections::BTreeMap,

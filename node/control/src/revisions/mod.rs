@@ -17,6 +17,8 @@ mod plan;
 mod queue;
 mod roles;
 mod saved;
+#[cfg(test)]
+mod tests;
 mod watch;
 
 use std::{

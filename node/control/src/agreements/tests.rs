@@ -1,0 +1,159 @@
+use std::{sync::Arc, time::Duration};
+
+use exequatur_operator::{AdminError, Cause, manage::Decision};
+use exequatur_policy::{agreement::Proposal, revision::Fingerprint};
+use exequatur_store::{AGREEMENTS_NOTE, Note, NoteStore as _};
+
+use super::ServedRevision as _;
+use crate::bench::{CI, LEAD, Machine, ROLES, Region, service, socket, until};
+
+const TRANSFER: &str = r#"
+[[transfer]]
+to          = "us-east"
+clients     = { gateway = "gateway" }
+purposes    = ["support"]
+legal_basis = { code = "adequacy-decision" }
+claims      = ["roles"]
+scopes      = ["orders:read"]
+limits      = { expires = 2099-12-31 }
+owner       = "privacy"
+"#;
+const IMPORT: &str = r#"
+[[import]]
+from     = "eu-central"
+purposes = ["support"]
+claims   = ["roles"]
+scopes   = ["orders:read"]
+"#;
+
+/// Two regions. The second one would accept users of the first.
+struct Border {
+    eu: Arc<Region>,
+    us: Arc<Region>,
+    sender: Machine,
+    receiver: Machine,
+}
+
+impl Border {
+    async fn closed() -> Self {
+        let [eu, us] = Box::pin(Region::pair(2)).await;
+        let sender = eu.start(ROLES).await;
+        let receiver = us.start(IMPORT).await;
+        Self { eu, us, sender, receiver }
+    }
+
+    async fn apply(&self, uri: &str, tables: &str) -> Vec<String> {
+        let operator = self.sender.operator(uri).unwrap();
+        self.sender.apply(&operator, &format!("{ROLES}{tables}")).await.unwrap().warnings
+    }
+
+    async fn open(&self) {
+        self.apply(LEAD, TRANSFER).await;
+        let id = proposal(&self.receiver).await.id;
+        decide(&self.us, &self.receiver, &self.eu, id).await.unwrap();
+        until("the keys at both ends", || self.is_open(&self.sender)).await;
+    }
+
+    /// Returns whether a machine of the first region has a key for the second, and that one has it too.
+    fn is_open(&self, sender: &Machine) -> bool {
+        let here = Arc::clone(&sender.node.approvals().borrow());
+        let there = Arc::clone(&self.receiver.node.approvals().borrow());
+        let sends = here.get(&self.us.name).map(|(approved, _)| approved);
+        sends.is_some_and(|approved| approved.sends.has_border() && approved.key.is_some())
+            && there.get(&self.eu.name).is_some_and(|(_, package)| package.is_some())
+    }
+}
+
+async fn waiting(machine: &Machine) -> Option<Proposal> {
+    let open = machine.control.agreements().open_agreements().await;
+    open.iter().find_map(|open| open.unapproved().cloned())
+}
+
+async fn proposal(machine: &Machine) -> Proposal {
+    for _ in 0..6_000 {
+        if let Some(proposal) = waiting(machine).await {
+            return proposal;
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    panic!("no proposal has arrived");
+}
+
+async fn decide(
+    region: &Region,
+    machine: &Machine,
+    about: &Region,
+    id: Fingerprint,
+) -> Result<(), AdminError> {
+    let decision = Decision { region: about.name.clone(), id, approves: true };
+    let agreements = machine.control.agreements();
+    let decide = |action| async move { agreements.decide(&action, &decision).await };
+    region.act(&socket(), "approve", decide).await
+}
+
+#[tokio::test]
+async fn a_key_crosses_only_after_both_regions_have_approved_what_they_saw() {
+    let border = Box::pin(Border::closed()).await;
+    let Border { eu, us, sender, receiver } = &border;
+    border.apply(LEAD, TRANSFER).await;
+    let offer = eu.records(&[("action", "approve"), ("event", "operator_acted")]).await;
+    assert!(offer[0]["target"].as_str().unwrap().starts_with("offer "), "{offer:?}");
+    let seen = proposal(receiver).await;
+    let other = decide(us, receiver, eu, Fingerprint::new(b"another proposal")).await;
+    assert_eq!(other.unwrap_err().cause, Cause::Refused);
+    assert!(eu.records(&[("action", "share_key")]).await.is_empty() && !border.is_open(sender));
+
+    decide(us, receiver, eu, seen.id).await.unwrap();
+    until("the keys at both ends", || border.is_open(sender)).await;
+    assert_eq!(eu.records(&[("action", "share_key")]).await.len(), 1);
+    assert_eq!(us.records(&[("action", "take_key")]).await.len(), 1);
+    let words = us.records(&[("action", "describe_change")]).await;
+    assert!(words[0]["reason"].as_str().unwrap().contains(seen.words[0].trim()), "{words:?}");
+}
+
+#[tokio::test]
+async fn the_apply_of_a_deployer_approves_nothing_and_neither_does_the_next_one_of_an_admin() {
+    let border = Box::pin(Border::closed()).await;
+    let Border { eu, us, sender, receiver } = &border;
+    let warnings = border.apply(CI, TRANSFER).await.concat();
+    assert!(warnings.contains("`admin` must run `exequatur approve us-east`"), "{warnings}");
+    border.apply(LEAD, &format!("{TRANSFER}{}", service("unrelated"))).await;
+    let own = waiting(sender).await.unwrap();
+    assert!(eu.records(&[("action", "approve")]).await.is_empty());
+    assert_eq!(waiting(receiver).await, None);
+
+    decide(eu, sender, us, own.id).await.unwrap();
+    assert!(proposal(receiver).await.incoming.is_some());
+}
+
+#[tokio::test]
+async fn another_machine_serves_by_the_approvals_and_a_deployer_can_end_them() {
+    let border = Box::pin(Border::closed()).await;
+    Box::pin(border.open()).await;
+    let second = border.eu.start(ROLES).await;
+    until("the approvals on the second machine", || border.is_open(&second)).await;
+    border.apply(CI, &service("instead")).await;
+    until("the end of the border", || !border.is_open(&border.sender) && !border.is_open(&second))
+        .await;
+}
+
+#[tokio::test]
+async fn a_forged_note_is_replaced_by_what_the_machine_knows() {
+    let border = Box::pin(Border::closed()).await;
+    Box::pin(border.open()).await;
+    let store = &border.eu.store;
+    let stored = || async {
+        store.notes().await.unwrap().into_iter().find(|note| note.name == AGREEMENTS_NOTE).unwrap()
+    };
+    let forged = loop {
+        let note = stored().await;
+        let before = note.revision;
+        if store.replace_note(Note { revision: before + 1, ..note }, before).await.unwrap() {
+            break before + 1;
+        }
+    };
+    border.sender.control.agreements().change(|_, _| Ok(())).await.unwrap();
+    assert!(stored().await.revision > forged);
+    let second = border.eu.start(ROLES).await;
+    until("the approvals on a new machine", || border.is_open(&second)).await;
+}

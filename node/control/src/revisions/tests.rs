@@ -1,0 +1,294 @@
+use std::time::Duration;
+
+use exequatur_operator::{
+    Cause,
+    manage::{ApplyRequest, Source},
+};
+use exequatur_platform::sync::lock;
+use exequatur_policy::{operator::Permission, rollout::StopLimits};
+use exequatur_store::{HEAD_NOTE, Note, NoteStore as _};
+
+use super::Revisions;
+use crate::bench::{CI, LEAD, Machine, ROLES, Region, SLOW, service, socket, until};
+
+const HELP_DESK: &str = "spiffe://example/help-desk";
+
+fn with_help_desk() -> String {
+    format!("{ROLES}'{HELP_DESK}' = ['responder', 'privacy']\n")
+}
+
+fn rollback() -> ApplyRequest {
+    ApplyRequest::new(Source::Revision(None))
+}
+
+fn shadow(source: Source) -> ApplyRequest {
+    let limits = StopLimits { refusals: 100, errors: 10, delay_us: 1_000 };
+    ApplyRequest { trial: Some((0, limits)), ..ApplyRequest::new(source) }
+}
+
+async fn head(region: &Region) -> Note {
+    region.store.notes().await.unwrap().into_iter().find(|note| note.name == HEAD_NOTE).unwrap()
+}
+
+#[tokio::test]
+async fn all_machines_serve_a_revision_when_its_apply_returns_and_the_log_had_it_first() {
+    let region = Region::new().await;
+    let first = region.start("").await;
+    let second = region.start(&service("never-applied")).await;
+    assert_eq!([first.serves(), second.serves()], [Some(1); 2]);
+    assert!(!second.revisions().show(None).await.unwrap().content.region.contains("never-applied"));
+
+    let outcome = first.apply(&socket(), &service("new")).await.unwrap();
+    assert_eq!((outcome.revision, outcome.confirmed, outcome.machines), (2, 2, 2));
+    assert_eq!(outcome.pending, [""; 0]);
+    assert_eq!([first.serves(), second.serves()], [Some(2); 2]);
+
+    let records = region.records(&[]).await;
+    let names_it = |record: &serde_json::Value| {
+        record["target"].as_str().is_some_and(|target| target.starts_with("revision 2 "))
+    };
+    let described = records.iter().position(names_it).unwrap();
+    let loaded = records.iter().position(|record| record["revision"] == 2).unwrap();
+    let acted = records.iter().rfind(|record| record["event"] == "operator_acted").unwrap();
+    assert!(described < loaded && names_it(acted), "{records:#?}");
+    assert!(records[described]["reason"].as_str().unwrap().contains("api.example/new"));
+    assert_eq!(records[described]["request_id"], acted["request_id"]);
+}
+
+#[tokio::test]
+async fn one_machine_that_cannot_serve_a_revision_stops_it() {
+    let region = Region::new().await;
+    let first = region.start("").await;
+    let second = region.start("").await;
+    let before = head(&region).await.revision;
+    for (machine, words) in [(&first, "this machine cannot"), (&second, "nothing was changed: ")] {
+        *lock(&machine.node.lacks) = Some("partner");
+        let error = first.apply(&socket(), &service("partner")).await.unwrap_err();
+        assert_eq!(error.cause, Cause::Refused);
+        assert!(error.message.contains(words) && error.message.contains("is missing"), "{error}");
+        *lock(&machine.node.lacks) = None;
+    }
+    assert_eq!(head(&region).await.revision, before);
+}
+
+#[tokio::test]
+async fn a_plan_applies_only_to_the_head_that_it_was_made_for() {
+    let region = Region::new().await;
+    let machine = region.start("").await;
+    let source = region.files(&service("reviewed"));
+    let plan = machine.plan(source.clone()).await.unwrap();
+    machine.apply(&socket(), &service("other")).await.unwrap();
+    let request = ApplyRequest { plan: Some(plan.id), ..ApplyRequest::new(source) };
+    let error = machine.send(&socket(), request).await.unwrap_err();
+    assert!(error.message.contains("have changed since the plan"), "{error}");
+    assert_eq!(machine.serves(), Some(2));
+}
+
+#[tokio::test]
+async fn of_two_racing_applies_one_wins_and_the_other_changes_nothing() {
+    let region = Region::new().await;
+    let machines = [region.start("").await, region.start("").await];
+    let tables = [0, 1].map(|number| service(&format!("{SLOW}-{number}")));
+    let operator = socket();
+    // Both have compared with revision 1 before either goes on.
+    let start = async {
+        for machine in &machines {
+            machine.node.has_at_gate(1).await;
+        }
+        machines.iter().for_each(|machine| machine.node.open_gate());
+    };
+    let (first, second, ()) = tokio::join!(
+        machines[0].apply(&operator, &tables[0]),
+        machines[1].apply(&operator, &tables[1]),
+        start
+    );
+    let (winner, error) = match (first, second) {
+        (Ok(_), Err(error)) => (0, error),
+        (Err(error), Ok(_)) => (1, error),
+        both => panic!("{both:?}"),
+    };
+    assert!(error.message.contains("another operator has just changed"), "{error}");
+    for machine in &machines {
+        let shown = machine.revisions().show(None).await.unwrap();
+        assert!(shown.revision == 2 && shown.content.region.contains(&tables[winner]));
+    }
+}
+
+#[tokio::test]
+async fn a_machine_whose_database_has_lost_the_head_refuses_clients_and_certificates() {
+    let region = Region::new().await;
+    let machine = region.start(&with_help_desk()).await;
+    let old = head(&region).await;
+    assert_eq!(machine.apply(&socket(), ROLES).await.unwrap().pending, [""; 0]);
+    let present = head(&region).await.revision;
+    assert!(
+        region.store.replace_note(Note { revision: present + 1, ..old }, present).await.unwrap()
+    );
+
+    until("the refusal of clients", || machine.serves().is_none()).await;
+    let error = machine.revisions().roles().unwrap_err();
+    assert!(error.message.contains("lacks the revision in force"), "{error}");
+
+    // The ledger has the number 2 already.
+    assert_eq!(machine.apply(&socket(), ROLES).await.unwrap().revision, 3);
+    assert!(machine.operator(LEAD).is_some() && machine.operator(HELP_DESK).is_none());
+}
+
+#[tokio::test]
+async fn a_rollback_waits_for_no_plan_and_no_apply_on_any_machine() {
+    let region = Region::new().await;
+    let first = region.start("").await;
+    let second = region.start("").await;
+    let operator = socket();
+    first.apply(&operator, &service("mistake")).await.unwrap();
+    let slow = service(SLOW);
+    let roll_back = async {
+        first.node.has_at_gate(1).await;
+        second.node.has_at_gate(1).await;
+        let plan = first.plan(Source::Revision(None)).await.unwrap();
+        let request = ApplyRequest { plan: Some(plan.id), ..rollback() };
+        let outcome = first.send(&operator, request).await.unwrap();
+        assert_eq!((outcome.revision, outcome.equals, outcome.confirmed), (3, Some(1), 2));
+        second.node.open_gate();
+    };
+    let (overtaken, plan, ()) =
+        tokio::join!(first.apply(&operator, &slow), second.plan(region.files(&slow)), roll_back);
+    assert_eq!(overtaken.unwrap_err().cause, Cause::InProgress);
+    assert!(plan.unwrap().has_changes);
+    assert_eq!([first.serves(), second.serves()], [Some(3); 2]);
+}
+
+#[tokio::test]
+async fn a_plan_that_gives_way_to_a_withdrawal_is_made_again() {
+    let region = Region::new().await;
+    let machine = region.start("").await;
+    let operator = socket();
+    machine.send(&operator, shadow(region.files(&service("tried")))).await.unwrap();
+    let withdraw = async {
+        machine.node.has_at_gate(1).await;
+        let revisions = machine.revisions();
+        let withdraw = |action| async move { revisions.withdraw(&action, None).await };
+        assert!(region.act(&operator, "apply", withdraw).await.unwrap().is_some());
+        machine.node.open_gate();
+    };
+    let (plan, ()) = tokio::join!(machine.plan(region.files(&service(SLOW))), withdraw);
+    assert!(!plan.unwrap().ends_trial, "the plan is of the head after the withdrawal");
+}
+
+#[tokio::test]
+async fn a_removed_operator_is_gone_on_all_machines_and_no_rollback_brings_them_back() {
+    let region = Region::new().await;
+    let first = region.start(&with_help_desk()).await;
+    let second = region.start(&with_help_desk()).await;
+    assert!(second.operator(HELP_DESK).unwrap().may(Permission::Respond));
+    let lead = first.operator(LEAD).unwrap();
+    first.apply(&lead, &format!("{ROLES}{}", service("mistake"))).await.unwrap();
+    assert!(first.operator(HELP_DESK).is_none() && second.operator(HELP_DESK).is_none());
+
+    let plan = second.plan(Source::Revision(None)).await.unwrap();
+    assert!(plan.keeps_roles && plan.needs_admin.is_empty(), "{plan:?}");
+    let outcome = second.send(&second.operator(CI).unwrap(), rollback()).await.unwrap();
+    assert_eq!((outcome.revision, outcome.equals), (3, None));
+    assert!(!first.revisions().show(None).await.unwrap().content.region.contains("mistake"));
+    assert!(first.operator(HELP_DESK).is_none() && second.operator(HELP_DESK).is_none());
+}
+
+#[tokio::test]
+async fn no_request_gains_a_role_or_removes_the_last_admin() {
+    let region = Region::new().await;
+    let machine = region.start(ROLES).await;
+    let lead = machine.operator(LEAD).unwrap();
+    let ci = machine.operator(CI).unwrap();
+    let promotion = region.files(&ROLES.replace("'deployer'", "'admin'"));
+    assert_eq!(machine.plan(promotion.clone()).await.unwrap().needs_admin, ["`[roles]`"]);
+    for request in [ApplyRequest::new(promotion.clone()), shadow(promotion.clone())] {
+        assert_eq!(machine.send(&ci, request).await.unwrap_err().cause, Cause::NotPermitted);
+    }
+    machine.send(&lead, shadow(promotion)).await.unwrap();
+    assert!(
+        !machine.operator(CI).unwrap().may(Permission::Administer),
+        "a candidate gives no role"
+    );
+
+    let without_admin = ROLES.replace("'admin'", "'viewer'");
+    for (tables, words) in [("", "these files do not"), (&without_admin, "leaves no operator")] {
+        let error = machine.apply(&lead, tables).await.unwrap_err();
+        assert!(error.message.contains(words), "{error}");
+    }
+    machine.apply(&socket(), &without_admin).await.unwrap();
+    // This request began while its operator was still an admin.
+    let request = ApplyRequest { overwrite: true, ..ApplyRequest::new(region.files(ROLES)) };
+    assert_eq!(machine.send(&lead, request).await.unwrap_err().cause, Cause::NotPermitted);
+}
+
+#[tokio::test]
+async fn a_machine_that_cannot_serve_the_revision_in_force_has_its_roles() {
+    let region = Region::new().await;
+    let (late, mut revisions) = region.prepare(&with_help_desk(), false).await;
+    *lock(&late.node.lacks) = Some("partner");
+    // Its note says that it has stopped long ago, so the apply does not wait for it.
+    let note = region.store.notes().await.unwrap();
+    let note = note.into_iter().find(|note| note.name.starts_with(b"machine ")).unwrap();
+    let stopped = Note { revision: note.revision + 1, value: b"{}".to_vec(), ..note };
+    assert!(region.store.write_note(stopped).await.unwrap());
+    let machine = region.start(ROLES).await;
+    machine.apply(&socket(), &format!("{ROLES}{}", service("partner"))).await.unwrap();
+
+    Box::pin(revisions.poll()).await.unwrap();
+    assert_eq!(late.serves(), None);
+    assert!(late.operator(LEAD).is_some() && late.operator(HELP_DESK).is_none());
+}
+
+#[tokio::test]
+async fn roles_wait_for_the_feature_level_at_which_every_node_can_read_them() {
+    let [region, _] = Box::pin(Region::pair(1)).await;
+    let error = region.start("").await.apply(&socket(), ROLES).await.unwrap_err();
+    assert!(error.message.contains("`[roles]` needs feature level 2"), "{error}");
+}
+
+/// Runs rounds of the watch, with so much time between them that each may apply.
+async fn watch_rounds(revisions: &mut Revisions, rounds: usize) {
+    for _ in 0..rounds {
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(11)).await;
+        tokio::time::resume();
+        Box::pin(revisions.poll()).await.unwrap();
+        Box::pin(revisions.apply_watched_files()).await;
+    }
+    Box::pin(revisions.poll()).await.unwrap();
+}
+
+fn faults(machine: &Machine) -> String {
+    format!("{:?}", machine.health.faults())
+}
+
+#[tokio::test]
+async fn a_watch_records_one_refusal_and_applies_the_files_once_its_cause_is_gone() {
+    let region = Region::new().await;
+    let (machine, mut revisions) = region.prepare("", true).await;
+    *lock(&machine.node.lacks) = Some("partner");
+    machine.write_files(&service("partner"));
+    watch_rounds(&mut revisions, 6).await;
+    assert!(faults(&machine).contains("is missing"), "{}", faults(&machine));
+    let acted = [("operator", "watch"), ("event", "operator_acted")];
+    assert_eq!(region.records(&acted).await.len(), 1);
+
+    *lock(&machine.node.lacks) = None;
+    watch_rounds(&mut revisions, 1).await;
+    assert_eq!(machine.serves(), Some(2));
+    let outcomes = region.records(&acted).await.into_iter().map(|record| record["outcome"].clone());
+    assert_eq!(outcomes.collect::<Vec<_>>(), ["refused", "done"]);
+}
+
+#[tokio::test]
+async fn a_watch_removes_an_operator_but_adds_none() {
+    let region = Region::new().await;
+    let (machine, mut revisions) = region.prepare(&with_help_desk(), true).await;
+    machine.write_files(ROLES);
+    watch_rounds(&mut revisions, 2).await;
+    assert!(machine.serves() == Some(2) && machine.operator(HELP_DESK).is_none());
+    machine.write_files(&(with_help_desk() + &service("other")));
+    watch_rounds(&mut revisions, 3).await;
+    assert!(faults(&machine).contains("a watch or SIGHUP never does"), "{}", faults(&machine));
+    assert!(machine.serves() == Some(2) && machine.operator(HELP_DESK).is_none());
+}
