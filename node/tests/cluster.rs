@@ -58,6 +58,7 @@ mod cluster {
         mod recover;
         mod replaced;
         mod residency;
+        mod roles;
         mod rolling;
         mod rules;
         mod stale;
