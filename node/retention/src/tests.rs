@@ -10,7 +10,7 @@ use exequatur_exchange::seal::{ReaderKey, Versions};
 use exequatur_issuance::audit::{faulty::FaultyStore, open_log};
 use exequatur_ledger::FinalHead;
 use exequatur_operator::{Intent, RecordedAction, Recorder};
-use exequatur_platform::seams::Seams;
+use exequatur_platform::{entropy::SystemEntropy, seams::Seams};
 use exequatur_policy::config::{AuditStream, OnLoss, StreamFormat, StreamTarget};
 use exequatur_policy::operator::Operator;
 use exequatur_store::{StoredEdge, StreamPosition, read_records, verify};

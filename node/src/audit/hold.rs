@@ -62,7 +62,7 @@ impl HoldCommand {
             Self::Add(Add { from, to, client, change }) => {
                 let period = period(Some(*from), *to)?;
                 let to = to.map(|_| period.end.minus(Ttl::from_seconds(1)));
-                change.send(Some(Hold { from: period.start, to, client: client.clone() }), output)
+                change.send(Some(&Hold { from: period.start, to, client: client.clone() }), output)
             }
             Self::End(change) => change.send(None, output),
             Self::List(node) => {
@@ -81,15 +81,15 @@ impl HoldCommand {
 }
 
 impl Change {
-    fn send(&self, hold: Option<Hold>, output: &mut Output<'_>) -> Result<(), CliError> {
+    fn send(&self, hold: Option<&Hold>, output: &mut Output<'_>) -> Result<(), CliError> {
         let name = self.name.clone();
         let reason = self.why.reason.clone();
         let shown = json!({ "name": name, "hold": hold, "reason": reason });
-        let knows_client = match hold.clone() {
+        let knows_client = match hold.cloned() {
             Some(hold) => self.node.send(&AddHold { name, hold, reason })?.knows_client,
             None => self.node.send(&ReleaseHold { name, reason }).map(|_| true)?,
         };
-        output.result(&shown, |out| match &hold {
+        output.result(&shown, |out| match hold {
             Some(hold) => {
                 writeln!(out, "`{}` holds {}", self.name, describe(hold))?;
                 writeln!(out, "what was deleted or erased before does not come back")

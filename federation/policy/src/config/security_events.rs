@@ -19,10 +19,10 @@ use crate::{
 pub(super) struct EventRateTable {
     /// Average number of tokens per second.
     #[schemars(range(min = 1, max = 1_000_000), extend("default" = 50))]
-    per_second: Key<u32>,
+    pub(super) per_second: Key<u32>,
     /// Maximum number of tokens in a burst.
     #[schemars(range(min = 1, max = 1_000_000), extend("default" = 500))]
-    burst: Key<u32>,
+    pub(super) burst: Key<u32>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -47,24 +47,24 @@ pub(super) struct EffectTable {
 pub(super) struct SecurityEventsTable {
     /// `aud` values of the transmitter's tokens for this region: that of the stream, and for Global
     /// Token Revocation the URL that is registered at the provider.
-    audience: Required<List<String>>,
+    pub(super) audience: Required<List<String>>,
     /// The exact `iss` of the transmitter. By default `issuer` of the upstream.
-    issuer: Key<String>,
+    pub(super) issuer: Key<String>,
     /// URL of the transmitter's keys. By default it has those of the upstream.
     pub(super) jwks_uri: Key<String>,
     /// Formats of subject identifiers (RFC 9493) whose value is exactly that of `profile.subject` in
     /// the user's tokens. By default "iss_sub", if the profile reads `/sub`.
-    subject_formats: Key<List<SubjectFormat>>,
+    pub(super) subject_formats: Key<List<SubjectFormat>>,
     /// Whether the id of a session in an event is the value of `profile.session` in tokens.
     /// Otherwise a revoked session ends all logins of its user. By default true with the preset
     /// "keycloak".
-    session_ids: Key<bool>,
+    pub(super) session_ids: Key<bool>,
     /// Whether `typ` of an event may be `JWT` or missing, instead of `secevent+jwt`.
     #[schemars(extend("default" = false))]
-    typ_optional: Key<bool>,
+    pub(super) typ_optional: Key<bool>,
     /// The region's client ids at the provider, which requests to `/global-token-revocation` have
     /// as `sub`. By default the region accepts no such request.
-    revocation_clients: Key<List<String>>,
+    pub(super) revocation_clients: Key<List<String>>,
     /// Effects of events in place of their defaults. The first table that matches an event applies.
     pub(super) effects: Key<List<EffectTable>>,
     /// Time without any token of the transmitter after which `exequatur status` warns, because a stream

@@ -11,6 +11,14 @@ mod record;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
+
+use exequatur_core::time::UnixTime;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{change::Difference, config::ChangedValue, rollout::StopLimits};
+
 pub use crate::content::{Fingerprint, RevisionContent};
 pub use authority::{Author, AuthorRefusal, Succession};
 pub use credentials::{Credentials, secret_fingerprint};

@@ -295,7 +295,7 @@ impl AgreementKeeper {
             change(&mut next, &facts).map_err(AdminError::refused)?;
             next.settle(&facts);
             for (region, link) in &mut next.links {
-                self.renew_statement(&configured, &facts, region, link).await?;
+                Box::pin(self.renew_statement(&configured, &facts, region, link)).await?;
             }
             if next == *before && stored == *known {
                 return Ok(());

@@ -131,7 +131,7 @@ pub(super) fn serve(
                 // An error means that the node has been dropped, which also ends the service.
                 let _ = stopped.wait_for(|stopped| *stopped).await;
             };
-            listener.serve(service, stop).await;
+            Box::pin(listener.serve(service, stop)).await;
             // The listener has ended because the node is stopping. The task must not end before the
             // others.
             std::future::pending::<()>().await;
