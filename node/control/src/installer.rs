@@ -36,7 +36,7 @@ pub trait Installer: Send + Sync {
         &self,
         configured: LoadedConfig,
         earlier: Arc<dyn Prepared>,
-    ) -> BoxFuture<'_, Result<(Arc<dyn Prepared>, Vec<String>), String>>;
+    ) -> BoxFuture<'_, Result<WithWarnings<Arc<dyn Prepared>>, String>>;
 
     /// Serves the revision with this number from now on, and tries a candidate beside it.
     fn install(
@@ -74,3 +74,6 @@ pub struct Standing {
     /// A time before the head was read, or `None` if the database has not answered.
     pub read_at: Option<Instant>,
 }
+
+/// A value with findings that have prevented nothing.
+type WithWarnings<T> = (T, Vec<String>);
