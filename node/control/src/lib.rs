@@ -13,6 +13,7 @@ mod blocking;
 mod federation;
 mod installer;
 mod region;
+mod reserved_files;
 mod revisions;
 mod sealed_store;
 mod secret_uses;
@@ -26,6 +27,7 @@ pub use blocking::run_blocking;
 pub use federation::{ClusterFederation, Federation, LedgerReader};
 pub use installer::{Installer, Prepared, Standing};
 pub use region::RegionControl;
+pub use reserved_files::{ReservedFiles, real_path, reserved_names};
 pub use revisions::{
     Observations, RevisionParts, Revisions, RevisionsHandle, SavedRevision, StartingRevision,
 };

@@ -8,6 +8,7 @@ pub mod issuer;
 pub mod key_plan;
 pub mod key_rotation;
 pub mod keyring;
+pub mod library_watch;
 pub mod revoked_keys;
 pub mod secrets;
 pub mod statement;

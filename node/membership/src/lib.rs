@@ -7,11 +7,14 @@
 mod cluster;
 mod cluster_error;
 mod configured;
+pub mod database_lock;
 mod document_follower;
 mod founding;
+mod health_exchange;
 mod identity;
 mod key_store;
 mod known_regions;
+mod losses;
 mod machine;
 mod new_region;
 mod node_files;
@@ -33,11 +36,13 @@ pub use founding::{
     FoundingGuard, InitialiseError, InitialisedNode, check_unused_ledger, has_database,
     initialise_node,
 };
+pub use health_exchange::HealthExchange;
 pub use identity::{
     IdentityError, InitialisedIdentity, Membership, OpenIdentity, initialise_identity, node_id,
     open_identity, open_identity_with, with_own_identity,
 };
 pub use key_store::{KeyStoreConfig, open_key_store};
+pub use losses::loss_parts;
 pub use machine::{MemberMachine, PeerLinks};
 pub use new_region::{Joining, NewRegionFault};
 pub use node_files::{LISTS_FILE, SavedDocumentError, saved_document};

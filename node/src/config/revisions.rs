@@ -2,7 +2,7 @@
 
 use clap::Args;
 use exequatur_operator::manage::{
-     ApplyRequest, Plan, RevisionList, ShownCandidate, ShownRevision, Source,
+    ApplyRequest, Plan, RevisionList, ShownCandidate, ShownRevision, Source,
 };
 use exequatur_policy::revision::RevisionHeader;
 use exequatur_server::admin::revisions::{

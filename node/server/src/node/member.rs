@@ -9,7 +9,7 @@ use exequatur_control::RegionControl;
 use exequatur_drill::DrillRunner;
 use exequatur_issuance::{drills::Drills, issuance_gate::IssuanceGate, keyring::KeyRing};
 use exequatur_ledger::PolicyVersion;
-use exequatur_membership::{ClusterPart, Registry, RequiredProposals};
+use exequatur_membership::{ClusterPart, HealthExchange, Registry, RequiredProposals};
 use exequatur_operator::{AdminListener, RoleSource};
 use exequatur_platform::seams::Seams;
 use exequatur_platform::telemetry::operations::operations_router;
@@ -18,8 +18,8 @@ use tokio::sync::watch;
 
 use super::{
     ConfigurationTasks, admin_api, anchoring::AnchorTask, background_tasks::TaskParts,
-    health_exchange::HealthExchange, key_store_watch::KeyStoreWatch, overview::FederationWatch,
-    status_page::StatusPage, tasks::Tasks,
+    key_store_watch::KeyStoreWatch, overview::FederationWatch, status_page::StatusPage,
+    tasks::Tasks,
 };
 use crate::{admin::NodeView, facade::Neighbours};
 

@@ -7,17 +7,13 @@ mod anchoring;
 mod background_tasks;
 mod ceremony;
 mod configuration;
-mod database_lock;
 mod facade;
 mod file_access;
-mod health_exchange;
 mod installer;
 mod inventory;
 mod key_store_watch;
 mod keystore;
-mod library_watch;
 mod listen;
-mod losses;
 mod machine;
 mod maintenance;
 mod member;
@@ -34,7 +30,7 @@ mod status_page;
 mod tasks;
 mod trusted_files;
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{net::SocketAddr, process::Command, sync::Arc, time::Duration};
 
 use axum::Router;
 use exequatur_cluster::consensus::Consensus;
@@ -43,10 +39,12 @@ use exequatur_issuance::{
     audit::{AuditWriter, RecordError, WriterError},
     drills::Drills,
     key_rotation::KeyRotator,
+    library_watch::watch_library,
 };
 use exequatur_ledger::KeyPurpose;
 use exequatur_membership::{
-    ClusterFault, ClusterPart, LoadedConfig, ViewParts, follow_epoch, location, with_own_identity,
+    ClusterFault, ClusterPart, LoadedConfig, ViewParts, database_lock, follow_epoch, location,
+    with_own_identity,
 };
 use exequatur_operator::Recorder;
 use exequatur_platform::{clock::within, seams::Seams, telemetry::metrics::Metrics};
@@ -85,9 +83,7 @@ pub use keystore::{
 };
 pub use listen::ListenError;
 pub use machine::{Host, Machine};
-pub use named_files::{
-    FileFault, FileFaultKind, ReservedFiles, check_files, check_machine, real_path,
-};
+pub use named_files::{FileFault, FileFaultKind, check_files, check_machine};
 pub use offline_record::{OfflineRecordError, is_node_running, record_offline};
 pub use start_error::StartError;
 
@@ -163,6 +159,14 @@ impl Node {
     /// A part of the node has failed and requires a restart.
     pub fn serve(self, stop: BoxFuture<'_, ()>) -> LocalBoxFuture<'_, Result<(), NodeFault>> {
         Box::pin(self.serve_on(stop))
+    }
+
+    /// Returns a future that resolves if only a restart repairs the PKCS#11 library: see
+    /// [`watch_library`]. `probe` runs [`probe_key_store`] in a new process.
+    #[must_use]
+    pub fn watch_library(&self, probe: Command) -> BoxFuture<'static, ()> {
+        let keys = Arc::clone(&self.serving.key_rotator.store);
+        watch_library(keys, Arc::clone(&self.serving.health), probe)
     }
 }
 

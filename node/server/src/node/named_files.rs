@@ -2,10 +2,10 @@
 //! would prevent the node from starting.
 
 mod machine;
-mod reserved;
 
 use std::{fs::File, io::ErrorKind};
 
+use exequatur_control::reserved_names;
 use exequatur_core::time::UnixTime;
 use exequatur_membership::{LoadedConfig, resolve};
 use exequatur_platform::{
@@ -19,8 +19,6 @@ use exequatur_providers::{Proxy, ProxyError, TrustRoots, read_bearer_token, read
 use crate::facade::ClientAuthorities;
 
 pub use machine::check_machine;
-pub(super) use reserved::reserved_file_faults;
-pub use reserved::{ReservedFiles, real_path};
 
 /// A fault in a file that the configuration names. The node does not start with it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,6 +87,18 @@ fn secret_fault(file: &NamedFile, error: &PrivateFileError) -> FileFault {
 
 fn fault(file: &NamedFile, kind: FileFaultKind, message: String) -> FileFault {
     FileFault { key: file.key, value: file.path.clone(), kind, message }
+}
+
+/// Returns a fault for each key of a revision that names a file of the machine.
+pub(super) fn reserved_file_faults(configured: &LoadedConfig) -> Vec<FileFault> {
+    let fault = |(key, value): (&'static str, String)| {
+        let message = format!(
+            "`{value}` is a secret, a setting or data of the node itself, which a revision must not \
+             name: use another file"
+        );
+        FileFault { key, value, kind: FileFaultKind::Unusable, message }
+    };
+    reserved_names(configured).into_iter().map(fault).collect()
 }
 
 /// Returns the paths of the listeners' certificates, each with the path of its key.

@@ -6,13 +6,13 @@ use std::time::Duration;
 use exequatur_cluster::consensus::Consensus;
 use exequatur_core::region::RegionNumber;
 use exequatur_ledger::{Bearer, membership::NodeId};
-use exequatur_membership::{CONSENSUS_MAX, HAND_OVER_MAX, hand_over};
+use exequatur_membership::{CONSENSUS_MAX, HAND_OVER_MAX, database_lock, hand_over};
 use exequatur_platform::{clock::within, net::limits::Limits};
 use exequatur_revocation::Outbox;
 use exequatur_store::{Hold, Store};
 use tokio::time::sleep;
 
-use super::{database_lock, maintenance::flush_counts};
+use super::maintenance::flush_counts;
 use crate::facade::SharedState;
 
 /// The maximum time from the signal to stop until [`Node::serve`](super::Node::serve) returns.

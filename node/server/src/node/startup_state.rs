@@ -11,7 +11,7 @@ use exequatur_issuance::{
     stored_tokens::StoredTokens,
 };
 use exequatur_membership::{
-    ClusterPart, LoadedConfig, location, log_binding, own_address, resolve,
+    ClusterPart, LoadedConfig, location, log_binding, loss_parts, own_address, resolve,
 };
 use exequatur_platform::{
     seams::Seams,
@@ -28,7 +28,6 @@ use super::{
     active::RevisionSettings,
     anchoring::AnchorTask,
     facade::{PreparedRevision, RevisionBuilder},
-    losses::loss_parts,
     status_lists::{EarlierLists, draw_list},
 };
 use crate::facade::SharedState;

@@ -6,7 +6,6 @@ use exequatur_cluster::consensus::Consensus;
 use exequatur_core::time::UnixTime;
 use exequatur_issuance::audit::{Federation, LossParts, LossSettings, OutboxRow};
 use exequatur_ledger::{Mode, Revoke, Target};
-use exequatur_membership::LoadedConfig;
 use exequatur_platform::{
     entropy::EntropyError, failpoint, seams::Seams, telemetry::health::Health,
 };
@@ -14,6 +13,8 @@ use exequatur_policy::config::CompiledConfig;
 use exequatur_revocation::Outbox;
 use exequatur_store::{Head, LogId};
 use tokio::sync::watch;
+
+use crate::configured::LoadedConfig;
 
 /// The ledger and the outbox of a node.
 struct NodeFederation {
@@ -40,7 +41,9 @@ impl Federation for NodeFederation {
     }
 }
 
-pub(super) fn loss_parts(
+/// Returns the parts with which the audit writer ends the tokens of lost records. They follow the revision
+/// in `configured`.
+pub fn loss_parts(
     configured: watch::Receiver<Arc<LoadedConfig>>,
     consensus: &Arc<Consensus>,
     outbox: &Outbox,

@@ -6,13 +6,12 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use exequatur_control::SavedRevision;
 use exequatur_membership::{LoadedConfig, admin_socket, read_text, resolve};
 use exequatur_policy::config::{
     ArchiveTarget, ConfigPart, FileContent, NamedFile, StoreEngine, StreamTarget,
 };
 
-use super::{FileFault, FileFaultKind};
+use crate::SavedRevision;
 
 /// The ends of the names of files that a process creates next to the node's data.
 const BESIDE: [&str; 6] = ["", ".lock", ".new", "-journal", "-shm", "-wal"];
@@ -86,8 +85,9 @@ pub fn real_path(path: &Path) -> PathBuf {
     real
 }
 
-/// Returns a fault for each key of a revision that names a file of the machine.
-pub(in crate::node) fn reserved_file_faults(configured: &LoadedConfig) -> Vec<FileFault> {
+/// Returns each key of a revision that names a file of the machine, with its value.
+#[must_use]
+pub fn reserved_names(configured: &LoadedConfig) -> Vec<(&'static str, String)> {
     let path = |name: &str| resolve(&configured.directory, name);
     let is_private =
         |file: &NamedFile| file.is_secret() || file.content == FileContent::BearerToken;
@@ -130,12 +130,5 @@ pub(in crate::node) fn reserved_file_faults(configured: &LoadedConfig) -> Vec<Fi
 
     found.sort();
     found.dedup();
-    let fault = |(key, value): (&'static str, String)| {
-        let message = format!(
-            "`{value}` is a secret, a setting or data of the node itself, which a revision must not \
-             name: use another file"
-        );
-        FileFault { key, value, kind: FileFaultKind::Unusable, message }
-    };
-    found.into_iter().map(fault).collect()
+    found
 }

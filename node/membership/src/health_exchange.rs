@@ -30,17 +30,20 @@ const SETTLED_AFTER: Duration = Duration::from_secs(4);
 const _: () = assert!(RECENT.as_millis() < SETTLED_AFTER.as_millis());
 
 /// Exchanges the node's health with other nodes.
-pub(super) struct HealthExchange {
-    pub(super) consensus: Arc<Consensus>,
-    pub(super) health: Arc<Health>,
-    pub(super) age: Arc<ViewAge>,
+pub struct HealthExchange {
+    /// The connections to the other nodes.
+    pub consensus: Arc<Consensus>,
+    /// The health checks of this node.
+    pub health: Arc<Health>,
+    /// The age of its view of revocations.
+    pub age: Arc<ViewAge>,
     /// Signals that another node of the region relies on this node's answer.
-    pub(super) asked: Arc<Notify>,
+    pub asked: Arc<Notify>,
 }
 
 impl HealthExchange {
     /// Answers other nodes, and asks them while this node has a fault. Never returns.
-    pub(super) async fn run(self) -> Infallible {
+    pub async fn run(self) -> Infallible {
         let Self { consensus, health, age, .. } = &self;
         self.answer_others();
         let (mut due, mut rotation) = (every(ASK_EVERY), RotationState::default());

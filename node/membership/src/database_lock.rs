@@ -19,7 +19,7 @@ const CLOCK: &str = "clock of the database";
 /// Returns the age of the revocation view of a region on a single machine. The view is complete
 /// while the node holds the lock on the database, because then no other machine serves for the
 /// region.
-pub(super) fn view_age(hold: Option<&Hold>, clock: &Arc<dyn Clock>) -> Arc<ViewAge> {
+pub fn view_age(hold: Option<&Hold>, clock: &Arc<dyn Clock>) -> Arc<ViewAge> {
     let clock = Arc::clone(clock);
     Arc::new(match hold {
         Some(_) => ViewAge::for_database_holder(clock),
@@ -28,7 +28,7 @@ pub(super) fn view_age(hold: Option<&Hold>, clock: &Arc<dyn Clock>) -> Arc<ViewA
 }
 
 /// Compares the clocks before the node serves its first request. [`keep`] handles errors.
-pub(super) async fn compare_clocks(
+pub async fn compare_clocks(
     hold: Option<&mut Hold>,
     store: &dyn Store,
     age: &ViewAge,
@@ -41,7 +41,7 @@ pub(super) async fn compare_clocks(
 
 /// Confirms the lock periodically, and updates the age of the view. Returns when another node has
 /// taken the database. Never returns if there is no lock.
-pub(super) async fn keep(
+pub async fn keep(
     hold: Option<&mut Hold>,
     store: &dyn Store,
     age: &ViewAge,
@@ -90,7 +90,7 @@ async fn confirm(
 }
 
 /// Releases the lock, if there is one, so that the next node does not have to wait.
-pub(super) async fn release(hold: Option<Hold>) {
+pub async fn release(hold: Option<Hold>) {
     if let Some(hold) = hold {
         hold.release().await;
     }

@@ -12,7 +12,6 @@ use std::{
     time::Duration,
 };
 
-use exequatur_issuance::key_rotation::MAKE_MAX;
 use exequatur_keystore::{KeyStore, KeyStoreHealth, pkcs11::ProbeStep};
 use exequatur_platform::telemetry::health::Health;
 use futures_util::future::BoxFuture;
@@ -22,7 +21,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::Node;
+use crate::key_rotation::MAKE_MAX;
 
 /// The interval at which the health of the key store is read. Silence is counted in these looks, so
 /// a pause of the machine does not count.
@@ -57,18 +56,16 @@ enum ProbeOutcome {
     PinUnconfirmed(String),
 }
 
-impl Node {
-    /// Returns a future that watches the PKCS#11 library, fails `/livez` while only a restart
-    /// repairs it, and resolves if that lasts. `probe` runs [`probe_key_store`] in a new process,
-    /// and writes each step as a line to standard output.
-    ///
-    /// [`probe_key_store`]: super::probe_key_store
-    #[must_use]
-    pub fn watch_library(&self, probe: Command) -> BoxFuture<'static, ()> {
-        let keys = Arc::clone(&self.serving.key_rotator.store);
-        let health = Arc::clone(&self.serving.health);
-        Box::pin(LibraryWatch { keys, health, probe: probe.into() }.run())
-    }
+/// Returns a future that watches the PKCS#11 library, fails `/livez` while only a restart repairs it, and
+/// resolves if that lasts. `probe` tries the key store in a new process, and writes each [`ProbeStep`] as
+/// a line to standard output.
+#[must_use]
+pub fn watch_library(
+    keys: Arc<dyn KeyStore>,
+    health: Arc<Health>,
+    probe: Command,
+) -> BoxFuture<'static, ()> {
+    Box::pin(LibraryWatch { keys, health, probe: probe.into() }.run())
 }
 
 impl LibraryWatch {
