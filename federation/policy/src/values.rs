@@ -28,6 +28,23 @@ pub struct ChangedValue {
     pub new: Option<String>,
 }
 
+impl ChangedValue {
+    /// Returns whether the key lists the same scopes in another order, which has no meaning (RFC 6749
+    /// section 3.3). The digests have the order all the same, because stored revisions do.
+    #[must_use]
+    pub fn reorders_scopes(&self) -> bool {
+        // A scope has neither a space nor a quotation mark.
+        fn items(list: Option<&str>) -> Option<BTreeSet<&str>> {
+            Some(list?.strip_prefix('[')?.strip_suffix(']')?.split(", ").collect())
+        }
+        let is_of_call = self.key.starts_with("resource[") && self.key.contains("].scopes.");
+        let old = items(self.old.as_deref());
+        (self.key.ends_with("].scopes") || is_of_call)
+            && old.is_some()
+            && old == items(self.new.as_deref())
+    }
+}
+
 impl ConfigValues {
     /// Returns the keys whose values differ, in the order of their paths.
     #[must_use]

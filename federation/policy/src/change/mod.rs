@@ -43,6 +43,16 @@ impl Difference {
             && self.changed.is_empty()
             && self.unreadable.is_empty()
     }
+
+    /// Returns whether the configurations differ, but only in the order of scopes.
+    #[must_use]
+    pub fn only_reorders_scopes(&self) -> bool {
+        self.permits.is_empty()
+            && self.forbids.is_empty()
+            && self.unreadable.is_empty()
+            && !self.changed.is_empty()
+            && self.changed.iter().all(ChangedValue::reorders_scopes)
+    }
 }
 
 /// What a comparison needs of a configuration.

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{region_file::REGION, schema::paths};
+use super::{machine::ConfigPart, region_file::REGION, schema::paths};
 use crate::naming::nearest;
 
 /// The documentation of a configuration key.
@@ -16,6 +16,9 @@ pub struct KeyDoc {
     pub absent: Option<String>,
     /// The explanation of the key.
     pub meaning: &'static str,
+    /// True for a machine setting, and for a key below one: a node reads it from its own file when it
+    /// starts, and `exequatur apply` does not change it.
+    pub is_machine_setting: bool,
 }
 
 /// Returns every key of a region's file.
@@ -29,7 +32,8 @@ pub fn keys() -> Vec<KeyDoc> {
             Some(other) => other.to_string(),
         });
         let (kind, meaning) = (field.kind.describe(), field.description.as_str());
-        docs.push(KeyDoc { path, kind, absent, meaning });
+        let is_machine_setting = ConfigPart::from_key(&path) == ConfigPart::Machine;
+        docs.push(KeyDoc { path, kind, absent, meaning, is_machine_setting });
     }
     docs
 }

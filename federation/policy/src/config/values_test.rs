@@ -188,3 +188,18 @@ fn an_unreadable_file_is_never_unchanged() {
     assert!(!difference.is_empty() && difference.changed.is_empty());
     assert_eq!(difference.unreadable, ["content of ca_file \"ca_file\""]);
 }
+
+#[test]
+fn only_scopes_count_as_reordered() {
+    let reorders = |key: &str, old: &str, new: &str| {
+        let file = |list| format!("[[resource]]\nid = \"urn:x:a\"\n{key} = {list}\n");
+        let changed =
+            ConfigValues::from_file(&file(old)).compare(&ConfigValues::from_file(&file(new)));
+        assert_eq!(changed.len(), 1, "{changed:?}");
+        changed.iter().all(crate::values::ChangedValue::reorders_scopes)
+    };
+    assert!(reorders("scopes", "['a', 'b']", "['b', 'a']"));
+    assert!(!reorders("scopes", "['a', 'b']", "['b', 'c']"));
+    assert!(!reorders("scopes", "['a', 'b']", "['a,b']"));
+    assert!(!reorders("claims", "['a', 'b']", "['b', 'a']"));
+}

@@ -6,6 +6,7 @@
 
 mod authority;
 mod credentials;
+mod machines;
 mod providers;
 mod record;
 #[cfg(test)]
@@ -22,6 +23,7 @@ use crate::{change::Difference, config::ChangedValue, rollout::StopLimits};
 pub use crate::content::{Fingerprint, RevisionContent};
 pub use authority::{Author, AuthorRefusal, Succession};
 pub use credentials::{Credentials, secret_fingerprint};
+pub use machines::{MachineSettings, setting_of};
 pub use providers::{Provider, ProviderHistory, ProviderPeriod, SearchScope, SearchedIssuer};
 pub use record::{describe_change, record_parts, without_queries};
 
@@ -129,12 +131,49 @@ impl History<'_> {
         later.map(|header| header.number).collect()
     }
 
-    /// Returns the revision that makes a watch leave files alone: one with their values, that is or
-    /// was in force after they appeared. `appeared` is the revision in force at that time, or 0 for
-    /// the files that a node found at its start. So a rollback stays, and an old machine undoes
-    /// nothing.
+    /// Returns the rollback that files would undo: it has withdrawn a revision with their values, and
+    /// they have not changed since. `matched` is as for [`Self::overwritten`].
+    ///
+    /// A pipeline runs again for many reasons, and its repository still has the mistake then.
     #[must_use]
-    pub fn handled(self, values: Fingerprint, appeared: u64) -> Option<u64> {
+    pub fn undone_rollback(self, values: Fingerprint, matched: Option<u64>) -> Option<u64> {
+        let has_values = |header: &&RevisionHeader| header.values == values;
+        let equal = self.0.iter().rfind(has_values)?.number;
+        let since = matched.map_or(equal, |matched| matched.max(equal));
+        // A rollback keeps periods and roles, so it can have other values than the revision that it names.
+        let withdraws = |header: &&RevisionHeader| {
+            header.rollback_to.is_some_and(|to| self.origin(to) != self.origin(equal))
+        };
+        let mut later = self.0.iter().filter(|header| header.number > since);
+        later.rfind(withdraws).map(|header| header.number)
+    }
+
+    /// Returns the revision for a rollback that names none: the one before the revision in force. If
+    /// that is a rollback itself, it is the one before the revision that was brought back, because the
+    /// one in between is the mistake.
+    #[must_use]
+    pub fn previous(self) -> Option<u64> {
+        let origin = self.origin(self.0.last()?.number);
+        self.0.iter().map(|header| header.number).rfind(|number| *number < origin)
+    }
+
+    /// Returns the revision that was made from files, and whose content this one has.
+    fn origin(self, number: u64) -> u64 {
+        // A rollback names an earlier revision, so one pass from the newest follows a whole chain.
+        self.0.iter().rev().fold(number, |number, header| {
+            header.rollback_to.filter(|_| header.number == number).unwrap_or(number)
+        })
+    }
+
+    /// Returns the revision that makes a watch leave files alone: one with their values, that is or
+    /// was in force after they appeared. So a rollback stays, and an old machine undoes nothing.
+    ///
+    /// `appeared` is the revision in force at that time, or 0 for the files that a node found at its
+    /// start. Those cannot be older than `matched`, the last revision that the machine's files have
+    /// equalled, so a revert that comes with a restart counts as new.
+    #[must_use]
+    pub fn handled(self, values: Fingerprint, appeared: u64, matched: Option<u64>) -> Option<u64> {
+        let appeared = appeared.max(matched.unwrap_or_default());
         let since = self.0.iter().filter(|header| header.number >= appeared);
         since.filter(|header| header.values == values).map(|header| header.number).next_back()
     }
