@@ -115,7 +115,8 @@ pub struct ApplyRequest {
     /// The share in hundredths of a percent and the limits, if it is only tried. A shadow has the
     /// share 0.
     pub trial: Option<(u16, StopLimits)>,
-    /// True if it may undo [revisions from other files](Plan::overwrites).
+    /// True if it may undo [revisions from other files](Plan::overwrites), or
+    /// [a rollback](Plan::undoes_rollback).
     #[serde(default)]
     pub overwrite: bool,
     /// True if it may [restore credentials](Plan::restores).
@@ -142,6 +143,13 @@ pub struct Plan {
     pub difference: Difference,
     /// The machine settings that differ from those that the node has started with.
     pub needs_restart: Vec<ChangedValue>,
+    /// The keys of the machine settings that differ on the region's other running machines, by node id.
+    /// The node's own region file is not compared with them.
+    #[serde(default)]
+    pub other_machines: BTreeMap<String, Vec<String>>,
+    /// True if the source is the region file that the node reads at its start.
+    #[serde(default)]
+    pub is_own_file: bool,
     /// The address at which the node begins to accept other nodes.
     pub opens_peer_port: Option<SocketAddr>,
     /// The clients that are removed. Their tokens end.
@@ -162,6 +170,9 @@ pub struct Plan {
     pub needs_admin: Vec<String>,
     /// The revisions that were made from other files since these ones last matched.
     pub overwrites: Vec<u64>,
+    /// The rollback that has withdrawn these very files.
+    #[serde(default)]
+    pub undoes_rollback: Option<u64>,
     /// All that would go to each region to which more goes than now, in the words that its operators see.
     pub proposes: Vec<String>,
     /// True if a candidate is being tried, which a plain apply ends.
@@ -379,7 +390,8 @@ pub struct ConfigurationOverview {
     pub revision: Option<RevisionHeader>,
     /// The candidate that is or was tried.
     pub trial: Option<TrialOverview>,
-    /// The running machines whose files are not what is in force, by node id, each with the reason.
+    /// The running machines whose files need an operator, by node id, each with the reason. Files that
+    /// are only older than the revision in force need none.
     pub other_files: BTreeMap<String, String>,
 }
 

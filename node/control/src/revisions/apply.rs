@@ -73,7 +73,7 @@ fn without_consent(changes: &[IrreversibleChange], command: &str) -> Option<Stri
 
 /// Checks what a request permits against what its plan would do.
 pub(super) fn check_request(request: &ApplyRequest, checked: &ComparedPlan) -> Result<(), String> {
-    let Plan { id, restores, overwrites, irreversible, .. } = &checked.plan;
+    let Plan { id, restores, overwrites, undoes_rollback, irreversible, .. } = &checked.plan;
     if let Some(digits) =
         request.plan.as_ref().map(String::len).filter(|digits| *digits != id.len())
     {
@@ -87,10 +87,17 @@ pub(super) fn check_request(request: &ApplyRequest, checked: &ComparedPlan) -> R
             "the files or the revision in force have changed since the plan: plan again".into()
         );
     }
+    if let (Some(rollback), false) = (undoes_rollback, request.overwrite) {
+        return Err(format!(
+            "these files would undo the rollback of revision {rollback}, which has withdrawn them: \
+             repair them. If the rollback was a mistake, add --overwrite"
+        ));
+    }
     if let (Some(last), false) = (overwrites.last(), request.overwrite) {
         return Err(format!(
             "revision {last} was made from other files after these last matched, and they would undo \
-             it: update them with `exequatur config export revision`, or add --overwrite"
+             it: update them with `exequatur config export revision`, or add --overwrite if you \
+             mean to go back"
         ));
     }
     if let (Some((credential, number)), false) = (restores.first(), request.restore_credentials) {
@@ -207,6 +214,7 @@ impl Revisions {
         self.parts.installer.open_peer_port(configured).await.map_err(refused)?;
         tracing::info!("this node accepts connections from other nodes now");
         (self.started, self.saved) = (Arc::new(configured.clone()), None);
+        self.state.settings = None;
         self.watch.forget_files();
         Ok(())
     }

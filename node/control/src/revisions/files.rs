@@ -55,18 +55,13 @@ pub(super) fn machine_changes(started: &LoadedConfig, values: &ConfigValues) -> 
     changed
 }
 
-/// Does the same for the text of a region file that compiles.
-pub(super) fn machine_changes_in(started: &LoadedConfig, text: &str) -> Vec<ChangedValue> {
-    machine_changes(started, &ConfigValues::from_file(text))
-}
-
 /// Returns the configuration with which a node that has no peer port goes on, if `content` gives it one
 /// and changes no other machine setting.
 pub(super) fn with_peer_port(
     started: &LoadedConfig,
     content: &RevisionContent,
 ) -> Option<LoadedConfig> {
-    let changed = machine_changes_in(started, &content.region);
+    let changed = machine_changes(started, &ConfigValues::from_file(&content.region));
     let is_of_port =
         |changed: &ChangedValue| ["listen.peer", "cluster.address"].contains(&changed.key.as_str());
     if started.compiled.settings.listen.peer.is_some()

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, time::Duration};
 use exequatur_core::time::UnixTime;
 use exequatur_exchange::signals::Contacts;
 use exequatur_issuance::drills::DrillOutcome;
-use exequatur_policy::revision::Fingerprint;
+use exequatur_policy::revision::{Fingerprint, MachineSettings};
 use exequatur_store::Note;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -33,6 +33,10 @@ pub(super) struct MachineState {
     pub(super) files: Option<Result<Fingerprint, String>>,
     /// True if its file has other machine settings than it has started with.
     pub(super) needs_restart: bool,
+    /// True if its files have changed since the revision in force was made, and differ from it.
+    pub(super) is_edited: bool,
+    /// The machine settings that it has started with. A node of 0.2.0 names none.
+    pub(super) settings: Option<MachineSettings>,
     /// The number of a request to check a content, and the digest of that content.
     pub(super) asks: Option<(u64, Fingerprint)>,
     /// The outcomes of other machines' requests, by their numbers: warnings, or a fault.

@@ -48,7 +48,9 @@ use exequatur_platform::{
 use exequatur_policy::{
     client::ClientAuth,
     operator::Roles,
-    revision::{Fingerprint, Head, RevisionContent, RevisionHeader, secret_fingerprint},
+    revision::{
+        Fingerprint, Head, MachineSettings, RevisionContent, RevisionHeader, secret_fingerprint,
+    },
 };
 use exequatur_store::{HEAD_NOTE, StoreError};
 use exequatur_verify::jose::base64url;
@@ -535,6 +537,8 @@ impl Revisions {
         for heard in self.machines.contacts() {
             lock(contacts).merge(heard, at);
         }
+        let values = &self.started.compiled.policy.values;
+        self.state.settings.get_or_insert_with(|| MachineSettings::new(values));
         let note = MachineNote {
             state: self.state.clone(),
             at,
@@ -608,13 +612,19 @@ impl Revisions {
 }
 
 impl Loaded {
-    /// Returns how the files of a machine differ from what is in force, if they do.
+    /// Returns why the files of a machine need an operator, if they do. Files that are only older than
+    /// the revision in force need none: a pipeline never updates them.
     fn describe_files(&self, machine: &MachineState) -> Option<String> {
         let candidate = self.candidate.as_ref().map(|header| header.values);
         let text = match machine.files.as_ref()? {
             Err(_) => "cannot be applied",
-            Ok(values) if candidate == Some(*values) => "are those of the candidate",
-            Ok(values) if *values != self.header.values => "differ from the revision in force",
+            Ok(values) if machine.is_edited && candidate == Some(*values) => {
+                "are those of the candidate"
+            }
+            // A machine that has not loaded this revision yet compares its files with an earlier one.
+            Ok(values) if machine.is_edited && *values != self.header.values => {
+                "were changed, and are not applied"
+            }
             Ok(_) if machine.needs_restart => "have machine settings that need a restart",
             Ok(_) => return None,
         };

@@ -18,18 +18,18 @@ use exequatur_policy::{
     agreement::Terms,
     change::{ActiveBlocks, IrreversibleChange, Summary},
     client::{ClientAuth, ClientId},
-    config::{CompiledConfig, ConfigPart, keep_longer_periods, keep_roles},
+    config::{CompiledConfig, ConfigPart, ConfigValues, keep_longer_periods, keep_roles},
     region_policy::RegionPolicy,
     revision::{
-        Credentials, Fingerprint, History, RevisionContent, RevisionHeader, Succession,
-        secret_fingerprint, without_queries,
+        Credentials, Fingerprint, History, MachineSettings, RevisionContent, RevisionHeader,
+        Succession, secret_fingerprint, without_queries,
     },
 };
 
 use super::{
     Revisions,
     archive::encode,
-    files::{machine_changes_in, with_peer_port},
+    files::{machine_changes, with_peer_port},
     queue::unless,
     roles::refusal_error,
 };
@@ -163,14 +163,16 @@ impl Revisions {
     /// Returns the revision for a rollback that names none. After a trial, the operator may mean its
     /// candidate, and not know that it was withdrawn.
     fn previous(&self, history: &[RevisionHeader]) -> Result<u64, AdminError> {
-        let previous = history.iter().rev().nth(1).map(|header| header.number);
+        let previous = History(history).previous();
         let trial = self.head.as_ref().and_then(|(_, head)| head.trial.as_ref());
         match (trial.and_then(|trial| trial.withdrawn.as_ref()), previous) {
             (Some(why), _) => Err(refused(format!(
                 "nothing was changed: the candidate is already withdrawn ({why}). To go back to an \
                  earlier revision, name it: `exequatur config history` lists them"
             ))),
-            (None, previous) => previous.ok_or_else(|| refused("there is no earlier revision")),
+            (None, previous) => previous.ok_or_else(|| refused(
+                "there is no earlier revision that was not withdrawn. To return to a later one, name \
+                 it: `exequatur config history` lists them")),
         }
     }
 
@@ -204,6 +206,34 @@ impl Revisions {
                     .collect(),
             });
         IrreversibleChange::between(old, new, &blocked.unwrap_or_default())
+    }
+
+    /// Returns the number of the last revision in a history that the machine's files have equalled.
+    pub(super) async fn matched_in(&mut self, history: &[RevisionHeader]) -> Option<u64> {
+        let header = self.archive.header(self.matched?).await.ok()?;
+        history.contains(&header).then_some(header.number)
+    }
+
+    /// Adds the machine settings of a region file that no apply puts in force.
+    ///
+    /// The comparison is with what the machines have started with, and not with the text of the revision
+    /// in force. Otherwise a difference would go unnamed from the second apply on.
+    fn add_machine_differences(&self, plan: &mut Plan, region_file: &str) {
+        let values = ConfigValues::from_file(region_file);
+        plan.needs_restart = machine_changes(&self.started, &values);
+        if plan.is_own_file {
+            return;
+        }
+        let settings = MachineSettings::new(&values);
+        for (node, machine) in self.machines.running() {
+            match machine.settings.as_ref().map(|started| started.differences(&settings)) {
+                Some(keys) if keys.is_empty() => {}
+                Some(keys) => drop(plan.other_machines.insert(node.clone(), keys)),
+                None => plan.warnings.push(format!(
+                    "the machine settings of node {node} were not compared, because it runs an older release"
+                )),
+            }
+        }
     }
 
     /// Compares a source with the revision in force. This opens no file that the source names, and calls
@@ -292,24 +322,20 @@ impl Revisions {
         if with_port.is_some() && self.parts.sealed.store.is_shared() {
             plan.warnings.push("other regions can connect at once, but a further machine of this region only after a restart of this node".to_owned());
         }
-        if is_own_file && with_port.is_none() {
-            plan.needs_restart = machine_changes_in(&self.started, &content.region);
+        plan.is_own_file = is_own_file;
+        if rollback_to.is_none() && with_port.is_none() {
+            self.add_machine_differences(&mut plan, &content.region);
         }
         if is_own_file {
             self.matched = if has_changes { self.matched } else { parent };
         }
         if has_changes && rollback_to.is_none() {
-            let matched = match self.matched.filter(|_| is_own_file) {
-                Some(header) => self
-                    .archive
-                    .header(header)
-                    .await
-                    .ok()
-                    .filter(|header| revisions.contains(header)),
-                None => None,
-            };
-            plan.overwrites =
-                History(&revisions).overwritten(values, matched.map(|header| header.number));
+            let matched = if is_own_file { self.matched_in(&revisions).await } else { None };
+            plan.overwrites = History(&revisions).overwritten(values, matched);
+            plan.undoes_rollback = History(&revisions).undone_rollback(values, matched);
+            if plan.undoes_rollback.is_none() {
+                plan.warnings.extend(latest.and_then(rollback_warning));
+            }
         }
         let old_policy = in_force.as_ref().map(|in_force| &in_force.compiled.policy);
         let removed = add_differences(&mut plan, old_policy, &new.policy, History(&revisions));
@@ -357,6 +383,20 @@ fn contacts(compiled: &CompiledConfig) -> BTreeSet<String> {
         .chain(proxy)
         .map(|line| without_queries(&line))
         .collect()
+}
+
+/// Returns a warning if the revision in force is a rollback. Files that have changed since may still
+/// have the mistake, and only their reviewer can tell.
+fn rollback_warning(in_force: &RevisionHeader) -> Option<String> {
+    let RevisionHeader { number, reason, changes, rollback_to, .. } = in_force;
+    let reason = reason.as_ref().map(|text| format!(" ({text})")).unwrap_or_default();
+    rollback_to.map(|_| {
+        format!(
+            "revision {number} is a rollback{reason}: check that the files no longer have the mistake. \
+             Its changes: {}",
+            changes.join(", ")
+        )
+    })
 }
 
 /// Adds the differences between two policies to a plan. Returns the credentials that go.

@@ -106,6 +106,12 @@ impl Revisions {
         if let Some(loaded) = loaded.filter(|it| self.state.files == Some(Ok(it.header.values))) {
             (self.matched, self.watch.refused) = (Some(loaded.head.revision), None);
         }
+        self.state.is_edited =
+            loaded.zip(self.watch.valid.as_ref()).is_some_and(|(loaded, (files, appeared))| {
+                let is_newer =
+                    *appeared >= loaded.head.number || self.matched == Some(loaded.head.revision);
+                is_newer && files.values != loaded.header.values
+            });
     }
 
     /// Runs a round of the watch, if the node has one or was asked for one.
@@ -188,9 +194,10 @@ impl Revisions {
             Ok(history) => return Round::Idle(history.gap.unwrap_or_default()),
             Err(error) => return Round::Waiting(error.to_string()),
         };
-        if let Some(number) = History(&history).handled(files.values, appeared) {
+        let matched = self.matched_in(&history).await;
+        if let Some(number) = History(&history).handled(files.values, appeared, matched) {
             return Round::Idle(format!(
-                "the files equal revision {number}, which others have followed: `exequatur apply` applies them again"
+                "the files equal revision {number}, which others have followed: `exequatur apply --overwrite` applies them again"
             ));
         }
         if let Some((node, _)) =

@@ -69,9 +69,7 @@ pub fn next_command(status: &ClusterStatus, overview: &Overview) -> Option<Strin
         return Some("exequatur plan".to_owned());
     }
     let other = configuration.other_files.keys().next()?;
-    Some(format!(
-        "exequatur plan, or exequatur config export revision  (on the machine of node {other})"
-    ))
+    Some(format!("exequatur plan  (on the machine of node {other})"))
 }
 
 fn after_silence(status: &ClusterStatus, overview: &Overview, silent: &RegionOverview) -> String {

@@ -99,7 +99,7 @@ impl Observation {
         // The lines of the regions say these with more detail.
         let faults = overview.faults.iter().filter(|fault| fault.name != "regions");
         let warnings = status.warnings.iter().filter(|it| !it.ends_with(" stands in for it"));
-        let files = overview.configuration.iter().flat_map(|it| it.other_files.keys());
+        let files = overview.configuration.iter().flat_map(|it| &it.other_files);
         drill
             .into_iter()
             .chain(voters)
@@ -108,7 +108,7 @@ impl Observation {
             .chain(approvals.map(|open| format!("a change of {} waits for approval", open.region)))
             .chain(faults.map(|fault| format!("this node, `{}`: {}", fault.name, fault.reason)))
             .chain(warnings.cloned())
-            .chain(files.map(|node| format!("the files of node {node} are not those in force")))
+            .chain(files.map(|(node, how)| format!("the files of node {node} {how}")))
             .collect()
     }
 
