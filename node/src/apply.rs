@@ -12,8 +12,11 @@ use exequatur_server::admin::revisions::ApplyRevision;
 use serde_json::json;
 
 use super::{
-    CliError, Format, Output, connection::Connection, operator::confirm, output::count_with_noun,
-    plan::FilesPlan,
+    CliError, Format, Output,
+    connection::Connection,
+    operator::confirm,
+    output::count_with_noun,
+    plan::{FilesPlan, IgnoredSettings},
 };
 
 #[derive(Debug, Args)]
@@ -30,7 +33,8 @@ With --shadow or --share, the files become a candidate, and `exequatur status` s
 differently. A plain apply ends the trial, and `exequatur config rollback` withdraws the candidate.
 
 Exit codes: 0 in force, 1 error here, 2 the node cannot be reached or cannot do it now, 3 refused and
-nothing changed, 4 in force, but a machine, a stand-in or the ledger has not confirmed it.
+nothing changed, 4 in force, but machine settings differ from the files, or a machine, a stand-in or
+the ledger has not confirmed it.
 
 Examples:
   exequatur apply
@@ -48,7 +52,8 @@ pub(super) struct Apply {
     /// The reason, for the history and the audit log.
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
-    /// Also undo revisions that were made from other files since these last matched.
+    /// Also undo revisions that were made from other files since these last matched, or a rollback
+    /// that has withdrawn these files.
     #[arg(long)]
     overwrite: bool,
     /// Also bring back secrets, keys and certificates that a revision has removed.
@@ -59,6 +64,8 @@ pub(super) struct Apply {
     allow_irreversible: bool,
     #[command(flatten)]
     trial: TrialArguments,
+    #[command(flatten)]
+    ignored: IgnoredSettings,
     #[command(flatten)]
     connection: Connection,
 }
@@ -87,7 +94,7 @@ struct TrialArguments {
 
 impl Apply {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let planned = FilesPlan::new(&self.connection)?;
+        let planned = FilesPlan::new(&self.connection, &self.ignored)?;
         if output.format() == Format::Text {
             output.result(&(), |out| planned.write(out))?;
         }
@@ -109,7 +116,8 @@ impl Apply {
             allow_irreversible: self.allow_irreversible,
             reason: self.reason.clone(),
         };
-        let outcome = send(&self.connection, request)?;
+        let mut outcome = send(&self.connection, request)?;
+        outcome.pending.extend(planned.beyond_apply());
         output.result(&json!({ "plan": planned, "outcome": outcome }), |out| {
             if let Some((share, _)) = trial {
                 writeln!(

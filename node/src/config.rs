@@ -26,11 +26,11 @@ pub(super) use self::{
     check::check_on_node,
     new::{InvitedFile, check_written_from, open_invite},
 };
-use super::{CliError, Exit, Files, Output, review::Test};
+use super::{CliError, Exit, Output, in_force::RulesArguments, review::Test};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Config {
-    /// Add a client to the region file, and apply it.
+    /// Add a client to the region, or print the lines for it.
     AddClient(AddClient),
     /// Check the region file, and show all errors and warnings.
     #[command(after_help = "\
@@ -50,7 +50,8 @@ Examples:
   exequatur config explain --subject-token token.txt --from eu-central --to us-east
 
 The last one is `exequatur config try`, with the files of both regions: `eu-central.toml`,
-`us-east.toml`. Exit code 3 if the exchange would be refused.")]
+`us-east.toml`. While a node runs, the revision in force takes the place of the first file. Exit
+code 3 if the exchange would be refused.")]
     Explain(Explain),
     /// Write a file for client libraries or for a service, or a revision to this machine's files.
     Export(Export),
@@ -85,6 +86,8 @@ pub(super) struct Explain {
     key: Option<String>,
     #[command(flatten)]
     crossing: Option<Crossing>,
+    #[command(flatten)]
+    rules: RulesArguments,
 }
 
 #[derive(Debug, Args)]
@@ -93,13 +96,13 @@ pub(super) struct Schema {
     #[arg(value_enum, default_value_t = File::Region)]
     file: File,
     #[command(flatten)]
-    files: Files,
+    rules: RulesArguments,
 }
 
 /// A kind of configuration file.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum File {
-    /// A file with conditions. Its Cedar schema depends on the region file.
+    /// A file with conditions. Its Cedar schema depends on the region's rules.
     Conditions,
     /// The file of one region.
     Region,
@@ -112,6 +115,7 @@ struct Key<'a> {
     required: bool,
     default: Option<&'a str>,
     meaning: &'a str,
+    machine_setting: bool,
 }
 
 impl Config {
@@ -136,7 +140,7 @@ impl Config {
 impl Explain {
     fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         if let Some(crossing) = &self.crossing {
-            return crossing.explain(output);
+            return crossing.explain(&self.rules, output);
         }
         let Some(key) = &self.key else { return list(&keys(), output) };
         let docs = explain(key).map_err(|near| {
@@ -156,6 +160,9 @@ impl Explain {
                 writeln!(out, "  type     {}", key.r#type)?;
                 writeln!(out, "  default  {}", key.default.unwrap_or("none: the key is required"))?;
                 writeln!(out, "  meaning  {}", key.meaning)?;
+                if key.machine_setting {
+                    writeln!(out, "  change   a machine setting: edit the file of each machine, and restart its node")?;
+                }
             }
             Ok(())
         })
@@ -164,7 +171,7 @@ impl Explain {
 
 impl Schema {
     fn conditions(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let policy = self.files.load()?.compiled.policy;
+        let policy = self.rules.load()?.configured.compiled.policy;
         let schema = policy.conditions.schema().map_err(|error| {
             CliError::new(Exit::Local, format_args!("the schema cannot be written: {error}"))
         })?;
@@ -201,5 +208,6 @@ fn describe_key(doc: &KeyDoc) -> Key<'_> {
         required: doc.absent.is_none(),
         default: doc.absent.as_deref(),
         meaning: doc.meaning,
+        machine_setting: doc.is_machine_setting,
     }
 }

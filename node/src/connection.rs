@@ -22,7 +22,7 @@ use tokio::time::sleep;
 use crate::{CliError, Files, operator::given_name, outcome, run::runtime};
 
 /// Arguments that select a node.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(crate) struct Connection {
     #[command(flatten)]
     files: Files,

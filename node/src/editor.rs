@@ -1,27 +1,49 @@
-//! Changes the region's files for a command, and applies the change. The files keep their comments.
+//! Changes the configuration for a command, and applies the change.
+//!
+//! While a node runs, the change is made to the revision in force, so nothing else is applied with it.
+//! Files that equal that revision get the change too, and keep their comments. Other files are left
+//! alone: they are old, as is normal under a pipeline, or have an edit that is not applied yet.
 
 use std::{fs, path::PathBuf};
 
+use clap::Args;
 use exequatur_control::SavedRevision;
-use exequatur_membership::{LoadedConfig, Sources, resolve};
-use exequatur_operator::manage::{ApplyOutcome, ApplyRequest, Plan};
+use exequatur_membership::{LoadedConfig, Sources, read_text, resolve};
+use exequatur_operator::manage::{ApplyOutcome, ApplyRequest, Plan, Source};
 use exequatur_server::admin::revisions::ApplyRevision;
 
 use crate::{
     CliError, Exit,
     connection::Connection,
-    files::{compile, install},
+    files::{compile, install, read},
+    in_force::{RevisionInForce, Rules, RulesArguments},
     init::lock,
-    plan::{compile_for_node, source},
+    plan::source,
 };
+
+/// Arguments of a command that edits the configuration.
+#[derive(Debug, Args)]
+pub(crate) struct EditArguments {
+    /// Only print the lines for the region file, to commit them to a repository. Nothing is changed.
+    #[arg(long)]
+    pub(crate) print: bool,
+    /// With --print: make the lines for the region file, and not for the revision in force. The JSON
+    /// output then has the whole new file as `text`.
+    #[arg(long, requires = "print")]
+    from_file: bool,
+    #[command(flatten)]
+    pub(crate) connection: Connection,
+}
 
 /// A change of one file.
 pub(crate) struct Edit {
     /// The file, as the region file names it; `None` for the region file itself.
     pub(crate) file: Option<String>,
     pub(crate) text: String,
-    /// What an operator must write into a file that is read-only.
+    /// What an operator must write into a file that the command does not change.
     pub(crate) lines: String,
+    /// A public file on this machine that the change is the first to name.
+    pub(crate) new_file: Option<String>,
 }
 
 /// What has become of a change.
@@ -30,83 +52,190 @@ pub(crate) enum Edited {
     Unwritten(String),
     /// The file is changed, and the node does not run. The text says what to do.
     Written(String),
-    /// The file is changed, and may be in force. The text says what to do after the error.
+    /// The change may be in force. The text says what to do after the error.
     Unconfirmed(String, CliError),
-    /// The change is in force.
-    Applied(ApplyOutcome),
+    /// The change is in force. The text says where the lines are, and who else needs them.
+    Applied(ApplyOutcome, String),
 }
 
-/// The region's files, locked against other commands, and equal to the revision in force.
+/// The configuration that a command changes.
 pub(crate) struct Editor<'a> {
     connection: &'a Connection,
     pub(crate) configured: LoadedConfig,
-    is_stopped: bool,
-    _lock: fs::File,
+    /// The number of the revision in force, or `None` if the node does not run.
+    revision: Option<u64>,
+    /// The lock against other commands, if the files get the change.
+    lock: Option<fs::File>,
+}
+
+impl EditArguments {
+    /// Returns the arguments that select the rules for `--print`.
+    pub(crate) fn rules(&self) -> RulesArguments {
+        let connection = self.connection.clone();
+        RulesArguments { from_file: self.from_file, federation: None, connection }
+    }
+}
+
+impl Edit {
+    /// Returns the configuration with this change, if that passes the checks of `config check` that need
+    /// no other file.
+    fn compile(&self, configured: &LoadedConfig) -> Result<LoadedConfig, CliError> {
+        let mut sources = configured.sources();
+        if let Some(source) = &configured.source {
+            sources.region.name = source.path.display().to_string();
+        }
+        // In place of a missing document, a compilation makes one up, which would refuse the name of
+        // every other region.
+        sources.federation.take_if(|document| {
+            document.regions.values().all(|region| region.identity.is_none())
+                && document.regions.len() == 1
+        });
+        let mut files = configured.content.files.clone();
+        if let Some(name) = self.new_file.as_ref().filter(|name| !files.contains_key(*name)) {
+            let path = resolve(&configured.directory, name);
+            let text = read_text(&path).map_err(|error| CliError::unread(&path, error))?;
+            files.insert(name.clone(), text);
+        }
+        match &self.file {
+            Some(name) => drop(files.insert(name.clone(), self.text.clone())),
+            None => sources.region.text.clone_from(&self.text),
+        }
+        compile(Sources { files: Some(files), ..sources })
+    }
+
+    /// Checks a change that is only printed. Returns the whole new text if the rules are those of a file.
+    /// That of a revision has the node's machine settings, which do not belong into a repository.
+    pub(crate) fn check(&self, rules: &Rules) -> Result<Option<&str>, CliError> {
+        self.compile(&rules.configured)?;
+        Ok(rules.revision.is_none().then_some(self.text.as_str()))
+    }
+
+    /// Says where the lines belong.
+    pub(crate) fn place(&self) -> String {
+        match &self.file {
+            Some(name) => format!("replace the content of `{name}` by these lines"),
+            None => "write these lines into the region file".to_owned(),
+        }
+    }
 }
 
 impl<'a> Editor<'a> {
     pub(crate) fn open(connection: &'a Connection) -> Result<Self, CliError> {
-        let (_lock, is_stopped) = (lock(&connection.files().config)?, connection.is_stopped());
-        if is_stopped {
-            return Ok(Self {
-                connection,
-                configured: connection.files().load()?,
-                is_stopped,
-                _lock,
-            });
+        let files = connection.files();
+        if connection.is_stopped() {
+            let lock = Some(lock(&files.config)?);
+            return Ok(Self { connection, configured: files.load()?, revision: None, lock });
         }
-        let configured = compile_for_node(connection)?;
-        let plan: Plan = connection.plan(source(connection, &configured))?;
-        let text = if plan.ends_trial {
-            "a candidate is being tried: end that with `exequatur apply` or `exequatur config rollback`"
-        } else if plan.has_changes {
-            "the files differ from the revision in force, as `exequatur plan` shows: apply them, or \
-             replace them with `exequatur config export revision`"
-        } else {
-            return Ok(Self { connection, configured, is_stopped, _lock });
-        };
-        Err(CliError::new(Exit::Refused, format_args!("nothing was changed, because {text}")))
+        let is_readable = read(&files.config).is_ok();
+        let lock = is_readable.then(|| lock(&files.config)).transpose()?;
+        let RevisionInForce { revision, candidate_share, configured } =
+            connection.configuration_in_force()?;
+        if candidate_share.is_some() {
+            let text = "nothing was changed, because a candidate is being tried: end that with \
+                        `exequatur apply` or `exequatur config rollback`";
+            return Err(CliError::new(Exit::Refused, text));
+        }
+        let digest = |configured: &LoadedConfig| configured.compiled.policy.values.digest();
+        let document = Some(configured.compiled.federation.clone());
+        let own = read(&files.config).and_then(|region| compile(files.sources(region, document)));
+        let revision = Some(revision);
+        Ok(match own.ok().filter(|own| digest(own) == digest(&configured)) {
+            Some(own) => Self { connection, configured: own, revision, lock },
+            None => Self { connection, configured, revision, lock: None },
+        })
     }
 
     /// Checks a change, writes it, and applies it. If the node refuses it, the file is restored.
     pub(crate) fn apply(&self, edit: &Edit) -> Result<Edited, CliError> {
+        let edited = edit.compile(&self.configured)?;
+        if self.lock.is_none() {
+            return self.apply_without_files(edit, edited);
+        }
         let (files, content) = (self.connection.files(), &self.configured.content);
-        let mut sources = self.configured.sources();
-        sources.region.name = files.config.display().to_string();
-        let (path, before): (PathBuf, _) = if let Some(file) = &edit.file {
-            let before =
-                sources.files.get_or_insert_default().insert(file.clone(), edit.text.clone());
-            (resolve(&sources.directory, file), before.unwrap_or_default())
-        } else {
-            sources = Sources { files: None, ..sources };
-            sources.region.text.clone_from(&edit.text);
-            (files.config.clone(), content.region.clone())
+        let (path, before): (PathBuf, _) = match &edit.file {
+            Some(file) => (resolve(&edited.directory, file), content.files.get(file)),
+            None => (files.config.clone(), Some(&content.region)),
         };
-        let edited = compile(sources)?;
         let name = path.display();
         if let Err(error) = install(&path, &edit.text) {
             return Ok(Edited::Unwritten(format!(
                 "nothing was applied: write these lines into `{name}` ({error})"
             )));
         }
-        if self.is_stopped {
+        if self.revision.is_none() {
             let next = match SavedRevision::path(&files.state_directory()).exists() {
                 true => "start it, and run `exequatur apply`",
                 false => "the first start of a region applies the file",
             };
             return Ok(Edited::Written(format!("changed `{name}`. The node does not run: {next}")));
         }
-        let request = ApplyRequest::new(source(self.connection, &edited));
-        match self.connection.send(&ApplyRevision(request)) {
-            Ok(outcome) => Ok(Edited::Applied(outcome)),
+        match self.send(&source(self.connection, &edited)) {
+            Ok(outcome) => Ok(Edited::Applied(
+                outcome,
+                format!(
+                    "changed `{name}`. If a repository has this file, commit the change, or its next apply undoes it"
+                ),
+            )),
             Err(error) if error.exit == Exit::Refused => {
-                install(&path, &before).map_err(|cause| CliError::unwritten(&path, cause))?;
+                install(&path, before.map_or("", String::as_str))
+                    .map_err(|cause| CliError::unwritten(&path, cause))?;
                 Err(error)
             }
             Err(error) => Ok(Edited::Unconfirmed(
                 format!("changed `{name}`. `exequatur apply` completes the change"),
                 error,
             )),
+        }
+    }
+
+    /// Returns whether [`Self::apply`] writes a file.
+    pub(crate) const fn changes_files(&self) -> bool {
+        self.lock.is_some()
+    }
+
+    fn apply_without_files(&self, edit: &Edit, edited: LoadedConfig) -> Result<Edited, CliError> {
+        let place = edit.place();
+        match self.send(&Source::Files { content: edited.content, path: None }) {
+            Ok(outcome) => Ok(Edited::Applied(
+                outcome,
+                format!(
+                    "no file was changed, because none here equals the revision in force. Where you apply from, {place}, or the next apply undoes the change"
+                ),
+            )),
+            Err(error) if error.exit == Exit::Refused => Err(error),
+            Err(error) => Ok(Edited::Unconfirmed(
+                format!(
+                    "no file was changed. If `exequatur config history` lists the change, {place}"
+                ),
+                error,
+            )),
+        }
+    }
+
+    /// Applies the changed configuration, unless another revision has followed the one that was changed.
+    fn send(&self, source: &Source) -> Result<ApplyOutcome, CliError> {
+        let plan = || self.connection.plan(source.clone());
+        let apply = |plan: Plan| {
+            if plan.ends_trial || plan.has_changes && plan.revision != self.revision {
+                let text = "nothing was changed: another operator has just changed the configuration. \
+                            Run the command again";
+                return Err(CliError::new(Exit::Refused, text));
+            }
+            // The change was made to the revision in force, so it undoes nothing else.
+            let request = ApplyRequest {
+                plan: Some(plan.id),
+                overwrite: true,
+                ..ApplyRequest::new(source.clone())
+            };
+            self.connection.send(&ApplyRevision(request))
+        };
+        match apply(plan()?) {
+            // A watch may have applied the written file first. To restore the file would undo that.
+            Err(error) if error.exit == Exit::Refused && self.changes_files() => match plan() {
+                Ok(plan) if !plan.has_changes => apply(plan),
+                Ok(_) | Err(_) => Err(error),
+            },
+            outcome => outcome,
         }
     }
 }

@@ -123,9 +123,35 @@ impl Files {
         compile(self.read()?)
     }
 
+    /// Returns the configuration for a command that opens this machine's key store or database: the
+    /// machine settings of the file, and while the node runs, the rules of the revision in force.
+    ///
+    /// The rules come from the node's copy, because such a command must work while the node is busy or
+    /// has no database.
+    pub(super) fn load_or_copy(&self) -> Result<LoadedConfig, CliError> {
+        static WARNED: Once = Once::new();
+        let configured = self.load_file_or_copy()?;
+        // A node has no copy before it has loaded its first revision, which is the file.
+        let state = self.state_directory();
+        if !self.has_running_node() || !SavedRevision::path(&state).exists() {
+            return Ok(configured);
+        }
+        let saved = SavedRevision::read(&state).ok_or_else(|| "its copy cannot be read".to_owned());
+        Ok(saved.and_then(|saved| configured.with_revision(&saved.content)).unwrap_or_else(
+            |cause| {
+                WARNED.call_once(|| {
+                    warn(&format!(
+                        "this command uses the region file, and not the revision in force: {cause}"
+                    ));
+                });
+                configured
+            },
+        ))
+    }
+
     /// Does the same as [`Self::load`] for a command that must work with broken files too. It then
     /// warns, and uses the machine's copy of the revision in force.
-    pub(super) fn load_or_copy(&self) -> Result<LoadedConfig, CliError> {
+    pub(super) fn load_file_or_copy(&self) -> Result<LoadedConfig, CliError> {
         static WARNED: Once = Once::new();
         let (configured, fault) = self.or_copy(compile)?;
         if fault.is_some() {

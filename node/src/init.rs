@@ -136,7 +136,7 @@ impl Init {
             file.iter().try_for_each(|file| output.text(|out| file.write_text(out)))?;
         }
         let _lock = lock(&files.config)?;
-        let configured = files.load_or_copy()?;
+        let configured = files.load_file_or_copy()?;
         if let Some(invite) = &invite {
             check_written_from(invite, &files.config, &configured.content.region)?;
         }

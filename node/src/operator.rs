@@ -55,6 +55,12 @@ pub(super) fn confirm(question: &str) -> Result<(), CliError> {
     }
 }
 
+/// Writes a remark to standard error, because standard output may be a file for another program.
+pub(super) fn note(text: &str) {
+    // Nothing more can be done if standard error is closed.
+    let _ = writeln!(io::stderr(), "note: {}", escape_controls(text));
+}
+
 /// Writes a warning to standard error.
 pub(super) fn warn(text: &str) {
     // Nothing more can be done if standard error is closed.

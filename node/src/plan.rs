@@ -1,6 +1,7 @@
 //! `exequatur plan`: shows every difference between the files and what is in force.
 
 use std::{
+    collections::BTreeSet,
     io::{self, Write},
     path::PathBuf,
 };
@@ -9,7 +10,11 @@ use clap::Args;
 use exequatur_control::SavedRevision;
 use exequatur_membership::LoadedConfig;
 use exequatur_operator::manage::{Plan as NodePlan, Source};
-use exequatur_policy::change::{ActiveBlocks, Difference, IrreversibleChange, Summary};
+use exequatur_policy::{
+    change::{ActiveBlocks, Difference, IrreversibleChange, Summary},
+    config::{FileContent, KeyDoc, explain},
+    revision::setting_of,
+};
 use exequatur_server::admin::revisions::GetFederationDocument;
 use serde::Serialize;
 use serde_json::json;
@@ -34,8 +39,13 @@ The node builds the files with the code of its start, and changes nothing. It op
 they name, asks new providers for their keys, and records that in the audit log. For the role
 `viewer` it does none of this, and only compares.
 
-If machine settings differ, or if no node runs, the command also opens the key store and the database
-itself. Run it as the node's user then. A wrong PIN uses up one of the tries that the HSM allows.
+`apply` changes no machine setting. The node's own file is compared with the settings that the node
+has started with, and any other file with those of all running machines. A difference is named, and
+the exit code is 4, also without --exit-code.
+
+If the machine settings of the node's own file differ, or if no node runs, the command also opens the
+key store and the database itself. Run it as the node's user then. A wrong PIN uses up one of the
+tries that the HSM allows.
 
 Examples:
   exequatur plan
@@ -47,11 +57,22 @@ pub(super) struct Plan {
     /// With --from: the output of `exequatur config show --federation`.
     #[arg(long, value_name = "FILE", requires = "from")]
     federation: Option<PathBuf>,
-    /// Exit with code 4 if there is a difference.
+    /// Exit with code 4 if there is a difference. Another order of scopes is none.
     #[arg(long)]
     exit_code: bool,
     #[command(flatten)]
+    ignored: IgnoredSettings,
+    #[command(flatten)]
     connection: Connection,
+}
+
+/// The machine settings that a plan does not compare.
+#[derive(Debug, Args)]
+pub(super) struct IgnoredSettings {
+    /// Do not compare this machine setting, or the keys below it, because each machine has its own
+    /// value: `listen.peer`, `cluster.tls`. Can be repeated.
+    #[arg(long = "ignore-setting", value_name = "KEY", value_parser = machine_key, value_delimiter = ',')]
+    keys: Vec<String>,
 }
 
 /// The plan for an operator's files.
@@ -59,6 +80,8 @@ pub(super) struct Plan {
 pub(super) struct FilesPlan {
     #[serde(flatten)]
     pub(super) plan: NodePlan,
+    /// The machine settings that differ, and that the operator has asked to ignore.
+    ignored_settings: BTreeSet<String>,
     #[serde(skip)]
     pub(super) source: Source,
 }
@@ -88,28 +111,19 @@ impl Plan {
                 write_text(&comparison.difference, out)?;
                 write_irreversible(&comparison.irreversible, out)
             })?;
-            !comparison.difference.is_empty()
+            !comparison.difference.is_empty() && !comparison.difference.only_reorders_scopes()
         } else if self.connection.is_stopped() {
             return check_without_node(files, self.exit_code, output);
         } else {
-            let planned = FilesPlan::new(&self.connection)?;
+            let planned = FilesPlan::new(&self.connection, &self.ignored)?;
             output.result(&planned, |out| {
                 planned.write(out)?;
-                let NodePlan { id, restores, overwrites, irreversible, .. } = &planned.plan;
-                let overwrite = if overwrites.is_empty() { "" } else { " --overwrite" };
-                let restore = if restores.is_empty() { "" } else { " --restore-credentials" };
-                let allow = if irreversible.is_empty() { "" } else { " --allow-irreversible" };
-                if planned.plan.has_changes {
-                    writeln!(
-                        out,
-                        "to apply exactly this: exequatur apply --plan {id}{overwrite}{restore}{allow}"
-                    )
-                } else {
-                    Ok(())
-                }
+                planned.write_next_step(out)
             })?;
-            planned.plan.has_changes
-                || !planned.plan.needs_restart.is_empty()
+            if let Some(text) = planned.beyond_apply() {
+                return Err(CliError::pending(text));
+            }
+            planned.plan.has_changes && !planned.plan.difference.only_reorders_scopes()
                 || planned.plan.opens_peer_port.is_some()
         };
         if differs && self.exit_code {
@@ -154,19 +168,54 @@ pub(super) fn source(connection: &Connection, configured: &LoadedConfig) -> Sour
     Source::Files { content: configured.content.clone(), path }
 }
 
+/// Reads the key of a machine setting. A misspelt one would ignore nothing, and say so nowhere.
+fn machine_key(text: &str) -> Result<String, &'static str> {
+    let is_setting = |docs: Vec<KeyDoc>| docs.first().is_some_and(|doc| doc.is_machine_setting);
+    let known = explain(text).is_ok_and(is_setting).then(|| text.to_owned());
+    known.ok_or("this is no machine setting: `exequatur config explain KEY` marks those that are")
+}
+
+impl IgnoredSettings {
+    /// Takes the ignored settings out of a plan, and returns their keys.
+    fn remove_from(&self, plan: &mut NodePlan) -> BTreeSet<String> {
+        let mut removed = BTreeSet::new();
+        let mut is_compared = |key: &str| {
+            let is_below = |path: &&String| {
+                key.strip_prefix(*path).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+            };
+            let path = self.keys.iter().find(is_below);
+            removed.extend(path.cloned());
+            path.is_none()
+        };
+        plan.needs_restart.retain(|changed| is_compared(&changed.key));
+        plan.other_machines.retain(|_, keys| {
+            keys.retain(|key| is_compared(key));
+            !keys.is_empty()
+        });
+        removed
+    }
+}
+
 impl FilesPlan {
-    pub(super) fn new(connection: &Connection) -> Result<Self, CliError> {
+    pub(super) fn new(
+        connection: &Connection,
+        ignored: &IgnoredSettings,
+    ) -> Result<Self, CliError> {
         let configured = compile_for_node(connection)?;
         let source = source(connection, &configured);
         let mut plan: NodePlan = connection.plan(source.clone())?;
-        if !plan.needs_restart.is_empty() {
+        if plan.is_own_file && !plan.needs_restart.is_empty() {
             check_on_node(&connection.files().read()?)?;
         }
         let warnings = configured.compiled.warnings.iter().filter(|_| plan.has_changes);
         let warnings: Vec<_> =
             warnings.map(|it| format!("{}, line {}: {}", it.file, it.line, it.message)).collect();
         plan.warnings.extend(warnings);
-        Ok(Self { plan, source })
+        if !plan.is_own_file {
+            plan.warnings.extend(unsent_files(&configured));
+        }
+        let ignored_settings = ignored.remove_from(&mut plan);
+        Ok(Self { plan, ignored_settings, source })
     }
 
     pub(super) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
@@ -175,13 +224,93 @@ impl FilesPlan {
             "not applied, because these machine settings need a restart:",
             &self.plan.needs_restart,
             out,
+        )?;
+        for (node, keys) in &self.plan.other_machines {
+            writeln!(out, "not applied, because node {node} has started with other values of:")?;
+            keys.iter().try_for_each(|key| writeln!(out, "  {key}"))?;
+        }
+        if !self.ignored_settings.is_empty() {
+            let keys = Vec::from_iter(self.ignored_settings.iter().map(String::as_str));
+            writeln!(out, "machine settings that differ, and are ignored: {}", keys.join(", "))?;
+        }
+        Ok(())
+    }
+
+    fn write_next_step(&self, out: &mut dyn Write) -> io::Result<()> {
+        let NodePlan { id, restores, overwrites, undoes_rollback, irreversible, .. } = &self.plan;
+        if !self.plan.has_changes {
+            return Ok(());
+        }
+        let restore = if restores.is_empty() { "" } else { " --restore-credentials" };
+        let allow = if irreversible.is_empty() { "" } else { " --allow-irreversible" };
+        if overwrites.is_empty() && undoes_rollback.is_none() {
+            return writeln!(
+                out,
+                "to apply exactly this: exequatur apply --plan {id}{restore}{allow}"
+            );
+        }
+        // On a machine that a pipeline serves, a command to copy would undo the pipeline's work.
+        writeln!(
+            out,
+            "`exequatur apply` refuses this plan, because the files are older than what is in force. \
+             Old files do no harm, and `exequatur config export revision` updates them.\n\
+             only if you mean to go back, add: --plan {id} --overwrite{restore}{allow}"
         )
     }
+
+    /// Describes the differences that `apply` cannot put in force, with the next step.
+    pub(super) fn beyond_apply(&self) -> Option<String> {
+        let NodePlan { needs_restart, other_machines, is_own_file, difference, .. } = &self.plan;
+        let own = needs_restart.iter().map(|changed| setting_of(&changed.key));
+        let keys: BTreeSet<&str> =
+            own.chain(other_machines.values().flatten().map(String::as_str)).collect();
+        let keys = Vec::from_iter(keys).join(", ");
+        let settings = (!keys.is_empty()).then(|| {
+            let next = match is_own_file {
+                true => "restart this node",
+                false => {
+                    "write them into the file of each machine, and restart its node. For a key of \
+                          which each machine has its own value, add --ignore-setting KEY"
+                }
+            };
+            format!("`apply` cannot put these machine settings in force: {keys}\n{next}")
+        });
+        // The revision has this key, but a node times its elections when it starts.
+        let changes_timing = difference
+            .changed
+            .iter()
+            .any(|changed| changed.key == "region.max_rtt_ms" && changed.old.is_some());
+        let timing = changes_timing.then(|| {
+            "`region.max_rtt_ms` needs a restart of every node, once all regions have approved it".to_owned()
+        });
+        Some(Vec::from_iter(settings.into_iter().chain(timing)).join("\n"))
+            .filter(|text| !text.is_empty())
+    }
+}
+
+/// Returns a warning for each file with keys or authorities that lies beside a region file, and that no
+/// revision carries. An operator who changes it there has changed nothing on the machines.
+fn unsent_files(configured: &LoadedConfig) -> impl Iterator<Item = String> {
+    let unsent = configured.compiled.files.iter().filter(|file| {
+        [FileContent::Authorities, FileContent::KeySet].contains(&file.content)
+            && !configured.content.files.contains_key(&file.path)
+            && configured.path(file).exists()
+    });
+    unsent.map(|file| {
+        format!(
+            "`{}` ({}) is neither compared nor sent: each machine reads its own copy",
+            file.path, file.key
+        )
+    })
 }
 
 /// Writes what a plan does to the revision in force.
 pub(super) fn write_plan(plan: &NodePlan, out: &mut dyn Write) -> io::Result<()> {
+    let differs = !plan.needs_restart.is_empty() || !plan.other_machines.is_empty();
     match (plan.revision, plan.has_changes) {
+        (Some(revision), false) if differs => {
+            writeln!(out, "the rules equal revision {revision}, but machine settings differ")?;
+        }
         (Some(revision), false) => writeln!(out, "no change of revision {revision}")?,
         (Some(revision), true) => writeln!(out, "compared with revision {revision}:")?,
         (None, _) => writeln!(out, "the node has no revision in force, so everything is new:")?,
@@ -204,6 +333,12 @@ pub(super) fn write_plan(plan: &NodePlan, out: &mut dyn Write) -> io::Result<()>
     }
     for revision in &plan.overwrites {
         writeln!(out, "may undo revision {revision}, which was made from other files")?;
+    }
+    if let Some(revision) = plan.undoes_rollback {
+        writeln!(
+            out,
+            "undoes the rollback of revision {revision}, which has withdrawn these files"
+        )?;
     }
     if plan.ends_trial {
         writeln!(out, "a candidate is being tried, which a plain apply ends")?;

@@ -107,6 +107,9 @@ pub(super) fn write_text(difference: &Difference, out: &mut dyn io::Write) -> io
         }
     }
     write_keys("changed keys:", changed, out)?;
+    if difference.only_reorders_scopes() {
+        writeln!(out, "only the order of scopes differs, which permits and forbids nothing")?;
+    }
     if !unreadable.is_empty() {
         writeln!(out, "not compared, because these files have no readable certificate:")?;
     }

@@ -37,7 +37,12 @@ pub(super) fn edit(text: &str, home: &RegionId, terms: &Terms) -> Result<Option<
                 &extend(&mut document, "client", ("id", client), &[("grants", [&grant].into())]);
         }
     }
-    Ok((!lines.is_empty()).then(|| Edit { file: None, text: document.to_string(), lines }))
+    Ok((!lines.is_empty()).then(|| Edit {
+        file: None,
+        text: document.to_string(),
+        lines,
+        new_file: None,
+    }))
 }
 
 /// Returns the table of an array in which a key has a value.
@@ -91,7 +96,7 @@ fn extend(
     if !is_new && lines.is_empty() {
         return String::new();
     }
-    let remark = if is_new { "" } else { "    # exists" };
+    let remark = if is_new { "" } else { "    # this table exists: set these keys in it" };
     format!("[[{name}]]{remark}\n{key} = {}\n{}", Value::from(id), lines.concat())
 }
 

@@ -9,6 +9,7 @@ use std::{
 
 use clap::Args;
 use exequatur_core::region::RegionId;
+use exequatur_membership::LoadedConfig;
 use exequatur_operator::{
     manage::{Decision, OpenAgreement, Subject},
     status::text::write_open,
@@ -27,9 +28,8 @@ use tokio::time::sleep;
 use crate::{
     CliError, Exit, Format, Output,
     connection::Connection,
-    editor::{Edited, Editor},
+    editor::{Edit, EditArguments, Edited, Editor},
     operator::{confirm, warn},
-    plan::compile_for_node,
     run::runtime,
 };
 
@@ -43,10 +43,13 @@ A border or a stand-in is open once both regions have approved it. A new region,
 region's users, issuer or jurisdiction, needs every active region. The region whose file changes
 approves with `exequatur apply`, and the others with this command. It shows the terms and asks.
 
-For a border or a stand-in, it adds `[[import]]` or `[[stand_in]]` to the region file, and applies
-that. Keys and the stand-in's copy then arrive by themselves. To withdraw such an approval, remove its
-table and apply the file. What a first start or `run --watch` has put in force needs this command in
-the region of the file too. A proposal ends after 7 days.
+For a border or a stand-in, it adds `[[import]]` or `[[stand_in]]` to the revision in force, and to
+the region file if that equals the revision. Keys and the stand-in's copy then arrive by themselves.
+To withdraw such an approval, remove its table and apply the file. What a first start or `run --watch`
+has put in force needs this command in the region of the file too. A proposal ends after 7 days.
+
+If a pipeline applies the configuration, add --print, commit the lines, and approve once they are in
+force. Otherwise the pipeline's next apply withdraws the approval.
 
 Exit codes: 0 done, 1 error here, 2 the node cannot be reached or cannot do it now, 3 refused,
 4 approved by all, but not confirmed yet.
@@ -56,13 +59,14 @@ Examples:
   exequatur approve us-east --fingerprint 3f1c-52aa-90b4-6e17-c8d2-0b5f-7a39-e164
   exequatur approve eu-central
   exequatur approve eu-central --proposal \"$REVIEWED_ID\"
+  exequatur approve eu-central --print
   exequatur approve eu-central --reject")]
 pub(super) struct Approve {
     /// The region that the proposal is about. Without it, the command lists what waits, and changes nothing.
     #[arg(value_name = "REGION", value_parser = |name: &str| RegionId::new(name).map_err(|it| it.to_string()))]
     region: Option<RegionId>,
     /// Reject the proposal, or end an invite. What is in force stays.
-    #[arg(long, requires = "region")]
+    #[arg(long, requires = "region", conflicts_with = "print")]
     reject: bool,
     /// The fingerprint of a region that this one has invited, as `exequatur init` has printed it there.
     #[arg(long, value_name = "FINGERPRINT", requires = "region")]
@@ -71,10 +75,10 @@ pub(super) struct Approve {
     #[arg(long, value_name = "ID", requires = "region")]
     proposal: Option<String>,
     /// Do not ask. This approves whatever the other region proposes now.
-    #[arg(long, requires = "region", conflicts_with = "proposal")]
+    #[arg(long, requires = "region", conflicts_with_all = ["print", "proposal"])]
     yes: bool,
     #[command(flatten)]
-    connection: Connection,
+    edit: EditArguments,
 }
 
 /// An operator's decision about one proposal.
@@ -92,7 +96,7 @@ impl Approve {
         let Some(region) = &self.region else { return self.list(output) };
         let id = self.proposal.as_deref().map(parse_id).transpose()?;
         let is_meant = |proposal: &Proposal| id.is_none_or(|id| id == proposal.id);
-        let connection = &self.connection;
+        let connection = &self.edit.connection;
         let open = open_with(connection, region)?;
         let proposal = match &self.fingerprint {
             Some(fingerprint) => connection.send(&GetJoinProposal {
@@ -119,12 +123,48 @@ impl Approve {
         if !is_meant(&proposal) {
             return Err(CliError::new(Exit::Refused, self.describe_absence(region, &open)));
         }
+        if self.edit.print {
+            return self.print(region, &proposal, output);
+        }
         let asks = !self.yes && self.proposal.is_none();
         Deciding { connection, region, approves: !self.reject, asks }.run(&proposal, output)
     }
 
+    fn print(
+        &self,
+        region: &RegionId,
+        proposal: &Proposal,
+        output: &mut Output<'_>,
+    ) -> Result<(), CliError> {
+        let rules = self.edit.rules().load()?;
+        let terms = proposal.incoming.as_ref();
+        let edit = terms
+            .map(|terms| consent_edit(&rules.configured, region, terms))
+            .transpose()?
+            .flatten();
+        let text = edit.as_ref().map(|edit| edit.check(&rules)).transpose()?.flatten();
+        let lines = edit.as_ref().map(|edit| &edit.lines);
+        let fingerprint = self.fingerprint.as_ref().map(|text| format!(" --fingerprint {text}"));
+        let next = format!(
+            "exequatur approve {region}{} --proposal {}",
+            fingerprint.unwrap_or_default(),
+            proposal.id
+        );
+        let shown = json!({ "region": region, "proposal": proposal.id, "words": proposal.words, "lines": lines, "text": text });
+        output.result(&shown, |out| {
+            write_proposal(proposal, out)?;
+            match &lines {
+                Some(lines) => write!(
+                    out,
+                    "nothing was approved: write these lines into the region file, apply it, and run `{next}`\n\n{lines}"
+                ),
+                None => writeln!(out, "nothing was approved, and the region file needs no change: run `{next}`"),
+            }
+        })
+    }
+
     fn list(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let all: Vec<OpenAgreement> = self.connection.send(&ListAgreements {})?;
+        let all: Vec<OpenAgreement> = self.edit.connection.send(&ListAgreements {})?;
         output.result(&json!({ "agreements": all }), |out| {
             for open in &all {
                 write_open(open, out)?;
@@ -182,12 +222,11 @@ impl Deciding<'_> {
             confirm(if approves { "Approve this?" } else { "Reject this?" })?;
         }
         let terms = proposal.incoming.as_ref().filter(|_| approves);
-        let lines = terms.map(|terms| self.consent(region, terms)).transpose()?.flatten();
-        if let Some(lines) = lines.as_ref().filter(|_| is_text) {
-            output.text(|out| {
-                write!(out, "\nadded to `{}`:\n{lines}\n", connection.files().config.display())
-            })?;
+        let added = terms.map(|terms| self.consent(region, terms)).transpose()?.flatten();
+        if let Some((lines, remark)) = added.as_ref().filter(|_| is_text) {
+            output.text(|out| write!(out, "\n{remark}:\n{lines}\n"))?;
         }
+        let lines = added.map(|(lines, _)| lines);
         connection.send(&DecideProposal(Decision {
             region: region.clone(),
             id: proposal.id,
@@ -211,18 +250,16 @@ impl Deciding<'_> {
         Ok(())
     }
 
-    /// Puts the tables in force that consent to the terms. Returns the lines, if any were missing.
-    fn consent(&self, region: &RegionId, terms: &Terms) -> Result<Option<String>, CliError> {
-        let configured = compile_for_node(self.connection)?;
-        let clients = terms.transfers.values().flat_map(|transfer| transfer.clients.values());
-        for client in clients
-            .filter(|id| !configured.compiled.policy.clients.contains_key(&ClientId::new(id)))
-        {
-            warn(&format!(
-                "this region has no client {client:?}: add it with the grant `jwt-bearer`"
-            ));
-        }
-        if consent::edit(&configured.content.region, region, terms)?.is_none() {
+    /// Puts the tables in force that consent to the terms. Returns the lines, if any were missing, and
+    /// words for where they are.
+    fn consent(
+        &self,
+        region: &RegionId,
+        terms: &Terms,
+    ) -> Result<Option<(String, String)>, CliError> {
+        // An approval that needs no edit works during a trial too.
+        let in_force = self.connection.configuration_in_force()?.configured;
+        if consent_edit(&in_force, region, terms)?.is_none() {
             return Ok(None);
         }
         let editor = Editor::open(self.connection)?;
@@ -232,7 +269,7 @@ impl Deciding<'_> {
         let unapproved =
             |what: String| format!("{what}\nthen run `exequatur approve {region}` again");
         match editor.apply(&edit)? {
-            Edited::Applied(_) => Ok(Some(edit.lines)),
+            Edited::Applied(_, remark) => Ok(Some((edit.lines, remark))),
             Edited::Unwritten(remark) => Err(CliError::new(
                 Exit::Local,
                 unapproved(format!("{remark}, and apply them\n\n{}", edit.lines)),
@@ -256,6 +293,20 @@ impl Deciding<'_> {
         }
         Ok(open)
     }
+}
+
+/// Returns the change by which a configuration consents to terms, or `None` if it does.
+fn consent_edit(
+    configured: &LoadedConfig,
+    region: &RegionId,
+    terms: &Terms,
+) -> Result<Option<Edit>, CliError> {
+    let clients = terms.transfers.values().flat_map(|transfer| transfer.clients.values());
+    let known = &configured.compiled.policy.clients;
+    for client in clients.filter(|id| !known.contains_key(&ClientId::new(id))) {
+        warn(&format!("this region has no client {client:?}: add it with the grant `jwt-bearer`"));
+    }
+    Ok(consent::edit(&configured.content.region, region, terms)?)
 }
 
 fn is_on_its_way(open: &OpenAgreement) -> bool {

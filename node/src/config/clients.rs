@@ -1,5 +1,5 @@
 //! `exequatur config add-client` and `config rotate-secret`: edit a client in the region's files, and
-//! apply the change. The files keep their comments.
+//! apply the change, or print it for a repository.
 
 use clap::Args;
 use exequatur_core::time::Ttl;
@@ -19,9 +19,9 @@ use zeroize::Zeroizing;
 use crate::{
     CliError, Exit, Output,
     apply::{check_complete, write_outcome},
-    connection::Connection,
-    editor::{Edit, Edited, Editor},
-    operator::confirm,
+    editor::{Edit, EditArguments, Edited, Editor},
+    in_force::Rules,
+    operator::{confirm, note},
     output::format_duration,
     run::system_seams,
 };
@@ -34,9 +34,11 @@ const HASH_FILE: &str = "secret_hash_file";
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The client gets a new secret, which is shown once, unless it has keys. The region file must equal the
-revision in force, so that nothing else is applied with the client. If the file is read-only, the
-command prints the lines for it. If no node runs, it only changes the file.
+The client gets a new secret, which is shown once, unless it has keys. It is added to the revision in
+force, and to the region file if that equals the revision. If the file is read-only, the command
+prints the lines for it. If no node runs, it only changes the file.
+
+If a pipeline applies the configuration, add --print, and commit the lines.
 
 Examples:
   exequatur config add-client billing --resource https://orders.eu.example
@@ -61,18 +63,17 @@ pub(crate) struct AddClient {
     /// The URL of its public keys, or their file, relative to the region file.
     #[arg(long, value_name = "FILE_OR_URL")]
     jwks: Option<String>,
-    /// Only print the lines for the region file. Nothing is read or changed.
-    #[arg(long)]
-    print: bool,
     #[command(flatten)]
-    connection: Connection,
+    edit: EditArguments,
 }
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Without --finish, the client gets a second secret, which is shown once. Both work until you run the
-command with --finish. The files must equal the revision in force. If they are read-only, the command
-prints the line for them.
+command with --finish. The command changes the revision in force, and the files if they equal it. If
+they are read-only, it prints the line for them.
+
+If a pipeline applies the configuration, add --print to both steps, and commit the line.
 
 Examples:
   exequatur config rotate-secret billing
@@ -91,7 +92,7 @@ pub(crate) struct RotateSecret {
     #[arg(long, requires = "finish")]
     yes: bool,
     #[command(flatten)]
-    connection: Connection,
+    edit: EditArguments,
 }
 
 #[derive(Default, Serialize)]
@@ -103,11 +104,24 @@ struct EditOutput<'a> {
     /// The lines for a file that was not changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     lines: Option<&'a str>,
+    /// The file whose content they replace. Absent if they belong into the region file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    file: Option<&'a str>,
+    /// The whole file with the lines, if they were printed for a file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    text: Option<&'a str>,
     /// Absent if nothing was applied.
     #[serde(flatten)]
     outcome: Option<ApplyOutcome>,
     #[serde(skip)]
-    remark: Option<String>,
+    remarks: Vec<String>,
+}
+
+/// What a command does with its edit.
+enum EditTarget<'a> {
+    /// It checks the edit against this configuration, and prints it.
+    Print(Rules),
+    Apply(Editor<'a>),
 }
 
 /// A new secret, and the text of its hash.
@@ -117,13 +131,19 @@ impl AddClient {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let secret = self.jwks.is_none().then(NewSecret::draw).transpose()?;
         let shown = EditOutput::new(secret.as_ref());
-        if self.print {
+        let rules = self.edit.rules();
+        // The first client of a region is written before its file is complete.
+        let names_audience = self.resources.iter().any(|name| !name.contains(':'));
+        let may_lack_rules = self.edit.print && !names_audience && rules.connection.is_stopped();
+        if may_lack_rules && rules.connection.files().load().is_err() {
+            note(
+                "using no configuration, because no node runs here and there is no valid region file: the lines are not checked",
+            );
             let lines = self.table(self.resources.iter().map(String::as_str), secret.as_ref());
             return EditOutput { lines: Some(&lines), ..shown }.write(output);
         }
-        let editor = Editor::open(&self.connection)?;
-        let (policy, text) =
-            (&editor.configured.compiled.policy, &editor.configured.content.region);
+        let target = EditTarget::open(&self.edit)?;
+        let policy = &target.configured().compiled.policy;
         if policy.clients.contains_key(&ClientId::new(&self.id)) {
             let text = format_args!(
                 "the region has a client `{0}`: choose another id, or run `exequatur config rotate-secret {0}`",
@@ -136,8 +156,9 @@ impl AddClient {
         let resources =
             resources.map(|name| policy.resource(name).map_or(name, |it| &it.id).as_str());
         let lines = self.table(resources, secret.as_ref());
-        let text = format!("{}\n\n{lines}", text.trim_end());
-        apply(&editor, &Edit { file: None, text, lines }, shown, output)
+        let text = format!("{}\n\n{lines}", target.configured().content.region.trim_end());
+        let new_file = self.jwks.clone().filter(|keys| !keys.contains("://"));
+        target.complete(&Edit { file: None, text, lines, new_file }, shown, output)
     }
 
     /// Returns the client's table.
@@ -175,30 +196,33 @@ impl AddClient {
 
 impl RotateSecret {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let (editor, id) = (Editor::open(&self.connection)?, &self.id);
+        let target = EditTarget::open(&self.edit)?;
+        let configured = target.configured();
+        let id = &self.id;
         let local = |text: String| Err(CliError::new(Exit::Local, text));
-        let client = editor.configured.compiled.policy.clients.get(&ClientId::new(id));
+        let client = configured.compiled.policy.clients.get(&ClientId::new(id));
         let Some(ClientAuth::Secret { hashes, .. }) = client.map(|client| &client.auth) else {
-            return local(format!("the region file has no client `{id}` with a secret"));
+            return local(format!("the region has no client `{id}` with a secret"));
         };
         let hashes: Vec<String> = hashes.iter().map(secret_hash_text).collect();
         match (hashes.as_slice(), self.finish) {
             ([old], false) => {
                 let secret = NewSecret::draw()?;
-                let edit = set_hashes(&editor.configured, id, &[old, &secret.1])?;
-                let next =
-                    format!("once the client has it: exequatur config rotate-secret {id} --finish");
-                apply(
-                    &editor,
+                let edit = set_hashes(configured, id, &[old, &secret.1])?;
+                let print = if self.edit.print { " --print" } else { "" };
+                let remarks = vec![format!(
+                    "once the client has it: exequatur config rotate-secret {id} --finish{print}"
+                )];
+                target.complete(
                     &edit,
-                    EditOutput { remark: Some(next), ..EditOutput::new(Some(&secret)) },
+                    EditOutput { remarks, ..EditOutput::new(Some(&secret)) },
                     output,
                 )
             }
             ([_, new], true) => {
-                let remark = Some(self.confirm_unused(&editor.configured)?);
-                let edit = set_hashes(&editor.configured, id, &[new])?;
-                apply(&editor, &edit, EditOutput { remark, ..EditOutput::default() }, output)
+                let remarks = vec![self.confirm_unused(configured)?];
+                let edit = set_hashes(configured, id, &[new])?;
+                target.complete(&edit, EditOutput { remarks, ..EditOutput::default() }, output)
             }
             (_, true) => {
                 local(format!("`{id}` has only one secret: run the command without --finish first"))
@@ -211,7 +235,8 @@ impl RotateSecret {
 
     /// Checks that the old secret may go, and returns when it was last used, in words.
     fn confirm_unused(&self, configured: &LoadedConfig) -> Result<String, CliError> {
-        let uses: SecretUses = self.connection.send(&GetSecretUses { client: self.id.clone() })?;
+        let uses: SecretUses =
+            self.edit.connection.send(&GetSecretUses { client: self.id.clone() })?;
         let now = system_seams().clock.now();
         let [old, new] =
             [0, 1].map(|at| uses.last_used.get(at).copied().flatten().map(|at| now.since(at)));
@@ -235,7 +260,7 @@ impl RotateSecret {
             );
             return Err(CliError::new(Exit::Refused, text));
         }
-        if !self.yes {
+        if !self.yes && !self.edit.print {
             confirm(&format!("{text}. Remove the old one?"))
                 .map_err(|error| CliError { message: format!("{text}\n{error}"), ..error })?;
         }
@@ -259,7 +284,7 @@ fn set_hashes(configured: &LoadedConfig, id: &str, hashes: &[&String]) -> Result
     let auth = auth.and_then(Item::as_table_like_mut).ok_or_else(missing)?;
     if let Some(file) = auth.get(HASH_FILE).and_then(Item::as_str) {
         let text: String = hashes.iter().flat_map(|hash| [hash.as_str(), "\n"]).collect();
-        return Ok(Edit { file: Some(file.to_owned()), lines: text.clone(), text });
+        return Ok(Edit { file: Some(file.to_owned()), lines: text.clone(), text, new_file: None });
     }
     let list = auth.get_mut(HASHES).and_then(Item::as_array_mut).ok_or_else(missing)?;
     let new = Array::from_iter(hashes.iter().copied());
@@ -267,30 +292,53 @@ fn set_hashes(configured: &LoadedConfig, id: &str, hashes: &[&String]) -> Result
         (format!("# in `auth` of the client `{id}`:\n{HASHES} = {new}\n"), list.decor().clone());
     *list = new;
     *list.decor_mut() = decor;
-    Ok(Edit { file: None, text: document.to_string(), lines })
+    Ok(Edit { file: None, text: document.to_string(), lines, new_file: None })
 }
 
-/// Applies a change, and shows the result.
-fn apply<'o>(
-    editor: &Editor<'_>,
-    edit: &'o Edit,
-    shown: EditOutput<'o>,
-    output: &mut Output<'_>,
-) -> Result<(), CliError> {
-    match editor.apply(edit)? {
-        Edited::Unwritten(remark) => {
-            EditOutput { lines: Some(&edit.lines), remark: Some(remark), ..shown }.write(output)
+impl<'a> EditTarget<'a> {
+    fn open(arguments: &'a EditArguments) -> Result<Self, CliError> {
+        Ok(match arguments.print {
+            true => Self::Print(arguments.rules().load()?),
+            false => Self::Apply(Editor::open(&arguments.connection)?),
+        })
+    }
+
+    const fn configured(&self) -> &LoadedConfig {
+        match self {
+            Self::Print(rules) => &rules.configured,
+            Self::Apply(editor) => &editor.configured,
         }
-        Edited::Written(remark) => EditOutput { remark: Some(remark), ..shown }.write(output),
-        // The change may be in force, so its secret must not get lost.
-        Edited::Unconfirmed(remark, error) => {
-            EditOutput { remark: Some(remark), ..shown }.write(output).and(Err(error))
+    }
+
+    /// Prints or applies a change, and shows the result.
+    fn complete<'o>(
+        &self,
+        edit: &'o Edit,
+        mut shown: EditOutput<'o>,
+        output: &mut Output<'_>,
+    ) -> Result<(), CliError> {
+        let (remark, is_written, result) = match self {
+            Self::Print(rules) => {
+                shown.text = edit.check(rules)?;
+                (format!("nothing was changed: {}, and apply it", edit.place()), false, Ok(()))
+            }
+            Self::Apply(editor) => match editor.apply(edit)? {
+                Edited::Unwritten(remark) => (remark, false, Ok(())),
+                Edited::Written(remark) => (remark, true, Ok(())),
+                // The change may be in force, so its secret must not get lost.
+                Edited::Unconfirmed(remark, error) => (remark, editor.changes_files(), Err(error)),
+                Edited::Applied(outcome, remark) => {
+                    let result = check_complete(shown.outcome.insert(outcome));
+                    (remark, editor.changes_files(), result)
+                }
+            },
+        };
+        shown.remarks.push(remark);
+        if !is_written {
+            shown.lines = Some(&edit.lines);
+            shown.file = edit.file.as_deref();
         }
-        Edited::Applied(outcome) => {
-            let shown = EditOutput { outcome: Some(outcome), ..shown };
-            shown.write(output)?;
-            shown.outcome.iter().try_for_each(check_complete)
-        }
+        shown.write(output).and(result)
     }
 }
 
@@ -307,7 +355,7 @@ impl<'a> EditOutput<'a> {
                 writeln!(out, "secret, shown once: {secret}")?;
             }
             self.outcome.iter().try_for_each(|outcome| write_outcome(outcome, out))?;
-            self.remark.iter().try_for_each(|remark| writeln!(out, "{remark}"))?;
+            self.remarks.iter().try_for_each(|remark| writeln!(out, "{remark}"))?;
             self.lines.iter().try_for_each(|lines| write!(out, "\n{lines}"))
         })
     }

@@ -63,6 +63,7 @@ pub(crate) struct Show {
 #[command(after_help = "\
 Makes a new revision with the content of an earlier one. It needs no file, changes none, and does not
 ask. Without a number, it withdraws a candidate that is being tried, or else goes back one revision.
+A second rollback goes further back. `apply` refuses the withdrawn files until they change.
 
 A rollback shortens no period of `[audit]`: it keeps the longer one. Any other change that cannot be
 undone needs --allow-irreversible.
@@ -179,7 +180,7 @@ impl Rollback {
             write_outcome(&outcome, out)?;
             writeln!(
                 out,
-                "the files are as they were: `exequatur config export revision` replaces them"
+                "the files are as they were: repair them, or replace them with `exequatur config export revision`"
             )
         })?;
         check_complete(&outcome)

@@ -7,30 +7,37 @@ use exequatur_core::region::RegionId;
 use exequatur_policy::config::{ArchiveContent, CompiledConfig};
 use serde::Serialize;
 
-use crate::{CliError, Output, files::CheckedFiles, output::count_with_noun};
+use crate::{
+    CliError, Output,
+    in_force::{Rules, RulesArguments},
+    output::count_with_noun,
+};
 
 const DAY_SECONDS: u32 = 86_400;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-This needs no node. It writes Markdown, for a record of processing activities, or JSON with
-`--output json`.
+Lists the rules of the revision in force, or those of the region file if no node runs. It writes
+Markdown, for a record of processing activities, or JSON with `--output json`.
 
-Example:
-  exequatur region transfers --config region.toml > transfers.md")]
+Examples:
+  exequatur region transfers > transfers.md
+  exequatur region transfers --config region.toml --federation federation.json")]
 pub(crate) struct Transfers {
     #[command(flatten)]
-    files: CheckedFiles,
+    rules: RulesArguments,
 }
 
 /// The register of a region's border rules.
 #[derive(Serialize)]
 struct Borders<'a> {
     region: &'a str,
+    /// The revision in force, or `None` if the rules are those of a file.
+    revision: Option<u64>,
     transfers: Vec<Entry<'a>>,
     imports: Vec<Import<'a>>,
-    /// The version of the federation document that names the stand-ins.
-    federation_version: u64,
+    /// The version of the federation document that names the stand-ins. Without one, they are unknown.
+    federation_version: Option<u64>,
     stand_ins: Vec<StandInEntry<'a>>,
     /// The regions that get logout tokens, which identify users.
     logouts_to: BTreeSet<&'a str>,
@@ -93,14 +100,15 @@ struct Import<'a> {
 
 impl Transfers {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let compiled = self.files.load()?.compiled;
-        let borders = Borders::new(&compiled);
+        let rules = self.rules.load()?;
+        let borders = Borders::new(&rules);
         output.result(&borders, |out| borders.write(out))
     }
 }
 
 impl<'a> Borders<'a> {
-    fn new(compiled: &'a CompiledConfig) -> Self {
+    fn new(rules: &'a Rules) -> Self {
+        let compiled = &rules.configured.compiled;
         let policy = &compiled.policy;
         let transfers = policy.transfers.values().map(|rule| Entry {
             id: &rule.id,
@@ -139,7 +147,8 @@ impl<'a> Borders<'a> {
             region: policy.region.as_str(),
             transfers: transfers.collect(),
             imports: imports.collect(),
-            federation_version: compiled.federation.version,
+            revision: rules.revision,
+            federation_version: rules.has_document.then_some(compiled.federation.version),
             stand_ins: stand_ins(compiled),
             logouts_to: logouts.map(RegionId::as_str).collect(),
             security_events_to: events.map(RegionId::as_str).collect(),
@@ -174,8 +183,13 @@ impl<'a> Borders<'a> {
     }
 
     fn write_stand_ins(&self, out: &mut dyn std::io::Write) -> std::io::Result<()> {
-        let version = self.federation_version;
         writeln!(out, "\n## Stand-ins\n")?;
+        let Some(version) = self.federation_version else {
+            return writeln!(
+                out,
+                "Unknown without the federation document: add --address or --federation."
+            );
+        };
         if self.stand_ins.is_empty() {
             return writeln!(out, "None in version {version} of the federation document.");
         }
@@ -206,13 +220,21 @@ impl<'a> Borders<'a> {
 
     fn write_rules(&self, out: &mut dyn std::io::Write) -> std::io::Result<()> {
         writeln!(out, "# Borders of {}\n", self.region)?;
+        let source = self
+            .revision
+            .map_or("the region file".to_owned(), |number| format!("revision {number}"));
+        let state = if self.revision.is_some() {
+            "is in force"
+        } else {
+            "may differ from the revision in force"
+        };
         writeln!(
             out,
-            "These are the rules in the region's file. `exequatur approve` lists those that are not in force."
+            "These are the rules of {source}, which {state}. `exequatur approve` lists those that wait for an approval."
         )?;
         writeln!(out, "\n## Out\n")?;
         if self.transfers.is_empty() {
-            writeln!(out, "None: the region file has no `[[transfer]]`.")?;
+            writeln!(out, "None: {source} has no `[[transfer]]`.")?;
         } else {
             writeln!(
                 out,
@@ -239,7 +261,7 @@ impl<'a> Borders<'a> {
         }
         writeln!(out, "\n## In\n")?;
         if self.imports.is_empty() {
-            return writeln!(out, "None: the region file has no `[[import]]`.");
+            return writeln!(out, "None: {source} has no `[[import]]`.");
         }
         writeln!(out, "| from | purposes | claims | scopes |\n|---|---|---|---|")?;
         for import in &self.imports {

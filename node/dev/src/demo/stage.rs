@@ -267,7 +267,9 @@ async fn stay_up(regions: &mut Regions<'_>, signals: &mut Signals) -> Result<(),
 
 /// Creates a client's credentials and the hash of its secret, with `exequatur config add-client`.
 fn new_client(program: &Path, id: &'static str) -> Result<(Credentials, String), ProgramError> {
-    const SECRET: [&str; 6] = ["config", "add-client", "gateway", "--print", "--output", "json"];
+    // Without --config, the command would check the client against a region that this machine has.
+    const SECRET: [&str; 8] =
+        ["config", "add-client", "gateway", "--print", "--config", "/dev/null", "--output", "json"];
     let report = Report::parse(&SECRET, &kit::run(Command::new(program).args(SECRET))?)?;
     let secret = zeroize::Zeroizing::new(report.text("client_secret")?.to_owned());
     Ok((Credentials { id, secret }, report.text("secret_sha256")?.to_owned()))

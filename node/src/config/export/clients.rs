@@ -10,30 +10,55 @@ use exequatur_policy::{
 };
 use exequatur_server::admin::status::GetOverview;
 use serde_json::{Value, json};
+use toml_edit::{DocumentMut, Item};
 
-use crate::{CliError, Output, connection::Connection, files::CheckedFiles};
+use crate::{CliError, Exit, Output, in_force::RulesArguments, operator::warn};
 
-pub(super) fn write(files: &CheckedFiles, output: &mut Output<'_>) -> Result<(), CliError> {
-    let mut compiled = files.load()?.compiled;
-    remove_withdrawn_stand_ins(&mut compiled, files)?;
+pub(super) fn write(arguments: &RulesArguments, output: &mut Output<'_>) -> Result<(), CliError> {
+    let rules = arguments.load()?;
+    if !rules.has_document {
+        check_without_document(&rules.configured.content.region)?;
+    }
+    let mut compiled = rules.configured.compiled;
+    remove_withdrawn_stand_ins(&mut compiled, arguments)?;
     // The file is JSON in either format.
     let file = federation(&compiled);
     output.text(|out| writeln!(out, "{file:#}"))
+}
+
+/// Refuses a region file that names stand-ins, whose issuers only the federation document has. Clients
+/// would work with the result until the day on which they need one.
+fn check_without_document(region_file: &str) -> Result<(), CliError> {
+    const WAY_OUT: &str =
+        "add --address, or --federation with the output of `exequatur config show --federation`";
+    let file: DocumentMut = region_file.parse()?;
+    let stand_ins = file.get("region").and_then(|region| region.get("stand_ins"));
+    if let Some((name, _)) =
+        stand_ins.and_then(Item::as_table_like).and_then(|all| all.iter().next())
+    {
+        let text = format_args!(
+            "nothing was exported: the region file names the stand-in `{name}`, whose issuer only the \
+             federation document has\n{WAY_OUT}"
+        );
+        return Err(CliError::new(Exit::Local, text));
+    }
+    warn(&format!("the result has only this region. If there are others, {WAY_OUT}"));
+    Ok(())
 }
 
 /// Removes the stand-ins that the document has only until every region has agreed to the next one. Clients
 /// must send them no tokens. The region's file shows its own, and a running node knows those of others.
 fn remove_withdrawn_stand_ins(
     compiled: &mut CompiledConfig,
-    files: &CheckedFiles,
+    arguments: &RulesArguments,
 ) -> Result<(), CliError> {
     let regions = &mut compiled.federation.regions;
     if let Some(own) = regions.get_mut(&compiled.policy.region) {
         own.roles.stand_ins.retain(|stand_in| compiled.policy.stand_ins.contains(stand_in));
     }
     let has_stand_ins = regions.values().any(|region| !region.roles.stand_ins.is_empty());
-    if has_stand_ins && files.federation.is_none() && files.files.has_running_node() {
-        let overview: Overview = Connection::local(&files.files).send(&GetOverview {})?;
+    if has_stand_ins && arguments.federation.is_none() && !arguments.connection.is_stopped() {
+        let overview: Overview = arguments.connection.send(&GetOverview {})?;
         for (name, region) in regions {
             // A node that has just joined has no ledger yet.
             let Some(known) = overview.region(name.as_str()) else { continue };

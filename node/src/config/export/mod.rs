@@ -6,7 +6,7 @@ mod revision;
 
 use clap::{Args, Subcommand};
 
-use crate::{CliError, Output, files::CheckedFiles};
+use crate::{CliError, Output, in_force::RulesArguments};
 
 #[derive(Debug, Args)]
 #[command(
@@ -18,14 +18,18 @@ the home region. It contains no secret. Clients send global tokens where this fi
 it from changes like their code. Give clients a new file after a change of the regions, of
 `home_region` or of an `[[upstream]]`.
 
-Example:
-  exequatur config export --config region.toml > regions.json"
+The command uses the revision in force. A region file alone knows no other region and no stand-in,
+so in a checkout add --address or --federation.
+
+Examples:
+  exequatur config export > regions.json
+  exequatur config export --config region.toml --federation federation.json > regions.json"
 )]
 pub(crate) struct Export {
     #[command(subcommand)]
     other: Option<OtherFile>,
     #[command(flatten)]
-    files: CheckedFiles,
+    rules: RulesArguments,
 }
 
 #[derive(Debug, Subcommand)]
@@ -39,7 +43,7 @@ enum OtherFile {
 impl Export {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         match &self.other {
-            None => clients::write(&self.files, output),
+            None => clients::write(&self.rules, output),
             Some(OtherFile::Resource(metadata)) => metadata.run(output),
             Some(OtherFile::Revision(revision)) => revision.run(output),
         }

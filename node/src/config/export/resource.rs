@@ -15,7 +15,12 @@ use exequatur_verify::jose::parse_object;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use crate::{CliError, Exit, Files, Output, fetcher::fetcher, run::runtime};
+use crate::{
+    CliError, Exit, Output,
+    fetcher::fetcher,
+    in_force::{Rules, RulesArguments},
+    run::runtime,
+};
 
 /// The well-known part of the document's address (RFC 9728 section 3).
 const WELL_KNOWN: &str = "/.well-known/oauth-protected-resource";
@@ -37,8 +42,6 @@ Examples:
   exequatur config export resource orders --write orders.json
   exequatur config export resource https://api.eu.example/orders --check")]
 pub(super) struct Metadata {
-    #[command(flatten)]
-    files: Files,
     /// Id or `audience` of the service.
     #[arg(value_name = "RESOURCE")]
     resource: String,
@@ -52,6 +55,8 @@ pub(super) struct Metadata {
     /// system.
     #[arg(long, value_name = "FILE", requires = "check")]
     ca_file: Option<PathBuf>,
+    #[command(flatten)]
+    rules: RulesArguments,
 }
 
 #[derive(Serialize)]
@@ -65,11 +70,11 @@ struct MetadataOutput {
 
 impl Metadata {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let configured = self.files.load()?;
+        let Rules { configured, revision, .. } = self.rules.load()?;
         let policy = &configured.compiled.policy;
         let resource = policy.resource(&self.resource).ok_or_else(|| {
             let text = format_args!(
-                "`{}` is not a resource of this region: see `[[resource]]` in its region file",
+                "`{}` is not a resource of this region: see `[[resource]]` in its configuration",
                 self.resource
             );
             CliError::new(Exit::Local, text)
@@ -83,7 +88,11 @@ impl Metadata {
         if self.check {
             let ca_file = self.ca_file.as_deref().map(std::path::absolute).transpose();
             let ca_file = ca_file.map_err(|error| CliError::local(&error))?;
-            let egress = Egress { ca_file: ca_file.as_deref(), ..egress(&configured) };
+            let mut egress = Egress { ca_file: ca_file.as_deref(), ..egress(&configured) };
+            if revision.is_some() && !self.rules.connection.is_local() {
+                // The region's proxy and the file with its credentials belong to the node's machine.
+                egress.proxy = None;
+            }
             Self::compare(&egress, &address, &published.metadata)?;
         }
         let document = format!("{:#}\n", Value::Object(published.metadata.clone()));

@@ -34,7 +34,10 @@ use serde_json::json;
 
 use crate::{
     CliError, Exit, Files, Output,
-    files::{CheckedFiles, compile, read},
+    connection::Connection,
+    files::{compile, read},
+    in_force::{Rules, RulesArguments},
+    operator::note,
     run::system_seams,
     token::{read_jwks, read_token_text},
 };
@@ -42,6 +45,9 @@ use report::{Attempt, BorderDecision, Report};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
+The rules are those of the revision in force, or of the region file if no node runs. To try an edit
+before you apply it, add --from-file. The token stays on this machine.
+
 This command does not check revocations, and checks the signature only with --jwks. Pseudonyms in
 the output are examples, made with a temporary key. Exit code 3 if the exchange would be refused.
 
@@ -61,8 +67,6 @@ Examples:
 pub(crate) struct Try {
     /// File that holds the global token; `-` for standard input.
     token: PathBuf,
-    #[command(flatten)]
-    files: CheckedFiles,
     /// The client. The default is the only one that may exchange tokens.
     #[arg(long, value_name = "ID")]
     client: Option<String>,
@@ -98,6 +102,8 @@ pub(crate) struct Try {
     /// The address from which the client would connect, for conditions that read it.
     #[arg(long, value_name = "ADDRESS")]
     network: Option<IpAddr>,
+    #[command(flatten)]
+    rules: RulesArguments,
 }
 
 /// Arguments for a simulated border grant with the files of both regions.
@@ -113,52 +119,79 @@ pub(crate) struct Crossing {
     /// The other region.
     #[arg(long, value_name = "REGION", required = false, requires = "subject_token")]
     to: String,
-    /// Directory of the region files. The default is the current directory.
+    /// Use the region files in this directory, and its `federation.json`. The default is the revision in
+    /// force, or the current directory if no node runs.
     #[arg(long = "in", value_name = "DIRECTORY", requires = "subject_token")]
     directory: Option<PathBuf>,
     /// The current time to assume, in seconds since 1970, for an expired token.
     #[arg(long, value_name = "UNIXTIME", requires = "subject_token")]
     at: Option<u64>,
-    /// The output of `exequatur config show --federation`. The default is `federation.json` in the
-    /// directory of the region files.
-    #[arg(long, value_name = "FILE")]
-    federation: Option<PathBuf>,
 }
 
 impl Crossing {
-    pub(super) fn explain(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+    pub(super) fn explain(
+        &self,
+        given: &RulesArguments,
+        output: &mut Output<'_>,
+    ) -> Result<(), CliError> {
         let directory = self.directory.as_deref().unwrap_or(Path::new(""));
         let file = |region: &str| directory.join(format!("{region}.toml"));
+        let asks_node = self.directory.is_none() && given.asks_node();
+        let rules = if asks_node {
+            given.clone()
+        } else {
+            let federation = given.federation.clone();
+            RulesArguments {
+                from_file: true,
+                federation: federation.or_else(|| Some(directory.join("federation.json"))),
+                connection: Connection::local(&Files::new(file(&self.from))),
+            }
+        };
+        // No node has the rules of another region.
+        let there = Some(file(&self.to)).filter(|there| !asks_node || there.exists());
+        if there.is_none() {
+            note(&format!(
+                "there is no `{0}.toml` here, so the rules of {0} are not tried",
+                self.to
+            ));
+        }
         let asked = Try {
             token: self.subject_token.clone(),
-            files: CheckedFiles {
-                files: Files::new(file(&self.from)),
-                federation: self
-                    .federation
-                    .clone()
-                    .or_else(|| Some(directory.join("federation.json"))),
-            },
+            rules,
             client: None,
             resource: None,
             via: Vec::new(),
             to: Some(self.to.clone()),
             purpose: None,
-            there: Some(file(&self.to)),
+            there,
             scope: None,
             subject_token_type: TokenType::AccessToken.urn().to_owned(),
             jwks: None,
             at: self.at,
             network: None,
         };
-        asked.run(output)
+        let rules = asked.rules.load()?;
+        let region = &rules.configured.compiled.policy.region;
+        if region.as_str() != self.from {
+            let text = format_args!(
+                "these are the rules of `{region}`, not of `{}`: ask a node of that region, or name the \
+                 directory with its file with --in",
+                self.from
+            );
+            return Err(CliError::new(Exit::Local, text));
+        }
+        asked.run_with(&rules, output)
     }
 }
 
 impl Try {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+        self.run_with(&self.rules.load()?, output)
+    }
+
+    fn run_with(&self, rules: &Rules, output: &mut Output<'_>) -> Result<(), CliError> {
         let text = read_token_text(&self.token)?;
-        let configured = self.files.load()?;
-        let policy = &configured.compiled.policy;
+        let policy = &rules.configured.compiled.policy;
         let read = UnverifiedJws::parse(&text);
         let plain = read.as_ref().ok().filter(|_| self.to.is_none() && self.via.is_empty());
         let asserted =
@@ -179,7 +212,7 @@ impl Try {
             );
             return Err(CliError::new(Exit::Local, text));
         }
-        let there = self.there.as_ref().map(|file| self.other_policy(file)).transpose()?;
+        let there = self.there.as_ref().map(|file| self.other_policy(file, rules)).transpose()?;
         let keys = self.jwks.as_ref().map(|path| read_jwks(path).map(Arc::new)).transpose()?;
         let seams = system_seams();
         let throw_away = draw(seams.entropy.as_ref())?;
@@ -215,9 +248,8 @@ impl Try {
     }
 
     /// Reads the rules of the other region.
-    fn other_policy(&self, file: &Path) -> Result<RegionPolicy, CliError> {
-        let sources =
-            Files::new(file.to_owned()).sources(read(file)?, self.files.read()?.federation);
+    fn other_policy(&self, file: &Path, own: &Rules) -> Result<RegionPolicy, CliError> {
+        let sources = Files::new(file.to_owned()).sources(read(file)?, own.document());
         let policy = compile(sources)?.compiled.policy;
         let to = self.to.as_deref().unwrap_or_default();
         if policy.region.as_str() == to {
@@ -315,7 +347,9 @@ fn find_client<'policy>(
     id: &str,
 ) -> Result<&'policy Client, CliError> {
     policy.clients.get(&ClientId::new(id)).ok_or_else(|| {
-        let text = format_args!("`{id}` is not a client of this region: see its region file");
+        let text = format_args!(
+            "`{id}` is not a client of this region: see `[[client]]` in its configuration"
+        );
         CliError::new(Exit::Local, text)
     })
 }
