@@ -181,13 +181,18 @@ fn configuration() -> String {
     let mut page = header("Configuration reference", "the schema of the configuration files");
     page.push_str("\n`exequatur config explain KEY` prints the description of a key.\n");
     page.push_str("[Region configurations](README.md) explains the files with examples.\n");
+    page.push_str(
+        "\nA key that is marked as a **machine setting** belongs to one machine. A node reads it from its own \
+         file when it\nstarts, and `exequatur apply` does not change it: see [Machine \
+         settings](../node/docs/changes.md#machine-settings).\nAll other keys belong to the revision.\n",
+    );
     let docs = keys();
     let docs: Vec<&KeyDoc> = docs.iter().collect();
     page.push_str(&format!("\n## The region file\n{}", keys_of("", &docs)));
     for doc in &docs {
         let keys = keys_of(&doc.path, &docs);
         if !keys.is_empty() {
-            page.push_str(&format!("\n### {}\n\n{}\n{keys}", heading(doc), doc.meaning));
+            page.push_str(&format!("\n### {}\n\n{}\n{keys}", heading(doc), meaning(doc)));
         }
     }
     page
@@ -215,7 +220,12 @@ fn key(doc: &KeyDoc, docs: &[&KeyDoc]) -> [String; 4] {
         Some("not set") => "not set".to_owned(),
         Some(value) => format!("`{value}`"),
     };
-    [format!("`{}`", place(doc).1), kind, default, doc.meaning.to_owned()]
+    [format!("`{}`", place(doc).1), kind, default, meaning(doc)]
+}
+
+fn meaning(doc: &KeyDoc) -> String {
+    let mark = if doc.is_machine_setting { "**Machine setting.** " } else { "" };
+    format!("{mark}{}", doc.meaning)
 }
 
 /// The path of the table that contains a key, and the key itself.

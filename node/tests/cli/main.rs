@@ -28,6 +28,7 @@ mod keys;
 mod manual;
 mod named_files;
 mod new_region;
+mod pipeline;
 mod region;
 mod releases;
 mod resource;
@@ -56,7 +57,13 @@ impl Answer {
     /// The standard output of a command that did its work and complained of nothing.
     #[track_caller]
     fn done(self) -> String {
-        assert_eq!((self.code, self.err.as_str()), (Some(0), ""), "{}", self.out);
+        let complaints = self.err.lines().filter(|line| !line.starts_with("note: using "));
+        assert_eq!(
+            (self.code, complaints.collect::<Vec<_>>()),
+            (Some(0), Vec::<&str>::new()),
+            "{}",
+            self.out
+        );
         self.out
     }
 

@@ -169,7 +169,7 @@ fn a_broken_rule_is_rolled_back_and_then_repaired() {
     let secret = lab.add_client("billing");
     let good = lab.text();
     lab.write(&format!("{good}{CLOSED}"));
-    assert!(lab.run(&["config", "add-client", "other"]).failed(3).contains("the files differ"));
+    lab.wait_for_status("were changed, and are not applied");
     assert!(lab.run(&["apply"]).failed(1).contains("add --yes"));
     let plan = lab.json(&["plan"]);
     assert!(plan["forbids"].to_string().contains("closed/1"), "{plan}");
@@ -265,7 +265,9 @@ fn plan_refuses_what_a_start_would_and_names_what_needs_a_restart() {
     let limits =
         "\n[limits]\nconnections = 7\n[[audit.stream]]\nname = \"siem\"\nto = \"file:events\"\n";
     lab.write(&format!("{}{limits}", lab.text()));
-    let applied = lab.run(&["apply", "--yes"]).done();
+    let applied = lab.run(&["apply", "--yes"]);
+    assert!(applied.failed(4).contains("limits.connections\nrestart this node"), "{}", applied.err);
+    let applied = applied.out;
     assert!(applied.contains("need a restart:\n  limits.connections: 4096 -> 7\n"), "{applied}");
     wait_until("the stream", || {
         fs::read_to_string(lab.region.path("events")).is_ok_and(|it| !it.is_empty())
@@ -323,6 +325,51 @@ fn a_watch_applies_changes_but_undoes_no_rollback_and_restores_no_secret() {
     lab.wait_for_status("this restores a secret of `billing`");
     assert_eq!((lab.token("billing", &secret).status, lab.revision()), (401, 5));
     assert!(lab.run(&["config", "history", "--last", "1"]).done().contains("  watch  "));
+}
+
+#[test]
+fn a_watch_applies_a_revert_that_comes_with_a_restart() {
+    let mut lab = Running::start();
+    lab.restart(&["--watch"]);
+    answers(&mut lab.node);
+    lab.write(&format!("{REGION}{CLOSED}"));
+    wait_until("the change", || lab.revision() == 2);
+
+    assert!(lab.node.terminate().success());
+    lab.write(REGION);
+    lab.node = lab.region.start_with(&["--watch"]);
+    answers(&mut lab.node);
+    wait_until("the revert", || lab.revision() == 3);
+    assert_eq!(lab.run(&["config", "show"]).done(), REGION);
+}
+
+#[test]
+fn each_rollback_goes_further_back() {
+    let lab = Running::start();
+    for id in ["first", "second"] {
+        lab.write(&(lab.text() + &CLOSED.replace("closed", id)));
+        lab.run(&["apply", "--yes"]).done();
+    }
+    for equals in ["it equals 2", "it equals 1"] {
+        assert!(lab.run(&["config", "rollback"]).done().contains(equals), "{equals}");
+    }
+    assert!(lab.run(&["config", "rollback"]).failed(3).contains("no earlier revision"));
+    assert!(lab.run(&["apply", "--yes"]).failed(3).contains("would undo the rollback"));
+    assert!(lab.run(&["config", "rollback", "3"]).done().contains("revision 6 is in force"));
+}
+
+#[test]
+fn another_order_of_scopes_is_no_difference() {
+    let with = |scopes: &str| REGION.replace("[\"orders:read\"]", scopes);
+    let lab = Running::start_in(Region::with(&with("['a', 'b']")));
+    let old = lab.region.file("old.toml", &lab.text());
+    for (scopes, code) in [("['b', 'a']", 0), ("['b', 'c']", 4)] {
+        lab.write(&with(scopes));
+        for from in [&[][..], &["--from", &old]] {
+            let planned = lab.run(&[&["plan", "--exit-code"], from].concat());
+            assert_eq!(planned.code, Some(code), "{}{}", planned.out, planned.err);
+        }
+    }
 }
 
 #[test]

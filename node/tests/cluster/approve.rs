@@ -69,7 +69,16 @@ fn a_border_carries_only_what_both_regions_have_approved() {
             lab.sites[OTHER].exequatur(&["approve", home, "--proposal", &part]).refused(3);
         assert!(refused.contains("expected 64 hexadecimal digits"), "{refused}");
     }
+    // A pipeline applies the lines first. The approval then edits nothing.
+    let file = lab.sites[OTHER].path("region.toml");
+    let printed = lab.sites[OTHER].node.json(&["approve", home, "--print", "--from-file"]).unwrap();
+    assert!(printed["lines"].as_str().unwrap().contains("[[import]]"), "{printed}");
+    assert!(!fs::read_to_string(&file).unwrap().contains("[[import]]"));
+    assert_eq!(world.proposal("may stand in").0, first);
+    fs::write(&file, printed["text"].as_str().unwrap()).unwrap();
+    lab.apply(OTHER);
     world.approve(&first);
+    assert_eq!(printed["text"], fs::read_to_string(&file).unwrap());
     assert_eq!(world.redeem(OTHER, &world.grant_with(false)).status, 200);
     world.wait_for_status("us-east is ready to stand in");
     for (region, action) in [(HOME, "share_key"), (OTHER, "take_key")] {

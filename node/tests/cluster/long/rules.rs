@@ -3,6 +3,7 @@
 use std::{fs, thread};
 
 use exequatur_testkit::jwt::payload_of;
+use serde::Deserialize as _;
 use serde_json::Value;
 
 use super::super::{
@@ -97,6 +98,31 @@ fn every_machine_checks_a_revision_and_old_files_undo_none() {
     world.lab.launch(second);
     world.lab.settle();
     assert_eq!(released(&world, second), [true; PEOPLE]);
+    world.lab.finish();
+}
+
+#[test]
+fn the_file_of_a_repository_is_compared_with_the_settings_of_every_machine() {
+    let (world, second) = World::form_with_second_machine(Plan::PRODUCT, &database("settings"));
+    let site = &world.lab.sites[0];
+    fs::copy(site.path("region.toml"), site.path("repository.toml")).unwrap();
+    let plan = |more: &str| {
+        site.shell(&format!("exequatur plan --config repository.toml --state state {more}"))
+    };
+    let other = world.lab.sites[second].id().unwrap();
+    let mut keys = Vec::new();
+    wait_until("the settings of the second machine", || {
+        let planned: Value = serde_json::from_str(&plan("--output json").out).unwrap();
+        keys = Vec::<String>::deserialize(&planned["other_machines"][other]).unwrap_or_default();
+        !keys.is_empty()
+    });
+    let said = plan("");
+    let address = world.lab.sites[second].public();
+    assert!(said.out.contains("  listen.public\n") && !said.out.contains(&address), "{said:?}");
+    assert!(said.refused(4).contains("--ignore-setting"));
+    plan(&format!("--exit-code --ignore-setting {}", keys.join(","))).done();
+    // The machine's own file says nothing about the others.
+    run(&world, 0, &["plan", "--exit-code"]).done();
     world.lab.finish();
 }
 
