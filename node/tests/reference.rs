@@ -1,5 +1,5 @@
-//! Generates the reference pages from the program: its commands, and the keys of its configuration
-//! files. A page that is out of date is written again.
+//! Generates the reference pages from the program: its commands, its admin API, and the keys of its
+//! configuration files. A page that is out of date is written again.
 
 #[path = "reference/protocol.rs"]
 mod protocol;
@@ -40,8 +40,12 @@ const GUIDES: [(&str, &str); 20] = [
 #[test]
 fn the_reference_pages_are_up_to_date() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let pages =
-        [("node/docs/cli.md", commands()), ("region-configs/reference.md", configuration())];
+    let admin_api = format!("{:#}\n", exequatur_server::admin::openapi());
+    let pages = [
+        ("node/docs/admin-openapi.json", admin_api),
+        ("node/docs/cli.md", commands()),
+        ("region-configs/reference.md", configuration()),
+    ];
     let mut outdated = Vec::new();
     for (name, expected) in pages {
         let committed = root.join(name);

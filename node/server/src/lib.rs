@@ -1,4 +1,4 @@
-//! The OAuth endpoints and the composition root of a node.
+//! The OAuth endpoints, the admin API, and the composition root of a node.
 
 pub mod admin;
 pub mod facade;

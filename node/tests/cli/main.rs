@@ -8,6 +8,7 @@
     reason = "a failed setup step should fail the test"
 )]
 
+mod admin_api;
 mod archives;
 mod audit;
 mod bundles;

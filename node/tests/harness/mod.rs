@@ -1,5 +1,6 @@
 //! What tests of the program have in common: its files, other programs, and regions.
 
+pub(crate) mod admin_api;
 pub(crate) mod files;
 pub(crate) mod markdown;
 pub(crate) mod postgres;
