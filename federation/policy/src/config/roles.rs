@@ -56,7 +56,7 @@ pub(super) fn read(table: &Key<Map<Granted>>, report: &mut Report<'_>) -> Option
         match &granted.value {
             Granted::One(role) => grants.push((uri.clone(), role.0)),
             Granted::Several(roles) => {
-                grants.extend(roles.iter().map(|role| (uri.clone(), role.value.0)))
+                grants.extend(roles.iter().map(|role| (uri.clone(), role.value.0)));
             }
         }
     }

@@ -65,7 +65,8 @@ impl RevisionsHandle {
             if matches!(source, Source::Revision(_)) { Lane::Rollbacks } else { Lane::Checks };
         let source = without_foreign_path(source, action.operator());
         let action = action.clone();
-        self.read(lane, |task| Box::pin(async move { task.plan(&action, source).await })).await
+        self.read(lane, |task| Box::pin(async move { Box::pin(task.plan(&action, source)).await }))
+            .await
     }
 
     /// Puts a revision in force, or tries it. [`RegionControl::apply`](crate::RegionControl::apply) adds
@@ -80,7 +81,8 @@ impl RevisionsHandle {
         let is_rollback = matches!(request.source, Source::Revision(_));
         let lane = if is_rollback { Lane::Rollbacks } else { Lane::Changes };
         let action = action.clone();
-        self.ask(lane, |task| Box::pin(async move { task.apply(&action, request).await })).await
+        self.ask(lane, |task| Box::pin(async move { Box::pin(task.apply(&action, request)).await }))
+            .await
     }
 
     /// Withdraws the candidate that is being tried. Returns `None` if there is none.
