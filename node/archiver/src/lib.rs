@@ -19,7 +19,7 @@ use exequatur_platform::{
 };
 use exequatur_policy::config::{ArchiveContent, AuditArchive, ProxySettings};
 use exequatur_providers::Egress;
-use exequatur_store::{LogId, Store, StoreError};
+use exequatur_store::{DatabaseLogs, LogId, LogReader, Store, StoreError};
 use futures_util::future::{join_all, try_join_all};
 
 use self::destination::{Destination, DestinationError};
@@ -75,9 +75,9 @@ pub struct UnreadArchive {
     source: ArchiveError,
 }
 
-/// Makes the files of a log from the database.
+/// Makes the files of a log from its records.
 pub struct TileReader<'a> {
-    store: &'a dyn Store,
+    logs: &'a dyn LogReader,
     log: LogId,
     /// The tile that was read last, by its index. So records and their leaves are of the same moment.
     last: Option<(u64, LogTile)>,
@@ -211,7 +211,9 @@ impl LogCopy<'_> {
         mut earlier: Option<String>,
     ) -> Result<(), ArchiveError> {
         let checkpoint = (format!("{}/{CHECKPOINT}", self.path), head.note.clone().into_bytes());
-        let (mut files, mut reader) = (BTreeMap::new(), TileReader::new(self.store, self.log));
+        let logs = DatabaseLogs(self.store);
+        let mut reader = TileReader::new(&logs, self.log);
+        let mut files = BTreeMap::new();
         while from < head.size {
             let end = (from + 1).next_multiple_of(STEP_RECORDS).min(head.size);
             // The tiles of higher levels are the same for many steps.
@@ -246,8 +248,8 @@ impl LogCopy<'_> {
 impl<'a> TileReader<'a> {
     /// Creates a reader of a log.
     #[must_use]
-    pub const fn new(store: &'a dyn Store, log: LogId) -> Self {
-        Self { store, log, last: None }
+    pub const fn new(logs: &'a dyn LogReader, log: LogId) -> Self {
+        Self { logs, log, last: None }
     }
 
     /// Returns the file of a tile, which is not verified, or `None` if its content was deleted. The file
@@ -260,7 +262,7 @@ impl<'a> TileReader<'a> {
         for index in tile.sources() {
             let source = match self.last.take().filter(|(last, _)| *last == index) {
                 Some((_, source)) => source,
-                None => self.store.tile(self.log, index).await?,
+                None => self.logs.tile(self.log, index).await?,
             };
             let part = tile.part(&source).ok_or(StoreError::Altered { records: tile.records() })?;
             self.last = Some((index, source));

@@ -8,6 +8,7 @@ mod charts;
 mod document;
 mod history;
 mod live;
+mod records;
 mod report;
 mod runner;
 mod text;
@@ -18,6 +19,7 @@ pub use live::{
     ClientFigures, Figures, GatewayFigures, InterruptedFeature, LiveReport, NODE_LOST, Observation,
     PROMISES, ProbeFigures, RequestFigures,
 };
+pub use records::{DrillRecords, drill_records};
 pub use report::{
     Availability, Class, Control, Criterion, DataLoss, Line, Objective, Percentiles, Report,
     ReportFiles, Verdict, milliseconds_at, rounded,

@@ -6,7 +6,7 @@
 use std::sync::{Arc, Mutex};
 
 use exequatur_core::{
-    oauth::{TYP_EVIDENCE, TYP_INTROSPECTION},
+    oauth::{TYP_EVIDENCE, TYP_INCIDENT, TYP_INTROSPECTION},
     time::UnixTime,
 };
 use exequatur_exchange::{
@@ -22,11 +22,12 @@ use exequatur_policy::region_policy::RegionPolicy;
 use exequatur_verify::jose::{SignedToken, SigningInput, UnverifiedJws};
 use futures_util::future::join_all;
 use prometheus_client::metrics::gauge::Gauge;
+use serde::Serialize;
 
 use crate::{
     audit::RecordedValue,
     keyring::{KeyRing, Signers},
-    statement::{Evidence, Statement},
+    statement::{Evidence, IncidentReport, Statement},
 };
 
 /// Signs tokens, border grants and introspection responses.
@@ -181,11 +182,24 @@ impl Issuer {
 
     /// Signs a statement for auditors with the region's audit key.
     pub async fn sign_evidence(&self, evidence: &Evidence) -> Result<SignedToken, IssueError> {
+        self.sign_statement(TYP_EVIDENCE, evidence).await
+    }
+
+    /// Signs a report that this node has made from the region's database, with the same key.
+    pub async fn sign_incident(&self, report: &IncidentReport) -> Result<SignedToken, IssueError> {
+        self.sign_statement(TYP_INCIDENT, report).await
+    }
+
+    async fn sign_statement<T: Serialize + Sync>(
+        &self,
+        typ: &str,
+        content: &T,
+    ) -> Result<SignedToken, IssueError> {
         let signer = self.signers.for_purpose(KeyPurpose::Audit).ok_or(IssueError::KeyEnded)?;
         let (algorithm, key) = (signer.algorithm(), signer.key_id());
-        let statement = Statement::new(evidence, signer.as_ref());
-        let input = SigningInput::new(algorithm, TYP_EVIDENCE, key, &statement)
-            .map_err(|_| IssueError::Payload)?;
+        let statement = Statement::new(content, signer.as_ref());
+        let input =
+            SigningInput::new(algorithm, typ, key, &statement).map_err(|_| IssueError::Payload)?;
         let signature = self.measured(signer.sign(input.as_bytes())).await?;
         Ok(input.with_signature(&signature))
     }

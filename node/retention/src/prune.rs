@@ -9,7 +9,7 @@ use std::time::Duration;
 use exequatur_archiver::Archiver;
 use exequatur_audit::{Event, Frontier, Pruning, RecordFacts, Retention, TILE_HEIGHT, TILE_WIDTH};
 use exequatur_core::time::{Ttl, UnixTime};
-use exequatur_store::{LogId, RecordId, StoreError, advance};
+use exequatur_store::{DatabaseLogs, LogId, RecordId, StoreError, advance};
 use rangemap::RangeSet;
 use tokio::time::sleep;
 
@@ -85,7 +85,7 @@ impl Custodian {
     ) -> Result<RangeSet<u64>, RetentionError> {
         let (store, mut due, mut tree) = (self.store.as_ref(), RangeSet::new(), Frontier::empty());
         for &first in tiles {
-            advance(store, log, &mut tree, first).await?;
+            advance(&DatabaseLogs(store), log, &mut tree, first).await?;
             let content = store.tile(log, first / TILE_WIDTH).await?.content;
             tree.push_subtree(content.root().ok_or(RetentionError::Mismatch(log))?, TILE_HEIGHT);
             for (seq, entry) in (first..).zip(content.entries().unwrap_or_default()) {
@@ -98,7 +98,7 @@ impl Custodian {
         }
         let trusted =
             store.audit_edges(log).await?.pop().ok_or(RetentionError::Mismatch(log))?.edge;
-        match advance(store, log, &mut tree, trusted.size()).await {
+        match advance(&DatabaseLogs(store), log, &mut tree, trusted.size()).await {
             Ok(()) if tree == trusted => Ok(due),
             Ok(()) | Err(StoreError::Deleted { .. }) => Err(RetentionError::Mismatch(log)),
             Err(error) => Err(error.into()),

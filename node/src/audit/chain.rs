@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, iter::successors};
 
-use exequatur_store::{LogId, StoredRecord};
+use exequatur_store::{LogId, LogRecord};
 use serde::Deserialize;
 
 /// The part of a record that says where a token belongs.
@@ -15,13 +15,13 @@ struct Link {
 }
 
 /// Returns whether a record belongs to the chain `txn`.
-pub(super) fn belongs_to_chain(record: &StoredRecord, txn: &str) -> bool {
+pub(super) fn belongs_to_chain(record: &LogRecord, txn: &str) -> bool {
     link(record).is_some_and(|link| link.txn.as_deref() == Some(txn))
 }
 
 /// Sorts the records of a chain so that each follows the one that it belongs to, and adds their
 /// depths. A token whose parent is not among the records has the depth 0.
-pub(super) fn tree(mut records: Vec<(LogId, StoredRecord)>) -> Vec<(usize, LogId, StoredRecord)> {
+pub(super) fn tree(mut records: Vec<(LogId, LogRecord)>) -> Vec<(usize, LogId, LogRecord)> {
     // The clocks of nodes differ, so a parent can still come after the tokens issued for it.
     records.sort_by_key(|(log, record)| (record.recorded_at, *log, record.seq));
     let links: Vec<Option<Link>> = records.iter().map(|(_, record)| link(record)).collect();
@@ -33,7 +33,7 @@ pub(super) fn tree(mut records: Vec<(LogId, StoredRecord)>) -> Vec<(usize, LogId
         positions.get(id).copied()
     };
     // The path of a token: the positions of the records that lead to it.
-    let mut placed: Vec<(Vec<usize>, LogId, StoredRecord)> = Vec::new();
+    let mut placed: Vec<(Vec<usize>, LogId, LogRecord)> = Vec::new();
     for (at, (log, record)) in records.into_iter().enumerate() {
         // Altered records could form a cycle.
         let mut path: Vec<usize> = successors(Some(at), parent).take(links.len()).collect();
@@ -45,7 +45,7 @@ pub(super) fn tree(mut records: Vec<(LogId, StoredRecord)>) -> Vec<(usize, LogId
     placed.map(|(path, log, record)| (path.len().saturating_sub(1), log, record)).collect()
 }
 
-fn link(record: &StoredRecord) -> Option<Link> {
+fn link(record: &LogRecord) -> Option<Link> {
     serde_json::from_slice(&record.sealed.record).ok()
 }
 
@@ -53,11 +53,12 @@ fn link(record: &StoredRecord) -> Option<Link> {
 mod tests {
     use exequatur_audit::SealedRecord;
     use exequatur_core::time::UnixTime;
+    use exequatur_store::PersonalState;
     use serde_json::json;
 
     use super::*;
 
-    fn record(seq: u64, token_id: &str, parent: Option<&str>, txn: &str) -> StoredRecord {
+    fn record(seq: u64, token_id: &str, parent: Option<&str>, txn: &str) -> LogRecord {
         let record = json!({ "token_id": token_id, "parent_token_id": parent, "txn": txn });
         let sealed = SealedRecord {
             record: serde_json::to_vec(&record).unwrap(),
@@ -66,7 +67,13 @@ mod tests {
             personal_digest: [0; 32],
             leaf: [0; 32],
         };
-        StoredRecord { seq, recorded_at: UnixTime::default(), sealed, tip: None }
+        LogRecord {
+            seq,
+            recorded_at: UnixTime::default(),
+            sealed,
+            tip: None,
+            personal: PersonalState::Absent,
+        }
     }
 
     #[test]

@@ -32,9 +32,8 @@ pub(crate) struct Checkpoint {
 
 impl Checkpoint {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let found = self.log.read(async |store| {
-            store.final_head(store.log(), self.record).await.map_err(|e| CliError::local(&e))
-        })?;
+        let found =
+            self.log.read(async |logs, log| Ok(logs.final_head(log, self.record).await?))?;
         let Some(head) = found else {
             let missing = match self.record {
                 Some(record) => format!("no final checkpoint covers record {record} yet"),

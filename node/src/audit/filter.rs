@@ -5,7 +5,7 @@ use std::ops::Range;
 use clap::{Args, builder::PossibleValuesParser};
 use exequatur_audit::EventKind;
 use exequatur_core::time::UnixTime;
-use exequatur_store::{LogId, PAGE_RECORDS_MAX, Store, StoredRecord, read_records};
+use exequatur_store::{LogId, LogReader, LogRecord, PAGE_RECORDS_MAX, read_records};
 use serde::Deserialize;
 
 use super::{
@@ -48,13 +48,13 @@ impl Filter {
     /// Returns the newest `count` selected records by time, and whether there are earlier ones.
     pub(super) fn newest(
         &self,
-        logs: &Log,
+        source: &Log,
         count: usize,
-    ) -> Result<(Vec<(LogId, StoredRecord)>, bool), CliError> {
+    ) -> Result<(Vec<(LogId, LogRecord)>, bool), CliError> {
         let (period, mut found) = (period(self.since, self.until)?, Vec::new());
-        logs.read_each(async |store| {
-            let records = self.search(store, &period, count + 1).await?;
-            found.extend(records.into_iter().map(|record| (store.log(), record)));
+        source.read_each(async |logs, log| {
+            let records = self.search(logs, log, &period, count + 1).await?;
+            found.extend(records.into_iter().map(|record| (log, record)));
             Ok(())
         })?;
         found.sort_by_key(|(log, record)| (record.recorded_at, *log, record.seq));
@@ -65,15 +65,16 @@ impl Filter {
     /// Reads a log backwards until it has found at least `count` records.
     async fn search(
         &self,
-        store: &dyn Store,
+        logs: &dyn LogReader,
+        log: LogId,
         period: &Range<UnixTime>,
         count: usize,
-    ) -> Result<Vec<StoredRecord>, CliError> {
-        let mut unread = store.records_between(store.log(), period.clone()).await?;
+    ) -> Result<Vec<LogRecord>, CliError> {
+        let mut unread = logs.records_between(log, period.clone()).await?;
         let mut found = Vec::new();
         while !unread.is_empty() && found.len() < count {
             let start = unread.end.saturating_sub(PAGE_RECORDS_MAX.into()).max(unread.start);
-            let page = read_records(store, start..unread.end).await?;
+            let page = read_records(logs, log, start..unread.end).await?;
             found.extend(page.into_iter().filter(|record| self.selects(period, record)));
             unread.end = start;
         }
@@ -81,7 +82,7 @@ impl Filter {
     }
 
     /// A record that cannot be read is selected, so that it is reported.
-    fn selects(&self, period: &Range<UnixTime>, record: &StoredRecord) -> bool {
+    fn selects(&self, period: &Range<UnixTime>, record: &LogRecord) -> bool {
         let members = serde_json::from_slice(&record.sealed.record).ok();
         members.is_none_or(|Members { at, event, client }| {
             period.contains(&at)

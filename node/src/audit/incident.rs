@@ -3,11 +3,10 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use exequatur_core::{fixed::FixedBytes, oauth::TYP_INCIDENT, time::UnixTime};
+use exequatur_core::oauth::TYP_INCIDENT;
+use exequatur_issuance::statement::IncidentReport;
 use exequatur_ledger::KeyThumbprint;
-use exequatur_store::{StoredRecord, verify_each};
 use exequatur_verify::jose::{KeyId, base64url};
-use serde::Serialize;
 
 use super::{
     super::{
@@ -15,9 +14,7 @@ use super::{
         keys::{refuse_existing, thumbprint, write},
         run::system_seams,
     },
-    Log,
-    deletions::Deletions,
-    statement,
+    Log, statement,
     verify::verify_error,
 };
 
@@ -41,20 +38,6 @@ pub(crate) struct Incident {
     write: Option<PathBuf>,
 }
 
-#[derive(Serialize)]
-struct Report {
-    iss: String,
-    iat: UnixTime,
-    /// The log's number, its size and its root in hexadecimal digits.
-    log: String,
-    records: u64,
-    root: String,
-    /// The number of records that were deleted after their period. Their tokens are not counted.
-    deleted_records: u64,
-    #[serde(flatten)]
-    incident: exequatur_audit::Incident,
-}
-
 impl Incident {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let configured = self.log.files().load_or_copy()?;
@@ -63,7 +46,10 @@ impl Incident {
         }
         let kid = KeyId::new(&base64url(self.kid.bytes()));
         let (iss, iat) = (configured.compiled.policy.issuer.clone(), system_seams().clock.now());
-        let report = self.summarise_log(kid, iss, iat)?;
+        let report = self.log.read(async |logs, log| {
+            let report = IncidentReport::read(logs, log, kid, None, iss, iat).await;
+            report.map_err(|error| verify_error(&error))
+        })?;
         if let Some(path) = &self.write {
             write(path, statement::sign(&configured, TYP_INCIDENT, &report)?.as_bytes())?;
         }
@@ -84,24 +70,5 @@ impl Incident {
                 None => Ok(()),
             }
         })
-    }
-
-    /// Reads and verifies the whole log up to its current end.
-    fn summarise_log(&self, kid: KeyId, iss: String, iat: UnixTime) -> Result<Report, CliError> {
-        let mut incident = exequatur_audit::Incident::new(kid);
-        let (log, verified, deletions) = self.log.read(async |store| {
-            let mut deletions = Deletions::new(store.log());
-            // The node writes only JSON, so a log with other records does not match its tree.
-            let note = |stored: &StoredRecord| {
-                incident.note(&serde_json::from_slice(&stored.sealed.record).unwrap_or_default());
-                deletions.note(stored, u64::MAX);
-            };
-            let verified =
-                verify_each(store, None, note).await.map_err(|error| verify_error(&error))?;
-            Ok((store.log().to_string(), verified, deletions))
-        })?;
-        let deleted_records = deletions.check(&verified.deleted, self.log.files(), || Ok(None))?;
-        let (records, root) = (verified.head.size, FixedBytes(verified.head.root).to_string());
-        Ok(Report { iss, iat, log, records, root, deleted_records, incident })
     }
 }

@@ -1,7 +1,7 @@
 //! `exequatur audit show --logs`: lists the audit logs in the region's database.
 
 use exequatur_core::fixed::FixedBytes;
-use exequatur_store::StoredLog;
+use exequatur_store::LogSummary;
 use serde_json::{Value, json};
 
 use super::{
@@ -10,8 +10,8 @@ use super::{
 };
 
 pub(super) fn list(log: &Log, output: &mut Output<'_>) -> Result<(), CliError> {
-    let (own, logs) = log.read(async |store| Ok((store.log(), store.audit_logs().await?)))?;
-    let row = |stored: &StoredLog| {
+    let (own, logs) = log.read(async |logs, own| Ok((own, logs.logs().await?)))?;
+    let row = |stored: &LogSummary| {
         json!({
             "log": stored.log.to_string(),
             "predecessor": stored.predecessor.map(|log| log.to_string()),

@@ -4,7 +4,6 @@
 mod bundle;
 mod chain;
 mod checkpoint;
-mod deletions;
 mod evidence;
 mod filter;
 mod hold;
@@ -12,27 +11,19 @@ mod incident;
 mod logs;
 mod new_origin;
 mod period;
+mod personal;
 mod recorded_loss;
 mod show;
 mod signed_file;
+mod source;
 mod statement;
 mod verifier_keys;
 mod verify;
 
-use std::sync::Arc;
-
 use clap::{Args, Subcommand};
-use exequatur_core::time::UnixTime;
-use exequatur_issuance::{audit::PersonalKeys, secrets::own_keys};
-use exequatur_membership::{location, log_binding, node_id};
-use exequatur_store::{
-    Binding, LogId, OpenError, OpenMode, PAGE_RECORDS_MAX, Store, StoredRecord, open, read_records,
-};
 
-use super::{
-    CliError, Exit, Files, Output, action_log::ActionLog, connection::Connection, keys::secrets,
-    run::runtime,
-};
+pub(super) use self::source::Log;
+use super::{CliError, Output};
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
@@ -96,17 +87,6 @@ enum Part {
     Keys(verifier_keys::VerifierKeys),
 }
 
-/// Arguments that select a log.
-#[derive(Debug, Args)]
-pub(super) struct Log {
-    #[command(flatten)]
-    files: Files,
-    /// Id of a log, as listed by `exequatur audit show --logs`. The default is all logs of the
-    /// region for a bundle or a search, and else this node's log.
-    #[arg(long, value_name = "LOG", value_parser = log_id)]
-    log: Option<LogId>,
-}
-
 impl Audit {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         match self {
@@ -123,95 +103,4 @@ impl Audit {
             Self::Verify(verify) => verify.run(output),
         }
     }
-}
-
-impl Log {
-    pub(super) const fn files(&self) -> &Files {
-        &self.files
-    }
-
-    /// Records that the personal data of these records is read, and returns the keys for it.
-    fn personal_keys(&self, records: &str) -> Result<PersonalKeys, CliError> {
-        let (configured, connection) = (self.files.load_or_copy()?, Connection::local(&self.files));
-        let secrets = secrets(&configured)?;
-        let log = ActionLog { connection: &connection, configured: &configured, secrets: &secrets };
-        log.record_reading(records)?;
-        own_keys(&secrets).map_err(|e| CliError::local(&e))
-    }
-
-    /// Opens the database for reading, lets `then` read, and closes it.
-    pub(super) fn read<T>(
-        &self,
-        then: impl AsyncFnOnce(&dyn Store) -> Result<T, CliError>,
-    ) -> Result<T, CliError> {
-        let configured = self.files.load_or_copy()?;
-        let place = location(&configured.compiled.settings, &configured.directory);
-        let region = &configured.compiled.policy.region;
-        let binding = match self.log {
-            Some(log) => Binding::exactly(region.clone(), log),
-            None => log_binding(region, node_id(&configured)?),
-        };
-        runtime()?.block_on(async {
-            let store: Arc<dyn Store> = match (open(&place, &binding, OpenMode::Read).await, self.log) {
-                (Err(OpenError::NoLog { location }), Some(log)) => {
-                    let text = format_args!(
-                        "`{location}` has no audit log {log}: `exequatur audit show --logs` lists the logs. \
-                         If `exequatur status` lists this one, it was lost or deleted"
-                    );
-                    return Err(CliError::new(Exit::Local, text));
-                }
-                (opened, _) => opened?,
-            };
-            let outcome = then(store.as_ref()).await;
-            store.close().await;
-            outcome
-        })
-    }
-
-    /// Lets `then` read each log of the region, this node's first, or only the selected one.
-    pub(super) fn read_each(
-        &self,
-        mut then: impl AsyncFnMut(&dyn Store) -> Result<(), CliError>,
-    ) -> Result<(), CliError> {
-        let (first, logs) = self.read(async |store| {
-            then(store).await?;
-            let logs = if self.log.is_some() { Vec::new() } else { store.audit_logs().await? };
-            Ok((store.log(), logs))
-        })?;
-        for stored in logs.iter().filter(|stored| stored.log != first) {
-            let other = Self { files: self.files.clone(), log: Some(stored.log) };
-            other.read(async |store| then(store).await)?;
-        }
-        Ok(())
-    }
-}
-
-/// Returns what `find` finds in the newest possible record of this node's log, since a time.
-pub(super) fn newest<T>(
-    files: &Files,
-    since: UnixTime,
-    mut find: impl FnMut(&StoredRecord) -> Option<T>,
-) -> Result<Option<T>, CliError> {
-    let own = Log { files: files.clone(), log: None };
-    own.read(async |store| {
-        let mut end = store.audit_tail().await?.size();
-        while end > 0 {
-            let start = end.saturating_sub(PAGE_RECORDS_MAX.into());
-            let page = read_records(store, start..end).await?;
-            let mut recent = page.iter().rev().take_while(|record| record.recorded_at >= since);
-            if let Some(found) = recent.find_map(&mut find) {
-                return Ok(Some(found));
-            }
-            if page.first().is_none_or(|first| first.recorded_at < since) {
-                break;
-            }
-            end = start;
-        }
-        Ok(None)
-    })
-}
-
-fn log_id(text: &str) -> Result<LogId, String> {
-    let bytes = hex::FromHex::from_hex(text).map_err(|_| "a log id has 16 hexadecimal digits")?;
-    Ok(LogId(u64::from_be_bytes(bytes)))
 }

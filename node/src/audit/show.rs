@@ -4,17 +4,16 @@ use std::fmt::Display;
 
 use clap::Args;
 use exequatur_core::time::{Ttl, UnixTime};
-use exequatur_issuance::audit::PersonalKeys;
 use exequatur_server::node::rfc3339;
-use exequatur_store::{LogId, PAGE_RECORDS_MAX, Store, StoredRecord, read_records};
+use exequatur_store::{LogId, LogReader, LogRecord, PAGE_RECORDS_MAX, read_records};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{
-    super::{CliError, Exit, Output, output::count_with_noun},
+    super::{CliError, Exit, Output},
     Log, chain,
     filter::Filter,
-    logs,
+    logs, personal,
 };
 
 /// Maximum number of records to show at once, about 20 MiB.
@@ -82,8 +81,8 @@ pub(crate) struct Show {
     #[arg(long, value_name = "ID", conflicts_with_all = ["last", "from", "count", "request_id"],
           allow_hyphen_values = true)]
     txn: Option<String>,
-    /// Also show the personal data of each record, unless it was erased. It is encrypted: this
-    /// needs the region's key store. The audit log records who has read it.
+    /// Also show the personal data of each record, unless it was erased. The audit log
+    /// records who has read it.
     #[arg(long)]
     personal: bool,
     /// List the logs of the region instead: one for each node, past and present, and those that
@@ -98,8 +97,13 @@ struct RecordRequest {
     request_id: Option<String>,
 }
 
-/// The depth of a record in its chain of calls, and its log if several logs were searched.
-type Place = (Option<usize>, Option<LogId>);
+/// A record that is shown.
+struct Found {
+    log: LogId,
+    record: LogRecord,
+    /// The depth in its chain of calls.
+    depth: Option<usize>,
+}
 
 #[derive(Serialize)]
 struct Page {
@@ -124,45 +128,34 @@ struct RecordOutput {
 }
 
 impl Show {
-    /// Names the records that are shown, for the audit log.
-    fn describe<T>(&self, records: &[(T, StoredRecord)]) -> String {
-        let count = count_with_noun(records.len(), "record");
-        let log = self.log.log.map(|log| format!(" of log {log}")).unwrap_or_default();
-        match (self.txn.as_ref().or(self.request_id.as_ref()), records.first().zip(records.last()))
-        {
-            (Some(id), Some(_)) => format!("{count} with the id {}{log}", id.escape_debug()),
-            (None, Some(((_, first), (_, last)))) if self.filter.is_set() => {
-                let [first, last] = [first, last].map(|record| rfc3339(record.recorded_at));
-                format!("{count} of a search, from {first} to {last}{log}")
-            }
-            (None, Some(((_, first), (_, last)))) => {
-                format!("{count}, {} to {}{log}", first.seq, last.seq)
-            }
-            (_, None) => count,
-        }
-    }
-
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         if self.logs {
             return logs::list(&self.log, output);
         }
         let mut has_earlier = false;
-        let records: Vec<(Place, StoredRecord)> = if let Some(txn) = &self.txn {
+        let found: Vec<Found> = if let Some(txn) = &self.txn {
             let tree = chain::tree(self.records_of_chain(txn)?).into_iter();
-            tree.map(|(depth, log, record)| ((Some(depth), Some(log)), record)).collect()
+            tree.map(|(depth, log, record)| Found { log, record, depth: Some(depth) }).collect()
         } else if self.filter.is_set() {
-            let found;
-            (found, has_earlier) = self.filter.newest(&self.log, self.last.try_into()?)?;
-            found.into_iter().map(|(log, record)| ((None, Some(log)), record)).collect()
+            let newest;
+            (newest, has_earlier) = self.filter.newest(&self.log, self.last.try_into()?)?;
+            newest.into_iter().map(|(log, record)| Found { log, record, depth: None }).collect()
         } else {
-            let records = self.log.read(async |store| self.records(store).await)?;
-            records.into_iter().map(|record| ((None, None), record)).collect()
+            self.log.read(async |logs, log| {
+                let records = self.records(logs, log).await?.into_iter();
+                Ok(records.map(|record| Found { log, record, depth: None }).collect())
+            })?
         };
-        let keys =
-            self.personal.then(|| self.log.personal_keys(&self.describe(&records))).transpose()?;
-        let shown =
-            records.iter().map(|(place, record)| read_for_output(record, *place, keys.as_ref()));
-        let records = shown.collect::<Result<Vec<_>, _>>()?;
+        let names_logs = self.txn.is_some() || self.filter.is_set();
+        let shown = found.iter().map(|found| found.to_output(names_logs));
+        let mut records = shown.collect::<Result<Vec<_>, _>>()?;
+        if self.personal {
+            let places = found.iter().map(|found| (found.log, found.record.seq));
+            let mut parts = personal::read(&self.log, places.clone())?;
+            for (shown, place) in records.iter_mut().zip(places) {
+                shown.personal = parts.remove(&place);
+            }
+        }
         let page = Page { has_earlier, records };
         output.result(&page, |out| {
             if has_earlier {
@@ -196,38 +189,39 @@ impl Show {
         })
     }
 
-    async fn records(&self, store: &dyn Store) -> Result<Vec<StoredRecord>, CliError> {
+    async fn records(&self, logs: &dyn LogReader, log: LogId) -> Result<Vec<LogRecord>, CliError> {
         if let (Some(from), Some(count)) = (self.from, self.count) {
-            return Ok(read_records(store, from..from.saturating_add(count)).await?);
+            return Ok(read_records(logs, log, from..from.saturating_add(count)).await?);
         }
-        let tail = store.audit_tail().await?;
+        let tail = logs.tail(log).await?;
         match &self.request_id {
             Some(id) => {
-                let is_of = |record: &StoredRecord| has_request_id(record, id);
-                search(store, tail.size(), REQUEST_MAX, None, is_of).await
+                let is_of = |record: &LogRecord| has_request_id(record, id);
+                search(logs, log, tail.size(), REQUEST_MAX, None, is_of).await
             }
             None => {
-                Ok(read_records(store, tail.size().saturating_sub(self.last)..tail.size()).await?)
+                Ok(read_records(logs, log, tail.size().saturating_sub(self.last)..tail.size())
+                    .await?)
             }
         }
     }
 
     /// Returns the records of a chain of calls. Each node may have issued some of its tokens.
-    fn records_of_chain(&self, txn: &str) -> Result<Vec<(LogId, StoredRecord)>, CliError> {
-        let mut found: Vec<(LogId, StoredRecord)> = Vec::new();
-        self.log.read_each(async |store| {
+    fn records_of_chain(&self, txn: &str) -> Result<Vec<(LogId, LogRecord)>, CliError> {
+        let mut found: Vec<(LogId, LogRecord)> = Vec::new();
+        self.log.read_each(async |logs, log| {
             let known = found.last().map(|(_, record)| record.recorded_at);
-            let size = store.audit_tail().await?.size();
-            let is_of = |record: &StoredRecord| chain::belongs_to_chain(record, txn);
-            let records = search(store, size, CHAIN_MAX, known, is_of).await?;
-            found.extend(records.into_iter().map(|record| (store.log(), record)));
+            let size = logs.tail(log).await?.size();
+            let is_of = |record: &LogRecord| chain::belongs_to_chain(record, txn);
+            let records = search(logs, log, size, CHAIN_MAX, known, is_of).await?;
+            found.extend(records.into_iter().map(|record| (log, record)));
             Ok(())
         })?;
         Ok(found)
     }
 }
 
-fn has_request_id(record: &StoredRecord, id: &str) -> bool {
+fn has_request_id(record: &LogRecord, id: &str) -> bool {
     let read = serde_json::from_slice::<RecordRequest>(&record.sealed.record);
     read.is_ok_and(|read| read.request_id.as_deref() == Some(id))
 }
@@ -236,16 +230,17 @@ fn has_request_id(record: &StoredRecord, id: &str) -> bool {
 /// and stops at records that are older than the last one by more than `span`. `known` is the time
 /// of one that another log has.
 async fn search(
-    store: &dyn Store,
+    logs: &dyn LogReader,
+    log: LogId,
     mut end: u64,
     span: Ttl,
     known: Option<UnixTime>,
-    is_meant: impl Fn(&StoredRecord) -> bool,
-) -> Result<Vec<StoredRecord>, CliError> {
-    let mut found: Vec<StoredRecord> = Vec::new();
+    is_meant: impl Fn(&LogRecord) -> bool,
+) -> Result<Vec<LogRecord>, CliError> {
+    let mut found: Vec<LogRecord> = Vec::new();
     while end > 0 {
         let start = end.saturating_sub(u64::from(PAGE_RECORDS_MAX));
-        let mut page = read_records(store, start..end).await?;
+        let mut page = read_records(logs, log, start..end).await?;
         let oldest = page.first().map(|record| record.recorded_at);
         page.retain(&is_meant);
         page.append(&mut found);
@@ -279,37 +274,23 @@ fn line(record: &Value) -> String {
     line
 }
 
-/// Reads a stored record, and fails if it does not match its leaf. With `keys`, the personal data
-/// is decrypted.
-fn read_for_output(
-    stored: &StoredRecord,
-    (depth, log): Place,
-    keys: Option<&PersonalKeys>,
-) -> Result<RecordOutput, CliError> {
-    let changed = |what: &dyn Display| {
-        let text = format_args!("record {} was changed: {what}", stored.seq);
-        CliError::new(Exit::Local, text)
-    };
-    stored.sealed.verify().map_err(|e| changed(&e))?;
-    let json = |bytes: &[u8]| {
-        serde_json::from_slice(bytes).map_err(|_| changed(&"it is not the JSON of a record"))
-    };
-    let open = |keys: &PersonalKeys| -> Result<Value, CliError> {
-        let Some(sealed) = &stored.sealed.personal else { return Ok(Value::Null) };
-        let opened = keys.open_stored(&stored.sealed.salt, &sealed.bytes);
-        json(&opened.map_err(|error| {
-            let text =
-                format_args!("the personal data of record {} cannot be read: {error}", stored.seq);
-            CliError::new(Exit::Local, text)
-        })?)
-    };
-    Ok(RecordOutput {
-        seq: stored.seq,
-        depth,
-        log: log.map(|log| log.to_string()),
-        record: json(&stored.sealed.record)?,
-        personal: keys.map(open).transpose()?,
-    })
+impl Found {
+    /// Reads the record, and fails if it does not match its leaf.
+    fn to_output(&self, names_log: bool) -> Result<RecordOutput, CliError> {
+        let seq = self.record.seq;
+        let changed = |what: &dyn Display| {
+            CliError::new(Exit::Local, format_args!("record {seq} was changed: {what}"))
+        };
+        self.record.verify().map_err(|error| changed(&error))?;
+        let record = serde_json::from_slice(&self.record.sealed.record);
+        Ok(RecordOutput {
+            seq,
+            depth: self.depth,
+            log: names_log.then(|| self.log.to_string()),
+            record: record.map_err(|_| changed(&"it is not the JSON of a record"))?,
+            personal: None,
+        })
+    }
 }
 
 #[cfg(test)]

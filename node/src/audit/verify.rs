@@ -5,6 +5,7 @@
 //! root of what remains, and is itself verified: a writer of the database could have made it.
 
 use std::{
+    collections::BTreeMap,
     fmt::Display,
     io::{self, Write},
     path::{Path, PathBuf},
@@ -12,13 +13,14 @@ use std::{
 
 use clap::Args;
 use exequatur_audit::{Gap, Loss, LossCause};
-use exequatur_cluster::consensus::control::AuditLogStatus;
 use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::{LogName, TreeHead, read_checkpoint};
 use exequatur_platform::error_chain::with_causes;
 use exequatur_server::admin::status::GetStatus;
 use exequatur_server::node::rfc3339;
-use exequatur_store::{Head, LogId, RecordId, VerifiedLog, VerifyError, verify, verify_each};
+use exequatur_store::{
+    Deletions, Head, LogId, LogReader, RecordId, VerifiedLog, VerifyError, verify_each,
+};
 use exequatur_verify::jose::{base64url, from_base64url};
 use serde::Serialize;
 
@@ -29,7 +31,6 @@ use super::{
     },
     Log,
     bundle::{Trust, read_note},
-    deletions::Deletions,
     recorded_loss::{self, RecordedLoss},
     signed_file,
 };
@@ -99,6 +100,9 @@ struct VerifyOutput {
     continues: Option<RecordedLoss>,
 }
 
+/// The heads of the region's logs that the federation has stored.
+type Anchors = BTreeMap<LogId, Head>;
+
 /// What the database has of the selected log.
 struct Findings {
     id: LogId,
@@ -132,7 +136,7 @@ impl Verify {
     }
 
     fn verify_database(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let logs = if self.anchored { Some(self.known()?) } else { None };
+        let anchors = if self.anchored { Some(self.known()?) } else { None };
         let checkpoint = match self.checkpoint.as_slice() {
             [] => None,
             [path] => read_checkpoint(&read_note(path)?),
@@ -141,21 +145,27 @@ impl Verify {
                 return Err(CliError::new(Exit::Local, text));
             }
         };
-        let found = self.examine(logs.as_deref(), checkpoint)?;
-        let loss = found.loss.map(|place| self.read_loss(place, &found, logs.as_deref()));
+        let found = self.examine(anchors.as_ref(), checkpoint)?;
+        let loss = found.loss.map(|place| self.read_loss(place, &found, anchors.as_ref()));
         let loss = loss.transpose()?;
         let anchored = match found.anchored {
             Ok(records) => records,
             Err(_) if loss.is_some() => 0,
             Err(error) => return Err(verify_error(&error)),
         };
-        let anchors = || self.anchored.then(|| self.known()).transpose();
+        // Another node may have deleted records, and recorded that, since the first look at the anchors.
+        let later =
+            (self.anchored && !found.log.deleted.is_empty()).then(|| self.known()).transpose()?;
+        let deleted = self.log.read(async |logs, _| {
+            let deleted = found.deletions.check(logs, &found.log.deleted, later.as_ref()).await;
+            deleted.map_err(|error| verify_error(&error))
+        })?;
         let verified = VerifyOutput {
-            deleted: found.deletions.check(&found.log.deleted, self.log.files(), anchors)?,
+            deleted,
             records: found.log.head.size,
             root: FixedBytes(found.log.head.root).to_string(),
             without_personal: found.log.without_personal,
-            anchored: (logs.is_some() || checkpoint.is_some()).then_some(anchored),
+            anchored: (anchors.is_some() || checkpoint.is_some()).then_some(anchored),
             loss,
             continues: found.continues,
         };
@@ -170,11 +180,10 @@ impl Verify {
 
     fn examine(
         &self,
-        logs: Option<&[AuditLogStatus]>,
+        anchors: Option<&Anchors>,
         checkpoint: Option<(LogName, TreeHead)>,
     ) -> Result<Findings, CliError> {
-        self.log.read(async |store| {
-            let id = store.log();
+        self.log.read(async |logs, id| {
             let anchor = match checkpoint {
                 Some((of, head)) if of.log == id.0 => {
                     Some(Head { size: head.size, root: *head.root.bytes() })
@@ -184,22 +193,26 @@ impl Verify {
                     let text = format_args!("the checkpoint is about log {of}: add `--log {of}`");
                     return Err(CliError::new(Exit::Local, text));
                 }
-                None => logs.and_then(|logs| anchor(logs, id)),
+                None => anchors.and_then(|anchors| anchors.get(&id).copied()),
             };
-            let loss = recorded_loss::place(&store.audit_logs().await?, id);
+            let loss = recorded_loss::place(&logs.logs().await?, id);
             let mut deletions = Deletions::new(id);
             let trusted = if self.anchored { anchor.map_or(0, |head| head.size) } else { u64::MAX };
             let verified =
-                verify_each(store, anchor.as_ref(), |it| deletions.note(it, trusted)).await;
+                verify_each(logs, id, anchor.as_ref(), |record| deletions.note(record, trusted))
+                    .await;
             let (log, anchored) = match verified {
                 Ok(log) => (log, Ok(anchor.map_or(0, |head| head.size))),
                 Err(error @ VerifyError::Anchor { .. }) => {
                     deletions = Deletions::new(id);
-                    (verify(store, None).await.map_err(|error| verify_error(&error))?, Err(error))
+                    (
+                        verify(logs, id, None).await.map_err(|error| verify_error(&error))?,
+                        Err(error),
+                    )
                 }
                 Err(error) => return Err(verify_error(&error)),
             };
-            let continues = recorded_loss::read(store, 0).await?;
+            let continues = recorded_loss::read(logs, id, 0).await?;
             Ok(Findings { id, log, deletions, anchored, loss, continues })
         })
     }
@@ -209,13 +222,12 @@ impl Verify {
         &self,
         place: RecordId,
         found: &Findings,
-        logs: Option<&[AuditLogStatus]>,
+        anchors: Option<&Anchors>,
     ) -> Result<RecordedLoss, CliError> {
         let RecordId { log, seq } = place;
-        let anchor = logs.and_then(|logs| anchor(logs, log));
-        let other = Log { files: self.log.files.clone(), log: Some(log) };
-        let (verified, recorded) = other.read(async |store| {
-            Ok((verify(store, anchor.as_ref()).await, recorded_loss::read(store, seq).await?))
+        let anchor = anchors.and_then(|anchors| anchors.get(&log));
+        let (verified, recorded) = self.log.read(async |logs, _| {
+            Ok((verify(logs, log, anchor).await, recorded_loss::read(logs, log, seq).await?))
         })?;
         let at = format!("record {seq} of log {log}");
         let recorded = recorded.filter(|recorded| recorded.log == found.id.to_string());
@@ -231,7 +243,7 @@ impl Verify {
                 )));
             }
         }
-        if logs.is_some() && anchor.is_none_or(|head| head.size <= seq) {
+        if anchors.is_some() && anchor.is_none_or(|head| head.size <= seq) {
             let text = format_args!(
                 "{at} records a loss, but the federation has not anchored that record. If it still \
                  has not after some seconds with a leader, the audit log was changed"
@@ -262,8 +274,7 @@ impl Verify {
                 )));
             }
         };
-        let selected = Log { files: self.log.files.clone(), log: Some(log) };
-        match selected.read(async |store| Ok(verify(store, Some(&intact)).await))? {
+        match self.log.read(async |logs, _| Ok(verify(logs, log, Some(&intact)).await))? {
             // The loss is older than the period of its records.
             Ok(_) | Err(VerifyError::AnchorDeleted { .. }) => Ok(()),
             Err(VerifyError::Anchor { size }) => Err(tampering_error(format_args!(
@@ -274,11 +285,14 @@ impl Verify {
     }
 
     /// Returns the roots of this region's logs that the federation has stored.
-    fn known(&self) -> Result<Vec<AuditLogStatus>, CliError> {
+    fn known(&self) -> Result<Anchors, CliError> {
         let node = Connection::local(self.log.files());
         let mut status = node.send(&GetStatus::default())?;
         status.audit_logs.retain(|log| log.region == status.region);
-        Ok(status.audit_logs)
+        let heads = status.audit_logs.iter();
+        Ok(heads
+            .map(|log| (LogId(log.log), Head { size: log.anchored, root: *log.root.bytes() }))
+            .collect())
     }
 }
 
@@ -320,9 +334,12 @@ impl VerifyOutput {
     }
 }
 
-pub(super) fn anchor(logs: &[AuditLogStatus], log: LogId) -> Option<Head> {
-    let found = logs.iter().find(|known| known.log == log.0)?;
-    Some(Head { size: found.anchored, root: *found.root.bytes() })
+async fn verify(
+    logs: &dyn LogReader,
+    log: LogId,
+    anchor: Option<&Head>,
+) -> Result<VerifiedLog, VerifyError> {
+    verify_each(logs, log, anchor, |_| {}).await
 }
 
 pub(super) fn verify_error(error: &VerifyError) -> CliError {
@@ -338,7 +355,7 @@ pub(super) fn verify_error(error: &VerifyError) -> CliError {
     tampering_error(with_causes(error))
 }
 
-pub(super) fn tampering_error(how: impl Display) -> CliError {
+fn tampering_error(how: impl Display) -> CliError {
     let text = format_args!(
         "the audit log was changed: {how}. Keep a copy of the database, and find out who has written \
          to it. A backup may have the true records"

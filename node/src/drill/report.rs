@@ -12,22 +12,22 @@ use exequatur_core::{
     region::RegionId,
     time::{Ttl, UnixTime},
 };
-use exequatur_drill::{Figures, NODE_LOST, Observation, Verdict};
+use exequatur_drill::{Figures, NODE_LOST, Observation, Verdict, drill_records};
 use exequatur_operator::manage::{Overview, RegionOverview};
 use exequatur_policy::{drill::Drill, operator::Action};
 use exequatur_server::admin::{drills::AttestReport, status::GetOverview};
 use exequatur_server::node::rfc3339;
 use exequatur_verify::jose::sha256;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use super::super::{
-    CliError, Exit, Files, Output, audit,
+    CliError, Exit, Files, Output,
+    audit::Log,
     connection::{Change, region},
     run::system_seams,
 };
 
-/// The time since the end of a drill for which its figures are found.
-const AGE_MAX: Ttl = Ttl::from_seconds(7 * 86_400);
 /// The time after its start within which a node records the figures of `leader-loss`.
 const RECORDED_WITHIN: Ttl = Ttl::from_seconds(120);
 
@@ -100,8 +100,8 @@ struct Search {
 impl Search {
     /// Reads a record. Returns it if it is the first one of the command that began the last drill. The
     /// record of its outcome can follow the figures of a short drill.
-    fn read(&mut self, record: &[u8]) -> Option<Record> {
-        let mut record: Record = serde_json::from_slice(record).ok()?;
+    fn read(&mut self, record: &Value) -> Option<Record> {
+        let mut record = Record::deserialize(record).ok()?;
         self.figures.extend(record.figures.take());
         if record.event == EventKind::NodeStarted.as_str() {
             self.started_at = Some(record.at);
@@ -175,8 +175,7 @@ impl Report {
             return Err(CliError::new(Exit::Local, text));
         }
         let mut search = Search::default();
-        let command =
-            audit::newest(&self.files, now.minus(AGE_MAX), |it| search.read(&it.sealed.record))?;
+        let command = self.find_command(&mut search, now)?;
         let region = compiled.policy.region.to_string();
         let mut figures = Figures { region, ..search.finish(command, is_stopped, now)? };
         figures.add(&self.observations()?);
@@ -201,6 +200,20 @@ impl Report {
         signed.map(drop).map_err(|error| {
             CliError::new(error.exit, format_args!("the report is not signed: {error}"))
         })
+    }
+
+    /// Searches the node's log backwards, until the command that began the last drill.
+    fn find_command(&self, search: &mut Search, now: UnixTime) -> Result<Option<Record>, CliError> {
+        let mut before = None;
+        loop {
+            let step = Log::own(&self.files)
+                .read(async |logs, log| Ok(drill_records(logs, log, before, now).await?))?;
+            let command = step.records.iter().find_map(|record| search.read(record));
+            if command.is_some() || step.next.is_none() {
+                return Ok(command);
+            }
+            before = step.next;
+        }
     }
 
     /// Writes the report, and lets another region sign it. Returns that region.
@@ -277,7 +290,7 @@ fn unwritten(folder: &Path, error: &io::Error) -> CliError {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
 
@@ -319,7 +332,7 @@ mod tests {
             let log: Vec<Value> =
                 [start_record(10), outcome_record("done")].into_iter().chain(later).collect();
             let mut search = Search::default();
-            let commanded = log.iter().rev().find_map(|it| search.read(it.to_string().as_bytes()));
+            let commanded = log.iter().rev().find_map(|it| search.read(it));
             let found = search
                 .finish(commanded, false, UnixTime::default())
                 .ok()
@@ -347,7 +360,7 @@ mod tests {
             log[1]["target"] = target.into();
             log.extend(started_at.map(|at| json!({"at": at, "event": "node_started"})));
             let mut search = Search::default();
-            let command = log.iter().rev().find_map(|it| search.read(it.to_string().as_bytes()));
+            let command = log.iter().rev().find_map(|it| search.read(it));
             let found = search.finish(command, is_stopped, UnixTime::from_seconds(1_000)).ok();
             let found =
                 found.as_ref().map(|it| (it.drill.as_str(), it.planned_s, it.stand_in.as_deref()));

@@ -15,6 +15,7 @@ mod batch;
 mod column;
 #[cfg(test)]
 mod conformance;
+mod deletions;
 mod error;
 mod live;
 mod logs;
@@ -22,6 +23,7 @@ mod notes;
 mod open;
 mod outbox;
 mod postgres;
+mod reader;
 mod retention;
 mod row_mac;
 mod secrets;
@@ -46,6 +48,7 @@ use futures_util::future::{BoxFuture, TryFutureExt as _};
 pub use anchors::{LEAVES_PAGE, StoredEdge};
 pub use authenticated::{AuthenticatedStore, NoteFiles};
 pub use batch::{AdmittedBatch, admit, admit_again};
+pub use deletions::Deletions;
 pub use error::{CopyError, HoldError, OpenError, StoreError};
 pub use live::LiveTokenKey;
 pub use logs::{
@@ -62,6 +65,7 @@ pub use outbox::{
     OutboxState, StoredRow,
 };
 pub use postgres::{FoundingLock, Hold, RegionNodes};
+pub use reader::{DatabaseLogs, LogReader, LogRecord, LogSummary, PersonalState};
 pub use retention::{HOLDS_NOTE, PersonIndex, PersonRecords, RetentionStore};
 pub use row_mac::{RowKey, RowMac};
 pub use secrets::SealedSecrets;
@@ -123,6 +127,16 @@ pub trait Store: AuditLogStore + NoteStore + StreamStore + Send + Sync + 'static
     /// [`StoreError::Deleted`] if only its hash remains.
     fn audit_page(
         &self,
+        from: u64,
+        limit: u32,
+    ) -> BoxFuture<'_, Result<Vec<StoredRecord>, StoreError>> {
+        self.audit_page_of(self.log(), from, limit)
+    }
+
+    /// Does the same as [`audit_page`](Self::audit_page) for any log of the region.
+    fn audit_page_of(
+        &self,
+        of: LogId,
         from: u64,
         limit: u32,
     ) -> BoxFuture<'_, Result<Vec<StoredRecord>, StoreError>>;

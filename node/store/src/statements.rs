@@ -79,13 +79,14 @@ impl<B: Backend> Store for B {
         })
     }
 
-    fn audit_page(
+    fn audit_page_of(
         &self,
+        of: LogId,
         from: u64,
         limit: u32,
     ) -> BoxFuture<'_, Result<Vec<StoredRecord>, StoreError>> {
         let range = (from, limit.min(PAGE_RECORDS_MAX));
-        Box::pin(read_page(self, self.own_log(), range, Parts::All, |record| record))
+        Box::pin(read_page(self, of, range, Parts::All, |record| record))
     }
 
     fn log(&self) -> LogId {

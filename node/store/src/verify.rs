@@ -9,7 +9,10 @@ use std::ops::Range;
 use exequatur_audit::{Frontier, LeafError, TILE_WIDTH};
 use rangemap::RangeSet;
 
-use super::{PAGE_RECORDS_MAX, Store, StoreError, StoredRecord, advance, error::name_records, tip};
+use super::{
+    DatabaseLogs, LogId, LogReader, LogRecord, PAGE_RECORDS_MAX, PersonalState, Store, StoreError,
+    advance, error::name_records, tip,
+};
 
 /// The Merkle tree of an audit log at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +61,13 @@ pub enum VerifyError {
     AnchorDeleted { size: u64 },
     #[error("the database has records from {seq} on, which are not in the tree")]
     Added { seq: u64 },
+    #[error(
+        "records {} to {} were deleted, and no record `records_pruned` names them{}",
+        records.start,
+        records.end - 1,
+        unverified.map(|log| format!(", unless one of log {log} does, which cannot be verified")).unwrap_or_default()
+    )]
+    Unrecorded { records: Range<u64>, unverified: Option<LogId> },
 }
 
 impl From<StoreError> for VerifyError {
@@ -69,26 +79,27 @@ impl From<StoreError> for VerifyError {
     }
 }
 
-/// Verifies a log up to its current size; it may grow during the verification. If the federation
+/// Verifies this node's log up to its current size; it may grow during the verification. If the federation
 /// knows a head, the first records are also compared with that head.
 ///
 /// # Errors
 /// The first error that is found.
 pub async fn verify(store: &dyn Store, anchor: Option<&Head>) -> Result<VerifiedLog, VerifyError> {
-    verify_each(store, anchor, |_| {}).await
+    verify_each(&DatabaseLogs(store), store.log(), anchor, |_| {}).await
 }
 
-/// Does the same as [`verify`], and shows each record to `read`. What it has read counts only if the
+/// Does the same as [`verify`] for any log, and shows each record to `read`. What it has read counts only if the
 /// verification succeeds.
 ///
 /// # Errors
 /// The first error that is found.
 pub async fn verify_each(
-    store: &dyn Store,
+    logs: &dyn LogReader,
+    log: LogId,
     anchor: Option<&Head>,
-    mut read: impl FnMut(&StoredRecord),
+    mut read: impl FnMut(&LogRecord),
 ) -> Result<VerifiedLog, VerifyError> {
-    let stored = store.audit_tail().await?;
+    let stored = logs.tail(log).await?;
     let mut computed = Frontier::empty();
     let (mut without_personal, mut row_start, mut deleted) = (0, 0, RangeSet::new());
     let check_anchor = |tree: &Frontier| match anchor {
@@ -101,15 +112,15 @@ pub async fn verify_each(
     while computed.size() < stored.size() {
         let left = stored.size() - computed.size();
         let limit = u32::try_from(left).unwrap_or(PAGE_RECORDS_MAX);
-        let page = match store.audit_page(computed.size(), limit).await {
+        let page = match logs.page(log, computed.size(), limit).await {
             Err(StoreError::Altered { records }) => {
-                return Err(extend_damage(store, records, stored.size()).await);
+                return Err(extend_damage(logs, log, records, stored.size()).await);
             }
             Err(StoreError::Deleted { records }) => {
-                check_base(store, &computed, &mut wrong_base).await?;
+                check_base(logs, log, &computed, &mut wrong_base).await?;
                 let within = anchor.map(|it| it.size).filter(|it| *it > records.start);
                 let size = within.map_or(records.end, |size| size.min(records.end));
-                match advance(store, store.log(), &mut computed, size).await {
+                match advance(logs, log, &mut computed, size).await {
                     Err(StoreError::Deleted { .. }) if within == Some(size) => {
                         return Err(VerifyError::AnchorDeleted { size });
                     }
@@ -126,9 +137,9 @@ pub async fn verify_each(
         }
         for record in page {
             let seq = record.seq;
-            record.sealed.verify().map_err(|source| VerifyError::Changed { seq, source })?;
-            without_personal += u64::from(record.sealed.personal.is_none());
-            check_base(store, &computed, &mut wrong_base).await?;
+            record.verify().map_err(|source| VerifyError::Changed { seq, source })?;
+            without_personal += u64::from(record.personal == PersonalState::Absent);
+            check_base(logs, log, &computed, &mut wrong_base).await?;
             computed.push(record.sealed.leaf);
             read(&record);
             if let Some(expected) = record.tip {
@@ -146,7 +157,7 @@ pub async fn verify_each(
     if let Some(anchor) = anchor.filter(|anchor| anchor.size > computed.size()) {
         return Err(VerifyError::Anchor { size: anchor.size });
     }
-    check_no_extra_records(store, stored.size()).await?;
+    check_no_extra_records(logs, log, stored.size()).await?;
     // A changed record makes the later trees differ too, so this comes last.
     if let Some(seq) = wrong_base {
         return Err(VerifyError::Base { seq });
@@ -157,13 +168,14 @@ pub async fn verify_each(
 /// Compares a tree with the one that the next tile has before it, from which proofs are made. `wrong` is
 /// the first record of the first tile that differs.
 async fn check_base(
-    store: &dyn Store,
+    logs: &dyn LogReader,
+    log: LogId,
     tree: &Frontier,
     wrong: &mut Option<u64>,
 ) -> Result<(), StoreError> {
     if wrong.is_none() && tree.size().is_multiple_of(TILE_WIDTH) {
-        match store.tile(store.log(), tree.size() / TILE_WIDTH).await {
-            Ok(tile) if tile.base == *tree => {}
+        match logs.tile_base(log, tree.size() / TILE_WIDTH).await {
+            Ok(base) if base == *tree => {}
             Ok(_) | Err(StoreError::Altered { .. }) => *wrong = Some(tree.size()),
             Err(error) => return Err(error),
         }
@@ -172,10 +184,15 @@ async fn check_base(
 }
 
 /// Returns the error for unreadable records, with those that follow them in later pages.
-async fn extend_damage(store: &dyn Store, mut records: Range<u64>, size: u64) -> VerifyError {
+async fn extend_damage(
+    logs: &dyn LogReader,
+    log: LogId,
+    mut records: Range<u64>,
+    size: u64,
+) -> VerifyError {
     while records.end < size
         && let Err(StoreError::Altered { records: more }) =
-            store.audit_page(records.end, PAGE_RECORDS_MAX).await
+            logs.page(log, records.end, PAGE_RECORDS_MAX).await
     {
         records.end = more.end;
     }
@@ -184,13 +201,17 @@ async fn extend_damage(store: &dyn Store, mut records: Range<u64>, size: u64) ->
 
 /// Checks that no record follows the last one of the tree. A record after it is allowed only if it
 /// was added since the tree was read.
-async fn check_no_extra_records(store: &dyn Store, size: u64) -> Result<(), VerifyError> {
-    let is_end = match store.audit_page(size, 1).await {
+async fn check_no_extra_records(
+    logs: &dyn LogReader,
+    log: LogId,
+    size: u64,
+) -> Result<(), VerifyError> {
+    let is_end = match logs.page(log, size, 1).await {
         Ok(page) => page.is_empty(),
         Err(StoreError::Altered { .. } | StoreError::Deleted { .. }) => false,
         Err(error) => return Err(error.into()),
     };
-    if is_end || size < store.audit_tail().await?.size() {
+    if is_end || size < logs.tail(log).await?.size() {
         return Ok(());
     }
     Err(VerifyError::Added { seq: size })

@@ -4,20 +4,21 @@ use std::ops::Range;
 
 use exequatur_audit::{Frontier, TILE_HEIGHT, TILE_WIDTH};
 
-use crate::{LogId, PAGE_RECORDS_MAX, Store, StoreError, StoredRecord};
+use crate::{LogId, LogReader, LogRecord, PAGE_RECORDS_MAX, StoreError};
 
-/// Returns the records of this node's log within a range, except those that were deleted.
+/// Returns the records of a log within a range, except those that were deleted.
 ///
 /// # Errors
 /// The database fails, or a record is missing or unreadable.
 pub async fn read_records(
-    store: &dyn Store,
+    logs: &dyn LogReader,
+    log: LogId,
     mut unread: Range<u64>,
-) -> Result<Vec<StoredRecord>, StoreError> {
+) -> Result<Vec<LogRecord>, StoreError> {
     let mut records = Vec::new();
     while !unread.is_empty() {
         let limit = u32::try_from(unread.end - unread.start).unwrap_or(PAGE_RECORDS_MAX);
-        match store.audit_page(unread.start, limit).await {
+        match logs.page(log, unread.start, limit).await {
             Ok(page) if page.is_empty() => break,
             Ok(page) => {
                 unread.start += page.len() as u64;
@@ -36,7 +37,7 @@ pub async fn read_records(
 /// # Errors
 /// Returns [`StoreError::Deleted`] if an end is within a tile of which only the root remains.
 pub async fn advance(
-    store: &dyn Store,
+    logs: &dyn LogReader,
     log: LogId,
     edge: &mut Frontier,
     size: u64,
@@ -46,12 +47,12 @@ pub async fn advance(
         let height = start.trailing_zeros().min((size - start).ilog2());
         if height >= TILE_HEIGHT {
             let end = start + (1 << height);
-            let root = store.tile(log, end / TILE_WIDTH - 1).await?.subtree(height);
+            let root = logs.tile(log, end / TILE_WIDTH - 1).await?.subtree(height);
             let altered = StoreError::Altered { records: end - TILE_WIDTH..end };
             edge.push_subtree(root.ok_or(altered)?, height);
             continue;
         }
-        let (tile, records) = (store.tile(log, start / TILE_WIDTH).await?, start..size);
+        let (tile, records) = (logs.tile(log, start / TILE_WIDTH).await?, start..size);
         let Some(entries) = tile.content.entries() else {
             return Err(StoreError::Deleted { records });
         };

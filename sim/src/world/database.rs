@@ -196,14 +196,16 @@ impl Store for Connection {
         self.with_log(|log| log.edge.clone())
     }
 
-    fn audit_page(
+    fn audit_page_of(
         &self,
+        of: LogId,
         from: u64,
         limit: u32,
     ) -> BoxFuture<'_, Result<Vec<StoredRecord>, StoreError>> {
-        self.with_log(move |log| {
-            let page = log.records.iter().filter(|record| record.seq >= from);
-            page.take(rows(limit.min(PAGE_RECORDS_MAX))).cloned().collect()
+        self.transact(move |tables| {
+            let records = tables.logs.get(&of).into_iter().flat_map(|log| &log.records);
+            let page = records.filter(|record| record.seq >= from);
+            Ok(page.take(rows(limit.min(PAGE_RECORDS_MAX))).cloned().collect())
         })
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use exequatur_audit::EventKind;
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_policy::{drill::DrillPlan, operator::Action};
-use exequatur_store::{PAGE_RECORDS_MAX, read_records};
+use exequatur_store::{DatabaseLogs, PAGE_RECORDS_MAX, read_records};
 use serde::Deserialize;
 use tokio::time::{sleep, timeout};
 
@@ -82,7 +82,8 @@ impl DrillRunner {
         let mut end = store.audit_tail().await.ok()?.size();
         while end > 0 {
             let start = end.saturating_sub(PAGE_RECORDS_MAX.into());
-            let page = read_records(store.as_ref(), start..end).await.ok()?;
+            let page =
+                read_records(&DatabaseLogs(store.as_ref()), store.log(), start..end).await.ok()?;
             let mut recent = page.iter().rev().take_while(|record| record.recorded_at >= oldest);
             if let Some(found) = recent.find_map(|record| parse_begin_record(&record.sealed.record))
             {

@@ -230,12 +230,13 @@ impl Store for FaultyStore {
         self.real.audit_tail()
     }
 
-    fn audit_page(
+    fn audit_page_of(
         &self,
+        of: LogId,
         from: u64,
         limit: u32,
     ) -> BoxFuture<'_, Result<Vec<StoredRecord>, StoreError>> {
-        self.real.audit_page(from, limit)
+        self.real.audit_page_of(of, from, limit)
     }
 
     fn log(&self) -> LogId {

@@ -20,6 +20,7 @@ mod head_keeper;
 mod kept;
 mod log;
 mod other_logs;
+mod personal;
 mod refusals;
 mod sealer;
 mod stream;
@@ -34,6 +35,7 @@ pub use log::{
     AuditFault, AuditItem, AuditLog, LogHistory, RECORD_BYTES_MAX, RecordError, RecordedValue,
     SavedRecord,
 };
+pub use personal::{PersonalReadError, read_personal_parts};
 pub use refusals::{
     COUNT_INTERVAL, CountedRefusals, CounterKey, KINDS_MAX, RECORDS_MAX, RefusalCount,
 };

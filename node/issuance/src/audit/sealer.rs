@@ -22,7 +22,7 @@ use exequatur_platform::{
     clock::{Clock, next_tick},
     failpoint,
 };
-use exequatur_store::{LEAVES_PAGE, LogId, Store, StoreError, StoredEdge, advance};
+use exequatur_store::{DatabaseLogs, LEAVES_PAGE, LogId, Store, StoreError, StoredEdge, advance};
 use tokio::time::{timeout, timeout_at};
 
 use super::AuditLog;
@@ -250,7 +250,7 @@ impl Sealer {
                 Err(SealError::Store(StoreError::Deleted { records })) => {
                     let (store, end) =
                         (self.parts.store.as_ref(), records.end.next_multiple_of(TILE_WIDTH));
-                    match advance(store, store.log(), edge, end.min(size)).await {
+                    match advance(&DatabaseLogs(store), store.log(), edge, end.min(size)).await {
                         Err(StoreError::Altered { .. } | StoreError::Deleted { .. }) => {
                             return Err(SealError::Contradiction);
                         }

@@ -14,7 +14,7 @@ use exequatur_archive::{CHECKPOINT, LogFindings, LogPath, README, Tile, Verifier
 use exequatur_archiver::TileReader;
 use exequatur_core::time::UnixTime;
 use exequatur_platform::error_chain::with_causes;
-use exequatur_store::{Store, StoreError};
+use exequatur_store::StoreError;
 use indicatif::ProgressBar;
 use serde::Serialize;
 
@@ -123,16 +123,18 @@ impl Bundle {
         let (mut bundle, mut left_out) = (BundleWriter { path, tar, progress }, Vec::new());
         let mut exported = BTreeMap::new();
         bundle.add(README, README_TEXT.as_bytes())?;
-        self.log.read_each(async |store| {
-            let log = LogPath { region: region.clone(), log: store.log().to_string() };
-            let head = store.final_head(store.log(), None).await?;
-            let records = store.records_between(store.log(), period.clone()).await?;
+        self.log.read_each(async |logs, id| {
+            let log = LogPath { region: region.clone(), log: id.to_string() };
+            let head = logs.final_head(id, None).await?;
+            let records = logs.records_between(id, period.clone()).await?;
             let size = head.as_ref().map_or(0, |head| head.size);
             if let Some(head) = head {
                 // A record on each side of the period shows that none of it is missing.
                 let wide = records.start.min(size).saturating_sub(1)..size.min(records.end);
                 bundle
-                    .add_tiles(store, &log, || Tile::proving(wide.clone(), size, !self.hashes_only))
+                    .add_tiles(TileReader::new(logs, id), &log, || {
+                        Tile::proving(wide.clone(), size, !self.hashes_only)
+                    })
                     .await?;
                 bundle.add(&format!("{log}/{CHECKPOINT}"), head.note.as_bytes())?;
                 exported.insert(log.log.clone(), wide);
@@ -163,12 +165,11 @@ impl Bundle {
 impl BundleWriter<'_> {
     async fn add_tiles<T: Iterator<Item = Tile>>(
         &mut self,
-        store: &dyn Store,
+        mut reader: TileReader<'_>,
         log: &LogPath,
         tiles: impl Fn() -> T,
     ) -> Result<(), CliError> {
         self.progress.inc_length(tiles().count() as u64);
-        let mut reader = TileReader::new(store, store.log());
         for tile in tiles() {
             match reader.file(tile).await {
                 Ok(Some((tile, file))) => self.add(&format!("{log}/{tile}"), &file)?,

@@ -274,12 +274,13 @@ impl Store for AuthenticatedStore {
         self.database.audit_tail()
     }
 
-    fn audit_page(
+    fn audit_page_of(
         &self,
+        of: LogId,
         from: u64,
         limit: u32,
     ) -> BoxFuture<'_, Result<Vec<StoredRecord>, StoreError>> {
-        self.database.audit_page(from, limit)
+        self.database.audit_page_of(of, from, limit)
     }
 
     fn audit_leaves(

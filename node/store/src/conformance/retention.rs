@@ -11,8 +11,8 @@ use tokio::{runtime::Handle, task::block_in_place};
 
 use super::fixture::{Fixture, Persons, append, at, fill, item, person, storing};
 use crate::{
-    AppendItem, HOLDS_NOTE, Head, Note, RecordId, Store, StoreError, StreamPosition, VerifyError,
-    advance, read_records, verify,
+    AppendItem, DatabaseLogs, HOLDS_NOTE, Head, Note, RecordId, Store, StoreError, StreamPosition,
+    VerifyError, advance, read_records, verify,
 };
 
 /// The only change among the records of [`packed`].
@@ -81,8 +81,8 @@ pub(super) async fn deleted_records_leave_the_tree_and_the_others(fixture: &Fixt
     assert_eq!(rows.due_tiles(log, 1_024, &before(10_301)).await.unwrap(), [256, 768]);
     assert!(matches!(store.tile(log, 0).await.unwrap().content, TileContent::Root(_)));
 
-    let left = read_records(&*store, 0..802).await.unwrap();
-    let left: Vec<_> = left.iter().map(|it| (it.seq, it.recorded_at, it.sealed.verify())).collect();
+    let left = read_records(&DatabaseLogs(&*store), log, 0..802).await.unwrap();
+    let left: Vec<_> = left.iter().map(|it| (it.seq, it.recorded_at, it.verify())).collect();
     assert_eq!(left, [300, 800, 801].map(|seq| (seq, at(1_000 + seq), Ok(()))));
     let page = store.public_records(StreamPosition::new(log, 260)).await;
     assert_eq!(page, Err(StoreError::Deleted { records: 260..300 }));
@@ -92,7 +92,7 @@ pub(super) async fn deleted_records_leave_the_tree_and_the_others(fixture: &Fixt
         let verified = verify(&*store, Some(&Head::from(&trees[size]))).await.unwrap();
         assert_eq!((verified.head.size, &verified.deleted), (1_030, &records));
         let mut tree = Frontier::empty();
-        advance(&*store, log, &mut tree, size as u64).await.unwrap();
+        advance(&DatabaseLogs(&*store), log, &mut tree, size as u64).await.unwrap();
         assert_eq!(tree, trees[size]);
     }
     let other = Head { size: 600, ..Head::from(&trees[599]) };
