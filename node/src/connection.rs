@@ -1,6 +1,8 @@
 //! The connection to a node, and the arguments for it that every verb has.
 
-use std::{io::ErrorKind, os::unix::net::UnixStream, path::PathBuf, time::Duration};
+use std::{
+    env, ffi::OsString, io::ErrorKind, os::unix::net::UnixStream, path::PathBuf, time::Duration,
+};
 
 use clap::Args;
 use exequatur_core::region::RegionId;
@@ -19,7 +21,10 @@ use exequatur_server::admin::{
 };
 use tokio::time::sleep;
 
-use crate::{CliError, Files, operator::given_name, outcome, run::runtime};
+use crate::{CliError, Exit, Files, operator::given_name, outcome, run::runtime};
+
+/// The variable that takes the place of `--address`.
+pub(crate) const ADDRESS_VARIABLE: &str = "EXEQUATUR_ADDRESS";
 
 /// Arguments that select a node.
 #[derive(Clone, Debug, Args)]
@@ -33,18 +38,22 @@ pub(crate) struct Connection {
 /// Arguments for a node on another machine.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct RemoteArguments {
-    /// Address of the node (`listen.admin`). The default is the socket in the state directory.
-    #[arg(long, value_name = "HOST:PORT", requires = "tls_certificate")]
+    /// Address of the node (`listen.admin`). The default is $EXEQUATUR_ADDRESS, or else the socket in the
+    /// state directory.
+    #[arg(long, value_name = "HOST:PORT")]
     address: Option<String>,
-    /// PEM file of the operator's certificate, for a connection over TCP.
-    #[arg(long, value_name = "FILE", requires_all = ["address", "tls_key", "ca"])]
+    /// PEM file of the operator's certificate, for a connection over TCP. The default is
+    /// $EXEQUATUR_TLS_CERTIFICATE.
+    #[arg(long, value_name = "FILE")]
     tls_certificate: Option<PathBuf>,
-    /// PEM file of its private key.
-    #[arg(long, value_name = "FILE", requires = "tls_certificate")]
+    /// PEM file of its private key. The default is $EXEQUATUR_TLS_KEY.
+    #[arg(long, value_name = "FILE")]
     tls_key: Option<PathBuf>,
-    /// PEM file of the certificate authority of the node.
-    #[arg(long, value_name = "FILE", requires = "tls_certificate")]
+    /// PEM file of the certificate authority of the node. The default is $EXEQUATUR_CA.
+    #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
+    #[arg(skip)]
+    ignores_environment: bool,
 }
 
 /// Arguments of a request that changes something.
@@ -59,19 +68,15 @@ pub(crate) struct Change {
 }
 
 impl Connection {
-    /// Selects the node of these files, over its Unix socket.
+    /// Selects the node of these files, over its Unix socket, whatever the environment says.
     pub(crate) fn local(files: &Files) -> Self {
-        Self { files: files.clone(), remote: RemoteArguments::default() }
-    }
-
-    /// Selects the node of these files, or the one that `remote` names.
-    pub(crate) fn new(files: &Files, remote: &RemoteArguments) -> Self {
-        Self { files: files.clone(), remote: remote.clone() }
+        let remote = RemoteArguments { ignores_environment: true, ..RemoteArguments::default() };
+        Self { files: files.clone(), remote }
     }
 
     /// Returns whether the node is on this machine.
-    pub(crate) const fn is_local(&self) -> bool {
-        self.remote.address.is_none()
+    pub(crate) fn is_local(&self) -> bool {
+        self.remote.address().is_none()
     }
 
     /// Returns whether the node is on this machine, and does not listen.
@@ -113,27 +118,50 @@ impl Connection {
         id: Option<OperatorRequestId>,
         mut call: impl AsyncFnMut(&AdminClient) -> Result<T, CallError>,
     ) -> Result<T, CliError> {
-        let target = self.target();
         runtime()?.block_on(async {
-            let name = given_name();
-            let connected = AdminClient::connect(&target, name.as_deref()).await;
-            let client = connected.map_err(|error| outcome::connect_error(&error))?;
+            let client = self.connect().await?;
             let answer = within_rate(async || call(&client).await).await;
             answer.map_err(|error| outcome::call_error(&error, id))
         })
     }
 
-    fn target(&self) -> OperatorEndpoint {
-        let RemoteArguments { address, tls_certificate, tls_key, ca } = self.remote.clone();
-        // The parser of the arguments accepts all of them or none.
-        match address.zip(tls_certificate).zip(tls_key.zip(ca)) {
-            Some(((address, certificate), (private_key, ca))) => {
-                let credentials = OperatorCredentials { certificate, private_key, ca };
-                OperatorEndpoint::Tcp { address, credentials }
-            }
-            None => OperatorEndpoint::Unix(admin_socket(&self.files.state_directory())),
-        }
+    /// Opens a connection, for a command that sends many requests.
+    pub(crate) async fn connect(&self) -> Result<AdminClient, CliError> {
+        let connected = AdminClient::connect(&self.target()?, given_name().as_deref()).await;
+        connected.map_err(|error| outcome::connect_error(&error))
     }
+
+    fn target(&self) -> Result<OperatorEndpoint, CliError> {
+        let Some(address) = self.remote.address() else {
+            return Ok(OperatorEndpoint::Unix(admin_socket(&self.files.state_directory())));
+        };
+        let file = |given: &Option<PathBuf>, option: &str, name: &str| {
+            given.clone().or_else(|| variable(name).map(PathBuf::from)).ok_or_else(|| {
+                let text = format_args!("a connection to `{address}` needs {option}, or {name}");
+                CliError::new(Exit::Local, text)
+            })
+        };
+        let RemoteArguments { tls_certificate, tls_key, ca, .. } = &self.remote;
+        let credentials = OperatorCredentials {
+            certificate: file(tls_certificate, "--tls-certificate", "EXEQUATUR_TLS_CERTIFICATE")?,
+            private_key: file(tls_key, "--tls-key", "EXEQUATUR_TLS_KEY")?,
+            ca: file(ca, "--ca", "EXEQUATUR_CA")?,
+        };
+        Ok(OperatorEndpoint::Tcp { address, credentials })
+    }
+}
+
+impl RemoteArguments {
+    /// Returns the address of the node, unless it is on this machine.
+    fn address(&self) -> Option<String> {
+        let inherited = variable(ADDRESS_VARIABLE).filter(|_| !self.ignores_environment);
+        self.address.clone().or_else(|| Some(inherited?.to_string_lossy().into_owned()))
+    }
+}
+
+/// Returns a variable of the environment. An empty one counts as unset, so that `NAME= exequatur …` works.
+pub(crate) fn variable(name: &str) -> Option<OsString> {
+    env::var_os(name).filter(|value| !value.is_empty())
 }
 
 /// Repeats a call for a few seconds while the node refuses it because of the operator's rate limit.
@@ -152,9 +180,9 @@ pub(crate) async fn within_rate<T>(
 }
 
 impl Change {
-    /// Selects the node of these files, over its Unix socket.
-    pub(crate) fn local(files: &Files) -> Self {
-        Self { connection: Connection::local(files), request_id: None }
+    /// Sends changes to a node, each with a new id.
+    pub(crate) fn at(connection: &Connection) -> Self {
+        Self { connection: connection.clone(), request_id: None }
     }
 
     /// Returns the connection for requests that change nothing.

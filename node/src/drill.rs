@@ -41,6 +41,8 @@ service and fresh revocation data, and `region-loss` a stand-in that is ready. T
 one of these is missing, or when ten requests have failed for reasons other than the drill. Every
 drill ends with the process of its node. A region returns to service by itself.
 
+The commands use the revision in force. With --address they need the role `responder`.
+
 Exit codes: 0 done, 1 error here, 2 the node cannot be reached, 3 not now.
 
 Examples:
@@ -179,14 +181,15 @@ impl Start {
     fn show_plan(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let plan = self.plan()?;
         let kind = plan.drill;
-        let configured = self.change.connection().files().load_or_copy()?;
+        let node = self.change.connection();
+        let configured = node.configuration_in_force()?.configured;
         if let Some(stand_in) = &plan.stand_in {
             check_stand_in(&configured.compiled, stand_in)?;
-            self.probe.prepare(&configured, stand_in)?;
+            self.probe.prepare(node, &configured, stand_in)?;
         }
         let policy = configured.compiled.policy;
-        let status = self.change.connection().send(&GetStatus::default())?;
-        let obstacle = self.change.connection().send(&PlanDrill(plan.clone()))?.obstacle;
+        let status = node.send(&GetStatus::default())?;
+        let obstacle = node.send(&PlanDrill(plan.clone()))?.obstacle;
         let planned = PlanOutput {
             drill: kind.as_str(),
             seconds: plan.length.seconds(),
@@ -226,9 +229,9 @@ impl Start {
         let mut probe = None;
         if let Some(stand_in) = plan.stand_in.as_ref().filter(|_| is_text || self.probe.is_given())
         {
-            let configured = node.files().load_or_copy()?;
+            let configured = node.configuration_in_force()?.configured;
             check_stand_in(&configured.compiled, stand_in)?;
-            probe = self.probe.prepare(&configured, stand_in)?;
+            probe = self.probe.prepare(node, &configured, stand_in)?;
             // This belongs before the drill, and programs get it from --dry-run.
             if is_text {
                 let lost = lost(&configured.compiled.policy);

@@ -1,7 +1,7 @@
 //! `exequatur help`: commands by task, error ids, completions and man pages. Also finds the command
 //! that a user may have meant.
 
-use std::{ffi::OsString, fmt::Write as _, path::PathBuf};
+use std::{fmt::Write as _, path::PathBuf};
 
 use clap::{Args, CommandFactory as _, Subcommand as _};
 use clap_complete::Shell;
@@ -146,15 +146,18 @@ pub(super) fn template() -> String {
 }
 
 /// Returns the error for arguments with an unknown command, if it is clear which one is meant.
-pub(super) fn suggest(arguments: impl Iterator<Item = OsString>) -> Option<CliError> {
-    let words = arguments.filter_map(|word| word.into_string().ok());
-    let mut words: Vec<String> = words.collect();
-    // Only the options of the whole program can precede a command.
-    while let Some(option) = words.first().filter(|word| word.starts_with('-')) {
-        words.drain(..words.len().min(if option.contains('=') { 1 } else { 2 }));
-    }
-    let command = guess(&words)?;
+pub(super) fn suggest(arguments: &[String]) -> Option<CliError> {
+    let command = guess(command_words(arguments))?;
     Some(CliError::new(Exit::Local, format_args!("there is no such command: try {command}")))
+}
+
+/// Returns the arguments from the name of the command on.
+pub(super) fn command_words(mut arguments: &[String]) -> &[String] {
+    // Only the options of the whole program can precede a command.
+    while let Some(option) = arguments.first().filter(|word| word.starts_with('-')) {
+        arguments = arguments.get(if option.contains('=') { 1 } else { 2 }..).unwrap_or_default();
+    }
+    arguments
 }
 
 /// Returns the commands that words may mean, each in backticks.

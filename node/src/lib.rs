@@ -23,6 +23,7 @@ mod operations;
 mod operator;
 mod outcome;
 mod output;
+mod place;
 mod plan;
 mod region;
 mod review;
@@ -35,7 +36,7 @@ mod token;
 
 use std::{fmt, io::Write, path::Path, process::ExitCode};
 
-use clap::{Parser, Subcommand, error::ErrorKind};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand, error::ErrorKind};
 use exequatur_platform::error_chain::with_causes;
 
 pub use config::new_secret;
@@ -56,6 +57,9 @@ Exit codes: 0 done, 1 error here, 2 error elsewhere, 3 refused by the rules, 4 d
 `pending`: the request waits for other regions.
 Results go to standard output, errors and the log to standard error. Secrets are read from files,
 never from arguments. The demo and the test issuer are in the program `exequatur-dev`.
+
+From another machine, a command reaches a node with --address and an operator's certificate, or with
+EXEQUATUR_ADDRESS, EXEQUATUR_TLS_CERTIFICATE, EXEQUATUR_TLS_KEY and EXEQUATUR_CA.
 
 First steps:
   exequatur config new --from https://login.example.com/realms/global
@@ -204,16 +208,20 @@ impl<E: std::error::Error + 'static> From<E> for CliError {
 
 /// Runs the command that the arguments name. Results go to `out`, errors to `err`.
 pub fn main(out: &mut dyn Write, err: &mut dyn Write) -> ExitCode {
-    let cli = match Cli::try_parse() {
-        Ok(cli) => cli,
-        Err(report) => {
-            let is_unknown = report.kind() == ErrorKind::InvalidSubcommand;
-            return match help::suggest(std::env::args_os().skip(1)).filter(|_| is_unknown) {
-                Some(error) => finish(Err(error), err),
-                None => usage(&report, out, err),
-            };
-        }
-    };
+    let parsed = Cli::command().try_get_matches();
+    let (cli, matches) =
+        match parsed.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches))) {
+            Ok(parsed) => parsed,
+            Err(report) => {
+                return match explain(report.kind()) {
+                    Some(error) => finish(Err(error), err),
+                    None => usage(&report, out, err),
+                };
+            }
+        };
+    if let Err(error) = place::check(&matches) {
+        return finish(Err(error), err);
+    }
     operator::set_given_name(cli.operator);
     let mut output = Output::new(cli.output, out);
     let result = match cli.command {
@@ -234,6 +242,16 @@ pub fn main(out: &mut dyn Write, err: &mut dyn Write) -> ExitCode {
         Command::Status(command) => command.run(&mut output),
     };
     finish(result, err)
+}
+
+/// Returns a better error than the parser's, if there is one.
+fn explain(kind: ErrorKind) -> Option<CliError> {
+    let arguments = std::env::args_os().skip(1).filter_map(|word| word.into_string().ok());
+    let arguments: Vec<String> = arguments.collect();
+    if kind == ErrorKind::InvalidSubcommand {
+        return help::suggest(&arguments);
+    }
+    place::explain_address(&arguments).filter(|_| kind == ErrorKind::UnknownArgument)
 }
 
 /// Writes the error of a command, and returns its exit code.

@@ -3,18 +3,25 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use exequatur_core::oauth::TYP_INCIDENT;
+use exequatur_core::{fixed::Digest, oauth::TYP_INCIDENT, time::UnixTime};
 use exequatur_issuance::statement::IncidentReport;
 use exequatur_ledger::KeyThumbprint;
+use exequatur_server::admin::audit::SignIncidentReport;
+use exequatur_store::Head;
 use exequatur_verify::jose::{KeyId, base64url};
+use indicatif::ProgressBar;
+use serde::Deserialize;
+use serde_json::{Value, json};
 
 use super::{
     super::{
-        CliError, Output,
+        CliError, Exit, Output,
         keys::{refuse_existing, thumbprint, write},
         run::system_seams,
     },
-    Log, statement,
+    Log,
+    signed_file::signing_region,
+    statement,
     verify::verify_error,
 };
 
@@ -24,6 +31,8 @@ The report counts tokens by client and by service. It says when the first and th
 issued, when the last one expires, and the size and root of the log. It names no person. The
 report is a JWT signed with the region's audit key, and `exequatur audit verify` verifies it in any
 region. Each node has its own log (`exequatur audit show --logs`): make a report for each.
+
+With --address and --write, the node counts and signs, and the command counts again to check it.
 
 Example:
   exequatur audit incident gSGjfSNd8JqmXZTS9Qg2rLrdZqQ6WmVnRiTGUVQhAfM --write incident.jwt")]
@@ -38,21 +47,33 @@ pub(crate) struct Incident {
     write: Option<PathBuf>,
 }
 
+/// The members of a signed report that say when and how far the log was read.
+#[derive(Deserialize)]
+struct Position {
+    iat: UnixTime,
+    records: u64,
+    root: Digest,
+}
+
 impl Incident {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let configured = self.log.files().load_or_copy()?;
-        if let Some(path) = &self.write {
-            refuse_existing(path)?;
-        }
-        let kid = KeyId::new(&base64url(self.kid.bytes()));
-        let (iss, iat) = (configured.compiled.policy.issuer.clone(), system_seams().clock.now());
-        let report = self.log.read(async |logs, log| {
-            let report = IncidentReport::read(logs, log, kid, None, iss, iat).await;
-            report.map_err(|error| verify_error(&error))
-        })?;
-        if let Some(path) = &self.write {
-            write(path, statement::sign(&configured, TYP_INCIDENT, &report)?.as_bytes())?;
-        }
+        self.write.as_deref().map(refuse_existing).transpose()?;
+        let node = self.log.connection();
+        let report = match &self.write {
+            None => self.summarise(None, system_seams().clock.now())?,
+            Some(path) if node.is_local() => {
+                let report = self.summarise(None, system_seams().clock.now())?;
+                let signed = statement::sign(&node.files().load_or_copy()?, TYP_INCIDENT, &report)?;
+                write(path, signed.as_bytes())?;
+                report
+            }
+            Some(path) => {
+                let signed = self.ask_for_statement()?;
+                let report = self.check_statement(&signed)?;
+                write(path, signed.as_bytes())?;
+                report
+            }
+        };
         output.result(&report, |out| {
             writeln!(out, "tokens issued under the key: {}", report.incident.tokens())?;
             for (client, tokens) in report.incident.clients() {
@@ -70,5 +91,47 @@ impl Incident {
                 None => Ok(()),
             }
         })
+    }
+
+    /// Reads and verifies the log, and counts its tokens up to a head, or up to its end.
+    fn summarise(&self, until: Option<Head>, now: UnixTime) -> Result<IncidentReport, CliError> {
+        let kid = KeyId::new(&base64url(self.kid.bytes()));
+        let (_, issuer) = self.log.region_and_issuer()?;
+        self.log.read(async |logs, log| {
+            let report = IncidentReport::read(logs, log, kid, until, issuer, now).await;
+            report.map_err(|error| verify_error(&error))
+        })
+    }
+
+    /// Waits until the node has made and signed the report. Each request waits for some seconds.
+    fn ask_for_statement(&self) -> Result<String, CliError> {
+        let request = SignIncidentReport { log: self.log.selected()?.into(), kid: self.kid };
+        let progress = ProgressBar::new_spinner().with_message("the node reads the log");
+        loop {
+            if let Some(statement) = self.log.connection().send(&request)?.statement {
+                return Ok(statement);
+            }
+            progress.tick();
+        }
+    }
+
+    /// Checks the signature of the node's report, and counts the same records again.
+    fn check_statement(&self, signed: &str) -> Result<IncidentReport, CliError> {
+        let differs = || {
+            let text = "the report that the node has signed differs from what its log gives, so it was \
+                        not written. Records may have been deleted meanwhile: run the command again";
+            CliError::new(Exit::Refused, text)
+        };
+        let (jws, key) = statement::verify(signed)?;
+        let mut said = jws.payload().clone();
+        said.remove("key");
+        let said = Value::Object(said);
+        let Position { iat, records, root } =
+            Position::deserialize(&said).map_err(|_| differs())?;
+        let report = self.summarise(Some(Head { size: records, root: root.0 }), iat)?;
+        let (region, _) = self.log.region_and_issuer()?;
+        let is_same =
+            json!(report) == said && signing_region(self.log.connection(), key)? == region;
+        if is_same { Ok(report) } else { Err(differs()) }
     }
 }

@@ -1,5 +1,5 @@
-//! `exequatur audit`: reads the region's audit logs while the node runs. Each verb has its own
-//! file. Only `hold` and `new-origin` change something. They ask the node to do it.
+//! `exequatur audit`: reads the region's audit logs, from its database or through a node. Each verb has
+//! its own file. Only `hold` and `new-origin` change something. They ask the node to do it.
 
 mod bundle;
 mod chain;
@@ -13,6 +13,7 @@ mod new_origin;
 mod period;
 mod personal;
 mod recorded_loss;
+mod remote;
 mod show;
 mod signed_file;
 mod source;
@@ -27,6 +28,10 @@ use super::{CliError, Output};
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
+On a machine of the region, `show`, `export`, `verify` and `incident` read the database, also while the
+node is stopped. With --address they fetch the records from that node, and check them here. That
+needs the role `auditor`.
+
 Exit codes: 0 done, 1 error here, or the log was changed, 2 the node cannot be reached or cannot do
 it now, 3 refused, or a statement or bundle is not genuine, 4 records are lost or missing.")]
 pub(super) enum Audit {

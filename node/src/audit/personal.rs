@@ -4,39 +4,49 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_issuance::{audit::read_personal_parts, secrets::own_keys};
+use exequatur_operator::RecordedRequest as _;
+use exequatur_server::{admin::audit::ReadPersonalData, node::is_node_running};
 use exequatur_store::LogId;
 use serde_json::Value;
 
 use super::Log;
-use crate::{
-    CliError, action_log::ActionLog, connection::Connection, keys::secrets, output::count_with_noun,
-};
+use crate::{CliError, action_log::record_reading, keys::secrets};
 
-/// The personal parts of records, by log and number. A part is null if there is none.
-pub(super) type PersonalParts = BTreeMap<(LogId, u64), Value>;
-
-/// Returns the personal part of each record.
+/// Returns the personal part of each record, by its log and its number. A part is null if there is none.
 pub(super) fn read(
     source: &Log,
     records: impl Iterator<Item = (LogId, u64)>,
-) -> Result<PersonalParts, CliError> {
+) -> Result<BTreeMap<(LogId, u64), Value>, CliError> {
     let mut by_log: BTreeMap<LogId, BTreeSet<u64>> = BTreeMap::new();
     for (log, seq) in records {
         by_log.entry(log).or_default().insert(seq);
     }
-    let configured = source.files().load_or_copy()?;
-    let secrets = secrets(&configured)?;
-    let keys = own_keys(&secrets)?;
-    let connection = Connection::local(source.files());
-    let actions = ActionLog { connection: &connection, configured: &configured, secrets: &secrets };
-    let mut parts = PersonalParts::new();
+    if by_log.is_empty() {
+        // The attempt needs the permission and its record too.
+        by_log.insert(source.selected()?, BTreeSet::new());
+    }
+    let mut parts = BTreeMap::new();
     for (log, records) in by_log {
-        let count = count_with_noun(records.len(), "record");
-        actions.record_reading(&format!("{count} of log {log}"))?;
-        let found = source.with_database(async |store| {
-            Ok(read_personal_parts(store, &keys, log, &records).await?)
-        })?;
-        parts.extend(records.iter().map(|seq| (log, *seq)).zip(found));
+        let request = ReadPersonalData { log: log.into(), records };
+        let found = carry_out(source, &request)?;
+        parts.extend(request.records.iter().map(|seq| (log, *seq)).zip(found));
     }
     Ok(parts)
+}
+
+/// Asks the node. If it is this machine's and is stopped, the command does what the node would do.
+fn carry_out(source: &Log, request: &ReadPersonalData) -> Result<Vec<Value>, CliError> {
+    let node = source.connection();
+    if node.is_local() {
+        let configured = node.files().load_or_copy()?;
+        if !is_node_running(&configured)? {
+            let secrets = secrets(&configured)?;
+            let keys = own_keys(&secrets)?;
+            record_reading(&configured, &secrets, request.audit_target().unwrap_or_default())?;
+            return source.with_database(async |store| {
+                Ok(read_personal_parts(store, &keys, request.log.into(), &request.records).await?)
+            });
+        }
+    }
+    Ok(node.send(request)?.parts)
 }

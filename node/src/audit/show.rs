@@ -81,8 +81,8 @@ pub(crate) struct Show {
     #[arg(long, value_name = "ID", conflicts_with_all = ["last", "from", "count", "request_id"],
           allow_hyphen_values = true)]
     txn: Option<String>,
-    /// Also show the personal data of each record, unless it was erased. The audit log
-    /// records who has read it.
+    /// Also show the personal data of each record, unless it was erased. This needs the role
+    /// `admin`, and the audit log records who has read it.
     #[arg(long)]
     personal: bool,
     /// List the logs of the region instead: one for each node, past and present, and those that

@@ -3,7 +3,7 @@
 use std::{fs, path::Path};
 
 use exequatur_core::fixed::FixedBytes;
-use exequatur_ledger::{KeyPurpose, KeyState};
+use exequatur_ledger::{KeyPurpose, KeyState, KeyThumbprint};
 use exequatur_server::admin::status::GetStatus;
 use exequatur_verify::jose::sha256;
 use serde_json::{Value, json};
@@ -31,9 +31,22 @@ pub(super) fn verify(
     {
         return refused("the statement is about another file");
     }
-    let status = node.send(&GetStatus::default())?;
-    let known = status.keys.iter().find(|key| (key.purpose, key.kid) == (KeyPurpose::Audit, kid));
-    let Some(key) = known else {
+    let region = signing_region(node, kid)?;
+    let checked = json!({ "region": region, "statement": jws.payload() });
+    output.result(&checked, |out| {
+        writeln!(out, "signed by {region}:")?;
+        for (name, value) in jws.payload().iter().filter(|(name, _)| *name != "key") {
+            writeln!(out, "  {name}: {value}")?;
+        }
+        Ok(())
+    })
+}
+
+/// Asks a node whose audit key this is. Fails if no region has it, or if it is revoked.
+pub(super) fn signing_region(node: &Connection, kid: KeyThumbprint) -> Result<String, CliError> {
+    let refused = |why: &str| Err(CliError::new(Exit::Refused, why));
+    let mut keys = node.send(&GetStatus::default())?.keys.into_iter();
+    let Some(key) = keys.find(|key| (key.purpose, key.kid) == (KeyPurpose::Audit, kid)) else {
         return refused(
             "no region of the federation has published the key that signed the statement",
         );
@@ -41,12 +54,5 @@ pub(super) fn verify(
     if let KeyState::Revoked(_) = key.state {
         return refused("the key that signed the statement is revoked, so its author is unknown");
     }
-    let checked = json!({ "region": key.region, "statement": jws.payload() });
-    output.result(&checked, |out| {
-        writeln!(out, "signed by {}:", key.region)?;
-        for (name, value) in jws.payload().iter().filter(|(name, _)| *name != "key") {
-            writeln!(out, "  {name}: {value}")?;
-        }
-        Ok(())
-    })
+    Ok(key.region)
 }

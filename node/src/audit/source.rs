@@ -1,16 +1,27 @@
-//! Where the commands read audit logs from.
+//! Where the commands read audit logs from: the database of this machine, or the node at an address. A
+//! command on the machine never asks its node for records, so it works while that node is stopped, and
+//! does not depend on what the node says.
 
 use clap::Args;
 use exequatur_membership::{location, log_binding, node_id};
-use exequatur_store::{Binding, DatabaseLogs, LogId, LogReader, OpenError, OpenMode, Store, open};
+use exequatur_server::admin::audit::ListAuditLogs;
+use exequatur_store::{
+    Binding, DatabaseLogs, LogId, LogReader, LogSummary, OpenError, OpenMode, Store, open,
+};
 
-use crate::{CliError, Exit, Files, run::runtime};
+use super::remote::RemoteLogs;
+use crate::{
+    CliError, Exit,
+    connection::{Connection, within_rate},
+    outcome::call_error,
+    run::runtime,
+};
 
 /// Arguments that select a log.
 #[derive(Debug, Args)]
 pub(crate) struct Log {
     #[command(flatten)]
-    files: Files,
+    connection: Connection,
     /// Id of a log, as listed by `exequatur audit show --logs`. The default is all logs of the
     /// region for a bundle or a search, and else this node's log.
     #[arg(long, value_name = "LOG", value_parser = log_id)]
@@ -18,13 +29,28 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// Selects the log of the node of these files.
-    pub(crate) fn own(files: &Files) -> Self {
-        Self { files: files.clone(), log: None }
+    /// Selects the log of a node.
+    pub(crate) fn own(connection: &Connection) -> Self {
+        Self { connection: connection.clone(), log: None }
     }
 
-    pub(super) const fn files(&self) -> &Files {
-        &self.files
+    pub(super) const fn connection(&self) -> &Connection {
+        &self.connection
+    }
+
+    /// Returns the name and the issuer of the region whose logs are read.
+    pub(super) fn region_and_issuer(&self) -> Result<(String, String), CliError> {
+        if self.connection.is_local() {
+            let policy = self.connection.files().load_or_copy()?.compiled.policy;
+            return Ok((policy.region.to_string(), policy.issuer.clone()));
+        }
+        let listed = self.connection.send(&ListAuditLogs {})?;
+        Ok((listed.region.to_string(), listed.issuer))
+    }
+
+    /// Returns the number of the selected log.
+    pub(super) fn selected(&self) -> Result<LogId, CliError> {
+        self.read(async |_, log| Ok(log))
     }
 
     /// Lets `then` read the region's logs. It also gets the number of the selected one.
@@ -32,7 +58,22 @@ impl Log {
         &self,
         then: impl AsyncFnOnce(&dyn LogReader, LogId) -> Result<T, CliError>,
     ) -> Result<T, CliError> {
-        self.with_database(async |store| then(&DatabaseLogs(store), store.log()).await)
+        if self.connection.is_local() {
+            return self.with_database(async |store| then(&DatabaseLogs(store), store.log()).await);
+        }
+        runtime()?.block_on(async {
+            let node = self.connection.connect().await?;
+            let listed = within_rate(async || node.send(&ListAuditLogs {}).await).await;
+            let listed = listed.map_err(|error| call_error(&error, None))?;
+            let log = self.log.unwrap_or_else(|| listed.own.into());
+            if !listed.logs.into_iter().map(LogSummary::from).any(|summary| summary.log == log) {
+                return Err(unknown_log(&format!("`{}`", listed.region), log));
+            }
+            let logs = RemoteLogs::new(&node);
+            let outcome = then(&logs, log).await;
+            logs.finish().map_err(|error| call_error(&error, None))?;
+            outcome
+        })
     }
 
     /// Lets `then` read each log of the region, the node's own first, or only the selected one.
@@ -50,12 +91,12 @@ impl Log {
         })
     }
 
-    /// Opens the database for reading, lets `then` read, and closes it.
+    /// Opens the database of this machine for reading, lets `then` read, and closes it.
     pub(super) fn with_database<T>(
         &self,
         then: impl AsyncFnOnce(&dyn Store) -> Result<T, CliError>,
     ) -> Result<T, CliError> {
-        let configured = self.files().load_or_copy()?;
+        let configured = self.connection.files().load_or_copy()?;
         let place = location(&configured.compiled.settings, &configured.directory);
         let region = &configured.compiled.policy.region;
         let binding = match self.log {

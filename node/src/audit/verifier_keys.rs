@@ -7,15 +7,15 @@ use exequatur_ledger::{
     KeyPurpose, KeyState, LogName, log_verifier_key, membership::ClusterId, witness_verifier_key,
 };
 use exequatur_policy::federation::{FederationDocument, RegionDescription};
-use exequatur_server::admin::status::GetStatus;
+use exequatur_server::admin::{revisions::GetFederationDocument, status::GetStatus};
 use exequatur_store::LogId;
 
-use super::super::{CliError, Exit, Files, Output, connection::Connection, run::system_seams};
+use super::super::{CliError, Exit, Output, connection::Connection, run::system_seams};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Each key is a verifier key (c2sp.org/signed-note), which other programs read. The command asks the
-node of this machine, whose ledger has the keys of every region. Ask a node of another region than
+Each key is a verifier key (c2sp.org/signed-note), which other programs read. The command asks a
+node, whose ledger has the keys of every region. Ask a node of another region than
 the one whose checkpoints you verify.
 
 A checkpoint is final with the cosignatures of more than half of the witnesses of other regions.
@@ -26,18 +26,17 @@ Example:
   exequatur audit export keys --output json")]
 pub(crate) struct VerifierKeys {
     #[command(flatten)]
-    files: Files,
+    connection: Connection,
 }
 
 impl VerifierKeys {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let configured = self.files.load_or_copy()?;
-        let status = Connection::local(&self.files).send(&GetStatus::default())?;
+        let status = self.connection.send(&GetStatus::default())?;
         let cluster = ClusterId::from_hex(&status.cluster).ok_or_else(|| {
             let text = "this node has not received the ledger yet: see `exequatur status`";
             CliError::new(Exit::Remote, text)
         })?;
-        let federation = &configured.compiled.federation;
+        let federation = &self.connection.send(&GetFederationDocument {})?;
         let keys = status.keys.iter().filter(|key| !matches!(key.state, KeyState::Revoked(_)));
         let keys = keys.flat_map(|key| rows(&cluster, federation, &status, key)).collect();
         let listed = KeyList { keys };

@@ -25,10 +25,7 @@ use exequatur_verify::jose::{base64url, from_base64url};
 use serde::Serialize;
 
 use super::{
-    super::{
-        CliError, Exit, Output,
-        connection::{Connection, RemoteArguments},
-    },
+    super::{CliError, Exit, Output},
     Log,
     bundle::{Trust, read_note},
     recorded_loss::{self, RecordedLoss},
@@ -40,6 +37,10 @@ use super::{
 Without FILE, the command recomputes the hash tree of a log in the database from its records. Exit
 code 1 if a record was changed, replaced or deleted: the error names the first row of records that
 is affected. Exit code 4 if the log has lost records, or may have, and a node has recorded that.
+
+With --address, the command fetches every record, and recomputes the tree here. Personal parts stay on
+the node, which compares them with their digests. The roots of --anchored come from that node too: if
+you do not trust it, use --checkpoint, or verify a bundle.
 
 With --keys, FILE is a bundle of `exequatur audit export`, or a folder with bundles or an archive.
 The command needs no file of a region and asks no node. It says what is proven, what is not in the
@@ -56,7 +57,6 @@ Examples:
   exequatur audit verify --anchored
   exequatur audit verify q4.tar --keys keys.json
   exequatur audit verify report.jwt --file report.json")]
-#[command(mut_arg("address", |address| address.requires("path")))]
 #[command(mut_arg("keys", |keys| keys.requires("path").conflicts_with_all(["file", "address"])))]
 pub(crate) struct Verify {
     /// A bundle or a signed statement, which is verified instead of the database.
@@ -77,15 +77,17 @@ pub(crate) struct Verify {
     /// option for each log. Its signatures are not verified.
     #[arg(long, value_name = "FILE", conflicts_with = "anchored")]
     checkpoint: Vec<PathBuf>,
-    #[command(flatten)]
-    remote: RemoteArguments,
 }
+
+const BY_NODE: &str = "node";
 
 #[derive(Serialize)]
 struct VerifyOutput {
     records: u64,
     root: String,
     without_personal: u64,
+    /// Who has compared the personal parts with their digests: `command` or `node`.
+    personal_checked_by: &'static str,
     /// The number of records that were deleted, as records say.
     deleted: u64,
     /// Number of records under the root that the log was compared with. Absent without `--anchored`
@@ -129,8 +131,7 @@ impl Verify {
                 Err(CliError::new(Exit::Local, text))
             }
             Some(statement) => {
-                let node = Connection::new(self.log.files(), &self.remote);
-                signed_file::verify(statement, self.file.as_deref(), &node, output)
+                signed_file::verify(statement, self.file.as_deref(), self.log.connection(), output)
             }
         }
     }
@@ -165,6 +166,7 @@ impl Verify {
             records: found.log.head.size,
             root: FixedBytes(found.log.head.root).to_string(),
             without_personal: found.log.without_personal,
+            personal_checked_by: if self.log.connection().is_local() { "command" } else { BY_NODE },
             anchored: (anchors.is_some() || checkpoint.is_some()).then_some(anchored),
             loss,
             continues: found.continues,
@@ -286,8 +288,7 @@ impl Verify {
 
     /// Returns the roots of this region's logs that the federation has stored.
     fn known(&self) -> Result<Anchors, CliError> {
-        let node = Connection::local(self.log.files());
-        let mut status = node.send(&GetStatus::default())?;
+        let mut status = self.log.connection().send(&GetStatus::default())?;
         status.audit_logs.retain(|log| log.region == status.region);
         let heads = status.audit_logs.iter();
         Ok(heads
@@ -318,6 +319,9 @@ impl VerifyOutput {
         writeln!(out, "root              {}", self.root)?;
         let without = self.without_personal;
         writeln!(out, "without personal  {without} (it was erased, or the event has none)")?;
+        if self.personal_checked_by == BY_NODE {
+            writeln!(out, "personal parts    checked by the node, which does not send them")?;
+        }
         if let deleted @ 1.. = self.deleted {
             writeln!(
                 out,

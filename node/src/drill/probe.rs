@@ -96,6 +96,7 @@ impl ProbeArguments {
     /// Returns the probe, if one was requested, once it has worked without a drill.
     pub(super) fn prepare(
         &self,
+        node: &Connection,
         configured: &LoadedConfig,
         stand_in: &RegionId,
     ) -> Result<Option<Probe<'_>>, CliError> {
@@ -115,6 +116,9 @@ impl ProbeArguments {
             |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
         let pair = format!("{}:{}", encode(client), encode(&read_token_text(file)?));
         let ca_file = self.probe_ca_file.as_deref().map(std::path::absolute).transpose()?;
+        // The region's proxy, and its files, are for the region's machines.
+        let egress = egress(configured);
+        let proxy = egress.proxy.filter(|_| node.is_local());
         let probe = Probe {
             arguments: self,
             url,
@@ -123,7 +127,7 @@ impl ProbeArguments {
                 .map_err(|it| CliError::new(Exit::Local, it))?,
             home: Issuer::new(&policy.region, &policy.issuer)?,
             stand_in: Issuer::new(stand_in, &stand_in_issuer(other, &policy.region))?,
-            fetcher: fetcher(&Egress { ca_file: ca_file.as_deref(), ..egress(configured) })?,
+            fetcher: fetcher(&Egress { ca_file: ca_file.as_deref(), proxy, ..egress })?,
         };
         runtime()?.block_on(probe.check()).map_err(|fault| {
             CliError::new(

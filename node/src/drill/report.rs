@@ -12,19 +12,23 @@ use exequatur_core::{
     region::RegionId,
     time::{Ttl, UnixTime},
 };
-use exequatur_drill::{Figures, NODE_LOST, Observation, Verdict, drill_records};
+use exequatur_drill::{DrillRecords, Figures, NODE_LOST, Observation, Verdict, drill_records};
 use exequatur_operator::manage::{Overview, RegionOverview};
 use exequatur_policy::{drill::Drill, operator::Action};
-use exequatur_server::admin::{drills::AttestReport, status::GetOverview};
+use exequatur_server::admin::{
+    drills::{AttestReport, DrillRecordPage, GetDrillRecords},
+    revisions::GetFederationDocument,
+    status::{GetOverview, GetStatus},
+};
 use exequatur_server::node::rfc3339;
 use exequatur_verify::jose::sha256;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::super::{
-    CliError, Exit, Files, Output,
+    CliError, Exit, Output,
     audit::Log,
-    connection::{Change, region},
+    connection::{Change, Connection, region},
     run::system_seams,
 };
 
@@ -33,7 +37,7 @@ const RECORDED_WITHIN: Ttl = Ttl::from_seconds(120);
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Run this command where the drill was started, within seven days. The figures come from the node's
+Run this command at the node that began the drill, within seven days. The figures come from its
 audit log. A region that stayed in service records the digest of `report.json` and signs it
 (`report.jwt`). Every region can verify the signature. There is no report until the last drill has
 ended and the region has returned. If its node was stopped or killed, the report says `aborted`.
@@ -59,7 +63,7 @@ pub(crate) struct Report {
     #[arg(long, value_name = "REGION", value_parser = region)]
     signed_by: Option<RegionId>,
     #[command(flatten)]
-    files: Files,
+    connection: Connection,
 }
 
 #[derive(Serialize)]
@@ -167,26 +171,25 @@ impl Record {
 
 impl Report {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let (change, now) = (Change::local(&self.files), system_seams().clock.now());
-        let (compiled, is_stopped) =
-            (self.files.load_or_copy()?.compiled, change.connection().is_stopped());
-        if let Some(region) = self.signed_by.as_ref().filter(|it| **it == compiled.policy.region) {
+        let change = Change::at(&self.connection);
+        let now = system_seams().clock.now();
+        let is_stopped = self.connection.is_stopped();
+        let (region, federation) = self.names()?;
+        if self.signed_by.as_ref().is_some_and(|signer| signer.as_str() == region) {
             let text = format_args!("--signed-by: `{region}` was in the drill: name another one");
             return Err(CliError::new(Exit::Local, text));
         }
         let mut search = Search::default();
         let command = self.find_command(&mut search, now)?;
-        let region = compiled.policy.region.to_string();
         let mut figures = Figures { region, ..search.finish(command, is_stopped, now)? };
         figures.add(&self.observations()?);
         let began_at = rfc3339(figures.began_at);
         let usual =
             || Path::new("drills").join(format!("{}-{}", began_at.replace(':', ""), figures.drill));
-        let (folder, federation) =
-            (self.out.clone().unwrap_or_else(usual), compiled.federation.name.as_str());
-        let signed = self.write_signed(&figures, federation, &folder, &change);
+        let folder = self.out.clone().unwrap_or_else(usual);
+        let signed = self.write_signed(&figures, &federation, &folder, &change);
         let signed_by = signed.as_ref().ok().map(ToString::to_string);
-        let report = figures.report(federation, signed_by.as_deref());
+        let report = figures.report(&federation, signed_by.as_deref());
         if signed.is_err() {
             report.write(&folder, &figures.charts()).map_err(|error| unwritten(&folder, &error))?;
         }
@@ -206,14 +209,35 @@ impl Report {
     fn find_command(&self, search: &mut Search, now: UnixTime) -> Result<Option<Record>, CliError> {
         let mut before = None;
         loop {
-            let step = Log::own(&self.files)
-                .read(async |logs, log| Ok(drill_records(logs, log, before, now).await?))?;
+            let step = self.read_step(before, now)?;
             let command = step.records.iter().find_map(|record| search.read(record));
             if command.is_some() || step.next.is_none() {
                 return Ok(command);
             }
             before = step.next;
         }
+    }
+
+    /// Reads the database of this machine, whose node may be stopped, or asks the node at the address.
+    fn read_step(&self, before: Option<u64>, now: UnixTime) -> Result<DrillRecords, CliError> {
+        if self.connection.is_local() {
+            return Log::own(&self.connection)
+                .read(async |logs, log| Ok(drill_records(logs, log, before, now).await?));
+        }
+        let DrillRecordPage { records, next } =
+            self.connection.send(&GetDrillRecords { before })?;
+        Ok(DrillRecords { records, next })
+    }
+
+    /// Returns the names of the node's region and of its federation. No revision changes them.
+    fn names(&self) -> Result<(String, String), CliError> {
+        let node = &self.connection;
+        if node.is_local() {
+            let compiled = node.files().load_or_copy()?.compiled;
+            return Ok((compiled.policy.region.to_string(), compiled.federation.name));
+        }
+        let region = node.send(&GetStatus::default())?.region;
+        Ok((region, node.send(&GetFederationDocument {})?.name))
     }
 
     /// Writes the report, and lets another region sign it. Returns that region.

@@ -8,8 +8,8 @@ use exequatur_platform::private_file;
 use serde_json::json;
 
 use super::{
-    super::action_log::ActionLog,
-    super::{CliError, Output, connection::Connection, run::system_seams},
+    super::action_log::record_share,
+    super::{CliError, Files, Output, run::system_seams},
     refuse_existing, secrets,
 };
 
@@ -29,20 +29,18 @@ pub(in super::super) struct BackUp {
     #[arg(long, num_args = 2, required = true, value_names = ["FIRST", "SECOND"])]
     shares: Vec<PathBuf>,
     #[command(flatten)]
-    connection: Connection,
+    files: Files,
 }
 
 impl BackUp {
     pub(in super::super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let configured = self.connection.files().load_or_copy()?;
+        let configured = self.files.load_or_copy()?;
         let paths = || std::iter::once(&self.copy).chain(&self.shares);
         paths().try_for_each(|path| refuse_existing(path))?;
         let secrets = secrets(&configured)?;
         let region = &configured.compiled.policy.region;
         let made = recovery::back_up(&secrets, region, system_seams().entropy.as_ref())?;
-        let log =
-            ActionLog { connection: &self.connection, configured: &configured, secrets: &secrets };
-        log.record_share("all secrets", "a backup")?;
+        record_share(&self.files, &configured, &secrets, "all secrets to a backup".to_owned())?;
         let documents =
             std::iter::once(&made.sealed).chain(made.shares.iter().map(|share| &**share));
         for (path, document) in paths().zip(documents) {

@@ -2,16 +2,19 @@
 //! PKCS#11 libraries read a slot only when a process loads them. The node then does not see a key
 //! that another process has made.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{fmt, net::SocketAddr, time::Duration};
 
 use exequatur_providers::FetchError;
+use exequatur_server::admin::keys::GetPublishedKeys;
 use exequatur_verify::jose::JwkSet;
+use http::StatusCode;
 use serde::Serialize;
 use serde_json::Value;
 use tokio::time::sleep;
 
 use super::super::{
     CliError, Exit,
+    connection::Connection,
     operations::{self, Response},
     run::runtime,
 };
@@ -55,36 +58,91 @@ enum Answer {
     Unusable(String),
 }
 
-/// Polls the node at this address (`listen.operations`) until its JWK set shows this change, for at
-/// most ten seconds.
-pub(super) fn observe(address: SocketAddr, change: KeyChange<'_>) -> Result<Effect, CliError> {
-    Ok(runtime()?.block_on(async {
-        let mut asked = 1;
-        loop {
-            let effect = judge(change, ask(address).await);
-            let is_final = matches!(effect, Effect::UpToDate | Effect::NotRunning);
-            if is_final || asked >= ASKED_MAX {
-                return effect;
-            }
-            asked += 1;
-            sleep(ASK_EVERY).await;
-        }
-    }))
+/// The way to a node's JWK set.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum KeySetSource<'a> {
+    /// `listen.operations` of this machine, which needs no role.
+    Operations(SocketAddr),
+    /// The admin API.
+    Admin(&'a Connection),
 }
 
-/// Returns the JWK set of the node at this address (`listen.operations`), or `None` if no node runs
-/// there.
-pub(super) fn fetch_published_keys(address: SocketAddr) -> Result<Option<JwkSet>, CliError> {
-    let why = match runtime()?.block_on(operations::get(address, KEYS)) {
-        Ok(response) => match JwkSet::parse(&response.body) {
-            Ok(set) => return Ok(Some(set)),
-            Err(error) => error.to_string(),
-        },
-        Err(FetchError::ConnectionRefused) => return Ok(None),
-        Err(error) => error.to_string(),
-    };
-    let text = format_args!("the node at `{address}` did not return its JWK set: {why}");
-    Err(CliError::new(Exit::Remote, text))
+impl<'a> KeySetSource<'a> {
+    /// Selects the operations listener for a node of this machine, and else the admin API.
+    pub(super) fn of(node: &'a Connection) -> Result<Self, CliError> {
+        if !node.is_local() {
+            return Ok(Self::Admin(node));
+        }
+        Ok(Self::Operations(node.files().load_or_copy()?.compiled.settings.listen.operations))
+    }
+
+    /// Polls the node until its JWK set shows this change, for at most ten seconds.
+    pub(super) fn observe(self, change: KeyChange<'_>) -> Result<Effect, CliError> {
+        let mut asked = 1;
+        loop {
+            let answer = match self.fetch() {
+                Ok(Some(response)) => read(&response),
+                Ok(None) => Answer::Refused,
+                Err(error) => Answer::Unusable(error.to_string()),
+            };
+            let effect = judge(change, answer);
+            let is_final = matches!(effect, Effect::UpToDate | Effect::NotRunning);
+            if is_final || asked >= ASKED_MAX {
+                return Ok(effect);
+            }
+            asked += 1;
+            runtime()?.block_on(async { sleep(ASK_EVERY).await });
+        }
+    }
+
+    /// Returns the JWK set.
+    pub(super) fn key_set(self) -> Result<JwkSet, CliError> {
+        let failed = |exit, why: &dyn fmt::Display| {
+            CliError::new(exit, format_args!("{self} did not return its JWK set: {why}"))
+        };
+        let Some(response) = self.fetch().map_err(|error| failed(error.exit, &error))? else {
+            let text = format_args!(
+                "{}: start it, because only a running node knows the keys of all nodes of the region",
+                self.describe_absence()
+            );
+            return Err(CliError::new(Exit::Remote, text));
+        };
+        JwkSet::parse(&response.body).map_err(|error| failed(Exit::Remote, &error))
+    }
+
+    /// Says that the node does not run.
+    pub(super) fn describe_absence(self) -> String {
+        match self {
+            Self::Operations(address) => format!("no node runs at `{address}`"),
+            Self::Admin(_) => "the node does not run".to_owned(),
+        }
+    }
+
+    /// Returns `None` if no node runs on this machine.
+    fn fetch(self) -> Result<Option<Response>, CliError> {
+        match self {
+            Self::Operations(address) => {
+                match runtime()?.block_on(operations::get(address, KEYS)) {
+                    Ok(response) => Ok(Some(response)),
+                    Err(FetchError::ConnectionRefused) => Ok(None),
+                    Err(error) => Err(CliError::new(Exit::Remote, error)),
+                }
+            }
+            Self::Admin(node) => {
+                let body = serde_json::to_vec(&node.send(&GetPublishedKeys {})?)?;
+                Ok(Some(Response { status: StatusCode::OK, body }))
+            }
+        }
+    }
+}
+
+impl fmt::Display for KeySetSource<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Operations(address) => write!(f, "the node at `{address}`"),
+            Self::Admin(_) => f.write_str("the node"),
+        }
+    }
 }
 
 impl Effect {
@@ -92,14 +150,14 @@ impl Effect {
     ///
     /// # Errors
     /// The node publishes its previous keys, or its state is unknown.
-    pub(super) fn require(&self, address: SocketAddr) -> Result<(), CliError> {
+    pub(super) fn require(&self, node: KeySetSource<'_>) -> Result<(), CliError> {
         let text = match self {
             Self::UpToDate | Self::NotRunning => return Ok(()),
-            Self::Outdated => format!(
-                "the node at `{address}` has not noticed the change within 10 s: restart the node"
-            ),
+            Self::Outdated => {
+                format!("{node} has not noticed the change within 10 s: restart the node")
+            }
             Self::Unknown { why } => format!(
-                "the change was made, but the node at `{address}` may not have noticed it ({why}): \
+                "the change was made, but {node} may not have noticed it ({why}): \
                  restart the node"
             ),
         };
@@ -123,14 +181,6 @@ fn judge(change: KeyChange<'_>, answer: Answer) -> Effect {
     }
 }
 
-async fn ask(address: SocketAddr) -> Answer {
-    match operations::get(address, KEYS).await {
-        Ok(response) => read(&response),
-        Err(FetchError::ConnectionRefused) => Answer::Refused,
-        Err(error) => Answer::Unusable(error.to_string()),
-    }
-}
-
 /// Returns the key ids in an HTTP response with a JWK set.
 fn read(response: &Response) -> Answer {
     let set = serde_json::from_slice::<Value>(&response.body).ok();
@@ -144,8 +194,6 @@ fn read(response: &Response) -> Answer {
 
 #[cfg(test)]
 mod tests {
-    use http::StatusCode;
-
     use super::*;
 
     fn effect_after(change: KeyChange<'_>, published: &[&str]) -> Effect {
@@ -168,7 +216,7 @@ mod tests {
         assert_eq!(judge(made, Answer::Refused), Effect::NotRunning);
         let other =
             judge(made, read(&Response { status: StatusCode::NOT_FOUND, body: Vec::new() }));
-        let address = SocketAddr::from(([127, 0, 0, 1], 9090));
+        let address = KeySetSource::Operations(SocketAddr::from(([127, 0, 0, 1], 9090)));
         let error = other.require(address).unwrap_err().to_string();
         assert!(error.contains("`404 Not Found` without a JWK set"), "{error}");
         assert!(Effect::NotRunning.require(address).is_ok());

@@ -14,8 +14,10 @@ use exequatur_verify::jose::{Jwk, JwkSet, from_base64url};
 use serde::Serialize;
 
 use super::{
-    super::{CliError, Exit, Files, Output, output::count_with_noun, token::read_jwks},
-    effect::fetch_published_keys,
+    super::{
+        CliError, Exit, Output, connection::Connection, output::count_with_noun, token::read_jwks,
+    },
+    effect::KeySetSource,
 };
 
 /// The permissions of the files: everyone may read a public key.
@@ -28,7 +30,7 @@ those that do not sign yet. Run it with a timer at least every 15 minutes: then 
 key before the region signs with it. Files that are up to date are not written again.
 
 With the region file, the command asks the node on this machine at `listen.operations`. On another
-machine, fetch the JWK set and name it with --jwks.
+machine, fetch the JWK set and name it with --jwks, or use --address.
 
 Without --prune, files of revoked keys remain, and a service that reads them continues to accept
 the signatures of these keys.
@@ -47,10 +49,10 @@ pub(in super::super) struct Export {
     #[arg(long)]
     prune: bool,
     /// The region's JWK set, as fetched from its `jwks_uri`.
-    #[arg(long, value_name = "FILE", conflicts_with = "config")]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["config", "address"])]
     jwks: Option<PathBuf>,
     #[command(flatten)]
-    files: Files,
+    connection: Connection,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -116,14 +118,7 @@ impl Export {
         if let Some(path) = &self.jwks {
             return read_jwks(path);
         }
-        let node = self.files.load_or_copy()?.compiled.settings.listen.operations;
-        fetch_published_keys(node)?.ok_or_else(|| {
-            let text = format_args!(
-                "no node runs at `{node}`: start it, because only a running node knows the keys of \
-                 all nodes of the region"
-            );
-            CliError::new(Exit::Remote, text)
-        })
+        KeySetSource::of(&self.connection)?.key_set()
     }
 
     /// Removes the files of other keys, and no other files.

@@ -12,12 +12,11 @@ use exequatur_verify::jose::base64url;
 use serde::Serialize;
 
 use super::{show::show, thumbprint};
-use crate::{CliError, Files, Output, connection::Connection};
+use crate::{CliError, Output, connection::Connection};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Without KID, this command asks the running node over its Unix socket, and lists the keys of every
-region.
+Without KID, this command asks a running node, and lists the keys of every region.
 
 published  other parties accept the key, but it does not sign yet. One key for access tokens always
            waits as a spare
@@ -29,7 +28,7 @@ pub(in super::super) struct List {
     #[arg(value_name = "KID", value_parser = thumbprint, allow_hyphen_values = true)]
     kid: Option<KeyThumbprint>,
     #[command(flatten)]
-    files: Files,
+    connection: Connection,
 }
 
 #[derive(Serialize)]
@@ -46,9 +45,9 @@ struct ListedKey {
 impl List {
     pub(in super::super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         if let Some(kid) = &self.kid {
-            return show(kid, &self.files, output);
+            return show(kid, &self.connection, output);
         }
-        let status = Connection::local(&self.files).send(&GetStatus::default())?;
+        let status = self.connection.send(&GetStatus::default())?;
         let keys: Vec<ListedKey> = status.keys.into_iter().map(ListedKey::from_status).collect();
         output.result(&keys, |out| write(out, &keys))
     }

@@ -5,7 +5,6 @@ pub(super) mod doctor;
 mod effect;
 mod export;
 mod list;
-mod renew_secret;
 mod restore;
 mod revoke;
 mod rotate;
@@ -79,14 +78,6 @@ pub(super) fn key_store(configured: &LoadedConfig) -> Result<Arc<dyn KeyStore>, 
 pub(super) fn secrets(configured: &LoadedConfig) -> Result<Secrets, CliError> {
     let store = key_store(configured)?;
     Ok(runtime()?.block_on(StoredSecrets::read(configured))?.open(store.as_ref())?)
-}
-
-/// Creates the error for a key that is not in the key store.
-fn unknown_key_error(kid: &str) -> CliError {
-    let text = format_args!(
-        "the key store has no key {kid}: `exequatur keys list` shows those that exist"
-    );
-    CliError::new(Exit::Local, text)
 }
 
 pub(super) fn refuse_existing(path: &Path) -> Result<(), CliError> {

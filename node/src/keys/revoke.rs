@@ -3,7 +3,7 @@
 use clap::Args;
 use exequatur_core::region::RegionId;
 use exequatur_ledger::KeyThumbprint;
-use exequatur_server::admin::revocations::RevokeKey;
+use exequatur_server::admin::{revocations::RevokeKey, status::GetStatus};
 use exequatur_verify::jose::base64url;
 
 use super::{
@@ -12,7 +12,7 @@ use super::{
         connection::{Change, region},
         revoke::{ReasonArguments, ask},
     },
-    effect::{KeyChange, observe},
+    effect::{KeyChange, KeySetSource},
     thumbprint,
 };
 
@@ -28,8 +28,8 @@ unknown key. So a new key is published, and signs after about five minutes. Such
 the revoked key once it has received a token of the new one.
 
 The command asks the running node, which records the revocation in the ledger. For a key of the
-region of the region file, it then checks at `listen.operations` that the node no longer publishes
-the key, and exits with code 4 if it does.
+node's region, it then checks that the node no longer publishes the key, and exits with code 4 if it
+does.
 
 To revoke a key of another region, two regions other than that one must run this command with
 --region. The first one exits with code 4. The other region then creates a new key, and issues no
@@ -44,7 +44,7 @@ pub(in super::super) struct Revoke {
     /// Id of the key, as shown by `exequatur keys list` and the JWK set.
     #[arg(value_name = "KID", value_parser = thumbprint, allow_hyphen_values = true)]
     kid: KeyThumbprint,
-    /// The region that the key belongs to. The default is the region of the region file.
+    /// The region that the key belongs to. The default is the node's region.
     #[arg(long, value_name = "REGION", value_parser = region)]
     region: Option<RegionId>,
     #[command(flatten)]
@@ -55,23 +55,17 @@ pub(in super::super) struct Revoke {
 
 impl Revoke {
     pub(in super::super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let mut revoke = |region: &RegionId| {
-            let request = RevokeKey {
-                region: region.clone(),
-                kid: self.kid,
-                reason: self.why.reason.clone(),
-            };
-            ask(output, &request, &self.change)
-        };
-        // The key of another region can be revoked from a machine without a region file.
-        let configured = self.change.connection().files().load_or_copy();
-        let own = configured.as_ref().ok().map(|own| &own.compiled.policy.region);
-        if let Some(region) = self.region.as_ref().filter(|region| Some(*region) != own) {
-            return revoke(region);
+        let node = self.change.connection();
+        let own_region =
+            || Ok::<_, CliError>(RegionId::new(&node.send(&GetStatus::default())?.region)?);
+        // With --region, no other request precedes the revocation, which may be urgent.
+        let region = self.region.clone().map_or_else(own_region, Ok)?;
+        let request = RevokeKey { region, kid: self.kid, reason: self.why.reason.clone() };
+        ask(output, &request, &self.change)?;
+        if self.region.is_some() && request.region != own_region()? {
+            return Ok(());
         }
-        let configured = configured?;
-        revoke(&configured.compiled.policy.region)?;
-        let node = configured.compiled.settings.listen.operations;
-        observe(node, KeyChange::Revoked(&base64url(self.kid.bytes())))?.require(node)
+        let published = KeySetSource::of(node)?;
+        published.observe(KeyChange::Revoked(&base64url(self.kid.bytes())))?.require(published)
     }
 }

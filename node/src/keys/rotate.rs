@@ -1,25 +1,28 @@
 //! `exequatur keys rotate`: replaces the signing key of a purpose, or renews a secret.
 
 use clap::Args;
-use exequatur_issuance::{
-    key_plan::key_plan,
-    secrets::{DIGEST, TRAILER},
-};
 use exequatur_keystore::Purpose;
 use exequatur_ledger::KeyPurpose;
+use exequatur_server::admin::keys::{
+    RotateKey, RotateSecret, VersionedSecret, make_key, make_secret,
+};
 use serde::Serialize;
 
 use super::{
-    super::{CliError, Exit, Files, Output, run::system_seams},
-    effect::{Effect, KeyChange, observe},
+    effect::{Effect, KeyChange, KeySetSource},
     key_store,
-    renew_secret::renew,
+};
+use crate::{
+    CliError, Output,
+    connection::Change,
+    run::{runtime, system_seams},
 };
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-This command creates a key. The running node publishes it within five seconds. The command checks
-this at `listen.operations`, and exits with code 4 if the node has not noticed: restart that node.
+The node creates a key, records the operator's action, and publishes the key within five seconds. The
+command exits with code 4 if the node does not publish it: restart that node. With --address, this
+needs the role `admin`. If the node of this machine is stopped, the command creates the key itself.
 
 A key signs only after it was published for 15 minutes, when every cached JWK set contains it, and
 all other nodes have acknowledged it. For access tokens there is always a spare key that was
@@ -48,14 +51,14 @@ pub(in super::super) struct Rotate {
     #[arg(value_name = "PURPOSE", value_parser = parse_target)]
     target: Target,
     #[command(flatten)]
-    files: Files,
+    change: Change,
 }
 
 /// What is replaced.
 #[derive(Clone, Copy, Debug)]
 enum Target {
-    Key(Purpose),
-    Secret(&'static str),
+    Key(KeyPurpose),
+    Secret(VersionedSecret),
 }
 
 #[derive(Serialize)]
@@ -72,36 +75,33 @@ impl Rotate {
     pub(in super::super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         match self.target {
             Target::Key(purpose) => self.rotate(purpose, output),
-            Target::Secret(name) => renew(name, &self.files, output),
+            Target::Secret(secret) => self.renew(secret, output),
         }
     }
 
-    fn rotate(&self, purpose: Purpose, output: &mut Output<'_>) -> Result<(), CliError> {
-        let configured = self.files.load_or_copy()?;
-        let plan = key_plan(&configured.compiled.settings);
-        let Some((_, algorithm)) = plan.into_iter().find(|(of, _)| *of == purpose) else {
-            let why = if Purpose::OF_SERVICES.contains(&purpose) {
-                "no `[[resource]]` uses its `algorithm`"
-            } else {
-                "nodes create these keys by themselves"
-            };
-            let text = format_args!("the region has no key for `{purpose}`: {why}");
-            return Err(CliError::new(Exit::Local, text));
+    fn rotate(&self, purpose: KeyPurpose, output: &mut Output<'_>) -> Result<(), CliError> {
+        let node = self.change.connection();
+        let (made, published) = if node.is_stopped() {
+            let configured = node.files().load_or_copy()?;
+            let settings = &configured.compiled.settings;
+            let store = key_store(&configured)?;
+            let made = make_key(store.as_ref(), settings, purpose, system_seams().clock.now())?;
+            // A node with another state directory may use the same key store.
+            (made, KeySetSource::Operations(settings.listen.operations))
+        } else {
+            (self.change.send(&RotateKey { purpose })?.reply, KeySetSource::Admin(node))
         };
-        let store = key_store(&configured)?;
-        let now = system_seams().clock.now();
-        let held = store.held(purpose)?;
-        let next = match (purpose.has_spare(), held.len()) {
+        let has_spare =
+            Purpose::ALL.iter().any(|of| of.in_ledger() == Some(purpose) && of.has_spare());
+        let next = match (has_spare, made.earlier_keys) {
             (false, _) => "it signs 15 minutes later",
             (true, 0 | 1) => "it is the spare key: run this command again to replace the other key",
             (true, _) => "it is the next spare key, and the previous one signs within 15 minutes",
         };
-        let made = store.create_preferring(purpose, algorithm, now)?;
-        let kid = made.key_id().as_str();
-        let node = configured.compiled.settings.listen.operations;
-        let signs_heads = purpose.in_ledger().is_some_and(KeyPurpose::signs_heads);
-        let effect = (!signs_heads).then(|| observe(node, KeyChange::Made(kid))).transpose()?;
-        let made = RotateOutput { purpose: purpose.as_str(), kid, effect };
+        let effect =
+            (!purpose.signs_heads()).then(|| published.observe(KeyChange::Made(&made.kid)));
+        let made =
+            RotateOutput { purpose: purpose.as_str(), kid: &made.kid, effect: effect.transpose()? };
         output.result(&made, |out| {
             writeln!(out, "made {} {}", made.purpose, made.kid)?;
             match &made.effect {
@@ -109,10 +109,8 @@ impl Rotate {
                     writeln!(out, "the running node publishes it; {next}")
                 }
                 Some(Effect::NotRunning) => {
-                    writeln!(
-                        out,
-                        "no node runs at `{node}`: the next one to start publishes it; {next}"
-                    )
+                    let absent = published.describe_absence();
+                    writeln!(out, "{absent}: the next one to start publishes it; {next}")
                 }
                 Some(Effect::Outdated | Effect::Unknown { .. }) => Ok(()),
                 None => {
@@ -120,15 +118,44 @@ impl Rotate {
                 }
             }
         })?;
-        made.effect.map_or(Ok(()), |effect| effect.require(node))
+        made.effect.map_or(Ok(()), |effect| effect.require(published))
+    }
+
+    fn renew(&self, secret: VersionedSecret, output: &mut Output<'_>) -> Result<(), CliError> {
+        let node = self.change.connection();
+        let made = if node.is_stopped() {
+            let configured = node.files().load_or_copy()?;
+            let store = key_store(&configured)?;
+            let entropy = system_seams().entropy;
+            runtime()?.block_on(make_secret(
+                store.as_ref(),
+                &configured,
+                secret,
+                entropy.as_ref(),
+            ))?
+        } else {
+            self.change.send(&RotateSecret { secret })?.reply
+        };
+        let restart = match secret {
+            VersionedSecret::Digest => {
+                "all nodes at once\nuntil then, nodes without it cannot revoke all tokens of a user or \
+                 session: repeat the revocations that they accept meanwhile"
+            }
+            VersionedSecret::Trailer => "the nodes",
+        };
+        output.result(&made, |out| {
+            writeln!(out, "made secret {}", made.secret)?;
+            writeln!(out, "make a new backup with `exequatur keys back-up`, and restart {restart}")
+        })
     }
 }
 
 /// Parses a purpose whose keys can be replaced, or the name of a secret.
 fn parse_target(text: &str) -> Result<Target, String> {
-    let replaced = Purpose::ALL.into_iter().filter(|purpose| purpose.in_ledger().is_some());
+    let replaced = Purpose::ALL.into_iter().filter_map(Purpose::in_ledger);
     let keys = replaced.map(|purpose| (purpose.as_str(), Target::Key(purpose)));
-    let all = keys.chain([DIGEST, TRAILER].map(|name| (name, Target::Secret(name))));
+    let secrets = [VersionedSecret::Digest, VersionedSecret::Trailer];
+    let all = keys.chain(secrets.map(|secret| (secret.as_str(), Target::Secret(secret))));
     all.clone().find(|(name, _)| *name == text).map(|(_, target)| target).ok_or_else(|| {
         let names: Vec<&str> = all.map(|(name, _)| name).collect();
         format!("expected one of {}", names.join(", "))

@@ -1,4 +1,4 @@
-//! Records of what a command does by itself on the node's machine. The command sends one of these requests
+//! Records of what a command does by itself on the node's machine. The command sends the request
 //! first, and goes on only if it succeeds. So the outcome `done` means that the command was allowed to go
 //! on: the node does not learn whether it did.
 
@@ -14,7 +14,6 @@ use super::parts::AdminParts;
 
 pub(super) fn routes(api: &mut Api<AdminParts>) {
     api.with(|parts| parts.audit.clone()).record(record_key_handover);
-    api.with(|_| ()).record(record_personal_reading);
 }
 
 /// Records that secrets are about to leave the region's key store, for example in a backup.
@@ -45,37 +44,6 @@ async fn record_key_handover(
     _: Recorded<RecordKeyHandover>,
 ) -> Result<Done, AdminError> {
     check_not_halted(&audit)?;
-    Ok(Done {})
-}
-
-/// Records that personal parts of audit records are about to be read from the database.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct RecordPersonalReading {
-    /// The records, as one line.
-    pub records: String,
-}
-
-impl AdminRequest for RecordPersonalReading {
-    type Reply = Done;
-    const ROUTE: Route = Route::post("/v1/disclosures/personal-data");
-    const PERMISSION: Permission = Permission::Administer;
-}
-
-impl RecordedRequest for RecordPersonalReading {
-    const ACTION: &'static str = Action::ReadPersonalData.as_str();
-    const EXAMPLE: &'static str = r#"{"records": "records 0 to 9"}"#;
-    const KEEPS_REPLY: bool = false;
-
-    fn audit_target(&self) -> Option<String> {
-        Some(self.records.clone())
-    }
-}
-
-async fn record_personal_reading(
-    (): (),
-    _: Recorded<RecordPersonalReading>,
-) -> Result<Done, AdminError> {
     Ok(Done {})
 }
 

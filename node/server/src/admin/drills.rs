@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use exequatur_cluster::consensus::{Consensus, StandInQuestion, control::ControlError};
 use exequatur_core::{fixed::Digest, region::RegionId};
+use exequatur_drill::drill_records;
 use exequatur_issuance::{audit::AuditLog, drills::Drills};
 use exequatur_operator::{
     AdminError, AdminRequest, Api, Authorized, Done, Lane, Recorded, RecordedRequest, Route,
@@ -14,13 +15,17 @@ use exequatur_policy::{
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
-use super::{disclosures::check_not_halted, node_view::NodeView, parts::AdminParts};
+use super::{
+    audit::AuditLogs, disclosures::check_not_halted, node_view::NodeView, parts::AdminParts,
+};
 
 pub(super) fn routes(api: &mut Api<AdminParts>) {
     api.with(|parts| Arc::clone(&parts.view)).read(plan_drill).record(begin_drill);
     api.with(|parts| Arc::clone(&parts.drills)).record(end_drill).read(report_probe_call);
     api.with(|parts| (Arc::clone(&parts.consensus), parts.audit.clone())).record(attest_report);
+    api.with(|parts| Arc::clone(&parts.logs)).read(get_drill_records);
 }
 
 /// Returns whether a drill could begin on this node now. It changes nothing.
@@ -166,6 +171,44 @@ async fn report_probe_call(
     request: Authorized<ReportProbeCall>,
 ) -> Result<ProbeReceipt, AdminError> {
     Ok(ProbeReceipt { is_counted: drills.add_probe_call(request.into_inner().0) })
+}
+
+/// Returns what this node's audit log has of the drills of the last seven days, and no other records. The
+/// search goes from the end of the log to its beginning, in steps.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GetDrillRecords {
+    /// `next` of the previous step.
+    pub before: Option<u64>,
+}
+
+impl AdminRequest for GetDrillRecords {
+    type Reply = DrillRecordPage;
+    const ROUTE: Route = Route::get("/v1/drills/records");
+    const PERMISSION: Permission = Permission::Respond;
+
+    fn lane(&self) -> Lane {
+        Lane::Bulk
+    }
+}
+
+/// One step of the search for drills.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct DrillRecordPage {
+    /// The commands that began drills, the figures of drills, and the starts of the node, newest first.
+    pub records: Vec<Value>,
+    /// Where the search continues, or `null` at its end.
+    pub next: Option<u64>,
+}
+
+async fn get_drill_records(
+    logs: Arc<AuditLogs>,
+    request: Authorized<GetDrillRecords>,
+) -> Result<DrillRecordPage, AdminError> {
+    let reader = logs.reader();
+    let search = drill_records(&reader, logs.own_log(), request.before, logs.clock.now());
+    let found = logs.in_turn(search).await.map_err(AdminError::local)?;
+    Ok(DrillRecordPage { records: found.records, next: found.next })
 }
 
 /// Lets another region record the digest of a drill's report, and returns the statement that it has signed.

@@ -3,9 +3,11 @@
 //! pass, and the client.
 
 pub mod agreements;
+pub mod audit;
 pub mod disclosures;
 pub mod drills;
 pub mod holds;
+pub mod keys;
 mod node_view;
 pub mod nodes;
 mod parts;
@@ -22,6 +24,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 pub(crate) use self::{
+    audit::AuditLogs,
+    keys::KeyStoreAccess,
     node_view::NodeView,
     parts::{AdminParts, CustodianSource, OverviewSource},
     subjects::SubjectService,
@@ -31,9 +35,11 @@ pub(crate) use self::{
 pub(crate) fn api() -> Api<AdminParts> {
     let mut api = Api::default();
     agreements::routes(&mut api);
+    audit::routes(&mut api);
     disclosures::routes(&mut api);
     drills::routes(&mut api);
     holds::routes(&mut api);
+    keys::routes(&mut api);
     nodes::routes(&mut api);
     regions::routes(&mut api);
     revisions::routes(&mut api);

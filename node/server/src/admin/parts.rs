@@ -12,7 +12,10 @@ use exequatur_retention::{Custodian, RetentionError};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
-use super::{node_view::NodeView, revocations::Revoker, subjects::SubjectService};
+use super::{
+    audit::AuditLogs, keys::KeyStoreAccess, node_view::NodeView, revocations::Revoker,
+    subjects::SubjectService,
+};
 use crate::facade::ActiveFacade;
 
 /// Returns the part that keeps and erases records, with the revision that is in force now.
@@ -32,6 +35,8 @@ pub(crate) struct AdminParts {
     pub(crate) drills: Arc<Drills>,
     pub(crate) facade: ActiveFacade,
     pub(crate) health: Arc<Health>,
+    pub(crate) key_store: KeyStoreAccess,
+    pub(crate) logs: Arc<AuditLogs>,
     pub(crate) overview: OverviewSource,
     /// Returns the number of this node's revocations that the ledger does not have yet.
     pub(crate) pending_revocations: Arc<dyn Fn() -> u64 + Send + Sync>,

@@ -14,8 +14,8 @@ use super::{
     tasks::Tasks,
 };
 use crate::admin::{
-    self, AdminParts, CustodianSource, NodeView, OverviewSource, SubjectService,
-    revocations::Revoker,
+    self, AdminParts, AuditLogs, CustodianSource, KeyStoreAccess, NodeView, OverviewSource,
+    SubjectService, revocations::Revoker,
 };
 
 /// Selects what the handlers need. Other regions' requests about a person are answered as long as the
@@ -52,6 +52,15 @@ pub(super) fn connect(
         drills: Arc::clone(drills),
         facade: active.facade.clone(),
         health: Arc::clone(health),
+        key_store: KeyStoreAccess::new(
+            Arc::clone(&serving.key_rotator.store),
+            serving.seams.clone(),
+        ),
+        logs: Arc::new(AuditLogs::new(
+            Arc::clone(&serving.store),
+            active.facade.clone(),
+            Arc::clone(&state.clock),
+        )),
         overview,
         pending_revocations: Arc::new(move || federation.summary().pending_revocations),
         revoker: revoker(serving, Arc::clone(consensus)),

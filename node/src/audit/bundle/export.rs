@@ -118,7 +118,7 @@ impl Bundle {
         file: File,
         period: &Range<UnixTime>,
     ) -> Result<ExportOutput, CliError> {
-        let region = self.log.files().load_or_copy()?.compiled.policy.region.to_string();
+        let (region, _) = self.log.region_and_issuer()?;
         let (tar, progress) = (tar::Builder::new(BufWriter::new(file)), progress_bar("writing"));
         let (mut bundle, mut left_out) = (BundleWriter { path, tar, progress }, Vec::new());
         let mut exported = BTreeMap::new();

@@ -253,6 +253,11 @@ impl Facade {
         &self.seal.own
     }
 
+    /// Returns the part that signs.
+    pub(crate) fn issuer(&self) -> Arc<Issuer> {
+        Arc::clone(&self.issuer)
+    }
+
     /// Returns the key for the pseudonyms of the region's users.
     pub(crate) const fn pairwise(&self) -> &PairwiseKey {
         &self.pairwise

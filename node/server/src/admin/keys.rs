@@ -1,0 +1,347 @@
+//! Requests that show the region's keys, and that create new keys and secrets.
+//!
+//! The functions that use the key store are public, because a command runs them itself while the node is
+//! stopped. The states of all regions' keys are in the [status](super::status::GetStatus).
+
+use std::sync::Arc;
+
+use exequatur_core::time::UnixTime;
+use exequatur_issuance::{
+    key_plan::key_plan,
+    secrets::{DIGEST, TRAILER, VERSIONS_MAX, next_version},
+};
+use exequatur_keystore::{KeyStore, KeyStoreError, Purpose, Secret32};
+use exequatur_ledger::{KeyPurpose, KeyThumbprint};
+use exequatur_membership::{LoadedConfig, SecretsError, StoredSecrets};
+use exequatur_operator::{
+    AdminError, AdminRequest, Api, Authorized, Recorded, RecordedRequest, Route,
+};
+use exequatur_platform::{
+    blocking,
+    entropy::{Entropy, EntropyError},
+    error_chain::with_causes,
+    seams::Seams,
+};
+use exequatur_policy::{config::NodeSettings, operator::Permission};
+use exequatur_verify::jose::base64url;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tokio::{
+    runtime::Handle,
+    sync::{Mutex, watch},
+};
+
+use super::parts::AdminParts;
+use crate::{facade::ActiveFacade, node::rfc3339};
+
+pub(super) fn routes(api: &mut Api<AdminParts>) {
+    api.with(|parts| parts.facade.clone()).read(get_published_keys);
+    api.with(|parts| parts.key_store.for_readers()).read(describe_key);
+    api.with(|parts| (parts.key_store.clone(), parts.configured.clone()))
+        .record(rotate_key)
+        .record(rotate_secret);
+}
+
+/// The key store of a node. Its calls block, so they run on another thread, one at a time: a device that
+/// hangs then costs one thread, however often an operator asks.
+#[derive(Clone)]
+pub(crate) struct KeyStoreAccess {
+    store: Arc<dyn KeyStore>,
+    seams: Seams,
+    turn: Arc<Mutex<()>>,
+}
+
+type Configured = watch::Receiver<Arc<LoadedConfig>>;
+
+/// The reason why a key was not found, or a key or secret was not created.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum KeyError {
+    #[error(transparent)]
+    Entropy(#[from] EntropyError),
+    #[error(transparent)]
+    KeyStore(#[from] KeyStoreError),
+    #[error("the region has no key for `{purpose}`: {why}")]
+    NotUsed { purpose: &'static str, why: &'static str },
+    #[error(transparent)]
+    Secrets(#[from] SecretsError),
+    #[error("`{name}` has {VERSIONS_MAX} versions, and can have no more")]
+    TooManyVersions { name: &'static str },
+    #[error("the key store has no key {kid}: `exequatur keys list` shows those that exist")]
+    Unknown { kid: String },
+}
+
+impl KeyStoreAccess {
+    pub(crate) fn new(store: Arc<dyn KeyStore>, seams: Seams) -> Self {
+        Self { store, seams, turn: Arc::default() }
+    }
+
+    /// Returns an access with a turn of its own, so that viewers cannot delay a rotation.
+    fn for_readers(&self) -> Self {
+        Self { turn: Arc::default(), ..self.clone() }
+    }
+
+    async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&dyn KeyStore) -> Result<T, KeyError> + Send + 'static,
+    ) -> Result<T, AdminError> {
+        let turn = Arc::clone(&self.turn).lock_owned().await;
+        let store = Arc::clone(&self.store);
+        let done = blocking::run(Arc::clone(&self.seams.blocking), move || {
+            let _turn = turn;
+            work(store.as_ref())
+        });
+        done.await.map_err(AdminError::local)?.map_err(|error| match error {
+            KeyError::NotUsed { .. }
+            | KeyError::TooManyVersions { .. }
+            | KeyError::Unknown { .. } => AdminError::refused(error),
+            KeyError::Entropy(_) | KeyError::KeyStore(_) | KeyError::Secrets(_) => {
+                AdminError::local(with_causes(&error))
+            }
+        })
+    }
+}
+
+/// Returns the JWK set that this node publishes (RFC 7517, section 5).
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GetPublishedKeys {}
+
+impl AdminRequest for GetPublishedKeys {
+    type Reply = PublishedKeys;
+    const ROUTE: Route = Route::get("/v1/keys/published");
+    const PERMISSION: Permission = Permission::View;
+}
+
+/// A JWK set.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct PublishedKeys {
+    /// The public keys.
+    pub keys: Vec<Value>,
+}
+
+async fn get_published_keys(
+    facade: ActiveFacade,
+    _: Authorized<GetPublishedKeys>,
+) -> Result<PublishedKeys, AdminError> {
+    let published = facade.load().issuer().keys().published().into_iter();
+    Ok(PublishedKeys { keys: published.map(|(algorithm, key)| key.to_jwk(algorithm)).collect() })
+}
+
+/// Returns the public key of a key in this node's key store, and how the key store keeps it.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DescribeKey {
+    /// The key's thumbprint (RFC 7638).
+    pub kid: KeyThumbprint,
+}
+
+impl AdminRequest for DescribeKey {
+    type Reply = KeyDetails;
+    const ROUTE: Route = Route::get("/v1/keys/details");
+    const PERMISSION: Permission = Permission::View;
+}
+
+/// What a key store knows of a key.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct KeyDetails {
+    /// What the key signs.
+    pub purpose: String,
+    /// The time of its creation (RFC 3339).
+    pub made: String,
+    /// The slot and its library, the mount, or the file.
+    pub kept_in: String,
+    /// The attributes that the device must report for the private key.
+    pub attributes: Vec<String>,
+    /// The public key.
+    pub jwk: Value,
+}
+
+async fn describe_key(
+    key_store: KeyStoreAccess,
+    request: Authorized<DescribeKey>,
+) -> Result<KeyDetails, AdminError> {
+    let kid = request.kid;
+    key_store.run(move |store| find_key(store, &kid)).await
+}
+
+/// Looks a key up. This blocks.
+///
+/// # Errors
+/// The key store fails, or has no such key.
+pub fn find_key(store: &dyn KeyStore, kid: &KeyThumbprint) -> Result<KeyDetails, KeyError> {
+    let kid = base64url(kid.bytes());
+    for purpose in Purpose::ALL {
+        let held = store.held(purpose)?;
+        if let Some(key) = held.iter().find(|key| key.signer.key_id().as_str() == kid) {
+            let custody = store.custody();
+            return Ok(KeyDetails {
+                purpose: purpose.as_str().to_owned(),
+                made: rfc3339(key.made_at),
+                kept_in: custody.kept_in,
+                attributes: custody.attributes.iter().map(|name| (*name).to_owned()).collect(),
+                jwk: key.signer.public_key().to_jwk(key.signer.algorithm()),
+            });
+        }
+    }
+    Err(KeyError::Unknown { kid })
+}
+
+/// Creates a signing key in this node's key store. The node publishes it within seconds, and it signs once
+/// every cached JWK set contains it.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RotateKey {
+    /// What the key signs.
+    pub purpose: KeyPurpose,
+}
+
+impl AdminRequest for RotateKey {
+    type Reply = NewKey;
+    const ROUTE: Route = Route::post("/v1/keys/rotate");
+    const PERMISSION: Permission = Permission::Administer;
+}
+
+impl RecordedRequest for RotateKey {
+    const ACTION: &'static str = "rotate_key";
+    const EXAMPLE: &'static str = r#"{"purpose": "status_list"}"#;
+
+    fn audit_target(&self) -> Option<String> {
+        Some(self.purpose.as_str().to_owned())
+    }
+}
+
+/// A key that was created.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct NewKey {
+    /// Its id in the JWK set.
+    pub kid: String,
+    /// The number of keys that the key store had for the purpose before.
+    pub earlier_keys: usize,
+}
+
+async fn rotate_key(
+    (key_store, configured): (KeyStoreAccess, Configured),
+    request: Recorded<RotateKey>,
+) -> Result<NewKey, AdminError> {
+    let (RotateKey { purpose }, action) = request.into_parts();
+    let configured = Arc::clone(&configured.borrow());
+    let now = key_store.seams.clock.now();
+    let make =
+        move |store: &dyn KeyStore| make_key(store, &configured.compiled.settings, purpose, now);
+    let made = key_store.run(make).await?;
+    action.set_target(format!("{} {}", purpose.as_str(), made.kid));
+    Ok(made)
+}
+
+/// Creates a key with the algorithm that the settings have for its purpose. This blocks.
+///
+/// # Errors
+/// The key store fails, or the region has no such keys.
+pub fn make_key(
+    store: &dyn KeyStore,
+    settings: &NodeSettings,
+    wanted: KeyPurpose,
+    now: UnixTime,
+) -> Result<NewKey, KeyError> {
+    let planned = key_plan(settings).into_iter().find(|(of, _)| of.in_ledger() == Some(wanted));
+    let Some((purpose, algorithm)) = planned else {
+        let why = if Purpose::OF_SERVICES.iter().any(|of| of.in_ledger() == Some(wanted)) {
+            "no `[[resource]]` uses its `algorithm`"
+        } else {
+            "nodes create these keys by themselves"
+        };
+        return Err(KeyError::NotUsed { purpose: wanted.as_str(), why });
+    };
+    let earlier_keys = store.held(purpose)?.len();
+    let made = store.create_preferring(purpose, algorithm, now)?;
+    Ok(NewKey { kid: made.key_id().to_string(), earlier_keys })
+}
+
+/// Creates the next version of a secret, and saves it sealed in the region's database. Nodes read it when
+/// they start. No reply contains a secret.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RotateSecret {
+    /// The secret.
+    pub secret: VersionedSecret,
+}
+
+/// A secret of the region that has versions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum VersionedSecret {
+    /// Makes the digests of users and sessions.
+    Digest,
+    /// Encrypts what the region writes into its tokens and its database for itself.
+    Trailer,
+}
+
+impl VersionedSecret {
+    /// Returns the name without a version.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Digest => DIGEST,
+            Self::Trailer => TRAILER,
+        }
+    }
+}
+
+impl AdminRequest for RotateSecret {
+    type Reply = NewSecret;
+    const ROUTE: Route = Route::post("/v1/secrets/rotate");
+    const PERMISSION: Permission = Permission::Administer;
+}
+
+impl RecordedRequest for RotateSecret {
+    const ACTION: &'static str = "rotate_secret";
+    const EXAMPLE: &'static str = r#"{"secret": "trailer"}"#;
+
+    fn audit_target(&self) -> Option<String> {
+        Some(self.secret.as_str().to_owned())
+    }
+}
+
+/// A version of a secret that was created.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct NewSecret {
+    /// Its name with the version, such as `trailer2`.
+    pub secret: String,
+}
+
+async fn rotate_secret(
+    (key_store, configured): (KeyStoreAccess, Configured),
+    request: Recorded<RotateSecret>,
+) -> Result<NewSecret, AdminError> {
+    let (RotateSecret { secret }, action) = request.into_parts();
+    let configured = Arc::clone(&configured.borrow());
+    let entropy = Arc::clone(&key_store.seams.entropy);
+    let runtime = Handle::current();
+    let make = move |store: &dyn KeyStore| {
+        runtime.block_on(make_secret(store, &configured, secret, entropy.as_ref()))
+    };
+    let made = key_store.run(make).await?;
+    action.set_target(made.secret.clone());
+    Ok(made)
+}
+
+/// Creates and saves the next version of a secret. The future blocks while the key store works.
+///
+/// # Errors
+/// The key store or the database fails, or the secret has its last version.
+pub async fn make_secret(
+    store: &dyn KeyStore,
+    configured: &LoadedConfig,
+    secret: VersionedSecret,
+    entropy: &dyn Entropy,
+) -> Result<NewSecret, KeyError> {
+    let stored = StoredSecrets::read(configured).await?;
+    let mut secrets = stored.open(store)?;
+    let name = secret.as_str();
+    let version = next_version(&secrets, name).ok_or(KeyError::TooManyVersions { name })?;
+    secrets.add(&version, Secret32::generate(entropy)?);
+    stored.replace(&secrets, store, entropy).await?;
+    Ok(NewSecret { secret: version })
+}
