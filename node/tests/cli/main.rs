@@ -26,6 +26,7 @@ mod harness;
 mod irreversible;
 mod key_store;
 mod keys;
+mod laptop;
 mod manual;
 mod named_files;
 mod new_region;

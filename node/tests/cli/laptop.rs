@@ -1,0 +1,446 @@
+//! Commands on a machine that has only the program and an operator's certificate.
+
+use std::{
+    fs,
+    io::{BufRead as _, BufReader, Write as _},
+    net::{SocketAddr, TcpListener},
+    path::PathBuf,
+    process::{Command, Stdio},
+};
+
+use exequatur_dev::kit::{self, RegionFile};
+use exequatur_platform::net::loopback::free_port;
+use exequatur_testkit::{
+    certificate::Authority,
+    http::{FORM, HttpRequest, basic},
+    wait::{wait_for, wait_until},
+};
+use serde_json::{Value, json};
+
+use crate::harness::{
+    files::{CLIENT, NO_ISSUER, REGIONS, SECRET, tables},
+    process::{Process, require, run_to_end},
+    region::serve,
+    site::{self, CommandOutput, Site},
+};
+
+const ROLES: [&str; 5] = ["viewer", "responder", "privacy", "auditor", "admin"];
+
+/// Running regions, of which the first has `listen.admin`, and a laptop with a certificate for each role.
+struct Scene {
+    sites: Vec<Site>,
+    nodes: Vec<Process>,
+    admin: SocketAddr,
+    place: tempfile::TempDir,
+}
+
+impl Scene {
+    /// Starts regions. The others stand in for the first one.
+    fn start(regions: usize) -> Self {
+        let place = tempfile::tempdir().unwrap();
+        let site = |region: &kit::Region| {
+            let mut file = require(RegionFile::new(*region, NO_ISSUER));
+            file.issuer = format!("http://{}", file.public);
+            file.tables = tables(*region);
+            if region.name == REGIONS[0].name {
+                file.stand_ins = REGIONS[1..regions].to_vec();
+            }
+            Site::new(&place.path().join(region.name), file)
+        };
+        let mut sites: Vec<Site> = REGIONS[..regions].iter().map(site).collect();
+        let admin = free_port().unwrap();
+        let certificates = place.path().join("certificates");
+        for directory in [&certificates, &place.path().join("laptop")] {
+            fs::create_dir(directory).unwrap();
+        }
+        let authority = Authority::new("operators");
+        authority.sign("localhost").write(sites[0].directory(), "admin");
+        for ca in [sites[0].path("operators.pem"), certificates.join("ca.pem")] {
+            fs::write(ca, &authority.pem).unwrap();
+        }
+        let mut text = fs::read_to_string(sites[0].path("region.toml")).unwrap();
+        text = text.replace("[listen]\n", &format!("[listen]\nadmin = \"{admin}\"\n"));
+        text.push_str(
+            "\n[admin]\ntls = { certificate = \"admin.pem\", private_key = \"admin.key\" }\n",
+        );
+        text.push_str("client_ca = \"operators.pem\"\n[admin.roles]\n");
+        for role in ROLES {
+            authority.sign(&uri(role)).write(&certificates, role);
+            text.push_str(&format!("\"{}\" = \"{role}\"\n", uri(role)));
+        }
+        fs::write(sites[0].path("region.toml"), text).unwrap();
+        site::form(&mut sites);
+        let start =
+            |site: &Site| Process::start(&mut site.command(&["run"]), &site.path("run.log"));
+        let mut nodes: Vec<Process> = sites.iter().map(start).collect();
+        for (node, site) in nodes.iter_mut().zip(&sites) {
+            require(node.wait_until_ready(site.node.file.operations));
+        }
+        Self { sites, nodes, admin, place }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.place.path().join("laptop").join(name)
+    }
+
+    /// Returns a command in an empty directory, whose environment names the node and a role's certificate.
+    fn command(&self, role: &str, line: &str) -> Command {
+        let file = |name: String| self.place.path().join("certificates").join(name);
+        let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+        command
+            .args(line.split(' '))
+            .current_dir(self.path(""))
+            .stdin(Stdio::null())
+            .env_clear()
+            .env("EXEQUATUR_ADDRESS", format!("localhost:{}", self.admin.port()))
+            .env("EXEQUATUR_TLS_CERTIFICATE", file(format!("{role}.pem")))
+            .env("EXEQUATUR_TLS_KEY", file(format!("{role}.key")))
+            .env("EXEQUATUR_CA", file("ca.pem".to_owned()));
+        command
+    }
+
+    fn run(&self, role: &str, line: &str) -> CommandOutput {
+        output(&mut self.command(role, line))
+    }
+
+    #[track_caller]
+    fn json(&self, role: &str, line: &str) -> Value {
+        serde_json::from_str(&self.run(role, &format!("--output json {line}")).done()).unwrap()
+    }
+
+    /// Runs a command on the machine of the first region.
+    #[track_caller]
+    fn local_json(&self, line: &str) -> Value {
+        require(self.sites[0].node.json(&line.split(' ').collect::<Vec<_>>()))
+    }
+
+    #[track_caller]
+    fn require_refusal(&self, role: &str, line: &str, needed: &str) {
+        let said = self.run(role, line).refused(3);
+        assert!(said.contains(&format!("needs the role `{needed}`")), "{role}: {line}: {said}");
+    }
+
+    /// Returns the event, the operator and the target of each record of an action.
+    fn records_of(&self, action: &str) -> Vec<[String; 3]> {
+        let shown = self.local_json("audit show --last 2000");
+        let records = shown["records"].as_array().unwrap().iter().map(|shown| &shown["record"]);
+        let members = |record: &Value| {
+            ["event", "operator", "target"].map(|name| record[name].as_str().unwrap().to_owned())
+        };
+        records.filter(|record| record["action"] == action).map(members).collect()
+    }
+
+    /// Gets tokens from the first region, and returns the id of the key that has signed them.
+    fn issue(&self, tokens: usize) -> String {
+        let mut request = HttpRequest::new("POST", "/token")
+            .header("Authorization", &basic(CLIENT, SECRET))
+            .header("Content-Type", FORM);
+        request.body = b"grant_type=client_credentials&scope=orders:read".to_vec();
+        for _ in 0..tokens {
+            wait_until("a token", || request.send(self.sites[0].node.file.public).status == 200);
+        }
+        let shown = self.local_json("audit show --event token_authorized --last 1");
+        shown["records"][0]["record"]["kid"].as_str().unwrap().to_owned()
+    }
+
+    /// Stops the first node, runs a statement on its database, and starts the node again.
+    fn change_database(&mut self, statement: &str) {
+        const EXECUTE: &str = "import sqlite3, sys
+with sqlite3.connect(sys.argv[1]) as database:
+    assert database.execute(sys.argv[2]).rowcount > 0";
+        let site = &self.sites[0];
+        self.nodes[0].terminate();
+        run_to_end(
+            Command::new("python3")
+                .args(["-c", EXECUTE])
+                .arg(site.path("region.db"))
+                .arg(statement),
+        );
+        self.nodes[0] =
+            serve(&mut site.command(&["run"]), &site.path("again.log"), site.node.file.operations);
+    }
+}
+
+fn uri(role: &str) -> String {
+    format!("spiffe://example/operator/{role}")
+}
+
+fn output(command: &mut Command) -> CommandOutput {
+    require(kit::output(command)).into()
+}
+
+#[test]
+fn an_auditor_reads_exports_and_verifies_the_log() {
+    let scene = Scene::start(1);
+    // More than one page, and more than two tiles.
+    let kid = scene.issue(600);
+    let range = "audit show --from 3 --count 590";
+    assert_eq!(scene.json("auditor", range), scene.local_json(range));
+    let search = format!("audit show --client {CLIENT} --event token_authorized --last 1000");
+    assert_eq!(scene.json("auditor", &search)["records"].as_array().unwrap().len(), 600);
+    assert_eq!(scene.json("auditor", "audit show --logs")["logs"][0]["own"], true);
+    let unknown = scene.run("auditor", "audit show --log 0000000000000001").refused(1);
+    assert!(unknown.contains("has no audit log 0000000000000001"), "{unknown}");
+
+    let note = wait_for("a checkpoint of all tokens", || {
+        let answer = scene.run("auditor", "audit export checkpoint --record 600");
+        (answer.code == Some(0)).then_some(answer.out)
+    });
+    fs::write(scene.path("checkpoint"), note).unwrap();
+    for line in ["audit verify --anchored", "audit verify --checkpoint checkpoint"] {
+        let verified = scene.json("auditor", line);
+        assert!(verified["anchored"].as_u64().unwrap() > 600, "{verified}");
+        assert_eq!(verified["personal_checked_by"], "node");
+    }
+
+    scene.run("auditor", "audit export --out logs.tar").done();
+    fs::write(scene.path("keys.json"), scene.json("auditor", "audit export keys").to_string())
+        .unwrap();
+    let verdict = scene.json("auditor", "audit verify logs.tar --keys keys.json");
+    assert!(verdict["logs"][0]["size"].as_u64().unwrap() > 600, "{verdict}");
+    scene.run("auditor", "audit evidence logs.tar --keys keys.json --out evidence.html").done();
+
+    let incident = scene.json("auditor", &format!("audit incident --write incident.jwt -- {kid}"));
+    assert_eq!(incident["tokens"], 600);
+    let signed = scene.json("viewer", "audit verify incident.jwt");
+    assert_eq!(
+        (&signed["region"], &signed["statement"]["tokens"]),
+        (&json!("eu-central"), &json!(600))
+    );
+
+    for line in [
+        "audit show",
+        "audit verify",
+        "audit export --out other.tar",
+        "audit export checkpoint",
+        &format!("audit incident --write other.jwt -- {kid}"),
+    ] {
+        for role in ["viewer", "responder", "privacy"] {
+            scene.require_refusal(role, line, "auditor");
+        }
+    }
+    assert!(!scene.path("other.tar").exists() && !scene.path("other.jwt").exists());
+}
+
+#[test]
+fn only_an_admin_gets_personal_parts_and_the_node_records_it() {
+    let scene = Scene::start(1);
+    scene.issue(2);
+    let line = "audit show --event token_authorized --personal";
+    scene.require_refusal("auditor", line, "admin");
+    let shown = scene.json("admin", line);
+    let records = shown["records"].as_array().unwrap();
+    assert!(records.iter().all(|record| record["personal"].is_object()), "{shown}");
+    let log = records[0]["log"].as_str().unwrap();
+    let target = format!("2 records of log {log}, {} to {}", records[0]["seq"], records[1]["seq"]);
+    let expected = [("refused", "auditor"), ("acting", "admin"), ("acted", "admin")]
+        .map(|(event, role)| [format!("operator_{event}"), uri(role), target.clone()]);
+    assert_eq!(scene.records_of("read_personal_data"), expected);
+}
+
+#[test]
+fn the_command_itself_finds_a_changed_log() {
+    let mut scene = Scene::start(1);
+    scene.issue(3);
+    scene.run("auditor", "audit verify").done();
+    // The node hands out this row without an error: only the recomputed tree contradicts it.
+    scene.change_database("UPDATE audit_segment SET tip = 7 WHERE first_seq = 0");
+    scene.run("auditor", "audit show --from 0 --count 1").done();
+    let said = scene.run("auditor", "audit verify").refused(1);
+    assert!(said.starts_with("error: the audit log was changed: record"), "{said}");
+    let said = scene
+        .run("auditor", &format!("audit incident --write x.jwt {}", "A".repeat(43)))
+        .refused(3);
+    assert!(said.contains("signs no report of a log that was changed"), "{said}");
+    assert!(!scene.path("x.jwt").exists());
+
+    // A node that cannot be reached is no finding about the log.
+    scene.nodes[0].terminate();
+    scene.run("auditor", "audit verify").refused(2);
+}
+
+#[test]
+fn a_viewer_lists_keys_and_an_admin_replaces_them() {
+    let scene = Scene::start(1);
+    for line in ["keys rotate access_token", "keys rotate trailer"] {
+        scene.require_refusal("responder", line, "admin");
+    }
+    let made = scene.json("admin", "keys rotate access_token");
+    assert_eq!(made["node"], "up_to_date");
+    let kid = made["kid"].as_str().unwrap();
+    let acted = ["operator_acted".to_owned(), uri("admin"), format!("access_token {kid}")];
+    assert_eq!(scene.records_of("rotate_key").last(), Some(&acted));
+
+    let state = || {
+        let keys = scene.json("viewer", "keys list");
+        let key = keys.as_array().unwrap().iter().find(|key| key["kid"] == kid)?;
+        Some(key["state"].clone())
+    };
+    assert_eq!(wait_for("the key in the ledger", state), "published");
+    let details = format!("keys list -- {kid}");
+    assert_eq!(scene.json("viewer", &details)["jwk"]["kid"], kid);
+    scene.run("viewer", "keys export --format pem --directory public").done();
+    assert!(scene.path(&format!("public/{kid}.pem")).exists());
+
+    let revoke = format!("keys revoke -- {kid}");
+    scene.require_refusal("responder", &revoke, "admin");
+    scene.run("admin", &revoke).done();
+    assert_eq!(state(), Some(json!("revoked")));
+
+    assert_eq!(scene.json("admin", "keys rotate trailer"), json!({"secret": "trailer2"}));
+    assert!(scene.sites[0].exequatur(&["keys", "doctor"]).done().contains("trailer1, trailer2"));
+    assert_eq!(scene.records_of("rotate_secret").last().unwrap()[2], "trailer2");
+}
+
+#[test]
+fn everyday_commands_need_no_file() {
+    let scene = Scene::start(1);
+    fs::write(scene.path("person.txt"), "someone\n").unwrap();
+    let invite = "region invite us-east --jurisdiction US --issuer https://us-east.id.example";
+    for (role, line) in [
+        ("viewer", "status --ready"),
+        ("viewer", "revoke show"),
+        ("responder", &format!("revoke client {CLIENT} --mode block --for 1h")),
+        ("admin", &format!("revoke lift --client {CLIENT}")),
+        ("privacy", "audit hold add case-1 --from 2026-01-01"),
+        ("privacy", "audit hold list"),
+        ("admin", "audit hold end case-1"),
+        ("admin", "node debug entry"),
+        ("admin", "node debug snapshot"),
+        ("admin", invite),
+    ] {
+        // A revocation that the ledger does not have yet exits with 4.
+        let answer = scene.run(role, line);
+        assert!(
+            answer.code == Some(0) || line.starts_with("revoke") && answer.code == Some(4),
+            "{line}: {answer:?}"
+        );
+    }
+    for verb in ["report", "erase"] {
+        let line = format!("--output json subject {verb} --upstream global --from person.txt");
+        let answer = scene.run("privacy", &line);
+        assert!(answer.code == Some(4) && answer.out.contains("eu-central"), "{answer:?}");
+    }
+    scene.run("responder", "node drain").done();
+}
+
+#[test]
+fn no_command_mixes_this_machine_with_the_node_at_an_address() {
+    let scene = Scene::start(1);
+    let site = &scene.sites[0];
+    let on_machine = |line: &str| {
+        let mut command = scene.command("admin", line);
+        command.current_dir(site.directory());
+        command
+    };
+    for (command, more) in [
+        ("init", ""),
+        ("keys back-up", " copy --shares first second"),
+        ("keys restore", " copy --shares first second"),
+        ("keys doctor", ""),
+        ("node recover", " --unsafe"),
+        ("node copy-store", " --to postgres://db.example/region"),
+    ] {
+        let expected =
+            format!("error: `exequatur {command}` works only on a machine of the region, because ");
+        let said = output(&mut on_machine(&format!("{command}{more}"))).refused(1);
+        assert!(
+            said.starts_with(&expected) && said.ends_with("without EXEQUATUR_ADDRESS\n"),
+            "{said}"
+        );
+        let mut with_option = on_machine(&format!("{command}{more} --address localhost:1"));
+        let said = output(with_option.env_clear()).refused(1);
+        assert!(said.starts_with(&expected) && said.ends_with("without --address\n"), "{said}");
+    }
+    assert!(!site.path("copy").exists());
+    let said = output(&mut on_machine("run --address=localhost:1")).refused(1);
+    assert!(said.contains("because it is the node itself"), "{said}");
+
+    for option in ["--config region.toml", "--state state"] {
+        let said = output(&mut on_machine(&format!("audit show {option}"))).refused(1);
+        assert!(said.contains("remove the option, or unset the variable"), "{said}");
+    }
+    // The database is in this directory, and is not read in place of the node.
+    output(on_machine("audit show").env("EXEQUATUR_ADDRESS", "localhost:1")).refused(2);
+    output(on_machine("audit show").env("EXEQUATUR_ADDRESS", "")).done();
+    let option = format!("audit show --address localhost:{}", scene.admin.port());
+    output(on_machine(&option).env("EXEQUATUR_ADDRESS", "localhost:1")).done();
+    let said = output(on_machine("audit show").env_remove("EXEQUATUR_CA")).refused(1);
+    assert!(said.ends_with("needs --ca, or EXEQUATUR_CA\n"), "{said}");
+    let said = output(on_machine("audit show --ca ca.pem").env_clear()).refused(1);
+    assert!(said.contains("a certificate needs a node"), "{said}");
+}
+
+mod long {
+    use super::*;
+
+    /// Starts a service that accepts every request with a token. It ends with the process.
+    fn service() -> SocketAddr {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        std::thread::spawn(move || {
+            for mut stream in listener.incoming().flatten() {
+                let head = BufReader::new(&stream).lines().map_while(Result::ok);
+                let head: Vec<String> = head.take_while(|line| !line.is_empty()).collect();
+                let has_token = head.iter().any(|line| line.contains("Bearer "));
+                let status = if has_token { "200 OK" } else { "401 Unauthorized" };
+                // The probe may have given up.
+                let _ = write!(
+                    stream,
+                    "HTTP/1.1 {status}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n"
+                );
+            }
+        });
+        address
+    }
+
+    #[test]
+    fn a_responder_runs_a_drill_with_the_revision_in_force_and_gets_its_report() {
+        let scene = Scene::start(2);
+        let nodes: Vec<_> = scene.sites.iter().map(|site| site.node.clone()).collect();
+        require(kit::approve_all(&nodes));
+        // A pipeline adds a client, which the machine's file does not have.
+        let machine = fs::read_to_string(scene.sites[0].path("region.toml")).unwrap();
+        let client = machine.split_once("[[client]]").unwrap().1.split_once("[admin]").unwrap().0;
+        let added = client.replace(CLIENT, "orders-batch");
+        let checkout = scene.place.path().join("checkout.toml");
+        fs::write(&checkout, format!("{machine}\n[[client]]{added}")).unwrap();
+        scene.run("admin", &format!("apply --yes --config {}", checkout.display())).done();
+        require(kit::approve_all(&nodes));
+
+        fs::write(scene.path("probe.secret"), SECRET).unwrap();
+        let start = format!(
+            "drill start region-loss --for 25m --probe http://{}/ --client {CLIENT} --secret-file \
+             probe.secret --scope orders:read",
+            service()
+        );
+        let plan = format!("{start} --dry-run");
+        wait_until("room for the drill", || scene.run("responder", &plan).code == Some(0));
+        let clients = json!(["orders-batch", CLIENT]);
+        assert_eq!(scene.json("responder", &plan)["clients"], clients);
+        assert_eq!(scene.local_json("drill start region-loss --dry-run")["clients"], clients);
+        scene.require_refusal("auditor", &start, "responder");
+
+        let log = scene.place.path().join("probe.log");
+        let lines = fs::File::options().create(true).append(true).open(&log).unwrap();
+        let mut probe = Process::spawn(scene.command("responder", &start).stdout(lines), &log);
+        probe.wait_for_line("the service accepts a token of us-east");
+        scene.require_refusal("auditor", "drill stop", "responder");
+        scene.run("responder", "drill stop").done();
+        assert!(probe.ended().success(), "{}", probe.log());
+
+        let report = "drill report --out report";
+        scene.require_refusal("viewer", report, "responder");
+        wait_until("a signed report", || scene.run("responder", report).code == Some(0));
+        let signed =
+            scene.run("responder", "audit verify report/report.jwt --file report/report.json");
+        assert!(signed.done().starts_with("signed by us-east"));
+        let report = fs::read_to_string(scene.path("report/report.json")).unwrap();
+        assert!(report.contains("region-loss") && report.contains(&uri("responder")), "{report}");
+        scene.require_refusal("responder", "audit show", "auditor");
+
+        scene.run("responder", "region evacuate eu-central").done();
+        let said = scene.run("responder", "region return eu-central");
+        assert!(matches!(said.code, Some(0 | 4)), "{said:?}");
+    }
+}
