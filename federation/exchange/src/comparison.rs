@@ -172,6 +172,35 @@ impl DifferenceTally {
     }
 }
 
+impl Comparison {
+    /// Adds the comparison of other requests, such as those to another machine.
+    pub fn merge(&mut self, other: Self) {
+        self.compared = self.compared.saturating_add(other.compared);
+        self.unlisted = self.unlisted.saturating_add(other.unlisted);
+        for counted in other.differences {
+            let mut known = self.differences.iter_mut();
+            if let Some(known) = known.find(|known| known.difference == counted.difference) {
+                known.count = known.count.saturating_add(counted.count);
+                known.examples.extend(counted.examples);
+                known.examples.truncate(EXAMPLES_MAX);
+            } else {
+                self.differences.push(counted);
+            }
+        }
+        self.differences.sort_by_key(|counted| std::cmp::Reverse(counted.count));
+        for rare in self.differences.split_off(KINDS_MAX.min(self.differences.len())) {
+            self.unlisted = self.unlisted.saturating_add(rare.count);
+        }
+    }
+
+    /// Returns the number of differences, listed or not. A request can have several.
+    #[must_use]
+    pub fn difference_count(&self) -> u64 {
+        let counts = self.differences.iter().map(|counted| counted.count);
+        counts.fold(self.unlisted, u64::saturating_add)
+    }
+}
+
 impl fmt::Display for VersionDifference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { client, target, change } = self;
@@ -226,6 +255,26 @@ mod tests {
         assert_eq!(found, [(5, 3), (1, 1)]);
         let text = "`roles` would be released to often (`gateway`)";
         assert_eq!(differences[0].difference.to_string(), text);
+    }
+
+    #[test]
+    fn comparisons_of_machines_add_up_within_the_limits() {
+        let of = |targets: &mut dyn Iterator<Item = String>| {
+            let mut tally = DifferenceTally::default();
+            targets.for_each(|target| tally.add("r", vec![difference(&target)]));
+            tally.comparison()
+        };
+        let mut sum = of(&mut ["a", "a", "b"].into_iter().map(str::to_owned));
+        sum.merge(of(&mut ["b", "b", "b", "c"].into_iter().map(str::to_owned)));
+        let found = sum.differences.iter().map(|counted| {
+            (counted.difference.target.as_str(), counted.count, counted.examples.len())
+        });
+        assert_eq!(Vec::from_iter(found), [("b", 4, 3), ("a", 2, 2), ("c", 1, 1)]);
+        assert_eq!(sum.compared, 7);
+
+        sum.merge(of(&mut (0..=KINDS_MAX).map(|number| number.to_string())));
+        assert_eq!((sum.differences.len(), sum.unlisted), (KINDS_MAX, 4));
+        assert_eq!(sum.difference_count(), sum.compared);
     }
 
     #[test]

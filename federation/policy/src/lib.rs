@@ -16,6 +16,7 @@ pub mod drill;
 pub mod events;
 pub mod federation;
 pub mod freshness;
+pub mod machine;
 mod naming;
 pub mod operator;
 mod permit;

@@ -6,6 +6,7 @@ pub mod clock;
 pub mod entropy;
 pub mod error_chain;
 pub mod failpoints;
+pub mod host;
 pub mod login;
 pub mod memory;
 pub mod net;

@@ -14,12 +14,17 @@ use super::{
     schema::Mark,
     settings::{Admin, ClusterSettings, StoreEngine, StoreSettings},
 };
+use crate::machine::{MachineName, MachineNameError};
 
 /// The maximum length of a host name (RFC 1035 section 2.3.4).
 const HOST_BYTES_MAX: usize = 253;
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct ClusterTable {
+    /// Name of this machine in `exequatur status`, commands and metrics: up to 64 letters, digits,
+    /// `-`, `.` and `_`. The default is the name of the host, which in Kubernetes is that of the pod.
+    /// Other regions see it.
+    pub(super) name: Key<String>,
     /// Directory of the Raft log, the snapshots and the node's key, created by `exequatur init`. Do
     /// not include it in backups: a node with an older directory is refused. The default is in the
     /// directory of an SQLite database, or else of the region file.
@@ -64,7 +69,16 @@ pub(super) fn cluster(key: &Key<ClusterTable>, report: &mut Report<'_>) -> Optio
     }
     let address = table.address.text().and_then(|text| address(text, report));
     let tls = if table.tls.is_set { Some(table.tls.get()?.files()?) } else { None };
-    Some(ClusterSettings { directory: directory?.value, anchor: anchor?.value, address, tls })
+    let name = table.name.text().and_then(|text| machine_name(&text, report));
+    Some(ClusterSettings { name, directory: directory?.value, anchor: anchor?.value, address, tls })
+}
+
+fn machine_name(text: &At<String>, report: &mut Report<'_>) -> Option<MachineName> {
+    let refuse = |error: &MachineNameError| {
+        let hint = "write, for example, eu-2, or remove the key to use the host's name".to_owned();
+        report.error(&text.location, format!("`{}` is not valid: {error}", text.value), Some(hint));
+    };
+    MachineName::new(&text.value).inspect_err(refuse).ok()
 }
 
 /// Puts files of the node next to an SQLite database if the region file does not place them. The

@@ -1036,12 +1036,24 @@ fn the_only_region_of_a_federation_needs_neither_cluster_nor_document() {
             policy.region_numbers.iter().map(|(id, n)| (id.as_str(), n.number())).collect();
         assert_eq!(numbers, [("eu-central", 1)]);
         let beside = |file: &str| format!("{location}{file}");
-        let ClusterSettings { directory, anchor, address, tls } = settings.cluster;
+        let ClusterSettings { name, directory, anchor, address, tls } = settings.cluster;
+        assert_eq!(name, None);
         assert_eq!(node_directory(&file), Some(beside("cluster")));
         assert_eq!((directory, anchor), (beside("cluster"), beside("cluster.anchor")));
         assert_eq!((address, tls, settings.listen.peer), (None, None, None));
         assert_eq!(settings.listen.admin, None);
     }
+}
+
+#[test]
+fn the_name_of_a_machine_is_checked() {
+    let compiled = |name: &str| {
+        compiled_with(&format!("{REGION_FILE}[cluster]\nname = \"{name}\"\n{UPSTREAM}"), FEDERATION)
+    };
+    let named = compiled("eu-2").unwrap_or_else(|found| panic!("{}", rendered(&found)));
+    assert_eq!(named.settings.cluster.name.unwrap().as_str(), "eu-2");
+    let refused = rendered(&compiled("eu 2").map(drop).unwrap_err());
+    assert!(refused.contains("`eu 2` is not valid"), "{refused}");
 }
 
 #[test]

@@ -15,7 +15,7 @@ use exequatur_verify::jose::Algorithm;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::{operator::Roles, residency::LegalBasisCode};
+use crate::{machine::MachineName, operator::Roles, residency::LegalBasisCode};
 
 /// The settings of a region's node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,6 +67,8 @@ pub struct ProxySettings {
 /// The ledger settings of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterSettings {
+    /// The name of the machine, if it is not that of its host.
+    pub name: Option<MachineName>,
     /// The directory of the Raft log, the snapshots and the node's key.
     pub directory: String,
     /// The file outside that directory that shows whether the directory was wiped or restored.

@@ -2,6 +2,11 @@
 //!
 //! The limits count subjects, not requests. One person can send any share of the requests, and could
 //! otherwise withdraw a rule that refuses them.
+//!
+//! Each machine applies them to its own subjects, and one that finds a limit exceeded ends the roll-out
+//! in the whole region. A sum over the machines would count a person once at each of them, so two people
+//! at three machines would pass for more than five. And a limit must also work while machines cannot ask
+//! each other.
 
 use std::{
     collections::{BTreeMap, VecDeque},

@@ -13,7 +13,8 @@ pub struct RegionMeters {
     /// The number of the revision that the node has loaded.
     pub revision: Gauge,
     silent_seconds: Family<SilentLabels, Gauge>,
-    follower_lags: Family<[(&'static str, String); 2], Gauge>,
+    follower_lags: Family<[(&'static str, String); 3], Gauge>,
+    machine: Family<[(&'static str, String); 2], Gauge>,
 }
 
 impl RegionMeters {
@@ -30,14 +31,24 @@ impl RegionMeters {
                 "follower_lag_entries",
                 "Entries of the ledger that a follower has not confirmed; only the leader has it",
             ),
+            machine: add(r, "machine_info", "The name of this machine and the id of its node"),
         }
     }
 
-    /// Replaces the lags of all followers. Each has its region, its node id, and a number of entries.
-    pub fn set_follower_lags(&self, lags: impl IntoIterator<Item = (String, String, u64)>) {
+    /// Sets the name of this machine and the id of its node.
+    pub fn set_machine(&self, name: &str, node: &str) {
+        // The label is not `node`, which collectors in Kubernetes give to the pod's host.
+        let labels = [("machine", name.to_owned()), ("node_id", node.to_owned())];
+        self.machine.get_or_create(&labels).set(1);
+    }
+
+    /// Replaces the lags of all followers. Each has its region, its node id and the name of its
+    /// machine, and a number of entries.
+    pub fn set_follower_lags(&self, lags: impl IntoIterator<Item = ([String; 3], u64)>) {
         self.follower_lags.clear();
-        for (region, node, entries) in lags {
-            let labels = [("follower_region", region), ("follower", node)];
+        for ([region, node, name], entries) in lags {
+            let labels =
+                [("follower_region", region), ("follower", node), ("follower_machine", name)];
             self.follower_lags.get_or_create(&labels).set(entries.try_into().unwrap_or(i64::MAX));
         }
     }
