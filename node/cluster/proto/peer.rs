@@ -321,6 +321,10 @@ pub struct GossipRequest {
     /// True if the sender asks only for the receiver's summary.
     #[prost(bool, tag = "4")]
     pub asks_summary: bool,
+    /// True if the summary is to have the receiver's figures of trials and drills. Only a node of its own
+    /// region gets them, and only on request, because 0.2.0 reads no summary of more than 16 KiB.
+    #[prost(bool, tag = "5")]
+    pub asks_figures: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GossipResponse {

@@ -43,14 +43,14 @@ struct GossipState {
     policies: ArcSwap<BTreeMap<Digest, String>>,
     /// What the nodes of each region have sent.
     received: Mutex<BTreeMap<RegionNumber, Vec<Registration>>>,
-    health: OnceLock<Source<PeerHealth>>,
-    summary: OnceLock<Source<Bytes>>,
+    health: OnceLock<Source<RegionNumber, PeerHealth>>,
+    summary: OnceLock<Source<(RegionNumber, bool), Bytes>>,
 }
 
-/// Returns what this node tells a node of a region about itself.
-struct Source<T>(Box<dyn Fn(RegionNumber) -> T + Send + Sync>);
+/// Returns what this node tells another one about itself. The question has the other's region.
+struct Source<Q, T>(Box<dyn Fn(Q) -> T + Send + Sync>);
 
-impl<T> fmt::Debug for Source<T> {
+impl<Q, T> fmt::Debug for Source<Q, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Source")
     }
@@ -101,7 +101,8 @@ impl Gossip {
             return GossipAnswer { health, ..GossipAnswer::default() };
         }
         if call.asks_summary {
-            let summary = self.0.summary.get().map(|Source(summary)| summary(from));
+            let question = (from, call.asks_figures);
+            let summary = self.0.summary.get().map(|Source(summary)| summary(question));
             return GossipAnswer { summary, ..GossipAnswer::default() };
         }
         self.receive(from, call.registrations);
@@ -127,15 +128,20 @@ impl Consensus {
         self.elsewhere.gossip(node, call).await?.health
     }
 
-    /// Sets the function that returns this node's summary. Every region can read it.
-    pub fn set_summary_source(&self, summary: Box<dyn Fn(RegionNumber) -> Bytes + Send + Sync>) {
+    /// Sets the function that returns this node's summary, which every region can read. Its argument
+    /// says whether to add the node's figures.
+    pub fn set_summary_source(&self, summary: Box<dyn Fn(bool) -> Bytes + Send + Sync>) {
+        let own = self.own.region;
+        // Figures name the region's clients and requests, so they stay in the region.
+        let source = move |(from, asks_figures)| summary(asks_figures && from == own);
         // A node sets it once, when it begins to serve.
-        let _ = self.map.gossip.0.summary.set(Source(summary));
+        let _ = self.map.gossip.0.summary.set(Source(Box::new(source)));
     }
 
-    /// Asks another node for its summary. Returns `None` if it does not answer, or does not serve.
-    pub async fn ask_summary(&self, node: NodeId) -> Option<Bytes> {
-        let call = GossipCall { asks_summary: true, ..GossipCall::default() };
+    /// Asks another node for its summary, with its figures if `asks_figures` and the node is of this
+    /// region. Returns `None` if it does not answer, or does not serve.
+    pub async fn ask_summary(&self, node: NodeId, asks_figures: bool) -> Option<Bytes> {
+        let call = GossipCall { asks_summary: true, asks_figures, ..GossipCall::default() };
         self.elsewhere.gossip(node, call).await?.summary
     }
 

@@ -51,17 +51,33 @@ impl Consensus {
         region: RegionNumber,
         question: StandInQuestion,
     ) -> Result<StandInAnswer, ControlError> {
+        Ok(self.ask_each(region, question).await?.0)
+    }
+
+    /// Does the same as [`Self::ask_region`], and also returns the nodes that have not answered.
+    ///
+    /// # Errors
+    /// No node of that region answers, or it cannot serve these users at all.
+    pub async fn ask_each(
+        &self,
+        region: RegionNumber,
+        question: StandInQuestion,
+    ) -> Result<(StandInAnswer, Vec<NodeId>), ControlError> {
         let nodes = self.region_nodes(region);
         let asked = nodes.iter().map(|node| self.elsewhere.ask(*node, question));
         let mut failure = ControlError::Local("that region has no node".to_owned());
         let mut answers = Vec::new();
-        for answer in join_all(asked).await {
+        let mut silent = Vec::new();
+        for (node, answer) in nodes.iter().zip(join_all(asked).await) {
             match answer {
                 Ok(answer) => answers.push(answer),
-                Err(error) => failure = error,
+                Err(error) => {
+                    failure = error;
+                    silent.push(*node);
+                }
             }
         }
-        answers.into_iter().reduce(both).ok_or(failure)
+        Ok((answers.into_iter().reduce(both).ok_or(failure)?, silent))
     }
 
     /// Lets one node of another region sign a report, and returns its statement.

@@ -210,7 +210,7 @@ impl SubjectService {
         request: &GuestRequest,
     ) -> Result<SubjectPage, ControlError> {
         let nodes = self.consensus.region_nodes(host).into_iter();
-        let probe = async |node| self.consensus.ask_summary(node).await.map(|_| node);
+        let probe = async |node| self.consensus.ask_summary(node, false).await.map(|_| node);
         let mut running: FuturesUnordered<_> = nodes.map(probe).collect();
         let mut fault = "none of its nodes answers".to_owned();
         while let Some(node) = running.next().await {

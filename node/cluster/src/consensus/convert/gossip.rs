@@ -34,6 +34,8 @@ pub struct GossipCall {
     pub asks_health: bool,
     /// True if the sender asks only for the receiver's summary.
     pub asks_summary: bool,
+    /// True if the summary is to have the receiver's figures of trials and drills.
+    pub asks_figures: bool,
 }
 
 /// The answer to a [`GossipCall`].
@@ -58,6 +60,7 @@ pub(crate) fn wire_gossip(call: &GossipCall) -> proto::GossipRequest {
         policy: call.policy.map(|digest| Bytes::copy_from_slice(digest.bytes())),
         asks_health: call.asks_health,
         asks_summary: call.asks_summary,
+        asks_figures: call.asks_figures,
     }
 }
 
@@ -75,6 +78,7 @@ pub(crate) fn read_gossip(message: &proto::GossipRequest) -> Result<GossipCall, 
         policy: message.policy.as_ref().map(digest).transpose()?,
         asks_health: message.asks_health,
         asks_summary: message.asks_summary,
+        asks_figures: message.asks_figures,
     })
 }
 
@@ -136,8 +140,12 @@ mod tests {
     #[test]
     fn calls_and_answers_round_trip() {
         for policy in [None, Some(FixedBytes([9; 32]))] {
-            let call =
-                GossipCall { policy, asks_health: policy.is_none(), ..GossipCall::default() };
+            let call = GossipCall {
+                policy,
+                asks_health: policy.is_none(),
+                asks_figures: policy.is_some(),
+                ..GossipCall::default()
+            };
             assert_eq!(read_gossip(&wire_gossip(&call)), Ok(call));
         }
         let [took, ago] = [1_200, 40].map(Duration::from_millis);
