@@ -16,12 +16,12 @@ mod text;
 pub use charts::{Charts, Timeline, Traffic};
 pub use history::{History, date, files};
 pub use live::{
-    ClientFigures, Figures, GatewayFigures, InterruptedFeature, LiveReport, NODE_LOST, Observation,
-    PROMISES, ProbeFigures, RequestFigures,
+    ClientFigures, Figures, GatewayFigures, InterruptedFeature, LiveReport, MachineFigures,
+    NODE_LOST, Observation, PROMISES, ProbeFigures, RequestFigures,
 };
 pub use records::{DrillRecords, drill_records};
 pub use report::{
     Availability, Class, Control, Criterion, DataLoss, Line, Objective, Percentiles, Report,
     ReportFiles, Verdict, milliseconds_at, rounded,
 };
-pub use runner::{DrillRunner, DrilledRegion};
+pub use runner::{CountersAnswer, DrillRunner, DrilledMachines, DrilledRegion, MachineCounters};

@@ -94,6 +94,22 @@ impl LiveReport {
                     requests.map_or_else(|| "not counted".to_owned(), |it| it.to_string());
                 vec![what.clone(), affected.join(", "), requests]
             });
+        let machines =
+            self.machines.iter().filter(|machine| !machine.is_of_stand_in).map(|machine| {
+                let out = machine
+                    .out_s
+                    .map_or_else(|| "not seen".to_owned(), |out| format!("{out:.0} s"));
+                let figures = machine.gap.map(|gap| format!("incomplete: it {}", gap.as_str()));
+                vec![
+                    format!("`{}`", machine.machine),
+                    out,
+                    machine.refused.to_string(),
+                    machine.served.to_string(),
+                    figures.unwrap_or_else(|| "complete".to_owned()),
+                ]
+            });
+        let of_machines =
+            ["Machine", "Out of service", "Token requests refused", "Served", "Figures"];
         let of_gateways = [
             "Gateway",
             "Refused at home",
@@ -117,6 +133,7 @@ impl LiveReport {
             ),
             section("Requests at gateways", &of_gateways, gateways),
             section("Clients", &of_clients, clients),
+            section("Machines of the region", &of_machines, machines),
             section(
                 "What a stand-in cannot do",
                 &["Function", "Affects", "Refused requests"],

@@ -36,6 +36,12 @@ pub struct DrillOutcome {
     pub drill: String,
     /// The verdict of its report.
     pub verdict: String,
+    /// The node that ran it, and has its figures. 0.2.0 names none.
+    #[serde(default)]
+    pub node: Option<String>,
+    /// The time of its beginning. 0.2.0 names none.
+    #[serde(default)]
+    pub began_at: Option<exequatur_core::time::UnixTime>,
 }
 
 /// The drills of a node. Only one can run at a time.
@@ -43,9 +49,11 @@ pub struct Drills {
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
     current: watch::Sender<Option<RunningDrill>>,
-    /// The number of requests that each interruption has refused, in the order of
-    /// [`Interruption::ALL`].
+    /// The number of requests that each interruption has refused since the node started, in the order
+    /// of [`Interruption::ALL`].
     interrupted: [AtomicU64; Interruption::ALL.len()],
+    /// The number of requests that have failed at the region's other machines during the drill.
+    failed_elsewhere: AtomicU64,
     /// The drill that has stopped this node and restarted it.
     survived: OnceLock<DrillPlan>,
     last: Mutex<Option<DrillOutcome>>,
@@ -77,6 +85,12 @@ impl RunningDrill {
     pub fn operator(&self) -> Option<oneshot::Sender<Departure>> {
         lock(&self.operator).take()
     }
+
+    /// Returns whether that operator still waits.
+    #[must_use]
+    pub fn is_awaited(&self) -> bool {
+        lock(&self.operator).as_ref().is_some_and(|operator| !operator.is_closed())
+    }
 }
 
 impl Drills {
@@ -85,8 +99,8 @@ impl Drills {
     pub fn new(clock: Arc<dyn Clock>, metrics: Arc<Metrics>) -> Self {
         let interrupted = Interruption::ALL.map(|_| AtomicU64::new(0));
         let (current, survived) = (watch::Sender::new(None), OnceLock::new());
-        let (last, probe_calls) = Default::default();
-        Self { clock, metrics, current, interrupted, survived, last, probe_calls }
+        let (failed_elsewhere, last, probe_calls) = Default::default();
+        Self { clock, metrics, current, interrupted, failed_elsewhere, survived, last, probe_calls }
     }
 
     /// Notes drills that have ended on a machine of the region.
@@ -128,7 +142,7 @@ impl Drills {
             let free = current.is_none();
             if free {
                 *current = Some(RunningDrill { plan, began_by, began, until, failed, operator });
-                self.interrupted.iter().for_each(|count| count.store(0, Ordering::Relaxed));
+                self.failed_elsewhere.store(0, Ordering::Relaxed);
             }
             free
         });
@@ -163,12 +177,18 @@ impl Drills {
         self.current.borrow().clone()
     }
 
-    /// Returns the status of the current drill.
+    /// Sets the number of requests that have failed at the region's other machines during the drill.
+    pub fn set_failed_elsewhere(&self, failed: u64) {
+        self.failed_elsewhere.store(failed, Ordering::Relaxed);
+    }
+
+    /// Returns the status of the current drill, with the failures of the whole region.
     #[must_use]
     pub fn status(&self) -> Option<DrillStatus> {
         let RunningDrill { plan, until, failed, .. } = self.current()?;
         let left = until.saturating_sub(self.clock.monotonic()).as_secs();
-        let failed = self.metrics.requests.failed() - failed;
+        let elsewhere = self.failed_elsewhere.load(Ordering::Relaxed);
+        let failed = elsewhere.saturating_add(self.metrics.requests.failed() - failed);
         Some(DrillStatus { drill: plan.drill, left, failed })
     }
 
@@ -183,7 +203,8 @@ impl Drills {
     }
 
     /// Returns true if a drill prevents the region from issuing tokens.
-    pub(crate) fn is_evacuated(&self) -> bool {
+    #[must_use]
+    pub fn is_evacuated(&self) -> bool {
         self.runs(Drill::Evacuation)
     }
 
@@ -202,7 +223,7 @@ impl Drills {
         }
     }
 
-    /// Returns the number of these requests since the last drill began.
+    /// Returns the number of these requests since the node started.
     pub fn interrupted(&self) -> impl Iterator<Item = (Interruption, u64)> {
         let counts = self.interrupted.iter().map(|count| count.load(Ordering::Relaxed));
         Interruption::ALL.into_iter().zip(counts)

@@ -129,12 +129,10 @@ impl IssuanceGate {
         })
     }
 
-    /// Counts a request that was refused because the region is in a drill, and that its stand-in
-    /// cannot serve either.
+    /// Counts a request that was refused because the region is out of service, and that its stand-in
+    /// cannot serve either. The drill may run on another machine, which asks for the number.
     pub fn interrupt(&self, interruption: Interruption) {
-        if let Some(Member { drills, .. }) = &self.0
-            && drills.is_region_lost()
-        {
+        if let Some(Member { drills, .. }) = &self.0 {
             drills.interrupt(interruption);
         }
     }

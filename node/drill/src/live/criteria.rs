@@ -7,6 +7,10 @@ use crate::{Class, Criterion};
 
 /// The maximum time until clients of a lost region are served by its stand-in.
 const SERVED_WITHIN: Duration = Duration::from_secs(30);
+/// The criteria that rest on what the machines count. Lost revocations are found in the database, and
+/// the operator's command makes the calls of the service.
+const COUNTING: [&str; 3] =
+    ["served_again_s", "gateway_requests_lost", "introspections_and_revocations_failed"];
 
 pub(super) fn criteria(figures: &Figures) -> Vec<Criterion> {
     let planned = Criterion::holds("ended_as_planned", !figures.is_aborted());
@@ -46,7 +50,19 @@ pub(super) fn criteria(figures: &Figures) -> Vec<Criterion> {
             "requests failed",
         ));
     }
+    mark_gaps(figures, &mut found);
     found
+}
+
+/// Names the machines whose requests are missing in each finding that counts requests, so that no part
+/// passes for the total.
+fn mark_gaps(figures: &Figures, criteria: &mut [Criterion]) {
+    let missing = figures.machines.iter().filter(|machine| machine.gap.is_some());
+    let missing: Vec<&str> = missing.map(|machine| machine.machine.as_str()).collect();
+    let counting = criteria.iter_mut().filter(|criterion| COUNTING.contains(&criterion.name));
+    for criterion in counting.filter(|_| !missing.is_empty()) {
+        criterion.finding += &format!("; figures of {} are missing", missing.join(", "));
+    }
 }
 
 /// Returns a criterion for a time in seconds. `None` means that the event did not happen.

@@ -1,6 +1,6 @@
 //! What a drill with real clients does not show.
 
-use super::{Figures, NODE_LOST};
+use super::{Figures, MachineFigures, NODE_LOST, SWITCH_WITHIN};
 
 /// The maximum number of clients that a sentence names.
 const NAMED_MAX: usize = 10;
@@ -10,7 +10,8 @@ pub(super) fn not_tested(figures: &Figures) -> Vec<String> {
     if figures.why == NODE_LOST {
         return vec!["Everything, because the drill has no figures. Repeat it.".to_owned()];
     }
-    let mut found = Vec::new();
+    let mut found: Vec<String> =
+        figures.machines.iter().filter_map(|machine| left_out(figures, machine)).collect();
     let has_stand_in = figures.stand_in.is_some();
     if figures.probe.is_some() {
         found.push("Other services and gateways than the one that was called.".to_owned());
@@ -47,12 +48,33 @@ pub(super) fn not_tested(figures: &Figures) -> Vec<String> {
     found
 }
 
+/// Returns a sentence if the figures lack requests to a machine, or if it served during the drill.
+fn left_out(figures: &Figures, machine: &MachineFigures) -> Option<String> {
+    let name = &machine.machine;
+    if let Some(gap) = machine.gap {
+        let why = gap.as_str();
+        return Some(format!(
+            "Some or all requests to {name}: it {why}, so the figures lack them."
+        ));
+    }
+    if machine.stayed_in_service() {
+        return figures.has_several_machines().then(|| format!("{name}: it was not in the drill."));
+    }
+    let out = machine.out_s.filter(|out| out + SWITCH_WITHIN.as_secs_f64() < figures.seconds)?;
+    Some(format!("{name} for the whole time: it was in the drill for {out:.0} s."))
+}
+
 /// Says where the figures come from.
 pub(super) fn limits(figures: &Figures) -> String {
-    let mut text =
-        "The figures come from the audit log of the node that ran the drill. Requests to the \
-        region are those to this node. Requests that reached no node are not counted."
-            .to_owned();
+    let requests = if figures.machines.is_empty() {
+        "Requests to the region are those to this node."
+    } else {
+        "That node asked every machine of the region for its counters each second."
+    };
+    let mut text = format!(
+        "The figures come from the audit log of the node that ran the drill. {requests} Requests that \
+         reached no node are not counted."
+    );
     if figures.probe.is_some() {
         text +=
             " The operator's command made the calls of the service, and reported each to the node.";

@@ -9,6 +9,7 @@ mod tests;
 use std::time::Duration;
 
 use exequatur_core::time::UnixTime;
+use exequatur_policy::machine::FigureGap;
 use serde::{Deserialize, Serialize};
 
 use self::limits::{limits, not_tested};
@@ -94,6 +95,39 @@ pub struct Figures {
     /// The calls of the operator's service, if there were any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe: Option<ProbeFigures>,
+    /// The machines of the region, and those of the stand-in that did not always answer. It is empty
+    /// after `leader-loss`, and in the figures of 0.2.0, which are those of one machine.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub machines: Vec<MachineFigures>,
+}
+
+/// The part of one machine in the figures.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct MachineFigures {
+    /// The machine, as `exequatur status` names it.
+    pub machine: String,
+    /// True for a machine of the stand-in. It has no numbers of its own, only a gap.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_of_stand_in: bool,
+    /// The number of token requests that it served.
+    pub served: u64,
+    /// The number of token requests that it refused with a server error, as the drill makes it do.
+    pub refused: u64,
+    /// The time for which it was seen to be out of service. `None` if it never was.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub out_s: Option<f64>,
+    /// The number of tokens that it issued in that time, apart from its first seconds.
+    pub issued_while_out: u64,
+    /// The reason why some or all of its requests are missing from the figures.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gap: Option<FigureGap>,
+}
+
+impl MachineFigures {
+    /// Returns true if the machine is known to have taken no part in the drill.
+    pub(crate) fn stayed_in_service(&self) -> bool {
+        self.out_s.is_none() && (self.gap.is_none() || self.served > 0)
+    }
 }
 
 /// The questions of a gateway at `/verify`.
@@ -212,6 +246,9 @@ pub struct LiveReport {
     pub did_not_survive: Vec<InterruptedFeature>,
     /// The figures of each gateway.
     pub gateways: Vec<GatewayFigures>,
+    /// The part of each machine in the figures.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub machines: Vec<MachineFigures>,
     /// The calls of the operator's service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub probe: Option<ProbeFigures>,
@@ -267,18 +304,39 @@ impl Figures {
         self.drill == LEADER_LOSS
     }
 
+    fn own_machines(&self) -> impl Iterator<Item = &MachineFigures> {
+        self.machines.iter().filter(|machine| !machine.is_of_stand_in)
+    }
+
+    fn has_several_machines(&self) -> bool {
+        self.own_machines().nth(1).is_some()
+    }
+
+    /// Returns the number of tokens that the region has issued although it was in the drill.
+    fn issued_during_drill(&self) -> u64 {
+        // Machines begin and end an evacuation one after the other, so each has its own time.
+        if self.has_several_machines() {
+            return self.own_machines().map(|machine| machine.issued_while_out).sum();
+        }
+        // A request that began before the drill may have been served in the first period, and
+        // one after the return in the last.
+        let periods = whole(self.seconds) / u64::from(self.every_s.max(1));
+        let after = self.issued.iter().take(usize::try_from(periods).unwrap_or(usize::MAX)).skip(1);
+        after.map(|[_, served, ..]| served).sum()
+    }
+
     /// Returns the checks that the drill took effect.
     fn controls(&self) -> Vec<Control> {
         // After the loss of the leader, the node has figures only because the drill had stopped it.
         if self.is_leader_lost() || self.is_aborted() {
             return Vec::new();
         }
-        // A request that began before the drill may have been served in the first period, and
-        // one after the return in the last.
-        let periods = whole(self.seconds) / u64::from(self.every_s.max(1));
-        let after = self.issued.iter().take(usize::try_from(periods).unwrap_or(usize::MAX)).skip(1);
-        let issued: u64 = after.map(|[_, served, ..]| served).sum();
-        let mut found = vec![Control::new("the region issues no tokens", issued == 0)];
+        let issues_none = self.issued_during_drill() == 0;
+        let mut found = vec![Control::new("the region issues no tokens", issues_none)];
+        if self.has_several_machines() {
+            let are_out = !self.own_machines().any(MachineFigures::stayed_in_service);
+            found.push(Control::new("every machine of the region is in the drill", are_out));
+        }
         if self.stand_in.is_some() {
             let served = self.clients.iter().any(|client| client.tokens > 0);
             found.push(Control::new("a client uses the stand-in", served));
@@ -364,6 +422,7 @@ impl Figures {
             federation: federation.to_owned(),
             signed_by: signed_by.map(str::to_owned),
             gateways: self.gateways.clone(),
+            machines: self.machines.clone(),
             probe: self.probe.clone(),
             region: self.region.clone(),
             stand_in: self.stand_in.clone(),

@@ -231,3 +231,41 @@ fn the_figures_are_stored_as_json() {
     let stored = serde_json::to_string(&figures()).unwrap();
     assert_eq!(serde_json::from_str::<Figures>(&stored).unwrap(), figures());
 }
+
+fn machine(name: &str) -> MachineFigures {
+    MachineFigures { machine: name.to_owned(), out_s: Some(899.0), ..MachineFigures::default() }
+}
+
+#[test]
+fn a_report_names_the_machines_whose_figures_are_missing() {
+    let silent = MachineFigures { out_s: None, gap: Some(FigureGap::Silent), ..machine("eu-3") };
+    let machines = vec![machine("eu-1"), machine("eu-2"), silent];
+    let report = Figures { machines, ..figures() }.report("acme", None);
+    assert_eq!(report.verdict, Verdict::Pass);
+    let sentence = "Some or all requests to eu-3: it did not answer, so the figures lack them.";
+    assert_eq!(report.not_tested[0], sentence);
+    let marked = report.criteria.iter().filter(|criterion| criterion.finding.contains("eu-3"));
+    let marked: Vec<_> = marked.map(|criterion| criterion.name).collect();
+    assert_eq!(marked, ["served_again_s", "gateway_requests_lost"]);
+    assert!(
+        report.markdown().contains("| `eu-3` | not seen | 0 | 0 | incomplete: it did not answer |")
+    );
+}
+
+#[test]
+fn a_drill_is_invalid_if_any_machine_goes_on_issuing_tokens() {
+    let with = |second: MachineFigures| {
+        // The second machine serves until it is in the drill.
+        let issued = vec![[5, 4, 0, 0], [3, 3, 9, 9]];
+        let machines = vec![machine("eu-1"), second];
+        Figures { machines, issued, ..figures() }.report("acme", None)
+    };
+    assert_eq!(with(MachineFigures { served: 7, ..machine("eu-2") }).verdict, Verdict::Pass);
+    let issuing = with(MachineFigures { issued_while_out: 1, ..machine("eu-2") });
+    assert_eq!(issuing.verdict, Verdict::Invalid);
+    let absent = with(MachineFigures { out_s: None, ..machine("eu-2") });
+    assert_eq!(absent.verdict, Verdict::Invalid);
+    assert_eq!(absent.not_tested[0], "eu-2: it was not in the drill.");
+    let brief = with(MachineFigures { out_s: Some(60.0), ..machine("eu-2") });
+    assert_eq!(brief.not_tested[0], "eu-2 for the whole time: it was in the drill for 60 s.");
+}

@@ -47,7 +47,7 @@ impl DrillRunner {
         let back_after = self.clock.monotonic().saturating_sub(length);
         let since = Duration::from_secs(self.clock.now().since(at));
         let (consensus, policy) = (&self.consensus, &self.region.policy());
-        let seen = DrillObservations::new(plan.length, Counts::default());
+        let seen = DrillObservations::new(plan.length);
         let figures = Figures {
             began_by: operator,
             began_at: at,
@@ -58,8 +58,7 @@ impl DrillRunner {
             elected_max_s: seconds(consensus.failover_max()),
             // The counters began after the drill.
             requests: Vec::new(),
-            revocations: 0,
-            ..seen.figures(plan, policy, Counts::from_metrics(&self.metrics), length, length)
+            ..seen.figures(plan, policy, Counts::default(), length, length)
         };
         self.record(plan.drill, "over", figures).await;
     }

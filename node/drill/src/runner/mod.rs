@@ -4,14 +4,15 @@
 mod gateways;
 mod leader_loss;
 mod lost;
+mod machines;
 mod observations;
 mod probe;
 
-use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, convert::Infallible, pin::pin, sync::Arc, time::Duration};
 
 use exequatur_audit::{AuditRecord, Event};
 use exequatur_cluster::consensus::{
-    Consensus, ServedClient, StandInQuestion,
+    Consensus, StandInQuestion,
     control::{ControlError, RegionChange},
 };
 use exequatur_core::{
@@ -22,20 +23,22 @@ use exequatur_issuance::{
     audit::AuditLog,
     drills::{DrillOutcome, Drills, RunningDrill},
 };
-use exequatur_ledger::{RegionState, ReturnDelay};
-use exequatur_platform::{
-    clock::{Clock, every},
-    telemetry::metrics::Metrics,
-};
+use exequatur_ledger::{RegionState, ReturnDelay, membership::NodeId};
+use exequatur_platform::clock::{Clock, every};
 use exequatur_policy::{
     drill::{Drill, DrillPlan, LossScene, Obstacle, Scene, StandInState},
+    machine::FigureGap,
     region_policy::RegionPolicy,
 };
 use exequatur_store::Store;
 use tokio::time::{sleep, timeout};
 
-use self::observations::{Counts, DrillObservations, interrupted_features};
-use crate::{Figures, live::BACK_WITHIN, rounded};
+pub use self::machines::{CountersAnswer, DrilledMachines, MachineCounters};
+use self::{
+    machines::RegionTally,
+    observations::{DrillObservations, interrupted_features, limited},
+};
+use crate::{Figures, MachineFigures, live::BACK_WITHIN, rounded};
 
 /// The interval at which the node checks that a drill may continue.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -56,10 +59,7 @@ pub trait DrilledRegion: Send + Sync {
     /// Returns the state of the federation, as this node sees it.
     fn scene(&self) -> Scene;
 
-    /// Returns the figures of the clients since [`Self::forget_served`].
-    fn served_clients(&self) -> Vec<ServedClient>;
-
-    /// Drops the figures of clients.
+    /// Drops this machine's figures of clients.
     fn forget_served(&self);
 }
 
@@ -76,7 +76,7 @@ pub struct DrillRunner {
     /// The region's database, with the audit log and the outbox.
     pub store: Arc<dyn Store>,
     /// The source of the numbers of requests.
-    pub metrics: Arc<Metrics>,
+    pub machines: Arc<dyn DrilledMachines>,
     /// The node's clock.
     pub clock: Arc<dyn Clock>,
 }
@@ -93,6 +93,9 @@ struct ActiveDrill {
     /// The time at which the stand-in last served, on the monotonic clock.
     served_at: Duration,
     seen: DrillObservations,
+    tally: RegionTally,
+    /// The stand-in's machines whose figures were missing from one of its answers.
+    silent_there: BTreeSet<NodeId>,
 }
 
 impl DrillRunner {
@@ -113,7 +116,12 @@ impl DrillRunner {
             let (began, began_at) = (running.began, self.clock.now());
             self.drills.accept_probe_calls(running.plan.stand_in.is_some());
             if self.leave(&running).await {
-                let mut drill = self.begin(running, began_at);
+                let mut drill = self.begin(running, began_at).await;
+                // The counting has begun, so it includes what the operator sends next. An operator who
+                // no longer waits finds the drill in the status.
+                if let Some(operator) = drill.running.operator() {
+                    let _ = operator.send(Ok(()));
+                }
                 let why = tokio::select! {
                     why = self.follow(&mut drill) => why,
                     () = self.stopped(began) => "stopped",
@@ -124,29 +132,28 @@ impl DrillRunner {
         }
     }
 
-    /// Takes the region out of service, if the drill needs that, and notifies the operator. Returns
-    /// whether the drill continues.
+    /// Takes the region out of service, if the drill needs that. Returns whether the drill continues,
+    /// and notifies the operator if it does not.
     async fn leave(&self, running: &RunningDrill) -> bool {
         let DrillPlan { stand_in: Some(stand_in), .. } = &*running.plan else { return true };
-        let Some(operator) = running.operator().filter(|operator| !operator.is_closed()) else {
+        if !running.is_awaited() {
             // The operator has received an error already, and does not expect the drill.
             self.end(running.began);
             return false;
-        };
+        }
         self.region.forget_served();
         let change = self.change(RegionState::Draining, Some(stand_in.clone()));
         let left = self.consensus.set_region(&change).await.and_then(|()| self.is_alone());
-        let has_left = left.is_ok();
-        if !has_left {
-            self.end(running.began);
+        if left.is_ok() {
+            return true;
         }
-        // An operator who no longer waits finds the drill in the status of the node.
-        let _ = operator.send(left);
-        if !has_left {
-            // A command without an answer may still take effect.
-            self.return_to_service().await;
+        self.end(running.began);
+        if let Some(operator) = running.operator() {
+            let _ = operator.send(left); // The operator may have gone.
         }
-        has_left
+        // A command without an answer may still take effect.
+        self.return_to_service().await;
+        false
     }
 
     /// Checks again that no other region is in a drill, because two may have begun at once.
@@ -158,7 +165,7 @@ impl DrillRunner {
         Ok(())
     }
 
-    fn begin(&self, running: RunningDrill, began_at: UnixTime) -> ActiveDrill {
+    async fn begin(&self, running: RunningDrill, began_at: UnixTime) -> ActiveDrill {
         let stand_in = running.plan.stand_in.as_ref();
         let began = self.clock.monotonic();
         ActiveDrill {
@@ -166,7 +173,9 @@ impl DrillRunner {
             began,
             stand_in: stand_in.and_then(|name| self.consensus.region_number(name).ok()),
             served_at: began,
-            seen: DrillObservations::new(running.plan.length, Counts::from_metrics(&self.metrics)),
+            seen: DrillObservations::new(running.plan.length),
+            tally: RegionTally::new(self.consensus.own().node, self.machines.counters().await),
+            silent_there: BTreeSet::new(),
             running,
         }
     }
@@ -224,13 +233,25 @@ impl DrillRunner {
     /// Adds what has happened since the last look. Returns the state of the stand-in.
     async fn observe(&self, drill: &mut ActiveDrill) -> StandInState {
         // A gateway asks the stand-in after the region, so the region's counters are read first.
-        drill.seen.note_refused(&self.region.served_clients(), self.passed(drill));
+        let at = self.count(drill).await;
+        drill.seen.note_refused(&drill.tally.refused_clients(at), at);
         let state = self.ask(drill).await;
-        drill.seen.count(Counts::from_metrics(&self.metrics), self.passed(drill));
+        drill.seen.count(drill.tally.counts(), at);
         for (at, call) in self.drills.take_probe_calls() {
             drill.seen.probe.add(at.saturating_sub(drill.began), &call);
         }
         state
+    }
+
+    /// Adds the counters of the region's machines. Returns the time of the question.
+    async fn count(&self, drill: &mut ActiveDrill) -> Duration {
+        let at = self.passed(drill);
+        drill.tally.add(self.machines.counters().await, at);
+        // The failures of this drill must not end the next one.
+        if self.drills.current().is_some_and(|current| current.began == drill.running.began) {
+            self.drills.set_failed_elsewhere(drill.tally.failed_elsewhere());
+        }
+        at
     }
 
     /// Goes on observing after the return, until the probe has reached the service again.
@@ -251,9 +272,10 @@ impl DrillRunner {
     async fn ask(&self, drill: &mut ActiveDrill) -> StandInState {
         let Some(stand_in) = drill.stand_in else { return StandInState::Silent };
         let question = StandInQuestion::default();
-        let Ok(answer) = self.consensus.ask_region(stand_in, question).await else {
+        let Ok((answer, silent)) = self.consensus.ask_each(stand_in, question).await else {
             return StandInState::Silent;
         };
+        drill.silent_there.extend(silent);
         let state = StandInState::from_answer(answer.refusal.as_deref(), !answer.faults.is_empty());
         if state == StandInState::Serving {
             drill.served_at = self.clock.monotonic();
@@ -266,18 +288,23 @@ impl DrillRunner {
     async fn finish(&self, mut drill: ActiveDrill, why: &'static str) {
         let (ended, took) = (self.clock.monotonic(), self.passed(&drill));
         self.end(drill.running.began);
-        let counts = Counts::from_metrics(&self.metrics);
-        let interrupted = if drill.stand_in.is_some() {
-            interrupted_features(&self.region.policy(), self.drills.interrupted())
-        } else {
-            Vec::new()
-        };
         // An operator who has replaced the drill decides about the return.
         let returns = drill.stand_in.is_some() && why != Obstacle::Replaced.as_str();
         let mut back = pin!(self.return_to_service());
-        let returned =
-            if returns { timeout(BACK_MAX, back.as_mut()).await.ok() } else { Some(false) };
-        let back_after = self.clock.monotonic().saturating_sub(ended);
+        let returning = async {
+            let returned =
+                if returns { timeout(BACK_MAX, back.as_mut()).await.ok() } else { Some(false) };
+            (returned, self.clock.monotonic().saturating_sub(ended))
+        };
+        // A machine that is silent must not delay the return.
+        let (_, (returned, back_after)) = tokio::join!(biased; self.count(&mut drill), returning);
+        let counts = drill.tally.counts();
+        let machines = self.machine_figures(&drill);
+        let interrupted = if drill.stand_in.is_some() {
+            interrupted_features(&self.region.policy(), drill.tally.interrupted())
+        } else {
+            Vec::new()
+        };
         self.observe(&mut drill).await;
         if returned == Some(true) {
             self.observe_return(&mut drill, took).await;
@@ -291,6 +318,7 @@ impl DrillRunner {
             why: why.to_owned(),
             back_after_s: (returned == Some(true)).then(|| seconds(back_after)),
             interrupted,
+            machines,
             ..drill.seen.figures(plan, policy, counts, took, observed)
         };
         let late_return = async {
@@ -305,6 +333,18 @@ impl DrillRunner {
         tokio::join!(recorded, late_return);
     }
 
+    /// Returns the figures of the region's machines, and the stand-in's machines that were silent.
+    fn machine_figures(&self, drill: &ActiveDrill) -> Vec<MachineFigures> {
+        let mut machines = drill.tally.figures(|node| self.machines.label(node));
+        machines.extend(drill.silent_there.iter().map(|node| MachineFigures {
+            machine: self.machines.label(*node),
+            is_of_stand_in: true,
+            gap: Some(FigureGap::Silent),
+            ..MachineFigures::default()
+        }));
+        limited(machines)
+    }
+
     /// Adds the lost revocations to the figures, and writes them to the audit log.
     async fn record(&self, drill: Drill, why: &'static str, mut figures: Figures) {
         figures.revocations_lost = self.lost_since(figures.began_at).await;
@@ -312,6 +352,8 @@ impl DrillRunner {
             ended_at: self.clock.now(),
             drill: figures.drill.clone(),
             verdict: figures.report("", None).verdict.word().to_owned(),
+            node: Some(self.consensus.own().node.to_string()),
+            began_at: Some(figures.began_at),
         }]);
         let figures = serde_json::to_value(figures).unwrap_or_default();
         let event = Event::DrillEnded { drill: drill.as_str(), why, figures };

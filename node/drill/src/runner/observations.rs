@@ -1,5 +1,5 @@
-//! The observations of the node that runs a drill: its own requests, and the answers of the
-//! stand-in. All times are since the beginning of the drill.
+//! The observations of the node that runs a drill: the requests to its region, and the answers of
+//! the stand-in. All times are since the beginning of the drill.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -10,14 +10,16 @@ use exequatur_policy::{
     drill::{Drill, DrillPlan, Interruption},
     region_policy::RegionPolicy,
 };
+use serde::{Deserialize, Serialize};
 
 use super::{gateways::Gateways, probe::ProbeCalls, seconds};
-use crate::{Class, ClientFigures, Figures, InterruptedFeature, RequestFigures};
+use crate::{Class, ClientFigures, Figures, InterruptedFeature, MachineFigures, RequestFigures};
 
-/// The maximum number of periods and of clients in the figures, and of names for each interruption.
-/// They keep the record below the limit of the audit log.
+/// The maximum number of periods, clients and machines in the figures, and of names for each
+/// interruption. They keep the record below the limit of the audit log.
 const PERIODS_MAX: u32 = 300;
 const CLIENTS_MAX: usize = 120;
+const MACHINES_MAX: usize = 16;
 const AFFECTED_MAX: usize = 20;
 /// The time after the end of a drill that the periods usually have to cover, in seconds.
 const AFTER_END_S: u32 = 30;
@@ -28,28 +30,49 @@ const COUNTED: [(Endpoint, Class); 3] = [
     (Endpoint::Revoke, Class::Revoke),
 ];
 
-/// The counters of a node.
-#[derive(Clone, Copy, Debug, Default)]
+/// The counters of one machine, or their sums.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Counts {
-    requests: [Tally; COUNTED.len()],
+    /// The served and the failed requests of each of [`COUNTED`].
+    requests: [[u64; 2]; COUNTED.len()],
     revocations: u64,
 }
 
 impl Counts {
     pub(super) fn from_metrics(metrics: &Metrics) -> Self {
+        let tallies = COUNTED.map(|(endpoint, _)| metrics.requests.tally(endpoint));
         Self {
-            requests: COUNTED.map(|(endpoint, _)| metrics.requests.tally(endpoint)),
+            requests: tallies.map(|Tally { served, failed }| [served, failed]),
             revocations: metrics.revocations.get(),
         }
     }
 
-    fn since(&self, before: &Self) -> Self {
+    #[cfg(test)]
+    pub(super) const fn of_tokens(served: u64, failed: u64) -> Self {
+        Self { requests: [[served, failed], [0; 2], [0; 2]], revocations: 0 }
+    }
+
+    /// Returns the served and the failed token requests.
+    pub(super) const fn tokens(&self) -> [u64; 2] {
+        let [tokens, ..] = self.requests;
+        tokens
+    }
+
+    pub(super) fn since(&self, before: &Self) -> Self {
+        self.combine(before, u64::saturating_sub)
+    }
+
+    pub(super) fn plus(&self, other: &Self) -> Self {
+        self.combine(other, u64::saturating_add)
+    }
+
+    fn combine(&self, other: &Self, with: fn(u64, u64) -> u64) -> Self {
         let mut requests = self.requests;
-        for (now, before) in requests.iter_mut().zip(&before.requests) {
-            now.served = now.served.saturating_sub(before.served);
-            now.failed = now.failed.saturating_sub(before.failed);
+        let others = other.requests.as_flattened();
+        for (count, other) in requests.as_flattened_mut().iter_mut().zip(others) {
+            *count = with(*count, *other);
         }
-        Self { requests, revocations: self.revocations.saturating_sub(before.revocations) }
+        Self { requests, revocations: with(self.revocations, other.revocations) }
     }
 }
 
@@ -86,7 +109,6 @@ impl SeenClient {
 /// What the node has seen of a drill so far.
 #[derive(Debug)]
 pub(super) struct DrillObservations {
-    before: Counts,
     clients: BTreeMap<String, SeenClient>,
     /// The largest age of the revocation view with which the stand-in served.
     view_age: Duration,
@@ -105,9 +127,8 @@ pub(super) struct DrillObservations {
 }
 
 impl DrillObservations {
-    pub(super) fn new(length: Ttl, before: Counts) -> Self {
+    pub(super) fn new(length: Ttl) -> Self {
         Self {
-            before,
             clients: BTreeMap::new(),
             view_age: Duration::ZERO,
             is_served: false,
@@ -161,9 +182,10 @@ impl DrillObservations {
         }
     }
 
-    /// Adds the token requests since the last call to the period that contains `at`.
+    /// Adds the token requests since the last call to the period that contains `at`. `now` has the
+    /// region's requests since the beginning.
     pub(super) fn count(&mut self, now: Counts, at: Duration) {
-        let [Tally { served, failed }, ..] = now.since(&self.before).requests;
+        let [served, failed] = now.tokens();
         let there = self.stand_in_tally();
         let now = [served + failed, served, there.served + there.failed, there.served];
         if let Some(period) = period_at(&mut self.issued, at, self.every) {
@@ -174,21 +196,19 @@ impl DrillObservations {
         self.last = now;
     }
 
-    /// Returns the figures of a drill that ended at `end`, when the counters were `now`, and that
+    /// Returns the figures of a drill that ended at `end`, after the requests `counts`, and that
     /// was observed until `observed`.
     pub(super) fn figures(
         self,
         plan: &DrillPlan,
         policy: &RegionPolicy,
-        now: Counts,
+        counts: Counts,
         end: Duration,
         observed: Duration,
     ) -> Figures {
         let region = policy.region.to_string();
         let stand_in = plan.stand_in.as_ref().map(ToString::to_string);
-        let counts = now.since(&self.before);
-        let at_home = COUNTED.iter().zip(counts.requests).map(|((_, class), tally)| {
-            let Tally { served, failed } = tally;
+        let at_home = COUNTED.iter().zip(counts.requests).map(|((_, class), [served, failed])| {
             let (region, class) = (region.clone(), *class);
             RequestFigures { region, class, answered: served + failed, failed }
         });
@@ -258,6 +278,17 @@ fn clients(
     all.sort_by(|a, b| waited(b).total_cmp(&waited(a)));
     all.truncate(CLIENTS_MAX);
     all
+}
+
+/// Returns the figures of machines for the record. Those that decide about the verdict come first, and
+/// then those with a gap, so that the limit removes none of them.
+pub(super) fn limited(mut machines: Vec<MachineFigures>) -> Vec<MachineFigures> {
+    machines.sort_by_cached_key(|machine| {
+        let is_sound = !machine.stayed_in_service() && machine.issued_while_out == 0;
+        (is_sound, machine.gap.is_none(), machine.machine.clone())
+    });
+    machines.truncate(MACHINES_MAX);
+    machines
 }
 
 /// Returns what the stand-in could not do for a region. `counts` contains the numbers of refused
@@ -360,7 +391,17 @@ mod tests {
             affected: vec![id; AFFECTED_MAX + 1],
             requests: Some(1_000_000),
         };
+        let machine = MachineFigures {
+            machine: "m".repeat(128),
+            is_of_stand_in: false,
+            served: many,
+            refused: many,
+            out_s: Some(1_500.125),
+            issued_while_out: many,
+            gap: Some(exequatur_policy::machine::FigureGap::OlderRelease),
+        };
         let figures = Figures {
+            machines: vec![machine; MACHINES_MAX],
             clients: vec![client; CLIENTS_MAX],
             interrupted: vec![interrupted; Interruption::ALL.len()],
             issued: vec![[1_000_000; 4]; PERIODS_MAX as usize + 1],
@@ -401,7 +442,7 @@ mod tests {
             failed: 1,
             ..ServedClient::default()
         };
-        let mut seen = DrillObservations::new(Ttl::from_seconds(60), Counts::default());
+        let mut seen = DrillObservations::new(Ttl::from_seconds(60));
         let clients = vec![client(Some(1_000), Some(2_000))];
         seen.note(&StandInAnswer { clients, ..StandInAnswer::default() }, at(10));
         seen.note_refused(&[client(None, Some(55_000))], at(60));
@@ -412,7 +453,7 @@ mod tests {
 
     #[test]
     fn failures_at_a_stand_in_that_serves_count_until_the_next_token() {
-        let mut seen = DrillObservations::new(Ttl::from_seconds(60), Counts::default());
+        let mut seen = DrillObservations::new(Ttl::from_seconds(60));
         for (refusal, tokens, failed, expected) in [
             (Some("stand_in_not_asked"), 0, 7, 0),
             (None, 0, 9, 0),
@@ -432,13 +473,9 @@ mod tests {
 
     #[test]
     fn requests_are_counted_in_their_period() {
-        let counts = |served, failed| {
-            let requests = [Tally { served, failed }, Tally::default(), Tally::default()];
-            Counts { requests, ..Counts::default() }
-        };
-        let mut seen = DrillObservations::new(Ttl::from_seconds(570), counts(100, 0));
-        for (now, second) in [((101, 0), 0), ((101, 2), 1), ((101, 5), 5)] {
-            seen.count(counts(now.0, now.1), at(second));
+        let mut seen = DrillObservations::new(Ttl::from_seconds(570));
+        for (failed, second) in [(0, 0), (2, 1), (5, 5)] {
+            seen.count(Counts::of_tokens(1, failed), at(second));
         }
         assert_eq!(seen.issued, [[3, 1, 0, 0], [0; 4], [3, 0, 0, 0]]);
     }
