@@ -316,6 +316,7 @@ impl Region {
         });
         lock(&self.network).entry(self.number).or_insert_with(|| Arc::downgrade(&agreements));
         let parts = RevisionParts {
+            name: None,
             installer: Arc::<Node>::clone(&node),
             ledger: Arc::<Node>::clone(&node),
             sealed,

@@ -29,7 +29,8 @@ pub use installer::{Installer, Prepared, Standing};
 pub use region::RegionControl;
 pub use reserved_files::{ReservedFiles, real_path, reserved_names};
 pub use revisions::{
-    Observations, RevisionParts, Revisions, RevisionsHandle, SavedRevision, StartingRevision,
+    NotedMachine, Observations, RevisionParts, Revisions, RevisionsHandle, SavedRevision,
+    StartingRevision,
 };
 pub use sealed_store::{SealedStore, SealingKeys};
 pub use secret_uses::SecretUses;

@@ -15,6 +15,7 @@ use exequatur_policy::{
     agreement::{Awaited, Proposal},
     change::{Difference, IrreversibleChange},
     config::ChangedValue,
+    machine::{Absence, FigureGap, MachineName, MachineNames},
     revision::{Fingerprint, RevisionContent, RevisionHeader},
     rollout::StopLimits,
 };
@@ -254,8 +255,8 @@ pub struct ShownRevision {
 pub struct SecretUses {
     /// When each secret was last used at any machine since the client has two, in the order of the file.
     pub last_used: Vec<Option<UnixTime>>,
-    /// The nodes that seem to run, but did not answer.
-    pub silent_nodes: Vec<String>,
+    /// The machines that seem to run, but did not answer, as `exequatur status` names them.
+    pub silent_machines: Vec<String>,
 }
 
 /// The answers of the probes.
@@ -362,6 +363,33 @@ pub struct RegionOverview {
     pub silent_seconds: Option<u64>,
     /// Its nodes by id, each with its answer.
     pub nodes: BTreeMap<String, Option<NodeSummary>>,
+    /// The names of its machines by node id, also of those that do not answer. A node of 0.2.0 has none.
+    #[serde(default)]
+    pub names: BTreeMap<String, MachineName>,
+    /// What the silence of each machine means, by node id. It is not known of a node of 0.2.0, nor if no
+    /// machine of the region answers.
+    #[serde(default)]
+    pub absences: BTreeMap<String, Absence>,
+    /// The drills that run in it.
+    #[serde(default)]
+    pub drills: Vec<DrillOverview>,
+}
+
+/// A drill that runs in a region.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DrillOverview {
+    /// The kind: `evacuation`, `leader_loss` or `region_loss`.
+    pub drill: String,
+    /// The ids of the nodes that run it. It is empty if only the ledger shows the drill.
+    pub nodes: Vec<String>,
+    /// The time until it ends by itself on the last of them, in seconds.
+    pub seconds_left: Option<u64>,
+    /// The time of that end, by the clock of the node that was asked.
+    pub until: Option<UnixTime>,
+    /// The number of requests that have failed for other reasons, in the whole region.
+    pub failed: u64,
+    /// The ids of the nodes that tell nothing of drills, because they are silent or of 0.2.0.
+    pub uncounted: Vec<String>,
 }
 
 /// What a node tells every other one about itself. It has no operators' names and no reasons, which
@@ -404,8 +432,36 @@ pub struct TrialOverview {
     pub share: u16,
     /// The reason why the candidate was withdrawn, if it was.
     pub withdrawn: Option<String>,
-    /// The differences in the requests to this node.
+    /// The [id](TriedCandidate::id) of the candidate.
+    pub candidate: Fingerprint,
+    /// The differences in the requests to the region, as far as `machines` has no gap.
     pub comparison: Comparison,
+    /// The part of each machine of the region in `comparison`, by node id.
+    pub machines: BTreeMap<String, TrialPart>,
+}
+
+/// The part of one machine in the figures of a trial.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TrialPart {
+    /// The number of its requests that are in the figures.
+    pub compared: u64,
+    /// The reason why some or all of its requests are not.
+    pub gap: Option<FigureGap>,
+}
+
+impl RegionOverview {
+    /// Returns whether a node is silent, and another machine has joined in its place.
+    #[must_use]
+    pub fn is_replaced(&self, node: &str) -> bool {
+        self.absences.get(node) == Some(&Absence::Replaced)
+    }
+}
+
+impl TrialOverview {
+    /// Returns the machines whose requests are not all in the figures, by node id.
+    pub fn gaps(&self) -> impl Iterator<Item = (&str, FigureGap)> {
+        self.machines.iter().filter_map(|(node, part)| Some((node.as_str(), part.gap?)))
+    }
 }
 
 /// The blocks and suspensions that the ledger has of a region, and of those that it stands in for.
@@ -434,6 +490,18 @@ pub struct Block {
 }
 
 impl Overview {
+    /// Returns the known names of the machines of all regions.
+    #[must_use]
+    pub fn names(&self) -> MachineNames {
+        let mut names = MachineNames::default();
+        for region in &self.regions {
+            for (node, name) in &region.names {
+                names.insert(node.clone(), region.region.clone(), name.clone());
+            }
+        }
+        names
+    }
+
     /// Returns the region with this name.
     #[must_use]
     pub fn region(&self, name: &str) -> Option<&RegionOverview> {

@@ -248,9 +248,11 @@ impl RotateSecret {
         if !configured.compiled.policy.stand_in_issuers.is_empty() {
             text.push_str(". Uses at a stand-in are not known here");
         }
-        if let Some(node) = uses.silent_nodes.first().filter(|_| self.unused_for.seconds() > 0) {
+        if let Some(machine) =
+            uses.silent_machines.first().filter(|_| self.unused_for.seconds() > 0)
+        {
             let text = format_args!(
-                "{text}, but node {node} has not answered: try again later, or add --unused-for 0s"
+                "{text}, but {machine} has not answered: try again later, or add --unused-for 0s"
             );
             return Err(CliError::new(Exit::Refused, text));
         }

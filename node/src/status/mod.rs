@@ -6,14 +6,14 @@ mod table;
 
 use clap::Args;
 use exequatur_cluster::consensus::control::{
-    AuditLogStatus, ClusterStatus, DrillStatus, NodeState, NodeStatus, Stage, TableStatus,
-    ViewState, ViewStatus,
+    AuditLogStatus, ClusterStatus, NodeState, NodeStatus, Stage, TableStatus, ViewState, ViewStatus,
 };
 use exequatur_operator::{
     manage::{Overview, Probe},
     status::{Condition, next_command},
 };
 use exequatur_platform::clock::{Clock as _, SystemClock};
+use exequatur_policy::machine::MachineNames;
 use exequatur_server::admin::status::{GetHealth, GetOverview, GetStatus};
 use serde_json::{Value, json};
 
@@ -26,7 +26,7 @@ use super::{
 #[command(after_help = "\
 The node asks every other node, and the leader checks the voters. The command reads no file.
 
-Exit code 4 if a region in service or a voter is silent, if a node fails a condition, if there is no
+Exit code 4 if a region in service or a machine is silent, if a node fails a condition, if there is no
 leader, if the node's data is too old, if a voter is behind, drained or has a full disk, while the
 voters change, or if the federation survives less than it could at its size. With --ready or --live,
 4 if the probe fails. 2 if no node answers.
@@ -65,16 +65,17 @@ impl Status {
         let now = SystemClock::start().now();
         let degraded = Condition::find_all(&status, &overview, now);
         let next = next_command(&status, &overview);
-        let mut shown = status_json(&status, &degraded);
+        let names = overview.names();
+        let mut shown = status_json(&status, &overview, &degraded);
         if let (Some(members), Value::Object(more)) = (shown.as_object_mut(), json!(overview)) {
             members.extend(more.into_iter().chain([("next".to_owned(), json!(next))]));
         }
         output.result(&shown, |out| {
             summary::write(out, &status, &overview)?;
             if self.verbose {
-                table::write_ledger(out, &status, now)?;
+                table::write_ledger(out, &status, &names, now)?;
             }
-            table::write_verdict(out, &status, &degraded)?;
+            table::write_verdict(out, &status, &names, &degraded)?;
             next.iter().try_for_each(|next| writeln!(out, "next: {next}"))
         })?;
         if degraded.is_empty() {
@@ -100,11 +101,13 @@ impl Status {
     }
 }
 
-fn status_json(status: &ClusterStatus, degraded: &[Condition]) -> Value {
+fn status_json(status: &ClusterStatus, overview: &Overview, degraded: &[Condition]) -> Value {
+    let names = overview.names();
     json!({
         "cluster": status.cluster,
         "epoch": status.epoch,
         "node": status.node.to_string(),
+        "machine": names.name(&status.node.to_string()),
         "region": status.region,
         "state": name(status.state),
         "term": status.term,
@@ -120,16 +123,14 @@ fn status_json(status: &ClusterStatus, degraded: &[Condition]) -> Value {
         "policy": status.policy.to_string(),
         "policy_version": status.policy_version,
         "audit_logs": status.audit_logs.iter().map(shown_log).collect::<Value>(),
-        "nodes": status.nodes.iter().map(shown_node).collect::<Value>(),
+        "nodes": status.nodes.iter().map(|node| shown_node(node, &names)).collect::<Value>(),
         "tables": status.tables.iter().map(shown_table).collect::<Value>(),
         "survives_any_region": status.survives_region(),
         // The size of the federation, which determines what it can survive. Null if its voters do
         // not achieve that.
         "stage": status.stage().map(stage_name),
         "view": status.view.map(shown_view),
-        "drill": status.drill.map(|DrillStatus { drill, left, failed }| {
-            json!({ "drill": drill.as_str(), "seconds_left": left, "failed": failed })
-        }),
+        "drill": overview.region(&status.region).and_then(|region| region.drills.first()),
         "warnings": status.warnings,
         "degraded": degraded,
     })
@@ -146,9 +147,10 @@ fn shown_log(log: &AuditLogStatus) -> Value {
     })
 }
 
-fn shown_node(node: &NodeStatus) -> Value {
+fn shown_node(node: &NodeStatus, names: &MachineNames) -> Value {
     json!({
         "node": node.node.to_string(),
+        "machine": names.name(&node.node.to_string()),
         "region": node.region,
         "voter": node.voter,
         "address": node.address,

@@ -2,14 +2,17 @@
 
 use std::io::{self, Write};
 
-use exequatur_cluster::consensus::control::{ClusterStatus, DrillStatus, NodeStatus};
+use exequatur_cluster::consensus::control::{ClusterStatus, NodeStatus};
 use exequatur_exchange::comparison::Comparison;
 use exequatur_operator::manage::{
     ConfigurationOverview, LogoutClientOverview, NodeSummary, Overview, TransmitterOverview,
     TrialOverview,
 };
-use exequatur_operator::status::text::{describe_node, describe_region, printable, write_open};
+use exequatur_operator::status::text::{
+    describe_compared, describe_drill, describe_node, describe_region, printable, write_open,
+};
 use exequatur_platform::telemetry::health::Fault;
+use exequatur_policy::machine::MachineNames;
 use exequatur_server::node::rfc3339;
 
 use crate::{
@@ -22,6 +25,7 @@ pub(super) fn write(
     status: &ClusterStatus,
     overview: &Overview,
 ) -> io::Result<()> {
+    let names = overview.names();
     let width = overview.regions.iter().map(|it| it.region.len()).max().unwrap_or_default();
     for region in &overview.regions {
         writeln!(
@@ -30,16 +34,18 @@ pub(super) fn write(
             printable(&region.region),
             describe_region(region, overview)
         )?;
-        for (node, summary) in region.nodes.iter().filter(|_| region.silent_seconds.is_none()) {
-            if let Some(text) = describe_node(summary.as_ref(), region) {
-                writeln!(out, "{:width$}    node {node} {}", "", printable(&text))?;
+        for node in region.nodes.keys().filter(|_| region.silent_seconds.is_none()) {
+            if let Some(text) = describe_node(node, region) {
+                writeln!(out, "{:width$}    {} {}", "", names.label(node), printable(&text))?;
             }
         }
     }
-    writeln!(out, "\nthis is node {} of {}", status.node, printable(&status.region))?;
+    let name = names.name(&status.node.to_string()).map(|name| format!("{name}, "));
+    let name = name.unwrap_or_default();
+    writeln!(out, "\nthis is {name}node {} of {}", status.node, printable(&status.region))?;
     write_faults(out, &overview.faults)?;
     overview.agreements.iter().try_for_each(|open| write_open(open, out))?;
-    overview.configuration.iter().try_for_each(|it| write_configuration(out, it))?;
+    overview.configuration.iter().try_for_each(|it| write_configuration(out, it, &names))?;
     let heard = |at: Option<_>| {
         at.map_or_else(|| "not heard yet".to_owned(), |at| format!("last heard at {}", rfc3339(at)))
     };
@@ -49,9 +55,10 @@ pub(super) fn write(
     for TransmitterOverview { upstream, issuer, last_heard } in &overview.transmitters {
         writeln!(out, "security events of `{upstream}` from {issuer}: {}", heard(*last_heard))?;
     }
-    if let Some(DrillStatus { drill, left, failed }) = status.drill {
-        let failed = count_with_noun(failed, "request");
-        writeln!(out, "drill {drill}: {left} s left; {failed} failed for other reasons")?;
+    if let Some(region) = overview.region(&status.region) {
+        for drill in &region.drills {
+            writeln!(out, "drill {}: {}", drill.drill, describe_drill(drill, region, &names))?;
+        }
     }
     // Some repairs of a release wait for its level, so an update is not finished without it.
     let next_level = status.level.saturating_add(1);
@@ -88,39 +95,43 @@ pub(super) fn write_faults(out: &mut dyn Write, faults: &[Fault]) -> io::Result<
 fn write_configuration(
     out: &mut dyn Write,
     configuration: &ConfigurationOverview,
+    names: &MachineNames,
 ) -> io::Result<()> {
     if let Some(header) = &configuration.revision {
         let (number, at, operator) = (header.number, rfc3339(header.at), &header.operator);
         writeln!(out, "revision {number} of {at}, by {operator}")?;
     }
     for (node, how) in &configuration.other_files {
-        writeln!(out, "the files of node {node} {how}")?;
+        writeln!(out, "the files of {} {how}", names.label(node))?;
     }
-    let Some(TrialOverview { operator, share, withdrawn, comparison }) = &configuration.trial
-    else {
-        return Ok(());
-    };
+    let Some(trial) = &configuration.trial else { return Ok(()) };
+    let TrialOverview { operator, share, withdrawn, comparison, .. } = trial;
     match withdrawn {
         Some(why) => writeln!(out, "the candidate of {operator} was withdrawn: {why}")?,
         None => writeln!(out, "a candidate of {operator} {}", describe_share(*share))?,
     }
-    write_differences(comparison, out)
+    describe_compared(trial, names).iter().try_for_each(|line| writeln!(out, "{line}"))?;
+    write_differences(comparison, trial.gaps().next().is_none(), out)
 }
 
-/// Writes the differences in words.
-fn write_differences(comparison: &Comparison, out: &mut dyn Write) -> io::Result<()> {
+/// Writes the differences in words. `is_total` is false if the figures of a machine are missing.
+fn write_differences(
+    comparison: &Comparison,
+    is_total: bool,
+    out: &mut dyn Write,
+) -> io::Result<()> {
     let Comparison { compared, differences, unlisted } = comparison;
-    writeln!(out, "on this node, both have decided {}", count_with_noun(*compared, "request"))?;
     if *compared == 0 {
-        return writeln!(out, "nothing was compared: `exequatur plan` shows the change");
+        let nothing = if is_total { "nothing was compared" } else { "no comparison is known" };
+        return writeln!(out, "{nothing}: `exequatur plan` shows the change");
     }
     if differences.is_empty() {
         return writeln!(out, "there was no difference in these requests");
     }
     for counted in differences {
-        writeln!(out, "{:>8}  {}", counted.count, counted.difference)?;
+        writeln!(out, "{:>8}  {}", counted.count, printable(&counted.difference.to_string()))?;
         if !counted.examples.is_empty() {
-            writeln!(out, "          for example {}", counted.examples.join(", "))?;
+            writeln!(out, "          for example {}", printable(&counted.examples.join(", ")))?;
         }
     }
     if *unlisted > 0 {

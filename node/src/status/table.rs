@@ -9,15 +9,17 @@ use exequatur_cluster::consensus::control::{
     AuditLogStatus, ClusterStatus, NodeState, NodeStatus, RECOVER_ADVICE, TableStatus, ViewStatus,
 };
 use exequatur_core::time::UnixTime;
+use exequatur_ledger::membership::NodeId;
 use exequatur_operator::status::{
     Condition,
     text::{format_seconds, printable, role, survival},
 };
-use exequatur_policy::freshness::minutes_left;
+use exequatur_policy::{freshness::minutes_left, machine::MachineNames};
 
 use super::{super::output::count_with_noun, name, view_name};
 
-const HEAD: [&str; 8] = ["REGION", "NODE", "ROLE", "LAG", "SEEN", "BUILD", "LEVELS", "ADDRESS"];
+const HEAD: [&str; 9] =
+    ["REGION", "MACHINE", "NODE", "ROLE", "LAG", "SEEN", "BUILD", "LEVELS", "ADDRESS"];
 
 /// The share of a table in percent from which on it is listed.
 const PERCENT_LISTED: u64 = 10;
@@ -29,6 +31,7 @@ const UNKNOWN: &str = "-";
 pub(super) fn write_ledger(
     out: &mut dyn Write,
     status: &ClusterStatus,
+    names: &MachineNames,
     now: UnixTime,
 ) -> io::Result<()> {
     let ClusterStatus { cluster, epoch, level, node, region, term, .. } = status;
@@ -36,10 +39,10 @@ pub(super) fn write_ledger(
     writeln!(
         out,
         "answered by  {node} ({}), {} in term {term}",
-        printable(region),
+        place(*node, region, names),
         name(status.state)
     )?;
-    writeln!(out, "leader       {}", leader(status))?;
+    writeln!(out, "leader       {}", leader(status, names))?;
     writeln!(
         out,
         "log          last {}, committed {}, applied {}, snapshot {}, purged {}",
@@ -58,7 +61,7 @@ pub(super) fn write_ledger(
         writeln!(out, "revocations  {}", view_text(view))?;
     }
     writeln!(out)?;
-    rows(out, status)?;
+    rows(out, status, names)?;
     writeln!(out)?;
     for log in &status.audit_logs {
         let (region, ago) = (printable(&log.region), now.since(log.anchored_at));
@@ -77,16 +80,18 @@ pub(super) fn write_ledger(
 pub(super) fn write_verdict(
     out: &mut dyn Write,
     status: &ClusterStatus,
+    names: &MachineNames,
     degraded: &[Condition],
 ) -> io::Result<()> {
     for NodeStatus { node, region, problem, .. } in &status.nodes {
         if let Some(problem) = problem {
             let (region, problem) = (printable(region), printable(problem));
             let verb = if status.leader == Some(*node) { "cannot lead" } else { "does not follow" };
-            writeln!(out, "node {node} ({region}) {verb}: {problem}")?;
+            let machine = names.label(&node.to_string());
+            writeln!(out, "{machine} ({region}) {verb}: {problem}")?;
         }
     }
-    writeln!(out, "{}", survival(status))?;
+    writeln!(out, "{}", survival(status, names))?;
     for condition in degraded {
         writeln!(out, "degraded: {}", condition.as_str())?;
     }
@@ -94,17 +99,23 @@ pub(super) fn write_verdict(
         writeln!(out, "Start the voters that do not run. {RECOVER_ADVICE}")?;
     }
     for warning in &status.warnings {
-        writeln!(out, "warning: {}", printable(warning))?;
+        writeln!(out, "warning: {}", names.annotate(&printable(warning)))?;
     }
     Ok(())
 }
 
-fn leader(status: &ClusterStatus) -> String {
+fn leader(status: &ClusterStatus, names: &MachineNames) -> String {
     let Some(leader) = status.leader else { return "none known".to_owned() };
     match status.nodes.iter().find(|node| node.node == leader) {
-        Some(node) => format!("{leader} ({})", printable(&node.region)),
+        Some(node) => format!("{leader} ({})", place(leader, &node.region, names)),
         None => leader.to_string(),
     }
+}
+
+/// Returns the region of a node, after the name of its machine if that is known.
+fn place(node: NodeId, region: &str, names: &MachineNames) -> String {
+    let name = names.name(&node.to_string()).map(|name| format!("{name} in "));
+    name.unwrap_or_default() + &printable(region)
 }
 
 /// Lists the tables of the ledger that fill up.
@@ -133,11 +144,11 @@ fn view_text(view: &ViewStatus) -> String {
     format!("{age}: {}{left}", view_name(view.state))
 }
 
-fn rows(out: &mut dyn Write, status: &ClusterStatus) -> io::Result<()> {
+fn rows(out: &mut dyn Write, status: &ClusterStatus, names: &MachineNames) -> io::Result<()> {
     let mut nodes: Vec<&NodeStatus> = status.nodes.iter().collect();
     nodes.sort_by(|a, b| (&a.region, a.node).cmp(&(&b.region, b.node)));
     let mut rows = vec![HEAD.map(str::to_owned)];
-    rows.extend(nodes.into_iter().map(|node| row(status, node)));
+    rows.extend(nodes.into_iter().map(|node| row(status, node, names)));
     let mut widths = [0; HEAD.len()];
     for row in &rows {
         for (width, cell) in widths.iter_mut().zip(row) {
@@ -151,10 +162,11 @@ fn rows(out: &mut dyn Write, status: &ClusterStatus) -> io::Result<()> {
     Ok(())
 }
 
-fn row(status: &ClusterStatus, node: &NodeStatus) -> [String; HEAD.len()] {
+fn row(status: &ClusterStatus, node: &NodeStatus, names: &MachineNames) -> [String; HEAD.len()] {
     let unknown = || UNKNOWN.to_owned();
     [
         printable(&node.region),
+        names.name(&node.node.to_string()).map_or_else(unknown, ToString::to_string),
         node.node.to_string(),
         role(status.leader, node).to_owned(),
         lag(status, node).map_or_else(unknown, |lag| lag.to_string()),

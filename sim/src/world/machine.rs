@@ -182,6 +182,11 @@ impl MemberMachine for SimulatedHost {
 }
 
 impl Machine for SimulatedHost {
+    fn host_name(&self) -> Option<String> {
+        // The size of a message must not depend on the computer that runs the world.
+        Some("simulated".to_owned())
+    }
+
     async fn listen_for_operators(
         &self,
         _: AdminEndpoint,

@@ -333,13 +333,14 @@ impl Revisions {
         }
         let (mut warnings, mut silent) = (Vec::new(), Vec::new());
         for (node, machine) in self.machines.running() {
+            let label = self.label(node);
             match machine.answers.get(&number) {
                 Some(Ok(found)) => {
-                    warnings.extend(found.iter().map(|it| format!("node {node}: {it}")));
+                    warnings.extend(found.iter().map(|it| format!("{label}: {it}")));
                 }
                 Some(Err(fault)) => {
                     return Err(refused(format!(
-                        "nothing was changed: node {node} cannot apply it: {fault}"
+                        "nothing was changed: {label} cannot apply it: {fault}"
                     )));
                 }
                 None => silent.push(node.clone()),
@@ -414,11 +415,12 @@ impl Revisions {
         let all = std::iter::once((&self.machines.own, &self.state)).chain(self.machines.running());
         for (node, machine) in all {
             outcome.machines += 1;
+            let label = self.label(node);
             match &machine.fault {
                 _ if machine.head < note => outcome.pending.push(format!(
-                    "node {node} has not confirmed it. If it runs, it loads it as soon as it can read the database"
+                    "{label} has not confirmed it. If it runs, it loads it as soon as it can read the database"
                 )),
-                Some(fault) => outcome.pending.push(format!("node {node} refuses clients: {fault}")),
+                Some(fault) => outcome.pending.push(format!("{label} refuses clients: {fault}")),
                 None => outcome.confirmed += 1,
             }
         }
@@ -466,6 +468,11 @@ impl Revisions {
         let current = self.loaded.as_ref().filter(|loaded| Some(loaded.note) == note);
         let trial = current.and_then(|loaded| loaded.trial.as_ref());
         let Some(why) = trial.and_then(|(_, trial)| trial.exceeded_limit()) else { return };
+        // The numbers are not the region's: `exequatur_policy::rollout` says why.
+        let why = match self.machines.running().next() {
+            Some(_) => format!("{why}, on {}", self.label(&self.machines.own)),
+            None => why,
+        };
         let Some((before, head, candidate)) = self.withdrawn_head(why.clone()) else { return };
         // After a failure, the next round tries again.
         if let Ok(Some(_)) = self.replace_head(before, &head).await {

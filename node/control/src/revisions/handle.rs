@@ -1,6 +1,6 @@
 //! The operators' access to the task that follows revisions.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use exequatur_operator::{
     AdminError, Cause, RecordedAction,
@@ -14,7 +14,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::{oneshot, watch};
 
 use super::{
-    Revisions,
+    NotedMachine, Revisions,
     queue::{Entrance, Job, Lane, unless},
     roles::{unknown_roles, without_foreign_path},
 };
@@ -27,10 +27,12 @@ pub struct RevisionsHandle {
     pub(super) requests: Entrance<Job>,
     pub(super) overview: watch::Receiver<ConfigurationOverview>,
     pub(super) roles: watch::Receiver<Option<Arc<Roles>>>,
+    pub(super) noted: watch::Receiver<BTreeMap<String, NotedMachine>>,
 }
 
 impl RevisionsHandle {
-    /// Returns what the node has loaded, as of the last half second.
+    /// Returns what the node has loaded, as of the last half second. A trial has only the figures of this
+    /// machine.
     #[must_use]
     pub fn overview(&self) -> ConfigurationOverview {
         self.overview.borrow().clone()
@@ -43,6 +45,12 @@ impl RevisionsHandle {
     /// The machine knows that it lacks the revision in force.
     pub fn roles(&self) -> Result<Arc<Roles>, AdminError> {
         self.roles.borrow().clone().ok_or_else(unknown_roles)
+    }
+
+    /// Returns what the notes say of the region's machines, by node id.
+    #[must_use]
+    pub fn machines(&self) -> BTreeMap<String, NotedMachine> {
+        self.noted.borrow().clone()
     }
 
     /// Compares a source with the revision in force. This opens no file that the source names and calls

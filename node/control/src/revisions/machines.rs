@@ -4,12 +4,18 @@
 //! A machine renews its note every few seconds. Others measure its silence with their own clocks,
 //! because the wall clocks of two machines may differ.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use exequatur_core::time::UnixTime;
 use exequatur_exchange::signals::Contacts;
 use exequatur_issuance::drills::DrillOutcome;
-use exequatur_policy::revision::{Fingerprint, MachineSettings};
+use exequatur_policy::{
+    machine::{MachineName, MachineNames},
+    revision::{Fingerprint, MachineSettings},
+};
 use exequatur_store::Note;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -20,11 +26,21 @@ const PREFIX: &str = "machine ";
 const RENEW_EVERY: Duration = Duration::from_secs(5);
 /// The silence after which a machine counts as stopped.
 const STOPPED_AFTER: Duration = Duration::from_secs(15);
+/// The maximum number of machines, and of newcomers of each, that a node describes to others. They keep
+/// its summary below the size that other nodes read.
+const NOTED_MAX: usize = 32;
+const NEWCOMERS_MAX: usize = 8;
 
 /// What a machine tells the others at once when it changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct MachineState {
+    /// The name of the machine. It is checked where it is used, so that a false one spoils no note.
+    pub(super) name: Option<String>,
+    /// The ids of the region's nodes in its ledger, once it is one of them.
+    pub(super) members: Option<BTreeSet<String>>,
+    /// The time until which a drill is about to stop it. It cannot be asked meanwhile.
+    pub(super) stopped_until: Option<UnixTime>,
     /// The revision of the note of the head that it has loaded, or has failed to load.
     pub(super) head: u64,
     /// The reason why it does not serve the revision in force.
@@ -55,6 +71,18 @@ pub(super) struct MachineNote {
     #[serde(flatten)]
     pub(super) contacts: Contacts,
     pub(super) last_drill: Option<DrillOutcome>,
+}
+
+/// What the last note of a machine says of it. That outlasts the machine, and a restart of the others.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NotedMachine {
+    /// Its name, which is not checked.
+    pub name: Option<String>,
+    /// The ids of the nodes that have joined the region since that note. 0.2.0 notes no members.
+    pub newcomers: Option<BTreeSet<String>>,
+    /// The time until which a drill has stopped it.
+    pub stopped_until: Option<UnixTime>,
 }
 
 /// The last note of each machine.
@@ -97,6 +125,34 @@ impl Machines {
         let runs = |known: &SeenNote| known.seen.is_some_and(|at| at.elapsed() < STOPPED_AFTER);
         let others = self.notes.iter().filter(move |(node, it)| **node != self.own && runs(it));
         others.map(|(node, known)| (node, &known.note.state))
+    }
+
+    /// Returns what the notes say of the region's `members`, by node id.
+    pub(super) fn noted(&self, members: &BTreeSet<String>) -> BTreeMap<String, NotedMachine> {
+        let noted = members.iter().filter_map(|node| {
+            let state = &self.notes.get(node)?.note.state;
+            let newcomers =
+                |known| members.difference(known).take(NEWCOMERS_MAX).cloned().collect();
+            let machine = NotedMachine {
+                name: state.name.clone().filter(|name| MachineName::new(name).is_ok()),
+                newcomers: state.members.as_ref().map(newcomers),
+                stopped_until: state.stopped_until,
+            };
+            Some((node.clone(), machine))
+        });
+        noted.take(NOTED_MAX).collect()
+    }
+
+    /// Returns the words for a machine that runs, in a message. `own` is the state of this one.
+    pub(super) fn label(&self, node: &str, own: &MachineState) -> String {
+        let mut names = MachineNames::default();
+        for (node, state) in self.running().chain([(&self.own, own)]) {
+            if let Some(name) = state.name.as_ref().and_then(|name| MachineName::new(name).ok()) {
+                // All of them are of one region, so its name is never a part of a label.
+                names.insert(node.clone(), String::new(), name);
+            }
+        }
+        names.label(node)
     }
 
     /// Returns the uses of secrets at all machines, also at those that have stopped.

@@ -29,14 +29,14 @@ use std::{
 };
 
 use exequatur_audit::{AuditRecord, Event};
-use exequatur_core::fixed::FixedBytes;
+use exequatur_core::{fixed::FixedBytes, time::Ttl};
 use exequatur_exchange::signals::Contacts;
 use exequatur_issuance::{audit::AuditLog, drills::Drills};
 use exequatur_ledger::PolicyVersion;
 use exequatur_membership::{LoadedConfig, OwnConfiguration, RegionSource};
 use exequatur_operator::{
     AdminError, Recorder,
-    manage::{ConfigurationOverview, TrialOverview},
+    manage::{ConfigurationOverview, TrialOverview, TrialPart},
 };
 use exequatur_platform::{
     clock::every,
@@ -47,6 +47,8 @@ use exequatur_platform::{
 };
 use exequatur_policy::{
     client::ClientAuth,
+    drill::Drill,
+    machine::{FigureGap, MachineName},
     operator::Roles,
     revision::{
         Fingerprint, Head, MachineSettings, RevisionContent, RevisionHeader, secret_fingerprint,
@@ -68,6 +70,7 @@ use crate::{
     sealed_store::{SealedError, SealedStore, with_deadline},
 };
 pub use handle::RevisionsHandle;
+pub use machines::NotedMachine;
 pub use saved::SavedRevision;
 
 /// The interval at which the notes are read.
@@ -93,6 +96,8 @@ pub struct StartingRevision {
 
 /// The dependencies of the task.
 pub struct RevisionParts {
+    /// The name of the machine, which its note tells the others.
+    pub name: Option<MachineName>,
     /// The node that serves the revisions.
     pub installer: Arc<dyn Installer>,
     /// The ledger, which knows the number of the revision in force if the database loses it.
@@ -156,6 +161,7 @@ pub struct Revisions {
     overview: latest::Sender<ConfigurationOverview>,
     /// The roles of the revision in force, or `None` while this machine does not know them.
     roles: latest::Sender<Option<Arc<Roles>>>,
+    noted: latest::Sender<BTreeMap<String, NotedMachine>>,
 }
 
 /// A content that this machine can serve.
@@ -175,6 +181,8 @@ struct Loaded {
     candidate: Option<RevisionHeader>,
     /// That candidate, if this node has tried it.
     trial: Option<(Arc<Candidate>, Arc<Trial>)>,
+    /// True if that trial had begun before this node started.
+    has_missed_trial: bool,
 }
 
 impl Revisions {
@@ -196,7 +204,10 @@ impl Revisions {
             source,
             archive,
             machines: Machines::new(parts.ledger.own().node.to_string()),
-            state: MachineState::default(),
+            state: MachineState {
+                name: parts.name.as_ref().map(ToString::to_string),
+                ..MachineState::default()
+            },
             head: None,
             is_behind_ledger: false,
             loaded: None,
@@ -214,6 +225,7 @@ impl Revisions {
             asked: AskedChecks::default(),
             overview: latest::Sender::default(),
             roles: latest::Sender::default(),
+            noted: latest::Sender::default(),
             parts,
         })
     }
@@ -225,6 +237,7 @@ impl Revisions {
             requests: self.requests.entrance.clone(),
             overview: self.overview.subscribe(),
             roles: self.roles.subscribe(),
+            noted: self.noted.subscribe(),
         }
     }
 
@@ -237,10 +250,13 @@ impl Revisions {
     /// Follows revisions and files, and answers operators. Never returns.
     pub async fn run(mut self: Box<Self>) -> Infallible {
         let (mut due, reload) = (every(POLL_INTERVAL), Arc::clone(&self.source.reload));
+        let mut drill = self.parts.observations.drills.changes();
         loop {
             tokio::select! {
                 biased;
                 _ = due.tick(), if !self.requests.has_rollback() => {}
+                // A drill may stop the node within a second, and its note must say so by then.
+                Ok(()) = drill.changed() => {}
                 () = reload.notified() => self.watch.reload(),
                 Some(ended) = self.asked.running.join_next() => self.take_answer(ended),
                 Some((lane, job)) = self.requests.next() => {
@@ -306,6 +322,7 @@ impl Revisions {
             note_read();
         }
         self.read_files().await;
+        self.follow_members();
         if read.is_ok() {
             self.restore().await;
             self.answer_checks();
@@ -394,6 +411,8 @@ impl Revisions {
             None => None,
         };
         let earlier = self.loaded.as_ref().filter(|loaded| loaded.candidate == candidate);
+        let has_missed_trial =
+            earlier.map_or(self.loaded.is_none(), |loaded| loaded.has_missed_trial);
         let mut trial = earlier.and_then(|loaded| loaded.trial.clone());
         if let Some((running, header)) = head.running_trial().zip(candidate.as_ref()) {
             let tried = self.candidate(header.content).await?;
@@ -407,8 +426,15 @@ impl Revisions {
         self.parts.installer.install(head.number, Arc::clone(&revision.prepared), running).await?;
         let clients = Arc::new(revision.prepared.policy().client_numbers.clone());
         self.served = revision;
-        let loaded =
-            Loaded { note, head: head.clone(), header: header.clone(), clients, candidate, trial };
+        let loaded = Loaded {
+            note,
+            head: head.clone(),
+            header: header.clone(),
+            clients,
+            candidate,
+            trial,
+            has_missed_trial,
+        };
         let before = self.loaded.replace(loaded).map(|before| before.head.revision);
         self.retain_secret_uses();
         // The record of the start names the first revision.
@@ -529,6 +555,29 @@ impl Revisions {
         self.restored_at = Some(Instant::now());
     }
 
+    /// Updates what this machine notes of the region's members and of its drill, and what the notes say of
+    /// the others.
+    fn follow_members(&mut self) {
+        let region = self.parts.ledger.own().region;
+        let ledger = self.parts.ledger.ledger();
+        let members = ledger.members().filter(|(_, row)| row.region == region);
+        let members: BTreeSet<String> = members.map(|(node, _)| node.to_string()).collect();
+        self.noted.send_replace(self.machines.noted(&members));
+        self.state.members = members.contains(&self.machines.own).then_some(members);
+        let drill = self.parts.observations.drills.current();
+        let stopping = drill.filter(|running| running.plan.drill == Drill::LeaderLoss);
+        // The node stops a second after the beginning.
+        let end =
+            |length: Ttl| self.parts.seams.clock.now().plus(length).plus(Ttl::from_seconds(1));
+        self.state.stopped_until = stopping
+            .map(|running| self.state.stopped_until.unwrap_or_else(|| end(running.plan.length)));
+    }
+
+    /// Returns the words for a machine that runs, in a message.
+    fn label(&self, node: &str) -> String {
+        self.machines.label(node, &self.state)
+    }
+
     async fn write_note(&mut self) {
         let Observations { secret_uses, contacts, drills } = &self.parts.observations;
         let store = &self.parts.sealed.store;
@@ -597,15 +646,19 @@ impl Revisions {
         self.overview.send_replace(ConfigurationOverview {
             revision: Some(loaded.header.clone()),
             other_files: other_files.collect(),
-            trial: trial.map(|(trial, header)| TrialOverview {
-                operator: header.operator.clone(),
-                share: trial.share,
-                withdrawn: trial.withdrawn.clone(),
-                comparison: loaded
-                    .trial
-                    .as_ref()
-                    .map(|(_, it)| it.comparison())
-                    .unwrap_or_default(),
+            trial: trial.map(|(trial, header)| {
+                let comparison = loaded.trial.as_ref().map(|(_, tried)| tried.comparison());
+                let comparison = comparison.unwrap_or_default();
+                let gap = loaded.has_missed_trial.then_some(FigureGap::Restarted);
+                let part = TrialPart { compared: comparison.compared, gap };
+                TrialOverview {
+                    operator: header.operator.clone(),
+                    share: trial.share,
+                    withdrawn: trial.withdrawn.clone(),
+                    candidate: trial.candidate,
+                    comparison,
+                    machines: [(self.machines.own.clone(), part)].into(),
+                }
             }),
         });
     }

@@ -77,7 +77,8 @@ pub(super) fn unusable(fault: impl std::fmt::Display) -> AdminError {
 impl Revisions {
     pub(super) async fn secret_uses(&mut self, client: &str) -> Result<SecretUses, AdminError> {
         // Each answer comes in a new note, which has the latest uses.
-        let (_, silent_nodes) = self.check_everywhere(self.served.digest).await?;
+        let (_, silent) = self.check_everywhere(self.served.digest).await?;
+        let silent_machines = silent.iter().map(|node| self.label(node)).collect();
         let found = self.served.prepared.policy().clients.get(&ClientId::new(client));
         let Some(ClientAuth::Secret { hashes, .. }) = found.map(|client| &client.auth) else {
             return Err(refused(format!(
@@ -88,7 +89,7 @@ impl Revisions {
         uses.extend(self.machines.secret_uses());
         let uses = uses.all();
         let last_used = hashes.iter().map(|hash| uses.get(&secret_fingerprint(hash)).copied());
-        Ok(SecretUses { last_used: last_used.collect(), silent_nodes })
+        Ok(SecretUses { last_used: last_used.collect(), silent_machines })
     }
 
     pub(super) async fn unchecked_plan(&mut self, mut source: Source) -> Result<Plan, AdminError> {

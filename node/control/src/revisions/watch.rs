@@ -204,7 +204,7 @@ impl Revisions {
             self.machines.running().find(|(_, it)| it.files != Some(Ok(files.values)))
         {
             self.watch.agreed_at = None;
-            return Round::Waiting(format!("node {node} has other files"));
+            return Round::Waiting(format!("{} has other files", self.label(node)));
         }
         let before = self.machines.running().filter(|(node, _)| **node < self.machines.own).count();
         let turn = SETTLED_AFTER * (u32::try_from(before).unwrap_or_default() + 1);

@@ -63,6 +63,8 @@ pub(crate) fn write(tables: Tables<'_>, around: Surroundings<'_>) -> Result<Node
     let (name, mut file) = (tables.site.name, RegionFile::new(tables.site, around.upstream)?);
     let directory = tables.shared.join(name);
     "demo".clone_into(&mut file.federation);
+    // All regions are on one host, whose name would not tell them apart.
+    file.name = Some(format!("{name}-1"));
     file.tls = around.authority.is_some();
     file.issuer = match file.tls {
         true => format!("https://localhost:{}/{name}", file.public.port()),

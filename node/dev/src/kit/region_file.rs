@@ -33,6 +33,8 @@ pub struct Region {
 pub struct RegionFile {
     /// The region of the machine.
     pub region: Region,
+    /// The name of the machine, or `None` for that of the host. 0.2.0 does not know the key.
+    pub name: Option<String>,
     /// `iss` of the region's tokens.
     pub issuer: String,
     /// The name of the federation.
@@ -78,6 +80,7 @@ impl RegionFile {
         let port = || free_port().map_err(KitError::Listen);
         Ok(Self {
             region,
+            name: None,
             issuer: format!("https://{}.id.example", region.name),
             federation: "example".to_owned(),
             max_rtt_ms: 20,
@@ -110,6 +113,9 @@ impl RegionFile {
             writeln!(f, "peer       = \"{peer}\"")?;
         }
         writeln!(f, "\n[cluster]\ndirectory = \"cluster\"\nanchor    = \"anchor/node\"")?;
+        if let Some(name) = &self.name {
+            writeln!(f, "name      = \"{name}\"")?;
+        }
         match &self.address {
             Some(address) => writeln!(f, "address   = \"{address}\""),
             None => Ok(()),

@@ -4,9 +4,10 @@ use exequatur_cluster::consensus::control::{
     ClusterStatus, NodeState, Stage, StandInStatus, ViewState, VoterCheck,
 };
 use exequatur_core::time::UnixTime;
+use exequatur_policy::machine::Absence;
 use serde::Serialize;
 
-use crate::manage::Overview;
+use crate::manage::{Overview, RegionOverview};
 
 /// The maximum age in seconds of the newest time in the ledger. An idle region proposes the time
 /// every 30 s, and clocks may differ by 60 s. The remaining 30 s are for elections.
@@ -38,6 +39,8 @@ pub enum Condition {
     RegionLost,
     /// A node of a region in service does not meet a condition of `/readyz`.
     NodeFails,
+    /// A machine of a region in service does not answer, and no other one has replaced it.
+    MachineSilent,
 }
 
 impl Condition {
@@ -82,9 +85,14 @@ impl Condition {
             || serving().filter(|it| it.silent_seconds.is_none()).flat_map(|it| it.nodes.values());
         let fails = overview.faults.iter().any(|fault| !fault.is_met)
             || heard().flatten().any(|node| !node.failed.is_empty());
+        // A replaced machine does not count, because this exit code is the gate of a replacement.
+        let lacks_machine = |region: &RegionOverview| {
+            region.absences.values().any(|absence| *absence == Absence::Missing)
+        };
         let found = [
             serving().any(|region| region.silent_seconds.is_some()).then_some(Self::RegionLost),
             fails.then_some(Self::NodeFails),
+            serving().any(lacks_machine).then_some(Self::MachineSilent),
         ];
         found.into_iter().flatten()
     }
@@ -95,6 +103,9 @@ impl Condition {
         match self {
             Self::RegionLost => "a region in service is silent, so its users may get no tokens",
             Self::NodeFails => "a node cannot serve all requests",
+            Self::MachineSilent => {
+                "a machine does not answer: start its node, replace it, or run `exequatur node remove`"
+            }
             Self::NoLeader => "no leader: revocations and other proposals wait",
             Self::ReducedSurvival => "the loss of one region or machine can stop the federation",
             Self::SilentRegion => {
@@ -230,6 +241,19 @@ mod tests {
         }
         let all = of(|s| (s.leader, s.survives_any_region) = (None, false), 9_999);
         assert_eq!(all, [Condition::NoLeader, Condition::ReducedSurvival, Condition::Stale]);
+    }
+
+    #[test]
+    fn a_silent_machine_degrades_its_region_even_without_a_vote() {
+        let of = |serves, absence| {
+            let absences = [("4".to_owned(), absence)].into();
+            let region = RegionOverview { serves, absences, ..RegionOverview::default() };
+            let overview = Overview { regions: vec![region], ..Overview::default() };
+            Condition::find_all(&healthy_status(), &overview, UnixTime::from_seconds(1_000))
+        };
+        assert_eq!(of(true, Absence::Missing), [Condition::MachineSilent]);
+        assert_eq!(of(true, Absence::Replaced), []);
+        assert_eq!(of(false, Absence::Missing), [], "operators have dealt with the region");
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 
 use exequatur_cluster::consensus::control::{ClusterStatus, NodeStatus};
 use exequatur_core::time::UnixTime;
+use exequatur_policy::machine::{Absence, MachineName, MachineNames};
 use jiff::Timestamp;
 use minijinja::{Environment, UndefinedBehavior, value::Serde};
 use serde_json::{Value, json};
@@ -14,7 +15,8 @@ use super::{
     drawing::Drawing,
     next_command,
     text::{
-        describe_node, describe_region, format_duration, format_seconds, role, survival, write_open,
+        describe_compared, describe_drill, describe_node, describe_region, format_duration,
+        format_seconds, role, survival, write_open,
     },
 };
 use crate::manage::{OpenAgreement, Overview, RegionOverview};
@@ -58,41 +60,52 @@ impl Observation {
             write_open(open, &mut approvals).ok();
         }
         let conditions = Condition::find_all(status, overview, *at);
+        let names = overview.names();
+        let last_drill = overview.last_drill.as_ref();
         let values = json!({
             "region": status.region,
-            "node": status.node.to_string(),
+            "machine": names.label(&status.node.to_string()),
             "version": env!("CARGO_PKG_VERSION"),
             "at": at,
             "is_outdated": now.since(*at) > OUTDATED_SECONDS,
             "refreshes": refreshes,
             "is_degraded": !conditions.is_empty(),
-            "problems": self.problems(&conditions),
+            "problems": self.problems(&conditions, &names),
             "next": next_command(status, overview),
-            "survival": survival(status),
+            "survival": survival(status, &names),
             "drawing": Drawing::new(overview),
             "regions": overview.regions.iter().map(|it| self.region(it)).collect::<Value>(),
             "borders": overview.borders,
             "keys": overview.signing_keys,
             "revision": revision.map(|it| json!({ "number": it.number, "at": it.at })),
-            "has_trial": trial.is_some_and(|trial| trial.withdrawn.is_none()),
+            "trial": trial.filter(|trial| trial.withdrawn.is_none()).map(|trial| json!({
+                "lines": describe_compared(trial, &names),
+                "differences": trial.comparison.difference_count(),
+            })),
             "approvals": String::from_utf8_lossy(&approvals).lines().collect::<Value>(),
             "transmitters": overview.transmitters,
             "logout_clients": overview.logout_clients,
-            "last_drill": overview.last_drill,
+            "last_drill": last_drill,
+            "last_drill_on": last_drill.and_then(|drill| Some(names.label(drill.node.as_ref()?))),
         });
         // The name makes the library escape every value.
         TEMPLATES.render_named_str("page.html", include_str!("page.html"), Serde(&values))
     }
 
     /// Returns what is wrong: first with regions, then with the federation, then with this node.
-    fn problems(&self, conditions: &[Condition]) -> Vec<String> {
+    fn problems(&self, conditions: &[Condition], names: &MachineNames) -> Vec<String> {
         let Self { status, overview, .. } = self;
         let with_tone = |tone| overview.regions.iter().filter(move |it| self.state(it).0 == tone);
         let amiss = with_tone("bad").chain(with_tone("warn"));
         let regions = amiss.map(|it| format!("{}: {}", it.region, describe_region(it, overview)));
-        let drill = status.drill.map(|it| {
-            format!("the drill `{}` runs here for {} more", it.drill, format_duration(it.left))
+        let drills = overview.regions.iter().flat_map(|region| {
+            region.drills.iter().map(move |drill| {
+                let state = describe_drill(drill, region, names);
+                format!("the drill `{}` runs in {}: {state}", drill.drill, region.region)
+            })
         });
+        let absences = overview.regions.iter().flat_map(|region| &region.absences);
+        let silent = absences.filter(|(_, absence)| **absence == Absence::Missing);
         let voters = status.leader.is_none().then(|| "start the voters that do not run".to_owned());
         let waits = |open: &&OpenAgreement| open.unapproved().is_some_and(|it| !it.is_rejected);
         let approvals = overview.agreements.iter().filter(waits);
@@ -100,15 +113,15 @@ impl Observation {
         let faults = overview.faults.iter().filter(|fault| fault.name != "regions");
         let warnings = status.warnings.iter().filter(|it| !it.ends_with(" stands in for it"));
         let files = overview.configuration.iter().flat_map(|it| &it.other_files);
-        drill
-            .into_iter()
+        drills
             .chain(voters)
             .chain(regions)
+            .chain(silent.map(|(node, _)| format!("{} does not answer", names.label(node))))
             .chain(conditions.iter().map(|condition| condition.as_str().to_owned()))
             .chain(approvals.map(|open| format!("a change of {} waits for approval", open.region)))
             .chain(faults.map(|fault| format!("this node, `{}`: {}", fault.name, fault.reason)))
-            .chain(warnings.cloned())
-            .chain(files.map(|(node, how)| format!("the files of node {node} {how}")))
+            .chain(warnings.map(|warning| names.annotate(warning)))
+            .chain(files.map(|(node, how)| format!("the files of {} {how}", names.label(node))))
             .collect()
     }
 
@@ -169,8 +182,9 @@ impl Observation {
         let summary = region.nodes.get(&node.node.to_string()).and_then(Option::as_ref);
         json!({
             "id": node.node.to_string(),
+            "name": region.names.get(&node.node.to_string()).map(MachineName::as_str),
             "role": role(self.status.leader, node),
-            "problem": describe_node(summary, region).or_else(|| node.problem.clone()),
+            "problem": describe_node(&node.node.to_string(), region).or_else(|| node.problem.clone()),
             "view": summary.map(|it| view_age(it.view_age_ms)),
             "revision": summary.and_then(|it| it.revision),
             "build": node.build.map(|build| build.to_string()),

@@ -8,9 +8,16 @@ use std::{
 use exequatur_cluster::consensus::control::{ClusterStatus, NodeStatus, Stage, VoterCheck};
 use exequatur_core::region::RegionId;
 use exequatur_ledger::membership::NodeId;
-use exequatur_policy::agreement::{Awaited, Proposal};
+use exequatur_policy::{
+    agreement::{Awaited, Proposal},
+    drill::Drill,
+    machine::MachineNames,
+};
+use jiff::Timestamp;
 
-use crate::manage::{NodeSummary, OpenAgreement, Overview, RegionOverview, Subject};
+use crate::manage::{
+    DrillOverview, OpenAgreement, Overview, RegionOverview, Subject, TrialOverview,
+};
 
 /// Describes whether a region serves, which of its nodes answer, and its stand-ins.
 #[must_use]
@@ -47,13 +54,87 @@ pub fn describe_region(region: &RegionOverview, overview: &Overview) -> String {
             None => Some(format!("its stand-in {stand_in} does not answer")),
         });
     }
+    parts.extend(region.drills.iter().map(|drill| format!("in the drill {}", drill.drill)));
     printable(&parts.join("; "))
+}
+
+/// Describes until when a drill runs and on which machines, after its name.
+#[must_use]
+pub fn describe_drill(
+    drill: &DrillOverview,
+    region: &RegionOverview,
+    names: &MachineNames,
+) -> String {
+    let Some((left, until)) = drill.seconds_left.zip(drill.until) else {
+        return "its end is unknown: the region is returning, or the drill's machine is silent or runs an \
+                older release"
+            .to_owned();
+    };
+    let until = Timestamp::from_second(until.seconds().try_into().unwrap_or(i64::MAX));
+    let until = until.unwrap_or(Timestamp::MAX);
+    let mut parts =
+        vec![format!("{left} s left, until {until}, on {}", labels(&drill.nodes, names))];
+    let others = region.nodes.keys().filter(|node| {
+        !drill.nodes.contains(node) && !drill.uncounted.contains(node) && !region.is_replaced(node)
+    });
+    if drill.drill == Drill::Evacuation.as_str() && others.clone().next().is_some() {
+        parts.push(format!("not started on {}", labels(others, names)));
+    }
+    // The machine that counts is the one that this drill stops.
+    if drill.drill != Drill::LeaderLoss.as_str() {
+        let uncounted = labels(&drill.uncounted, names);
+        let without = if uncounted.is_empty() {
+            String::new()
+        } else {
+            format!(", not counting {uncounted}")
+        };
+        let failed = count_with_noun(drill.failed, "request");
+        parts.push(format!("{failed} failed for other reasons{without}"));
+    }
+    parts.join("; ")
+}
+
+/// Says how many requests the revision in force and the candidate have both decided, and whose are
+/// missing, in a line each. It names no client and no request.
+#[must_use]
+pub fn describe_compared(trial: &TrialOverview, names: &MachineNames) -> Vec<String> {
+    let requests = count_with_noun(trial.comparison.compared, "request");
+    let is_total = trial.gaps().next().is_none();
+    let mut sum = if is_total {
+        format!("in the region, both have decided {requests}")
+    } else {
+        format!("both have decided at least {requests}")
+    };
+    let counted = trial.machines.iter().filter(|(_, part)| part.compared > 0 || part.gap.is_none());
+    let mut counted: Vec<_> =
+        counted.map(|(node, part)| (names.label(node), part.compared)).collect();
+    counted.sort();
+    if trial.machines.len() > 1 && !counted.is_empty() {
+        let parts = counted.iter().map(|(machine, compared)| format!("{compared} on {machine}"));
+        sum = format!("{sum}: {}", Vec::from_iter(parts).join(", "));
+    }
+    let gaps = trial
+        .gaps()
+        .map(|(node, gap)| format!("figures are missing: {} {}", names.label(node), gap.as_str()));
+    std::iter::once(sum).chain(gaps).collect()
+}
+
+/// Lists machines by the ids of their nodes, in the order of their labels.
+#[must_use]
+pub fn labels<'n>(nodes: impl IntoIterator<Item = &'n String>, names: &MachineNames) -> String {
+    let mut labels: Vec<String> = nodes.into_iter().map(|node| names.label(node)).collect();
+    labels.sort();
+    labels.join(", ")
 }
 
 /// Describes a node that does not answer, fails a condition, or has an earlier revision.
 #[must_use]
-pub fn describe_node(summary: Option<&NodeSummary>, region: &RegionOverview) -> Option<String> {
-    let Some(summary) = summary else { return Some("does not answer".to_owned()) };
+pub fn describe_node(node: &str, region: &RegionOverview) -> Option<String> {
+    let Some(Some(summary)) = region.nodes.get(node) else {
+        let replaced =
+            if region.is_replaced(node) { ", and another machine has joined since" } else { "" };
+        return Some(format!("does not answer{replaced}"));
+    };
     let failed = summary.failed.iter();
     let failed =
         failed.map(|(name, seconds)| format!("fails `{name}` for {}", format_duration(*seconds)));
@@ -65,7 +146,7 @@ pub fn describe_node(summary: Option<&NodeSummary>, region: &RegionOverview) -> 
 
 /// Describes what the federation survives.
 #[must_use]
-pub fn survival(status: &ClusterStatus) -> String {
+pub fn survival(status: &ClusterStatus, names: &MachineNames) -> String {
     match status.stage() {
         Some(Stage::OneMachine) => {
             return "one machine: keep a backup of its database and its keys".to_owned();
@@ -79,8 +160,9 @@ pub fn survival(status: &ClusterStatus) -> String {
             );
         }
         Some(Stage::OneVoter(node)) => {
+            let machine = names.label(&node.to_string());
             return format!(
-                "node {node} decides: its loss stops revocations, and any other machine may be lost. \
+                "{machine} decides: its loss stops revocations, and any other machine may be lost. \
                  With three machines, any one may be lost"
             );
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use exequatur_cluster::consensus::{
-    Consensus, ServedClient, StandInQuestion,
+    Consensus, StandInQuestion,
     control::{ClusterStatus, ControlError, ViewStatus},
 };
 use exequatur_drill::DrilledRegion;
@@ -87,10 +87,6 @@ impl DrilledRegion for NodeView {
 
     fn scene(&self) -> Scene {
         self.status().scene()
-    }
-
-    fn served_clients(&self) -> Vec<ServedClient> {
-        self.facade.load().answer_home(false).clients
     }
 
     fn forget_served(&self) {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use exequatur_cluster::consensus::Consensus;
-use exequatur_control::{RegionControl, RevisionsHandle};
+use exequatur_control::RegionControl;
 use exequatur_operator::{AdminListener, AdminService, RoleSource, ServiceParts, manage::Overview};
 use tokio::sync::watch;
 
@@ -91,7 +91,7 @@ async fn overview(
     control: &RegionControl,
 ) -> Overview {
     let TaskParts { active, health, drills, state, .. } = serving;
-    let regions = federation.regions().await;
+    let (regions, configuration) = federation.observe().await;
     let served = active.prepared().await;
     // An operator who has just tried a channel must not see the verdict of a second ago.
     state.logout_channels.check(&served.own.policy, state.clock.now());
@@ -99,7 +99,7 @@ async fn overview(
         regions,
         faults: health.faults(),
         agreements: control.agreements().open_agreements().await,
-        configuration: control.revisions().ok().map(RevisionsHandle::overview),
+        configuration,
         transmitters: state.logout_channels.transmitters(&served.own.policy),
         logout_clients: state.logout_channels.logout_clients(&served.own.policy),
         borders: borders(&served, &state.revocations.current(), state.clock.now()),

@@ -13,7 +13,7 @@ use exequatur_platform::{
     seams::Seams,
     telemetry::health::{Condition, Health},
 };
-use exequatur_policy::trust::Upstream;
+use exequatur_policy::{machine::MachineName, trust::Upstream};
 use exequatur_retention::PersonalReader;
 use exequatur_revocation::ViewReport;
 use exequatur_store::Store;
@@ -29,6 +29,8 @@ use crate::facade::SharedState;
 /// The parts of a node from which its tasks are created.
 #[derive(Clone)]
 pub(super) struct TaskParts {
+    /// The name of the machine.
+    pub(super) name: Option<MachineName>,
     pub(super) active: Arc<ActiveRevision>,
     pub(super) state: SharedState,
     pub(super) store: Arc<dyn Store>,

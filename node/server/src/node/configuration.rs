@@ -70,6 +70,7 @@ impl ConfigurationTasks {
             port: cluster.port.clone(),
         });
         let parts = RevisionParts {
+            name: serving.name.clone(),
             installer,
             ledger: federation,
             sealed,

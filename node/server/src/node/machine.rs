@@ -49,6 +49,9 @@ const CONSENSUS_THREADS: usize = 1;
 
 /// The machine that a node runs on.
 pub trait Machine: MemberMachine {
+    /// Returns the name of the host, which is the default of the machine's name.
+    fn host_name(&self) -> Option<String>;
+
     /// Listens for operators. Returns `None` if they reach the node in another way.
     fn listen_for_operators(
         &self,
@@ -210,6 +213,10 @@ impl MemberMachine for Host {
 }
 
 impl Machine for Host {
+    fn host_name(&self) -> Option<String> {
+        exequatur_platform::host::host_name()
+    }
+
     async fn listen_for_operators(
         &self,
         endpoint: AdminEndpoint,

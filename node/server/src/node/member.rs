@@ -93,7 +93,8 @@ impl Member {
         parts.spawn(self.sender.run(health.condition("revocations"), Arc::clone(&state.view_age)));
         answer_neighbours(parts, serving, consensus);
         exchange_health(parts, serving, consensus);
-        let federation = FederationWatch::new(serving, Arc::clone(consensus));
+        let federation =
+            FederationWatch::new(serving, Arc::clone(consensus), control.revisions().ok().cloned());
         let agreements = Arc::clone(control.agreements());
         let roles = role_source(serving, &control);
         let admin = admin_api::connect(serving, consensus, control, Arc::clone(&federation));
@@ -103,7 +104,7 @@ impl Member {
             consensus: Arc::clone(consensus),
             audit: state.audit.clone(),
             store: Arc::clone(store),
-            metrics: Arc::clone(&state.metrics),
+            machines: Arc::<FederationWatch>::clone(&federation),
             clock: Arc::clone(&state.clock),
         };
         parts.forever(runner.run());

@@ -27,6 +27,7 @@ mod start_record;
 mod startup_state;
 mod status_lists;
 mod status_page;
+mod summary;
 mod tasks;
 mod trusted_files;
 
@@ -48,7 +49,7 @@ use exequatur_membership::{
 };
 use exequatur_operator::Recorder;
 use exequatur_platform::{clock::within, seams::Seams, telemetry::metrics::Metrics};
-use exequatur_policy::{config::NodeSettings, freshness::ViewFacts};
+use exequatur_policy::{config::NodeSettings, freshness::ViewFacts, machine::MachineName};
 use exequatur_revocation::{Cascade, FeedNotifier, Isolation, Publisher, ViewAge};
 use exequatur_store::{Hold, HoldError, SharingMode, StoreError};
 use futures_util::{
@@ -230,6 +231,7 @@ impl<M: Machine> Node<M> {
         let secrets = Arc::clone(&prepared.secrets);
         let documents = Arc::clone(&cluster.documents);
         let serving = TaskParts {
+            name: machine_name(settings, machine.as_ref()),
             active: Arc::new(ActiveRevision::new(prepared, live, parts, builder, documents)),
             state,
             store,
@@ -441,6 +443,19 @@ fn build_cascade(serving: &TaskParts) -> Cascade {
     Cascade::new(store, Arc::clone(revocations), Arc::clone(view_age), clock, outbox.clone())
         .with_log(audit.clone())
         .with_clients(serving.active.settings.clients.subscribe())
+}
+
+/// Returns the name in the settings, or else that of the host. Nothing depends on a name, so a host
+/// without a usable one does not prevent a start.
+fn machine_name(settings: &NodeSettings, machine: &impl Machine) -> Option<MachineName> {
+    let of_host = || MachineName::new(&machine.host_name()?).ok();
+    let name = settings.cluster.name.clone().or_else(of_host);
+    if name.is_none() {
+        tracing::warn!(
+            "the host has no usable name, so `exequatur status` shows only the node's id: set `cluster.name`"
+        );
+    }
+    name
 }
 
 /// Returns the nodes that may share the database. A node without connections does not receive the

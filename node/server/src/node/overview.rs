@@ -4,22 +4,29 @@
 use std::{
     collections::BTreeMap,
     convert::Infallible,
+    pin::Pin,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
 use exequatur_cluster::consensus::{Consensus, control::StandInStatus};
+use exequatur_control::RevisionsHandle;
 use exequatur_core::{region::RegionNumber, time::UnixTime};
+use exequatur_drill::{CountersAnswer, DrilledMachines, MachineCounters};
 use exequatur_ledger::{Ledger, LogName, membership::NodeId};
-use exequatur_operator::manage::{NodeSummary, RegionOverview};
+use exequatur_operator::manage::{ConfigurationOverview, NodeSummary, RegionOverview};
 use exequatur_platform::{
     clock::{every, within},
     sync::lock,
 };
+use exequatur_policy::machine::{MachineName, MachineNames};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::background_tasks::TaskParts;
+use super::{
+    background_tasks::TaskParts,
+    summary::{Answer, MachineFigures, OwnDrill, RegionAnswers},
+};
 
 /// The interval at which each other region is asked.
 const ASK_EVERY: Duration = Duration::from_secs(3);
@@ -34,12 +41,20 @@ const SILENT_IN_LEDGER_AFTER: Duration = Duration::from_secs(45);
 const REPORT_DELAY: Duration = Duration::from_secs(5);
 /// The maximum size of a summary in bytes.
 const SUMMARY_BYTES_MAX: usize = 16 * 1024;
+/// The same with figures, which only a node of this region sends. They grow with its clients.
+const FIGURES_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// The time limit for a machine's counters. A drill checks its stop conditions between two questions.
+const COUNTERS_MAX: Duration = Duration::from_secs(2);
 
 /// Watches the other regions.
 pub(super) struct FederationWatch {
     serving: TaskParts,
     consensus: Arc<Consensus>,
+    revisions: Option<RevisionsHandle>,
+    started_at: UnixTime,
     contacts: Mutex<BTreeMap<RegionNumber, Contact>>,
+    /// The last name of each member's machine, by node id. A region that is lost tells none.
+    names: Mutex<BTreeMap<String, MachineName>>,
 }
 
 /// When this node last heard of a region.
@@ -69,14 +84,26 @@ impl Contact {
 
 impl FederationWatch {
     /// Creates the watch, which answers other nodes from now on.
-    pub(super) fn new(serving: &TaskParts, consensus: Arc<Consensus>) -> Arc<Self> {
-        let watch =
-            Arc::new(Self { serving: serving.clone(), consensus, contacts: Mutex::default() });
+    pub(super) fn new(
+        serving: &TaskParts,
+        consensus: Arc<Consensus>,
+        revisions: Option<RevisionsHandle>,
+    ) -> Arc<Self> {
+        let name = serving.name.as_ref().map_or("", MachineName::as_str);
+        serving.state.metrics.regions.set_machine(name, &consensus.own().node.to_string());
+        let watch = Arc::new(Self {
+            serving: serving.clone(),
+            consensus,
+            revisions,
+            started_at: serving.state.clock.now(),
+            contacts: Mutex::default(),
+            names: Mutex::default(),
+        });
         // Consensus must not keep the parts of a node that stops.
         let source = Arc::downgrade(&watch);
-        watch.consensus.set_summary_source(Box::new(move |_| {
-            let summary = source.upgrade().and_then(|it| serde_json::to_vec(&it.summary()).ok());
-            summary.unwrap_or_default().into()
+        watch.consensus.set_summary_source(Box::new(move |with_figures| {
+            let answer = source.upgrade().map(|watch| watch.answer(with_figures));
+            answer.and_then(|answer| serde_json::to_vec(&answer).ok()).unwrap_or_default().into()
         }));
         watch
     }
@@ -102,15 +129,51 @@ impl FederationWatch {
         }
     }
 
-    async fn ask(&self, region: RegionNumber, node: NodeId) -> Option<NodeSummary> {
-        if node == self.consensus.own().node {
-            return Some(self.summary());
+    fn answer(&self, with_figures: bool) -> Answer {
+        let drill = self.serving.drills.status().map(|status| OwnDrill {
+            drill: status.drill.as_str().to_owned(),
+            seconds_left: status.left,
+            failed: status.failed,
+        });
+        Answer {
+            summary: self.summary(),
+            name: self.serving.name.as_ref().map(ToString::to_string),
+            drill,
+            noted: Some(self.revisions.as_ref().map(RevisionsHandle::machines).unwrap_or_default()),
+            figures: with_figures.then(|| self.figures()),
         }
-        let answer = within(ANSWER_MAX, self.consensus.ask_summary(node)).await.ok()??;
-        let summary =
-            serde_json::from_slice(answer.get(..SUMMARY_BYTES_MAX).unwrap_or(&answer)).ok()?;
+    }
+
+    fn figures(&self) -> MachineFigures {
+        let TaskParts { active, state, drills, .. } = &self.serving;
+        let serves = self.consensus.ledger().serves(self.consensus.own().region);
+        let clients = active.facade.load().refused_clients();
+        let trial = self.revisions.as_ref().and_then(|revisions| revisions.overview().trial);
+        MachineFigures {
+            trial: trial.map(Into::into),
+            counters: MachineCounters::read(
+                self.started_at,
+                serves,
+                &state.metrics,
+                drills,
+                clients,
+            ),
+        }
+    }
+
+    /// Asks a node for its summary. Only one of this region is asked for figures.
+    async fn ask(&self, region: RegionNumber, node: NodeId, wants_figures: bool) -> Option<Answer> {
+        let own = self.consensus.own();
+        let with_figures = wants_figures && region == own.region;
+        if node == own.node {
+            return Some(self.answer(with_figures));
+        }
+        let bytes =
+            within(ANSWER_MAX, self.consensus.ask_summary(node, with_figures)).await.ok()??;
+        let limit = if with_figures { FIGURES_BYTES_MAX } else { SUMMARY_BYTES_MAX };
+        let answer = serde_json::from_slice(bytes.get(..limit).unwrap_or(&bytes)).ok()?;
         lock(&self.contacts).entry(region).or_default().answered = Some((node, Instant::now()));
-        Some(summary)
+        Some(answer)
     }
 
     /// Returns the time for which another region with nodes has been silent, in seconds.
@@ -130,12 +193,12 @@ impl FederationWatch {
     async fn ask_region(&self, region: RegionNumber, mut nodes: Vec<NodeId>) {
         let last = lock(&self.contacts).get(&region).and_then(|contact| contact.answered);
         if let Some((node, _)) = last {
-            if self.ask(region, node).await.is_some() {
+            if self.ask(region, node, false).await.is_some() {
                 return;
             }
             nodes.retain(|other| *other != node);
         }
-        join_all(nodes.into_iter().map(|node| self.ask(region, node))).await;
+        join_all(nodes.into_iter().map(|node| self.ask(region, node, false))).await;
     }
 
     /// Keeps the metrics and the condition of silent regions up to date. Never returns.
@@ -167,27 +230,82 @@ impl FederationWatch {
         }
     }
 
-    /// Asks every node now, and returns all regions.
-    pub(super) async fn regions(&self) -> Vec<RegionOverview> {
+    /// Asks every node now. Returns all regions, and this region's configuration with the figures of all
+    /// its machines.
+    pub(super) async fn observe(&self) -> (Vec<RegionOverview>, Option<ConfigurationOverview>) {
+        let mut configuration = self.revisions.as_ref().map(RevisionsHandle::overview);
+        let mut trial = configuration.as_mut().and_then(|loaded| loaded.trial.as_mut());
+        let has_trial = trial.is_some();
         let members: Vec<_> =
             self.consensus.ledger().members().map(|(node, row)| (row.region, node)).collect();
-        let answers = join_all(members.iter().map(|(region, node)| self.ask(*region, *node))).await;
-        let (ledger, name) = (self.consensus.ledger(), |region| self.consensus.region_name(region));
-        let regions = ledger.regions().map(|(region, row)| {
-            let nodes = members.iter().zip(&answers).filter(|((of, _), _)| *of == region);
-            RegionOverview {
+        let asked = members.iter().map(|(region, node)| self.ask(*region, *node, has_trial));
+        let mut answers = BTreeMap::<RegionNumber, BTreeMap<_, _>>::new();
+        for ((region, node), answer) in members.iter().zip(join_all(asked).await) {
+            answers.entry(*region).or_default().insert(node.to_string(), answer);
+        }
+        lock(&self.names).retain(|node, _| answers.values().any(|nodes| nodes.contains_key(node)));
+        let own = self.consensus.own();
+        let ledger = self.consensus.ledger();
+        let name = |region| self.consensus.region_name(region);
+        let mut regions = Vec::new();
+        for (region, row) in ledger.regions() {
+            let answers = RegionAnswers(answers.remove(&region).unwrap_or_default());
+            if let Some(trial) = trial.as_deref_mut().filter(|_| region == own.region) {
+                answers.complete_trial(trial, &own.node.to_string());
+            }
+            let is_in_drill = ledger.drill(region).is_some();
+            regions.push(RegionOverview {
                 region: name(region),
                 serves: row.serves(),
                 served_by: row.stand_in.filter(|_| !row.serves()).map(name),
                 stand_ins: ledger.stand_ins(region).map(name).collect(),
                 revision: ledger.config(region).and_then(|row| row.own).map(|it| it.version),
                 silent_seconds: self.silence(&ledger, region),
-                nodes: nodes
-                    .map(|((_, node), answer)| (node.to_string(), answer.clone()))
+                names: self.remember_names(&answers),
+                absences: answers.absences(),
+                drills: answers.drills(is_in_drill, self.serving.state.clock.now()),
+                nodes: (answers.0.into_iter())
+                    .map(|(node, answer)| (node, answer.map(|answer| answer.summary)))
                     .collect(),
+            });
+        }
+        (regions, configuration)
+    }
+
+    /// Keeps the names in a region's answers, and returns all that are known of its members.
+    fn remember_names(&self, answers: &RegionAnswers) -> BTreeMap<String, MachineName> {
+        let mut known = lock(&self.names);
+        known.extend(answers.names());
+        answers.0.keys().filter_map(|node| Some((node.clone(), known.get(node)?.clone()))).collect()
+    }
+}
+
+impl DrilledMachines for FederationWatch {
+    fn counters(&self) -> Pin<Box<dyn Future<Output = Vec<CountersAnswer>> + Send + '_>> {
+        let region = self.consensus.own().region;
+        let members = nodes(&self.consensus.ledger(), region);
+        Box::pin(async move {
+            let asked = members.iter().map(|node| async move {
+                let answer = within(COUNTERS_MAX, self.ask(region, *node, true)).await;
+                (node.to_string(), answer.ok().flatten())
+            });
+            let answers = RegionAnswers(join_all(asked).await.into_iter().collect());
+            self.remember_names(&answers);
+            let counters = |node: &NodeId| Some((*node, answers.counters(&node.to_string())?));
+            members.iter().filter_map(counters).collect()
+        })
+    }
+
+    fn label(&self, node: NodeId) -> String {
+        let known = lock(&self.names).clone();
+        let mut names = MachineNames::default();
+        for (member, row) in self.consensus.ledger().members() {
+            let member = member.to_string();
+            if let Some(name) = known.get(&member) {
+                names.insert(member, self.consensus.region_name(row.region), name.clone());
             }
-        });
-        regions.collect()
+        }
+        names.label(&node.to_string())
     }
 }
 

@@ -16,6 +16,7 @@ use exequatur_platform::{
     clock::{Clock, every},
     telemetry::metrics::Metrics,
 };
+use exequatur_policy::machine::MachineNames;
 use http::{HeaderValue, StatusCode, Uri, header};
 
 use crate::admin::{NodeView, OverviewSource};
@@ -53,19 +54,25 @@ impl StatusPage {
             due.tick().await;
             let at = self.clock.now();
             let (status, overview) = tokio::join!(view.checked_status(), overview());
-            self.metrics.regions.set_follower_lags(follower_lags(&status));
+            self.metrics.regions.set_follower_lags(follower_lags(&status, &overview.names()));
             self.last.store(Some(Arc::new(Observation { at, status, overview })));
         }
     }
 }
 
-/// Returns the region, the id and the missing entries of each follower, if this node leads. One that
-/// has not answered this leader has confirmed no entry.
-fn follower_lags(status: &ClusterStatus) -> impl Iterator<Item = (String, String, u64)> {
-    let (leads, last) = (status.state == NodeState::Leader, status.last_log_index.unwrap_or(0));
-    status.nodes.iter().filter(move |it| leads && it.node != status.node).map(move |it| {
-        (it.region.clone(), it.node.to_string(), last.saturating_sub(it.matched_index.unwrap_or(0)))
-    })
+/// Returns the region, the id, the name and the missing entries of each follower, if this node leads. One
+/// that has not answered this leader has confirmed no entry.
+fn follower_lags(status: &ClusterStatus, names: &MachineNames) -> Vec<([String; 3], u64)> {
+    let leads = status.state == NodeState::Leader;
+    let last = status.last_log_index.unwrap_or(0);
+    let followers = status.nodes.iter().filter(|follower| leads && follower.node != status.node);
+    let lags = followers.map(|follower| {
+        let node = follower.node.to_string();
+        let name = names.name(&node).map(ToString::to_string).unwrap_or_default();
+        let lag = last.saturating_sub(follower.matched_index.unwrap_or(0));
+        ([follower.region.clone(), node, name], lag)
+    });
+    lags.collect()
 }
 
 async fn answer(State(page): State<Arc<StatusPage>>, uri: Uri) -> Response {

@@ -195,6 +195,11 @@ impl Facade {
         lock(&self.memory.served.0).clear();
     }
 
+    /// Returns what this machine has refused to the clients of its own region while that was out of service.
+    pub(crate) fn refused_clients(&self) -> Vec<ServedClient> {
+        self.memory.served.figures(self.shared.clock.monotonic())
+    }
+
     /// Answers the region whose users are served here. `begins` means that its drill is about to
     /// begin.
     pub(crate) fn answer_home(&self, begins: bool) -> StandInAnswer {

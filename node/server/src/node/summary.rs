@@ -1,0 +1,264 @@
+//! A node's answer to the question for its summary, and what follows from the answers of one region.
+//!
+//! Everything in an answer is another node's word. It is read leniently, so that a node of another release
+//! still counts as answering, and no text of it is shown unchecked.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use exequatur_control::NotedMachine;
+use exequatur_core::time::{Ttl, UnixTime};
+use exequatur_drill::MachineCounters;
+use exequatur_exchange::comparison::Comparison;
+use exequatur_operator::manage::{DrillOverview, NodeSummary, TrialOverview, TrialPart};
+use exequatur_policy::{
+    drill::Drill,
+    machine::{Absence, FigureGap, MachineName},
+    revision::Fingerprint,
+};
+use serde::{Deserialize, Serialize};
+
+/// The answer of a node. One of 0.2.0 has only `summary`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Answer {
+    #[serde(flatten)]
+    pub(super) summary: NodeSummary,
+    /// The name of its machine.
+    pub(super) name: Option<String>,
+    /// The drill that it runs.
+    pub(super) drill: Option<OwnDrill>,
+    /// What the notes in its database say of the machines of its region, by node id.
+    pub(super) noted: Option<BTreeMap<String, NotedMachine>>,
+    /// Only a node of its own region gets these, and only on request.
+    pub(super) figures: Option<MachineFigures>,
+}
+
+/// A drill as the node that runs it describes it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct OwnDrill {
+    pub(super) drill: String,
+    pub(super) seconds_left: u64,
+    /// The number of requests that have failed in the whole region.
+    pub(super) failed: u64,
+}
+
+/// What a machine has counted.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct MachineFigures {
+    pub(super) trial: Option<TrialFigures>,
+    pub(super) counters: MachineCounters,
+}
+
+/// The requests to a machine that a candidate has decided too.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct TrialFigures {
+    candidate: Fingerprint,
+    comparison: Comparison,
+    gap: Option<FigureGap>,
+}
+
+impl From<TrialOverview> for TrialFigures {
+    fn from(own: TrialOverview) -> Self {
+        let gap = own.gaps().next().map(|(_, gap)| gap);
+        Self { candidate: own.candidate, comparison: own.comparison, gap }
+    }
+}
+
+/// The answers of a region's members, by node id. That of a silent one is `None`.
+pub(super) struct RegionAnswers(pub(super) BTreeMap<String, Option<Answer>>);
+
+impl RegionAnswers {
+    fn answered(&self) -> impl Iterator<Item = (&String, &Answer)> {
+        self.0.iter().filter_map(|(node, answer)| Some((node, answer.as_ref()?)))
+    }
+
+    /// Returns each silent member with what the notes say of it. A node speaks only for its own region.
+    fn silent(&self) -> impl Iterator<Item = (&String, &NotedMachine)> {
+        let silent = self.0.iter().filter(|(_, answer)| answer.is_none());
+        silent.filter_map(|(node, _)| {
+            Some((node, self.answered().find_map(|(_, answer)| answer.noted.as_ref()?.get(node))?))
+        })
+    }
+
+    /// Returns the valid names: of each machine that answers by its own word, and of others by its note.
+    pub(super) fn names(&self) -> impl Iterator<Item = (String, MachineName)> {
+        let own = self.answered().map(|(node, answer)| (node, &answer.name));
+        let all = own.chain(self.silent().map(|(node, noted)| (node, &noted.name)));
+        all.filter_map(|(node, name)| Some((node.clone(), MachineName::new(name.as_ref()?).ok()?)))
+    }
+
+    pub(super) fn absences(&self) -> BTreeMap<String, Absence> {
+        let silent = self.silent().filter_map(|(node, noted)| {
+            let newcomers = noted.newcomers.as_ref()?.iter();
+            let members = newcomers.filter(|newcomer| self.0.contains_key(*newcomer));
+            Some((node.clone(), members.cloned().collect::<BTreeSet<_>>()))
+        });
+        Absence::judge(silent.collect())
+    }
+
+    /// Returns the members whose requests no figure has, with the reason. A machine that has been
+    /// replaced gets no requests. If it got some, the late start of the new one shows the gap.
+    fn uncounted(&self) -> Vec<(&String, FigureGap)> {
+        let absences = self.absences();
+        let gaps = self.0.iter().filter_map(|(node, answer)| match answer {
+            None if absences.get(node) == Some(&Absence::Replaced) => None,
+            None => Some((node, FigureGap::Silent)),
+            Some(answer) => answer.noted.is_none().then_some((node, FigureGap::OlderRelease)),
+        });
+        gaps.collect()
+    }
+
+    /// Returns the drills that run. `is_in_drill` is true if the ledger has the region in one.
+    pub(super) fn drills(&self, is_in_drill: bool, now: UnixTime) -> Vec<DrillOverview> {
+        let stopped = self.silent().filter_map(|(node, noted)| {
+            let seconds_left = noted.stopped_until.filter(|until| *until > now)?.since(now);
+            let drill = Drill::LeaderLoss.as_str().to_owned();
+            Some((node, OwnDrill { drill, seconds_left, failed: 0 }))
+        });
+        let own = self.answered().filter_map(|(node, answer)| Some((node, answer.drill.clone()?)));
+        let running: Vec<_> = own.chain(stopped).collect();
+        let uncounted: Vec<String> =
+            self.uncounted().into_iter().map(|(node, _)| node.clone()).collect();
+        let overviews = Drill::ALL.into_iter().filter_map(|drill| {
+            let runners = || running.iter().filter(|(_, own)| own.drill == drill.as_str());
+            let longest = runners().map(|(_, own)| own.seconds_left).max();
+            let left = longest.map(|left| {
+                Ttl::from_seconds(left.try_into().unwrap_or(u32::MAX)).min(drill.length_max())
+            });
+            (left.is_some() || is_in_drill && drill == Drill::RegionLoss).then(|| DrillOverview {
+                drill: drill.as_str().to_owned(),
+                nodes: runners().map(|(node, _)| (*node).clone()).collect(),
+                seconds_left: left.map(|left| left.seconds().into()),
+                until: left.map(|left| now.plus(left)),
+                // Each of them adds up the region already.
+                failed: runners().map(|(_, own)| own.failed).max().unwrap_or_default(),
+                uncounted: uncounted.clone(),
+            })
+        });
+        overviews.collect()
+    }
+
+    /// Returns the counters of a member, or why they are missing. One that has been replaced has neither.
+    pub(super) fn counters(&self, node: &str) -> Option<Result<MachineCounters, FigureGap>> {
+        match self.0.get(node)? {
+            Some(Answer { figures: Some(figures), .. }) => Some(Ok(figures.counters.clone())),
+            Some(_) => Some(Err(FigureGap::OlderRelease)),
+            None if self.absences().get(node) == Some(&Absence::Replaced) => None,
+            None => Some(Err(FigureGap::Silent)),
+        }
+    }
+
+    /// Adds the other machines to a trial that has the figures of this one.
+    pub(super) fn complete_trial(&self, trial: &mut TrialOverview, own: &str) {
+        for (node, answer) in self.answered().filter(|(node, _)| *node != own) {
+            let figures = answer.figures.as_ref().and_then(|figures| figures.trial.as_ref());
+            let part = match figures.filter(|figures| figures.candidate == trial.candidate) {
+                Some(TrialFigures { comparison, gap, .. }) => {
+                    trial.comparison.merge(comparison.clone());
+                    TrialPart { compared: comparison.compared, gap: *gap }
+                }
+                None => TrialPart { compared: 0, gap: Some(FigureGap::NotLoaded) },
+            };
+            trial.machines.insert(node.clone(), part);
+        }
+        for (node, gap) in self.uncounted() {
+            trial.machines.insert(node.clone(), TrialPart { compared: 0, gap: Some(gap) });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    const NOW: UnixTime = UnixTime::from_seconds(1_000);
+
+    /// Reads the answers of the nodes `a`, `b` and so on. `null` is that of a silent one.
+    fn answers<const N: usize>(all: [Value; N]) -> RegionAnswers {
+        let all = all.map(|answer| serde_json::from_value(answer).unwrap());
+        RegionAnswers(('a'..='z').map(String::from).zip(all).collect())
+    }
+
+    fn of_0_2_0() -> Value {
+        json!({ "revision": 1, "failed": {}, "stands_in_for": {}, "unanchored_records": 0,
+                "pending_revocations": 0, "view_age_ms": 5 })
+    }
+
+    #[test]
+    fn names_are_checked_and_only_those_of_the_regions_members_count() {
+        let noted =
+            json!({ "b": { "name": "forged" }, "c": { "name": "eu-3" }, "x": { "name": "us-1" } });
+        let region = answers([
+            json!({ "name": "eu-1", "noted": noted }),
+            json!({ "name": "\u{1b}[2J", "noted": {} }),
+            Value::Null,
+            of_0_2_0(),
+        ]);
+        let names: Vec<_> = region.names().map(|(node, name)| format!("{node}={name}")).collect();
+        assert_eq!(names, ["a=eu-1", "c=eu-3"]);
+    }
+
+    #[test]
+    fn a_trial_adds_up_the_machines_and_names_every_gap() {
+        let figures = |candidate: u8, compared, gap| {
+            let comparison = Comparison { compared, ..Comparison::default() };
+            let trial = TrialFigures { candidate: Fingerprint([candidate; 32]), comparison, gap };
+            json!({ "noted": {}, "figures": { "trial": trial } })
+        };
+        let restarted = Some(FigureGap::Restarted);
+        let region = answers([
+            figures(1, 2, None),
+            figures(1, 30, None),
+            figures(1, 33, restarted),
+            figures(2, 500, None),
+            of_0_2_0(),
+            Value::Null,
+        ]);
+        let mut trial = TrialOverview {
+            operator: String::new(),
+            share: 0,
+            withdrawn: None,
+            candidate: Fingerprint([1; 32]),
+            comparison: Comparison { compared: 2, ..Comparison::default() },
+            machines: [("a".to_owned(), TrialPart { compared: 2, gap: None })].into(),
+        };
+        region.complete_trial(&mut trial, "a");
+        assert_eq!(trial.comparison.compared, 65);
+        let expected = [
+            ("c", FigureGap::Restarted),
+            ("d", FigureGap::NotLoaded),
+            ("e", FigureGap::OlderRelease),
+            ("f", FigureGap::Silent),
+        ];
+        assert_eq!(Vec::from_iter(trial.gaps()), expected);
+    }
+
+    #[test]
+    fn drills_come_from_their_machines_from_notes_and_from_the_ledger() {
+        let runs = |drill: &str, left: u64| {
+            let noted = json!({ "d": { "stopped_until": 1_020 } });
+            json!({ "noted": noted, "drill": { "drill": drill, "seconds_left": left, "failed": 3 } })
+        };
+        let region = answers([
+            runs("evacuation", 50),
+            runs("evacuation", u64::MAX),
+            runs("<script>", 5),
+            Value::Null,
+        ]);
+        let found = |is_in_drill, now| -> Vec<_> {
+            let drills = region.drills(is_in_drill, now).into_iter();
+            drills.map(|drill| (drill.drill, drill.nodes.join(""), drill.seconds_left)).collect()
+        };
+        let drill = |name: &str, nodes: &str, left| (name.to_owned(), nodes.to_owned(), left);
+        let evacuation = drill("evacuation", "ab", Some(3_600));
+        assert_eq!(found(false, NOW), [drill("leader_loss", "d", Some(20)), evacuation.clone()]);
+        let later = UnixTime::from_seconds(1_020);
+        assert_eq!(found(true, later), [evacuation, drill("region_loss", "", None)]);
+        let shown = region.drills(false, later).remove(0);
+        assert_eq!((shown.failed, shown.uncounted), (3, vec!["d".to_owned()]));
+    }
+}
