@@ -1,5 +1,6 @@
 //! `exequatur drill`: tests how a running federation copes with a failure.
 
+mod elsewhere;
 mod probe;
 mod report;
 
@@ -19,7 +20,7 @@ use exequatur_server::admin::{
 };
 use serde::Serialize;
 
-use self::probe::ProbeArguments;
+use self::{elsewhere::RegionDrills, probe::ProbeArguments};
 use super::{
     CliError, Exit, Format, Output,
     connection::{Change, region},
@@ -141,12 +142,34 @@ impl Drill {
         match self {
             Self::Start(start) if start.dry_run => start.show_plan(output),
             Self::Start(start) => start.run(output),
-            Self::Stop(Stop { change }) => {
-                let done = change.send(&EndDrill {})?;
-                outcome::done(output, "end_drill", None, done, "the drill is over")
-            }
+            Self::Stop(stop) => stop.run(output),
             Self::Report(report) => report.run(output),
         }
+    }
+}
+
+impl Stop {
+    fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+        let stopped = self.change.send(&EndDrill {});
+        if stopped.as_ref().is_err_and(|error| error.exit != Exit::Refused) {
+            return stopped.map(drop);
+        }
+        let elsewhere = RegionDrills::ask(self.change.connection()).map(|drills| drills.running());
+        let there = "run `exequatur drill stop` there";
+        let (done, text) = match (stopped, elsewhere) {
+            (Ok(done), Ok(None)) => (done, "the drill is over".to_owned()),
+            (Ok(done), Ok(Some(machines))) => (
+                done,
+                format!("the drill is over on this machine, and still runs on {machines}: {there}"),
+            ),
+            (Ok(done), Err(_)) => (done, "the drill is over on this machine".to_owned()),
+            (Err(error), Ok(Some(machines))) => {
+                let text = format_args!("{error}\nthe region's drill runs on {machines}: {there}");
+                return Err(CliError::new(error.exit, text));
+            }
+            (Err(error), Ok(None) | Err(_)) => return Err(error),
+        };
+        outcome::done(output, "end_drill", None, done, &text)
     }
 }
 
@@ -245,7 +268,15 @@ impl Start {
             Kind::LeaderLoss => {
                 format!("this node stops for {seconds} s: ask another node for the leader")
             }
-            Kind::Evacuation => format!("this region issues no tokens for {seconds} s: {stop}"),
+            Kind::Evacuation => {
+                match RegionDrills::ask(node).map(|drills| drills.not_evacuated()) {
+                    Ok(None) => format!("this region issues no tokens for {seconds} s: {stop}"),
+                    Ok(Some(machines)) => format!(
+                        "this machine issues no tokens for {seconds} s: start the drill on {machines} too. {stop}"
+                    ),
+                    Err(_) => format!("this machine issues no tokens for {seconds} s: {stop}"),
+                }
+            }
             Kind::RegionLoss => format!("this region is out of service for {seconds} s: {stop}"),
         };
         let Some(probe) = probe else {

@@ -18,6 +18,7 @@ mod in_force;
 mod init;
 mod joining;
 mod keys;
+mod machine;
 mod node;
 mod operations;
 mod operator;

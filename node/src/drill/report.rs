@@ -31,6 +31,7 @@ use super::super::{
     connection::{Change, Connection, region},
     run::system_seams,
 };
+use super::elsewhere::RegionDrills;
 
 /// The time after its start within which a node records the figures of `leader-loss`.
 const RECORDED_WITHIN: Ttl = Ttl::from_seconds(120);
@@ -181,7 +182,11 @@ impl Report {
         }
         let mut search = Search::default();
         let command = self.find_command(&mut search, now)?;
-        let mut figures = Figures { region, ..search.finish(command, is_stopped, now)? };
+        let found = search.finish(command, is_stopped, now);
+        if !is_stopped {
+            RegionDrills::ask(change.connection())?.check_report(found.as_ref().ok())?;
+        }
+        let mut figures = Figures { region, ..found? };
         figures.add(&self.observations()?);
         let began_at = rfc3339(figures.began_at);
         let usual =

@@ -1,14 +1,9 @@
 //! `exequatur node acknowledge-loss`: ends the warnings that a node has lost data.
 
 use clap::Args;
-use exequatur_ledger::membership::NodeId;
 use exequatur_server::admin::nodes;
 
-use crate::{
-    CliError, Output,
-    connection::{Change, node_id},
-    outcome,
-};
+use crate::{CliError, Output, connection::Change, machine::MachineArgument, outcome};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -19,19 +14,20 @@ other one: let it join as a new node, and remove the old id with `exequatur node
 ends the report at every node.
 
 Example:
-  exequatur node acknowledge-loss 0123456789abcdef")]
+  exequatur node acknowledge-loss eu-2")]
 pub(crate) struct AcknowledgeLoss {
-    /// The id of the node that has lost data.
-    #[arg(value_name = "NODE", value_parser = node_id)]
-    node: NodeId,
+    /// The machine that has lost data: its name, `REGION/NAME`, or the id of its node.
+    #[arg(value_name = "NODE", value_parser = MachineArgument::parse)]
+    node: MachineArgument,
     #[command(flatten)]
     change: Change,
 }
 
 impl AcknowledgeLoss {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let done = self.change.send(&nodes::AcknowledgeLoss { node: self.node })?;
-        let text = format!("the loss of data at node {} is no longer reported", self.node);
-        outcome::done(output, "acknowledge_loss", Some(self.node), done, &text)
+        let machine = self.node.select(self.change.connection())?;
+        let done = self.change.send(&nodes::AcknowledgeLoss { node: machine.node })?;
+        let text = format!("the loss of data at {} is no longer reported", machine.label);
+        outcome::done(output, "acknowledge_loss", Some(machine.node), done, &text)
     }
 }

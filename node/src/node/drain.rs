@@ -1,14 +1,9 @@
 //! `exequatur node drain`: prepares a node for shutdown, or only transfers its leadership.
 
 use clap::Args;
-use exequatur_ledger::membership::NodeId;
 use exequatur_server::admin::nodes::{DrainNode, TransferLeader};
 
-use crate::{
-    CliError, Output,
-    connection::{Change, node_id},
-    outcome,
-};
+use crate::{CliError, Output, connection::Change, machine::MachineArgument, outcome};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -18,14 +13,14 @@ yourself if you want to see that another voter leads before you stop it.
 
 Examples:
   exequatur node drain
-  exequatur node drain --leadership-only --to 0123456789abcdef")]
+  exequatur node drain --leadership-only --to eu-2")]
 pub(crate) struct Drain {
     /// Only transfer leadership to another voter. The node keeps serving.
     #[arg(long)]
     leadership_only: bool,
-    /// Id of the voter that gets the leadership. By default the nodes choose.
-    #[arg(long, value_name = "NODE", value_parser = node_id, requires = "leadership_only")]
-    to: Option<NodeId>,
+    /// The voter that gets the leadership: its name, `REGION/NAME`, or the id of its node. By default the nodes choose.
+    #[arg(long, value_name = "NODE", value_parser = MachineArgument::parse, requires = "leadership_only")]
+    to: Option<MachineArgument>,
     #[command(flatten)]
     change: Change,
 }
@@ -37,11 +32,13 @@ impl Drain {
             let text = "the node is drained: it can be stopped";
             return outcome::done(output, "drain", None, done, text);
         }
-        let done = self.change.send(&TransferLeader { to: self.to })?;
-        let text = match self.to {
-            Some(node) => format!("node {node} leads now"),
+        let next = self.to.as_ref().map(|to| to.select(self.change.connection())).transpose()?;
+        let to = next.as_ref().map(|machine| machine.node);
+        let done = self.change.send(&TransferLeader { to })?;
+        let text = match next {
+            Some(machine) => format!("{} leads now", machine.label),
             None => "another voter leads now".to_owned(),
         };
-        outcome::done(output, "transfer_leader", self.to, done, &text)
+        outcome::done(output, "transfer_leader", to, done, &text)
     }
 }

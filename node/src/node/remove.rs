@@ -1,20 +1,21 @@
 //! `exequatur node remove`: removes a node permanently.
 
 use clap::Args;
-use exequatur_ledger::membership::NodeId;
 use exequatur_server::admin::nodes::RemoveNode;
 
 use crate::{
     CliError, Exit, Output,
-    connection::{Change, node_id},
+    connection::Change,
+    machine::{MachineArgument, SelectedMachine},
     outcome,
 };
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
 A removed id can never return. The other nodes close its connections, and the machine can only
-join again as a new node, with `exequatur init` in an empty directory. So you must type the id
-twice.
+join again as a new node, with `exequatur init` in an empty directory. So you must type the name
+or the id twice. A name selects only a machine that does not answer, because a new machine often
+has the name of the one that it replaces.
 
 Run this command at a node of the same region. If that region has no node left, run it in two
 other regions within an hour: the first one exits with code 4, the second one removes the node.
@@ -23,14 +24,14 @@ The leader gives the vote of a removed node to another machine. The only voter c
 first start machines of its region until three of them vote.
 
 Example:
-  exequatur node remove 0123456789abcdef --yes-permanently 0123456789abcdef")]
+  exequatur node remove eu-2 --yes-permanently eu-2")]
 pub(crate) struct Remove {
-    /// The node's id.
-    #[arg(value_name = "NODE", value_parser = node_id)]
-    node: NodeId,
-    /// The same id again, to confirm.
-    #[arg(long, value_name = "NODE", value_parser = node_id)]
-    yes_permanently: NodeId,
+    /// The machine: its name, `REGION/NAME`, or the id of its node.
+    #[arg(value_name = "NODE", value_parser = MachineArgument::parse)]
+    node: MachineArgument,
+    /// The same again, to confirm.
+    #[arg(long, value_name = "NODE", value_parser = MachineArgument::parse)]
+    yes_permanently: MachineArgument,
     #[command(flatten)]
     change: Change,
 }
@@ -44,8 +45,17 @@ impl Remove {
             );
             return Err(CliError::new(Exit::Local, text));
         }
-        let done = self.change.send(&RemoveNode { node: self.node })?;
-        let text = format!("node {} is permanently removed", self.node);
-        outcome::done(output, "remove", Some(self.node), done, &text)
+        let SelectedMachine { node, label, has_answered } =
+            self.node.select(self.change.connection())?;
+        if has_answered {
+            let text = format_args!(
+                "nothing was done: {label} answers, so it may be the successor of the machine that you \
+                 mean. To remove it all the same, run `exequatur node remove {node} --yes-permanently {node}`"
+            );
+            return Err(CliError::new(Exit::Refused, text));
+        }
+        let done = self.change.send(&RemoveNode { node })?;
+        let text = format!("{label} is permanently removed");
+        outcome::done(output, "remove", Some(node), done, &text)
     }
 }

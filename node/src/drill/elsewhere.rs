@@ -1,0 +1,61 @@
+//! Names the machine on which a drill runs or ran. Only that machine can stop the drill, and only its
+//! audit log has the figures.
+
+use std::time::Duration;
+
+use exequatur_core::time::UnixTime;
+use exequatur_drill::Figures;
+use exequatur_operator::{manage::Overview, status::text::labels};
+use exequatur_policy::drill::Drill;
+use exequatur_server::admin::status::{GetOverview, GetStatus};
+
+use crate::{CliError, Exit, connection::Connection};
+
+/// What the node that is asked knows of its region's drills.
+pub(super) struct RegionDrills {
+    own: String,
+    overview: Overview,
+}
+
+impl RegionDrills {
+    pub(super) fn ask(connection: &Connection) -> Result<Self, CliError> {
+        let own = connection.send(&GetStatus::default())?.node.to_string();
+        Ok(Self { own, overview: connection.send(&GetOverview {})? })
+    }
+
+    /// Returns the machines of the region, other than this one, that run a drill which can be stopped.
+    pub(super) fn running(&self) -> Option<String> {
+        let region = self.overview.regions.iter().find(|it| it.nodes.contains_key(&self.own))?;
+        let drills = region.drills.iter().filter(|drill| drill.drill != Drill::LeaderLoss.as_str());
+        let nodes = drills.flat_map(|drill| &drill.nodes).filter(|node| **node != self.own);
+        Some(labels(nodes, &self.overview.names())).filter(|machines| !machines.is_empty())
+    }
+
+    /// Returns the machines of the region that answer, and are not in its evacuation.
+    pub(super) fn not_evacuated(&self) -> Option<String> {
+        let region = self.overview.regions.iter().find(|it| it.nodes.contains_key(&self.own))?;
+        let drill = region.drills.iter().find(|drill| drill.drill == Drill::Evacuation.as_str())?;
+        let answering = region.nodes.iter().filter(|(_, answer)| answer.is_some());
+        let others = answering.map(|(node, _)| node).filter(|node| !drill.nodes.contains(node));
+        Some(labels(others, &self.overview.names())).filter(|machines| !machines.is_empty())
+    }
+
+    /// Refuses a report of this machine's last drill, `own`, if the region's last drill is a later one on
+    /// another machine. Machines that were in one evacuation all have its figures.
+    pub(super) fn check_report(&self, own: Option<&Figures>) -> Result<(), CliError> {
+        let own_end = own.map(|figures| {
+            let took = Duration::try_from_secs_f64(figures.seconds).unwrap_or_default();
+            figures.began_at.seconds().saturating_add(took.as_secs())
+        });
+        let last = self.overview.last_drill.as_ref();
+        let later = last.filter(|last| last.began_at.map(UnixTime::seconds) > own_end);
+        let node = later.and_then(|last| last.node.as_ref()).filter(|node| **node != self.own);
+        let Some(node) = node else { return Ok(()) };
+        let machine = self.overview.names().label(node);
+        let text = format_args!(
+            "the region's last drill ran on {machine}, whose audit log has its figures: run `exequatur \
+             drill report` there"
+        );
+        Err(CliError::new(Exit::Local, text))
+    }
+}
