@@ -52,6 +52,7 @@ mod cluster {
         mod members;
         mod monitoring;
         mod moved;
+        mod names;
         mod partitions;
         mod paused;
         mod previous_release;

@@ -55,6 +55,21 @@ tests:
           - { labels: '{alertname="ExequaturLedgerNearlyFull"}', value: 1 }
           - { labels: '{alertname="ExequaturAuditStreamLate"}', value: 1 }
 
+  - name: a node that is down is still known by its name
+    interval: 1m
+    input_series:
+      - { series: 'up{job="exequatur", instance="eu2"}', values: "1x5 0x24" }
+      - { series: 'exequatur_machine_info{instance="eu2", machine="eu-2", node_id="178fa89a13ccd1a7"}', values: "1x5 stale" }
+    alert_rule_test:
+      - alertname: ExequaturDown
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { job: exequatur, instance: eu2, severity: critical }
+            exp_annotations:
+              summary: eu2 does not answer
+              description: "It was eu-2, node 178fa89a13ccd1a7."
+              runbook: operations.md#a-node-does-not-answer
+
   - name: a healthy node
     interval: 1m
     input_series:

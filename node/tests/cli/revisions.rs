@@ -219,7 +219,7 @@ fn a_start_applies_nothing_and_survives_any_file() {
         lab.restart(&[]);
         answers(&mut lab.node);
         assert_eq!(lab.token("billing", &secret).status, 200);
-        lab.wait_for_status("the files of node");
+        lab.wait_for_status("the files of ");
     }
     assert_eq!(lab.run(&["revoke", "client", "billing"]).code, Some(0));
     let shown = lab.run(&["audit", "show"]);

@@ -62,6 +62,7 @@ fn series() -> BTreeMap<String, BTreeSet<String>> {
     metrics.connections("public").open.inc();
     metrics.audit_stream("soc").lag_records.set(1);
     metrics.regions.set_silence("us-east", 0);
+    metrics.regions.set_machine("eu-2", "178fa89a13ccd1a7");
     let text = metrics.text().unwrap();
     let mut known = BTreeMap::<String, BTreeSet<String>>::new();
     for (name, labels) in text.lines().filter(|line| !line.starts_with('#')).map(named) {

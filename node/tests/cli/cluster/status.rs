@@ -7,11 +7,11 @@ use serde_json::json;
 use super::service::Service;
 
 const TABLE: &str = "\
-REGION      NODE              ROLE     LAG  SEEN   BUILD  LEVELS  ADDRESS
-ap-south    0000000000000004  learner  -    -      -      -       -
-eu-central  0000000000000001  leader   0    0.1 s  0.1.0  1-2     eu-central.example:8445
-us-east     0000000000000002  voter    0    0.1 s  0.1.0  1-2     us-east.example:8445
-us-west     0000000000000003  voter    40   0.1 s  0.1.0  1-2     us-west.example:8445
+REGION      MACHINE  NODE              ROLE     LAG  SEEN   BUILD  LEVELS  ADDRESS
+ap-south    -        0000000000000004  learner  -    -      -      -       -
+eu-central  -        0000000000000001  leader   0    0.1 s  0.1.0  1-2     eu-central.example:8445
+us-east     -        0000000000000002  voter    0    0.1 s  0.1.0  1-2     us-east.example:8445
+us-west     -        0000000000000003  voter    40   0.1 s  0.1.0  1-2     us-west.example:8445
 ";
 
 #[test]
@@ -49,7 +49,7 @@ fn json_output_has_stable_names() {
     let shown = service.run(&["status", "--output", "json"]).json();
     let known = |node: &str, region: &str, matched_index: Option<u64>, problem: Option<&str>| {
         json!({
-            "node": node, "region": region, "voter": true,
+            "node": node, "machine": null, "region": region, "voter": true,
             "address": format!("{region}.example:8445"), "matched_index": matched_index,
             "last_seen_ms": 140, "build": "0.1.0", "levels": { "lowest": 1, "highest": 2 },
             "problem": problem,
@@ -59,6 +59,7 @@ fn json_output_has_stable_names() {
         "cluster": "000102030405060708090a0b0c0d0e0f",
         "epoch": 1,
         "node": "0000000000000001",
+        "machine": null,
         "region": "eu-central",
         "state": "leader",
         "term": 7,
@@ -82,7 +83,7 @@ fn json_output_has_stable_names() {
             known("0000000000000001", "eu-central", None, None),
             known("0000000000000002", "us-east", Some(120), None),
             {
-                "node": "0000000000000004", "region": "ap-south", "voter": false,
+                "node": "0000000000000004", "machine": null, "region": "ap-south", "voter": false,
                 "address": null, "matched_index": null, "last_seen_ms": null, "build": null,
                 "levels": null, "problem": "its disk is full",
             },
