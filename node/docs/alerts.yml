@@ -52,6 +52,10 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} does not answer"
+          # A node that is down has no series, so its name comes from the last day.
+          description: >-
+            {{ range $labels.instance | printf "last_over_time(exequatur_machine_info{instance=%q}[1d])" | query -}}
+            It was {{ .Labels.machine }}, node {{ .Labels.node_id }}.{{ end }}
           runbook: operations.md#a-node-does-not-answer
 
       - alert: ExequaturRegionSilent
