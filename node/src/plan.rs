@@ -226,7 +226,8 @@ impl FilesPlan {
             out,
         )?;
         for (node, keys) in &self.plan.other_machines {
-            writeln!(out, "not applied, because node {node} has started with other values of:")?;
+            let machine = self.plan.machine_labels.get(node).unwrap_or(node);
+            writeln!(out, "not applied, because {machine} has started with other values of:")?;
             keys.iter().try_for_each(|key| writeln!(out, "  {key}"))?;
         }
         if !self.ignored_settings.is_empty() {

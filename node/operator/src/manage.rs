@@ -148,6 +148,9 @@ pub struct Plan {
     /// The node's own region file is not compared with them.
     #[serde(default)]
     pub other_machines: BTreeMap<String, Vec<String>>,
+    /// The words by which `exequatur status` names these machines, by node id.
+    #[serde(default)]
+    pub machine_labels: BTreeMap<String, String>,
     /// True if the source is the region file that the node reads at its start.
     #[serde(default)]
     pub is_own_file: bool,

@@ -227,11 +227,15 @@ impl Revisions {
         }
         let settings = MachineSettings::new(&values);
         for (node, machine) in self.machines.running() {
+            let label = self.label(node);
             match machine.settings.as_ref().map(|started| started.differences(&settings)) {
                 Some(keys) if keys.is_empty() => {}
-                Some(keys) => drop(plan.other_machines.insert(node.clone(), keys)),
+                Some(keys) => {
+                    plan.other_machines.insert(node.clone(), keys);
+                    plan.machine_labels.insert(node.clone(), label);
+                }
                 None => plan.warnings.push(format!(
-                    "the machine settings of node {node} were not compared, because it runs an older release"
+                    "the machine settings of {label} were not compared, because it runs an older release"
                 )),
             }
         }
