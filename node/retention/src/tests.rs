@@ -13,7 +13,7 @@ use exequatur_operator::{Intent, RecordedAction, Recorder};
 use exequatur_platform::{entropy::SystemEntropy, seams::Seams};
 use exequatur_policy::config::{AuditStream, OnLoss, StreamFormat, StreamTarget};
 use exequatur_policy::operator::Operator;
-use exequatur_store::{StoredEdge, StreamPosition, read_records, verify};
+use exequatur_store::{DatabaseLogs, StoredEdge, StreamPosition, read_records, verify};
 use tokio::task::JoinSet;
 
 use super::*;
@@ -118,7 +118,8 @@ impl Lab {
 
     /// Returns the records after those of [`Lab::new`].
     async fn later_records(&self) -> String {
-        let records = read_records(self.0.store.as_ref(), 520..600).await.unwrap();
+        let store = self.0.store.as_ref();
+        let records = read_records(&DatabaseLogs(store), store.log(), 520..600).await.unwrap();
         records.iter().map(|it| String::from_utf8_lossy(&it.sealed.record).into_owned()).collect()
     }
 }

@@ -196,7 +196,7 @@ fn only_scopes_count_as_reordered() {
         let changed =
             ConfigValues::from_file(&file(old)).compare(&ConfigValues::from_file(&file(new)));
         assert_eq!(changed.len(), 1, "{changed:?}");
-        changed.iter().all(crate::values::ChangedValue::reorders_scopes)
+        changed.iter().all(ChangedValue::reorders_scopes)
     };
     assert!(reorders("scopes", "['a', 'b']", "['b', 'a']"));
     assert!(!reorders("scopes", "['a', 'b']", "['b', 'c']"));

@@ -263,11 +263,6 @@ impl Facade {
         &self.pairwise
     }
 
-    /// Returns the part that signs.
-    pub(crate) fn issuer(&self) -> &Issuer {
-        &self.issuer
-    }
-
     /// Returns the region's policy.
     pub(crate) fn policy(&self) -> &RegionPolicy {
         &self.policy
