@@ -246,6 +246,7 @@ impl Revisions {
     pub(super) async fn compare(&mut self, source: Source) -> Result<ComparedPlan, AdminError> {
         let RevisionList { revisions, gap, .. } = self.history().await?;
         let latest = revisions.last();
+        let is_unnamed_rollback = matches!(source, Source::Revision(None));
         let (mut content, rollback_to, is_own_file) = match source {
             Source::Files { content, path } => {
                 let own = || self.source.path.canonicalize().ok();
@@ -283,6 +284,13 @@ impl Revisions {
         let values = Fingerprint(new.policy.values.digest());
         let has_changes =
             self.state.fault.is_some() || latest.is_none_or(|header| header.values != values);
+        // Success would let the operator believe that a mistake before that revision is undone.
+        if is_unnamed_rollback && keeps_roles && !has_changes {
+            return Err(refused(
+                "nothing was changed: the last revision has changed only roles, which a rollback keeps. \
+                 To go back further, name a revision: `exequatur config history` lists them",
+            ));
+        }
         let (note, head) = self.head.clone().unzip();
         let parent = latest.and(head.as_ref()).map(|head| head.revision);
         let mut plan = Plan {

@@ -194,6 +194,19 @@ async fn a_removed_operator_is_gone_on_all_machines_and_no_rollback_brings_them_
 }
 
 #[tokio::test]
+async fn a_rollback_of_roles_alone_is_refused_and_one_that_names_a_revision_goes_further() {
+    let region = Region::new().await;
+    let machine = region.start(&with_help_desk()).await;
+    machine.apply(&socket(), &(with_help_desk() + &service("mistake"))).await.unwrap();
+    machine.apply(&socket(), &format!("{ROLES}{}", service("mistake"))).await.unwrap();
+    let error = machine.send(&socket(), rollback()).await.unwrap_err();
+    assert!(error.message.contains("has changed only roles"), "{error}");
+    let named = ApplyRequest::new(Source::Revision(Some(1)));
+    assert_eq!(machine.send(&socket(), named).await.unwrap().revision, 4);
+    assert!(machine.operator(HELP_DESK).is_none());
+}
+
+#[tokio::test]
 async fn no_request_gains_a_role_or_removes_the_last_admin() {
     let region = Region::new().await;
     let machine = region.start(ROLES).await;
