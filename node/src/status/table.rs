@@ -88,7 +88,8 @@ pub(super) fn write_verdict(
             let (region, problem) = (printable(region), printable(problem));
             let verb = if status.leader == Some(*node) { "cannot lead" } else { "does not follow" };
             let machine = names.label(&node.to_string());
-            writeln!(out, "{machine} ({region}) {verb}: {problem}")?;
+            let region = if machine.contains('/') { String::new() } else { format!(" ({region})") };
+            writeln!(out, "{machine}{region} {verb}: {problem}")?;
         }
     }
     writeln!(out, "{}", survival(status, names))?;
