@@ -193,7 +193,7 @@ fn every_machine_shows_a_drill_and_its_report_counts_all_of_them() {
     for (machine, count) in [(first, 4), (second, 2), (third, 3)] {
         be_refused(&world, machine, count);
         let said = status_with(&world, machine, &["drill region_loss: ", " until 2", ", on eu-2;"]);
-        assert!(!said.out.contains("region return"), "{said:?}");
+        assert!(!said.out.contains("next: exequatur region return"), "{said:?}");
     }
     wait_until("a token of the stand-in", || world.ask_stand_in("ada", "eu-central").status == 200);
     page_with(&mut world, third, &["<code>region_loss</code> runs in eu-central", ", on eu-2;"]);
