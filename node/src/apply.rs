@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use clap::Args;
 use exequatur_operator::{
-    manage::{ApplyOutcome, ApplyRequest},
+    model::{ApplyOutcome, ApplyRequest},
     status::text::write_open,
 };
 use exequatur_policy::rollout::{BUCKETS, StopLimits};

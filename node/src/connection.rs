@@ -11,7 +11,7 @@ use exequatur_membership::admin_socket;
 use exequatur_operator::{
     AdminClient, AdminRequest, CallError, Cause, OperatorCredentials, OperatorEndpoint,
     OperatorRequestId, Receipt, RecordedRequest,
-    manage::{Plan, Source},
+    model::{Plan, Source},
 };
 use exequatur_platform::entropy::SystemEntropy;
 use exequatur_policy::operator::Permission;

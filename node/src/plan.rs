@@ -9,7 +9,7 @@ use std::{
 use clap::Args;
 use exequatur_control::SavedRevision;
 use exequatur_membership::LoadedConfig;
-use exequatur_operator::manage::{Plan as NodePlan, Source};
+use exequatur_operator::model::{Plan as NodePlan, Source};
 use exequatur_policy::{
     change::{ActiveBlocks, Difference, IrreversibleChange, Summary},
     config::{FileContent, KeyDoc, explain},

@@ -62,54 +62,19 @@ pub enum Permission {
     Administer,
 }
 
-/// An action of the operator's service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
-#[serde(rename_all = "snake_case")]
+/// An action whose name is also needed outside its request to the admin API: by a command that records it
+/// while the node is stopped, by another region, or by a reader of the audit log. Every other request names
+/// its action itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Show the federation as the node sees it.
-    Status,
-    /// Remove a node permanently.
-    Remove,
-    /// Transfer the leadership to another node.
-    TransferLeader,
-    /// Prepare the node to stop.
-    Drain,
-    /// Write a snapshot.
-    Snapshot,
-    /// Show an entry of the log. Only pseudonyms protect the persons in it.
-    Entry,
-    /// Revoke a token, session, person, client, list or region, or end a block.
-    Revoke,
-    /// Raise the federation's feature level.
-    RaiseLevel,
-    /// Start a new audit log in place of a halted one.
-    NewOrigin,
-    /// Take a region out of service, or return it to service.
-    SetRegion,
     /// Let another region record and sign the digest of a drill's report.
     Attest,
     /// Begin a drill.
     BeginDrill,
-    /// End a drill.
-    EndDrill,
-    /// End the reports that a node has lost data.
-    AcknowledgeLoss,
-    /// Show the region's configuration, its history, and what files would change.
-    ReadConfig,
-    /// Put a revision in force, try a candidate, or withdraw one.
-    Apply,
-    /// Record that personal data of the audit log is about to be read.
+    /// Read personal parts of the audit log.
     ReadPersonalData,
-    /// Record that secrets are about to leave the region's key store.
+    /// Let secrets leave the region's key store.
     ShareKey,
-    /// Approves or rejects a border or a stand-in.
-    Approve,
-    /// Add or end a hold of audit records.
-    Hold,
-    /// List what the federation has of one person.
-    ReportSubject,
-    /// Erase what the federation has of one person.
-    EraseSubject,
 }
 
 /// An authenticated operator with at least one role.
@@ -223,68 +188,14 @@ impl Permission {
 }
 
 impl Action {
-    /// All actions.
-    pub const ALL: [Self; 22] = [
-        Self::Status,
-        Self::Remove,
-        Self::TransferLeader,
-        Self::Drain,
-        Self::Snapshot,
-        Self::Entry,
-        Self::Revoke,
-        Self::RaiseLevel,
-        Self::NewOrigin,
-        Self::SetRegion,
-        Self::Attest,
-        Self::BeginDrill,
-        Self::EndDrill,
-        Self::AcknowledgeLoss,
-        Self::ReadConfig,
-        Self::Apply,
-        Self::ReadPersonalData,
-        Self::ShareKey,
-        Self::Approve,
-        Self::Hold,
-        Self::ReportSubject,
-        Self::EraseSubject,
-    ];
-
-    /// Returns the permission that the action needs.
-    #[must_use]
-    pub const fn permission(self) -> Permission {
-        if matches!(self, Self::Status | Self::ReadConfig) {
-            Permission::View
-        } else {
-            Permission::Administer
-        }
-    }
-
     /// Returns the name for audit records.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
-            Self::Status => "status",
-            Self::Remove => "remove",
-            Self::TransferLeader => "transfer_leader",
-            Self::Drain => "drain",
-            Self::Snapshot => "snapshot",
-            Self::Entry => "entry",
-            Self::Revoke => "revoke",
-            Self::RaiseLevel => "raise_level",
-            Self::NewOrigin => "new_origin",
-            Self::SetRegion => "set_region",
             Self::Attest => "attest",
             Self::BeginDrill => "begin_drill",
-            Self::EndDrill => "end_drill",
-            Self::AcknowledgeLoss => "acknowledge_loss",
-            Self::ReadConfig => "read_config",
-            Self::Apply => "apply",
             Self::ReadPersonalData => "read_personal_data",
             Self::ShareKey => "share_key",
-            Self::Approve => "approve",
-            Self::Hold => "hold",
-            Self::ReportSubject => "report_subject",
-            Self::EraseSubject => "erase_subject",
         }
     }
 }
@@ -425,12 +336,6 @@ impl NoRole {
 }
 
 impl fmt::Display for Role {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
-
-impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.as_str())
     }

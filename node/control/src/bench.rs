@@ -38,7 +38,7 @@ use exequatur_ledger::{
 use exequatur_membership::{KnownDocument, LoadedConfig, OwnConfiguration, Sources};
 use exequatur_operator::{
     AdminError, Intent, RecordedAction, Recorder,
-    manage::{ApplyOutcome, ApplyRequest, Plan, Source},
+    model::{ApplyOutcome, ApplyRequest, Plan, Source},
 };
 use exequatur_platform::{
     seams::Seams,

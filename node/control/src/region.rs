@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use exequatur_operator::{
     AdminError, RecordedAction,
-    manage::{ApplyOutcome, ApplyRequest},
+    model::{ApplyOutcome, ApplyRequest},
 };
 use exequatur_policy::operator::Permission;
 

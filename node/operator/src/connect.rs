@@ -37,7 +37,7 @@ const CONNECT_MAX: Duration = Duration::from_secs(10);
 /// request.
 const PING: Duration = Duration::from_secs(10);
 
-/// The address of an operator service, and the credentials for it.
+/// The address of an admin API, and the credentials for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OperatorEndpoint {
     /// A Unix socket. The kernel identifies the caller.
@@ -62,7 +62,7 @@ pub struct OperatorCredentials {
     pub ca: PathBuf,
 }
 
-/// An error while connecting to an operator service.
+/// An error while connecting to an admin API.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum ConnectError {

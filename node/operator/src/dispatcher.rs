@@ -336,6 +336,7 @@ fn check_permission(operator: &Operator, operation: &Operation) -> Result<(), Ad
         );
         return Err(AdminError::new(Cause::NotPermitted, text));
     }
+    // Only what gets a record, or shows data about users, needs a person's name.
     if *permission == Permission::View
         || *permission == Permission::Audit && operation.recording.is_none()
     {

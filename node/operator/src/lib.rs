@@ -20,7 +20,7 @@ mod connect;
 mod dispatcher;
 mod error;
 mod listen;
-pub mod manage;
+pub mod model;
 mod openapi;
 mod protocol;
 mod recorder;

@@ -1,4 +1,4 @@
-//! The operator service's listener: a Unix socket, or TCP with mutual TLS. Binding and serving are
+//! The admin API's listener: a Unix socket, or TCP with mutual TLS. Binding and serving are
 //! separate steps.
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
@@ -34,7 +34,7 @@ const STREAMS_MAX: u32 = 16;
 /// The maximum time for running actions after the node was asked to stop: the limit of one action.
 const DRAIN: Duration = Duration::from_secs(30);
 
-/// The endpoint of the operator service.
+/// The endpoint of the admin API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AdminEndpoint {
     /// A Unix socket.
@@ -50,7 +50,7 @@ pub enum AdminEndpoint {
     },
 }
 
-/// An error while opening the operator service's listener.
+/// An error while opening the admin API's listener.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum AdminListenError {

@@ -1,4 +1,4 @@
-//! The operator service's Unix socket. Only the node's user can access it, and only in a directory
+//! The admin API's Unix socket. Only the node's user can access it, and only in a directory
 //! where no other user can replace it. The kernel identifies the caller (`SO_PEERCRED`).
 
 use std::{

@@ -11,7 +11,7 @@ use clap::Args;
 use exequatur_core::region::RegionId;
 use exequatur_membership::LoadedConfig;
 use exequatur_operator::{
-    manage::{Decision, OpenAgreement, Subject},
+    model::{Decision, OpenAgreement, Subject},
     status::text::write_open,
 };
 use exequatur_policy::{

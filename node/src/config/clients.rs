@@ -5,7 +5,7 @@ use clap::Args;
 use exequatur_core::time::Ttl;
 use exequatur_exchange::authenticate::SECRET_CHARS;
 use exequatur_membership::LoadedConfig;
-use exequatur_operator::manage::{ApplyOutcome, SecretUses};
+use exequatur_operator::model::{ApplyOutcome, SecretUses};
 use exequatur_platform::entropy::{Entropy, EntropyError, draw};
 use exequatur_policy::{
     client::{ClientAuth, ClientId, SecretHash},

@@ -1,7 +1,7 @@
 //! `exequatur config history`, `config show` and `config rollback`.
 
 use clap::Args;
-use exequatur_operator::manage::{
+use exequatur_operator::model::{
     ApplyRequest, Plan, RevisionList, ShownCandidate, ShownRevision, Source,
 };
 use exequatur_policy::revision::RevisionHeader;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use exequatur_core::time::UnixTime;
 use exequatur_drill::Figures;
-use exequatur_operator::{manage::Overview, status::text::labels};
+use exequatur_operator::{model::Overview, status::text::labels};
 use exequatur_policy::drill::Drill;
 use exequatur_server::admin::status::{GetOverview, GetStatus};
 

@@ -13,7 +13,7 @@ use exequatur_core::{
     time::{Ttl, UnixTime},
 };
 use exequatur_drill::{DrillRecords, Figures, NODE_LOST, Observation, Verdict, drill_records};
-use exequatur_operator::manage::{Overview, RegionOverview};
+use exequatur_operator::model::{Overview, RegionOverview};
 use exequatur_policy::{drill::Drill, operator::Action};
 use exequatur_server::admin::{
     drills::{AttestReport, DrillRecordPage, GetDrillRecords},

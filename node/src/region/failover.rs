@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use exequatur_core::region::RegionId;
 use exequatur_ledger::RegionState;
-use exequatur_operator::{Done, Receipt, manage::Overview};
+use exequatur_operator::{Done, Receipt, model::Overview};
 use exequatur_server::admin::{
     regions::SetRegionState,
     status::{GetOverview, GetStatus},

@@ -9,7 +9,7 @@ use exequatur_cluster::consensus::control::{
     AuditLogStatus, ClusterStatus, NodeState, NodeStatus, Stage, TableStatus, ViewState, ViewStatus,
 };
 use exequatur_operator::{
-    manage::{Overview, Probe},
+    model::{Overview, Probe},
     status::{Condition, next_command},
 };
 use exequatur_platform::clock::{Clock as _, SystemClock};

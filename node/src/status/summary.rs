@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use exequatur_cluster::consensus::control::{ClusterStatus, NodeStatus};
 use exequatur_exchange::comparison::Comparison;
-use exequatur_operator::manage::{
+use exequatur_operator::model::{
     ConfigurationOverview, LogoutClientOverview, NodeSummary, Overview, TransmitterOverview,
     TrialOverview,
 };

@@ -11,7 +11,7 @@ use std::{
 use clap::{Args, Subcommand};
 use exequatur_audit::{SubjectPage, SubjectQuery};
 use exequatur_core::region::RegionId;
-use exequatur_operator::manage::SubjectAnswer;
+use exequatur_operator::model::SubjectAnswer;
 use exequatur_policy::revision::{ProviderHistory, SearchScope, SearchedIssuer};
 use exequatur_server::admin::subjects::{EraseSubject, ListProviders, ReportSubject, SubjectStep};
 use indicatif::ProgressBar;

@@ -8,7 +8,7 @@ use std::{
 
 use exequatur_audit::{Crossing, PersonRole, Retained, SubjectPage, SubjectRecord};
 use exequatur_core::{region::RegionId, time::UnixTime};
-use exequatur_operator::manage::SubjectAnswer;
+use exequatur_operator::model::SubjectAnswer;
 use exequatur_policy::revision::SearchScope;
 use exequatur_server::node::rfc3339;
 use serde::Serialize;

@@ -145,7 +145,7 @@ fn requests_need_the_roles_that_the_guide_names() {
         ),
         ("privacy", "subjects/report subjects/erase holds"),
         ("admin", "agreements/decide invites revocations/lift revocations/key revocations/region"),
-        ("admin", "holds/release disclosures/keys disclosures/personal-data nodes/remove"),
+        ("admin", "holds/release disclosures/keys audit/personal-data keys/rotate nodes/remove"),
     ];
     let document = openapi();
     for (role, paths) in promised {

@@ -12,7 +12,7 @@ use exequatur_control::AgreementKeeper;
 use exequatur_membership::saved_document;
 use exequatur_operator::{
     AdminError, Intent, RecordedAction, Recorder,
-    manage::{Decision, OpenAgreement, Subject},
+    model::{Decision, OpenAgreement, Subject},
 };
 use exequatur_policy::operator::Operator;
 

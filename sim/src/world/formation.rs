@@ -25,7 +25,7 @@ use exequatur_ledger::membership::{
     voters::{VOTER_REGIONS_MIN, all_voters},
 };
 use exequatur_membership::{FoundingGuard, InitialisedNode, Joining, MemberMachine};
-use exequatur_operator::{Recorder, manage::Decision};
+use exequatur_operator::{Recorder, model::Decision};
 use exequatur_policy::agreement::InvitedRegion;
 use exequatur_server::node::Node;
 use rand::{SeedableRng as _, rngs::SmallRng};

@@ -46,7 +46,7 @@ pub(super) struct ClusterTable {
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct AdminTable {
-    /// Certificate of the operator's service.
+    /// Certificate of the admin API.
     pub(super) tls: Required<TlsTable>,
     /// PEM file of the CA that signs operators' certificates.
     pub(super) client_ca: Required<AuthoritiesFile>,

@@ -306,8 +306,7 @@ fn check_listeners(root: &At<RegionFile>, listen: &Listen, report: &mut Report<'
         report.error(&root.cluster.location, message, Some(hint));
     }
     if listen.admin.is_some() && !root.admin.is_set {
-        let message =
-            "the operator's service would listen on the network, but `[admin]` is missing";
+        let message = "the admin API would listen on the network, but `[admin]` is missing";
         let hint = "add the table `[admin]`, or remove `admin`".to_owned();
         report.error(&table.admin.location, message, Some(hint));
     }

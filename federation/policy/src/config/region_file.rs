@@ -48,7 +48,7 @@ pub(super) struct RegionFile {
     #[schemars(extend("default" = {}), transform = Scope::Operational)]
     #[schemars(transform = Mark::Machine)]
     pub(super) cluster: Key<ClusterTable>,
-    /// Access to the operator's service over TCP. Required with `listen.admin`.
+    /// Access to the admin API over TCP. Required with `listen.admin`.
     #[schemars(transform = Scope::Operational)]
     #[schemars(transform = Mark::Machine)]
     pub(super) admin: Key<AdminTable>,

@@ -36,7 +36,7 @@ pub struct NodeSettings {
     pub upstreams: BTreeMap<String, UpstreamFetch>,
     /// The ledger settings.
     pub cluster: ClusterSettings,
-    /// The operator's service over TCP, if configured.
+    /// The admin API over TCP, if configured.
     pub admin: Option<Admin>,
     /// The table `[roles]`, if the revision has it. See [`Self::effective_roles`].
     pub roles: Option<Roles>,
@@ -81,7 +81,7 @@ pub struct ClusterSettings {
     pub tls: Option<TlsFiles>,
 }
 
-/// The operator's service over TCP.
+/// The admin API over TCP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Admin {
     /// The certificate of the service.

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use exequatur_core::region::RegionId;
 use exequatur_operator::{
     AdminError, Intent, RecordedAction,
-    manage::{ApplyOutcome, Decision, OpenAgreement, Subject},
+    model::{ApplyOutcome, Decision, OpenAgreement, Subject},
 };
 use exequatur_platform::{clock::within, sync::lock};
 use exequatur_policy::{
@@ -20,9 +20,6 @@ use super::{AgreementKeeper, Approvals};
 const COPY_MAX: Duration = Duration::from_secs(5);
 /// The interval at which that is checked.
 const COPY_LOOK: Duration = Duration::from_millis(50);
-/// The maximum number of bytes of a proposal's words in one audit record. A longer record would not fit
-/// into a line of an audit stream.
-const PART_BYTES_MAX: usize = 2_000;
 
 impl AgreementKeeper {
     /// Returns what is not settled with other regions: requests to join, changes of the document, borders.
@@ -287,33 +284,10 @@ pub(super) async fn describe(
     target: String,
     words: &[String],
 ) -> Result<(), AdminError> {
-    for part in reasons(words) {
-        action.describe(&target, &[part]).await?;
-    }
+    let lines: Vec<String> = words.iter().map(|line| line.trim().to_owned()).collect();
+    action.describe(&target, &lines).await?;
     action.set_target(target);
     Ok(())
-}
-
-/// Returns the words of a proposal as the reasons of one or more audit records. Several are numbered, so
-/// that a reader sees whether one is missing. They end between words where that is possible.
-fn reasons(words: &[String]) -> Vec<String> {
-    let text = words.iter().map(|line| line.trim()).collect::<Vec<_>>().join("; ");
-    let mut parts = Vec::new();
-    let mut rest = text.as_str();
-    while rest.len() > PART_BYTES_MAX {
-        let (longest, _) = rest.split_at(rest.floor_char_boundary(PART_BYTES_MAX));
-        let after = |separator: &str| longest.rfind(separator).map(|at| at + separator.len());
-        let (part, later) =
-            rest.split_at(after("; ").or_else(|| after(" ")).unwrap_or(longest.len()));
-        parts.push(part);
-        rest = later;
-    }
-    if parts.is_empty() {
-        return vec![text];
-    }
-    parts.push(rest);
-    let count = parts.len();
-    (1..).zip(parts).map(|(number, part)| format!("part {number} of {count}: {part}")).collect()
 }
 
 /// Returns whether the node serves requests with the keys and the copy that a link needs.
@@ -325,27 +299,4 @@ fn is_served(approvals: &Approvals, region: &RegionId, link: &Link) -> bool {
     let has_theirs =
         package.as_ref().map_or(approved.receives.is_empty(), |it| it.covers(&approved.receives));
     has_theirs && (approved.key.is_some() || !link.outgoing().has_border())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_parts_of_long_words_give_the_whole_text() {
-        assert_eq!(reasons(&["one".to_owned(), "  two".to_owned()]), ["one; two"]);
-        assert_eq!(reasons(&[]), [""]);
-        let sentences = vec!["`gateway` of eu acts as `visitors` of us".to_owned(); 200];
-        for words in [sentences, vec!["`claim`, ".repeat(900) + "end"], vec!["€".repeat(2_000)]] {
-            let reasons = reasons(&words);
-            let mut whole = String::new();
-            for (number, reason) in (1..).zip(&reasons) {
-                let part =
-                    reason.strip_prefix(&format!("part {number} of {}: ", reasons.len())).unwrap();
-                assert!(part.len() <= PART_BYTES_MAX);
-                whole.push_str(part);
-            }
-            assert_eq!(whole, words.join("; "));
-        }
-    }
 }

@@ -1,6 +1,6 @@
 use std::{sync::Arc, time::Duration};
 
-use exequatur_operator::{AdminError, Cause, manage::Decision};
+use exequatur_operator::{AdminError, Cause, model::Decision};
 use exequatur_policy::{agreement::Proposal, revision::Fingerprint};
 use exequatur_store::{AGREEMENTS_NOTE, Note, NoteStore as _};
 

@@ -12,7 +12,7 @@ use exequatur_audit::Event;
 use exequatur_membership::LoadedConfig;
 use exequatur_operator::{
     AdminError, Cause, RecordedAction,
-    manage::{ApplyOutcome, ApplyRequest, Plan},
+    model::{ApplyOutcome, ApplyRequest, Plan},
 };
 use exequatur_platform::{entropy::draw, error_chain::with_causes, failpoint};
 use exequatur_policy::{

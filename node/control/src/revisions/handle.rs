@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use exequatur_operator::{
     AdminError, Cause, RecordedAction,
-    manage::{
+    model::{
         ApplyOutcome, ApplyRequest, ConfigurationOverview, Plan, RevisionList, SecretUses,
         ShownCandidate, ShownRevision, Source,
     },

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use exequatur_operator::{
     AdminError,
-    manage::{RevisionList, ShownCandidate, ShownRevision, TriedCandidate},
+    model::{RevisionList, ShownCandidate, ShownRevision, TriedCandidate},
 };
 use exequatur_policy::{
     config::with_machine_settings,

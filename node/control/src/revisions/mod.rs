@@ -36,7 +36,7 @@ use exequatur_ledger::PolicyVersion;
 use exequatur_membership::{LoadedConfig, OwnConfiguration, RegionSource};
 use exequatur_operator::{
     AdminError, Recorder,
-    manage::{ConfigurationOverview, TrialOverview, TrialPart},
+    model::{ConfigurationOverview, TrialOverview, TrialPart},
 };
 use exequatur_platform::{
     clock::every,

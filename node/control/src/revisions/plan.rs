@@ -11,7 +11,7 @@ use exequatur_ledger::{CutRow, Feature};
 use exequatur_membership::LoadedConfig;
 use exequatur_operator::{
     AdminError, RecordedAction,
-    manage::{Plan, RevisionList, SecretUses, Source},
+    model::{Plan, RevisionList, SecretUses, Source},
 };
 use exequatur_platform::error_chain::with_causes;
 use exequatur_policy::{

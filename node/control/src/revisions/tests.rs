@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use exequatur_operator::{
     Cause,
-    manage::{ApplyRequest, Source},
+    model::{ApplyRequest, Source},
 };
 use exequatur_platform::sync::lock;
 use exequatur_policy::{operator::Permission, rollout::StopLimits};

@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 
 use exequatur_operator::{
     AdminError, Cause, Intent,
-    manage::{ApplyRequest, Source},
+    model::{ApplyRequest, Source},
 };
 use exequatur_policy::{operator::Operator, revision::History};
 use tokio::time::Instant;

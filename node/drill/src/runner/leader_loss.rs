@@ -127,6 +127,6 @@ mod tests {
                 .map(|it| (it.operator, it.at.seconds()))
         };
         assert_eq!(read(Action::BeginDrill), Some(("unix:0".to_owned(), 1_800_000_000)));
-        assert_eq!(read(Action::EndDrill), None);
+        assert_eq!(read(Action::Attest), None);
     }
 }

@@ -1,5 +1,5 @@
 //! The node's part in the federation: Raft on a separate runtime, the peer port, and their
-//! shutdown. The operator service changes the federation, and the OAuth endpoints only read its
+//! shutdown. The admin API changes the federation, and the OAuth endpoints only read its
 //! state.
 
 mod anchor;

@@ -7,7 +7,7 @@ use exequatur_core::time::UnixTime;
 use exequatur_policy::machine::Absence;
 use serde::Serialize;
 
-use crate::manage::{Overview, RegionOverview};
+use crate::model::{Overview, RegionOverview};
 
 /// The maximum age in seconds of the newest time in the ledger. An idle region proposes the time
 /// every 30 s, and clocks may differ by 60 s. The remaining 30 s are for elections.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use crate::manage::Overview;
+use crate::model::Overview;
 
 /// The left edge, the width and the height of a region's box.
 const LEFT: usize = 44;

@@ -6,7 +6,7 @@ use exequatur_policy::{
     machine::{FigureGap, MachineNames},
 };
 
-use crate::manage::{OpenAgreement, Overview, RegionOverview, Subject, TrialOverview};
+use crate::model::{OpenAgreement, Overview, RegionOverview, Subject, TrialOverview};
 
 /// Returns the next step for the most urgent problem that has one.
 #[must_use]
@@ -126,7 +126,7 @@ mod tests {
     use exequatur_policy::{machine::MachineName, revision::Fingerprint};
 
     use super::*;
-    use crate::manage::{DrillOverview, NodeSummary, TrialPart};
+    use crate::model::{DrillOverview, NodeSummary, TrialPart};
 
     fn names() -> MachineNames {
         let mut names = MachineNames::default();

@@ -19,7 +19,7 @@ use super::{
         format_seconds, role, survival, write_open,
     },
 };
-use crate::manage::{OpenAgreement, Overview, RegionOverview};
+use crate::model::{OpenAgreement, Overview, RegionOverview};
 
 /// The age in seconds from which an observation says nothing about the present.
 const OUTDATED_SECONDS: u64 = 30;

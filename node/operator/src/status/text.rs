@@ -15,7 +15,7 @@ use exequatur_policy::{
 };
 use jiff::Timestamp;
 
-use crate::manage::{
+use crate::model::{
     DrillOverview, OpenAgreement, Overview, RegionOverview, Subject, TrialOverview,
 };
 

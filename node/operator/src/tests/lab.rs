@@ -1,4 +1,4 @@
-//! A running operator service with its audit log, and CAs that it trusts or does not trust.
+//! A running admin API with its audit log, and CAs that it trusts or does not trust.
 
 use std::{
     path::{Path, PathBuf},

@@ -7,7 +7,7 @@ use exequatur_control::AgreementKeeper;
 use exequatur_core::region::RegionId;
 use exequatur_operator::{
     AdminError, AdminRequest, Api, Authorized, Done, Recorded, RecordedRequest, Route,
-    manage::{Decision, OpenAgreement},
+    model::{Decision, OpenAgreement},
 };
 use exequatur_policy::{
     agreement::{InvitedRegion, Proposal},

@@ -6,7 +6,7 @@ use exequatur_cluster::consensus::Consensus;
 use exequatur_control::RegionControl;
 use exequatur_issuance::{audit::AuditLog, drills::Drills};
 use exequatur_membership::LoadedConfig;
-use exequatur_operator::{AdminError, Cause, manage::Overview};
+use exequatur_operator::{AdminError, Cause, model::Overview};
 use exequatur_platform::{error_chain::with_causes, telemetry::health::Health};
 use exequatur_retention::{Custodian, RetentionError};
 use futures_util::future::BoxFuture;

@@ -8,7 +8,7 @@ use exequatur_membership::LoadedConfig;
 use exequatur_operator::{
     AdminError, AdminRequest, Api, Authorized, Lane, REQUEST_BYTES_MAX, Recorded, RecordedRequest,
     Route,
-    manage::{
+    model::{
         ApplyOutcome, ApplyRequest, Plan, RevisionList, SecretUses, ShownCandidate, ShownRevision,
         Source,
     },

@@ -17,7 +17,7 @@ use exequatur_ledger::{CutRow, KeyThumbprint, Ledger};
 use exequatur_operator::{
     AdminError, AdminRequest, Api, Authorized, Durability, Lane, PersonalText, Recorded,
     RecordedAction, RecordedRequest, Route,
-    manage::{Block, Blocks},
+    model::{Block, Blocks},
 };
 use exequatur_policy::{operator::Permission, region_policy::RegionPolicy};
 use exequatur_store::Store;

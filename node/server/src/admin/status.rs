@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use exequatur_cluster::consensus::control::ClusterStatus;
 use exequatur_operator::{
     AdminError, AdminRequest, Api, Authorized, Lane, Route,
-    manage::{Overview, Probe},
+    model::{Overview, Probe},
 };
 use exequatur_platform::telemetry::health::Health;
 use exequatur_policy::operator::{Permission, Role};

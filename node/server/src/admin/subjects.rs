@@ -13,7 +13,7 @@ use exequatur_core::region::{RegionId, RegionNumber};
 use exequatur_exchange::guest;
 use exequatur_operator::{
     AdminError, AdminRequest, Api, Authorized, Intent, PersonalText, Recorded, RecordedAction,
-    RecordedRequest, Recorder, Route, manage::SubjectAnswer,
+    RecordedRequest, Recorder, Route, model::SubjectAnswer,
 };
 use exequatur_policy::{
     config::ArchiveContent,

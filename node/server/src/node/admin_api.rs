@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use exequatur_cluster::consensus::Consensus;
 use exequatur_control::RegionControl;
-use exequatur_operator::{AdminListener, AdminService, RoleSource, ServiceParts, manage::Overview};
+use exequatur_operator::{AdminListener, AdminService, RoleSource, ServiceParts, model::Overview};
 use tokio::sync::watch;
 
 use super::{

@@ -3,7 +3,7 @@
 use exequatur_core::{region::RegionNumber, time::UnixTime};
 use exequatur_exchange::revocation::{RevocationStatus, RevocationView};
 use exequatur_ledger::{KeyPurpose, KeyState, Ledger, rotation};
-use exequatur_operator::manage::{BorderOverview, KeyOverview};
+use exequatur_operator::model::{BorderOverview, KeyOverview};
 use exequatur_policy::{client::id_number, residency::Destination};
 use exequatur_verify::jose::base64url;
 

@@ -130,7 +130,7 @@ pub(super) async fn bind<M: Machine>(
     })
 }
 
-/// Opens the listeners of the operator service: the socket in the state directory, and the address
+/// Opens the listeners of the admin API: the socket in the state directory, and the address
 /// for other machines if there is one.
 pub(super) async fn admin<M: Machine>(
     configured: &LoadedConfig,

@@ -63,7 +63,7 @@ impl Member {
         self.admin.iter().filter_map(AdminListener::authorities_event).collect()
     }
 
-    /// Starts all tasks. The operator service runs until `stopped`. Returns the routes of the
+    /// Starts all tasks. The admin API runs until `stopped`. Returns the routes of the
     /// operations listener.
     pub(super) fn serve(
         self,

@@ -14,7 +14,7 @@ use exequatur_control::RevisionsHandle;
 use exequatur_core::{region::RegionNumber, time::UnixTime};
 use exequatur_drill::{CountersAnswer, DrilledMachines, MachineCounters};
 use exequatur_ledger::{Ledger, LogName, membership::NodeId};
-use exequatur_operator::manage::{ConfigurationOverview, NodeSummary, RegionOverview};
+use exequatur_operator::model::{ConfigurationOverview, NodeSummary, RegionOverview};
 use exequatur_platform::{
     clock::{every, within},
     sync::lock,

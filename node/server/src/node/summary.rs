@@ -9,7 +9,7 @@ use exequatur_control::NotedMachine;
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_drill::MachineCounters;
 use exequatur_exchange::comparison::Comparison;
-use exequatur_operator::manage::{DrillOverview, NodeSummary, TrialOverview, TrialPart};
+use exequatur_operator::model::{DrillOverview, NodeSummary, TrialOverview, TrialPart};
 use exequatur_policy::{
     drill::Drill,
     machine::{Absence, FigureGap, MachineName},

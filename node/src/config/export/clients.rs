@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use exequatur_core::issuer::stand_in_issuer;
-use exequatur_operator::manage::Overview;
+use exequatur_operator::model::Overview;
 use exequatur_policy::{
     config::CompiledConfig,
     trust::{Marker, ServicesHome, Upstream, UserHome},

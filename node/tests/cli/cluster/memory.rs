@@ -17,7 +17,7 @@ use exequatur_ledger::{
     membership::{Build, LevelRange, NodeId},
 };
 use exequatur_operator::{
-    AdminError, Api, Authorized, Done, Recorded, RecordedRequest, manage::Overview,
+    AdminError, Api, Authorized, Done, Recorded, RecordedRequest, model::Overview,
 };
 use exequatur_policy::drill::Drill;
 use exequatur_server::admin::{

@@ -1,4 +1,4 @@
-//! `exequatur node` and `region`: the built binary against the operator's service, with the region's real audit
+//! `exequatur node` and `region`: the built binary against the admin API, with the region's real audit
 //! log and a cluster in memory.
 
 mod actions;

@@ -1,4 +1,4 @@
-//! A region whose operator's service runs inside the test, on a thread of its own.
+//! A region whose admin API runs inside the test, on a thread of its own.
 
 use std::{
     path::PathBuf,

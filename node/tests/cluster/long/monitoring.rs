@@ -9,7 +9,7 @@ use exequatur_cluster::consensus::control::{
 use exequatur_core::{fixed::FixedBytes, time::UnixTime};
 use exequatur_ledger::membership::NodeId;
 use exequatur_operator::{
-    manage::{BorderOverview, NodeSummary, Overview, RegionOverview},
+    model::{BorderOverview, NodeSummary, Overview, RegionOverview},
     status::Observation,
 };
 use exequatur_platform::net::loopback::free_port;

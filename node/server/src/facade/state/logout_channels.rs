@@ -12,7 +12,7 @@ use exequatur_exchange::{
     signals::{Contacts, Protocol, SignalFault, all_streams, logout_upstreams},
     verified::{LogoutFault, Mismatch},
 };
-use exequatur_operator::manage::{LogoutClientOverview, TransmitterOverview};
+use exequatur_operator::model::{LogoutClientOverview, TransmitterOverview};
 use exequatur_platform::{sync::lock, telemetry::health::Condition};
 use exequatur_policy::{region_policy::RegionPolicy, trust::Upstream};
 
