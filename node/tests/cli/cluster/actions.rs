@@ -119,7 +119,12 @@ fn removal_needs_the_id_as_confirmation() {
     let message = "error: `0000000000000003` is to be removed, but `--yes-permanently` names \
                 `0000000000000004`: nothing was done\n";
     assert_eq!(other.failed(1), message);
+    // What is not quite an id can only be a name.
     for wrong in ["3", "000000000000000G", "0000000000000000", "00000000000000AB"] {
+        let answer = service.run(&["remove", wrong, "--yes-permanently", wrong]);
+        assert!(answer.failed(3).contains("no machine is known as"), "{}", answer.err);
+    }
+    for wrong in ["eu 2", "eu-central/"] {
         let answer = service.run(&["remove", wrong, "--yes-permanently", wrong]);
         assert!(answer.failed(1).contains("16 hexadecimal digits"), "{}", answer.err);
     }
