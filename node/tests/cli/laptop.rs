@@ -8,29 +8,34 @@ use std::{
     process::{Command, Stdio},
 };
 
-use exequatur_dev::kit::{self, RegionFile};
-use exequatur_platform::net::loopback::free_port;
+use exequatur_dev::kit::{self, GlobalIssuer, RegionFile};
+use exequatur_platform::{
+    clock::{Clock as _, SystemClock},
+    net::loopback::free_port,
+};
 use exequatur_testkit::{
     certificate::Authority,
     http::{FORM, HttpRequest, basic},
-    wait::{wait_for, wait_until},
+    wait::{retry, wait_for, wait_until},
 };
 use serde_json::{Value, json};
 
 use crate::harness::{
-    files::{CLIENT, NO_ISSUER, REGIONS, SECRET, tables},
+    files::{CLIENT, REGIONS, SECRET, tables},
     process::{Process, require, run_to_end},
     region::serve,
     site::{self, CommandOutput, Site},
 };
 
 const ROLES: [&str; 5] = ["viewer", "responder", "privacy", "auditor", "admin"];
+const PERSON: &str = "a-person-of-this-test";
 
 /// Running regions, of which the first has `listen.admin`, and a laptop with a certificate for each role.
 struct Scene {
     sites: Vec<Site>,
     nodes: Vec<Process>,
     admin: SocketAddr,
+    provider: GlobalIssuer,
     place: tempfile::TempDir,
 }
 
@@ -38,8 +43,9 @@ impl Scene {
     /// Starts regions. The others stand in for the first one.
     fn start(regions: usize) -> Self {
         let place = tempfile::tempdir().unwrap();
+        let provider = require(GlobalIssuer::start());
         let site = |region: &kit::Region| {
-            let mut file = require(RegionFile::new(*region, NO_ISSUER));
+            let mut file = require(RegionFile::new(*region, provider.issuer()));
             file.issuer = format!("http://{}", file.public);
             file.tables = tables(*region);
             if region.name == REGIONS[0].name {
@@ -76,7 +82,7 @@ impl Scene {
         for (node, site) in nodes.iter_mut().zip(&sites) {
             require(node.wait_until_ready(site.node.file.operations));
         }
-        Self { sites, nodes, admin, place }
+        Self { sites, nodes, admin, provider, place }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -130,14 +136,29 @@ impl Scene {
         records.filter(|record| record["action"] == action).map(members).collect()
     }
 
-    /// Gets tokens from the first region, and returns the id of the key that has signed them.
+    /// Gets tokens for [`PERSON`] from the first region, and returns the id of the key that has signed them.
     fn issue(&self, tokens: usize) -> String {
         let mut request = HttpRequest::new("POST", "/token")
             .header("Authorization", &basic(CLIENT, SECRET))
             .header("Content-Type", FORM);
-        request.body = b"grant_type=client_credentials&scope=orders:read".to_vec();
+        let now = SystemClock::start().now().seconds();
+        let file = &self.sites[0].node.file;
+        let token = self.provider.sign(&json!({
+            "iss": self.provider.issuer(), "aud": file.audience, "sub": PERSON, "azp": "gateway",
+            "iat": now, "exp": now + 3_600, "typ": "Bearer", "scope": "orders:read", "region": file.users,
+            "sid": "a-session", "email": "someone@example.com", "email_verified": true,
+        }));
+        let form = format!(
+            "grant_type=urn:ietf:params:oauth:grant-type:token-exchange&scope=orders:read&\
+             subject_token_type=urn:ietf:params:oauth:token-type:access_token&subject_token={}",
+            token.unwrap()
+        );
+        request.body = form.into_bytes();
         for _ in 0..tokens {
-            wait_until("a token", || request.send(self.sites[0].node.file.public).status == 200);
+            retry("a token", || {
+                let answer = request.send(file.public);
+                if answer.status == 200 { Ok(()) } else { Err(answer.error()) }
+            });
         }
         let shown = self.local_json("audit show --event token_authorized --last 1");
         shown["records"][0]["record"]["kid"].as_str().unwrap().to_owned()
@@ -191,6 +212,8 @@ fn an_auditor_reads_exports_and_verifies_the_log() {
         let verified = scene.json("auditor", line);
         assert!(verified["anchored"].as_u64().unwrap() > 600, "{verified}");
         assert_eq!(verified["personal_checked_by"], "node");
+        let count = |name: &str| verified[name].as_u64().unwrap();
+        assert_eq!(count("records") - count("without_personal"), 600, "{verified}");
     }
 
     scene.run("auditor", "audit export --out logs.tar").done();
@@ -230,7 +253,10 @@ fn only_an_admin_gets_personal_parts_and_the_node_records_it() {
     scene.require_refusal("auditor", line, "admin");
     let shown = scene.json("admin", line);
     let records = shown["records"].as_array().unwrap();
-    assert!(records.iter().all(|record| record["personal"].is_object()), "{shown}");
+    assert!(
+        records.iter().all(|record| record["personal"].to_string().contains(PERSON)),
+        "{shown}"
+    );
     let log = records[0]["log"].as_str().unwrap();
     let target = format!("2 records of log {log}, {} to {}", records[0]["seq"], records[1]["seq"]);
     let expected = [("refused", "auditor"), ("acting", "admin"), ("acted", "admin")]
@@ -415,7 +441,10 @@ mod long {
             service()
         );
         let plan = format!("{start} --dry-run");
-        wait_until("room for the drill", || scene.run("responder", &plan).code == Some(0));
+        retry("room for the drill", || {
+            let answer = scene.run("responder", &plan);
+            if answer.code == Some(0) { Ok(()) } else { Err(answer) }
+        });
         let clients = json!(["orders-batch", CLIENT]);
         assert_eq!(scene.json("responder", &plan)["clients"], clients);
         assert_eq!(scene.local_json("drill start region-loss --dry-run")["clients"], clients);

@@ -53,6 +53,7 @@ fn a_running_node_records_a_hand_over_in_the_log_that_it_continues() {
     back_up("stopped").done();
     let _node = region.serve();
     back_up("running").done();
-    assert_eq!(hand_overs(&region.run(&SHOW)), ["share_key all secrets to a backup"; 2]);
+    // A running node also records the outcome.
+    assert_eq!(hand_overs(&region.run(&SHOW)), ["share_key all secrets to a backup"; 3]);
     region.run(&["audit", "verify"]).done();
 }
