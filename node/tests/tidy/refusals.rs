@@ -77,9 +77,11 @@ fn without_cause(source: &SourceFile) -> Vec<Violation> {
         let after = rest.strip_prefix(name).unwrap().trim_start();
         let line = before.rsplit('\n').next().unwrap().trim();
         let statement = before.rsplit(';').next().unwrap().trim_start();
+        let operand = line.trim_end_matches("refusal::").trim_end();
         let is_mention = line.starts_with("//")
             || statement.lines().any(|line| line.starts_with("use "))
-            || line.trim_end_matches("refusal::").trim_end().ends_with("==");
+            || operand.ends_with("==")
+            || operand.ends_with("!=");
         let has_cause = after.starts_with(".because(") && !statement.contains("map_err(|_|");
         if !is_mention && !has_cause {
             let message = "the cause is lost: use `map_err(internal_fault(STEP))` for an error, and \
@@ -100,7 +102,7 @@ fn every_internal_fault_has_a_cause() {
 #[test]
 fn check_finds_a_discarded_cause() {
     let permitted = "use refusal::{INTERNAL_FAULT, Refusal};\n\
-                     let is_ours = id == refusal::INTERNAL_FAULT;\n\
+                     let is_ours = id == refusal::INTERNAL_FAULT || a != INTERNAL_FAULT;\n\
                      let missing = || refusal::INTERNAL_FAULT.because(\"no group\");\n";
     for planted in [
         "draw().map_err(|_| refusal::INTERNAL_FAULT)?;",
