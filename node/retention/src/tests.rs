@@ -9,7 +9,7 @@ use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_exchange::seal::{ReaderKey, Versions};
 use exequatur_issuance::audit::{faulty::FaultyStore, open_log};
 use exequatur_ledger::FinalHead;
-use exequatur_operator::{Intent, RecordedAction, Recorder};
+use exequatur_operator::{AdminError, Intent, RecordedAction, Recorder};
 use exequatur_platform::{entropy::SystemEntropy, seams::Seams};
 use exequatur_policy::config::{AuditStream, OnLoss, StreamFormat, StreamTarget};
 use exequatur_policy::operator::Operator;
@@ -86,17 +86,15 @@ impl Lab {
         }
     }
 
+    fn recorder(&self) -> Recorder {
+        let Custodian { audit, clock, .. } = &self.0;
+        Recorder::new(audit.clone(), Arc::clone(clock), Arc::new(SystemEntropy::default()), None)
+    }
+
     /// Returns the proof that an operator's action has begun.
     async fn action(&self) -> RecordedAction {
-        let Custodian { audit, clock, .. } = &self.0;
-        let recorder = Recorder::new(
-            audit.clone(),
-            Arc::clone(clock),
-            Arc::new(SystemEntropy::default()),
-            None,
-        );
         let keep = |action| std::future::ready(Ok(action));
-        recorder.act(&Operator::node("ops"), Intent::new("test", None), keep).await.unwrap()
+        self.recorder().act(&Operator::node("ops"), Intent::new("test", None), keep).await.unwrap()
     }
 
     async fn deleted(&self) -> Vec<(u64, u64)> {
@@ -205,8 +203,10 @@ async fn nothing_goes_while_the_clocks_differ_or_the_log_is_not_the_regions() {
     let mut other = Frontier::empty();
     (0..520).for_each(|_| other.push([1; 32]));
     lab.0.store.keep_audit_edge(StoredEdge::new(lab.0.store.log(), other), 0).await.unwrap();
+    let recorded = lab.later_records().await;
     assert!(matches!(lab.prune().await, Err(RetentionError::Mismatch(_))));
-    assert_eq!((lab.deleted().await, lab.later_records().await), (Vec::new(), String::new()));
+    assert_eq!((lab.deleted().await, lab.later_records().await), (Vec::new(), recorded));
+    assert!(!lab.later_records().await.contains("records_pruned"));
 }
 
 #[tokio::test]
@@ -233,6 +233,13 @@ async fn a_hold_and_the_minimum_period_win_over_an_erasure() {
         [(107, Retained::Hold(Some("case".to_owned()))), minimum.clone()]
     );
     assert_eq!(why(left.for_home()), [(107, Retained::Hold(None)), minimum]);
+    let custodian = &lab.0;
+    let query = SubjectQuery { erases: true, ..SubjectQuery::default() };
+    let erase = |action| async move {
+        custodian.serve_subject(&action, &name, &query).await.map_err(AdminError::local)
+    };
+    let intent = Intent::new("erase_subject", None);
+    lab.recorder().act(&Operator::node("ops"), intent, erase).await.unwrap();
     let recorded = lab.later_records().await;
     assert!(recorded.contains(r#""action":"erase_subject","target":"personal parts: "#));
     assert!(!recorded.contains("user-") && !recorded.contains("pseudonym-"), "{recorded}");
