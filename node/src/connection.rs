@@ -21,7 +21,9 @@ use exequatur_server::admin::{
 };
 use tokio::time::sleep;
 
-use crate::{CliError, Exit, Files, operator::given_name, outcome, run::runtime};
+use crate::{
+    CliError, Exit, Files, files::default_config, operator::given_name, outcome, run::runtime,
+};
 
 /// The variable that takes the place of `--address`.
 pub(crate) const ADDRESS_VARIABLE: &str = "EXEQUATUR_ADDRESS";
@@ -98,6 +100,23 @@ impl Connection {
             return self.send(&PlanRevision { source });
         }
         self.send(&CompareRevision { source })
+    }
+
+    /// Returns the options that select the same files and node, each after a space, for a command that a
+    /// message suggests. The certificate is left out, because that command may need another role.
+    pub(crate) fn options(&self) -> String {
+        let Files { config, state } = &self.files;
+        let config = Some(config).filter(|config| **config != default_config());
+        let options = [
+            ("config", config.map(|path| path.display().to_string())),
+            ("state", state.as_ref().map(|path| path.display().to_string())),
+            ("address", self.remote.address.clone()),
+        ];
+        let mut text = String::new();
+        for (name, value) in options {
+            text.extend(value.map(|value| format!(" --{name} {}", shell_word(&value))));
+        }
+        text
     }
 
     /// Returns the region's files.
@@ -205,6 +224,14 @@ impl Change {
 pub(crate) fn node_id(text: &str) -> Result<NodeId, String> {
     let none = || "a node id is 16 hexadecimal digits in lower case, and not 0".to_owned();
     NodeId::from_hex(text).ok_or_else(none)
+}
+
+/// Quotes a text for a shell, if it needs that.
+fn shell_word(text: &str) -> String {
+    if text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:".contains(c)) {
+        return text.to_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 /// Reads the name of a region.

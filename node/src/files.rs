@@ -222,7 +222,7 @@ pub fn compile_own(sources: Sources) -> Result<LoadedConfig, CliError> {
     Ok(configured)
 }
 
-fn default_config() -> PathBuf {
+pub(super) fn default_config() -> PathBuf {
     let here = PathBuf::from(HERE);
     // The file of a node that runs here may have been deleted.
     let state = Path::new(STATE);

@@ -118,7 +118,7 @@ impl Plan {
             let planned = FilesPlan::new(&self.connection, &self.ignored)?;
             output.result(&planned, |out| {
                 planned.write(out)?;
-                planned.write_next_step(out)
+                planned.write_next_step(&(self.connection.options() + &self.ignored.option()), out)
             })?;
             if let Some(text) = planned.beyond_apply() {
                 return Err(CliError::pending(text));
@@ -176,6 +176,14 @@ fn machine_key(text: &str) -> Result<String, &'static str> {
 }
 
 impl IgnoredSettings {
+    /// Returns the option as it was given, after a space, or an empty text.
+    fn option(&self) -> String {
+        if self.keys.is_empty() {
+            return String::new();
+        }
+        format!(" --ignore-setting {}", self.keys.join(","))
+    }
+
     /// Takes the ignored settings out of a plan, and returns their keys.
     fn remove_from(&self, plan: &mut NodePlan) -> BTreeSet<String> {
         let mut removed = BTreeSet::new();
@@ -237,7 +245,8 @@ impl FilesPlan {
         Ok(())
     }
 
-    fn write_next_step(&self, out: &mut dyn Write) -> io::Result<()> {
+    /// Writes the command that applies the plan. It repeats `options`.
+    fn write_next_step(&self, options: &str, out: &mut dyn Write) -> io::Result<()> {
         let NodePlan { id, restores, overwrites, undoes_rollback, irreversible, .. } = &self.plan;
         if !self.plan.has_changes {
             return Ok(());
@@ -247,7 +256,7 @@ impl FilesPlan {
         if overwrites.is_empty() && undoes_rollback.is_none() {
             return writeln!(
                 out,
-                "to apply exactly this: exequatur apply --plan {id}{restore}{allow}"
+                "to apply exactly this: exequatur apply --plan {id}{options}{restore}{allow}"
             );
         }
         // On a machine that a pipeline serves, a command to copy would undo the pipeline's work.

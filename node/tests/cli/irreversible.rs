@@ -126,14 +126,14 @@ fn another_name_for_the_users_is_counted_and_needs_the_flag() {
     assert!(plan.contains(&format!("keep \"{OLD}\" as `issuer`")), "{plan}");
     let advised: Vec<_> =
         plan.split_once("exactly this: exequatur ").unwrap().1.split_whitespace().collect();
-    lab.run(&advised[..advised.len() - 1]).failed(3);
+    crate::exequatur(&advised[..advised.len() - 1]).failed(3);
     assert!(lab.run(&["apply", "--shadow", "--yes"]).failed(3).contains("apply --shadow --allow"));
     assert_eq!(
         (lab.sub(&key, OLD, "ada"), lab.exchange(&key, OLD, "bob").status),
         (ada.clone(), 400)
     );
 
-    lab.run(&advised).done();
+    crate::exequatur(&advised).done();
     assert_ne!(lab.sub(&key, OLD, "ada"), ada);
     assert!(json!(lab.records()).to_string().contains("cannot be undone: upstream"));
     // Services have met the new names by now, so the way back needs the flag too.

@@ -163,6 +163,8 @@ fn the_workflow_applies_the_reviewed_plan_and_undoes_no_rollback() {
     pipeline.commit(&mistake);
     let reviewed = pipeline.plan();
     assert!(reviewed.summary.contains("condition[\"closed\"]"), "{}", reviewed.summary);
+    let options = format!("--address {} --ignore-setting listen.peer,", pipeline.address);
+    assert!(reviewed.summary.contains(&options), "{}", reviewed.summary);
     pipeline.commit(&format!("{mistake}{SECOND_CLIENT}"));
     assert!(pipeline.apply(&reviewed, false).failed(3).contains("plan again"));
     pipeline.commit(&mistake);
@@ -256,7 +258,7 @@ fn commands_use_the_revision_in_force_and_old_files_raise_no_warning() {
     }
     let from_file = lab.run(&[&try_token[..], &["--from-file"]].concat());
     assert!(
-        from_file.failed(1).contains("using the file") && from_file.err.contains("not a client")
+        from_file.failed(1).contains("not a client") && from_file.err.contains("using the file")
     );
     let crossing =
         ["config", "explain", "--subject-token", &token, "--from", "us-east", "--to", "eu-central"];
