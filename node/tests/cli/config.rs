@@ -249,7 +249,8 @@ fn a_key_is_explained() {
         "listen.public\n  \
            type     a text\n  \
            default  127.0.0.1:8443\n  \
-           meaning  Address and port of the public OAuth endpoints.\n"
+           meaning  Address and port of the public OAuth endpoints.\n  \
+           change   a machine setting: edit the file of each machine, and restart its node\n"
     );
     let json = exequatur(["config", "explain", "client.auth", "--output", "json"]).json();
     assert_eq!(json[0]["key"], "client[].auth");

@@ -75,11 +75,12 @@ impl Answer {
         serde_json::from_str(&self.out).unwrap_or_else(|e| panic!("{e}: {}{}", self.out, self.err))
     }
 
-    /// Standard error of a command that ended with this code.
+    /// Standard error of a command that ended with this code, without the note that names its rules.
     #[track_caller]
     fn failed(&self, code: i32) -> &str {
         assert_eq!(self.code, Some(code), "{}{}", self.out, self.err);
-        &self.err
+        let note = self.err.strip_prefix("note: using ").and_then(|rest| rest.split_once('\n'));
+        note.map_or(self.err.as_str(), |(_, rest)| rest)
     }
 }
 
