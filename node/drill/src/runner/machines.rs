@@ -138,7 +138,11 @@ impl RegionTally {
     /// Adds the answers to a question at `at`.
     pub(super) fn add(&mut self, answers: Vec<CountersAnswer>, at: Duration) {
         // A machine that has been removed is no longer asked.
-        self.machines.values_mut().for_each(|known| known.unanswered = Some(FigureGap::Silent));
+        for (node, machine) in &mut self.machines {
+            if !answers.iter().any(|(asked, _)| asked == node) {
+                machine.unanswered = Some(FigureGap::Silent);
+            }
+        }
         for (node, answer) in answers {
             let mut machine = self.machines.remove(&node).unwrap_or_default();
             let before = machine.unanswered;
