@@ -15,6 +15,7 @@ use exequatur_policy::{
     agreement::{Awaited, Proposal},
     change::{Difference, IrreversibleChange},
     config::ChangedValue,
+    drill::Drill,
     machine::{Absence, FigureGap, MachineName, MachineNames},
     revision::{Fingerprint, RevisionContent, RevisionHeader},
     rollout::StopLimits,
@@ -457,6 +458,13 @@ impl RegionOverview {
     #[must_use]
     pub fn is_replaced(&self, node: &str) -> bool {
         self.absences.get(node) == Some(&Absence::Replaced)
+    }
+
+    /// Returns whether a drill has stopped a node, which starts again by itself.
+    #[must_use]
+    pub fn is_stopped_by_drill(&self, node: &str) -> bool {
+        let stopping = self.drills.iter().filter(|drill| drill.drill == Drill::LeaderLoss.as_str());
+        stopping.flat_map(|drill| &drill.nodes).any(|stopped| stopped == node)
     }
 }
 

@@ -87,7 +87,10 @@ impl Condition {
             || heard().flatten().any(|node| !node.failed.is_empty());
         // A replaced machine does not count, because this exit code is the gate of a replacement.
         let lacks_machine = |region: &RegionOverview| {
-            region.absences.values().any(|absence| *absence == Absence::Missing)
+            let mut absences = region.absences.iter();
+            absences.any(|(node, absence)| {
+                *absence == Absence::Missing && !region.is_stopped_by_drill(node)
+            })
         };
         let found = [
             serving().any(|region| region.silent_seconds.is_some()).then_some(Self::RegionLost),

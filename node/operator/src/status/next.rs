@@ -1,10 +1,7 @@
 //! Chooses the command that an operator should run next.
 
 use exequatur_cluster::consensus::control::ClusterStatus;
-use exequatur_policy::{
-    drill::Drill,
-    machine::{FigureGap, MachineNames},
-};
+use exequatur_policy::machine::{FigureGap, MachineNames};
 
 use crate::model::{OpenAgreement, Overview, RegionOverview, Subject, TrialOverview};
 
@@ -73,11 +70,9 @@ pub fn next_command(status: &ClusterStatus, overview: &Overview) -> Option<Strin
 
 /// Returns the step for another machine of a region that is silent, or fails a health check.
 fn for_machine_amiss(region: &RegionOverview, own: &str, names: &MachineNames) -> Option<String> {
-    let stopping = region.drills.iter().filter(|drill| drill.drill == Drill::LeaderLoss.as_str());
-    let stopped: Vec<&String> = stopping.flat_map(|drill| &drill.nodes).collect();
     let (node, answer) = region.nodes.iter().find(|(node, answer)| {
         let is_amiss = answer.as_ref().is_none_or(|summary| !summary.failed.is_empty());
-        is_amiss && *node != own && !stopped.contains(node) && !region.is_replaced(node)
+        is_amiss && *node != own && !region.is_stopped_by_drill(node) && !region.is_replaced(node)
     })?;
     let mut place = names.label(node);
     if !place.contains('/') {
@@ -123,7 +118,7 @@ fn after_silence(status: &ClusterStatus, overview: &Overview, silent: &RegionOve
 #[cfg(test)]
 mod tests {
     use exequatur_exchange::comparison::Comparison;
-    use exequatur_policy::{machine::MachineName, revision::Fingerprint};
+    use exequatur_policy::{drill::Drill, machine::MachineName, revision::Fingerprint};
 
     use super::*;
     use crate::model::{DrillOverview, NodeSummary, TrialPart};
