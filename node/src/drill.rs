@@ -195,7 +195,11 @@ impl Start {
         let home = node.send(&GetStatus::default())?.region;
         let overview: Overview = node.send(&GetOverview {})?;
         let stand_in = overview.preferred_stand_in(&home).ok_or_else(|| {
-            let text = format_args!("`{home}` has no stand-in: name one in its `stand_ins`, or start the drill `evacuation`");
+            let text = if overview.regions.len() > 1 {
+                format!("`{home}` has no stand-in: name one in its `stand_ins`, or start the drill `evacuation`")
+            } else {
+                format!("`{home}` is the only region, so it has no stand-in: its only drill is `leader-loss`, which needs three machines")
+            };
             CliError::new(Exit::Refused, text)
         })?;
         Ok(DrillPlan { drill, length, stand_in: Some(stand_in) })
@@ -212,7 +216,10 @@ impl Start {
         }
         let policy = configured.compiled.policy;
         let status = node.send(&GetStatus::default())?;
-        let obstacle = node.send(&PlanDrill(plan.clone()))?.obstacle;
+        let mut obstacle = node.send(&PlanDrill(plan.clone()))?.obstacle;
+        if kind == Kind::LeaderLoss {
+            obstacle = obstacle.map(|reason| RegionDrills::name_leader(node, reason));
+        }
         let planned = PlanOutput {
             drill: kind.as_str(),
             seconds: plan.length.seconds(),
@@ -262,7 +269,12 @@ impl Start {
                     .text(|out| write_lost(out, &lost).and_then(|()| write_records(out, &plan)))?;
             }
         }
-        let done = self.change.send(&BeginDrill(plan.clone()))?;
+        let done = self.change.send(&BeginDrill(plan.clone())).map_err(|error| {
+            if plan.drill != Kind::LeaderLoss || error.exit != Exit::Refused {
+                return error;
+            }
+            CliError::new(error.exit, RegionDrills::name_leader(node, error.to_string()))
+        })?;
         let (seconds, stop) = (plan.length.seconds(), "`exequatur drill stop` ends the drill");
         let text = match plan.drill {
             Kind::LeaderLoss => {
@@ -294,7 +306,7 @@ impl PlanOutput<'_> {
         let Self { seconds, region, .. } = self;
         match plan.drill {
             Kind::LeaderLoss => format!(
-                "the node of {region} stops for {seconds} s, and another node becomes leader"
+                "this node of {region} stops for {seconds} s, and another node becomes leader"
             ),
             Kind::Evacuation => format!(
                 "{region} issues no tokens for {seconds} s; introspection and revocation continue"

@@ -14,13 +14,30 @@ use crate::{CliError, Exit, connection::Connection};
 /// What the node that is asked knows of its region's drills.
 pub(super) struct RegionDrills {
     own: String,
+    leader: Option<String>,
     overview: Overview,
 }
 
 impl RegionDrills {
     pub(super) fn ask(connection: &Connection) -> Result<Self, CliError> {
-        let own = connection.send(&GetStatus::default())?.node.to_string();
-        Ok(Self { own, overview: connection.send(&GetOverview {})? })
+        let status = connection.send(&GetStatus::default())?;
+        Ok(Self {
+            own: status.node.to_string(),
+            leader: status.leader.map(|node| node.to_string()),
+            overview: connection.send(&GetOverview {})?,
+        })
+    }
+
+    /// Adds the leader's machine to the reason why a drill may not begin, if another machine leads.
+    pub(super) fn name_leader(connection: &Connection, reason: String) -> String {
+        let leader = Self::ask(connection).ok().and_then(|asked| {
+            let leader = asked.leader.as_ref().filter(|leader| **leader != asked.own)?;
+            Some(asked.overview.names().label(leader))
+        });
+        match leader {
+            Some(machine) => format!("{reason} (the leader is {machine})"),
+            None => reason,
+        }
     }
 
     /// Returns the machines of the region, other than this one, that run a drill which can be stopped.
@@ -43,6 +60,21 @@ impl RegionDrills {
     /// Refuses a report of this machine's last drill, `own`, if the region's last drill is a later one on
     /// another machine. Machines that were in one evacuation all have its figures.
     pub(super) fn check_report(&self, own: Option<&Figures>) -> Result<(), CliError> {
+        let region = self.overview.regions.iter().find(|it| it.nodes.contains_key(&self.own));
+        let mut drills = region.into_iter().flat_map(|region| &region.drills);
+        let running = drills.find(|drill| {
+            // This machine may have left an evacuation that goes on elsewhere.
+            let has_left = own.is_some() && drill.drill == Drill::Evacuation.as_str();
+            !has_left && !drill.nodes.is_empty() && !drill.nodes.contains(&self.own)
+        });
+        if let Some(drill) = running {
+            let machines = labels(&drill.nodes, &self.overview.names());
+            let text = format!(
+                "the region's drill still runs on {machines}: run `exequatur drill report` there when \
+                 it has ended"
+            );
+            return Err(CliError::new(Exit::Local, text));
+        }
         let own_end = own.map(|figures| {
             let took = Duration::try_from_secs_f64(figures.seconds).unwrap_or_default();
             figures.began_at.seconds().saturating_add(took.as_secs())

@@ -233,10 +233,17 @@ fn the_other_machines_know_that_a_drill_has_stopped_the_leader() {
     let mut world = World::single_region(&url);
     world.lab.grow(&url, 3, |lab, machine| name(lab, machine, &format!("eu-{machine}")));
     world.lab.hand_over(0);
+    wait_until("the name of the leader", || {
+        let said = run(&world, 1, &["drill", "start", "leader-loss", "--dry-run"]);
+        said.err.contains("(the leader is eu-0)")
+    });
     wait_until("room for the drill", || {
         run(&world, 0, &["drill", "start", "leader-loss", "--for", "60s"]).code == Some(0)
     });
-    status_with(&world, 1, &["eu-0 does not answer", "drill leader_loss: ", ", on eu-0"]);
+    let said =
+        status_with(&world, 1, &["eu-0 does not answer", "drill leader_loss: ", ", on eu-0"]);
+    assert!(!said.out.contains("node remove"), "{said:?}");
+    assert!(run(&world, 1, &["drill", "report"]).refused(1).contains("still runs on eu-0"));
 }
 
 #[test]
