@@ -394,7 +394,9 @@ impl Revisions {
         if announced.is_some_and(|it| it.version == number && it.digest != digest) {
             self.publish_roles(None);
             return Err(format!(
-                "the ledger has another revision {number} than this machine: run `exequatur apply`"
+                "the ledger has another revision {number} than this machine. If the file of only some \
+                 machines has a table `[limits]`, remove it there and restart their nodes. Otherwise run \
+                 `exequatur apply`"
             ));
         }
         let settings = &self.served.prepared.configured().compiled.settings;
