@@ -74,8 +74,12 @@ fn write(
                 Some(_) => "people at home",
                 None => "tokens",
             };
-            let result =
-                if ended.is_some() { "no known token has ended" } else { "the effect is unknown" };
+            let result = match ended {
+                Some(_) => "no known token has ended",
+                None => {
+                    "it is in force in every region that is not cut off, but its effect is unknown"
+                }
+            };
             writeln!(out, "{result}: the revocation applies to {whose} in `{region}` only")?;
         }
         _ if *agreed => writeln!(out, "it is in force in every region that is not cut off")?,
@@ -129,7 +133,8 @@ fn write(
 fn explain_no_match(revocation: &RequestedRevocation<'_>, effect: &RevocationEffect) -> String {
     let is_block = matches!(revocation.measure, RevocationMode::Block(_));
     if effect.ended.is_none() {
-        return "the region's database did not answer in time, so the effect is unknown. Run the command again"
+        return "the region's database did not answer in time, so the node cannot tell whether the value \
+                matches a token. Check the value, or run the command again once the database is back"
             .to_owned();
     }
     let Some(party) = revocation.target.party() else {
@@ -301,7 +306,12 @@ mod tests {
                 "tokens in",
                 "`status`",
             ),
-            ((person(false), CUT), effect(None, false, &[]), "only", "Run the command again"),
+            (
+                (person(false), CUT),
+                effect(None, false, &[]),
+                "it is in force",
+                "once the database is back",
+            ),
         ];
         for ((target, measure), effect, output, error) in cases {
             let (out, message) =

@@ -414,7 +414,7 @@ fn revocations_without_the_database_hold_everywhere_and_are_recorded_later() {
     fs::write(site.path("value"), "joan").unwrap();
     let said = site
         .exequatur(&[&["revoke"][..], &OF_PERSON, &["--mode", "block", "--for", "1d"]].concat());
-    assert!(said.out.contains("the effect is unknown: the revocation applies"), "{said:?}");
+    assert!(said.out.contains("but its effect is unknown: the revocation applies"), "{said:?}");
     let lift = [&["revoke", "lift"][..], &OF_PERSON[1..]].concat();
     assert!(site.exequatur(&lift).err.contains("nothing was done"));
     for machine in 0..3 {
