@@ -354,7 +354,7 @@ impl Lift {
 }
 
 fn personal_value(from: &Path) -> Result<PersonalText, CliError> {
-    Ok(value(from, &mut Zeroizing::default())?.to_owned().into())
+    Ok(value(from, &mut Zeroizing::default())?.to_owned().try_into()?)
 }
 
 /// Reads a value from a file or standard input into `text`, and returns it without the end of its

@@ -42,7 +42,7 @@ pub use listen::{AdminEndpoint, AdminListenError, AdminListener};
 pub use protocol::REQUEST_BYTES_MAX;
 pub use recorder::{Durability, Intent, RecordedAction, Recorder};
 pub use request::{
-    AdminRequest, Authorized, Done, Lane, PersonalText, Recorded, RecordedRequest, Route,
+    AdminRequest, Authorized, Done, EmptyText, Lane, PersonalText, Recorded, RecordedRequest, Route,
 };
 pub use request_id::OperatorRequestId;
 pub use service::{AdminService, RoleSource, ServiceParts};

@@ -3,7 +3,11 @@
 use std::collections::BTreeMap;
 
 use http::Method;
-use schemars::{SchemaGenerator, generate::SchemaSettings};
+use schemars::{
+    Schema, SchemaGenerator,
+    generate::SchemaSettings,
+    transform::{RecursiveTransform, Transform as _},
+};
 use serde_json::{Map, Value, json};
 
 use super::{
@@ -23,6 +27,7 @@ impl<S> Api<S> {
     pub fn openapi(&self) -> Value {
         let mut settings = SchemaSettings::draft2020_12();
         settings.definitions_path = "/components/schemas".into();
+        settings.transforms.push(Box::new(RecursiveTransform(add_maximum)));
         let mut generator = settings.into_generator();
         let mut paths = BTreeMap::<&str, Map<String, Value>>::new();
         for (operation, _) in &self.endpoints {
@@ -47,8 +52,19 @@ impl<S> Api<S> {
     }
 }
 
+/// Adds the greatest value of wide integers, which schemars states only as a format.
+fn add_maximum(schema: &mut Schema) {
+    let maximum = match schema.get("format").and_then(Value::as_str) {
+        Some("uint32") => u64::from(u32::MAX),
+        Some("uint64") => u64::MAX,
+        Some(_) | None => return,
+    };
+    schema.ensure_object().entry("maximum").or_insert(maximum.into());
+}
+
 fn describe(operation: &Operation, generator: &mut SchemaGenerator) -> Value {
     let mut request = (operation.request_schema)(generator);
+    RecursiveTransform(add_maximum).transform(&mut request);
     let text = request.remove("description");
     let text = text.as_ref().and_then(Value::as_str).unwrap_or_default();
     let summary = text.split_inclusive(". ").next().and_then(|first| first.split("\n\n").next());

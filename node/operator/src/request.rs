@@ -4,7 +4,7 @@ use std::{borrow::Cow, fmt, ops::Deref};
 
 use exequatur_policy::operator::{Operator, Permission};
 use http::Method;
-use schemars::{JsonSchema, Schema, SchemaGenerator};
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use zeroize::Zeroizing;
 
@@ -165,8 +165,14 @@ pub struct Done {}
 
 /// A person's id or a token in a request. It has no readable `Debug`, and is wiped when it is dropped.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "String", into = "String")]
+#[serde(try_from = "String", into = "String")]
 pub struct PersonalText(Zeroizing<String>);
+
+/// The error for an empty id or token. It is most likely an unset variable of a script, whose revocation
+/// would succeed and match no one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the text is empty, but must be an id or a token")]
+pub struct EmptyText;
 
 impl PersonalText {
     /// Returns the text, which must reach no log, record or error.
@@ -176,9 +182,11 @@ impl PersonalText {
     }
 }
 
-impl From<String> for PersonalText {
-    fn from(text: String) -> Self {
-        Self(Zeroizing::new(text))
+impl TryFrom<String> for PersonalText {
+    type Error = EmptyText;
+
+    fn try_from(text: String) -> Result<Self, EmptyText> {
+        if text.is_empty() { Err(EmptyText) } else { Ok(Self(Zeroizing::new(text))) }
     }
 }
 
@@ -203,7 +211,7 @@ impl JsonSchema for PersonalText {
         "PersonalText".into()
     }
 
-    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
-        String::json_schema(generator)
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({ "type": "string", "minLength": 1 })
     }
 }

@@ -1,7 +1,7 @@
 //! The HTTP side of the admin API. It identifies the caller, finds the route, and hands the request to
 //! the dispatcher.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use axum::{
     body::Body,
@@ -19,6 +19,7 @@ use exequatur_platform::{
 use exequatur_policy::operator::{NoRole, Operator, Person, Roles};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header, request::Parts};
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use tokio::time::timeout;
 
 use super::{
     AdminError, AdminWorker, Api, Cause, Durability, OperatorRequestId, Recorder,
@@ -28,6 +29,10 @@ use super::{
     dispatcher::{Call, Dispatcher, Reply},
     protocol::{ErrorBody, IDEMPOTENCY_KEY, JSON, OPERATOR_NAME, REPLAYED, REQUEST_ID},
 };
+
+/// The amount of a refused request's body that is read before the response, and the time for that.
+const DISCARD_BYTES_MAX: usize = 64 * 1024;
+const DISCARD_WAIT: Duration = Duration::from_secs(1);
 
 /// Returns the roles that are in force. It is asked for each request, so that the removal of an operator
 /// also applies to open connections.
@@ -91,12 +96,25 @@ impl AdminService {
     }
 
     async fn respond(&self, request: Request, clients: Option<&CurrentClients>) -> Response {
-        let (head, body) = request.into_parts();
+        let (head, mut body) = request.into_parts();
+        let response = self.answer(&head, &mut body, clients).await;
+        // A response before the end of the request makes HTTP/2 reset the stream (RFC 9113, section 8.1).
+        // curl 7.88 then reports an error of the stream in place of the refusal.
+        let _ = timeout(DISCARD_WAIT, Limited::new(body, DISCARD_BYTES_MAX).collect()).await;
+        response
+    }
+
+    async fn answer(
+        &self,
+        head: &Parts,
+        body: &mut Body,
+        clients: Option<&CurrentClients>,
+    ) -> Response {
         if media_type(&head.headers).is_some_and(|media| media.starts_with("application/grpc")) {
             return refuse_grpc();
         }
         let admitted =
-            refuse_browser(&head.headers).and_then(|()| self.authenticate(&head, clients));
+            refuse_browser(&head.headers).and_then(|()| self.authenticate(head, clients));
         let operator = match admitted {
             Ok(operator) => operator,
             Err(error) => return error_response(error),
@@ -113,7 +131,7 @@ impl AdminService {
         };
         let (operation, parser) = endpoint;
         let dispatched = async {
-            let input = read_input(&head, body, operation.bytes_max).await?;
+            let input = read_input(head, body, operation.bytes_max).await?;
             self.0
                 .dispatcher
                 .dispatch(Call { operator, id, operation, parser, input: &input })
@@ -201,7 +219,7 @@ fn refuse_grpc() -> Response {
 }
 
 /// Returns the query of a `GET`, or the body of a `POST`.
-async fn read_input(head: &Parts, body: Body, bytes_max: usize) -> Result<Bytes, AdminError> {
+async fn read_input(head: &Parts, body: &mut Body, bytes_max: usize) -> Result<Bytes, AdminError> {
     let query = head.uri.query().unwrap_or_default();
     if head.method == Method::GET {
         return Ok(Bytes::copy_from_slice(query.as_bytes()));

@@ -165,7 +165,7 @@ impl Person {
             let step = SubjectStep {
                 issuer: issuer.clone(),
                 tenant: tenant.clone(),
-                value: id.to_owned().into(),
+                value: id.to_owned().try_into()?,
                 region: region.cloned(),
                 after: query.after,
                 unfinished: query.unfinished.clone(),

@@ -60,6 +60,7 @@ async fn an_invalid_body_is_refused_and_recorded_without_its_values() {
         ),
         (r#"{"target": "a\nMARKER"}"#, "one line"),
         (r#"{"target": "a", "reason": "\u001b[2JMARKER"}"#, "a reason must be one line"),
+        (r#"{"target": "a", "user": ""}"#, "`user` is not valid: the text is empty"),
         (&long, "4096 bytes"),
     ];
     for (body, expected) in cases {

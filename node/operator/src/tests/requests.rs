@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
 use crate::{
-    AdminError, AdminRequest, Api, Authorized, Done, Lane, Recorded, RecordedRequest, Route,
+    AdminError, AdminRequest, Api, Authorized, Done, Lane, PersonalText, Recorded, RecordedRequest,
+    Route,
 };
 
 pub(super) struct Handlers {
@@ -108,10 +109,11 @@ pub(super) struct Act {
     target: String,
     reason: Option<String>,
     times: Option<u8>,
+    user: Option<PersonalText>,
 }
 
 pub(super) fn act(target: &str) -> Act {
-    Act { target: target.to_owned(), reason: None, times: None }
+    Act { target: target.to_owned(), reason: None, times: None, user: None }
 }
 
 impl AdminRequest for Act {
