@@ -377,6 +377,11 @@ impl Region {
             .collect()
     }
 
+    /// Returns the number of the revision that the ledger knows of.
+    pub(crate) fn announced(&self) -> Option<u64> {
+        lock(&self.ledger).config(self.number)?.own.map(|own| own.version)
+    }
+
     /// Tells the ledger each revision that a machine loads, as a node does.
     async fn announce(self: Arc<Self>, mut loaded: watch::Receiver<Option<OwnConfiguration>>) {
         loop {

@@ -124,6 +124,23 @@ impl ConfigPart {
     }
 }
 
+/// Returns whether a machine's file has a machine setting in `[limits]`.
+#[must_use]
+pub fn sets_machine_limits(machine: &str) -> bool {
+    with_machine_settings("", machine).is_ok_and(|settings| with_limits_table(&settings).is_none())
+}
+
+/// Returns a region file with an empty table `[limits]` added, or `None` if it has that table.
+///
+/// `[limits]` is the only table of the policy that also has machine settings. The policy's digest leaves
+/// these out, but not the table that they bring with them, and the digests of stored revisions must not
+/// change. So if only some machines set limits, all agree on a revision's digest only if it has the table.
+#[must_use]
+pub fn with_limits_table(text: &str) -> Option<String> {
+    let has_table = text.parse::<DocumentMut>().ok()?.contains_key("limits");
+    (!has_table).then(|| format!("{text}\n[limits]\n"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

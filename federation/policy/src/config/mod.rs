@@ -90,7 +90,10 @@ pub use copy::StandInCopy;
 pub use diagnostic::{Diagnostic, Severity, SourceFile};
 pub use explain::{KeyDoc, explain, keys};
 pub use locate::{ValueFinding, locate};
-pub use machine::{ConfigPart, MergeError, keep_roles, machine_keys, with_machine_settings};
+pub use machine::{
+    ConfigPart, MergeError, keep_roles, machine_keys, sets_machine_limits, with_limits_table,
+    with_machine_settings,
+};
 pub use named_file::NamedFile;
 pub use periods::{KeptPeriods, keep_longer_periods, period_text};
 pub use preset::{owner_claim, preset_for_claims, preset_for_issuer, preset_for_token};

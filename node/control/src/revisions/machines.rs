@@ -53,6 +53,8 @@ pub(super) struct MachineState {
     pub(super) is_edited: bool,
     /// The machine settings that it has started with. A node of 0.2.0 names none.
     pub(super) settings: Option<MachineSettings>,
+    /// True if these include a key of `[limits]`.
+    pub(super) sets_limits: bool,
     /// The number of a request to check a content, and the digest of that content.
     pub(super) asks: Option<(u64, Fingerprint)>,
     /// The outcomes of other machines' requests, by their numbers: warnings, or a fault.

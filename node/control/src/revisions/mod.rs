@@ -47,6 +47,7 @@ use exequatur_platform::{
 };
 use exequatur_policy::{
     client::ClientAuth,
+    config::sets_machine_limits,
     drill::Drill,
     machine::{FigureGap, MachineName},
     operator::Roles,
@@ -199,6 +200,7 @@ impl Revisions {
             archive.verify(text);
         }
         let served = Arc::new(Candidate { digest: encode(&content).1, content, prepared });
+        let sets_limits = sets_machine_limits(&files.content.region);
         Some(Self {
             started: Arc::new(files),
             source,
@@ -206,6 +208,7 @@ impl Revisions {
             machines: Machines::new(parts.ledger.own().node.to_string()),
             state: MachineState {
                 name: parts.name.as_ref().map(ToString::to_string),
+                sets_limits,
                 ..MachineState::default()
             },
             head: None,
@@ -394,9 +397,7 @@ impl Revisions {
         if announced.is_some_and(|it| it.version == number && it.digest != digest) {
             self.publish_roles(None);
             return Err(format!(
-                "the ledger has another revision {number} than this machine. If the file of only some \
-                 machines has a table `[limits]`, remove it there and restart their nodes. Otherwise run \
-                 `exequatur apply`"
+                "the ledger has another revision {number} than this machine: run `exequatur apply`"
             ));
         }
         let settings = &self.served.prepared.configured().compiled.settings;

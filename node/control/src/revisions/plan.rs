@@ -18,7 +18,10 @@ use exequatur_policy::{
     agreement::Terms,
     change::{ActiveBlocks, IrreversibleChange, Summary},
     client::{ClientAuth, ClientId},
-    config::{CompiledConfig, ConfigPart, ConfigValues, keep_longer_periods, keep_roles},
+    config::{
+        CompiledConfig, ConfigPart, ConfigValues, keep_longer_periods, keep_roles,
+        with_limits_table,
+    },
     region_policy::RegionPolicy,
     revision::{
         Credentials, Fingerprint, History, MachineSettings, RevisionContent, RevisionHeader,
@@ -257,6 +260,16 @@ impl Revisions {
                 (self.content(&revisions, number).await?, Some(number), false)
             }
         };
+        let machines =
+            std::iter::once(&self.state).chain(self.machines.running().map(|(_, state)| state));
+        let set_limits: BTreeSet<bool> = machines.map(|machine| machine.sets_limits).collect();
+        if set_limits.contains(&true)
+            && let Some(text) = with_limits_table(&content.region)
+        {
+            content.region = text;
+        }
+        let digests_differ =
+            set_limits.len() > 1 && with_limits_table(&self.served.content.region).is_some();
         let mut configured = self.compile(content.clone()).await.map_err(unusable)?;
         let in_force = self.in_force(&revisions).await;
         // Without the revision in force, the machine's last copy is the best that is known of it.
@@ -282,8 +295,9 @@ impl Revisions {
         succession.check().map_err(|refusal| refusal_error(&refusal))?;
         let digest = encode(&content).1;
         let values = Fingerprint(new.policy.values.digest());
-        let has_changes =
-            self.state.fault.is_some() || latest.is_none_or(|header| header.values != values);
+        let has_changes = self.state.fault.is_some()
+            || digests_differ
+            || latest.is_none_or(|header| header.values != values);
         // Success would let the operator believe that a mistake before that revision is undone.
         if is_unnamed_rollback && keeps_roles && !has_changes {
             return Err(refused(
@@ -320,6 +334,10 @@ impl Revisions {
             plan.irreversible.push(IrreversibleChange::unknown());
         }
         plan.warnings.extend(gap.map(|gap| format!("the history is not complete, so a credential that comes back may not be recognised: {gap}")));
+        if digests_differ {
+            let text = "only some machines set keys of `[limits]`, so they need a new revision to agree on";
+            plan.warnings.push(text.to_owned());
+        }
         if old.compiled.settings.roles.is_none() && new.settings.roles.is_some() {
             plan.warnings.push("from now on `admin.roles` has no effect on any machine".to_owned());
         }

@@ -56,6 +56,23 @@ async fn all_machines_serve_a_revision_when_its_apply_returns_and_the_log_had_it
 }
 
 #[tokio::test]
+async fn machines_with_other_limits_agree_on_each_new_revision() {
+    let region = Region::new().await;
+    let plain = region.start("").await;
+    until("the first revision in the ledger", || region.announced() == Some(1)).await;
+    let limited = region.start("\n[limits]\nconnections = 777\n").await;
+    assert_eq!([plain.serves(), limited.serves()], [Some(1), None]);
+    // The same files are no change otherwise.
+    plain.apply(&socket(), "").await.unwrap();
+    assert_eq!([plain.serves(), limited.serves()], [Some(2); 2]);
+    let outcome = limited.apply(&socket(), &service("new")).await.unwrap();
+    assert_eq!((outcome.revision, outcome.confirmed), (3, 2));
+    let digests =
+        [plain, limited].map(|machine| machine.node.announcement.borrow().unwrap().digest);
+    assert_eq!(digests[0], digests[1]);
+}
+
+#[tokio::test]
 async fn one_machine_that_cannot_serve_a_revision_stops_it() {
     let region = Region::new().await;
     let first = region.start("").await;
