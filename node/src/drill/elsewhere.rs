@@ -59,7 +59,11 @@ impl RegionDrills {
 
     /// Refuses a report of this machine's last drill, `own`, if the region's last drill is a later one on
     /// another machine. Machines that were in one evacuation all have its figures.
-    pub(super) fn check_report(&self, own: Option<&Figures>) -> Result<(), CliError> {
+    pub(super) fn check_report(
+        &self,
+        own: Option<&Figures>,
+        commanded_at: Option<UnixTime>,
+    ) -> Result<(), CliError> {
         let region = self.overview.regions.iter().find(|it| it.nodes.contains_key(&self.own));
         let mut drills = region.into_iter().flat_map(|region| &region.drills);
         let running = drills.find(|drill| {
@@ -79,6 +83,8 @@ impl RegionDrills {
             let took = Duration::try_from_secs_f64(figures.seconds).unwrap_or_default();
             figures.began_at.seconds().saturating_add(took.as_secs())
         });
+        // A drill that has just ended here has no figures yet, and is still the later one.
+        let own_end = own_end.or(commanded_at.map(UnixTime::seconds));
         let last = self.overview.last_drill.as_ref();
         let later = last.filter(|last| last.began_at.map(UnixTime::seconds) > own_end);
         let node = later.and_then(|last| last.node.as_ref()).filter(|node| **node != self.own);

@@ -41,13 +41,14 @@ const RECORDED_WITHIN: Ttl = Ttl::from_seconds(120);
 Run this command at the node that began the drill, within seven days. The figures come from its
 audit log. A region that stayed in service records the digest of `report.json` and signs it
 (`report.jwt`). Every region can verify the signature. There is no report until the last drill has
-ended and the region has returned. If its node was stopped or killed, the report says `aborted`.
+ended and the region has returned. If its node was stopped or killed, the report says `aborted`. The
+report of a lone region has no signature.
 
 A line of a clients' file is a request that a client sent:
   {\"client\": \"orders-gateway\", \"at\": 1800000000.5, \"served\": true}
 
-Exit codes: 0 the report is written and signed, whatever its verdict, 1 error here, 2 a region
-cannot be reached, 3 refused by the rules.
+Exit codes: 0 the report is written, whatever its verdict, and signed if there is another region,
+1 error here, 2 a region cannot be reached, 3 refused by the rules.
 
 Examples:
   exequatur drill report --out drills/2026-03-region-loss
@@ -182,9 +183,11 @@ impl Report {
         }
         let mut search = Search::default();
         let command = self.find_command(&mut search, now)?;
+        let commanded_at = command.as_ref().map(|command| command.at);
         let found = search.finish(command, is_stopped, now);
         if !is_stopped {
-            RegionDrills::ask(change.connection())?.check_report(found.as_ref().ok())?;
+            RegionDrills::ask(change.connection())?
+                .check_report(found.as_ref().ok(), commanded_at)?;
         }
         let mut figures = Figures { region, ..found? };
         figures.add(&self.observations()?);
@@ -193,9 +196,9 @@ impl Report {
             || Path::new("drills").join(format!("{}-{}", began_at.replace(':', ""), figures.drill));
         let folder = self.out.clone().unwrap_or_else(usual);
         let signed = self.write_signed(&figures, &federation, &folder, &change);
-        let signed_by = signed.as_ref().ok().map(ToString::to_string);
+        let signed_by = signed.as_ref().ok().and_then(Option::as_ref).map(ToString::to_string);
         let report = figures.report(&federation, signed_by.as_deref());
-        if signed.is_err() {
+        if signed_by.is_none() {
             report.write(&folder, &figures.charts()).map_err(|error| unwritten(&folder, &error))?;
         }
         let failed = report.criteria.iter().filter(|criterion| !criterion.ok);
@@ -204,7 +207,13 @@ impl Report {
         let (drill, verdict, not_tested) = (report.drill, report.verdict, report.not_tested);
         let written =
             ReportOutput { drill, began_at, verdict, faults, not_tested, folder, signed_by };
-        output.result(&written, |out| written.write(out))?;
+        output.result(&written, |out| {
+            written.write(out)?;
+            if matches!(signed, Ok(None)) {
+                writeln!(out, "it is not signed, because the federation has no other region")?;
+            }
+            Ok(())
+        })?;
         signed.map(drop).map_err(|error| {
             CliError::new(error.exit, format_args!("the report is not signed: {error}"))
         })
@@ -245,14 +254,20 @@ impl Report {
         Ok((region, node.send(&GetFederationDocument {})?.name))
     }
 
-    /// Writes the report, and lets another region sign it. Returns that region.
+    /// Writes the report, and lets another region sign it. Returns that region. If the federation has no
+    /// other region, it writes nothing and returns `None`.
     fn write_signed(
         &self,
         figures: &Figures,
         federation: &str,
         folder: &Path,
         change: &Change,
-    ) -> Result<RegionId, CliError> {
+    ) -> Result<Option<RegionId>, CliError> {
+        if self.signed_by.is_none()
+            && self.connection.send(&GetFederationDocument {})?.regions.len() == 1
+        {
+            return Ok(None);
+        }
         let signer = self.signed_by.clone().map_or_else(|| choose_signer(figures, change), Ok)?;
         let unwritten = |error| unwritten(folder, &error);
         let report = figures.report(federation, Some(signer.as_str()));
@@ -261,7 +276,7 @@ impl Report {
         let statement =
             change.send(&AttestReport { region: signer.clone(), digest })?.reply.statement;
         fs::write(&written.statement, statement).map_err(unwritten)?;
-        Ok(signer)
+        Ok(Some(signer))
     }
 
     fn observations(&self) -> Result<Vec<Observation>, CliError> {
@@ -390,6 +405,7 @@ mod tests {
             log.extend(started_at.map(|at| json!({"at": at, "event": "node_started"})));
             let mut search = Search::default();
             let command = log.iter().rev().find_map(|it| search.read(it));
+            let commanded_at = command.as_ref().map(|command| command.at);
             let found = search.finish(command, is_stopped, UnixTime::from_seconds(1_000)).ok();
             let found =
                 found.as_ref().map(|it| (it.drill.as_str(), it.planned_s, it.stand_in.as_deref()));

@@ -247,6 +247,24 @@ fn the_other_machines_know_that_a_drill_has_stopped_the_leader() {
 }
 
 #[test]
+fn the_report_of_a_lone_region_needs_no_signature() {
+    let url = database("names_lone_report");
+    let mut world = World::single_region(&url);
+    world.lab.grow(&url, 3, |lab, machine| name(lab, machine, &format!("eu-{machine}")));
+    world.lab.hand_over(0);
+    wait_until("room for the drill", || {
+        run(&world, 0, &["drill", "start", "leader-loss", "--for", "5s"]).code == Some(0)
+    });
+    let folder = world.lab.sites[0].path("drill");
+    let said = retry("the report", || {
+        let said = run(&world, 0, &["drill", "report", "--out", &folder.display().to_string()]);
+        if said.code == Some(0) { Ok(said.out) } else { Err(said) }
+    });
+    assert!(said.ends_with("not signed, because the federation has no other region\n"), "{said}");
+    assert!(folder.join("report.json").exists() && !folder.join("report.jwt").exists());
+}
+
+#[test]
 fn a_machine_of_the_previous_release_has_no_name_and_gives_no_figures() {
     let url = database("names_previous_release");
     let mut world = World::single_region_with(Plan::PREVIOUS, &url);
