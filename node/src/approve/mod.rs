@@ -17,11 +17,13 @@ use exequatur_operator::{
 use exequatur_policy::{
     agreement::{Awaited, Proposal, Terms},
     client::ClientId,
+    operator::Permission,
     revision::Fingerprint,
 };
 use exequatur_server::admin::agreements::{
     DecideProposal, GetJoinProposal, ListAgreements, WithdrawInvite,
 };
+use exequatur_server::admin::status::GetOperator;
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -215,6 +217,14 @@ impl Deciding<'_> {
     pub(super) fn run(&self, proposal: &Proposal, output: &mut Output<'_>) -> Result<(), CliError> {
         let (Self { connection, region, approves, asks }, is_text) =
             (*self, output.format() == Format::Text);
+        // The consent below is a revision, which a deployer could put in force before the refusal.
+        if !connection.send(&GetOperator {})?.may(Permission::Administer) {
+            let text = format_args!(
+                "nothing was changed: a decision about `{region}` needs the role `admin`. Any operator can \
+                 read a waiting proposal with `exequatur approve {region} --print`"
+            );
+            return Err(CliError::new(Exit::Refused, text));
+        }
         if is_text {
             output.text(|out| write_proposal(proposal, out))?;
         }
