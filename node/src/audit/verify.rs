@@ -83,6 +83,10 @@ const BY_NODE: &str = "node";
 
 #[derive(Serialize)]
 struct VerifyOutput {
+    /// The log that was verified.
+    log: String,
+    /// The region's other logs, about which this result says nothing.
+    not_checked: Vec<String>,
     records: u64,
     root: String,
     without_personal: u64,
@@ -108,6 +112,7 @@ type Anchors = BTreeMap<LogId, Head>;
 /// What the database has of the selected log.
 struct Findings {
     id: LogId,
+    other_logs: Vec<LogId>,
     log: VerifiedLog,
     deletions: Deletions,
     /// The number of records under the head that the log matches, and the error if it does not.
@@ -162,6 +167,8 @@ impl Verify {
             deleted.map_err(|error| verify_error(&error))
         })?;
         let verified = VerifyOutput {
+            log: found.id.to_string(),
+            not_checked: found.other_logs.iter().map(ToString::to_string).collect(),
             deleted,
             records: found.log.head.size,
             root: FixedBytes(found.log.head.root).to_string(),
@@ -197,7 +204,10 @@ impl Verify {
                 }
                 None => anchors.and_then(|anchors| anchors.get(&id).copied()),
             };
-            let loss = recorded_loss::place(&logs.logs().await?, id);
+            let all = logs.logs().await?;
+            let loss = recorded_loss::place(&all, id);
+            let other_logs =
+                all.iter().map(|summary| summary.log).filter(|log| *log != id).collect();
             let mut deletions = Deletions::new(id);
             let trusted = if self.anchored { anchor.map_or(0, |head| head.size) } else { u64::MAX };
             let verified =
@@ -215,7 +225,7 @@ impl Verify {
                 Err(error) => return Err(verify_error(&error)),
             };
             let continues = recorded_loss::read(logs, id, 0).await?;
-            Ok(Findings { id, log, deletions, anchored, loss, continues })
+            Ok(Findings { id, other_logs, log, deletions, anchored, loss, continues })
         })
     }
 
@@ -300,7 +310,7 @@ impl Verify {
 impl VerifyOutput {
     fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         match &self.loss {
-            None => writeln!(out, "ok: no record was changed")?,
+            None => writeln!(out, "ok: no record of log {} was changed", self.log)?,
             Some(RecordedLoss { loss, recorded_in, record, .. }) => {
                 let Gap { lost_from, lost_until, .. } = loss.gap;
                 writeln!(out, "recorded loss: the log {}", loss.gap)?;
@@ -333,6 +343,9 @@ impl VerifyOutput {
         }
         if let Some(RecordedLoss { log, loss, .. }) = &self.continues {
             writeln!(out, "continues         log {log}, which {}", loss.gap)?;
+        }
+        for log in &self.not_checked {
+            writeln!(out, "not checked       log {log}: add `--log {log}`")?;
         }
         Ok(())
     }

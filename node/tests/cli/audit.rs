@@ -48,7 +48,7 @@ fn audit_commands_work_on_a_running_node_and_detect_tampering() {
     node.wait_for_line("SIGHUP has applied nothing: the files equal revision 1");
     assert_eq!(node.terminate().code(), Some(0), "a node that is stopped exits with 0");
     let text = region.run(&["audit", "verify"]).done();
-    assert!(text.starts_with("ok: no record was changed\nrecords           "), "{text}");
+    assert!(text.starts_with("ok: no record of log ") && !text.contains("not checked"), "{text}");
     let line = region.run(&["audit", "show", "--last", "1"]).done();
     let columns: Vec<&str> = line.split_whitespace().collect();
     assert!(columns[0].parse::<u64>().is_ok() && columns[1].ends_with('Z'), "{line}");
