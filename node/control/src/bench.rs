@@ -187,7 +187,7 @@ pub(crate) struct Node {
     region: Arc<Region>,
     prepared: Mutex<Arc<dyn Prepared>>,
     configured: watch::Sender<Arc<LoadedConfig>>,
-    announcement: watch::Sender<Option<OwnConfiguration>>,
+    pub(crate) announcement: watch::Sender<Option<OwnConfiguration>>,
     approvals: watch::Sender<Arc<Approvals>>,
 }
 
