@@ -68,7 +68,9 @@ impl Laptop {
 
     fn apply(&self, who: &str, text: &str) -> CommandOutput {
         fs::write(self.site.path("region.toml"), text).unwrap();
-        self.run(who, 0, "apply --yes --overwrite")
+        // These machines share one host, so each has its own addresses.
+        let own = "listen.admin,listen.operations,listen.peer,listen.public";
+        self.run(who, 0, &format!("apply --yes --overwrite --ignore-setting {own}"))
     }
 
     async fn connect(&self, who: &str, machine: usize) -> AdminClient {
