@@ -319,7 +319,8 @@ mod tests {
             assert!(out.contains(output) && out.contains("receipt: r-1\n"), "{effect:?}: {out}");
             assert_eq!(message.is_empty(), error.is_empty(), "{effect:?}: {message}");
             assert!(message.contains(error), "{effect:?}: {message}");
-            assert_eq!(out.contains(all), error.is_empty(), "{effect:?}: {out}");
+            let is_uncounted = effect.as_ref().is_some_and(|effect| effect.ended.is_none());
+            assert_eq!(out.contains(all), error.is_empty() || is_uncounted, "{effect:?}: {out}");
         }
     }
 

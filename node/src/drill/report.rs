@@ -405,7 +405,6 @@ mod tests {
             log.extend(started_at.map(|at| json!({"at": at, "event": "node_started"})));
             let mut search = Search::default();
             let command = log.iter().rev().find_map(|it| search.read(it));
-            let commanded_at = command.as_ref().map(|command| command.at);
             let found = search.finish(command, is_stopped, UnixTime::from_seconds(1_000)).ok();
             let found =
                 found.as_ref().map(|it| (it.drill.as_str(), it.planned_s, it.stand_in.as_deref()));
