@@ -27,7 +27,7 @@ impl<S> Api<S> {
     pub fn openapi(&self) -> Value {
         let mut settings = SchemaSettings::draft2020_12();
         settings.definitions_path = "/components/schemas".into();
-        settings.transforms.push(Box::new(RecursiveTransform(add_maximum)));
+        settings.transforms.push(Box::new(RecursiveTransform(match_serde)));
         let mut generator = settings.into_generator();
         let mut paths = BTreeMap::<&str, Map<String, Value>>::new();
         for (operation, _) in &self.endpoints {
@@ -52,8 +52,10 @@ impl<S> Api<S> {
     }
 }
 
-/// Adds the greatest value of wide integers, which schemars states only as a format.
-fn add_maximum(schema: &mut Schema) {
+/// Makes a schema say what serde accepts. A set may come with duplicates, and wide integers have a greatest
+/// value, which schemars states only as a format.
+fn match_serde(schema: &mut Schema) {
+    schema.remove("uniqueItems");
     let maximum = match schema.get("format").and_then(Value::as_str) {
         Some("uint32") => u64::from(u32::MAX),
         Some("uint64") => u64::MAX,
@@ -64,7 +66,7 @@ fn add_maximum(schema: &mut Schema) {
 
 fn describe(operation: &Operation, generator: &mut SchemaGenerator) -> Value {
     let mut request = (operation.request_schema)(generator);
-    RecursiveTransform(add_maximum).transform(&mut request);
+    RecursiveTransform(match_serde).transform(&mut request);
     let text = request.remove("description");
     let text = text.as_ref().and_then(Value::as_str).unwrap_or_default();
     let summary = text.split_inclusive(". ").next().and_then(|first| first.split("\n\n").next());

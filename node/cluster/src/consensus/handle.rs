@@ -310,6 +310,10 @@ impl Consensus {
             Some(node) if node == self.own.node => return Ok(()),
             Some(node) if voters.contains(&node) => self.able_successor([node].into()).await?,
             Some(node) => return Err(ControlError::Unknown(node)),
+            None if voters.iter().eq([&self.own.node]) => {
+                let text = "this node is the only voter, so no other node can lead: see `exequatur status`";
+                return Err(ControlError::VoterRules(text.to_owned()));
+            }
             None => self.able_successor(voters).await?,
         };
         let fatal = |error: openraft::errors::Fatal<super::TypeConfig>| {

@@ -253,6 +253,10 @@ async fn attest_report(
 ) -> Result<Attestation, AdminError> {
     check_not_halted(&audit)?;
     let region = consensus.region_number(&request.region)?;
+    if region == consensus.own().region {
+        let text = "a region does not vouch for its own report: name another region";
+        return Err(AdminError::refused(text));
+    }
     let question = StandInQuestion { begins: false, attest: Some(request.digest) };
     Ok(Attestation { statement: consensus.attested_by(region, question).await? })
 }

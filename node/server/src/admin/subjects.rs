@@ -183,6 +183,10 @@ impl SubjectService {
                 let name = PersonName::at_provider(user.issuer, user.value);
                 custodian.serve_subject(action, &name, &query).await.map_err(retention_error)?
             }
+            Some(host) if host == policy.region => {
+                let text = "`region` names this node's own region: leave it out to search here";
+                return Err(AdminError::refused(text));
+            }
             Some(host) => {
                 // Only the second record names the region. What is no region could be a person's id.
                 let number = self.consensus.region_number(&host)?;
