@@ -135,7 +135,7 @@ impl Outbox {
         Ok(())
     }
 
-    /// Returns the number of revocations whose records wait for the database.
+    /// Returns the number of records that wait for the database.
     pub(super) fn unrecorded(&self) -> usize {
         lock(&self.backlog).due(Instant::now()).count()
     }

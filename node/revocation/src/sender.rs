@@ -369,7 +369,7 @@ impl OutboxSender {
         let unrecorded = self.outbox.unrecorded();
         if unrecorded > 0 {
             condition.degraded(format!(
-                "the audit records of {unrecorded} revocations wait in memory, and {waiting} \
+                "{unrecorded} audit records of revocations wait in memory, and {waiting} \
                  revocations are not in the ledger yet: repair the database before you stop this node"
             ));
         } else if waiting == 0 {

@@ -59,17 +59,19 @@ fn the_page_leads_through_the_loss_of_a_region_and_names_nobody() {
     let mut world = World::form_with(Plan::PRODUCT, stand_in::prepare);
     let address = world.lab.addresses(1).operations;
     let url = format!("http://{address}/?paused");
-    world.exchange(1, "a-marked-user");
     let site = &world.lab.sites[1];
     wait_for_page(address, HEALTHY);
     site.exequatur(&["drill", "start", "evacuation", "--for", "2s"]).done();
     wait_for_page(address, "<code>evacuation</code>, ");
-    let page = wait_for_page(address, HEALTHY);
+    wait_for_page(address, HEALTHY);
+    look_at("3", &url);
+    // The provider's client is not in `logout_audience`. The warning shows that the page knows of the login.
+    world.exchange(1, "a-marked-user");
+    let page = wait_for_page(address, "cannot reach this region");
     let status: Value =
         serde_json::from_str(&site.exequatur(&["status", "--output", "json"]).out).unwrap();
     let operator = status["configuration"]["revision"]["operator"].as_str().unwrap();
     assert!(!page.contains(operator) && !page.contains("a-marked-user"), "{operator}");
-    look_at("3", &url);
 
     world.lab.kill(0);
     wait_for_page(address, "<code>exequatur region evacuate eu-central</code>");
@@ -199,7 +201,9 @@ fn the_page_of_thirty_regions_is_small_and_escapes_its_values() {
 fn every_query_of_the_dashboard_returns_numbers() {
     let (mut world, directory) = (World::form_product(), tempfile::tempdir().unwrap());
     let read = |name: &str| fs::read_to_string(root().join("node/docs").join(name)).unwrap();
-    let mut settings = blocks(&read("monitoring.md"))[0].lines.join("\n");
+    let page = read("monitoring.md");
+    let mut texts = blocks(&page).into_iter().map(|block| block.lines.join("\n"));
+    let mut settings = texts.find(|text| text.contains("scrape_configs")).unwrap();
     for (node, host) in ["eu1", "us1", "ap1"].into_iter().enumerate() {
         let address = world.lab.addresses(node).operations.to_string();
         settings = settings.replace(&format!("{host}.example:9090"), &address);

@@ -423,7 +423,8 @@ fn revocations_without_the_database_hold_everywhere_and_are_recorded_later() {
         }
         assert!(world.is_active(machine, &kept));
     }
-    let is_waiting = || node.readiness().body.contains("the audit records of 3 revocations");
+    // Each revocation has one record, and the operator's request has two more.
+    let is_waiting = || node.readiness().body.contains("5 audit records of revocations");
     wait_until("a report", is_waiting);
 
     server.start().unwrap();
