@@ -216,7 +216,8 @@ fn both_audit_logs_have_all_the_words_of_long_terms() {
     let world = World::form_with(Plan::PRODUCT, |_| ());
     let lab = &world.lab;
     add_transfer_rule(lab, HOME, "support", OTHER);
-    let purposes: Vec<String> = (0..200).map(|number| format!("purpose-number-{number}")).collect();
+    // Their words do not fit into one record.
+    let purposes: Vec<String> = (0..400).map(|number| format!("purpose-number-{number}")).collect();
     lab.edit(HOME, |text| text.replace("[\"support\"]", &format!("{purposes:?}")));
     prepare(lab);
     lab.apply(HOME);
@@ -232,7 +233,7 @@ fn both_audit_logs_have_all_the_words_of_long_terms() {
         let mut recorded = String::new();
         for record in records.flat_map(|value| objects_with("reason", value)) {
             if record["target"].as_str().is_some_and(|named| named.starts_with(target)) {
-                recorded.push_str(record["reason"].as_str().unwrap().split_once(": ").unwrap().1);
+                recorded.push_str(record["reason"].as_str().unwrap());
             }
         }
         assert_eq!(recorded, words);
