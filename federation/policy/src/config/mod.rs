@@ -1,5 +1,5 @@
-//! Compiles the TOML configuration into a [`RegionPolicy`] and the node's settings, and reports all
-//! errors of a file at once.
+//! Compiles the TOML configuration into a [`RegionPolicy`](crate::region_policy::RegionPolicy) and the
+//! node's settings, and reports all errors of a file at once.
 //!
 //! Each table is one struct, next to the code that compiles it. The JSON Schema derives from these
 //! structs. A file is parsed with the location of every value, compared with the schema (unknown
