@@ -42,6 +42,7 @@ struct ShownRecord {
 
 #[derive(Deserialize)]
 struct AuditEvent {
+    at: u64,
     event: String,
     token_id: Option<String>,
 }
@@ -223,12 +224,15 @@ impl Stage<'_> {
             verified.inspect_err(|error| eprintln!("{error}")).is_ok_and(|log| log.anchored > 0)
         };
         let unverified = machines - (0..machines).filter(verify).count();
+        // The set-up has applied the files before the clients began.
+        let began = named("token_authorized").map(|record| record.at).min();
+        let commands = named("operator_acting").filter(|record| Some(record.at) > began).count();
         let none = |name, count: usize| Criterion::number(name, count as f64, 0.0, count == 0);
         self.observed.criteria.extend([
             none("records_lost", lost),
             none("losses_recorded", named("log_continued").chain(named("records_lost")).count()),
             none("logs_not_verified", unverified),
-            none("operator_commands", named("operator_acting").count()),
+            none("operator_commands", commands),
             none("restarts", named("node_started").count().abs_diff(machines)),
         ]);
         Ok(())
