@@ -12,6 +12,7 @@ mod clocks;
 mod command;
 mod database_clock;
 mod drift;
+mod drill;
 mod entry;
 pub mod envelope;
 mod failover;
@@ -46,12 +47,13 @@ pub use command::{
 };
 pub use database_clock::{AgreeingClocks, DatabaseClock};
 pub use drift::Drift;
+pub use drill::{DRILL_MAX, DRILL_SILENCE_MAX, DrillWitness, ReturnDelay};
 pub use entry::{
     CONFIGURATIONS_MAX, EntryPayload, LogEntry, LogId, LogState, Member, Membership, NODES_MAX,
     Vote,
 };
 pub use envelope::{EnvelopeError, Kind};
-pub use failover::{DRILL_MAX, DRILL_SILENCE_MAX, DrillWitness, LOST_AFTER, ReturnDelay};
+pub use failover::LOST_AFTER;
 pub use feature::Feature;
 pub use issuance::{IssuanceBlock, NoStandIn};
 pub use key::{
