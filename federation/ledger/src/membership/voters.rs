@@ -162,6 +162,21 @@ pub fn is_quorum(membership: &Membership, reached: &BTreeSet<NodeId>) -> bool {
     !sets.is_empty() && sets.iter().all(|voters| is_majority(voters.items(), reached))
 }
 
+/// Returns whether the ledger has a quorum after the loss of a region. Only the voters that `runs`
+/// accepts count: with `|_| true`, the answer is what the set of voters can survive at best.
+///
+/// Without such a quorum no stand-in can take over from the region, because an evacuation is an entry
+/// of the ledger. That is always so for the region that decides among two.
+#[must_use]
+pub fn has_quorum_without(
+    membership: &Membership,
+    lost: RegionNumber,
+    runs: impl Fn(NodeId) -> bool,
+) -> bool {
+    let others = membership.nodes.items().iter().filter(|(_, member)| member.region != lost);
+    is_quorum(membership, &others.map(|(node, _)| *node).filter(|node| runs(*node)).collect())
+}
+
 fn is_majority(voters: &[NodeId], reached: &BTreeSet<NodeId>) -> bool {
     let there = voters.iter().filter(|node| reached.contains(node)).count();
     there > voters.len() / 2
@@ -340,6 +355,21 @@ mod tests {
         for few in [&[1, 4, 5, 6][..], &[1, 2, 4, 5], &[1, 2, 3], &[]] {
             assert!(!reached(few), "{few:?}");
         }
+    }
+
+    #[test]
+    fn a_quorum_remains_only_without_a_region_that_has_a_minority() {
+        let without = |sets: &[&[u16]], lost, stopped: u64| {
+            let lost = RegionNumber::new(lost).unwrap();
+            has_quorum_without(&membership(sets), lost, |node| node.bits() != stopped)
+        };
+        assert!(!without(&[&[1, 1, 1]], 1, 0), "of two regions, the one that decides");
+        assert!(without(&[&[1, 1, 1]], 2, 0));
+        assert!((1..=3).all(|lost| without(&[&[1, 2, 3]], lost, 0)));
+        assert!(!without(&[&[1, 2, 3]], 1, 3), "the third region is away");
+        assert!(without(&[&[1, 2, 3]], 1, 1));
+        assert!(!without(&[&[1], &[1, 2, 3]], 1, 0), "the third region is only getting its vote");
+        assert!(!without(&[], 1, 0));
     }
 
     #[test]
