@@ -357,6 +357,9 @@ pub struct RegionOverview {
     pub region: String,
     /// True if the region is in service.
     pub serves: bool,
+    /// True if the region only votes and witnesses. It has no users, and needs no stand-in.
+    #[serde(default)]
+    pub is_tiebreaker: bool,
     /// The region that stands in for it now.
     pub served_by: Option<String>,
     /// The regions that may stand in for it.

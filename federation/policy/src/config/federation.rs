@@ -176,8 +176,8 @@ impl Federation {
         };
         let here = self.here.as_ref()?;
         let SharedRegion { jurisdiction, issuer } = self.described.clone()?;
-        let profile =
-            RegionProfile { jurisdiction, issuer, users, max_rtt_ms: table.max_rtt_ms.cloned()? };
+        let max_rtt_ms = table.max_rtt_ms.cloned()?;
+        let profile = RegionProfile { jurisdiction, issuer, users, max_rtt_ms, tiebreaker: false };
         let known = self.document.as_ref().and_then(|document| document.regions.get(here));
         let (number, identity) =
             known.map_or((RegionNumber::FIRST, None), |it| (it.number, it.identity));

@@ -211,7 +211,7 @@ impl RegionProfile {
         old: Option<&Self>,
         document: &FederationDocument,
     ) -> Vec<String> {
-        let Self { jurisdiction, issuer, users, max_rtt_ms } = self;
+        let Self { jurisdiction, issuer, users, max_rtt_ms, .. } = self;
         let mut sentences = Vec::new();
         if let Some(old) = old.map(|it| &it.jurisdiction).filter(|old| *old != jurisdiction) {
             sentences.push(format!(

@@ -70,6 +70,11 @@ pub struct RegionProfile {
     pub users: BTreeMap<String, Users>,
     /// The longest round trip to another region, in milliseconds.
     pub max_rtt_ms: u32,
+    /// True if the region only votes and witnesses: it has no users, borders or stand-ins, and
+    /// stands in for no region.
+    // Left out if false, so that other documents keep their digest, and 0.2.0 can read them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tiebreaker: bool,
 }
 
 /// The part of a description that follows the region's file. A new stand-in has approved it before.
@@ -182,6 +187,12 @@ impl FederationDocument {
     #[must_use]
     pub fn region(&self, number: RegionNumber) -> Option<(&RegionId, &RegionDescription)> {
         self.regions.iter().find(|(_, region)| region.number == number)
+    }
+
+    /// Returns whether the document has this region as a [tiebreaker](RegionProfile::tiebreaker).
+    #[must_use]
+    pub fn is_tiebreaker(&self, region: &RegionId) -> bool {
+        self.regions.get(region).is_some_and(|region| region.profile.tiebreaker)
     }
 
     /// Returns the name of a region with its jurisdiction, for sentences.

@@ -3,9 +3,10 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
+use exequatur_core::region::RegionNumber;
 use exequatur_ledger::membership::{
     NodeId,
-    voters::{KnownMachine, chosen},
+    voters::{KnownMachine, chosen, has_quorum_without},
 };
 use exequatur_platform::clock::every;
 use openraft::async_runtime::{Instant as _, WatchReceiver as _};
@@ -82,6 +83,19 @@ impl Consensus {
     #[must_use]
     pub fn awaits_vote(&self) -> bool {
         self.awaits_vote.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the voters outside of a region are a quorum, counting only those that `runs`
+    /// accepts. Any node can tell, by the last change of the voters that it has applied.
+    #[must_use]
+    pub fn has_quorum_without(&self, region: RegionNumber, runs: impl Fn(NodeId) -> bool) -> bool {
+        has_quorum_without(&self.view().membership, region, runs)
+    }
+
+    /// Returns whether the federation document has this region as a tiebreaker.
+    #[must_use]
+    pub fn is_tiebreaker(&self, region: RegionNumber) -> bool {
+        self.map.regions.find(region).is_some_and(|(_, region)| region.is_tiebreaker)
     }
 
     /// Returns the machines as this leader knows them. `unheard` is the silence of those that have not

@@ -35,6 +35,8 @@ pub struct KnownRegion {
     pub ca: Option<String>,
     /// True if the leader should be one of its nodes.
     pub prefer_leader: bool,
+    /// True if it only votes and witnesses.
+    pub is_tiebreaker: bool,
 }
 
 /// A node of the federation.
@@ -79,7 +81,8 @@ impl Regions {
         let known = |(name, region): (&RegionId, &RegionDescription)| {
             let (number, identity) = (region.number, region.identity);
             let (ca, prefer_leader) = (region.roles.ca.clone(), region.roles.prefer_leader);
-            (name.clone(), KnownRegion { number, identity, ca, prefer_leader })
+            let is_tiebreaker = region.profile.tiebreaker;
+            (name.clone(), KnownRegion { number, identity, ca, prefer_leader, is_tiebreaker })
         };
         self.0.send_replace(Arc::new(document.regions.iter().map(known).collect()));
     }

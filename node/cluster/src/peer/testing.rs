@@ -257,6 +257,7 @@ impl World {
                     .is_none()
                     .then(|| fs::read_to_string(self.path(&format!("{name}-ca.pem"))).unwrap()),
                 prefer_leader: false,
+                is_tiebreaker: false,
             };
             (name.clone(), region)
         };
