@@ -15,6 +15,7 @@ pub mod key;
 mod node;
 pub mod postgres;
 mod process;
+pub mod recipe;
 mod region_file;
 mod softhsm;
 mod vault;

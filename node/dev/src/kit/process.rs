@@ -4,7 +4,7 @@ use std::{
     env,
     fmt::Debug,
     fs::{self, File},
-    net::SocketAddr,
+    net::{SocketAddr, TcpStream},
     os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
@@ -186,6 +186,16 @@ impl Process {
             let mut lines = log.split_inclusive('\n').filter(|line| line.ends_with('\n'));
             let line = lines.find(|line| line.contains(text));
             line.map(str::to_owned).ok_or_else(|| process.log_end())
+        })
+    }
+
+    /// Waits until this address accepts connections.
+    ///
+    /// # Errors
+    /// The process ends, or does not listen in time.
+    pub fn wait_until_listening(&mut self, address: SocketAddr) -> Result<(), KitError> {
+        self.wait_for(&format!("a listener at {address}"), |_| {
+            TcpStream::connect(address).map(drop)
         })
     }
 

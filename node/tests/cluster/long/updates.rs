@@ -14,6 +14,7 @@ use std::{
     time::Duration,
 };
 
+use exequatur_dev::kit::recipe::BALANCED_MACHINES;
 use serde_json::Value;
 
 use super::super::{
@@ -32,7 +33,7 @@ use crate::harness::{
 };
 
 /// The machines on the page.
-pub(super) const MACHINES: [&str; 3] = ["10.0.0.11:8443", "10.0.0.12:8443", "10.0.0.13:8443"];
+pub(super) const MACHINES: [&str; 3] = BALANCED_MACHINES;
 /// The number of clients.
 const CLIENTS: usize = 2;
 /// The number of requests that a client sends over one connection.

@@ -132,7 +132,7 @@ impl Gateway {
             "haproxy" => page.haproxy(address),
             _ => page.envoy(address),
         };
-        command.env("GATEWAY_CREDENTIALS", &page.credentials).current_dir(&page.directory);
+        command.env("GATEWAY_CREDENTIALS", &page.files.credentials).current_dir(&page.directory);
         let log = page.directory.path().join(format!("{name}.log"));
         let mut process = Process::start(&mut command, &log);
         wait_until(name, || {
