@@ -10,7 +10,7 @@ use exequatur_cluster::consensus::control::{
 };
 use exequatur_operator::{
     model::{Overview, Probe},
-    status::{Condition, next_command},
+    status::{Condition, Verdict},
 };
 use exequatur_platform::clock::{Clock as _, SystemClock};
 use exequatur_policy::machine::MachineNames;
@@ -63,12 +63,13 @@ impl Status {
             tokio::try_join!(status, overview)
         })?;
         let now = SystemClock::start().now();
-        let degraded = Condition::find_all(&status, &overview, now);
-        let next = next_command(&status, &overview);
+        let Verdict { degraded, next } = Verdict::new(&status, &overview, now);
         let names = overview.names();
         let mut shown = status_json(&status, &overview, &degraded);
         if let (Some(members), Value::Object(more)) = (shown.as_object_mut(), json!(overview)) {
-            members.extend(more.into_iter().chain([("next".to_owned(), json!(next))]));
+            members.extend(more);
+            members.insert("next".to_owned(), json!(next.as_ref().map(ToString::to_string)));
+            members.insert("next_step".to_owned(), json!(next));
         }
         output.result(&shown, |out| {
             summary::write(out, &status, &overview)?;

@@ -4,6 +4,13 @@ mod condition;
 mod drawing;
 mod next;
 mod page;
+mod step;
 pub mod text;
+mod verdict;
 
-pub use self::{condition::Condition, next::next_command, page::Observation};
+pub use self::{
+    condition::Condition,
+    page::Observation,
+    step::{Action, NextStep, Place},
+    verdict::Verdict,
+};

@@ -11,9 +11,8 @@ use minijinja::{Environment, UndefinedBehavior, value::Serde};
 use serde_json::{Value, json};
 
 use super::{
-    Condition,
+    Condition, Verdict,
     drawing::Drawing,
-    next_command,
     text::{
         describe_compared, describe_drill, describe_node, describe_region, format_duration,
         format_seconds, role, survival, write_open,
@@ -59,7 +58,7 @@ impl Observation {
             // Writing to memory does not fail.
             write_open(open, &mut approvals).ok();
         }
-        let conditions = Condition::find_all(status, overview, *at);
+        let Verdict { degraded: conditions, next } = Verdict::new(status, overview, *at);
         let names = overview.names();
         let last_drill = overview.last_drill.as_ref();
         let values = json!({
@@ -71,7 +70,7 @@ impl Observation {
             "refreshes": refreshes,
             "is_degraded": !conditions.is_empty(),
             "problems": self.problems(&conditions, &names),
-            "next": next_command(status, overview),
+            "next": next.map(|step| step.to_string()),
             "survival": survival(status, &names),
             "drawing": Drawing::new(overview),
             "regions": overview.regions.iter().map(|it| self.region(it)).collect::<Value>(),

@@ -96,7 +96,7 @@ fn json_output_has_stable_names() {
         "degraded": [],
         "drill": null, "regions": [], "faults": [], "agreements": [], "configuration": null,
         "transmitters": [], "logout_clients": [],
-        "borders": [], "signing_keys": [], "last_drill": null, "next": null,
+        "borders": [], "signing_keys": [], "last_drill": null, "next": null, "next_step": null,
     });
     assert_eq!(shown, expected);
 }
