@@ -25,6 +25,7 @@ pub mod remedies;
 pub mod residency;
 pub mod revision;
 pub mod rollout;
+pub mod stand_in;
 pub mod subject;
 mod terms;
 pub mod trust;

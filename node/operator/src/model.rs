@@ -19,6 +19,7 @@ use exequatur_policy::{
     machine::{Absence, FigureGap, MachineName, MachineNames},
     revision::{Fingerprint, RevisionContent, RevisionHeader},
     rollout::StopLimits,
+    stand_in::{Abilities, StandInFault, StandInMachine},
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -364,6 +365,10 @@ pub struct RegionOverview {
     pub served_by: Option<String>,
     /// The regions that may stand in for it.
     pub stand_ins: Vec<String>,
+    /// For each of these, why it would not serve the region's users if the region were lost now, or does
+    /// not serve them. It is ready if its list is empty. A node of 0.2.0 has no lists.
+    #[serde(default)]
+    pub stand_in_faults: BTreeMap<String, BTreeSet<StandInFault>>,
     /// The revision that it has announced.
     pub revision: Option<u64>,
     /// The time for which it has been silent, in seconds; `None` if it is heard.
@@ -410,6 +415,10 @@ pub struct NodeSummary {
     pub failed: BTreeMap<String, u64>,
     /// The regions that it is a stand-in for, each with whether it could serve their users.
     pub stands_in_for: BTreeMap<String, bool>,
+    /// For each of these regions, the reasons why it could not. A node of 0.2.0 gives none.
+    pub stand_in_faults: BTreeMap<String, BTreeSet<StandInFault>>,
+    /// True if its disk has no space for entries of the ledger.
+    pub is_disk_full: bool,
     /// The number of its audit records that the ledger does not vouch for yet.
     pub unanchored_records: u64,
     /// The number of its revocations that the ledger does not have yet.
@@ -454,6 +463,31 @@ pub struct TrialPart {
     pub compared: u64,
     /// The reason why some or all of its requests are not.
     pub gap: Option<FigureGap>,
+}
+
+impl NodeSummary {
+    /// Returns what the node can do for a failover.
+    #[must_use]
+    pub fn abilities(&self) -> Abilities {
+        // These conditions fail for the users of one provider, and the node stays in rotation.
+        let is_partial = |name: &String| name == "issuer_keys" || name == "user_api";
+        Abilities {
+            follows: !self.is_disk_full && !self.failed.contains_key("consensus"),
+            issues: self.failed.keys().all(is_partial),
+        }
+    }
+
+    /// Returns what the node says about itself as a stand-in for `home`.
+    #[must_use]
+    pub fn as_stand_in(&self, home: &str) -> StandInMachine {
+        let faults = match (self.stand_in_faults.get(home), self.stands_in_for.get(home)) {
+            (Some(faults), _) => faults.clone(),
+            (None, Some(true)) => BTreeSet::new(),
+            (None, Some(false)) => [StandInFault::Unknown].into(),
+            (None, None) => [StandInFault::NoCopy].into(),
+        };
+        StandInMachine { issues: self.abilities().issues, faults }
+    }
 }
 
 impl RegionOverview {
@@ -522,12 +556,27 @@ impl Overview {
         self.regions.iter().find(|region| region.region == name)
     }
 
-    /// Returns whether every node of a stand-in that answers could serve the users of `home`, or
-    /// `None` if none answers.
+    /// Returns why a stand-in would not serve the users of `home` if that region were lost now, or does
+    /// not serve them. It is ready, or serves, if there is no reason.
+    #[must_use]
+    pub fn stand_in_faults(&self, stand_in: &str, home: &str) -> BTreeSet<StandInFault> {
+        if let Some(faults) = self.region(home).and_then(|home| home.stand_in_faults.get(stand_in))
+        {
+            return faults.clone();
+        }
+        // A node of 0.2.0 does not judge, so only the word of the stand-in's machines is known.
+        let answers =
+            self.region(stand_in).into_iter().flat_map(|other| other.nodes.values().flatten());
+        let faults = answers.map(|node| node.as_stand_in(home).faults);
+        faults.reduce(|all, more| &all | &more).unwrap_or_else(|| [StandInFault::Silent].into())
+    }
+
+    /// Returns whether a stand-in has no [fault](Self::stand_in_faults), or `None` if none of its nodes
+    /// answers.
     #[must_use]
     pub fn is_ready_to_stand_in(&self, stand_in: &str, home: &str) -> Option<bool> {
-        let answers = self.region(stand_in)?.nodes.values().flatten();
-        answers.map(|node| node.stands_in_for.get(home) == Some(&true)).reduce(|a, b| a && b)
+        let faults = self.stand_in_faults(stand_in, home);
+        (!faults.contains(&StandInFault::Silent)).then_some(faults.is_empty())
     }
 
     /// Returns the stand-in for a region's users: the one that serves them, or else the first that is

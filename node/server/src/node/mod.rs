@@ -20,6 +20,7 @@ mod member;
 mod named_files;
 mod offline_record;
 mod overview;
+mod readiness;
 mod retention;
 mod shutdown;
 mod start_error;

@@ -25,6 +25,7 @@ use tokio::time::Instant;
 
 use super::{
     background_tasks::TaskParts,
+    readiness::Readiness,
     summary::{Answer, MachineFigures, OwnDrill, RegionAnswers},
 };
 
@@ -116,17 +117,24 @@ impl FederationWatch {
         let anchored = ledger.log(log).map_or(0, |row| row.anchor.head.size);
         let failed = health.faults().into_iter().filter(|fault| !fault.is_met);
         let can_serve = |status| matches!(status, StandInStatus::Ready | StandInStatus::Serving);
-        let homes = facade.stand_ins().iter();
-        NodeSummary {
+        let mut summary = NodeSummary {
             revision: active.settings.announcement.borrow().and_then(|it| it.revision),
             failed: failed.map(|fault| (fault.name, fault.seconds)).collect(),
-            stands_in_for: homes
-                .map(|it| (it.policy().region.to_string(), can_serve(it.stand_in_status())))
-                .collect(),
+            is_disk_full: self.consensus.disk_shortage().is_some(),
             unanchored_records: state.audit.head().size.saturating_sub(anchored),
             pending_revocations: state.metrics.revocations_pending.get().unsigned_abs(),
             view_age_ms: state.view_age.facts().age().and_then(|it| it.as_millis().try_into().ok()),
+            ..NodeSummary::default()
+        };
+        // The readiness of a stand-in depends on what this node can do.
+        let own = self.consensus.own();
+        state.presence.record_own(own.node, own.region, summary.abilities());
+        for other in facade.stand_ins() {
+            let home = other.policy().region.to_string();
+            summary.stands_in_for.insert(home.clone(), can_serve(other.stand_in_status()));
+            summary.stand_in_faults.insert(home, other.stand_in_readiness());
         }
+        summary
     }
 
     fn answer(&self, with_figures: bool) -> Answer {
@@ -168,10 +176,14 @@ impl FederationWatch {
         if node == own.node {
             return Some(self.answer(with_figures));
         }
-        let bytes =
-            within(ANSWER_MAX, self.consensus.ask_summary(node, with_figures)).await.ok()??;
+        let bytes = within(ANSWER_MAX, self.consensus.ask_summary(node, with_figures)).await;
         let limit = if with_figures { FIGURES_BYTES_MAX } else { SUMMARY_BYTES_MAX };
-        let answer = serde_json::from_slice(bytes.get(..limit).unwrap_or(&bytes)).ok()?;
+        let answer = bytes.ok().flatten().and_then(|bytes| {
+            serde_json::from_slice::<Answer>(bytes.get(..limit).unwrap_or(&bytes)).ok()
+        });
+        let abilities = answer.as_ref().map(|answer| answer.summary.abilities());
+        self.serving.state.presence.record(node, abilities);
+        let answer = answer?;
         lock(&self.contacts).entry(region).or_default().answered = Some((node, Instant::now()));
         Some(answer)
     }
@@ -245,6 +257,14 @@ impl FederationWatch {
         }
         lock(&self.names).retain(|node, _| answers.values().any(|nodes| nodes.contains_key(node)));
         let own = self.consensus.own();
+        // This node has given its answer before it had those of the others.
+        let own_answer =
+            answers.get_mut(&own.region).and_then(|nodes| nodes.get_mut(&own.node.to_string()));
+        if let Some(Some(answer)) = own_answer {
+            answer.summary = self.summary();
+        }
+        let view = self.consensus.view();
+        let readiness = Readiness::new(&view, &answers);
         let ledger = self.consensus.ledger();
         let name = |region| self.consensus.region_name(region);
         let mut regions = Vec::new();
@@ -260,6 +280,7 @@ impl FederationWatch {
                 is_tiebreaker: self.consensus.is_tiebreaker(region),
                 served_by: row.stand_in.filter(|_| !row.serves()).map(name),
                 stand_ins: ledger.stand_ins(region).map(name).collect(),
+                stand_in_faults: readiness.faults(region, name),
                 revision: ledger.config(region).and_then(|row| row.own).map(|it| it.version),
                 silent_seconds: self.silence(&ledger, region),
                 names: self.remember_names(&answers),

@@ -86,6 +86,7 @@ impl EarlyParts {
             issued_at: IssuedAt::new(Arc::clone(consensus)),
             revocations: Arc::clone(&opened.revocations),
             view_age,
+            presence: Arc::default(),
             outbox: Some(opened.outbox.clone()),
             logout_channels: Arc::default(),
             indexes: Arc::new(StatusIndexes::new(&opened.list, entropy())),

@@ -6,6 +6,7 @@ pub(super) mod documents;
 pub(super) mod forwarded_logouts;
 pub(super) mod logout_channels;
 mod outages;
+mod presence;
 pub(super) mod refusal_log;
 mod seen_logins;
 mod stand_in;
@@ -168,6 +169,7 @@ pub(crate) struct SharedState {
     pub(crate) issued_at: IssuedAt,
     pub(crate) revocations: Arc<SharedView>,
     pub(crate) view_age: Arc<ViewAge>,
+    pub(crate) presence: Arc<presence::Presence>,
     /// Sends revocations to the federation; `None` in tests that start no consensus.
     pub(crate) outbox: Option<Outbox>,
     /// Whether the logouts of providers arrive.

@@ -25,6 +25,7 @@ use exequatur_policy::{
     drill::Interruption,
     freshness::{DataScope, judge},
     region_policy::RegionPolicy,
+    stand_in::{StandInFacts, StandInFault, StandInMachine, Survivors},
 };
 use exequatur_verify::jose::UnverifiedJws;
 
@@ -33,9 +34,6 @@ use super::Facade;
 /// The interval at which the region checks itself. It is short, because no node can issue tokens in
 /// the first moments after its start.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The reason of the condition if the copy differs from what its region has announced.
-const OUTDATED: &str =
-    "the copy of its files is out of date, and none of its nodes has sent the next one";
 
 /// Returns why users or clients of a region would get no token here. `unusable` are the providers
 /// and the addresses of clients' keys for which this region has no keys.
@@ -239,25 +237,64 @@ impl Facade {
         refusal.or_else(|| self.issuance_gate.refusal(KeyPurpose::AccessToken))
     }
 
-    /// Returns why users or clients of the other region would get no token here.
-    pub(crate) fn stand_in_faults(&self) -> Vec<String> {
+    /// Returns why some users or clients of the other region would get no token here.
+    fn client_faults(&self) -> Vec<String> {
         let status = self.keys.status().into_iter().chain(self.client_keys.status());
         let unusable = status.filter(|status| !status.usable).map(|status| status.issuer).collect();
         let mut found = [self.faults.clone(), faults(&self.policy, &unusable)].concat();
         found.extend(self.introspector.as_ref().and_then(|introspector| introspector.fault()));
-        found.extend(self.blocked().map(|refusal| {
-            let id = refusal.as_str();
-            format!("this node issues no tokens (`exequatur help {id}`)")
-        }));
         found
+    }
+
+    /// Returns why this machine would not serve the users of the other region if that were lost now, or
+    /// does not serve them. It judges by the nodes that have answered this one.
+    pub(crate) fn stand_in_readiness(&self) -> BTreeSet<StandInFault> {
+        let Some((here, own)) = self.shared.presence.own() else {
+            return [StandInFault::CannotIssue].into();
+        };
+        let is_outdated = self.issuance_gate.check_must_serve() == Err(NoStandIn::Outdated);
+        let found = [
+            is_outdated.then_some(StandInFault::OutdatedCopy),
+            self.blocked().map(|_| StandInFault::CannotIssue),
+            (!self.client_faults().is_empty()).then_some(StandInFault::SomeClientsFail),
+        ];
+        let machine =
+            StandInMachine { issues: own.issues, faults: found.into_iter().flatten().collect() };
+        let (view, home) = (self.shared.revocations.ledger().load(), self.policy.region_number);
+        let answered = self.shared.presence.answered();
+        let survivors = Survivors::without(home, &view.ledger, &view.membership, &answered);
+        StandInFacts::gather((home, here), &view.ledger, survivors, vec![machine]).faults()
+    }
+
+    /// Returns the same as [`Self::stand_in_readiness`] in words, with the causes that only this machine
+    /// knows.
+    pub(crate) fn stand_in_faults(&self) -> Vec<String> {
+        let home = self.policy.region.as_str();
+        let describe = |fault| match (fault, self.blocked()) {
+            (StandInFault::SomeClientsFail, _) => self.client_faults(),
+            (StandInFault::OutdatedCopy, _) => vec![format!(
+                "the copy of its files is out of date: {}",
+                fault.remedy(home, "the stand-in")
+            )],
+            (StandInFault::CannotIssue | StandInFault::OutOfService, Some(refusal)) => {
+                vec![format!("this node issues no tokens (`exequatur help {}`)", refusal.as_str())]
+            }
+            (StandInFault::CannotIssue | StandInFault::OutOfService, None) => {
+                vec!["this node issues no tokens: another of its conditions is not met".to_owned()]
+            }
+            _ => vec![fault.explain(home, "the stand-in")],
+        };
+        self.stand_in_readiness().into_iter().flat_map(describe).collect()
     }
 
     /// Returns whether this region can serve the users of the other one.
     pub(crate) fn stand_in_status(&self) -> StandInStatus {
+        let faults = self.stand_in_readiness();
+        let serves_some = faults.iter().all(|fault| *fault == StandInFault::SomeClientsFail);
         match self.issuance_gate.check_must_serve() {
-            Ok(()) if self.blocked().is_none() => StandInStatus::Serving,
+            Ok(()) if serves_some => StandInStatus::Serving,
             Err(NoStandIn::Outdated) => StandInStatus::Outdated,
-            Err(NoStandIn::NotAsked) if self.stand_in_faults().is_empty() => StandInStatus::Ready,
+            Err(NoStandIn::NotAsked) if faults.is_empty() => StandInStatus::Ready,
             Ok(()) | Err(NoStandIn::NotAsked) => StandInStatus::Unready,
         }
     }
@@ -269,10 +306,7 @@ impl Facade {
             check.tick().await;
             let reasons = self.stand_ins.iter().flat_map(|other| {
                 let home = &other.policy.region;
-                let outdated = (other.stand_in_status() == StandInStatus::Outdated)
-                    .then(|| OUTDATED.to_owned());
-                let found = outdated.into_iter().chain(other.stand_in_faults());
-                found.map(move |fault| format!("`{home}`: {fault}")).collect::<Vec<_>>()
+                other.stand_in_faults().into_iter().map(move |fault| format!("`{home}`: {fault}"))
             });
             let reasons: Vec<String> = self.faults.iter().cloned().chain(reasons).collect();
             if reasons.is_empty() {

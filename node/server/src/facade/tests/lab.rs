@@ -291,6 +291,7 @@ impl Lab {
             issued_at: IssuedAt::default(),
             revocations: Arc::new(SharedView::new(region, ledger)),
             view_age: Arc::new(ViewAge::for_member(Arc::clone(&time))),
+            presence: Arc::default(),
             outbox: None,
             logout_channels: Arc::default(),
             indexes: Arc::new(StatusIndexes::new(&list(), Arc::<SystemEntropy>::clone(&entropy))),
