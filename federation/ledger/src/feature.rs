@@ -24,6 +24,9 @@ pub enum Feature {
     StandInWithdrawal,
     /// A revision can have the table `[roles]`.
     RolesInRevision,
+    /// A request to evacuate or return another region has an end, can be withdrawn, and can come from a
+    /// node instead of an operator. A revision can have `region.failover`.
+    AutomaticFailover,
 }
 
 impl Feature {
@@ -36,6 +39,7 @@ impl Feature {
             | Self::SealedLiveTokens
             | Self::UpstreamSettings
             | Self::LoginsInTerms
+            | Self::AutomaticFailover
             | Self::StandInWithdrawal
             | Self::RolesInRevision => 2,
         }

@@ -45,6 +45,9 @@ pub struct RegionPolicy {
     pub stand_ins: BTreeSet<RegionId>,
     /// The issuer URLs that the region's clients use while it is out of service.
     pub stand_in_issuers: Vec<String>,
+    /// The time after which other regions evacuate the region by themselves when it is lost, or `None`
+    /// if only operators do.
+    pub failover_after: Option<Ttl>,
     /// The exact `iss` of every token issued here.
     pub issuer: String,
     /// The base URL of the endpoints for clients with certificates (RFC 8705 section 5), or `None`

@@ -65,6 +65,10 @@ pub struct StandInTerms {
     pub algorithms: BTreeSet<String>,
     /// True if clients authenticate with certificates.
     pub certificate_clients: bool,
+    /// The time in seconds for which the home region must be lost before the stand-in takes over without
+    /// an operator, or `None` if it never does. 0.2 refuses terms with this member.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failover_after: Option<u32>,
 }
 
 impl Terms {
@@ -144,6 +148,9 @@ impl StandInTerms {
             classes: &self.classes & &other.classes,
             algorithms: &self.algorithms & &other.algorithms,
             certificate_clients: self.certificate_clients && other.certificate_clients,
+            // A longer time permits fewer failovers.
+            failover_after: (self.failover_after.zip(other.failover_after))
+                .map(|(own, theirs)| own.max(theirs)),
         }
     }
 }

@@ -408,7 +408,9 @@ impl Agreements {
             );
         }
         // Another machine of this region could not read the agreements with such a statement.
-        if !self.has_logins && (statement.offers.has_logins() || statement.accepts.has_logins()) {
+        if !self.has_logins
+            && (statement.offers.needs_level_2() || statement.accepts.needs_level_2())
+        {
             return Err(
                 "the statement needs feature level 2, which this region has not reached".to_owned()
             );

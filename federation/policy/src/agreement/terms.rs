@@ -33,18 +33,23 @@ impl Terms {
     }
 
     /// Returns the same as [`Self::from_config`], as far as the federation can agree on it. Without
-    /// `has_logins` ([`exequatur_ledger::Feature::LoginsInTerms`]), the terms have no classes of login.
+    /// `has_logins` ([`exequatur_ledger::Feature::LoginsInTerms`]), the terms have no classes of login,
+    /// and no automatic failover, which came with the same feature level.
     pub(super) fn wanted(compiled: &CompiledConfig, to: &RegionId, has_logins: bool) -> Self {
         let mut terms = Self::from_config(compiled, to);
         if !has_logins {
             terms.transfers.values_mut().for_each(|transfer| transfer.acr = None);
+            if let Some(stand_in) = &mut terms.stand_in {
+                stand_in.failover_after = None;
+            }
         }
         terms
     }
 
-    /// Returns whether a transfer has classes of login.
-    pub(super) fn has_logins(&self) -> bool {
+    /// Returns whether the terms have a member that 0.2 refuses.
+    pub(super) fn needs_level_2(&self) -> bool {
         self.transfers.values().any(|transfer| transfer.acr.is_some())
+            || self.stand_in.as_ref().is_some_and(|terms| terms.failover_after.is_some())
     }
 
     /// Describes all that goes to each region that must approve a change of the configuration.
@@ -268,6 +273,7 @@ impl StandInTerms {
             classes: resources().flat_map(|it| Self::resource_classes(policy, it)).collect(),
             algorithms: algorithms.map(|algorithm| algorithm.as_str().to_owned()).collect(),
             certificate_clients: methods.any(|auth| matches!(auth, ClientAuth::Certificate(_))),
+            failover_after: policy.failover_after.map(Ttl::seconds),
         }
     }
 
@@ -298,7 +304,10 @@ impl StandInTerms {
         let lists = lists.map(|(does, names)| format!("{does} {}", quoted(names)));
         let certificates =
             self.certificate_clients.then(|| "accepts client certificates".to_owned());
-        lists.chain(certificates).map(|does| format!("  the stand-in {does}"))
+        let failover = self.failover_after.map(|seconds| {
+            format!("takes over without an operator when the region has been lost for {seconds} s")
+        });
+        lists.chain(certificates).chain(failover).map(|does| format!("  the stand-in {does}"))
     }
 }
 

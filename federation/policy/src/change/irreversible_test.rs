@@ -41,6 +41,7 @@ const REVERSIBLE: &str = "
     keys.access_token.algorithm keys.access_token.overlap keys.access_token.rotate_every
     keys.certificates limits limits.access_token_ttl limits.rate limits.rate.burst
     limits.rate.per_second proxy proxy.credentials_file proxy.no_proxy proxy.url region
+    region.failover region.failover.after
     region.ca region.jurisdiction region.max_rtt_ms region.prefer_leader region.stand_ins
     region.witness resource resource.acr resource.algorithm resource.audience
     resource.auth_age_max resource.authorization_details resource.calls resource.calls.scopes

@@ -127,6 +127,12 @@ pub(crate) fn permits(policy: &RegionPolicy) -> BTreeSet<Permit> {
         let text = format!("{region} may serve the users of {}", policy.region);
         sentences.push((Topic::Border, text + ", and keeps records of them"));
     }
+    if let Some(after) = policy.failover_after {
+        let (region, seconds) = (&policy.region, after.seconds());
+        let text =
+            format!("{region} is evacuated without an operator when it is lost for {seconds} s");
+        sentences.push((Topic::Border, text));
+    }
     for rule in policy.transfers.values() {
         border(policy, rule, &mut sentences);
     }

@@ -13,6 +13,7 @@ use serde::Deserialize;
 
 use super::{
     diagnostic::Report,
+    failover::FailoverTable,
     files::Files,
     key::{At, Key, Map, Required},
     scalar::{Name, PolicyFile},
@@ -43,6 +44,9 @@ pub(super) struct RegionTable {
     /// Regions that may serve this region's users while it is out of service, each with its
     /// jurisdiction, as in { us-east = "US" }. Each must approve that. None by default.
     pub(super) stand_ins: Key<Map<String>>,
+    /// Lets the other regions evacuate this one to a stand-in without an operator, when it is lost.
+    /// The stand-in must approve that. Off by default. Needs feature level 2.
+    pub(super) failover: Key<FailoverTable>,
     /// Maximum round-trip time to a node of another region, in milliseconds: the 99.9th percentile and a
     /// reserve of a tenth. A node times Raft by the highest value of all regions, from its next start on.
     #[schemars(range(min = 1, max = RTT_MS_MAX), extend("default" = 250), transform = Scope::Operational)]

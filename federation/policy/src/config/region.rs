@@ -59,6 +59,7 @@ pub(super) fn compile(
         .at()
         .and_then(|table| federation.describe(table, users.collect(), files, report));
     check_authority(root, report);
+    let failover_after = failover::after(root, federation, report);
     if root.has_peers() {
         failover::check(root, federation, report);
     }
@@ -83,6 +84,7 @@ pub(super) fn compile(
         tables.upstreams.iter().flat_map(|(_, u)| u.fetches.iter().cloned()).collect();
     let mut policy = policy(here?, &own, freshness?, ttl, federation, tables);
     policy.conditions = Arc::new(conditions);
+    policy.failover_after = failover_after;
     let issuer = RemoteUrl::issuer(&policy.issuer).ok();
     let mtls = settings.listen.mtls.zip(issuer);
     policy.certificate_base = mtls.map(|(address, issuer)| issuer.at_port(address.port()));
@@ -255,7 +257,8 @@ fn policy(
         stand_ins: own.roles.stand_ins.clone(),
         stand_in_issuers: stand_in_issuers(here, own, federation),
         issuer: profile.issuer.clone(),
-        // The caller sets this from the listeners.
+        // The caller sets these two.
+        failover_after: None,
         certificate_base: None,
         region_jurisdictions: (federation.regions.iter())
             .map(|(id, region)| (id.clone(), region.jurisdiction.clone()))

@@ -71,11 +71,16 @@ impl Checker {
         let of_upstream =
             compiled.policy.upstreams.values().find_map(|upstream| upstream.level_2_setting);
         let roles = compiled.settings.roles.as_ref().map(|_| "`[roles]`");
-        let lacking = [(of_upstream, Feature::UpstreamSettings), (roles, Feature::RolesInRevision)]
-            .into_iter()
-            .find_map(|(setting, needed)| {
-                Some((setting.filter(|_| !ledger.has_feature(needed))?, needed))
-            });
+        let failover = compiled.policy.failover_after.map(|_| "`region.failover`");
+        let lacking = [
+            (failover, Feature::AutomaticFailover),
+            (of_upstream, Feature::UpstreamSettings),
+            (roles, Feature::RolesInRevision),
+        ]
+        .into_iter()
+        .find_map(|(setting, needed)| {
+            Some((setting.filter(|_| !ledger.has_feature(needed))?, needed))
+        });
         let Some((setting, needed)) = lacking else { return Ok(()) };
         Err(format!(
             "{setting} needs feature level {0}, and level {1} is in force: remove it, or update \
