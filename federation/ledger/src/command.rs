@@ -7,7 +7,7 @@ use exequatur_core::{
     fixed::{Digest, FixedBytes, List},
     region::RegionNumber,
     replicable,
-    time::UnixTime,
+    time::{Ttl, UnixTime},
 };
 use exequatur_verify::status_list::ListId;
 use schemars::JsonSchema;
@@ -307,6 +307,21 @@ replicable! {
         /// accepts. It replaces the region's earlier list, and is in force at once. It needs
         /// [`Feature::StandInWithdrawal`](crate::Feature::StandInWithdrawal).
         WithdrawnStandIns(List<RegionNumber, STAND_INS_MAX>),
+        /// The region's own file, as with [`Self::Region`], and what it says about a failover. It
+        /// needs [`Feature::MinimumRevision`](crate::Feature::MinimumRevision).
+        Failover(FailoverRules),
+    }
+}
+
+replicable! {
+    /// What a revision of a region's configuration says about a failover.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    pub struct FailoverRules {
+        /// The oldest revision whose copy a stand-in may serve. The ledger never lowers it.
+        pub minimum_revision: u64,
+        /// The time after which other regions evacuate the region by themselves once it is lost, or
+        /// `None` if that needs an operator.
+        pub after: Option<Ttl>,
     }
 }
 

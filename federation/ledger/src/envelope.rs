@@ -15,7 +15,8 @@ pub const FRAME_BYTES: usize = HEAD_BYTES + CHECKSUM_BYTES;
 /// The maximum size of a body in bytes, except for tables of snapshots. Every log entry fits.
 pub const BODY_BYTES_MAX: usize = 64 * 1024;
 
-const HEAD_BYTES: usize = 7;
+/// The number of bytes before the body of a frame.
+pub(crate) const HEAD_BYTES: usize = 7;
 const CHECKSUM_BYTES: usize = 4;
 
 /// The kind of content in a frame.

@@ -22,6 +22,8 @@ pub enum Feature {
     LoginsInTerms,
     /// A region withdraws a stand-in alone, before all regions have changed the document.
     StandInWithdrawal,
+    /// A copy has the number of its revision, and a region announces the oldest one that may be served.
+    MinimumRevision,
     /// A revision can have the table `[roles]`.
     RolesInRevision,
     /// A request to evacuate or return another region has an end, can be withdrawn, and can come from a
@@ -41,6 +43,7 @@ impl Feature {
             | Self::LoginsInTerms
             | Self::AutomaticFailover
             | Self::StandInWithdrawal
+            | Self::MinimumRevision
             | Self::RolesInRevision => 2,
         }
     }

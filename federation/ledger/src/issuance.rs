@@ -8,10 +8,7 @@ use exequatur_core::{
     time::UnixTime,
 };
 
-use super::{
-    KeyPurpose, KeyThumbprint, Ledger,
-    state::{KeyState, RegionRow},
-};
+use super::{KeyPurpose, KeyThumbprint, Ledger, state::KeyState};
 
 /// The reason why a region may not issue tokens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -64,40 +61,7 @@ impl IssuanceBlock {
     }
 }
 
-/// The reason why a region does not serve the users of another region.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NoStandIn {
-    /// The other region is in service, or has another stand-in.
-    #[error("this region is not the stand-in of the other region")]
-    NotAsked,
-    /// The copy of the other region's configuration is out of date. Users, clients or services may
-    /// have changed.
-    #[error("this region's copy of the other region's configuration is out of date")]
-    Outdated,
-}
-
 impl Ledger {
-    /// Checks whether region `here` currently serves the users of region `home`. `configuration` is
-    /// the digest of the copy that `here` has of the other region's configuration.
-    ///
-    /// # Errors
-    /// Returns [`NoStandIn::Outdated`] if the copy is out of date, and [`NoStandIn::NotAsked`] if
-    /// `home` is in service, has another stand-in, or has withdrawn this one.
-    pub fn stands_in(
-        &self,
-        here: RegionNumber,
-        home: RegionNumber,
-        configuration: &Digest,
-    ) -> Result<(), NoStandIn> {
-        let announced = self.config(home).and_then(|row| row.own);
-        if announced.is_none_or(|announced| announced.digest != *configuration) {
-            return Err(NoStandIn::Outdated);
-        }
-        let is_accepted = self.stand_ins(home).any(|stand_in| stand_in == here);
-        let asked = |row: &RegionRow| is_accepted && !row.serves() && row.stand_in == Some(here);
-        if self.region(home).is_some_and(asked) { Ok(()) } else { Err(NoStandIn::NotAsked) }
-    }
-
     /// Checks whether a node of a region may sign with a key under a policy, when the node's clock
     /// shows `now`. A region that is out of service may still sign introspection responses for the
     /// tokens that it has issued.

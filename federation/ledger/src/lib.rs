@@ -10,6 +10,7 @@ mod agreement;
 mod batch;
 mod clocks;
 mod command;
+mod copies;
 mod database_clock;
 mod drift;
 mod drill;
@@ -40,11 +41,12 @@ pub use batch::{BATCH_BYTES_MAX, Batch, BatchBuilder};
 pub use clocks::clocks_agree;
 pub use command::{
     AcknowledgeKey, ActivateConfig, ActivateKey, AnchorCheckpoint, AnnounceConfig, BlockId,
-    COSIGNATURES_MAX, Command, ConfigScope, Cosign, Cosignature, FOUNDERS_MAX, Genesis, Join,
-    Leave, LogName, Mode, PROOF_HASHES_MAX, PolicyVersion, PublishKey, REGIONS_MAX, RaiseLevel,
-    RegionEntry, RegionState, RetireKey, Revoke, RevokeKey, RevokeRegion, STAND_INS_MAX,
-    SetRegionState, StatusTarget, Target, Tick, TreeHead,
+    COSIGNATURES_MAX, Command, ConfigScope, Cosign, Cosignature, FOUNDERS_MAX, FailoverRules,
+    Genesis, Join, Leave, LogName, Mode, PROOF_HASHES_MAX, PolicyVersion, PublishKey, REGIONS_MAX,
+    RaiseLevel, RegionEntry, RegionState, RetireKey, Revoke, RevokeKey, RevokeRegion,
+    STAND_INS_MAX, SetRegionState, StatusTarget, Target, Tick, TreeHead,
 };
+pub use copies::{CopyVersion, NoStandIn};
 pub use database_clock::{AgreeingClocks, DatabaseClock};
 pub use drift::Drift;
 pub use drill::{DRILL_MAX, DRILL_SILENCE_MAX, DrillWitness, ReturnDelay};
@@ -55,7 +57,7 @@ pub use entry::{
 pub use envelope::{EnvelopeError, Kind};
 pub use failover::LOST_AFTER;
 pub use feature::Feature;
-pub use issuance::{IssuanceBlock, NoStandIn};
+pub use issuance::IssuanceBlock;
 pub use key::{
     IdentityKey, IdentityKeyError, KeyPurpose, KeyThumbprint, LedgerKey, Signature, with_low_s,
 };
@@ -74,8 +76,8 @@ pub use rules::{
 };
 pub use snapshot::{SnapshotError, SnapshotHead, TABLE_BYTES_MAX};
 pub use state::{
-    ConfigRow, Cosigner, CutRow, EndedLogin, FederationRow, Head, Indexes, KeyRow, KeyState,
-    LedgerPosition, ListRow, LogRow, LogoutTable, Logouts, MarkedHead, MemberRow, Owner,
+    ConfigRow, Cosigner, CutRow, EndedLogin, FailoverRow, FederationRow, Head, Indexes, KeyRow,
+    KeyState, LedgerPosition, ListRow, LogRow, LogoutTable, Logouts, MarkedHead, MemberRow, Owner,
     PendingAction, PendingRow, Quota, ROWS_PER_SHARD_MAX, RegionRow, SHARDS, ShardedMap,
     SharedRevocations, Spread, StagedPolicy, Window, Withdrawal, login_key,
 };

@@ -261,9 +261,9 @@ impl Ledger {
     }
 
     /// Announces a later revision of the region's configuration. A region that is out of service
-    /// announces nothing, because its stand-in uses its last announcement.
+    /// does so too, because its stand-in must not go on with what that revision has withdrawn.
     fn announcement(&self, own: &OwnState<'_>) -> Option<Command> {
-        let policy = own.configuration.filter(|_| self.serves(own.bearer.region))?;
+        let policy = own.configuration?;
         let before = self.config(own.bearer.region).and_then(|row| row.own);
         let announcement = AnnounceConfig { policy, scope: ConfigScope::Region };
         let is_later = before.is_none_or(|before| before.version < policy.version);

@@ -4,7 +4,8 @@
 //!
 //! - one [`Kind::SnapshotHead`] with the head, the pinned genesis digest and the running digest;
 //! - one [`Kind::SnapshotTable`] for each table, with its number in two bytes and its rows in the
-//!   order of their keys. Revocations have one table for each region that owns some;
+//!   order of their keys. Revocations have one table for each region that owns some. A table that
+//!   feature level 1 does not know is left out while it is empty;
 //! - one [`Kind::SnapshotEnd`] with the SHA-256 of all bytes before it.
 //!
 //! A reader encodes each decoded table again and compares the bytes, so it accepts only what this
@@ -86,6 +87,7 @@ enum Number {
     Pending = 10,
     Revocations = 11,
     Epochs = 12,
+    Failovers = 13,
 }
 
 /// The first frame of a snapshot.
@@ -122,6 +124,9 @@ pub(super) fn seal<E>(
     put(table(Number::Configs, &state.configs))?;
     put(table(Number::Pending, &state.pending))?;
     put(table(Number::Epochs, &state.epochs))?;
+    if !state.failovers.is_empty() {
+        put(table(Number::Failovers, &state.failovers))?;
+    }
     for (region, owner) in state.revocations.iter() {
         put(table(Number::Revocations, &(*region, Arc::clone(owner))))?;
     }
@@ -151,6 +156,7 @@ pub(super) fn open<E: From<SnapshotError>>(
         configs: frames.table(Number::Configs)?,
         pending: frames.table(Number::Pending)?,
         epochs: frames.table(Number::Epochs)?,
+        failovers: frames.optional_table(Number::Failovers)?,
         revocations: frames.owners()?,
     };
     if frames.digest.finish().as_ref() != digest {
@@ -227,6 +233,24 @@ impl<E: From<SnapshotError>> Frames<'_, E> {
     fn table<T: Serialize + DeserializeOwned>(&mut self, number: Number) -> Result<T, E> {
         let frame = self.frame()?;
         read_table(&frame, number).map_err(E::from)
+    }
+
+    /// Reads a table that is left out while it is empty.
+    fn optional_table<T>(&mut self, number: Number) -> Result<T, E>
+    where
+        T: Serialize + DeserializeOwned + Default + PartialEq,
+    {
+        if self.at == self.end {
+            return Ok(T::default());
+        }
+        let start = self.peek(envelope::FRAME_BYTES + 2)?;
+        if start.get(envelope::HEAD_BYTES..envelope::HEAD_BYTES + 2)
+            != Some((number as u16).to_be_bytes().as_slice())
+        {
+            return Ok(T::default());
+        }
+        let rows: T = self.table(number)?;
+        if rows == T::default() { Err(SnapshotError::Form.into()) } else { Ok(rows) }
     }
 
     fn owners(&mut self) -> Result<super::state::Table<RegionNumber, Arc<Owner>>, E> {

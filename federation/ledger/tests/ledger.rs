@@ -12,6 +12,7 @@ mod ledger {
     mod ballots;
     mod checkpoints;
     mod config;
+    mod copies;
     mod epochs;
     mod failover;
     mod finality;

@@ -10,7 +10,7 @@ use exequatur_core::{
     refusal::{self, RefusalId},
     region::RegionNumber,
 };
-use exequatur_ledger::{IssuanceBlock, KeyPurpose, NoStandIn};
+use exequatur_ledger::{CopyVersion, IssuanceBlock, KeyPurpose, NoStandIn};
 use exequatur_platform::{clock::Clock, failpoint, telemetry::health::Condition};
 use exequatur_policy::{drill::Interruption, region_policy::RegionPolicy};
 use tokio::sync::watch;
@@ -83,7 +83,8 @@ impl IssuanceGate {
         failpoint!("stand-in-unasked", Ok(()));
         match &self.0 {
             Some(Member { shared, region, instead_of: Some((home, configuration)), .. }) => {
-                shared.load().ledger.stands_in(*region, *home, configuration)
+                let copy = CopyVersion { digest: *configuration, revision: None };
+                shared.load().ledger.stands_in(*region, *home, copy, false)
             }
             _ => Ok(()),
         }

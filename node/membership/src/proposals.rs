@@ -129,9 +129,11 @@ impl RequiredProposals {
                 (self.rotator.keys.own_keys(), self.rotator.periods());
             let (region, configuration) =
                 (self.consensus.own().region, *changes.borrow_and_update());
-            // Two machines without revisions would overwrite each other again and again.
-            let configuration = configuration.filter(|it| it.revision.is_some() || !announced);
             let ledger = self.consensus.ledger();
+            // Two machines without revisions would overwrite each other again and again. Such a machine
+            // cannot tell whether it is behind either, so it must not devalue a copy that is being served.
+            let configuration = configuration
+                .filter(|own| own.revision.is_some() || !announced && ledger.serves(region));
             let own = OwnState {
                 bearer: self.consensus.own(),
                 keys: &keys,

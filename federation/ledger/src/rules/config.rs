@@ -11,9 +11,12 @@ use super::{
     together::{RequiredRegions, both},
 };
 use crate::{
-    ActivateConfig, AnnounceConfig, ConfigScope, Feature, Objection, PolicyVersion, REGIONS_MAX,
-    RegionEntry,
-    state::{PendingAction, PendingRow, RegionRow, StagedPolicy, State, Withdrawal},
+    ActivateConfig, AnnounceConfig, ConfigScope, FailoverRules, Feature, Objection, PolicyVersion,
+    REGIONS_MAX, RegionEntry,
+    state::{
+        ConfigRow, FailoverRow, PendingAction, PendingRow, RegionRow, StagedPolicy, State,
+        Withdrawal,
+    },
 };
 
 /// The maximum number of removed regions. Their numbers are never reused.
@@ -40,6 +43,7 @@ pub(super) fn announce(case: &Case<'_>, command: &AnnounceConfig) -> Judgement {
         ConfigScope::WithdrawnStandIns(stand_ins) => {
             return judge_withdrawal(case, command.policy, stand_ins.items());
         }
+        ConfigScope::Failover(rules) => return judge_failover(case, row, command.policy, *rules),
         ConfigScope::Federation(regions) => {
             if command.policy == case.federation.policy {
                 if !is_in_force(case.state, regions) {
@@ -61,6 +65,32 @@ pub(super) fn announce(case: &Case<'_>, command: &AnnounceConfig) -> Judgement {
         return Ok(Verdict::duplicate());
     }
     Ok(Verdict::take(Effect::Announce(region, Box::new(row))))
+}
+
+/// Judges the failover rules of a region's revision. A machine that was restored from a backup changes
+/// nothing with them, because its revision is not the latest.
+fn judge_failover(
+    case: &Case<'_>,
+    mut config: ConfigRow,
+    revision: PolicyVersion,
+    mut rules: FailoverRules,
+) -> Judgement {
+    if case.federation.level < Feature::MinimumRevision.level()
+        || rules.minimum_revision > revision.version
+    {
+        return Err(Objection::Invalid);
+    }
+    newer(config.own, revision)?;
+    config.own = Some(revision);
+    let region = case.header.region;
+    let before = case.state.failovers.get(&region);
+    let floor = before.map_or(0, |before| before.rules.minimum_revision);
+    rules.minimum_revision = rules.minimum_revision.max(floor);
+    let row = FailoverRow { revision: revision.version, rules };
+    if before == Some(&row) {
+        return Ok(Verdict::duplicate());
+    }
+    Ok(Verdict::take(Effect::Failover(region, Box::new(config), row)))
 }
 
 /// Judges a region's list of withdrawn stand-ins. Another policy needs every active region, so a region
@@ -165,6 +195,7 @@ pub(super) fn take(state: &mut State, switch: &Switch) {
         let regions = &state.regions;
         Arc::make_mut(&mut state.keys).retain(|(region, _), _| regions.contains_key(region));
         Arc::make_mut(&mut state.configs).retain(|region, _| regions.contains_key(region));
+        Arc::make_mut(&mut state.failovers).retain(|region, _| regions.contains_key(region));
         for row in Arc::make_mut(&mut state.regions).values_mut() {
             row.stand_in = row.stand_in.filter(|region| !state.gone.contains(region));
         }

@@ -8,7 +8,10 @@ use super::{config::Switch, genesis, revocations};
 use crate::{
     Genesis, KeyThumbprint, LogName,
     membership::NodeId,
-    state::{ConfigRow, KeyRow, LogRow, MemberRow, PendingAction, PendingRow, RegionRow, State},
+    state::{
+        ConfigRow, FailoverRow, KeyRow, LogRow, MemberRow, PendingAction, PendingRow, RegionRow,
+        State,
+    },
 };
 
 /// A change of the tables.
@@ -26,6 +29,8 @@ pub(crate) enum Effect {
     Logs(Vec<(LogName, LogRow)>),
     /// A region has announced a configuration.
     Announce(RegionNumber, Box<ConfigRow>),
+    /// A region has announced its own configuration with its failover rules.
+    Failover(RegionNumber, Box<ConfigRow>, FailoverRow),
     /// A region has withdrawn exactly these stand-ins.
     Withdraw { home: RegionNumber, stand_ins: BTreeSet<RegionNumber>, at: UnixTime },
     /// Another policy is in force.
@@ -56,6 +61,10 @@ pub(super) fn take(state: &mut State, effect: Effect) {
         }
         Effect::Announce(region, row) => {
             Arc::make_mut(&mut state.configs).insert(region, *row);
+        }
+        Effect::Failover(region, config, row) => {
+            Arc::make_mut(&mut state.configs).insert(region, *config);
+            Arc::make_mut(&mut state.failovers).insert(region, row);
         }
         Effect::Withdraw { home, stand_ins, at } => {
             super::config::withdraw(state, home, &stand_ins, at);

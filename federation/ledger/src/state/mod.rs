@@ -22,8 +22,8 @@ use crate::membership::{EpochNotice, NodeId};
 pub use cut::{CutRow, Indexes, LedgerPosition, ListRow, Owner};
 pub use logouts::{EndedLogin, LogoutTable, Logouts, login_key};
 pub use rows::{
-    ConfigRow, Cosigner, FederationRow, Head, KeyRow, KeyState, LogRow, MarkedHead, MemberRow,
-    PendingAction, PendingRow, Quota, RegionRow, StagedPolicy, Window, Withdrawal,
+    ConfigRow, Cosigner, FailoverRow, FederationRow, Head, KeyRow, KeyState, LogRow, MarkedHead,
+    MemberRow, PendingAction, PendingRow, Quota, RegionRow, StagedPolicy, Window, Withdrawal,
 };
 pub use shards::{ROWS_PER_SHARD_MAX, SHARDS, ShardedMap, Spread};
 
@@ -54,6 +54,8 @@ pub(super) struct State {
     pub keys: Table<(RegionNumber, KeyThumbprint), KeyRow>,
     pub logs: Table<LogName, Arc<LogRow>>,
     pub configs: Table<RegionNumber, ConfigRow>,
+    /// Empty at feature level 1.
+    pub failovers: Table<RegionNumber, FailoverRow>,
     pub pending: Table<PendingAction, PendingRow>,
     /// The notices of all epochs that survivors founded, by epoch.
     pub epochs: Table<u32, EpochNotice>,

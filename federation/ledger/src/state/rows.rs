@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use super::LedgerPosition;
 use crate::{
-    ActivateConfig, IdentityKey, KeyPurpose, KeyThumbprint, Leave, LedgerId, LedgerKey,
-    PolicyVersion, REGIONS_MAX, RegionEntry, RegionState, RevokeKey, RevokeRegion, SetRegionState,
-    Signature, TreeHead,
+    ActivateConfig, FailoverRules, IdentityKey, KeyPurpose, KeyThumbprint, Leave, LedgerId,
+    LedgerKey, PolicyVersion, REGIONS_MAX, RegionEntry, RegionState, RevokeKey, RevokeRegion,
+    SetRegionState, Signature, TreeHead,
     membership::{Build, ClusterId, LevelRange},
     rotation::DELEGATED_LIFETIME,
 };
@@ -209,6 +209,18 @@ replicable! {
         pub own: Option<PolicyVersion>,
         /// The policy that the region is ready to apply next.
         pub staged: Option<StagedPolicy>,
+    }
+}
+
+replicable! {
+    /// The failover rules that a region has announced.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    pub struct FailoverRow {
+        /// The revision that they are of. It is behind the region's own configuration while the copy of
+        /// that is on its way to the stand-ins.
+        pub revision: u64,
+        /// The rules.
+        pub rules: FailoverRules,
     }
 }
 

@@ -2,9 +2,9 @@
 
 use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::{
-    AcknowledgeKey, ActivateKey, Command, IssuanceBlock, KeyPurpose, Leave, NoStandIn, Objection,
-    Outcome, PENDING_PER_REGION_MAX, PENDING_WAIT, PendingAction, PolicyVersion, RegionState,
-    RevokeKey, RevokeRegion, SetRegionState, Tick, clocks_agree,
+    AcknowledgeKey, ActivateKey, Command, CopyVersion, IssuanceBlock, KeyPurpose, Leave, NoStandIn,
+    Objection, Outcome, PENDING_PER_REGION_MAX, PENDING_WAIT, PendingAction, PolicyVersion,
+    RegionState, RevokeKey, RevokeRegion, SetRegionState, Tick, clocks_agree,
 };
 
 use super::{
@@ -52,7 +52,8 @@ fn stand_in_serves_on_request_with_announced_policy() {
     let known =
         |version| PolicyVersion { digest: FixedBytes([version; 32]), version: version.into() };
     let serves = |world: &World, here, version| {
-        world.ledger.stands_in(region(here), region(1), &known(version).digest)
+        let copy = CopyVersion { digest: known(version).digest, revision: None };
+        world.ledger.stands_in(region(here), region(1), copy, false)
     };
     assert_eq!(serves(&world, 2, 1), Err(NoStandIn::Outdated), "nothing was announced");
     assert_eq!(world.propose(1, own(known(1))), Outcome::Applied);
