@@ -208,6 +208,33 @@ pub struct ApplyOutcome {
     pub warnings: Vec<String>,
 }
 
+/// The copy by which a region stands in for another one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CopyOverview {
+    /// The revision of the other region that it is a copy of.
+    pub revision: u64,
+    /// The time at which that revision was applied.
+    pub applied_at: UnixTime,
+    /// The seconds since then.
+    pub age_seconds: u64,
+    /// The oldest revision whose copy may be served.
+    pub minimum_revision: u64,
+    /// Whether it is served.
+    pub state: CopyState,
+}
+
+/// Whether a stand-in serves by its copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum CopyState {
+    /// The other region has withdrawn nothing since, so the copy is served in a failover.
+    Current,
+    /// The other region has withdrawn something since, so the copy is not served.
+    Outdated,
+    /// It is outdated, and served because an operator has accepted that.
+    OlderAccepted,
+}
+
 /// The revisions of a region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RevisionList {

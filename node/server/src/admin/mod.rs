@@ -4,6 +4,7 @@
 
 pub mod agreements;
 pub mod audit;
+pub mod copies;
 pub mod disclosures;
 pub mod drills;
 pub mod holds;

@@ -1,0 +1,36 @@
+//! Requests about the copies by which this region stands in for others.
+
+use exequatur_core::region::RegionId;
+use exequatur_operator::{AdminRequest, Lane, RecordedRequest, Route, model::CopyOverview};
+use exequatur_policy::operator::Permission;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Serves the users of an evacuated region by the copy that this region has, although the other region has
+/// withdrawn something since, such as a client. This ends when that region returns, or when a current copy
+/// arrives. A copy that is current is left as it is.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AcceptOlderCopy {
+    /// The evacuated region, whose stand-in this one is.
+    pub region: RegionId,
+}
+
+impl AdminRequest for AcceptOlderCopy {
+    type Reply = CopyOverview;
+    const ROUTE: Route = Route::post("/v1/regions/older-copy");
+    const PERMISSION: Permission = Permission::Respond;
+
+    fn lane(&self) -> Lane {
+        Lane::Exclusive
+    }
+}
+
+impl RecordedRequest for AcceptOlderCopy {
+    const ACTION: &'static str = "accept_older_copy";
+    const EXAMPLE: &'static str = r#"{"region": "ap-south"}"#;
+
+    fn audit_target(&self) -> Option<String> {
+        Some(self.region.to_string())
+    }
+}
