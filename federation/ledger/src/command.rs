@@ -413,6 +413,36 @@ replicable! {
 }
 
 replicable! {
+    /// Tells all regions that the proposing region begins or ends a drill, so that they show it and
+    /// page no one. It is no part of an evacuation. It needs
+    /// [`Feature::DrillNotices`](crate::Feature::DrillNotices).
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    pub struct AnnounceDrill {
+        /// What the other regions see of the drill.
+        pub kind: DrillKind,
+        /// The node that runs the drill. It belongs to the proposing region.
+        pub node: NodeId,
+        /// The planned end. The ledger replaces it by the time of an earlier end.
+        pub until: UnixTime,
+        /// `true` ends the drill that has the same other fields.
+        pub is_over: bool,
+    }
+}
+
+replicable! {
+    /// A drill that other regions notice.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    pub enum DrillKind {
+        /// The node stops, and starts again.
+        LeaderLoss,
+        /// The region leaves service by itself.
+        RegionLoss,
+        /// The region falls silent, and the other regions must evacuate it.
+        Silence,
+    }
+}
+
+replicable! {
     /// A command of the ledger.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub enum Command {
@@ -450,6 +480,8 @@ replicable! {
         Leave(Leave),
         /// See [`RaiseLevel`].
         RaiseLevel(RaiseLevel),
+        /// See [`AnnounceDrill`].
+        AnnounceDrill(AnnounceDrill),
     }
 }
 
@@ -483,6 +515,7 @@ impl Command {
             Self::Join(_) => Kind::Join,
             Self::Leave(_) => Kind::Leave,
             Self::RaiseLevel(_) => Kind::RaiseLevel,
+            Self::AnnounceDrill(_) => Kind::AnnounceDrill,
         }
     }
 

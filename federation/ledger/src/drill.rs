@@ -3,6 +3,10 @@
 //! A region that is [`Draining`](RegionState::Draining) and has a stand-in is in a *drill*. It left
 //! service by itself, so another region agrees to its return at once. From then on the region
 //! returns without any other, even if its stand-in is lost.
+//!
+//! From [`Feature::DrillNotices`] on, a region also [announces](AnnounceDrill) a drill with its end.
+//! A region that falls silent in a drill is evacuated by the others. It gets into the state above
+//! when it announces the end.
 
 use std::time::Duration;
 
@@ -11,11 +15,18 @@ use exequatur_core::{
     time::{Ttl, UnixTime},
 };
 
-use super::{Ledger, RegionState, SetRegionState, failover::back, state::RegionRow};
+use super::{
+    AnnounceDrill, DrillKind, Feature, Ledger, RegionState, SetRegionState, failover::back,
+    state::RegionRow,
+};
 
 /// The time after which every node of a region ends the region's drill. It is half of the time for
 /// which the other region's agreement is valid.
 pub const DRILL_MAX: Ttl = Ttl::from_seconds(1_800);
+
+/// The time after the end of a drill in which its region returns, and clients follow it. Later, the
+/// drill is overdue, and excuses no fault.
+pub const DRILL_RETURN_MAX: Ttl = Ttl::from_seconds(90);
 
 /// The time after which a node ends the drill of its region if no other node of the region runs it
 /// any longer.
@@ -90,6 +101,37 @@ impl Ledger {
     #[must_use]
     pub fn drill(&self, region: RegionNumber) -> Option<RegionNumber> {
         self.region(region).filter(|row| is_in_drill(row)).and_then(|row| row.stand_in)
+    }
+
+    /// Returns the announced drills of a region that have not ended, or that it has not returned from.
+    pub fn announced_drills(&self, region: RegionNumber) -> impl Iterator<Item = AnnounceDrill> {
+        let is_away = !self.serves(region);
+        let own = self.state.drills().filter(move |(_, row)| row.by == region);
+        own.map(|(drill, _)| drill)
+            .filter(move |drill| !drill.is_over || is_away && drill.kind != DrillKind::LeaderLoss)
+    }
+
+    /// Returns the drills whose end a region has yet to announce: those that have not ended, and a
+    /// silence whose evacuation has arrived after its end.
+    pub fn drills_to_end(&self, region: RegionNumber) -> impl Iterator<Item = AnnounceDrill> {
+        let is_evacuated = |row: &RegionRow| row.state == RegionState::Evacuated;
+        let is_evacuated = self.region(region).is_some_and(is_evacuated);
+        self.announced_drills(region)
+            .filter(move |drill| !drill.is_over || is_evacuated && drill.kind == DrillKind::Silence)
+    }
+
+    /// Returns whether a drill explains at `now` that clients of a region are sent to its stand-in, or
+    /// back.
+    #[must_use]
+    pub fn is_moved_by_drill(&self, region: RegionNumber, now: UnixTime) -> bool {
+        if !self.has_feature(Feature::DrillNotices) {
+            return self.drill(region).is_some();
+        }
+        self.state.drills().any(|(drill, row)| {
+            row.by == region
+                && drill.kind != DrillKind::LeaderLoss
+                && now <= drill.until.plus(DRILL_RETURN_MAX)
+        })
     }
 
     /// Returns whether a region other than `own` is in a drill.

@@ -57,6 +57,8 @@ pub enum Kind {
     Leave = 81,
     /// A proposal of [`super::RaiseLevel`].
     RaiseLevel = 96,
+    /// A proposal of [`super::AnnounceDrill`].
+    AnnounceDrill = 112,
     /// A [`super::LogEntry`].
     LogEntry = 256,
     /// A [`super::Vote`].
@@ -143,7 +145,7 @@ pub struct Envelope<'a> {
 
 impl Kind {
     /// Every kind.
-    pub const ALL: [Self; 35] = [
+    pub const ALL: [Self; 36] = [
         Self::Genesis,
         Self::Revoke,
         Self::Tick,
@@ -161,6 +163,7 @@ impl Kind {
         Self::Join,
         Self::Leave,
         Self::RaiseLevel,
+        Self::AnnounceDrill,
         Self::LogEntry,
         Self::Vote,
         Self::LogState,

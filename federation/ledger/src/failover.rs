@@ -92,6 +92,7 @@ impl Ledger {
             | PendingAction::RevokeRegion(_)
             | PendingAction::Leave(_)
             | PendingAction::ActivateConfig(_)
+            | PendingAction::Drill(_)
             | PendingAction::RemoveStandIn(_) => None,
         });
         requested.filter_map(move |(change, row)| {

@@ -24,6 +24,8 @@ pub enum Feature {
     StandInWithdrawal,
     /// A copy has the number of its revision, and a region announces the oldest one that may be served.
     MinimumRevision,
+    /// A region announces its drills in the ledger, and can fall silent in one.
+    DrillNotices,
     /// A revision can have the table `[roles]`.
     RolesInRevision,
     /// A request to evacuate or return another region has an end, can be withdrawn, and can come from a
@@ -44,6 +46,7 @@ impl Feature {
             | Self::AutomaticFailover
             | Self::StandInWithdrawal
             | Self::MinimumRevision
+            | Self::DrillNotices
             | Self::RolesInRevision => 2,
         }
     }

@@ -40,16 +40,16 @@ pub use agreement::{Agreement, DigestVerdict, StateDigest};
 pub use batch::{BATCH_BYTES_MAX, Batch, BatchBuilder};
 pub use clocks::clocks_agree;
 pub use command::{
-    AcknowledgeKey, ActivateConfig, ActivateKey, AnchorCheckpoint, AnnounceConfig, BlockId,
-    COSIGNATURES_MAX, Command, ConfigScope, Cosign, Cosignature, FOUNDERS_MAX, FailoverRules,
-    Genesis, Join, Leave, LogName, Mode, PROOF_HASHES_MAX, PolicyVersion, PublishKey, REGIONS_MAX,
-    RaiseLevel, RegionEntry, RegionState, RetireKey, Revoke, RevokeKey, RevokeRegion,
-    STAND_INS_MAX, SetRegionState, StatusTarget, Target, Tick, TreeHead,
+    AcknowledgeKey, ActivateConfig, ActivateKey, AnchorCheckpoint, AnnounceConfig, AnnounceDrill,
+    BlockId, COSIGNATURES_MAX, Command, ConfigScope, Cosign, Cosignature, DrillKind, FOUNDERS_MAX,
+    FailoverRules, Genesis, Join, Leave, LogName, Mode, PROOF_HASHES_MAX, PolicyVersion,
+    PublishKey, REGIONS_MAX, RaiseLevel, RegionEntry, RegionState, RetireKey, Revoke, RevokeKey,
+    RevokeRegion, STAND_INS_MAX, SetRegionState, StatusTarget, Target, Tick, TreeHead,
 };
 pub use copies::{CopyVersion, NoStandIn};
 pub use database_clock::{AgreeingClocks, DatabaseClock};
 pub use drift::Drift;
-pub use drill::{DRILL_MAX, DRILL_SILENCE_MAX, DrillWitness, ReturnDelay};
+pub use drill::{DRILL_MAX, DRILL_RETURN_MAX, DRILL_SILENCE_MAX, DrillWitness, ReturnDelay};
 pub use entry::{
     CONFIGURATIONS_MAX, EntryPayload, LogEntry, LogId, LogState, Member, Membership, NODES_MAX,
     Vote,

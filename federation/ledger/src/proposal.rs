@@ -204,6 +204,7 @@ fn write_command(out: &mut Vec<u8>, command: &Command) {
         Command::Join(c) => write(out, c),
         Command::Leave(c) => write(out, c),
         Command::RaiseLevel(c) => write(out, c),
+        Command::AnnounceDrill(c) => write(out, c),
     }
 }
 
@@ -232,6 +233,7 @@ fn read_command(kind: Kind, bytes: &[u8]) -> Result<(Command, &[u8]), EnvelopeEr
         Kind::Join => as_command(bytes, Command::Join),
         Kind::Leave => as_command(bytes, Command::Leave),
         Kind::RaiseLevel => as_command(bytes, Command::RaiseLevel),
+        Kind::AnnounceDrill => as_command(bytes, Command::AnnounceDrill),
         Kind::LogEntry
         | Kind::Vote
         | Kind::LogState

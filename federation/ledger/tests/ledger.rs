@@ -13,6 +13,7 @@ mod ledger {
     mod checkpoints;
     mod config;
     mod copies;
+    mod drills;
     mod epochs;
     mod failover;
     mod finality;

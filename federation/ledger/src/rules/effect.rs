@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use exequatur_core::{fixed::List, region::RegionNumber, time::UnixTime};
 
-use super::{config::Switch, genesis, revocations};
+use super::{config::Switch, drills, genesis, revocations};
 use crate::{
     Genesis, KeyThumbprint, LogName,
     membership::NodeId,
@@ -37,6 +37,8 @@ pub(crate) enum Effect {
     Switch(Box<Switch>),
     /// A region's row changes.
     Region(RegionNumber, Box<RegionRow>),
+    /// A region's row and its drills change.
+    Drills(Box<drills::Change>),
     /// A node joins, or has a newer ticket.
     Join(NodeId, MemberRow),
     /// A node leaves.
@@ -73,6 +75,7 @@ pub(super) fn take(state: &mut State, effect: Effect) {
         Effect::Region(region, row) => {
             Arc::make_mut(&mut state.regions).insert(region, *row);
         }
+        Effect::Drills(change) => drills::take(state, *change),
         Effect::Join(node, row) => {
             Arc::make_mut(&mut state.members).insert(node, row);
         }

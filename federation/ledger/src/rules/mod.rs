@@ -8,6 +8,7 @@
 mod admission;
 mod checkpoints;
 mod config;
+mod drills;
 mod effect;
 mod genesis;
 mod keys;
@@ -102,6 +103,7 @@ pub(super) fn judge(case: &Case<'_>, command: &Command) -> Judgement {
         Command::Join(c) => members::join(case, c),
         Command::Leave(c) => members::leave(case, c),
         Command::RaiseLevel(c) => members::raise_level(case, c),
+        Command::AnnounceDrill(c) => drills::announce(case, c),
     }
 }
 

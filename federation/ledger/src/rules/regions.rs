@@ -4,7 +4,7 @@
 use exequatur_core::region::RegionNumber;
 
 use super::{
-    Case, Judgement, Verdict,
+    Case, Judgement, Verdict, drills,
     effect::Effect,
     together::{RequiredRegions, both},
 };
@@ -27,7 +27,7 @@ pub(super) fn set_state(case: &Case<'_>, command: &SetRegionState) -> Judgement 
     }
     let mut next = row.clone();
     (next.state, next.stand_in) = (command.state, command.stand_in);
-    let effect = Effect::Region(command.region, Box::new(next));
+    let effect = drills::with_region(case, command.region, next);
     let action = PendingAction::SetRegionState(*command);
     if command.state == RegionState::Active {
         if row.revoked {
@@ -59,7 +59,7 @@ pub(super) fn revoke(case: &Case<'_>, command: &RevokeRegion) -> Judgement {
     another_stays(case, command.region)?;
     next.revoked = true;
     next.state = RegionState::Evacuated;
-    let effect = Effect::Region(command.region, Box::new(next));
+    let effect = drills::with_region(case, command.region, next);
     let need = RequiredRegions::Others(command.region);
     both(case, PendingAction::RevokeRegion(*command), need, effect)
 }

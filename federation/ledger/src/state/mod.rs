@@ -94,6 +94,13 @@ impl State {
             .collect()
     }
 
+    /// Returns the drills that the ledger knows, also those that are over.
+    pub(super) fn drills(&self) -> impl Iterator<Item = (crate::AnnounceDrill, PendingRow)> {
+        self.pending.iter().filter_map(|(action, row)| {
+            if let PendingAction::Drill(drill) = action { Some((*drill, *row)) } else { None }
+        })
+    }
+
     pub(super) fn active(&self) -> impl Iterator<Item = RegionNumber> {
         let peopled: BTreeSet<RegionNumber> =
             self.members.values().map(|member| member.region).collect();

@@ -252,6 +252,9 @@ replicable! {
         /// The removal of a withdrawn stand-in from the policy, which needs every active region. The
         /// stand-in has no rights meanwhile, and the row does not expire.
         RemoveStandIn(Withdrawal),
+        /// A drill of the row's region. It waits for no other region. The row outlasts the drill,
+        /// because an evacuation that the drill has caused may arrive after it.
+        Drill(crate::AnnounceDrill),
     }
 }
 
