@@ -20,6 +20,8 @@ pub enum Feature {
     UpstreamSettings,
     /// The terms of a transfer have the classes of login that it accepts.
     LoginsInTerms,
+    /// A stand-in ends logins and blocks accounts of a region that is in service.
+    StandInLogouts,
     /// A region withdraws a stand-in alone, before all regions have changed the document.
     StandInWithdrawal,
     /// A copy has the number of its revision, and a region announces the oldest one that may be served.
@@ -44,6 +46,7 @@ impl Feature {
             | Self::UpstreamSettings
             | Self::LoginsInTerms
             | Self::AutomaticFailover
+            | Self::StandInLogouts
             | Self::StandInWithdrawal
             | Self::MinimumRevision
             | Self::DrillNotices

@@ -22,6 +22,7 @@ pub mod identity_text;
 mod issuance;
 mod key;
 mod ledger;
+mod logout_duty;
 pub mod membership;
 mod note;
 mod outcome;
@@ -62,6 +63,7 @@ pub use key::{
     IdentityKey, IdentityKeyError, KeyPurpose, KeyThumbprint, LedgerKey, Signature, with_low_s,
 };
 pub use ledger::{Checks, Ledger};
+pub use logout_duty::LogoutDuty;
 pub use note::{FinalHead, VerifierKey, log_verifier_key, read_checkpoint, witness_verifier_key};
 pub use outcome::{Objection, Outcome, Rejection};
 pub use proposal::{Header, LedgerId, PROPOSAL_BYTES_MAX, Proposal};

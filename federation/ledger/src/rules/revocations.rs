@@ -52,6 +52,11 @@ const FOREIGN_REVOCATION_LIFETIME_MAX: Ttl = Ttl::from_seconds(25 * 3_600);
 /// with a fast clock can keep a person from logging in.
 const AHEAD_MAX: Ttl = Ttl::from_seconds(31 * 24 * 3_600);
 
+/// The maximum time by which a stand-in's logout or event may be ahead while the home region is in
+/// service. A provider's clock may be five minutes ahead. A later time would keep a person from logging
+/// in, or make the home region's next blocks count as outdated.
+const STAND_IN_AHEAD_MAX: Ttl = Ttl::from_seconds(15 * 60);
+
 /// A change of the tables of one owner.
 #[derive(Clone, Debug)]
 pub(crate) struct Change {
@@ -96,6 +101,9 @@ pub(super) fn judge(case: &Case<'_>, command: &Revoke) -> Judgement {
         Some(owner) => &**owner,
         None => &Owner::default(),
     };
+    if authority == Authority::Listener {
+        check_listener(case, owner, command)?;
+    }
     let row = match command.mode {
         Mode::Logout(hours) => logout(case, owner, &command.target, hours, expires_at)?,
         Mode::Cutoff | Mode::Block(_) | Mode::Lift(_) => {
@@ -104,10 +112,25 @@ pub(super) fn judge(case: &Case<'_>, command: &Revoke) -> Judgement {
     };
     let Some(row) = row else { return Ok(Verdict::duplicate()) };
     let charged = match authority {
-        Authority::Owner => None,
+        Authority::Owner | Authority::Listener => None,
         Authority::Ancestor => Some((case.header.region, charge(case)?)),
     };
     Ok(Verdict::take(Effect::Revoke(Change { owner: command.owner, row, charged })))
+}
+
+/// Checks the time and the room of a stand-in's revocation for a region in service. Both faults end
+/// by themselves, so the stand-in sends the revocation again.
+fn check_listener(case: &Case<'_>, owner: &Owner, command: &Revoke) -> Result<(), Objection> {
+    let at = match command.mode {
+        Mode::Logout(hours) => command.expires_at.minus(logout_lifetime(hours)),
+        Mode::Block(id) | Mode::Lift(id) => UnixTime::from_seconds(id.millisecond() / 1_000),
+        // The longest lifetime of a revocation limits the time of a cut-off.
+        Mode::Cutoff => case.now,
+    };
+    if at > latest_start(case).plus(STAND_IN_AHEAD_MAX) {
+        return Err(Objection::NotReady);
+    }
+    if owner.has_room_for_stand_in(command) { Ok(()) } else { Err(Objection::TableFull) }
 }
 
 /// Returns the time from which the longest lifetime of a revocation counts.
@@ -144,7 +167,8 @@ fn updated_row(
         }
         Target::Account(digest) => {
             room(&owner.accounts, &digest)?;
-            let row = account(case, command.mode, owner.accounts.get(&digest), expires_at)?;
+            let known = owner.accounts.get(&digest).copied().unwrap_or_default();
+            let row = account(case, command.mode, known, expires_at, authority)?;
             row.map(|row| Row::Account(digest, row))
         }
         Target::Client(number) => {
@@ -161,8 +185,11 @@ fn updated_row(
 /// The reason why a region may revoke a target.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Authority {
-    /// The region owns the target, or stands in for its owner.
+    /// The region owns the target, or is a stand-in of an owner that is out of service.
     Owner,
+    /// The region is a stand-in of an owner that is in service, and reports what a provider has said
+    /// of a user: see [`LogoutDuty`](crate::LogoutDuty).
+    Listener,
     /// The token is an ancestor of a token that the region issued.
     Ancestor,
 }
@@ -177,16 +204,27 @@ impl Authority {
             return Err(Objection::Invalid);
         }
         let proposer = case.header.region;
-        let stands_in =
-            !owner.serves() && case.state.stand_ins(command.owner).any(|region| region == proposer);
-        if command.owner == proposer || stands_in {
+        let is_stand_in = case.state.stand_ins(command.owner).any(|region| region == proposer);
+        if command.owner == proposer || (is_stand_in && !owner.serves()) {
             return Ok(Self::Owner);
+        }
+        let is_of_provider = matches!(
+            (command.target, command.mode),
+            (Target::Session(_) | Target::Subject(_), Mode::Logout(_) | Mode::Cutoff)
+                | (Target::Account(_), Mode::Block(_) | Mode::Lift(_))
+        );
+        if is_stand_in && is_of_provider && has_listeners(case) {
+            return Ok(Self::Listener);
         }
         if matches!(command.target, Target::Status(_)) {
             return Ok(Self::Ancestor);
         }
         Err(Objection::NotAuthorised)
     }
+}
+
+fn has_listeners(case: &Case<'_>) -> bool {
+    case.federation.level >= Feature::StandInLogouts.level()
 }
 
 /// Returns the cut-off that replaces `before`, or `None` if nothing changes.
@@ -235,20 +273,41 @@ fn cut(
     })
 }
 
-/// Returns the state of an account that replaces `before`, or `None` if nothing changes.
+/// Returns the state of an account that replaces `known`, or `None` if nothing changes.
 ///
 /// Events of a provider arrive in any order, and more than once. The one with the greatest id
 /// decides, so a lift is kept also if its block has not arrived.
+///
+/// A stand-in must not end a block of a region in service, and must be able to end its own: the
+/// home region may never hear of that account. So its blocks are [provisional](CutRow::is_provisional)
+/// until the owner makes one too, and they never shorten or replace one of the owner.
 fn account(
     case: &Case<'_>,
     mode: Mode,
-    before: Option<&CutRow>,
+    known: CutRow,
     expires_at: UnixTime,
+    authority: Authority,
 ) -> Result<Option<CutRow>, Objection> {
-    let known = before.copied().unwrap_or_default();
+    let is_listener = authority == Authority::Listener;
+    let is_provisional = has_listeners(case) && known.is_provisional();
+    let is_blocked_by_owner = known.blocked_until.is_some() && !is_provisional;
+    let blocked_until = known.blocked_until.max(Some(expires_at));
     let later =
         |id| CutRow { block: Some(id), expires_at: expires_at.max(known.expires_at), ..known };
     let row = match mode {
+        Mode::Block(id) if is_listener && Some(id.confirmed()) > known.block => {
+            let id = if is_blocked_by_owner { id.confirmed() } else { id.provisional() };
+            CutRow { cutoff: case.position, blocked_until, ..later(id) }
+        }
+        Mode::Block(_) if is_listener => known,
+        // The stand-in sends the lift again, until the owner has lifted the block or left service.
+        Mode::Lift(id) if is_listener && is_blocked_by_owner && Some(id) >= known.block => {
+            return Err(Objection::NotReady);
+        }
+        Mode::Block(id) if is_provisional => {
+            let id = known.block.map_or(id, |known| known.max(id)).confirmed();
+            CutRow { cutoff: case.position, blocked_until, ..later(id) }
+        }
         Mode::Block(id) if Some(id) > known.block => {
             CutRow { cutoff: case.position, blocked_until: Some(expires_at), ..later(id) }
         }
@@ -322,7 +381,7 @@ fn index(
     // lists are cut off. Other regions may fill half of it.
     let has_room = match authority {
         Authority::Owner => owner.lists.has_room(&status.list),
-        Authority::Ancestor => {
+        Authority::Ancestor | Authority::Listener => {
             owner.lists.has_room_below(&status.list, ROWS_PER_SHARD_MAX / 2)
                 || return Err(Objection::TableFull)
         }
@@ -334,12 +393,12 @@ fn index(
     // off.
     let max = match authority {
         Authority::Owner => INDEXES_PER_REGION_MAX,
-        Authority::Ancestor => INDEXES_PER_REGION_MAX / 2,
+        Authority::Ancestor | Authority::Listener => INDEXES_PER_REGION_MAX / 2,
     };
     if !known && owner.indexes >= max {
         return match authority {
             Authority::Owner => Ok(Some(Row::List(status.list, case.position, expires_at))),
-            Authority::Ancestor => Err(Objection::TableFull),
+            Authority::Ancestor | Authority::Listener => Err(Objection::TableFull),
         };
     }
     Ok(Some(Row::Index(status, expires_at)))

@@ -4,8 +4,8 @@
 use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::{
     BlockId, CLIENTS_PER_REGION_MAX, Command, CutRow, FOREIGN_REVOCATIONS_PER_HOUR_MAX, Header,
-    INDEXES_PER_REGION_MAX, Kind, LOGOUT_HOURS_MAX, Ledger, LedgerPosition, Mode, Objection,
-    Outcome, PURGE_MARGIN, Proposal, REVOCATION_LIFETIME_MAX, ROWS_PER_SHARD_MAX,
+    INDEXES_PER_REGION_MAX, Kind, LOGOUT_HOURS_MAX, Ledger, LedgerPosition, LogoutDuty, Mode,
+    Objection, Outcome, PURGE_MARGIN, Proposal, REVOCATION_LIFETIME_MAX, ROWS_PER_SHARD_MAX,
     RULES_PER_REGION_MAX, RegionState, Revoke, Target, Tick, envelope,
 };
 use exequatur_verify::{
@@ -609,4 +609,146 @@ fn logouts_of_neighbouring_seconds_keep_their_times_from_level_2_on() {
         assert_eq!([0, 1, 2, 3].map(ended_at), expected, "level {level}");
         assert_eq!(owner.ended_logins, 4);
     }
+}
+
+const ACCOUNT: Target = Target::Account(FixedBytes([7; 16]));
+const HOME: u16 = 1;
+const STAND_IN: u16 = 2;
+
+/// Returns the block of an account that was disabled so many seconds after the start.
+const fn disabled(seconds: u64) -> Mode {
+    Mode::Block(BlockId { number: (NOW + seconds) * 1_000_000 + 1 })
+}
+
+/// Returns the lift for an account that was enabled so many seconds after the start.
+const fn enabled(seconds: u64) -> Mode {
+    Mode::Lift(BlockId { number: (NOW + seconds) * 1_000_000 })
+}
+
+/// Proposes a revocation of the home region at feature level 2.
+#[track_caller]
+fn report(world: &mut World, by: u16, target: Target, mode: Mode, end: u64) -> Outcome {
+    let proposal = world.make_at_level(by, 2, revoke(HOME, target, mode, end));
+    world.apply(&proposal)
+}
+
+#[test]
+fn stand_in_of_a_region_in_service_only_ends_logins_and_blocks_accounts() {
+    let mut world = World::at_level(3, 2);
+    let end = NOW + 7_200;
+    for (target, mode) in [
+        (session(1), Mode::Logout(2)),
+        (PERSON, Mode::Logout(2)),
+        (session(1), Mode::Cutoff),
+        (PERSON, Mode::Cutoff),
+        (ACCOUNT, disabled(0)),
+    ] {
+        assert_eq!(report(&mut world, 3, target, mode, end), refused(Objection::NotAuthorised));
+        assert_eq!(report(&mut world, STAND_IN, target, mode, end), Outcome::Applied);
+    }
+    assert_eq!(report(&mut world, HOME, PERSON, BLOCK, NOW + DAY), Outcome::Applied);
+    for (target, mode) in [
+        (PERSON, BLOCK),
+        (PERSON, LIFT),
+        (session(1), BLOCK),
+        (Target::Client(7), Mode::Cutoff),
+        (Target::TransferRule(7), Mode::Cutoff),
+        (Target::List(ListId::new(7)), Mode::Cutoff),
+    ] {
+        let outcome = report(&mut world, STAND_IN, target, mode, end);
+        assert_eq!(outcome, refused(Objection::NotAuthorised), "{target:?} {mode:?}");
+    }
+    for (target, mode, end) in [
+        (PERSON, Mode::Logout(2), end + 3_600),
+        (ACCOUNT, disabled(3_600), end),
+        (ACCOUNT, enabled(3_600), end),
+    ] {
+        let outcome = report(&mut world, STAND_IN, target, mode, end);
+        assert_eq!(outcome, refused(Objection::NotReady), "{mode:?} is an hour ahead");
+    }
+    assert!(is_blocked(&world, PERSON) && is_blocked(&world, ACCOUNT));
+}
+
+#[test]
+fn stand_in_lifts_only_its_own_blocks_while_the_region_is_in_service() {
+    let end = NOW + DAY;
+    let mut alone = World::at_level(3, 2);
+    report(&mut alone, STAND_IN, ACCOUNT, disabled(1), end);
+    assert_eq!(report(&mut alone, STAND_IN, ACCOUNT, disabled(1), end), Outcome::Duplicate);
+    for lifter in [HOME, STAND_IN] {
+        let mut world = alone.clone();
+        assert_eq!(report(&mut world, lifter, ACCOUNT, enabled(1), end), Outcome::Duplicate);
+        assert_eq!(report(&mut world, lifter, ACCOUNT, enabled(2), end), Outcome::Applied);
+        for late in [HOME, STAND_IN] {
+            assert_eq!(report(&mut world, late, ACCOUNT, disabled(1), end), Outcome::Duplicate);
+        }
+        assert!(!is_blocked(&world, ACCOUNT));
+    }
+
+    // The stand-in's block is the same, an earlier or a later event, and comes first or last.
+    for (seconds, is_first) in [1, 2, 3].into_iter().flat_map(|at| [(at, true), (at, false)]) {
+        let mut world = World::at_level(3, 2);
+        let mut blocks = [(HOME, disabled(2), end), (STAND_IN, disabled(seconds), NOW)];
+        blocks.rotate_left(is_first.into());
+        for (by, mode, end) in blocks {
+            report(&mut world, by, ACCOUNT, mode, end);
+        }
+        let outcome = report(&mut world, STAND_IN, ACCOUNT, enabled(4), end);
+        assert_eq!(outcome, refused(Objection::NotReady), "{seconds} {is_first}");
+        let row = *world.ledger.revocations(region(HOME)).unwrap().cut(&ACCOUNT).unwrap();
+        assert_eq!(row.blocked_until, Some(at(end)), "{seconds} {is_first}");
+
+        let mut lifted = world.clone();
+        assert_eq!(report(&mut lifted, HOME, ACCOUNT, enabled(4), end), Outcome::Applied);
+        assert_eq!(report(&mut lifted, STAND_IN, ACCOUNT, enabled(4), end), Outcome::Duplicate);
+
+        let leaves = world.make_at_level(HOME, 2, set(HOME, RegionState::Draining, None));
+        assert_eq!(world.apply(&leaves), Outcome::Applied);
+        assert_eq!(report(&mut world, STAND_IN, ACCOUNT, enabled(4), end), Outcome::Applied);
+        assert!(!is_blocked(&world, ACCOUNT));
+    }
+}
+
+#[test]
+fn stand_in_leaves_a_region_in_service_its_room() {
+    let subject: fn(FixedBytes<16>) -> Target = Target::Subject;
+    for (target, mode, share) in [
+        (subject, Mode::Cutoff, 4),
+        (Target::Session, Mode::Cutoff, 4),
+        (Target::Account, disabled(0), 2),
+    ] {
+        let mut world = World::at_level(3, 2);
+        // The first bytes of a digest choose its shard.
+        let row = |number: usize| {
+            let mut digest = [7; 16];
+            digest[15] = u8::try_from(number).unwrap();
+            target(FixedBytes(digest))
+        };
+        let rows = ROWS_PER_SHARD_MAX / share;
+        for number in 0..rows {
+            assert_eq!(
+                report(&mut world, STAND_IN, row(number), mode, NOW + DAY),
+                Outcome::Applied
+            );
+        }
+        let outcome = report(&mut world, STAND_IN, row(rows), mode, NOW + DAY);
+        assert_eq!(outcome, refused(Objection::TableFull));
+        assert_eq!(report(&mut world, HOME, row(rows), mode, NOW + DAY), Outcome::Applied);
+    }
+}
+
+#[test]
+fn at_level_1_a_stand_in_applies_logouts_only_while_the_region_is_out_of_service() {
+    let duty = |world: &World, here| world.ledger.logout_duty(region(here), region(HOME));
+    let mut world = World::new(3, 1);
+    assert_eq!(
+        [duty(&world, STAND_IN), duty(&world, 3)],
+        [LogoutDuty::LeaveToHome, LogoutDuty::None]
+    );
+    let block = revoke(HOME, ACCOUNT, disabled(0), NOW + DAY);
+    assert_eq!(world.propose(STAND_IN, block), refused(Objection::NotAuthorised));
+    world.propose(HOME, set(HOME, RegionState::Draining, None));
+    assert_eq!([duty(&world, STAND_IN), duty(&world, 3)], [LogoutDuty::Apply, LogoutDuty::None]);
+    let world = World::at_level(3, 2);
+    assert_eq!([duty(&world, STAND_IN), duty(&world, 3)], [LogoutDuty::Apply, LogoutDuty::None]);
 }
