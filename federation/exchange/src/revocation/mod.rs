@@ -21,7 +21,7 @@ pub(crate) use logout_retention::logout_reach;
 pub(crate) use order::end_offline_access;
 pub use order::{
     BLOCK_MAX, OrderError, RevocationMode, RevocationTarget, RevokedParty, SESSION_CUTOFF_LIFETIME,
-    TOKENS_CUTOFF_LIFETIME, order, subject,
+    TOKENS_CUTOFF_LIFETIME, order, order_abroad, subject,
 };
 pub use pending::PendingRevocations;
 pub use reach::{homes, may_return};

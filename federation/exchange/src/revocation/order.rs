@@ -43,6 +43,7 @@ const LIFT_LIFETIME: Ttl = Ttl::from_seconds(3_600);
 /// The number of hours for which a revocation is kept for another region. Its tokens for a user
 /// live for an hour after a border grant, which lives for a minute.
 const ABROAD_HOURS: u8 = 2;
+const ABROAD_LIFETIME: Ttl = logout_lifetime(ABROAD_HOURS);
 
 /// The target of a revocation. It has no `Debug`, because it may contain personal data or a token.
 #[derive(Clone, Copy)]
@@ -224,7 +225,7 @@ pub fn order(
     }
     // A status list belongs to the region that issued the tokens. It may stand in for `owner`.
     let issuer = keys.region;
-    let users = Users { policy, keys, owner, now };
+    let users = Users::new(policy, keys, now);
     let tokens =
         |owner, target| target_revocations(owner, target, mode, TOKENS_CUTOFF_LIFETIME, now);
     Ok(match named {
@@ -269,6 +270,29 @@ pub fn order(
     })
 }
 
+/// Returns what a provider's word needs besides [`order`] if the home region cannot look up the tokens
+/// that have crossed a border: the revocations of the digests that other regions read.
+pub fn order_abroad(
+    policy: &RegionPolicy,
+    keys: &SealKeys,
+    named: RevocationTarget<'_>,
+    now: UnixTime,
+) -> Result<Vec<Revoke>, OrderError> {
+    let users = Users { names_abroad: true, ..Users::new(policy, keys, now) };
+    let mut all = if let RevocationTarget::LoggedOut(party, person, at) = named {
+        users.session_ended(party, person, at)?
+    } else if let RevocationTarget::LoggedOutPerson(party, at) = named {
+        users.person_logged_out(party, at)?
+    } else if let RevocationTarget::Disabled(party, at) = named {
+        users.account(party, at, true)?
+    } else {
+        return Ok(Vec::new());
+    };
+    let ordered = order(policy, keys, named, RevocationMode::Cutoff, now)?;
+    all.retain(|revoke| !ordered.contains(revoke));
+    Ok(all)
+}
+
 /// Returns the revocations after a provider has ended the offline access of a session. They refuse
 /// further global tokens. The logout of the session ends what the region has issued.
 pub(crate) fn end_offline_access(
@@ -278,7 +302,7 @@ pub(crate) fn end_offline_access(
     at: UnixTime,
     now: UnixTime,
 ) -> Result<Vec<Revoke>, OrderError> {
-    let users = Users { policy, keys, owner: policy.region_number, now };
+    let users = Users::new(policy, keys, now);
     let upstream = upstream(policy, party).ok_or(OrderError::UnknownUpstream)?;
     let ended = session(policy, party)?;
     let of = |reader, key: &DigestKey| key.offline_access(reader, &ended).target();
@@ -325,9 +349,17 @@ struct Users<'a> {
     /// The home region.
     owner: RegionNumber,
     now: UnixTime,
+    /// True if a provider's word also revokes the digests that other regions read, because the tokens
+    /// that have crossed a border cannot be looked up. A stand-in never has that database.
+    names_abroad: bool,
 }
 
-impl Users<'_> {
+impl<'a> Users<'a> {
+    fn new(policy: &'a RegionPolicy, keys: &'a SealKeys, now: UnixTime) -> Self {
+        let owner = policy.region_number;
+        Self { policy, keys, owner, now, names_abroad: keys.region != owner }
+    }
+
     /// Returns the revocations that an operator requests. `target` returns the digest for a reader.
     /// A region for which no new tokens are sealed may still have older ones. A block may have been
     /// made under any earlier key.
@@ -342,22 +374,26 @@ impl Users<'_> {
         let mut revocations: Vec<Revoke> =
             own.flat_map(|target| target_revocations(owner, target, mode, kept, now)).collect();
         if mode != RevocationMode::Lift {
-            revocations.extend(self.remote_revocations(target));
+            revocations.extend(self.remote_revocations(now, target));
         }
         revocations
     }
 
     /// Returns the revocations of a session or person for the other regions, which read other
-    /// digests.
+    /// digests. They end the logins up to `at`, so that a late logout spares the next login.
     fn remote_revocations(
         &self,
+        at: UnixTime,
         target: impl Fn(RegionNumber, &DigestKey) -> Target,
     ) -> Vec<Revoke> {
-        let Self { policy, keys, owner, .. } = *self;
+        let Self { policy, keys, owner, now, .. } = *self;
+        // The ledger cannot keep an earlier time for long enough.
+        let at = at.max(now.plus(ABROAD_LIFETIME).minus(LOGOUT_LIFETIME_MAX));
+        let hours = hours(at, now, ABROAD_LIFETIME).unwrap_or(LOGOUT_HOURS_MAX);
         let others = policy.region_numbers.values().filter(|reader| **reader != owner);
         let of = |reader: &RegionNumber| {
             let targets = keys.digest.in_use().map(|key| target(*reader, key));
-            targets.map(|target| self.ended(target, self.now, ABROAD_HOURS)).collect::<Vec<_>>()
+            targets.map(|target| self.ended(target, at, hours)).collect::<Vec<_>>()
         };
         others.flat_map(of).collect()
     }
@@ -429,9 +465,9 @@ impl Users<'_> {
         let digests = self.keys.digest.all().map(|key| key.subject(owner, &person).fixed());
         let revoke = |digest| Revoke { owner, target: Target::Account(digest), mode, expires_at };
         let mut revocations: Vec<Revoke> = digests.map(revoke).collect();
-        if is_disabled && self.is_stand_in() {
+        if is_disabled && self.names_abroad {
             let of = |reader, key: &DigestKey| key.subject(reader, &person).target();
-            revocations.extend(self.remote_revocations(of));
+            revocations.extend(self.remote_revocations(self.now, of));
         }
         Ok(revocations)
     }
@@ -451,9 +487,8 @@ impl Users<'_> {
             None => cutoff(owner, target, at.plus(kept)),
         };
         let mut revocations: Vec<Revoke> = own.map(revocation).collect();
-        // A stand-in cannot find the tokens that the home region issued before.
-        if self.is_stand_in() {
-            revocations.extend(self.remote_revocations(target));
+        if self.names_abroad {
+            revocations.extend(self.remote_revocations(at, target));
         }
         revocations
     }

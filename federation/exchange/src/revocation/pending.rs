@@ -199,6 +199,16 @@ impl PendingRevocations {
         marks.map(of).max().unwrap_or(RevocationStatus::Free)
     }
 
+    /// Returns, for each revocation of a target, whether the ledger has refused it.
+    pub(super) fn refusals(
+        &self,
+        owner: RegionNumber,
+        target: Target,
+    ) -> impl Iterator<Item = bool> {
+        let marks = self.cuts.get(&CutKey::new(owner, target)).into_iter().flatten();
+        marks.map(|mark| !mark.is_undecided())
+    }
+
     /// Returns the id and the end of each block of a target.
     pub(super) fn blocks(
         &self,

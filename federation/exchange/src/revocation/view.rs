@@ -231,31 +231,69 @@ impl RevocationView {
         (now < until).then_some(Revoke { mode: Mode::Lift(id), expires_at, ..lift })
     }
 
-    /// Returns whether the ledger has this block or lift of an account, or a later one.
+    /// Returns whether the ledger has this block or lift of an account, or a later one. A provisional
+    /// block does not count for a block, because the stand-in could lift it.
     #[must_use]
     pub fn has_reached(&self, revoke: &Revoke) -> bool {
         let (Mode::Block(id) | Mode::Lift(id)) = revoke.mode else { return false };
-        self.cut(revoke.owner, &revoke.target).is_some_and(|cut| cut.block >= Some(id))
+        let counts = |cut: &CutRow| revoke.is_lift() || !cut.is_provisional();
+        self.cut(revoke.owner, &revoke.target)
+            .is_some_and(|cut| cut.block >= Some(id) && counts(cut))
+    }
+
+    /// Returns whether the ledger has this revocation of a provider, or a later one.
+    #[must_use]
+    pub fn has_committed(&self, revoke: &Revoke) -> bool {
+        let Revoke { owner, target, mode, expires_at } = *revoke;
+        let cut = self.cut(owner, &target);
+        match mode {
+            Mode::Block(id) | Mode::Lift(id) => cut.is_some_and(|cut| cut.block >= Some(id)),
+            Mode::Cutoff => cut.is_some_and(|cut| cut.expires_at >= expires_at),
+            Mode::Logout(_) => self
+                .ended_login(owner, &target)
+                .is_some_and(|known| known.ended_at >= ended_at(mode, expires_at)),
+        }
+    }
+
+    /// Checks that this region has no earlier request for these revocations that the ledger lacks. Only
+    /// the targets are compared, because a token without a believable time is dated by each arrival.
+    ///
+    /// # Errors
+    /// Returns [`refusal::REVOCATION_PENDING`] or [`refusal::REVOCATION_REFUSED`].
+    pub fn check_delivered(&self, revocations: &[Revoke]) -> Result<(), RefusalId> {
+        let open = revocations.iter().filter(|revoke| !self.has_committed(revoke));
+        match open.flat_map(|revoke| self.local.refusals(revoke.owner, revoke.target)).max() {
+            None => Ok(()),
+            Some(false) => Err(refusal::REVOCATION_PENDING),
+            Some(true) => Err(refusal::REVOCATION_REFUSED),
+        }
+    }
+
+    /// Returns whether the federation has more than one region.
+    #[must_use]
+    pub fn has_other_regions(&self) -> bool {
+        self.agreed.regions.len() > 1
     }
 
     /// Returns whether the ledger has this logout of a session, or a later one.
     pub(crate) fn has_ended_session(&self, revoke: &Revoke) -> bool {
-        let Revoke { owner, target, mode, expires_at } = *revoke;
-        matches!((mode, target), (Mode::Logout(_), Target::Session(_)))
-            && self
-                .ended_login(owner, &target)
-                .is_some_and(|known| known.ended_at >= ended_at(mode, expires_at))
+        matches!((revoke.mode, revoke.target), (Mode::Logout(_), Target::Session(_)))
+            && self.has_committed(revoke)
     }
 
     /// Checks that the revocations of a logout token or security event leave operators their room in
     /// the ledger. Operators must be able to revoke a person, especially while a provider's key is
-    /// being misused. Accounts have a table of their own.
+    /// being misused. Accounts have a table of their own. A stand-in has a smaller share while the home
+    /// region is in service.
     ///
     /// # Errors
     /// Returns [`refusal::LOGOUT_NO_ROOM`].
     pub fn check_room_for_provider(&self, revocations: &[Revoke]) -> Result<(), RefusalId> {
         let has_room = |revoke: &Revoke| {
             let Some(owner) = self.agreed.owners.get(&revoke.owner) else { return true };
+            if self.own.is_some_and(|own| own != revoke.owner) && self.serves(revoke.owner) {
+                return owner.has_room_for_stand_in(revoke);
+            }
             match (revoke.mode, &revoke.target) {
                 (Mode::Logout(_), _) => owner.ended_logins < PROVIDER_LOGOUTS_MAX,
                 (_, Target::Session(digest)) => {
@@ -274,7 +312,8 @@ impl RevocationView {
     pub(crate) fn is_tied(&self, lift: &Revoke) -> bool {
         let Mode::Lift(id) = lift.mode else { return false };
         let cut = self.cut(lift.owner, &lift.target).filter(|cut| cut.blocked_until.is_some());
-        cut.and_then(|cut| cut.block?.number.checked_sub(1)) == Some(id.number)
+        cut.and_then(|cut| cut.block)
+            .is_some_and(|block| block > id && block.millisecond() == id.millisecond())
     }
 
     /// Returns whether a region is in service according to the ledger.

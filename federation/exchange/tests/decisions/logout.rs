@@ -1,12 +1,12 @@
 //! Tests logout tokens of global providers (OpenID Connect Back-Channel Logout 1.0).
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use exequatur_core::time::UnixTime;
 use exequatur_exchange::{
     revocation::{
         PendingRevocations, RevocableToken, RevocationMode, RevocationTarget, RevocationView,
-        RevokedParty, ended_at, order,
+        RevokedParty, ended_at, order, order_abroad,
     },
     seal::SealKeys,
     single_use::Replay,
@@ -215,6 +215,60 @@ fn a_stand_in_revokes_the_digests_that_other_regions_read_as_well() {
     targets.sort_unstable();
     targets.dedup();
     assert_eq!(targets.len(), 4);
+}
+
+/// A stand-in hears every logout, also a late one after which the user has logged in again.
+#[test]
+fn a_late_logout_at_a_stand_in_ends_no_later_login_abroad() {
+    let world = world();
+    let keys = SealKeys { region: region(2), ..seal_keys(&world.policy) };
+    let upstream = world.policy.upstreams.values().next().unwrap();
+    let party =
+        RevokedParty { upstream: &upstream.name, tenant: None, value: "ada", service: false };
+    let at = UnixTime::from_seconds(NOW - 600);
+    let target = RevocationTarget::LoggedOutPerson(party, at);
+    let rows = order(&world.policy, &keys, target, RevocationMode::Cutoff, world.now).unwrap();
+    assert_eq!(rows.len(), 2, "one for each region");
+    for row in rows {
+        assert_eq!(ended_at(row.mode, row.expires_at), at);
+        assert!(row.expires_at.seconds() >= NOW + 7_200, "{row:?}");
+    }
+}
+
+#[test]
+fn without_its_database_a_region_revokes_the_same_digests_as_its_stand_in() {
+    let world = world();
+    let keys = seal_keys(&world.policy);
+    let of_stand_in = SealKeys { region: region(2), ..seal_keys(&world.policy) };
+    let upstream = world.policy.upstreams.values().next().unwrap();
+    let party =
+        RevokedParty { upstream: &upstream.name, tenant: None, value: "ada", service: false };
+    for target in [
+        RevocationTarget::LoggedOut(party, Some("ada"), world.now),
+        RevocationTarget::LoggedOutPerson(party, world.now),
+        RevocationTarget::Disabled(party, Duration::from_secs(NOW)),
+    ] {
+        let ordered = |keys| order(&world.policy, keys, target, RevocationMode::Cutoff, world.now);
+        let targets = |rows: &[Revoke]| rows.iter().map(|row| row.target).collect::<BTreeSet<_>>();
+        let abroad = order_abroad(&world.policy, &keys, target, world.now).unwrap();
+        assert!(!abroad.is_empty());
+        let at_home = [ordered(&keys).unwrap(), abroad].concat();
+        assert_eq!(targets(&at_home), targets(&ordered(&of_stand_in).unwrap()));
+    }
+}
+
+#[test]
+fn a_repeated_logout_is_not_delivered_while_the_first_one_waits_or_is_refused() {
+    let world = world();
+    let rows = revoked(&world, &json!({}), NOW);
+    let check = |view: RevocationView| view.check_delivered(&rows).map_err(|id| id.as_str());
+    let waiting = RevocationView::alone(Arc::new(rows.iter().copied().collect()));
+    assert_eq!(check(waiting), Err("revocation_pending"));
+    assert_eq!(check(view_with(&rows)), Err("revocation_refused"));
+    assert_eq!(
+        check(view_with(&revoked(&world, &json!({"sub": "joan", "sid": "j"}), NOW))),
+        Ok(())
+    );
 }
 
 /// A stand-in stores no logins, but the home region may return before its own have ended.
