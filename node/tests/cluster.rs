@@ -47,6 +47,7 @@ mod cluster {
         mod growth;
         mod keys;
         mod logins;
+        mod logouts_in_failover;
         mod lost_disk;
         mod machines;
         mod members;

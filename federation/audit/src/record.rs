@@ -133,6 +133,9 @@ pub enum Event {
         /// `user-api-disabled` or `user-api-deleted`. A logout token has none.
         #[serde(skip_serializing_if = "Option::is_none")]
         signal: Option<&'static str>,
+        /// The region for whose users the event was applied, if this region is its stand-in.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        home: Option<RegionId>,
         /// The receipt that identifies the revocations in the outbox.
         receipt: String,
         /// The regions to which the provider's token is forwarded.

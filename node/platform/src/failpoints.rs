@@ -115,6 +115,8 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("ledger-not-replayed", "a start treats the log as applied"),
     ("log-not-cut", "entries that another leader replaced stay in the log"),
     ("log-not-written", "the log confirms writes that it does not make"),
+    ("logout-answered-early", "a logout is acknowledged before it is committed"),
+    ("logout-left-to-home", "a stand-in ignores logouts for the home region's users until it serves"),
     ("loss-ends-nothing", "the tokens of a recorded loss stay valid"),
     ("loss-not-recorded", "a node continues after a loss, and does not record it"),
     ("mark-dropped-early", "a node forgets its own revocation before its ledger has it"),

@@ -12,7 +12,8 @@
 //!   [`Cascade`](super::Cascade). It then proposes the entries that the ledger lacks.
 //! - A node that was restarted looks at all tokens first.
 //! - A stand-in does not have the home region's database. It revokes the digests that the other
-//!   regions read instead: see [`order`](fn@exequatur_exchange::revocation::order).
+//!   regions read instead: see [`order`](fn@exequatur_exchange::revocation::order). So does the home
+//!   region while its database does not answer.
 
 use std::time::Duration;
 

@@ -11,7 +11,7 @@ use std::{
 };
 
 use exequatur_cluster::consensus::{Answer, Consensus};
-use exequatur_core::time::Ttl;
+use exequatur_core::{region::RegionNumber, time::Ttl};
 use exequatur_exchange::revocation::{DeliveryOutcome, Revocation};
 use exequatur_issuance::audit::{AuditItem, AuditLog, RecordError};
 use exequatur_ledger::{Mode, Objection, Revoke, StatusTarget, Target};
@@ -25,7 +25,7 @@ use exequatur_store::{Lease, OutboxKey, OutboxRow};
 use exequatur_verify::{jose::base64url, status_list::StatusReference};
 use tokio::{
     sync::mpsc,
-    time::{Instant, sleep_until, timeout_at},
+    time::{Instant, sleep, sleep_until, timeout_at},
 };
 
 use super::{
@@ -198,6 +198,18 @@ impl Outbox {
         delivery.record = Some(record);
         delivery.propose().await;
         Some(delivery.end_unrecorded(age))
+    }
+
+    /// Waits until this node's view has the rows that other nodes of the region have saved so far.
+    pub async fn wait_for_other_nodes(&self) {
+        if self.shared {
+            sleep(APPLIED_WITHIN).await;
+        }
+    }
+
+    /// Returns whether a node of another region answers now, and so can revoke for its own users.
+    pub async fn is_answering(&self, region: RegionNumber) -> bool {
+        self.consensus.is_answering(region, ANSWER_MAX).await
     }
 
     /// Returns true if a durable row is in force on every node of the region, and not only on this

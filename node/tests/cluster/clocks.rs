@@ -100,7 +100,7 @@ mod long {
     use super::{
         super::{
             lab::{files::REGIONS, http::exchange_of},
-            logout::{logout, post_logout},
+            logout::{assert_saved, logout},
             revocation::{OF_PERSON, World},
             security_events::{push, with_transmitter},
         },
@@ -139,14 +139,15 @@ mod long {
             with(&world.claims(person, REGIONS[0].name, 0), &times)
         };
         let times = json!({"iat": now - 30, "exp": now + 90, "sid": null});
-        assert_eq!(post_logout(&world, &logout(&world, 0, &times)).status, 200);
+        let token = logout(&world, 0, &times);
+        assert_saved(&world.ask(0, "/logout", &[("logout_token", &token)]).unwrap());
         let issuer = &login("grace", now)["iss"];
         let event = world.sign(&json!({
             "iss": issuer, "aud": "stream", "iat": now - 30, "jti": "1",
             "sub_id": {"format": "iss_sub", "iss": issuer, "sub": "grace"},
             "events": {"https://schemas.openid.net/secevent/risc/event-type/sessions-revoked": {}},
         }));
-        assert_eq!(push(&world, 0, &event).status, 202);
+        assert_saved(&push(&world, 0, &event));
         // The leader refuses the time of the proposal, so it is in force only in this region for now.
         let node = &world.lab.sites[0].node;
         node.write("value", "joan\n").unwrap();

@@ -18,9 +18,16 @@ pub(super) fn logout(world: &World, region: usize, changes: &Value) -> String {
     world.sign(&with(&claims, changes))
 }
 
-/// What the first region answers to the provider.
+/// What the first region answers to the provider, once the ledger has decided.
 pub(super) fn post_logout(world: &World, token: &str) -> Answer {
-    world.ask(0, "/logout", &[("logout_token", token)]).unwrap()
+    let form = [("logout_token", token)];
+    world.ask_until(0, "/logout", &form, |answer| answer.error_id() != "revocation_pending")
+}
+
+/// Requires that a node has saved a logout or event, although the ledger may refuse its clock for now.
+#[track_caller]
+pub(super) fn assert_saved(answer: &Answer) {
+    assert!(answer.status < 300 || answer.error_id() == "revocation_pending", "{answer:?}");
 }
 
 /// Has the first region pass logouts on to the second, and the second back to the first.
@@ -161,7 +168,7 @@ mod long {
             world.try_exchange(0, "grace", 60).error_id() == "clock_apart"
         });
         let token = logout(&world, 0, &json!({}));
-        assert_eq!(post_logout(&world, &token).status, 200);
+        assert_saved(&world.ask(0, "/logout", &[("logout_token", &token)]).unwrap());
         clocks::set(&world.lab, 0, "+0s");
         assert!(!world.is_active(0, &issued));
         world.lab.finish();

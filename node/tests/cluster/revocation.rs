@@ -87,6 +87,11 @@ impl World {
         self.global.sign(claims)
     }
 
+    /// The same with another `typ`.
+    pub(super) fn sign_as(&self, typ: &str, claims: &Value) -> String {
+        self.global.sign_as(typ, claims)
+    }
+
     pub(super) fn ask(
         &self,
         node: usize,

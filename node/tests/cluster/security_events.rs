@@ -10,9 +10,8 @@ use super::{
         http::{Answer, wall_seconds},
         wait_for, wait_until,
     },
-    logout::{forward, logout},
+    logout::forward,
     revocation::{OF_PERSON, World},
-    stand_in,
 };
 
 /// Returns a region's file with `security_events`.
@@ -27,10 +26,10 @@ fn configure(lab: &Lab) {
 }
 
 /// Returns an event about the account of a person, which is `age` seconds old.
-fn account_event(world: &World, change: &str, person: &str, age: u64) -> String {
+pub(super) fn account_event(world: &World, change: &str, person: &str, age: u64) -> String {
     let claims = world.claims(person, REGIONS[1].name, 0);
     world.sign(&json!({
-        "iss": claims["iss"], "aud": "stream", "iat": wall_seconds() - age, "jti": age.to_string(),
+        "iss": claims["iss"], "aud": "stream", "iat": wall_seconds() - age, "jti": format!("{person} {age}"),
         "sub_id": {"format": "iss_sub", "iss": claims["iss"], "sub": claims["sub"]},
         "events": {format!("https://schemas.openid.net/secevent/risc/event-type/account-{change}"): {}},
     }))
@@ -108,34 +107,14 @@ mod long {
     }
 
     #[test]
-    fn a_stand_in_applies_its_own_stream_to_the_users_that_it_serves() {
-        let mut world = World::form_with(Plan::PRODUCT, |lab| {
-            stand_in::prepare(lab);
-            (0..2).for_each(|node| lab.edit(node, |text| with_transmitter(text, false)));
-        });
-        let home = REGIONS[0].name;
-        world.lab.kill(0);
-        wait_until("the stand-in", || {
-            for site in &world.lab.sites[1..3] {
-                site.exequatur(&["region", "evacuate", home]);
-            }
-            world.ask_stand_in("grace", home).status == 200
-        });
-        let event = account_event(&world, "disabled", "grace", 4_000);
-        wait_until("an acknowledgement", || push(&world, 1, &event).status == 202);
-        let token = logout(&world, 0, &json!({}));
-        world.ask_until(1, "/logout", &[("logout_token", &token)], |it| it.status == 200);
-        let served = ["grace", "ada", "joan"].map(|it| world.ask_stand_in(it, home).status == 200);
-        assert_eq!(served, [false, false, true]);
-        world.lab.finish();
-    }
-
-    #[test]
     fn without_a_quorum_a_block_holds_and_a_release_waits() {
         let mut world = World::form_after(|lab| lab.edit(0, |text| with_transmitter(text, false)));
         let issued = world.exchange(0, "ada");
         (1..3).for_each(|node| world.lab.kill(node));
-        deliver(&world, "disabled", 4_000);
+        let disabled = account_event(&world, "disabled", "ada", 4_000);
+        for _ in 0..2 {
+            assert_eq!(push(&world, 0, &disabled).error(), (503, "revocation_pending".to_owned()));
+        }
         assert!(!world.is_active(0, &issued));
         let enabled = account_event(&world, "enabled", "ada", 3_000);
         for _ in 0..2 {
@@ -148,6 +127,7 @@ mod long {
         assert!(!world.is_active(0, &issued));
         wait_until("the contact from before the restart", || last_heard(&world, 0).is_u64());
         assert_eq!(push(&world, 0, &enabled).status, 202);
+        assert_eq!(push(&world, 0, &disabled).status, 202);
         world.lab.finish();
     }
 

@@ -95,6 +95,7 @@ fn token_events() -> Vec<Event> {
             upstream: "global".to_owned(),
             kind: "session",
             signal: None,
+            home: None,
             receipt: "7f".to_owned(),
             to: vec![RegionId::new("us-east").unwrap()],
         },

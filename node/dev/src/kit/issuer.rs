@@ -146,8 +146,16 @@ impl GlobalIssuer {
     /// # Errors
     /// The library failed.
     pub fn sign(&self, claims: &Value) -> Result<String, KeyError> {
+        self.sign_as("JWT", claims)
+    }
+
+    /// Does the same as [`Self::sign`], with another `typ` in the header.
+    ///
+    /// # Errors
+    /// The library failed.
+    pub fn sign_as(&self, typ: &str, claims: &Value) -> Result<String, KeyError> {
         let provider = Arc::clone(&lock(&self.provider));
-        provider.key.sign("JWT", claims)
+        provider.key.sign(typ, claims)
     }
 
     /// Closes the listener and all connections.

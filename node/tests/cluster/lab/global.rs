@@ -39,4 +39,9 @@ impl FakeProvider {
     pub(crate) fn sign(&self, payload: &Value) -> String {
         self.0.sign(payload).unwrap()
     }
+
+    /// A token of this type.
+    pub(crate) fn sign_as(&self, typ: &str, payload: &Value) -> String {
+        self.0.sign_as(typ, payload).unwrap()
+    }
 }

@@ -1,6 +1,7 @@
 //! Asks the provider's user API before a refresh. Its word that a user has left takes the same way as a
 //! logout.
 
+use exequatur_core::refusal;
 use exequatur_exchange::{
     account::{Account, AccountFacts},
     revocation::{RevocationMode, order},
@@ -37,6 +38,7 @@ pub(in crate::facade) async fn check_account(
         upstream: account.upstream,
         kind: leaver.target.kind(),
         signal: Some(leaver.signal),
+        targets: vec![leaver.target],
         revocations: revocations.map_err(internal_fault("determine what to revoke"))?,
         replay: leaver.replay,
         outdated_replay: None,
@@ -44,6 +46,9 @@ pub(in crate::facade) async fn check_account(
         forward: None,
     };
     // Leavers are rare, and the future of every token request would need room for this one.
-    Box::pin(notice.carry_out(call, || {})).await?;
-    Ok(facts)
+    match Box::pin(notice.carry_out(call, || {})).await {
+        // The client asks only for a token, and the refusal is in force here.
+        Err(refused) if refused.refusal.id != refusal::REVOCATION_PENDING => Err(refused),
+        Ok(()) | Err(_) => Ok(facts),
+    }
 }

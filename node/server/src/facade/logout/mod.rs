@@ -8,12 +8,13 @@
 mod leaver;
 mod notice;
 mod signal;
+mod stand_in;
 mod token;
 
 use exequatur_core::refusal;
 use exequatur_exchange::signals::Protocol;
 use exequatur_platform::telemetry::metrics::Endpoint;
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use http::{HeaderMap, StatusCode, header::AUTHORIZATION, request::Parts};
 
 pub(super) use self::leaver::check_account;
@@ -23,31 +24,39 @@ use super::{
     state::forwarded_logouts::FORWARDED,
 };
 
-/// Answers with success once the provider's word is durable and in force in this region. The node
-/// then sends it to the ledger until that has it. Regions to which the request is forwarded have
-/// accepted it as well.
+/// Answers with success once the provider's word holds in every region, and regions to which the
+/// request is forwarded have accepted it. After a 503, it may be in force all the same.
 ///
-/// A provider does not know of a failover, so its word also applies to the users of the regions that
-/// this one stands in for now, each by its own policy.
+/// A provider does not know of a failover, so its word also applies to the users of the regions whose
+/// stand-in this one is, each by its own policy, and whether they are in service or not.
 pub(super) async fn answer(
     call: &Call<'_>,
     parts: &Parts,
     body: &[u8],
 ) -> Result<Answer, RequestRefusal> {
-    let homes = call.facade.stand_ins.iter();
-    let homes = homes.filter(|home| home.issuance_gate.not_serving_refusal().is_none());
+    let homes = stand_in::homes(call.facade);
     let calls: Vec<_> =
         homes.map(|home| Call::begin(home, call.endpoint, call.started, parts)).collect();
-    let outcomes =
-        std::iter::once(call).chain(&calls).map(|it| answer_for(it, &parts.headers, body));
-    // A provider repeats a request only after a server error.
-    let rank = |outcome: &Result<Answer, RequestRefusal>| match outcome {
-        Err(refused) if refused.refusal.id.status() >= 500 => 0,
+    let for_homes = join_all(calls.iter().map(|home| answer_for(home, &parts.headers, body)));
+    let (own, for_homes) = join(answer_for(call, &parts.headers, body), for_homes).await;
+    let answer = for_homes.into_iter().fold(own, combine)?;
+    stand_in::check_copies(call.facade)?;
+    Ok(answer)
+}
+
+type Outcome = Result<Answer, RequestRefusal>;
+
+/// Adds the outcome for the users of another region. A token need not be meant for all regions, so one
+/// that is accepted for any of them is a success, unless the provider must send it again.
+fn combine(so_far: Outcome, for_home: Outcome) -> Outcome {
+    let rank = |outcome: &Outcome| match outcome.as_ref().map_err(|refused| refused.refusal.id) {
+        // The home region has the duty, and answers.
+        Err(id) if id == refusal::STAND_IN_NOT_ASKED => 3,
+        Err(id) if id.status() >= 500 || id == refusal::RATE_LIMITED => 0,
         Ok(_) => 1,
         Err(_) => 2,
     };
-    let worst = join_all(outcomes).await.into_iter().min_by_key(rank);
-    worst.ok_or_else(|| refusal::INTERNAL_FAULT.because("no region has answered the provider"))?
+    if rank(&for_home) < rank(&so_far) { for_home } else { so_far }
 }
 
 async fn answer_for(
@@ -83,4 +92,30 @@ async fn answer_for(
 fn bearer_token(headers: &HeaderMap) -> Option<&str> {
     let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+}
+
+#[cfg(test)]
+mod tests {
+    use exequatur_core::refusal::RefusalId;
+
+    use super::*;
+
+    #[test]
+    fn a_success_never_hides_that_the_provider_must_send_the_token_again() {
+        let outcome = |id: Option<RefusalId>| -> Outcome {
+            id.map_or(Ok(Answer::Status(StatusCode::OK)), |id| Err(id.into()))
+        };
+        let combined = |own, for_home| {
+            combine(outcome(own), outcome(for_home)).err().map(|refused| refused.refusal.id)
+        };
+        let unfit = Some(refusal::LOGOUT_TOKEN_UNACCEPTABLE);
+        for again in [refusal::REVOCATION_PENDING, refusal::RATE_LIMITED].map(Some) {
+            for other in [None, unfit] {
+                assert_eq!([combined(again, other), combined(other, again)], [again; 2]);
+            }
+        }
+        assert_eq!([combined(None, unfit), combined(unfit, None)], [None; 2]);
+        let left = Some(refusal::STAND_IN_NOT_ASKED);
+        assert_eq!([combined(None, left), combined(unfit, left)], [None, unfit]);
+    }
 }

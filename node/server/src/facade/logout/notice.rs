@@ -4,15 +4,19 @@ use std::time::Duration;
 
 use exequatur_audit::{AuditRecord, Event};
 use exequatur_core::refusal;
-use exequatur_exchange::{revocation::Present, single_use::Replay};
+use exequatur_exchange::{
+    revocation::{Present, RevocationTarget, order_abroad},
+    single_use::Replay,
+};
 use exequatur_issuance::audit::{AuditItem, RecordError};
 use exequatur_ledger::Revoke;
-use exequatur_platform::clock::within;
+use exequatur_platform::{clock::within, failpoint};
 use exequatur_policy::trust::Upstream;
 use exequatur_revocation::{Draft, Outbox, SendOutcome, entries_abroad};
 use futures_util::future::join;
 use tokio::time::Instant;
 
+use super::stand_in::{check_duty, is_for_home};
 use crate::facade::{
     call::{Call, audit_refusal},
     message::refused::{RequestRefusal, internal_fault},
@@ -29,6 +33,8 @@ pub(super) struct Notice<'a> {
     /// The kind of target, and the type of the security event, for the audit record.
     pub(super) kind: &'static str,
     pub(super) signal: Option<&'static str>,
+    /// What ends, and the revocations that carry it out.
+    pub(super) targets: Vec<RevocationTarget<'a>>,
     pub(super) revocations: Vec<Revoke>,
     /// The entry by which a repetition is recognised, and acknowledged.
     pub(super) replay: Replay,
@@ -52,13 +58,10 @@ impl Notice<'_> {
         call: &Call<'_>,
         if_new: impl FnOnce(),
     ) -> Result<(), RequestRefusal> {
-        // Until this region is asked to stand in, only the home region may end its users' logins.
-        if let Some(refusal) = call.facade.issuance_gate.not_serving_refusal() {
-            return Err(refusal.into());
-        }
         call.shared.revocations.current().check_room_for_provider(&self.revocations)?;
         let outbox = call.shared.outbox.as_ref().ok_or(refusal::NOT_FOUND)?;
-        let abroad = remote_revocations(call, outbox, &self.revocations).await;
+        check_duty(call, outbox).await?;
+        let abroad = self.remote_revocations(call, outbox).await?;
         let draft = outbox.draft([self.revocations.as_slice(), &abroad].concat());
         let draft = draft.map_err(internal_fault("draft the revocation"))?;
         let item = self.audit_item(call, &draft)?;
@@ -70,15 +73,70 @@ impl Notice<'_> {
             }
             // The provider did not get the first answer, or another region did not get the token.
             let forwarded = self.forward(call).await;
-            return self.check_released(call).and(forwarded);
+            self.check_released(call).and(forwarded)?;
+            return self.check_repetition(call, outbox).await;
         }
         if_new();
         // Run both concurrently, because many providers send a token only once.
         let sending = self.deliver(call, outbox, &draft, &item, fault);
         let (sent, forwarded) = join(sending, self.forward(call)).await;
-        sent?;
+        let is_committed = sent?;
         call.shared.metrics.revocations.inc();
-        self.check_released(call).and(forwarded)
+        self.check_released(call).and(forwarded)?;
+        if is_committed || !needs_ledger(call) {
+            Ok(())
+        } else {
+            Err(refusal::REVOCATION_PENDING.into())
+        }
+    }
+
+    /// Checks that the ledger has what the first request with this token has saved.
+    async fn check_repetition(
+        &self,
+        call: &Call<'_>,
+        outbox: &Outbox,
+    ) -> Result<(), RequestRefusal> {
+        let view = call.shared.revocations.current();
+        if !needs_ledger(call) || self.revocations.iter().all(|revoke| view.has_committed(revoke)) {
+            return Ok(());
+        }
+        // Another machine may have got the first request a moment ago.
+        outbox.wait_for_other_nodes().await;
+        Ok(call.shared.revocations.current().check_delivered(&self.revocations)?)
+    }
+
+    /// Returns the revocations of the login's tokens that other regions accept: their entries in
+    /// status lists, or their digests if the database does not answer in time.
+    async fn remote_revocations(
+        &self,
+        call: &Call<'_>,
+        outbox: &Outbox,
+    ) -> Result<Vec<Revoke>, RequestRefusal> {
+        // A stand-in sends no token across a border, and its revocations have these digests already.
+        if self.revocations.is_empty() || is_for_home(call.facade) {
+            return Ok(Vec::new());
+        }
+        let past = call.shared.revocations.past(call.now);
+        let entries = entries_abroad(call.shared.store.as_ref(), &self.revocations, past);
+        match within(LOOK_MAX, entries).await {
+            Ok(Ok(entries)) => {
+                return Ok(entries
+                    .into_iter()
+                    .map(|entry| outbox.token_revocation(entry))
+                    .collect());
+            }
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "cannot look up the tokens of a login that has ended");
+            }
+            Err(_late) => {}
+        }
+        let now = present(call).latest;
+        let mut digests = Vec::new();
+        for target in &self.targets {
+            let rows = order_abroad(call.policy(), &call.facade.seal, *target, now);
+            digests.extend(rows.map_err(internal_fault("determine what to revoke"))?);
+        }
+        Ok(digests)
     }
 
     fn audit_item(&self, call: &Call<'_>, draft: &Draft) -> Result<AuditItem, RequestRefusal> {
@@ -87,6 +145,7 @@ impl Notice<'_> {
             upstream: self.upstream.name.clone(),
             kind: self.kind,
             signal: self.signal,
+            home: call.policy().home_elsewhere().cloned(),
             receipt: draft.receipt(),
             to: receivers.cloned().collect(),
         };
@@ -98,8 +157,8 @@ impl Notice<'_> {
         Ok(self.credential.into_iter().fold(draft.attach(item).once(self.replay), AuditItem::once))
     }
 
-    /// Sends the revocations to the federation. `fault` is the reason why their record is not saved.
-    /// Then they take effect although the token may have been used before.
+    /// Sends the revocations to the federation, and returns whether it has accepted them. `fault` is the
+    /// reason why their record is not saved. Then they take effect although the token may have been used before.
     async fn deliver(
         &self,
         call: &Call<'_>,
@@ -107,9 +166,9 @@ impl Notice<'_> {
         draft: &Draft,
         item: &AuditItem,
         fault: Option<RecordError>,
-    ) -> Result<(), RequestRefusal> {
+    ) -> Result<bool, RequestRefusal> {
         let sent = match fault {
-            _ if self.revocations.is_empty() => return Ok(()),
+            _ if self.revocations.is_empty() => return Ok(true),
             // A release grants access, so it needs its record first, like a token.
             Some(fault) if self.revocations.iter().any(Revoke::is_lift) => {
                 return Err(audit_refusal(&fault));
@@ -131,7 +190,7 @@ impl Notice<'_> {
         if let SendOutcome::Refused(_) = sent {
             Err(refusal::REVOCATION_REFUSED.into())
         } else {
-            Ok(())
+            Ok(sent == SendOutcome::Committed)
         }
     }
 
@@ -157,19 +216,9 @@ impl Notice<'_> {
     }
 }
 
-/// Returns the revocations of the login's tokens that other regions accept. If the database does
-/// not answer in time, the node adds them afterwards.
-async fn remote_revocations(call: &Call<'_>, outbox: &Outbox, ended: &[Revoke]) -> Vec<Revoke> {
-    let past = call.shared.revocations.past(call.now);
-    let entries = entries_abroad(call.shared.store.as_ref(), ended, past);
-    match within(LOOK_MAX, entries).await {
-        Ok(Ok(entries)) => {
-            entries.into_iter().map(|entry| outbox.token_revocation(entry)).collect()
-        }
-        Ok(Err(error)) => {
-            tracing::warn!(%error, "cannot look up the tokens of a login that has ended");
-            Vec::new()
-        }
-        Err(_late) => Vec::new(),
-    }
+/// Returns whether a success must wait for the ledger. Until that has a logout, other regions have a
+/// fresh view without it, and a stand-in would serve the user if this region were lost.
+fn needs_ledger(call: &Call<'_>) -> bool {
+    failpoint!("logout-answered-early", false);
+    call.shared.revocations.current().has_other_regions()
 }

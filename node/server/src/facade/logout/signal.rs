@@ -7,7 +7,10 @@ use exequatur_policy::trust::Upstream;
 use exequatur_verify::jose::{JwkSet, UnverifiedJws};
 use futures_util::future::join_all;
 
-use super::notice::{Notice, present};
+use super::{
+    notice::{Notice, present},
+    stand_in::channels,
+};
 use crate::facade::{call::Call, issuer_keys::transmitter_keys, message::refused::RequestRefusal};
 
 /// The parameter with the token of a forwarded request.
@@ -72,48 +75,48 @@ async fn carry_out(
     (signal, revocations): (Signal<'_>, Vec<Revoke>),
     forward: Option<Vec<(&'static str, &str)>>,
 ) -> Result<(), RequestRefusal> {
-    let shared = call.shared;
-    shared.logout_channels.contacts().note_signal(&signal, call.now);
+    let channels = channels(call);
+    let report = |fault| {
+        if let Some(channels) = channels {
+            channels.add_signal(upstream, protocol, fault, None, call.now);
+        }
+    };
+    if let Some(channels) = channels {
+        channels.contacts().note_signal(&signal, call.now);
+    }
     if let Some((event, target)) = signal.main_target() {
         let replay = signal.replay(&call.facade.seal);
         let count = || call.facade.transmitter_rates.check(&upstream.issuer);
         if let Err(wait) = call.facade.memory.counted_signals.count_once(replay.key, count) {
-            shared.logout_channels.add_signal(
-                upstream,
-                protocol,
-                SignalFault::TooFast,
-                None,
-                call.now,
-            );
+            report(SignalFault::TooFast);
             return Err(RequestRefusal::after(refusal::RATE_LIMITED, wait));
         }
         let notice = Notice {
             upstream,
             kind: target.kind(),
             signal: Some(event),
+            targets: signal.targets().map(|(_, target)| target).collect(),
             revocations,
             replay,
             outdated_replay: signal.outdated_replay(&call.facade.seal),
             credential: signal.credential,
             forward,
         };
-        let accepted = || shared.logout_channels.clear_signals(upstream, protocol);
+        let accepted = || {
+            if let Some(channels) = channels {
+                channels.clear_signals(upstream, protocol);
+            }
+        };
         notice.carry_out(call, accepted).await.inspect_err(|refused| {
             if refused.refusal.id == refusal::LOGOUT_NO_ROOM {
-                shared.logout_channels.add_signal(
-                    upstream,
-                    protocol,
-                    SignalFault::NoRoom,
-                    None,
-                    call.now,
-                );
+                report(SignalFault::NoRoom);
             }
         })?;
-    } else if let Some(sent_at) = signal.sent_at {
-        shared.logout_channels.clear_stream(upstream, sent_at.plus(upstream.clock_slack));
+    } else if let Some((channels, sent_at)) = channels.zip(signal.sent_at) {
+        channels.clear_stream(upstream, sent_at.plus(upstream.clock_slack));
     }
-    for event in &signal.events {
-        shared.metrics.count_security_event(&upstream.name, event);
+    for event in signal.events.iter().filter(|_| channels.is_some()) {
+        call.shared.metrics.count_security_event(&upstream.name, event);
     }
     Ok(())
 }
@@ -131,14 +134,10 @@ fn report_and_refuse(
     }
     let mismatch = fault.mismatch(stream.transmitter, jws);
     let refusal = fault.refusal(protocol, mismatch.as_ref());
-    if fault.is_of_transmitter() {
-        call.shared.logout_channels.add_signal(
-            stream.upstream,
-            protocol,
-            fault,
-            mismatch,
-            call.now,
-        );
+    if fault.is_of_transmitter()
+        && let Some(channels) = channels(call)
+    {
+        channels.add_signal(stream.upstream, protocol, fault, mismatch, call.now);
     }
     refusal
 }

@@ -6,7 +6,10 @@ use exequatur_exchange::verified::{
 };
 use exequatur_verify::jose::UnverifiedJws;
 
-use super::notice::{Notice, present};
+use super::{
+    notice::{Notice, present},
+    stand_in::channels,
+};
 use crate::facade::{
     call::Call,
     issuer_keys::issuer_keys,
@@ -38,6 +41,7 @@ pub(super) async fn accept(
         upstream: logout.upstream(),
         kind: logout.named().kind(),
         signal: None,
+        targets: vec![logout.named()],
         revocations: revocations.map_err(internal_fault("determine what to revoke"))?,
         replay: logout.replay(&call.facade.seal),
         outdated_replay: None,
@@ -45,15 +49,18 @@ pub(super) async fn accept(
         forward: (!is_forwarded).then(|| vec![("logout_token", token)]),
     };
     notice.carry_out(call, || report_accepted(call, &logout)).await.inspect_err(|refused| {
-        if refused.refusal.id == refusal::LOGOUT_NO_ROOM {
-            call.shared.logout_channels.add(logout.upstream(), LogoutFault::NoRoom, None);
+        if refused.refusal.id == refusal::LOGOUT_NO_ROOM
+            && let Some(channels) = channels(call)
+        {
+            channels.add(logout.upstream(), LogoutFault::NoRoom, None);
         }
     })
 }
 
 /// Reports the faults of an accepted logout token in place of the provider's earlier ones.
 fn report_accepted(call: &Call<'_>, logout: &Logout<'_>) {
-    let (facade, reported) = (call.facade, &call.shared.logout_channels);
+    let Some(reported) = channels(call) else { return };
+    let facade = call.facade;
     reported.contacts().note_logout(call.policy(), logout, call.now);
     reported.clear(logout.upstream());
     let is_in_step = facade.issuance_gate.is_in_step();
@@ -71,8 +78,10 @@ fn report_and_refuse(call: &Call<'_>, refused: RefusedLogout<'_>) -> Refusal {
     let Some((upstream, fault)) = fault else { return refusal };
     let id = refusal.id;
     let refusal = if fault.depends_on_clock() { call.judged_by_clock(refusal) } else { refusal };
-    if refusal.id == id {
-        call.shared.logout_channels.add(upstream, fault, mismatch.map(|boxed| *boxed));
+    if refusal.id == id
+        && let Some(channels) = channels(call)
+    {
+        channels.add(upstream, fault, mismatch.map(|boxed| *boxed));
     }
     refusal
 }

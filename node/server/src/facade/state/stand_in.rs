@@ -213,6 +213,11 @@ impl Facade {
         }
     }
 
+    /// Returns whether the region's file names a region to stand in for whose copy is not served.
+    pub(crate) const fn lacks_copy(&self) -> bool {
+        !self.faults.is_empty()
+    }
+
     /// Returns the state for each region that this one stands in for.
     pub(crate) fn stand_ins(&self) -> &[Arc<Self>] {
         &self.stand_ins

@@ -1,0 +1,249 @@
+//! A logout that the home region or its stand-in has acknowledged holds before, during and after a
+//! failover.
+
+use exequatur_dev::kit::postgres::PostgresServer;
+use exequatur_testkit::request::OAuthRequest;
+use serde_json::json;
+
+use super::{
+    super::{
+        lab::{
+            Lab, Plan,
+            files::REGIONS,
+            http::{Answer, exchange_of, wall_seconds},
+            wait_for, wait_until,
+        },
+        logout::{logout, post_logout},
+        revocation::{TrackedToken, World},
+        security_events::{account_event, push, with_transmitter},
+        stand_in,
+    },
+    borders::open_the_border,
+    logins::keep,
+};
+
+const HOME: usize = 0;
+const STAND_IN: usize = 1;
+const THIRD: usize = 2;
+const NAME: &str = REGIONS[HOME].name;
+
+/// Names the stand-in, and lets both regions accept the same events.
+fn prepare(lab: &Lab) {
+    stand_in::prepare(lab);
+    let clients = "revocation_clients = [\"app\"], typ_optional";
+    for node in [HOME, STAND_IN] {
+        lab.edit(node, |text| with_transmitter(text, false).replace("typ_optional", clients));
+    }
+}
+
+fn wait_for_copy(world: &World) {
+    wait_until("the copy", || {
+        world.ask_stand_in("edsger", NAME).error_id() == "stand_in_not_asked"
+    });
+}
+
+fn log_out(world: &World, node: usize, person: &str) -> Answer {
+    let named = json!({"sub": person, "sid": format!("session-of-{person}")});
+    let token = logout(world, HOME, &named);
+    world.ask_until(node, "/logout", &[("logout_token", &token)], |answer| answer.status != 503)
+}
+
+fn report_account(world: &World, node: usize, change: &str, person: &str, age: u64) {
+    let event = account_event(world, change, person, age);
+    wait_until("an acknowledged event", || push(world, node, &event).status == 202);
+}
+
+fn revoke_globally(world: &World, node: usize, person: &str) {
+    let issuer = &world.claims(person, NAME, 0)["iss"];
+    let now = wall_seconds();
+    let claims = json!({"iss": issuer, "aud": "stream", "sub": "app", "jti": person, "iat": now, "exp": now + 900});
+    let token = world.sign_as("global-token-revocation+jwt", &claims);
+    let request = OAuthRequest::new("/global-token-revocation")
+        .authorization(&format!("Bearer {token}"))
+        .content_type(Some("application/json"))
+        .raw(json!({"sub_id": {"format": "iss_sub", "iss": issuer, "sub": person}}).to_string());
+    let send = || Some(request.http().send(world.lab.sites[node].public()));
+    let answer = wait_for("a final answer", || send().filter(|answer| answer.status != 503));
+    assert_eq!(answer.status, 204, "{answer:?}");
+}
+
+/// Returns the refusal of a login from before all logouts, or nothing if it gets a token.
+fn refusal(world: &World, node: usize, person: &str) -> String {
+    // The test may have run for minutes.
+    let subject = world.sign(&world.claims(person, NAME, 3_000));
+    let path = if node == HOME { "/token".to_owned() } else { format!("/for/{NAME}/token") };
+    let form = exchange_of(&subject);
+    world.ask_until(node, &path, &form, |answer| answer.status != 503).error_id().to_owned()
+}
+
+fn evacuate(world: &World) {
+    wait_until("the stand-in", || {
+        world.lab.sites[STAND_IN].exequatur(&["region", "evacuate", NAME]);
+        world.ask_stand_in("edsger", NAME).status == 200
+    });
+}
+
+fn bring_back(world: &World) {
+    wait_until("the return", || {
+        world.lab.sites[THIRD].exequatur(&["region", "return", NAME]);
+        world.try_exchange(HOME, "edsger", 60).status == 200
+    });
+}
+
+fn wait_until_ended(world: &World, node: usize, token: &TrackedToken) {
+    wait_until("an inactive token", || !world.is_active(node, token));
+}
+
+#[test]
+fn a_logout_between_the_loss_and_the_evacuation_holds_at_the_stand_in_and_after_the_return() {
+    const ENDED: [&str; 3] = ["ada", "grace", "joan"];
+    let mut world = World::form_with(Plan::PRODUCT, |lab| {
+        prepare(lab);
+        open_the_border(lab);
+        keep(lab, HOME);
+    });
+    wait_for_copy(&world);
+    let logins = ENDED.map(|person| world.exchange_and_keep(HOME, person));
+    let abroad = ENDED.map(|person| World::issued(&world.cross(person).1));
+    let kept = world.exchange(HOME, "edsger");
+    report_account(&world, HOME, "disabled", "mary", 4_000);
+
+    // The home region may fail at any moment, so the stand-in does not wait for its silence.
+    report_account(&world, STAND_IN, "disabled", "barbara", 4_000);
+    wait_until("the block at home", || refusal(&world, HOME, "barbara") == "login_revoked");
+    report_account(&world, STAND_IN, "enabled", "barbara", 3_500);
+    wait_until("the release at home", || refusal(&world, HOME, "barbara").is_empty());
+
+    world.lab.kill(HOME);
+    world.lab.kill(STAND_IN);
+    world.lab.start(STAND_IN);
+    assert_eq!(log_out(&world, STAND_IN, "ada").status, 200);
+    report_account(&world, STAND_IN, "disabled", "grace", 4_000);
+    revoke_globally(&world, STAND_IN, "joan");
+    let enabled = account_event(&world, "enabled", "mary", 3_500);
+    wait_until("a saved release", || {
+        push(&world, STAND_IN, &enabled).error_id() == "release_pending"
+    });
+    for token in &abroad {
+        wait_until_ended(&world, STAND_IN, token);
+    }
+
+    evacuate(&world);
+    assert_eq!(ENDED.map(|person| refusal(&world, STAND_IN, person)), ["login_revoked"; 3]);
+    wait_until("the release that has waited", || refusal(&world, STAND_IN, "mary").is_empty());
+    assert_eq!(push(&world, STAND_IN, &enabled).status, 202);
+
+    // A region that is out of service still ends logins, also those at its stand-in.
+    world.lab.start(HOME);
+    let token = wait_for("a token of the stand-in", || {
+        Some(world.ask_stand_in("mary", NAME)).filter(|answer| answer.status == 200)
+    });
+    assert_eq!(log_out(&world, HOME, "mary").status, 200);
+    let path = format!("/for/{NAME}/introspect");
+    let form = [("token", token.member("access_token"))];
+    wait_until("the end of the stand-in's token", || {
+        world.ask(STAND_IN, &path, &form).unwrap().json["active"] == false
+    });
+
+    bring_back(&world);
+    assert_eq!(ENDED.map(|person| refusal(&world, HOME, person)), ["login_revoked"; 3]);
+    for (token, refresh_token) in &logins {
+        assert!(!world.is_active(HOME, token));
+        let form = [("grant_type", "refresh_token"), ("refresh_token", refresh_token)];
+        let answer = world.ask_until(HOME, "/token", &form, |answer| answer.status != 503);
+        assert_eq!(answer.status, 400, "{answer:?}");
+    }
+    assert!(world.is_active(HOME, &kept));
+    let show = ["audit", "show", "--event", "provider_revoked", "--output", "json"];
+    let log = world.lab.sites[STAND_IN].exequatur(&show).done();
+    assert!(log.contains(&format!("\"{NAME}\"")) && log.contains("\"home\""), "{log}");
+    assert!(!log.contains("barbara"), "{log}");
+    world.lab.finish();
+}
+
+#[test]
+fn a_stand_in_with_an_outdated_copy_applies_logouts() {
+    let mut world = World::form_with(Plan::PRODUCT, prepare);
+    wait_for_copy(&world);
+    let issued = world.exchange(HOME, "ada");
+    world.lab.stop(STAND_IN);
+    world.lab.edit(HOME, |text| text.replace(", \"client-credentials\"]", "]"));
+    world.lab.apply(HOME);
+    wait_until("the announcement", || {
+        !world.lab.sites[HOME].exequatur(&["apply"]).err.contains("the ledger")
+    });
+    world.lab.kill(HOME);
+    world.lab.start(STAND_IN);
+    wait_until("an outdated copy", || {
+        world.ask_stand_in("edsger", NAME).error_id() == "stand_in_outdated"
+    });
+    assert_eq!(log_out(&world, STAND_IN, "ada").status, 200);
+    world.lab.start(HOME);
+    wait_until_ended(&world, HOME, &issued);
+    world.lab.finish();
+}
+
+#[test]
+fn a_logout_is_not_acknowledged_while_a_stand_in_could_miss_it() {
+    let mut world = World::form_with(Plan::PRODUCT, prepare);
+    wait_for_copy(&world);
+    let issued = world.exchange(HOME, "ada");
+    world.lab.kill(STAND_IN);
+    world.lab.kill(THIRD);
+    let token = logout(&world, HOME, &json!({}));
+    for _ in 0..2 {
+        let answer = world.ask(HOME, "/logout", &[("logout_token", &token)]).unwrap();
+        assert_eq!(answer.error(), (503, "revocation_pending".to_owned()));
+    }
+    assert!(!world.is_active(HOME, &issued), "it is in force in the region");
+    world.lab.start(STAND_IN);
+    world.lab.start(THIRD);
+    assert_eq!(post_logout(&world, &token).status, 200);
+    world.lab.kill(HOME);
+    evacuate(&world);
+    assert_eq!(refusal(&world, STAND_IN, "ada"), "login_revoked");
+    world.lab.start(HOME);
+    world.lab.settle();
+    world.lab.finish();
+}
+
+#[test]
+fn a_logout_at_a_region_without_its_database_ends_tokens_abroad() {
+    let server = PostgresServer::start_primary().unwrap();
+    let world = World::start(Plan::PRODUCT, Some(&server.url()), open_the_border);
+    let [ended, kept] = ["ada", "grace"].map(|person| World::issued(&world.cross(person).1));
+    server.crash().unwrap();
+    // Without the database, a repetition of the same token is refused.
+    let mut attempts = 0..;
+    wait_until("an acknowledgement", || {
+        let token =
+            logout(&world, HOME, &json!({"jti": attempts.next().map(|n: u32| n.to_string())}));
+        post_logout(&world, &token).status == 200
+    });
+    wait_until_ended(&world, STAND_IN, &ended);
+    assert!(world.is_active(STAND_IN, &kept));
+    server.start().unwrap();
+    world.exchange(HOME, "grace");
+    world.lab.finish();
+}
+
+#[test]
+fn beside_the_previous_release_a_stand_in_refuses_a_logout_that_it_cannot_apply() {
+    let mut world = World::form_with(Plan::PREVIOUS, stand_in::prepare);
+    world.lab.update(STAND_IN);
+    world.lab.update(THIRD);
+    wait_for_copy(&world);
+    assert_eq!(log_out(&world, STAND_IN, "grace").status, 200, "the home region answers");
+    world.lab.kill(HOME);
+    let token = logout(&world, HOME, &json!({}));
+    let form = [("logout_token", token.as_str())];
+    let is_decided = |answer: &Answer| answer.error_id() != "revocation_pending";
+    let answer = world.ask_until(STAND_IN, "/logout", &form, is_decided);
+    assert_eq!(answer.error(), (503, "logout_not_forwarded".to_owned()));
+    evacuate(&world);
+    assert_eq!(world.ask_until(STAND_IN, "/logout", &form, is_decided).status, 200);
+    assert_eq!(refusal(&world, STAND_IN, "ada"), "login_revoked");
+    world.lab.start(HOME);
+    world.lab.settle();
+    world.lab.finish();
+}
