@@ -3,6 +3,7 @@
 use std::{
     fmt::{self, Display, Formatter},
     net::SocketAddr,
+    time::Duration,
 };
 
 use exequatur_platform::net::loopback::free_port;
@@ -43,6 +44,8 @@ pub struct RegionFile {
     pub max_rtt_ms: u32,
     /// The regions that may stand in for this one.
     pub stand_ins: Vec<Region>,
+    /// The time after which one of them does so without an operator, in whole seconds.
+    pub failover_after: Option<Duration>,
     /// The listener for clients.
     pub public: SocketAddr,
     /// The listener for `/readyz` and `/metrics`.
@@ -85,6 +88,7 @@ impl RegionFile {
             federation: "example".to_owned(),
             max_rtt_ms: 20,
             stand_ins: Vec::new(),
+            failover_after: None,
             public: port()?,
             operations: port()?,
             peer: Some(port()?),
@@ -145,6 +149,9 @@ impl Display for RegionFile {
         writeln!(f, "federation   = \"{}\"\nmax_rtt_ms   = {}", self.federation, self.max_rtt_ms)?;
         for Region { name, jurisdiction } in &self.stand_ins {
             writeln!(f, "stand_ins.{name} = \"{jurisdiction}\"")?;
+        }
+        if let Some(after) = self.failover_after {
+            writeln!(f, "failover     = {{ after = \"{}s\" }}", after.as_secs())?;
         }
         self.write_listeners(f)?;
         self.write_keys(f)?;
