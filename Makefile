@@ -75,11 +75,12 @@ sim-mutants: ## injects known defects into nodes, and checks that a world detect
 drill: ## loses a part of a real federation, NAME=leader-loss; the report is in target/drills (needs root)
 	$(if $(filter failover,$(NAME)),.ci/install.sh python javascript)
 	$(if $(filter database-failover,$(NAME)),.ci/install.sh postgresql)
+	$(if $(filter region-loss evacuated-apply routine,$(NAME)),.ci/install.sh postgresql proxies)
 	cargo build --release -p exequatur -p exequatur-sim
 	target/release/exequatur-sim drill $(or $(NAME),leader-loss) $(ARGS)
 
 drills: ## every drill, one after the other; the reports are in target/drills (needs root)
-	.ci/install.sh python javascript postgresql
+	.ci/install.sh python javascript postgresql proxies
 	cargo build --release -p exequatur -p exequatur-sim
 	target/release/exequatur-sim drill all $(ARGS)
 

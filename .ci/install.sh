@@ -4,7 +4,7 @@
 # - interpreters: Python with venv, and Node.js with npm
 # - packages: both, and the Debian packages that `make test` needs (root or sudo, only when something is missing)
 # - long-packages: packages, and those that only `make test-long` and drills need
-# - postgresql: the server, for the drill `database-failover`
+# - postgresql, proxies: the server, and nginx and HAProxy, for the drills that need them
 # - hsms: what the modules of .ci/hsms.sh need
 # - kryoptic: what the build of kryoptic needs
 # - release, release-tests: what .ci/release.sh and .ci/test-release.sh need
@@ -120,6 +120,13 @@ install_long_packages() {
 
 install_postgresql() {
     compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || apt_install postgresql
+}
+
+install_proxies() {
+    local missing=()
+    [[ -x /usr/sbin/nginx ]] || missing+=(nginx-light)
+    [[ -x /usr/sbin/haproxy ]] || missing+=(haproxy)
+    apt_install "${missing[@]}"
 }
 
 install_hsms() {
@@ -244,6 +251,7 @@ for what in "$@"; do
         packages) install_packages ;;
         long-packages) install_long_packages ;;
         postgresql) install_postgresql ;;
+        proxies) install_proxies ;;
         hsms) install_hsms ;;
         kryoptic) install_kryoptic ;;
         release) install_release ;;

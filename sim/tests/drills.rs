@@ -23,32 +23,64 @@ fn drill(arguments: &[&str]) -> (bool, String) {
     (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
-/// Runs a drill, and requires that its fault took effect and that all criteria in `hold` are met.
+/// Runs a drill with clients in every region, and requires that its fault took effect and that all
+/// criteria in `hold` are met.
 fn require(name: &str, hold: &[&str]) {
     let folder = tempfile::tempdir().unwrap();
-    let out = folder.path().display().to_string();
-    let (passed, said) = drill(&[name, "--lasts", "12", "--out", &out]);
-    assert!(folder.path().join("report.json").exists(), "{said}");
-    let text = |file: &str| fs::read_to_string(folder.path().join(file)).unwrap();
-    let report: Value = serde_json::from_str(&text("report.json")).unwrap();
-    assert_eq!(passed, report["verdict"] == "pass", "{report:#}");
+    let report = run(&[name, "--lasts", "12"], folder.path());
     assert!(report["operations"].as_u64().unwrap() >= 1_000, "{report:#}");
-    let controls = report["controls"].as_array().unwrap();
-    assert!(!controls.is_empty() && controls.iter().all(|it| it["ok"] == true), "{report:#}");
-    require_form(&report);
+    require_met(&report, &[hold, &["acknowledged_revocations_lost", "stale_accepts"]].concat());
+    require_files(folder.path(), 3);
+}
+
+/// Runs a drill that watches an API, and requires that it is valid, and meets all criteria that
+/// are no durations. `hold` names these, so that none can vanish. Returns the report.
+fn require_with_api(arguments: &[&str], hold: &[&str]) -> Value {
+    let folder = tempfile::tempdir().unwrap();
+    let report = run(arguments, folder.path());
+    assert_ne!(report["verdict"], "invalid", "{report:#}");
     let criteria = report["criteria"].as_array().unwrap();
-    for name in hold.iter().chain(&["acknowledged_revocations_lost", "stale_accepts"]) {
-        let criterion = criteria.iter().find(|it| it["name"] == *name);
+    let names = criteria.iter().map(|criterion| criterion["name"].as_str().unwrap());
+    assert_eq!(names.filter(|name| !name.ends_with("_s")).collect::<Vec<_>>(), hold);
+    require_met(&report, hold);
+    require_files(folder.path(), 2);
+    report
+}
+
+/// Runs a drill, requires that its faults took effect, and returns its report.
+fn run(arguments: &[&str], folder: &Path) -> Value {
+    let out = folder.display().to_string();
+    let (passed, said) = drill(&[arguments, &["--out", &out]].concat());
+    assert!(folder.join("report.json").exists(), "{said}");
+    let report = fs::read(folder.join("report.json")).unwrap();
+    let report: Value = serde_json::from_slice(&report).unwrap();
+    assert_eq!(passed, report["verdict"] == "pass", "{report:#}");
+    let controls = report["controls"].as_array().unwrap();
+    let hold = controls.iter().all(|control| control["ok"] == true);
+    assert!(!controls.is_empty() && hold, "{said}\n{report:#}");
+    require_form(&report);
+    report
+}
+
+fn require_met(report: &Value, names: &[&str]) {
+    let criteria = report["criteria"].as_array().unwrap();
+    for name in names {
+        let criterion = criteria.iter().find(|criterion| criterion["name"] == *name);
         assert_eq!(criterion.unwrap()["ok"], true, "{name}: {report:#}");
     }
+}
+
+/// Requires the other files of a report, and a page with this number of charts.
+fn require_files(folder: &Path, charts: u64) {
+    let text = |file: &str| fs::read_to_string(folder.join(file)).unwrap();
     assert!(text("report.md").contains("| Requirement |"));
     assert!(text("junit.xml").contains("<testsuite name="));
     let page = text("report.html");
     assert!(page.contains("<svg") && !page.contains("src=") && !page.contains("href="), "{page}");
-    let [light, dark] = ["1", "0"].map(|scheme| render_in_browser(folder.path(), &page, scheme));
+    let [light, dark] = ["1", "0"].map(|scheme| render_in_browser(folder, &page, scheme));
     assert_ne!(light["background"], dark["background"], "it follows the reader's colours");
     for drawn in [light, dark] {
-        assert_eq!(drawn["charts"], 3, "{drawn}");
+        assert_eq!(drawn["charts"], charts, "{drawn}");
         assert_eq!(drawn["cut_off"], serde_json::json!([]), "texts beyond the edge of a chart");
     }
 }
@@ -146,6 +178,7 @@ fn impossible_drill_is_refused_with_a_reason() {
         (&["region-loss", "--lasts", "1"], "10..=3600"),
         (&["region-loss", "--lasts", "20", "--full"], "cannot be used with"),
         (&["region-loss", "--out", "/proc/nowhere"], "`/proc/nowhere`: No such file"),
+        (&["region-loss", "--runs", "0"], "1..=100"),
         (&["history", "/nowhere"], "No such file"),
         (&[], "required"),
     ] {
@@ -158,8 +191,23 @@ mod long {
     use super::*;
 
     #[test]
-    fn federation_survives_the_loss_of_a_region() {
-        require("region-loss", &[]);
+    fn an_api_answers_again_without_a_command_after_either_loss_of_its_region() {
+        let hold = ["people_keep_their_names", "runs_without_failover", "operator_commands"];
+        let report = require_with_api(&["region-loss", "--runs", "1"], &hold);
+        assert_eq!(report["recovery_s"].as_array().unwrap().len(), 2, "{report:#}");
+    }
+
+    #[test]
+    fn applies_in_an_evacuated_region_reach_its_stand_in_and_fail_no_request() {
+        let hold = ["failed_requests", "applies_not_confirmed", "removed_clients_not_refused"];
+        require_with_api(&["evacuated-apply", "--lasts", "10"], &hold);
+    }
+
+    #[test]
+    fn routine_work_and_faults_evacuate_no_region() {
+        let witnesses = ["evacuation_records", "in_service_at_the_end", "users_stay_at_home"];
+        let hold = [&witnesses[..], &["applies_not_confirmed"]].concat();
+        require_with_api(&["routine", "--lasts", "10"], &hold);
     }
 
     #[test]
@@ -198,11 +246,11 @@ mod long {
     fn an_interrupted_drill_leaves_an_invalid_report_and_no_process() {
         let folder = tempfile::tempdir().unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur-sim"));
-        command.args(["drill", "region-loss", "--out"]).arg(folder.path());
+        command.args(["drill", "residency", "--out"]).arg(folder.path());
         let mut drill = command.process_group(0).stderr(Stdio::piped()).spawn().unwrap();
         let process = Pid::from_child(&drill);
         let mut said = BufReader::new(drill.stderr.take().unwrap()).lines().map(Result::unwrap);
-        said.find(|line| line.ends_with("is cut off")).unwrap();
+        said.find(|line| line.contains("is disconnected")).unwrap();
         kill_process(process, Signal::INT).unwrap();
         assert!(!drill.wait().unwrap().success());
         let said = said.last().unwrap();

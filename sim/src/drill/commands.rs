@@ -3,8 +3,7 @@
 use serde::{Deserialize, de::DeserializeOwned};
 use tokio::task::block_in_place;
 
-use super::stage::Stage;
-use crate::lab::LabError;
+use crate::lab::{Lab, LabError};
 
 /// The number of records that one `audit show` returns at most.
 const PAGE: u64 = 10_000;
@@ -29,14 +28,14 @@ struct RecordPage<T> {
     records: Vec<T>,
 }
 
-impl Stage<'_> {
+impl Lab {
     /// Runs a command on a machine, and reads its result.
     pub(super) fn ask<T: DeserializeOwned>(
         &self,
         machine: usize,
         words: &[&str],
     ) -> Result<T, LabError> {
-        let result = block_in_place(|| self.lab.node(machine).json(words))?;
+        let result = block_in_place(|| self.node(machine).json(words))?;
         Ok(serde_json::from_value(result)?)
     }
 
@@ -45,7 +44,7 @@ impl Stage<'_> {
     pub(super) fn audit_error(&self, machine: usize) -> Result<Option<String>, LabError> {
         for ListedLog { log, .. } in self.audit_logs(machine)? {
             let verify = ["audit", "verify", "--log", &log];
-            let output = block_in_place(|| self.lab.node(machine).output(&verify))?;
+            let output = block_in_place(|| self.node(machine).output(&verify))?;
             if !matches!(output.code, Some(0 | RECORDED_LOSS)) {
                 return Ok(Some(output.err));
             }

@@ -65,8 +65,26 @@ impl Servers {
         url_at(self.name.address())
     }
 
-    /// Starts a new standby, which is behind by [`LAG`].
-    fn start_standby(&mut self) -> io::Result<()> {
+    /// Ends the primary at once. Its name then refuses connections, like the server itself.
+    pub(super) fn stop(&mut self) -> io::Result<()> {
+        self.primary.crash()?;
+        self.name.close();
+        Ok(())
+    }
+
+    /// Starts the primary again after [`Self::stop`].
+    pub(super) fn restart(&mut self) -> io::Result<()> {
+        self.primary.start()?;
+        self.name.open()
+    }
+
+    /// Leads the name to the primary.
+    pub(super) fn move_name(&self) {
+        self.name.move_to(self.primary.address());
+    }
+
+    /// Starts a new standby, which is behind by `lag`.
+    pub(super) fn start_standby(&mut self, lag: Duration) -> io::Result<()> {
         let (standby, started) = (self.other.insert(self.primary.start_standby()?), Instant::now());
         // The lag would also delay each step of the connection to the primary.
         while self.primary.query("SELECT state FROM pg_stat_replication")? != "streaming" {
@@ -75,12 +93,12 @@ impl Servers {
             }
             std::thread::park_timeout(TRY_EVERY);
         }
-        standby.set_lag(LAG);
+        standby.set_lag(lag);
         Ok(())
     }
 
     /// Crashes the primary, and promotes the standby. The name still leads to the old primary.
-    fn fail_over(&mut self) -> io::Result<()> {
+    pub(super) fn fail_over(&mut self) -> io::Result<()> {
         self.primary.crash()?;
         let standby = self.other.as_mut().ok_or(io::ErrorKind::NotFound)?;
         standby.promote()?;
@@ -146,7 +164,7 @@ impl Stage<'_> {
     /// Lets a new standby fall behind, crashes the primary, and promotes the standby. Returns the
     /// time of the promotion. `then` says what happens next.
     async fn lose_primary(&mut self, then: &str) -> Result<Duration, LabError> {
-        self.with_servers(Servers::start_standby).await?;
+        self.with_servers(|servers| servers.start_standby(LAG)).await?;
         let before = self.clients.seen().issued.len();
         sleep(LAG + CALM).await;
         self.begins("the primary crashes, and its standby is promoted".to_owned());
@@ -170,7 +188,7 @@ impl Stage<'_> {
     /// a token, and the share of requests for tokens that are served after that.
     async fn move_name(&mut self, since: Duration) -> Result<(Duration, f64), LabError> {
         self.with_servers(|servers| {
-            servers.name.move_to(servers.primary.address());
+            servers.move_name();
             Ok(())
         })
         .await?;
@@ -213,14 +231,15 @@ impl Stage<'_> {
     /// Compares the tokens that clients got with the audit logs, by the commands of an auditor.
     pub(super) fn judge_logs(&mut self) -> Result<(), LabError> {
         let issued = self.clients.seen().issued.clone();
-        let shown: Vec<ShownRecord> = self.audit_records(0, &[])?;
+        let shown: Vec<ShownRecord> = self.lab.audit_records(0, &[])?;
         let events: Vec<_> = shown.into_iter().map(|shown| shown.record).collect();
         let named = |name: &'static str| events.iter().filter(move |record| record.event == name);
         let recorded: BTreeSet<_> = named("token_authorized").flat_map(|it| &it.token_id).collect();
         let lost = issued.iter().filter(|id| !recorded.contains(id)).count();
         let machines = self.lab.len();
         let verify = |machine: &usize| {
-            let verified = self.ask::<Verification>(*machine, &["audit", "verify", "--anchored"]);
+            let verified =
+                self.lab.ask::<Verification>(*machine, &["audit", "verify", "--anchored"]);
             verified.inspect_err(|error| eprintln!("{error}")).is_ok_and(|log| log.anchored > 0)
         };
         let unverified = machines - (0..machines).filter(verify).count();

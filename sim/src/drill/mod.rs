@@ -1,6 +1,7 @@
 //! Drills: a part of a real federation fails while clients send requests. A report says whether the
 //! guarantees held.
 
+mod api;
 mod clock;
 mod commands;
 mod database;
@@ -26,16 +27,19 @@ use tokio::{signal::ctrl_c, time::Instant};
 
 pub(crate) use self::name::Name;
 use self::{
+    api::ApiStage,
     database::Servers,
     name::Pace,
     report::{DrillObservations, Setting, charts, report},
     stage::{Stage, cleared},
-    workload::Clients,
+    workload::{ClientObservations, Clients},
 };
 use crate::lab::{Keys, Lab, LabError, Links, Parties, Setup, wan::Quality};
 
 /// Minimum duration of a fault. Shorter faults end before they are detected.
 const LASTS_MIN: u64 = 10;
+/// The reason for the end of a drill after Ctrl-C.
+const INTERRUPTED: &str = "the drill was interrupted";
 /// Between regions, one packet in this number is lost. `BYTES_PER_SECOND` is the bandwidth: 100
 /// Mbit/s.
 const LOST_ONE_IN: u32 = 500;
@@ -81,10 +85,14 @@ struct DrillOptions {
     /// minutes.
     #[arg(long)]
     full: bool,
-    /// Seed for the packet loss between regions.
+    /// Seed for the packet loss between regions, and for the times of the faults in `region-loss`.
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
-    /// Duration of the fault, instead of the drill's default.
+    /// Number of runs of `region-loss` for each of its two faults. A run takes about a minute.
+    #[arg(long, value_name = "N", default_value_t = 10,
+          value_parser = clap::value_parser!(u16).range(1..=100))]
+    runs: u16,
+    /// Duration of the fault, or of `routine`, instead of the drill's default.
     #[arg(long, value_name = "SECONDS", conflicts_with = "full",
           value_parser = clap::value_parser!(u64).range(LASTS_MIN..=3_600))]
     lasts: Option<u64>,
@@ -141,6 +149,20 @@ impl DrillOptions {
             None => Pace::Usual,
         }
     }
+
+    /// Returns the links between regions.
+    const fn links(&self) -> Links {
+        Links::Wan(Some(Quality {
+            lost_one_in: LOST_ONE_IN,
+            bytes_per_second: BYTES_PER_SECOND,
+            seed: self.seed,
+        }))
+    }
+
+    /// Returns the build with which the nodes of a federation begin.
+    fn program(&self) -> Result<PathBuf, LabError> {
+        Ok(self.from.clone().map_or_else(|| find_program("exequatur"), Ok)?)
+    }
 }
 
 /// The reason why a drill did not pass.
@@ -169,7 +191,12 @@ impl Plan<'_> {
             .map_err(|error| LabError::from(format!("`{}`: {error}", self.folder.display())))?;
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
         let runtime = runtime.map_err(LabError::from)?;
-        match runtime.block_on(self.hold())? {
+        let verdict = if self.name.watches_api() {
+            runtime.block_on(self.hold_with_api())?
+        } else {
+            runtime.block_on(self.hold())?
+        };
+        match verdict {
             Verdict::Pass => Ok(()),
             verdict @ (Verdict::Fail | Verdict::Invalid | Verdict::Aborted) => {
                 Err(DrillFailure::Verdict(verdict, self.folder.join("report.html")))
@@ -191,13 +218,10 @@ impl Plan<'_> {
             return Ok((lab, Some(servers)));
         }
         eprintln!("{name}: setting up and starting {regions} regions");
-        let program = self.how.from.clone().map_or_else(|| find_program("exequatur"), Ok)?;
-        let (lost_one_in, bytes_per_second) = (LOST_ONE_IN, BYTES_PER_SECOND);
-        let links =
-            Links::Wan(Some(Quality { lost_one_in, bytes_per_second, seed: self.how.seed }));
+        let links = self.how.links();
         let setup =
             Setup { regions, keys: Keys::SoftHsm, links, stand_in: true, ..Setup::default() };
-        let mut lab = Lab::form(&program, &setup, &parties)?;
+        let mut lab = Lab::form(&self.how.program()?, &setup, &parties)?;
         lab.start_all().await?;
         Ok((lab, None))
     }
@@ -223,7 +247,7 @@ impl Plan<'_> {
         };
         let (interrupted, failure) = tokio::select! {
             biased;
-            _ = ctrl_c() => (true, Some("the drill was interrupted".to_owned())),
+            _ = ctrl_c() => (true, Some(INTERRUPTED.to_owned())),
             played = stage.play(self.name) => (false, played.err().map(|error| with_causes(&*error))),
             () = clients.clone().run() => (false, None),
             () = clients.show() => (false, None),
@@ -231,15 +255,43 @@ impl Plan<'_> {
         eprint!("{}", cleared());
         let mut observed = std::mem::take(&mut stage.observed);
         observed.broken_off = failure;
-        let seen = clients.seen();
         let setting = Setting { regions, seed: self.how.seed, took: began.elapsed() };
-        let report = report(self.name, observed, &seen, setting);
+        self.conclude(observed, &clients.seen(), setting, interrupted)
+    }
+
+    async fn hold_with_api(&self) -> Result<Verdict, DrillFailure> {
+        let name = self.name.text();
+        eprintln!("{name}: setting up and starting 3 regions, PostgreSQL, HAProxy and nginx");
+        let mut stage = tokio::select! {
+            biased;
+            _ = ctrl_c() => return Err(DrillFailure::NotBegun),
+            formed = ApiStage::form(self.how) => formed?,
+        };
+        let (interrupted, failure) = tokio::select! {
+            biased;
+            _ = ctrl_c() => (true, Some(INTERRUPTED.to_owned())),
+            played = stage.play(self.name, self.how) => (false, played.err().map(|error| with_causes(&*error))),
+        };
+        let took = stage.now();
+        let (regions, mut observed, seen) = stage.finish();
+        observed.broken_off = failure;
+        self.conclude(observed, &seen, Setting { regions, seed: self.how.seed, took }, interrupted)
+    }
+
+    /// Prints and writes the report, and returns its verdict.
+    fn conclude(
+        &self,
+        observed: DrillObservations,
+        seen: &ClientObservations,
+        setting: Setting,
+        interrupted: bool,
+    ) -> Result<Verdict, DrillFailure> {
+        let report = report(self.name, observed, seen, setting);
         // Print the report first, because writing the files may fail.
         print!("{}", report.markdown());
-        report.write(&self.folder, &charts(&report, &seen)).map_err(|error| {
+        report.write(&self.folder, &charts(&report, seen)).map_err(|error| {
             LabError::from(format!("the report in `{}`: {error}", self.folder.display()))
         })?;
-        drop(seen);
         if interrupted {
             return Err(DrillFailure::BrokenOff(self.folder.join("report.html")));
         }

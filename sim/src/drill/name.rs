@@ -8,8 +8,14 @@ use clap::ValueEnum;
 pub(crate) enum Name {
     /// The leader's machine loses power, several times.
     LeaderLoss,
-    /// A region loses its network to all others, and reconnects.
+    /// A region of three machines loses all of them, or its database, several times. No operator
+    /// acts, and an API must answer again.
     RegionLoss,
+    /// An evacuated region gets 20 applies while its stand-in serves an API.
+    EvacuatedApply,
+    /// A region with automatic failover goes through updates, applies, and losses of the leader and
+    /// of its database's primary.
+    Routine,
     /// All regions but one are lost permanently, and the last one is recovered.
     QuorumLoss,
     /// The network is partitioned: one region alone, one direction of a link, and the link between
@@ -46,7 +52,7 @@ pub(crate) enum Name {
 /// The duration of a drill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pace {
-    /// The usual duration: at most two minutes.
+    /// The usual duration: a few minutes, except for the runs of `region-loss`.
     Usual,
     /// The long form for a release.
     Full,
@@ -71,6 +77,11 @@ impl Name {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 
+    /// Returns whether the drill [watches an API](super::api).
+    pub(super) const fn watches_api(self) -> bool {
+        matches!(self, Self::RegionLoss | Self::EvacuatedApply | Self::Routine)
+    }
+
     /// Returns the number of regions.
     pub(super) const fn regions(self) -> usize {
         match self {
@@ -78,6 +89,8 @@ impl Name {
             Self::Failover => 5,
             Self::LeaderLoss
             | Self::RegionLoss
+            | Self::EvacuatedApply
+            | Self::Routine
             | Self::QuorumLoss
             | Self::NetworkSplit
             | Self::BackupRestore
@@ -100,7 +113,15 @@ impl Name {
                 "Another region becomes leader within the failover bound, and no acknowledged revocation is lost."
             }
             Self::RegionLoss => {
-                "The other regions continue to issue tokens, and the lost one accepts no token that they revoked."
+                "After the loss of a region's machines or of its database, an API answers again within 25 s, \
+                 without a command."
+            }
+            Self::EvacuatedApply => {
+                "No call of an API fails while the evacuated region's rules change, and its stand-in follows each \
+                 change."
+            }
+            Self::Routine => {
+                "Updates, applies, the loss of a leader and a failover of the database of 5 s evacuate no region."
             }
             Self::QuorumLoss => {
                 "Without a majority no revocation is acknowledged. After `node recover`, with all others declared \

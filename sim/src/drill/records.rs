@@ -6,13 +6,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use exequatur_drill::{Control, Criterion, files};
+use exequatur_drill::{Class, Control, Criterion, files};
 use serde_json::Value;
 use tokio::time::sleep;
 
 use super::{
-    scripts::{CALM, CATCHES_UP},
-    stage::Stage,
+    scripts::{CALM, CATCHES_UP, failover_bound},
+    stage::{SERVED_MIN, Stage},
+    workload::Operation,
 };
 use crate::lab::{LabError, provider::subject_prefix};
 
@@ -133,13 +134,13 @@ impl Stage<'_> {
         self.judge_silence(node, from..until, back);
 
         self.begins(format!("a character in an audit record of {} is changed", self.name(node)));
-        let before = self.audit_error(node)?;
+        let before = self.lab.audit_error(node)?;
         self.lab.stop(node).await?;
         let changed = replace(&database, RECORDED, CHANGED)?;
         self.lab.start(node)?;
         self.lab.ready(node).await?;
         let started = Instant::now();
-        let found = self.audit_error(node)?;
+        let found = self.lab.audit_error(node)?;
         let took = started.elapsed();
         self.ends();
         let named = found.is_some_and(|error| error.contains("was changed"));
@@ -169,6 +170,7 @@ impl Stage<'_> {
             }
             sleep(ASTRAY_EVERY).await;
         }
+        let until = self.now();
         self.observed.controls.push(self.is_cut(lost, from));
         self.lab.wan()?.isolate(lost, false);
         self.ends();
@@ -178,7 +180,7 @@ impl Stage<'_> {
         let people = subject_prefix(home);
         let knows = |region| -> Result<bool, LabError> {
             // The personal parts of audit records are encrypted, so a search of files misses them.
-            let records: Vec<Value> = self.audit_records(region, &["--personal"])?;
+            let records: Vec<Value> = self.lab.audit_records(region, &["--personal"])?;
             let folder = &self.lab.node(region).directory;
             Ok(records.iter().any(|record| record.to_string().contains(&people))
                 || tokio::task::block_in_place(|| holds(folder, people.as_bytes()))?)
@@ -190,7 +192,10 @@ impl Stage<'_> {
         let at_home = Control::new("the search finds the users in their home region", knows(lost)?);
         self.observed.controls.push(at_home);
         let share = f64::from(turned_away) / f64::from(tried.max(1));
+        let issues = |o: &Operation| o.region != lost && o.class == Class::Issue;
+        let issued = self.served(from + failover_bound()..until, issues);
         self.observed.criteria.extend([
+            Criterion::at_least("issuance_elsewhere", issued, SERVED_MIN),
             Criterion::at_least("turned_away", share, 1.0),
             Criterion::number("regions_that_know_them", elsewhere.into(), 0.0, elsewhere == 0),
             Criterion::at_most("catch_up_s", back, CATCHES_UP),

@@ -10,11 +10,14 @@ use exequatur_platform::clock::{Clock as _, SystemClock};
 
 use super::{
     Name,
+    stage::cleared,
     workload::{ClientObservations, Operation, Outcome},
 };
 
 /// With fewer requests, the drill is invalid.
 const OPERATIONS_MIN: usize = 1_000;
+/// The same for a drill that watches an API, whose load is light.
+const API_OPERATIONS_MIN: usize = 100;
 /// With a larger share of requests without a response, the drill is invalid.
 const UNKNOWN_MAX: f64 = 0.05;
 
@@ -29,6 +32,16 @@ const LIMITS_OF_REGION: &str = "The three nodes of one region, PostgreSQL and it
                                 database, and another one delays the replication. The old primary refuses \
                                 connections, or is read-only: it is never silent. Clients use plain HTTP. Keys are \
                                 in software. Times are measured by the clients, which poll every 50 ms.";
+
+/// The limits of a drill that watches an API.
+const LIMITS_OF_API: &str = "Three regions, PostgreSQL, HAProxy, nginx and the users run on one machine, with emulated \
+                             delay and loss between the regions. The users, nginx and HAProxy are in the home region, \
+                             and survive its faults. A lost machine or database refuses connections: it is never \
+                             silent. Keys are in software. A new user and a returning one each call the API twice a \
+                             second. Their calls are listed as introspections, under the region that issued the token.";
+
+/// What such a drill does not test.
+const NO_REVOCATIONS: &str = "No token is revoked, so no revocation could be lost.";
 
 /// A fault and its time, since the drill began.
 #[derive(Clone, Debug)]
@@ -54,6 +67,34 @@ pub(super) struct DrillObservations {
     pub(super) lost: Vec<Duration>,
     /// The reason why the drill ended early.
     pub(super) broken_off: Option<String>,
+}
+
+impl DrillObservations {
+    /// Adds an event, and shows it.
+    pub(super) fn begin(&mut self, from: Duration, what: String) {
+        show(from, &what);
+        self.events.push(Event { what, from, until: from });
+    }
+
+    /// Ends the last event.
+    pub(super) fn end(&mut self, until: Duration) {
+        if let Some(event) = self.events.last_mut() {
+            event.until = until;
+        }
+    }
+
+    /// Ends the last event, and adds its result to its text.
+    pub(super) fn end_with(&mut self, until: Duration, result: &str) {
+        show(until, result);
+        if let Some(event) = self.events.last_mut() {
+            event.until = until;
+            event.what = format!("{}: {result}", event.what);
+        }
+    }
+}
+
+fn show(at: Duration, what: &str) {
+    eprintln!("{}{:6.1} s: {what}", cleared(), at.as_secs_f64());
 }
 
 /// The environment of a drill.
@@ -107,8 +148,10 @@ pub(super) fn report(
     let unknown = seen.operations.iter().filter(|o| o.outcome == Outcome::Unknown).count();
     let unknown_share = rounded(unknown as f64 / operations.max(1) as f64);
     let mut invalid_because: Vec<String> = observed.broken_off.into_iter().collect();
-    if operations < OPERATIONS_MIN {
-        invalid_because.push(format!("{operations} requests are fewer than {OPERATIONS_MIN}"));
+    let is_api = name.watches_api();
+    let minimum = if is_api { API_OPERATIONS_MIN } else { OPERATIONS_MIN };
+    if operations < minimum {
+        invalid_because.push(format!("{operations} requests are fewer than {minimum}"));
     }
     if unknown_share > UNKNOWN_MAX {
         invalid_because.push(format!("{unknown} of {operations} requests had no answer"));
@@ -120,6 +163,11 @@ pub(super) fn report(
         from: rounded(event.from.as_secs_f64()),
         until: rounded(event.until.as_secs_f64()),
         what: event.what.clone(),
+    };
+    let limits = match name.regions() {
+        _ if is_api => LIMITS_OF_API,
+        1 => LIMITS_OF_REGION,
+        _ => LIMITS,
     };
     Report {
         drill: name.text(),
@@ -139,11 +187,11 @@ pub(super) fn report(
         elected_s: seconds(&observed.elected),
         recovery_s: seconds(&observed.recovery),
         lost: lost(&observed.lost, &observed.events),
-        visible_ms: Some(Percentiles::from_durations(&seen.visible)),
+        visible_ms: (!is_api).then(|| Percentiles::from_durations(&seen.visible)),
         objective: Objective::MONTHLY,
         timeline: observed.events.iter().map(line).collect(),
-        not_tested: Vec::new(),
-        limits: if name.regions() == 1 { LIMITS_OF_REGION } else { LIMITS }.to_owned(),
+        not_tested: is_api.then(|| NO_REVOCATIONS.to_owned()).into_iter().collect(),
+        limits: limits.to_owned(),
         live: None,
     }
 }
@@ -176,7 +224,7 @@ pub(super) fn charts<'a>(report: &'a Report, seen: &'a ClientObservations) -> Ch
         traffic: traffic.collect(),
         seconds: report.seconds,
         faults: faults.collect(),
-        visible: Some(&seen.visible),
+        visible: report.visible_ms.map(|_| seen.visible.as_slice()),
         timeline: None,
     }
 }

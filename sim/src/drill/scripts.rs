@@ -47,7 +47,6 @@ impl Stage<'_> {
         sleep(CALM).await;
         match name {
             Name::LeaderLoss => self.leader_loss().await?,
-            Name::RegionLoss => self.region_loss().await?,
             Name::QuorumLoss => self.quorum_loss().await?,
             Name::NetworkSplit => self.network_split().await?,
             Name::BackupRestore => self.backup_restore().await?,
@@ -62,6 +61,9 @@ impl Stage<'_> {
             Name::Failover => self.failover().await?,
             Name::Clock => self.clock().await?,
             Name::RollingUpgrade => self.rolling_upgrade().await?,
+            Name::RegionLoss | Name::EvacuatedApply | Name::Routine => {
+                return Err(format!("`{}` needs an API", name.text()).into());
+            }
         }
         sleep(REST).await;
         self.judge().await;
@@ -98,26 +100,6 @@ impl Stage<'_> {
         self.observed.recovery = took;
         let bound = failover_bound();
         self.observed.criteria.push(Criterion::at_most("failover_s", longest, bound));
-        Ok(())
-    }
-
-    async fn region_loss(&mut self) -> Result<(), LabError> {
-        // Not the first region, because the other regions introspect its tokens.
-        let lost = self.lab.len() - 1;
-        self.begins(format!("{} is cut off", self.name(lost)));
-        self.lab.wan()?.isolate(lost, true);
-        let (from, length) = (self.now(), self.pace.loss(30, 600));
-        sleep(length).await;
-        let until = self.now();
-        self.observed.controls.push(self.is_cut(lost, from));
-        self.lab.wan()?.isolate(lost, false);
-        self.ends();
-        let back = self.until_acknowledged(lost).await;
-        self.observed.criteria.push(Criterion::at_most("catch_up_s", back, CATCHES_UP));
-        self.observed.recovery.push(back);
-        let elsewhere = |o: &Operation| o.region != lost && o.class == Class::Issue;
-        let share = self.served(from + failover_bound()..until, elsewhere);
-        self.observed.criteria.push(Criterion::at_least("issuance_elsewhere", share, SERVED_MIN));
         Ok(())
     }
 

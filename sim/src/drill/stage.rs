@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     Pace,
     database::Servers,
-    report::{DrillObservations, Event},
+    report::DrillObservations,
     workload::{Clients, Operation, Outcome, STALE_AFTER},
 };
 use crate::lab::{Lab, LabError};
@@ -60,16 +60,11 @@ impl Stage<'_> {
     }
 
     pub(super) fn begins(&mut self, what: String) {
-        eprintln!("{}{:6.1} s: {what}", cleared(), self.now().as_secs_f64());
-        let from = self.now();
-        self.observed.events.push(Event { what, from, until: from });
+        self.observed.begin(self.began.elapsed(), what);
     }
 
     pub(super) fn ends(&mut self) {
-        let now = self.now();
-        if let Some(event) = self.observed.events.last_mut() {
-            event.until = now;
-        }
+        self.observed.end(self.began.elapsed());
     }
 
     pub(super) fn leader(&self) -> Result<usize, LabError> {

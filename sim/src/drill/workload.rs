@@ -35,7 +35,7 @@ const ASK_EVERY: Duration = Duration::from_millis(50);
 /// gives an answer.
 const ASKED_MAX: usize = 100;
 /// The number of a user who sends several requests. All other users send one.
-const RETURNING_USER: u64 = 0xffff_ffff;
+pub(super) const RETURNING_USER: u64 = 0xffff_ffff;
 /// Maximum number of a region's tokens that are kept for introspection and revocation.
 const TOKENS_KEPT: usize = 64;
 /// Time after an acknowledgement from which no region may accept the token: `max_staleness`, and a

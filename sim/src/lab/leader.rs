@@ -19,6 +19,26 @@ impl Lab {
         let nodes = self.nodes();
         poll(|| statuses(&nodes, deposed).find(|(_, status)| leads(status)).map(|(node, _)| node))
     }
+
+    /// Returns the leader if it is in the region of `node`. Otherwise asks it to hand over to that
+    /// region's voter, and fails: the caller asks again.
+    pub(crate) fn move_leader_to(&self, node: usize) -> Result<usize, LabError> {
+        let region = self.name(node);
+        let leader = self.leader(None)?;
+        if self.name(leader) == region {
+            return Ok(leader);
+        }
+        let status = self.node(leader).status()?;
+        let votes_there = |member: &&Value| {
+            member.get("region").is_some_and(|name| name == region)
+                && member.get("voter") == Some(&Value::Bool(true))
+        };
+        let mut members = status.get("nodes").and_then(Value::as_array).into_iter().flatten();
+        let voter = members.find(votes_there).and_then(|voter| voter.get("node")?.as_str());
+        let voter = voter.ok_or_else(|| format!("{region} has no voter"))?;
+        self.node(leader).run(&["node", "drain", "--leadership-only", "--to", voter])?;
+        Err(format!("{} was still the leader", self.name(leader)).into())
+    }
 }
 
 /// Returns the time until another node has detected the loss of the leader `gone`, whose id is

@@ -7,6 +7,7 @@ pub(crate) mod provider;
 pub(crate) mod wan;
 
 use std::{
+    collections::BTreeSet,
     ffi::OsString,
     path::{Path, PathBuf},
     process::Command,
@@ -14,7 +15,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use exequatur_dev::kit::{self, Node, PATIENCE, Process, REGIONS, RegionFile, Slot};
+use exequatur_dev::kit::{self, Authority, Node, PATIENCE, Process, REGIONS, RegionFile, Slot};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -22,7 +23,7 @@ pub(crate) use self::leader::time_election;
 use self::{
     network::{Network, Place},
     provider::Provider,
-    wan::{Quality, Wan},
+    wan::{Quality, RELAYS, Wan},
 };
 use crate::{
     load::{self, request::SecretClient},
@@ -84,9 +85,14 @@ pub(crate) struct Setup {
     pub(crate) links: Links,
     /// `true` if a region can [stand in](STAND_IN) for another.
     pub(crate) stand_in: bool,
+    /// The time after which that happens without an operator.
+    pub(crate) failover_after: Option<Duration>,
+    /// The authority of the certificates with which nodes serve clients. Without one, they use plain HTTP.
+    pub(crate) authority: Option<Arc<Authority>>,
     /// `true` if the regions accept logout tokens and security events.
     pub(crate) signals: bool,
-    /// The URL of an empty PostgreSQL database for the only region.
+    /// The URL of an empty PostgreSQL database for the [main region](Self::main_region). That region
+    /// then runs in the machine's network, like the database.
     pub(crate) database: Option<String>,
     /// `true` if the only region can [get more machines](Lab::add_machines).
     pub(crate) grows: bool,
@@ -104,6 +110,8 @@ pub(crate) struct Setup {
 /// dropped. A node is named by its index, and methods panic if there is no such node.
 pub(crate) struct Lab {
     machines: Vec<Machine>,
+    /// The first node of the [main region](Setup::main_region).
+    main: usize,
     wan: Option<Wan>,
     pub(crate) parties: Parties,
     directory: TempDir,
@@ -132,6 +140,8 @@ impl Default for Setup {
             keys: Keys::default(),
             links: Links::default(),
             stand_in: false,
+            failover_after: None,
+            authority: None,
             signals: false,
             database: None,
             grows: false,
@@ -143,14 +153,27 @@ impl Default for Setup {
     }
 }
 
+impl Setup {
+    /// Returns the region that may have PostgreSQL and several machines: the one with a stand-in, or
+    /// else the first.
+    const fn main_region(&self) -> usize {
+        if self.stand_in { STAND_IN.0 } else { 0 }
+    }
+
+    /// Returns the URL of a region's PostgreSQL database.
+    fn database_of(&self, region: usize) -> Option<&String> {
+        self.database.as_ref().filter(|_| region == self.main_region())
+    }
+}
+
 #[expect(clippy::indexing_slicing, reason = "callers name the nodes of their own setup")]
 impl Lab {
     /// Forms a federation with a build of `exequatur`. Its nodes are not started.
     pub(crate) fn form(program: &Path, setup: &Setup, parties: &Parties) -> Result<Self, LabError> {
         // Networks come first, so that missing privileges are reported at once.
-        let network = |_| match setup.links {
-            Links::Loopback => Ok(Network::default()),
-            Links::Wan(_) => Network::create(),
+        let network = |region| match setup.links {
+            Links::Wan(_) if setup.database_of(region).is_none() => Network::create(),
+            Links::Wan(_) | Links::Loopback => Ok(Network::default()),
         };
         let networks = (0..setup.regions).map(network).collect::<Result<Vec<_>, _>>()?;
         let directory = create_directory(setup.keep_files)?;
@@ -163,7 +186,7 @@ impl Lab {
             Links::Loopback => None,
             Links::Wan(quality) => Some(connect(&machines, quality, &parties.provider)?),
         };
-        Ok(Self { machines, wan, parties: parties.clone(), directory })
+        Ok(Self { machines, main: setup.main_region(), wan, parties: parties.clone(), directory })
     }
 
     /// Starts all nodes, waits until they are ready and have votes, and applies their files.
@@ -177,14 +200,23 @@ impl Lab {
         Ok(kit::approve_all(&self.nodes())?)
     }
 
-    /// Grows the only region, which runs, to three machines with a vote each.
+    /// Grows the main region, which runs, to three machines. The new nodes follow all others.
     pub(crate) async fn add_machines(&mut self) -> Result<(), LabError> {
-        for name in &MACHINES[1..] {
-            let first = self.node(0);
+        for number in 2..=MACHINES.len() {
+            let first = self.node(self.main);
             let ports = RegionFile::new(first.file.region, self.parties.provider.issuer())?;
             let RegionFile { public, operations, peer, .. } = ports;
             let file = RegionFile { public, operations, peer, ..first.file.clone() };
-            let node = Node::new(self.directory.path().join(name), &first.program, file)?;
+            let directory = self.directory().join(format!("{}-{number}", self.name(self.main)));
+            let node = Node::new(directory, &first.program, file)?;
+            if first.file.tls {
+                for name in ["tls.pem", "tls.key"] {
+                    node.write(name, &first.read(name)?)?;
+                }
+            }
+            if let (Some(wan), Some(peer)) = (&self.wan, peer) {
+                wan.add_peer(self.main, &peer.into())?;
+            }
             kit::add_machine(first, &node)?;
             self.machines.push(Machine::new(node, Network::default(), None));
             self.start(self.len() - 1)?;
@@ -193,15 +225,23 @@ impl Lab {
         self.wait_for_votes()
     }
 
-    /// Waits until all nodes vote, and learns their ids.
+    /// Waits until the votes are given out, and learns the ids of the nodes. Each region has one vote,
+    /// or each machine of the only region.
     fn wait_for_votes(&mut self) -> Result<(), LabError> {
-        kit::wait_for_leader(&self.nodes(), self.len())?;
+        let regions: BTreeSet<_> = (0..self.len()).map(|node| self.name(node)).collect();
+        let voters = if regions.len() == 1 { self.len() } else { regions.len() };
+        kit::wait_for_leader(&self.nodes(), voters)?;
         for machine in &mut self.machines {
             let status = machine.node.status()?;
             let id = status.get("node").and_then(|id| id.as_str());
             id.ok_or("`exequatur status` names no node")?.clone_into(&mut machine.id);
         }
         Ok(())
+    }
+
+    /// Returns the directory with the files of all nodes.
+    pub(crate) fn directory(&self) -> &Path {
+        self.directory.path()
     }
 
     /// Returns the number of nodes.
@@ -348,11 +388,12 @@ fn create_nodes(
         }
         if setup.stand_in && number == STAND_IN.0 {
             file.stand_ins = vec![*stand_in];
+            file.failover_after = setup.failover_after;
         }
         if setup.stand_in && number == STAND_IN.1 {
             file.tables += &stand_in_table(home.name);
         }
-        if let Some(url) = &setup.database {
+        if let Some(url) = setup.database_of(number) {
             file.store.clone_from(url);
         }
         if regions.len() == 1 && !setup.grows {
@@ -367,10 +408,20 @@ fn create_nodes(
             Keys::SoftHsm => Some(Slot::create(&node.directory, SLOT_LABEL)?),
             Keys::Slot(slot) => Some(slot.clone()),
         };
+        if let Some(authority) = &setup.authority {
+            certify(authority, node.file.issuer.trim_start_matches("https://"), &node.directory)?;
+            node.file.tls = true;
+        }
         node.write_region_file()?;
         nodes.push(node);
     }
     Ok(nodes)
+}
+
+/// Writes `tls.pem` and `tls.key` for a host. They name the addresses of listeners and relays too,
+/// because no DNS has the host.
+pub(crate) fn certify(authority: &Authority, host: &str, directory: &Path) -> Result<(), LabError> {
+    Ok(authority.issue(&[host, "127.0.0.1", &RELAYS.to_string()])?.write(directory, "tls")?)
 }
 
 /// Starts the relays between the networks of regions, and from each of them to the provider.
@@ -384,7 +435,7 @@ fn connect(
     };
     let peers: Option<Vec<Place>> = machines.iter().map(peer).collect();
     let wan = Wan::start(&peers.ok_or("a lone machine has no links")?, quality)?;
-    for machine in machines {
+    for machine in machines.iter().filter(|machine| machine.network.is_separate()) {
         wan.lead_out(&machine.network, provider.address())?;
     }
     Ok(wan)

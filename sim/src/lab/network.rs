@@ -70,6 +70,11 @@ impl Network {
         Ok(Self(Some(Arc::new(made?))))
     }
 
+    /// Returns whether this is a separate network, and not that of the machine.
+    pub(crate) const fn is_separate(&self) -> bool {
+        self.0.is_some()
+    }
+
     /// Listens inside the network.
     pub(crate) fn listen(&self, address: SocketAddr) -> io::Result<StdListener> {
         let listener = self.within(|| StdListener::bind(address))?;

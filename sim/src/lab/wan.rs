@@ -23,7 +23,7 @@ use tokio::{
 
 use super::network::{Network, Place};
 
-/// A node, and another node that it connects to.
+/// A region, and another region that it connects to.
 type Route = (usize, usize);
 
 /// Round-trip times between five regions, in milliseconds. A smaller federation uses those between
@@ -44,7 +44,7 @@ const ROUND_TRIPS_MS: [((usize, usize), u64); 10] = [
 const PIECES_MAX: usize = 4_096;
 const PIECE_BYTES: usize = 64 * 1_024;
 /// The address at which relays for clients listen. The ports of the usual loopback address belong to nodes.
-const RELAYS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
+pub(super) const RELAYS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 
 /// Bandwidth and loss of the links between regions.
 #[derive(Clone, Copy, Debug)]
@@ -62,6 +62,9 @@ pub(crate) struct Quality {
 pub(crate) struct Wan {
     /// Switches that allow or block traffic from a node to another one.
     gates: BTreeMap<Route, watch::Sender<bool>>,
+    /// The network of each region.
+    networks: Vec<Network>,
+    quality: Option<Quality>,
     runtime: Option<Runtime>,
 }
 
@@ -74,25 +77,33 @@ impl Wan {
             .thread_name("distance")
             .enable_all()
             .build()?;
-        let links = ROUND_TRIPS_MS.into_iter().filter(|((a, b), _)| *a.max(b) < peers.len());
-        let ways = links.flat_map(|((a, b), time)| [((a, b), time), ((b, a), time)]);
-        let gates = ways.clone().map(|(route, _)| (route, watch::Sender::new(true))).collect();
-        let wan = Self { gates, runtime: Some(runtime) };
+        let gates = routes(peers.len()).map(|(route, _)| (route, watch::Sender::new(true)));
+        let networks = peers.iter().map(|peer| peer.network.clone()).collect();
+        let wan = Self { gates: gates.collect(), networks, quality, runtime: Some(runtime) };
+        for (region, peer) in peers.iter().enumerate() {
+            wan.add_peer(region, peer)?;
+        }
+        Ok(wan)
+    }
+
+    /// Starts a relay from each other region to a node of this region.
+    pub(crate) fn add_peer(&self, region: usize, peer: &Place) -> io::Result<()> {
+        let ways = routes(self.networks.len()).filter(|((_, to), _)| *to == region);
         for ((from, to), round_trip) in ways {
-            let gate = |route| wan.gates.get(&route).map(watch::Sender::subscribe);
+            let gate = |route| self.gates.get(&route).map(watch::Sender::subscribe);
             // Each direction loses other pieces.
             let own = |all: Quality| Quality { seed: all.seed ^ (from * 8 + to) as u64, ..all };
             let one_way = Duration::from_millis(round_trip) / 2;
-            let way = LinkDirection { one_way, quality: quality.map(own) };
-            if let (Some(near), Some(far)) = (peers.get(from), peers.get(to))
+            let way = LinkDirection { one_way, quality: self.quality.map(own) };
+            if let Some(near) = self.networks.get(from)
                 && let (Some(there), Some(back)) = (gate((from, to)), gate((to, from)))
-                && let Some(runtime) = &wan.runtime
+                && let Some(runtime) = &self.runtime
             {
-                let listener = near.network.listen(far.address)?;
-                runtime.spawn(relay(listener, far.clone(), way, there, back));
+                let listener = near.listen(peer.address)?;
+                runtime.spawn(relay(listener, peer.clone(), way, there, back));
             }
         }
-        Ok(wan)
+        Ok(())
     }
 
     /// Makes an address in the machine's network reachable from another network, at the same
@@ -150,6 +161,13 @@ impl Drop for Wan {
             runtime.shutdown_background();
         }
     }
+}
+
+/// Returns both directions of each link between this number of regions, with its round trip in
+/// milliseconds.
+fn routes(regions: usize) -> impl Iterator<Item = (Route, u64)> {
+    let links = ROUND_TRIPS_MS.into_iter().filter(move |((a, b), _)| *a.max(b) < regions);
+    links.flat_map(|((a, b), time)| [((a, b), time), ((b, a), time)])
 }
 
 /// `true` while traffic may pass.

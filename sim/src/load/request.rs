@@ -54,6 +54,11 @@ impl SecretClient {
         &self.secret
     }
 
+    /// Returns the value of the header `Authorization`.
+    pub(crate) fn authorization(&self) -> &str {
+        &self.authorization
+    }
+
     /// Returns the hash of the secret, as the server stores it.
     pub(crate) const fn hash(&self) -> &SecretHash {
         &self.hash
@@ -61,7 +66,7 @@ impl SecretClient {
 
     /// Returns a request that exchanges a subject token for a token for `target`.
     pub(crate) fn exchange(&self, target: &Target<'_>, subject_token: &str) -> Vec<u8> {
-        let form = exchange_form(target.resource, subject_token).finish();
+        let form = exchange_body(target.resource, subject_token);
         post(target.host, "/token", Some(&self.authorization), &form)
     }
 
@@ -184,9 +189,18 @@ pub(crate) fn basic(id: &str, secret: &str) -> String {
 
 /// Returns a request for a client's own token (RFC 6749 section 4.4).
 pub(crate) fn client_credentials(target: &Target<'_>, id: &str, secret: &str) -> Vec<u8> {
+    post(target.host, "/token", Some(&basic(id, secret)), &client_credentials_body(target.resource))
+}
+
+/// Returns the form of [`client_credentials`].
+pub(crate) fn client_credentials_body(resource: &str) -> String {
     let mut form = Serializer::new(String::new());
-    form.append_pair("grant_type", "client_credentials").append_pair("resource", target.resource);
-    post(target.host, "/token", Some(&basic(id, secret)), &form.finish())
+    form.append_pair("grant_type", "client_credentials").append_pair("resource", resource).finish()
+}
+
+/// Returns the form of [`SecretClient::exchange`].
+pub(crate) fn exchange_body(resource: &str, subject_token: &str) -> String {
+    exchange_form(resource, subject_token).finish()
 }
 
 fn exchange_form(resource: &str, subject_token: &str) -> Serializer<'static, String> {
