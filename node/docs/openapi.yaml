@@ -244,7 +244,7 @@ paths:
           application/x-www-form-urlencoded:
             schema: {type: object, required: [logout_token], properties: {logout_token: {$ref: "#/components/schemas/Jwt"}}}
       responses:
-        "200": {description: The logout is durable and in force in this region}
+        "200": {description: The logout holds in every region}
         "400": {$ref: "#/components/responses/Refused"}
         "401": {$ref: "#/components/responses/Challenge"}
         "404": {$ref: "#/components/responses/Refused"}
@@ -262,7 +262,7 @@ paths:
         required: true
         content: {application/secevent+jwt: {schema: {$ref: "#/components/schemas/Jwt"}}}
       responses:
-        "202": {description: The event is durable and in force in this region}
+        "202": {description: The event holds in every region}
         "400":
           description: Nothing was done (RFC 8935 section 2.3)
           headers: {Content-Language: {$ref: "#/components/headers/Required"}}
