@@ -45,6 +45,20 @@ pub(crate) enum OriginalImage {
     Undamaged(Image),
 }
 
+impl OriginalImage {
+    /// Returns whether a start that has failed with `error` has made this image too old to be put back.
+    ///
+    /// That is so if the node has accepted the log with the flipped bit, and written to it: its anchor is
+    /// then ahead of the image. A start can also fail before it opens the log, for example because the HSM
+    /// does not sign. That says nothing about the bit, and without the image the disk would stay damaged.
+    pub(crate) fn is_outdated_by(&self, error: &str, has_log_changed: bool) -> bool {
+        // The attempt to repair a log changes it too.
+        let refusals = ["is damaged", "rolled back", "cannot be reached"];
+        let is_refused = refusals.iter().any(|refusal| error.contains(refusal));
+        matches!(self, Self::Undamaged(_)) && has_log_changed && !is_refused
+    }
+}
+
 impl Image {
     /// Copies the durable contents of a disk.
     pub(crate) fn from_disk(disk: &SimulatedDisk) -> io::Result<Self> {
@@ -113,5 +127,21 @@ impl DiskExecutor for SlowWorker {
     fn run(&self, job: Job) {
         // The machine has crashed, and its disk with it.
         let _ = self.0.send(job);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_start_that_fails_before_it_opens_the_log_keeps_the_undamaged_image() {
+        let image = Image { log: Vec::new(), snapshots: Vec::new() };
+        let undamaged = OriginalImage::Undamaged(image.clone());
+        let no_hsm = "the region's identity key cannot sign the node's ticket";
+        assert!(!undamaged.is_outdated_by(no_hsm, false));
+        assert!(undamaged.is_outdated_by(no_hsm, true));
+        assert!(!undamaged.is_outdated_by("the log in `simulated` is damaged", true));
+        assert!(!OriginalImage::Newer(image).is_outdated_by(no_hsm, true));
     }
 }

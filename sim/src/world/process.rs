@@ -43,17 +43,13 @@ pub(super) async fn node(
         Err(error) => error.to_string(),
         Ok(configured) => {
             let machine = SimulatedHost::new(&region, &shared.provider, &shared.wire, seed);
+            let log_before = region.disk.log_bytes();
             match Box::pin(Node::start_on(configured, Arc::new(machine))).await {
                 Err(error) => {
-                    let mut aside = lock(&region.aside);
-                    // After any other error, the node has read the whole log and written to it. The
-                    // flipped bit was not the cause, and the undamaged copy is out of date.
                     let error = error.to_string();
-                    let not_read = ["is damaged", "rolled back", "cannot be reached"];
-                    let reads = !not_read.iter().any(|why| error.contains(why));
-                    if reads && matches!(*aside, Some(OriginalImage::Undamaged(_))) {
-                        *aside = None;
-                    }
+                    lock(&region.aside).take_if(|original| {
+                        original.is_outdated_by(&error, region.disk.log_bytes() != log_before)
+                    });
                     error
                 }
                 Ok(node) => {
