@@ -113,7 +113,7 @@ impl Run {
                 () = &mut stop => return Ok(NextStep::End),
             };
             tracing::info!(
-                public = %node.public_address(),
+                public = node.public_address().map(tracing::field::display),
                 operations = %node.operations_address(),
                 "serving"
             );

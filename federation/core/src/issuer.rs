@@ -1,4 +1,4 @@
-//! Issuer URLs of a region that stands in for another region.
+//! Issuer URLs of a region that stands in for another region, and of a tiebreaker.
 
 use crate::region::RegionId;
 
@@ -17,4 +17,11 @@ pub fn stand_in_issuer(issuer: &str, region: &RegionId) -> String {
 pub fn publisher<'i>(issuer: &'i str, home: Option<&RegionId>) -> &'i str {
     let path = home.map(|home| format!("{STAND_IN_PATH}{home}"));
     path.and_then(|path| issuer.strip_suffix(path.as_str())).unwrap_or(issuer)
+}
+
+/// Returns the issuer URL of the tiebreaker with this name. A tiebreaker issues no tokens, but every
+/// region has an issuer of its own. No such host can exist (RFC 6761 section 6.4).
+#[must_use]
+pub fn tiebreaker_issuer(name: &str) -> String {
+    format!("https://{name}.tiebreaker.invalid")
 }

@@ -30,6 +30,8 @@ pub enum Feature {
     DrillNotices,
     /// A revision can have the table `[roles]`.
     RolesInRevision,
+    /// The federation document can have a tiebreaker, and a revision the key `region.tiebreaker`.
+    Tiebreakers,
     /// A request to evacuate or return another region has an end, can be withdrawn, and can come from a
     /// node instead of an operator. A revision can have `region.failover`.
     AutomaticFailover,
@@ -48,6 +50,7 @@ impl Feature {
             | Self::AutomaticFailover
             | Self::StandInLogouts
             | Self::StandInWithdrawal
+            | Self::Tiebreakers
             | Self::MinimumRevision
             | Self::DrillNotices
             | Self::RolesInRevision => 2,

@@ -53,9 +53,10 @@ pub struct RegionPolicy {
     /// The base URL of the endpoints for clients with certificates (RFC 8705 section 5), or `None`
     /// if no listener requests certificates.
     pub certificate_base: Option<String>,
-    /// The issuers of all regions of the federation, including this one.
+    /// The issuers of all regions of the federation, including this one. Other regions that are
+    /// tiebreakers are left out, so that no token is accepted from them and no user is sent to them.
     pub region_issuers: BTreeMap<RegionId, String>,
-    /// The jurisdictions of the same regions.
+    /// The jurisdictions of all regions, including tiebreakers.
     pub region_jurisdictions: BTreeMap<RegionId, Jurisdiction>,
     /// This region's number in the ledger.
     pub region_number: RegionNumber,
@@ -243,6 +244,12 @@ impl RegionPolicy {
     pub fn resource_by_id(&self, id: &str) -> Option<&Resource> {
         let by_notation = || self.resources.values().find(|r| is_same_resource(&r.id, id));
         self.resources.get(id).or_else(by_notation)
+    }
+
+    /// Returns the regions that can have or receive users, with their numbers: all but tiebreakers.
+    pub fn issuing_regions(&self) -> impl Iterator<Item = (&RegionId, RegionNumber)> {
+        let all = self.region_numbers.iter().map(|(region, number)| (region, *number));
+        all.filter(|(region, _)| self.region_issuers.contains_key(*region))
     }
 
     /// Returns the import rule for the region with this number.

@@ -46,6 +46,12 @@ impl ChangedValue {
 }
 
 impl ConfigValues {
+    /// Returns whether the key with this path has a value or a default.
+    #[must_use]
+    pub fn contains(&self, key: &str) -> bool {
+        self.0.contains_key(key)
+    }
+
     /// Returns the keys whose values differ, in the order of their paths.
     #[must_use]
     pub fn compare(&self, new: &Self) -> Vec<ChangedValue> {

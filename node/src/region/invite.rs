@@ -27,8 +27,12 @@ region. It admits no one: `exequatur approve` does, with the fingerprint of the 
 
 A region that has lost its identity key returns by an invite with its old name.
 
-Example:
-  exequatur region invite us-east --jurisdiction US --issuer https://us-east.id.example.com --users us")]
+Of two regions, one has all votes, and no stand-in can take over from that one. A tiebreaker is a small
+third region that only votes and witnesses. Its invite has no providers and no claim rules.
+
+Examples:
+  exequatur region invite us-east --jurisdiction US --issuer https://us-east.id.example.com --users us
+  exequatur region invite tiebreaker --jurisdiction CH --tiebreaker")]
 pub(crate) struct Invite {
     /// Name of the new region.
     #[arg(value_name = "REGION", value_parser = RegionId::new)]
@@ -37,12 +41,15 @@ pub(crate) struct Invite {
     #[arg(long, value_name = "NAME", value_parser = Jurisdiction::new)]
     jurisdiction: Jurisdiction,
     /// `iss` of the tokens that the region will issue.
-    #[arg(long, value_name = "URL")]
-    issuer: String,
+    #[arg(long, value_name = "URL", required_unless_present = "tiebreaker")]
+    issuer: Option<String>,
     /// Value that users of the region have in the claim for the home region. The default is the
     /// name of the region. The region can join with no other users.
     #[arg(long, value_name = "VALUE")]
     users: Option<String>,
+    /// Invite a region that only votes and witnesses, and has no users.
+    #[arg(long, conflicts_with_all = ["issuer", "users"])]
+    tiebreaker: bool,
     /// File to write the invite to. The default is `REGION.invite`.
     #[arg(long, value_name = "FILE")]
     to: Option<PathBuf>,
@@ -55,11 +62,13 @@ impl Invite {
         let name = self.region.to_string();
         let to = self.to.clone().unwrap_or_else(|| PathBuf::from(format!("{name}.invite")));
         refuse_existing(&to).map_err(with_to)?;
+        let default_users = (!self.tiebreaker).then(|| name.clone());
         let invited = InvitedRegion {
             name: self.region.clone(),
             jurisdiction: self.jurisdiction.clone(),
-            issuer: self.issuer.clone(),
-            users: self.users.clone().unwrap_or_else(|| name.clone()),
+            issuer: self.issuer.clone().unwrap_or_default(),
+            users: self.users.clone().or(default_users).unwrap_or_default(),
+            tiebreaker: self.tiebreaker,
         };
         let frame: String = self.connection.send(&InviteRegion(invited))?.frame;
         let frame = from_base64url(&frame).unwrap_or_default();
@@ -68,8 +77,9 @@ impl Invite {
         let document = FederationDocument::parse(&invitation.federation)?;
         let own = document.regions.iter().find(|(_, it)| it.identity == Some(invitation.identity));
         let here = own.map(|(name, _)| name.as_str()).unwrap_or_default();
-        let has_users =
-            own.is_some_and(|(_, it)| it.profile.users.values().any(|users| *users != Users::All));
+        let has_users = !self.tiebreaker
+            && own
+                .is_some_and(|(_, it)| it.profile.users.values().any(|users| *users != Users::All));
         let (to, fingerprint) = (to.display().to_string(), fingerprint(&invitation.identity));
         let written = json!({
             "region": name,
@@ -82,7 +92,7 @@ impl Invite {
         output.result(&written, |out| {
             writeln!(out, "wrote {to}, which expires in 24 hours")?;
             writeln!(out, "fingerprint of {here}: {fingerprint}")?;
-            if !has_users {
+            if !has_users && !self.tiebreaker {
                 writeln!(out, "no user belongs to {name}, because `home_region` in the file of {here} names no claim.\nto give it users: add the claim, run `exequatur apply`, delete {to}, and invite again")?;
             }
             writeln!(out, "copy the file to {name}, and run there:")?;

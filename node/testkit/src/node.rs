@@ -74,7 +74,7 @@ impl RunningNode {
                         Err(error) => return report.send(Err(error)).unwrap(),
                     };
                     let addresses = (
-                        node.public_address(),
+                        node.public_address().unwrap(),
                         node.operations_address(),
                         node.certified_address(),
                     );

@@ -280,6 +280,7 @@ impl Formation {
             jurisdiction: Jurisdiction::new(next.site.jurisdiction)?,
             issuer: next.site.issuer(),
             users: next.site.name.to_owned(),
+            tiebreaker: false,
         };
         let invite =
             act(recorder, |action| async move { host.invite(&action, &invited).await }).await?;

@@ -390,9 +390,10 @@ impl<'a> Users<'a> {
         // The ledger cannot keep an earlier time for long enough.
         let at = at.max(now.plus(ABROAD_LIFETIME).minus(LOGOUT_LIFETIME_MAX));
         let hours = hours(at, now, ABROAD_LIFETIME).unwrap_or(LOGOUT_HOURS_MAX);
-        let others = policy.region_numbers.values().filter(|reader| **reader != owner);
-        let of = |reader: &RegionNumber| {
-            let targets = keys.digest.in_use().map(|key| target(*reader, key));
+        let others =
+            policy.issuing_regions().map(|(_, reader)| reader).filter(|reader| *reader != owner);
+        let of = |reader: RegionNumber| {
+            let targets = keys.digest.in_use().map(|key| target(reader, key));
             targets.map(|target| self.ended(target, at, hours)).collect::<Vec<_>>()
         };
         others.flat_map(of).collect()

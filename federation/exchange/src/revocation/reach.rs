@@ -21,7 +21,7 @@ pub fn homes(policy: &RegionPolicy, named: &RevocationTarget<'_>) -> BTreeSet<Re
     };
     if party.service {
         match &home.services {
-            ServicesHome::Here => policy.region_numbers.keys().cloned().collect(),
+            ServicesHome::Here => policy.issuing_regions().map(|(home, _)| home.clone()).collect(),
             ServicesHome::Region(region) => BTreeSet::from([region.clone()]),
             ServicesHome::Refuse => BTreeSet::new(),
         }

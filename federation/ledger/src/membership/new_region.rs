@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use exequatur_core::{
     fixed::{Digest, FixedBytes},
+    issuer::tiebreaker_issuer,
     region::RegionNumber,
     time::UnixTime,
 };
@@ -193,6 +194,13 @@ pub fn fingerprint(identity: &IdentityKey) -> String {
 }
 
 impl NewRegion {
+    /// Returns whether the region is invited as a tiebreaker. Its issuer says so, which the invite
+    /// signs, so that the format of invites is the same at every feature level.
+    #[must_use]
+    pub fn is_tiebreaker(&self) -> bool {
+        self.issuer == tiebreaker_issuer(&self.name)
+    }
+
     /// Returns the bytes that the inviting region's identity key signs to approve the region.
     #[must_use]
     pub fn approval_bytes(&self, ledger: LedgerId, expires_at: UnixTime) -> Vec<u8> {

@@ -161,7 +161,8 @@ impl Agreements {
     fn lacks_approval(&self, facts: &ChangeFacts<'_>, change: &DocumentChange) -> bool {
         let document = &facts.compiled.federation;
         let is_own = matches!(change, DocumentChange::Profile(region, _) if region == facts.here());
-        let needs = change.needs_approval(document) || is_own && document.regions.len() > 1;
+        let needs = change.needs_approval_of(document, facts.here())
+            || is_own && document.regions.len() > 1;
         needs && self.decision(change.id(document)) != Some(true)
     }
 
@@ -209,7 +210,7 @@ impl Agreements {
             waits_for: others
                 .clone()
                 .filter(|it| {
-                    change.needs_approval(document) && facts.staged.get(*it) != Some(change)
+                    change.needs_approval_of(document, it) && facts.staged.get(*it) != Some(change)
                 })
                 .cloned()
                 .collect(),

@@ -4,6 +4,7 @@
 //! fingerprints: an operator gets the right one from the new region, and selects the request with it.
 
 use exequatur_core::{
+    issuer::tiebreaker_issuer,
     region::{Jurisdiction, RegionId, RegionNumber},
     time::{Ttl, UnixTime},
 };
@@ -30,10 +31,37 @@ pub struct InvitedRegion {
     pub name: RegionId,
     /// Its jurisdiction.
     pub jurisdiction: Jurisdiction,
-    /// `iss` of the tokens that it issues.
+    /// `iss` of the tokens that it issues. A tiebreaker has none.
+    #[serde(default)]
     pub issuer: String,
-    /// The value that its users have in the claim for the home region.
+    /// The value that its users have in the claim for the home region. A tiebreaker has none.
+    #[serde(default)]
     pub users: String,
+    /// True if it only votes and witnesses. That needs feature level 2.
+    #[serde(default)]
+    pub tiebreaker: bool,
+}
+
+impl InvitedRegion {
+    /// Returns the issuer that the federation document gets for the region.
+    fn checked_issuer(&self) -> Result<String, String> {
+        let Self { name, issuer, users, tiebreaker, .. } = self;
+        let reserved = tiebreaker_issuer(name.as_str());
+        if *tiebreaker {
+            let is_bare = issuer.is_empty() && users.is_empty();
+            let fault = "a tiebreaker has no issuer and no users: leave both out";
+            return is_bare.then_some(reserved).ok_or_else(|| fault.to_owned());
+        }
+        if RemoteUrl::issuer(issuer).is_err() || issuer.ends_with('/') || *issuer == reserved {
+            return Err(format!(
+                "{issuer:?} is not a valid issuer: expected an https URL without a trailing slash"
+            ));
+        }
+        if users.is_empty() {
+            return Err(format!("the users of `{name}` have no value: name one with --users"));
+        }
+        Ok(issuer.clone())
+    }
 }
 
 /// An invite that has not led to an admission.
@@ -103,21 +131,22 @@ impl Agreements {
         facts: &ChangeFacts<'_>,
         invited: &InvitedRegion,
     ) -> Result<NewRegion, String> {
-        let (InvitedRegion { name, jurisdiction, issuer, users }, document) =
-            (invited, &facts.compiled.federation);
+        let InvitedRegion { name, jurisdiction, users, tiebreaker, .. } = invited;
+        let document = &facts.compiled.federation;
         if *name == facts.compiled.policy.region || facts.active.contains(name) {
             return Err(format!(
                 "`{name}` is a region in service: choose another name. If it has lost its keys, run \
                  `exequatur region evacuate {name}` first"
             ));
         }
-        if RemoteUrl::issuer(issuer).is_err() || issuer.ends_with('/') {
+        if *tiebreaker && document.regions.contains_key(name) && !document.is_tiebreaker(name) {
             return Err(format!(
-                "{issuer:?} is not a valid issuer: expected an https URL without a trailing slash"
+                "`{name}` has been a region for users, and cannot become a tiebreaker: choose another name"
             ));
         }
+        let issuer = invited.checked_issuer()?;
         for (other, region) in document.regions.iter().filter(|(other, _)| *other != name) {
-            if region.profile.issuer == *issuer {
+            if region.profile.issuer == issuer {
                 return Err(format!(
                     "the issuer `{issuer}` belongs to `{other}`: choose another one"
                 ));
@@ -130,7 +159,7 @@ impl Agreements {
         }
         let number = self.number_for(facts, name).ok_or("no region number is left")?;
         let (name, jurisdiction) = (name.to_string(), jurisdiction.to_string());
-        Ok(NewRegion { name, number, jurisdiction, issuer: issuer.clone(), users: users.clone() })
+        Ok(NewRegion { name, number, jurisdiction, issuer, users: users.clone() })
     }
 
     /// Returns the number of a region, or else one that neither the document nor an invite has.
@@ -179,6 +208,13 @@ impl Agreements {
         let mut new =
             described.map_err(|_| "this release cannot read the description of the region")?;
         let NewRegion { number, jurisdiction, issuer, .. } = &invite.region;
+        if new.profile.tiebreaker != invite.region.is_tiebreaker() {
+            return Err(format!(
+                "the invite is for {}, but the region file is not: remove the file, and run \
+                 `exequatur init --invite FILE` again",
+                if new.profile.tiebreaker { "a region with users" } else { "a tiebreaker" }
+            ));
+        }
         if (new.profile.jurisdiction.as_str(), &new.profile.issuer) != (jurisdiction, issuer) {
             return Err(format!(
                 "the region file must have the jurisdiction {jurisdiction} and the issuer {issuer} of the invite"

@@ -654,6 +654,7 @@ fn invite_keeps_four_requests_and_a_fingerprint_selects_one() {
         jurisdiction: Jurisdiction::new("BR").unwrap(),
         issuer: format!("https://{name}.id.example"),
         users: users.to_owned(),
+        tiebreaker: false,
     };
     let check =
         |it: &InvitedRegion| world.with_staged(EU, &[], |a, facts| a.check_invite(facts, it));
@@ -704,6 +705,91 @@ fn region_that_returns_keeps_its_users_and_gets_only_the_invited_further_ones() 
         agreements.invite(&name, entry.clone(), until);
         let request = Region::new("us-east", "US", values).request(&entry, until);
         assert_eq!(agreements.receive_request(&compiled, &request).is_ok(), is_kept, "{values}");
+    }
+}
+
+const TIEBREAKER: &str = include_str!("../../../../region-configs/tiebreaker.toml");
+
+impl World {
+    /// The third region is a tiebreaker.
+    fn with_tiebreaker() -> Self {
+        let mut world = Self::new();
+        let text = TIEBREAKER.replace("\"tiebreaker\"", "\"ap-southeast\"");
+        let profile = compiled(&text, None).description.profile;
+        world.document.regions.get_mut(&world.regions[AP].name).unwrap().profile = profile;
+        world.regions[AP].text = text;
+        world
+    }
+
+    /// Returns the errors in a file.
+    fn errors(&self, text: String) -> String {
+        let source = SourceFile { name: "region.toml".to_owned(), text };
+        let found = compile(&source, Some(&self.document), &|_| Ok(JWKS.into())).unwrap_err();
+        found.iter().map(ToString::to_string).collect()
+    }
+}
+
+#[test]
+fn no_file_shares_users_with_a_tiebreaker() {
+    let world = World::with_tiebreaker();
+    let third = world.compiled(AP);
+    assert_eq!((third.settings.listen.public, third.warnings), (None, Vec::new()));
+    let policy = world.compiled(EU).policy;
+    let issuing: Vec<&str> = policy.issuing_regions().map(|(name, _)| name.as_str()).collect();
+    assert_eq!((issuing, policy.region_issuers.len()), (vec!["eu-central", "us-east"], 2));
+
+    let text = &world.regions[EU].text;
+    let reader = "introspect_in = [\"ap-southeast\"]\n[[client]]";
+    for edited in [
+        text.replace("[listen]", "stand_ins = { ap-southeast = \"CH\" }\n[listen]"),
+        text.replace("[[client]]", reader),
+        text.clone() + &TRANSFER.replace("us-east", "ap-southeast"),
+        text.clone() + &IMPORT.replace("eu-central", "ap-southeast"),
+        text.clone() + &STAND_IN.replace("eu-central", "ap-southeast"),
+    ] {
+        let errors = world.errors(edited);
+        assert!(errors.contains("`ap-southeast` is a tiebreaker"), "{errors}");
+    }
+    for (table, key) in [(IMPORT, "import"), (STAND_IN, "stand_in")] {
+        let errors = world.errors(world.regions[AP].text.clone() + table);
+        assert!(errors.contains(&format!("so it has no `{key}`")), "{errors}");
+    }
+}
+
+#[test]
+fn tiebreaker_stages_other_users_without_an_operator() {
+    let world = World::with_tiebreaker();
+    let change = world.users(US, &["us", "ca"]);
+    assert_eq!(world.staged(AP, &[(US, &change)]).as_ref(), Some(&change));
+    assert_eq!(world.staged(EU, &[(US, &change), (AP, &change)]), None);
+    let open = world.with_staged(US, &[], |own, facts| own.open_change(facts, &change));
+    assert_eq!(open.waits_for, BTreeSet::from([world.name(EU)]));
+}
+
+#[test]
+fn invite_decides_whether_a_region_joins_as_a_tiebreaker() {
+    let mut world = World::new();
+    let until = NOW.plus(INVITE_TTL);
+    let compiled = world.compiled(EU);
+    let ordinary = Region::new("tiebreaker", "CH", "ch");
+    let small = Region { text: TIEBREAKER.to_owned(), ..Region::new("tiebreaker", "CH", "") };
+    for tiebreaker in [true, false] {
+        let unless = |text: &str| if tiebreaker { String::new() } else { text.to_owned() };
+        let invited = InvitedRegion {
+            name: small.name.clone(),
+            jurisdiction: Jurisdiction::new("CH").unwrap(),
+            issuer: unless("https://tiebreaker.id.example"),
+            users: unless("ch"),
+            tiebreaker,
+        };
+        let entry = world.with_staged(EU, &[], |own, facts| own.check_invite(facts, &invited));
+        let entry = entry.unwrap();
+        let agreements = &mut world.regions[EU].agreements;
+        agreements.invite(&invited.name, entry.clone(), until);
+        let kept = [&small, &ordinary].map(|region| {
+            agreements.receive_request(&compiled, &region.request(&entry, until)).is_ok()
+        });
+        assert_eq!(kept, [tiebreaker, !tiebreaker]);
     }
 }
 

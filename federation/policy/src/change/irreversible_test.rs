@@ -43,6 +43,7 @@ const REVERSIBLE: &str = "
     limits.rate.per_second proxy proxy.credentials_file proxy.no_proxy proxy.url region
     region.failover region.failover.after
     region.ca region.jurisdiction region.max_rtt_ms region.prefer_leader region.stand_ins
+    region.tiebreaker
     region.witness resource resource.acr resource.algorithm resource.audience
     resource.auth_age_max resource.authorization_details resource.calls resource.calls.scopes
     resource.calls.to resource.claims resource.exchange_as resource.id resource.introspect_as

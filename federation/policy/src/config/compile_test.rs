@@ -181,7 +181,7 @@ fn a_short_file_gets_sensible_defaults() {
     let CompiledConfig { policy, settings, warnings, .. } = compiled("");
     assert_eq!(warnings, []);
     assert_eq!(policy.access_token_ttl, Ttl::from_seconds(300));
-    assert_eq!(settings.listen.public.to_string(), "127.0.0.1:8443");
+    assert_eq!(settings.listen.public.unwrap().to_string(), "127.0.0.1:8443");
     assert_eq!(settings.listen.operations.to_string(), "127.0.0.1:9090");
     assert_eq!(settings.listen.transport, Transport::PlainHttp);
     assert_eq!(settings.keys.algorithm, Algorithm::Es256);

@@ -5,14 +5,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use exequatur_core::region::{Jurisdiction, RegionId, RegionNumber};
+use exequatur_core::{
+    issuer::tiebreaker_issuer,
+    region::{Jurisdiction, RegionId, RegionNumber},
+};
 use exequatur_ledger::STAND_INS_MAX;
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{
-    diagnostic::Report,
+    diagnostic::{Location, Report},
     failover::FailoverTable,
     files::Files,
     key::{At, Key, Map, Required},
@@ -35,8 +38,13 @@ pub(super) struct RegionTable {
     /// The region's jurisdiction. Several regions may have the same.
     pub(super) jurisdiction: Required<String>,
     /// `iss` of every token issued here, exactly: an https URL without query, fragment or trailing
-    /// slash.
-    pub(super) issuer: Required<String>,
+    /// slash. Every region needs it, except a tiebreaker.
+    pub(super) issuer: Key<String>,
+    /// Whether the region only votes and witnesses, so that one of two other regions can take over from
+    /// the other. Its file has no issuer, providers, clients or borders, and needs no public listener.
+    /// `exequatur region invite --tiebreaker` invites one. False by default.
+    // The schema has no default, because a default is part of the digest of every revision.
+    pub(super) tiebreaker: Key<bool>,
     /// The name of the federation that `exequatur init` founds. It never changes, and an invited region
     /// needs none.
     #[schemars(extend("default" = "exequatur"), transform = Scope::Operational)]
@@ -61,6 +69,21 @@ pub(super) struct RegionTable {
     /// Whether a node of this region is preferred as Raft leader.
     #[schemars(extend("default" = false), transform = Scope::Operational)]
     pub(super) prefer_leader: Key<bool>,
+}
+
+impl RegionTable {
+    /// Returns the region's issuer, and reports a missing or invalid one. `at` is the table's location.
+    fn own_issuer(&self, at: &Location, report: &mut Report<'_>) -> Option<String> {
+        if self.tiebreaker.is_true() {
+            return self.name.as_str().map(tiebreaker_issuer);
+        }
+        if !self.issuer.is_set {
+            let hint = "issuer: `iss` of every token issued here, exactly: an https URL without query, \
+                        fragment or trailing slash.";
+            report.error(at, "`issuer` is missing", Some(hint.to_owned()));
+        }
+        region_issuer(self.issuer.text()?, report)
+    }
 }
 
 /// The regions that a file can name.
@@ -99,7 +122,7 @@ impl Federation {
         let here = table.name.text().and_then(|it| parsed(&it, RegionId::new, report));
         let jurisdiction =
             table.jurisdiction.text().and_then(|it| parsed(&it, Jurisdiction::new, report));
-        let issuer = table.issuer.text().and_then(|it| region_issuer(it, report));
+        let issuer = table.own_issuer(&table.location, report);
         let (Some(here), Some(jurisdiction), Some(issuer)) = (here, jurisdiction, issuer) else {
             return federation;
         };
@@ -151,9 +174,20 @@ impl Federation {
         document.regions.get(here).filter(|_| !document.is_alone(here))
     }
 
-    /// Reads the name of a region, and warns if the document lacks it.
+    /// Returns whether the document has a region other than this one as a tiebreaker.
+    pub(super) fn is_other_tiebreaker(&self, region: &RegionId) -> bool {
+        self.here.as_ref() != Some(region)
+            && self.document.as_ref().is_some_and(|document| document.is_tiebreaker(region))
+    }
+
+    /// Reads the name of a region, and warns if the document lacks it. A file names regions only to
+    /// share users with them, so a tiebreaker is an error.
     pub(super) fn region(&self, text: &At<String>, report: &mut Report<'_>) -> Option<RegionId> {
         let region = parsed(text, RegionId::new, report)?;
+        if self.is_other_tiebreaker(&region) {
+            let message = format!("`{region}` is a tiebreaker, which neither has nor gets users");
+            report.error(&text.location, message, Some("name another region".to_owned()));
+        }
         if self.document.is_some() && !self.regions.contains_key(&region) {
             let message =
                 format!("`{region}` is not a region of the federation, so this has no effect");
@@ -181,7 +215,8 @@ impl Federation {
         let here = self.here.as_ref()?;
         let SharedRegion { jurisdiction, issuer } = self.described.clone()?;
         let max_rtt_ms = table.max_rtt_ms.cloned()?;
-        let profile = RegionProfile { jurisdiction, issuer, users, max_rtt_ms, tiebreaker: false };
+        let tiebreaker = table.tiebreaker.is_true();
+        let profile = RegionProfile { jurisdiction, issuer, users, max_rtt_ms, tiebreaker };
         let known = self.document.as_ref().and_then(|document| document.regions.get(here));
         let (number, identity) =
             known.map_or((RegionNumber::FIRST, None), |it| (it.number, it.identity));

@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use super::{
     diagnostic::Report,
-    key::{At, Key, List, Required},
+    key::{At, Key, List, Required, present},
     scalar::{MachineFile, SecretFile},
     settings::{Listen, OperationsHosts, TlsFiles, Transport},
 };
@@ -38,7 +38,8 @@ pub(super) struct ListenTable {
     /// listener through an operator's browser (DNS rebinding). With `operations_public` and without this
     /// key, probes and collectors may use any name, but browsers may not.
     pub(super) operations_hosts: Key<List<String>>,
-    /// Certificate of the public endpoints. Needed unless `plain_http` is set.
+    /// Certificate of the public endpoints. Needed unless `plain_http` is set, or the region is a
+    /// tiebreaker.
     pub(super) tls: Key<TlsTable>,
     /// Serve the public endpoints without TLS, only on loopback: behind a proxy on the same
     /// machine, or for development.
@@ -61,11 +62,19 @@ impl TlsTable {
     }
 }
 
-/// Reads `[listen]`.
-pub(super) fn listen(key: &Key<ListenTable>, report: &mut Report<'_>) -> Option<Listen> {
+/// Reads `[listen]`. A tiebreaker has no clients, so it has a public listener only if the table
+/// describes one.
+pub(super) fn listen(
+    key: &Key<ListenTable>,
+    is_tiebreaker: bool,
+    report: &mut Report<'_>,
+) -> Option<Listen> {
     let table = key.at()?;
+    let of_public = present(&[&*table.public, &*table.mtls, &*table.tls, &*table.plain_http]);
+    let has_public = !is_tiebreaker || !of_public.is_empty();
     let mut read = |key: &Key<String>| address(key.at()?, report);
     let (public, mtls, peer) = (read(&table.public), read(&table.mtls), read(&table.peer));
+    let public = public.filter(|_| has_public);
     let operations = read(&table.operations);
     let admin = read(&table.admin);
     if mtls.is_some_and(|mtls| mtls.port() == 0) {
@@ -82,9 +91,10 @@ pub(super) fn listen(key: &Key<ListenTable>, report: &mut Report<'_>) -> Option<
     check_distinct(&addresses, report);
     check_operations(table, operations, report);
     let operations_hosts = operations_hosts(table, report);
-    let transport = transport(table, public, report);
+    let transport =
+        if has_public { transport(table, public, report) } else { Some(Transport::PlainHttp) };
     Some(Listen {
-        public: public?,
+        public: if has_public { Some(public?) } else { None },
         transport: transport?,
         mtls,
         peer,

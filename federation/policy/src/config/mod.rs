@@ -66,6 +66,7 @@ mod settings;
 mod shared_rules;
 mod stand_in;
 mod tables;
+mod tiebreaker;
 mod transfer;
 mod transit;
 mod transmitter;

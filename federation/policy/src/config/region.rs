@@ -20,7 +20,7 @@ use super::{
     resource, roles,
     settings::{Listen, NodeSettings},
     tables::Tables,
-    transfer, upstream, upstream_ids, workload_checks,
+    tiebreaker, transfer, upstream, upstream_ids, workload_checks,
 };
 use crate::{
     client::{Client, ClientAuth, ClientId},
@@ -59,6 +59,7 @@ pub(super) fn compile(
         .at()
         .and_then(|table| federation.describe(table, users.collect(), files, report));
     check_authority(root, report);
+    tiebreaker::check(root, report);
     let failover_after = failover::after(root, federation, report);
     if root.has_peers() {
         failover::check(root, federation, report);
@@ -73,7 +74,7 @@ pub(super) fn compile(
         if !root.has_peers() {
             references::warn_of_missing_peers(&tables, report);
         }
-        if !root.upstream.is_set {
+        if !root.upstream.is_set && !root.is_tiebreaker() {
             let message = "the region has no `[[upstream]]`, so no token can be exchanged";
             report.warning(&root.location, message, None);
         }
@@ -207,7 +208,7 @@ fn compiled<T, C>(all: &[At<T>], mut compile: impl FnMut(&At<T>) -> Option<C>) -
 }
 
 fn settings(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<(NodeSettings, Ttl)> {
-    let listen = listen::listen(&root.listen, report);
+    let listen = listen::listen(&root.listen, root.is_tiebreaker(), report);
     let keys = node::keys(&root.keys, report);
     let store = node::store(&root.store, report);
     let audit = node::audit(&root.audit, &root.region, report);
@@ -266,6 +267,7 @@ fn policy(
         region_issuers: federation
             .regions
             .iter()
+            .filter(|(id, _)| !federation.is_other_tiebreaker(id))
             .map(|(id, region)| (id.clone(), region.issuer.clone()))
             .collect(),
         region_number: own.number,

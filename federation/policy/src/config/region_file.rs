@@ -113,6 +113,11 @@ impl RegionFile {
         self.listen.at().is_some_and(|listen| listen.peer.is_set)
     }
 
+    /// Returns whether the file is that of a tiebreaker.
+    pub(super) fn is_tiebreaker(&self) -> bool {
+        self.region.get().is_some_and(|region| region.tiebreaker.is_true())
+    }
+
     /// Returns whether the node has a certificate of its region's CA for connections with others.
     pub(super) fn has_node_certificate(&self) -> bool {
         self.cluster.at().is_some_and(|cluster| cluster.tls.is_set)

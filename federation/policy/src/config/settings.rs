@@ -104,8 +104,8 @@ pub struct TlsFiles {
 /// Addresses of the listeners.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listen {
-    /// The address of the public OAuth endpoints.
-    pub public: SocketAddr,
+    /// The address of the public OAuth endpoints. Only a tiebreaker may have none.
+    pub public: Option<SocketAddr>,
     /// The transport of the public endpoints.
     pub transport: Transport,
     /// The address of the same endpoints for clients with certificates (RFC 8705).

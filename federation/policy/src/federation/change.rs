@@ -113,6 +113,11 @@ impl DocumentChange {
         if next == *document {
             return Ok(None);
         }
+        // Its records of users would remain, but reports and erasures ask no tiebreaker.
+        let had_users = document.regions.contains_key(name) && !document.is_tiebreaker(name);
+        if had_users && next.is_tiebreaker(name) {
+            return Err(invalid("been a region for users, and cannot become a tiebreaker"));
+        }
         next.version = document.version.saturating_add(1);
         next.check()?;
         Ok(Some(next))
@@ -129,6 +134,16 @@ impl DocumentChange {
             }
             Self::Roles(..) => false,
         }
+    }
+
+    /// Returns whether an operator of this region must approve the change. A tiebreaker decides about
+    /// who votes and how elections are timed. The users, issuer and jurisdiction of another region do
+    /// not concern it.
+    #[must_use]
+    pub fn needs_approval_of(&self, document: &FederationDocument, region: &RegionId) -> bool {
+        let is_about_users = matches!(self, Self::Profile(name, new) if name != region
+            && document.regions.get(name).is_some_and(|old| new.votes_like(&old.profile)));
+        self.needs_approval(document) && !(is_about_users && document.is_tiebreaker(region))
     }
 
     /// Returns the fingerprint of the identity key that a region joins with.
@@ -151,6 +166,10 @@ impl DocumentChange {
             Self::Admit(_, new) => {
                 let RegionProfile { jurisdiction, issuer, .. } = &new.profile;
                 let mut sentences = vec![match known {
+                    None if new.profile.tiebreaker => format!(
+                        "{name} ({jurisdiction}) joins as a tiebreaker: it votes and witnesses, and \
+                         counts as a region where two must agree"
+                    ),
                     None => format!("{name} ({jurisdiction}) joins with the issuer {issuer}"),
                     Some(_) => format!(
                         "{label} gets another identity key. Its borders and stand-ins need new \
@@ -197,6 +216,11 @@ impl FederationDocument {
 }
 
 impl RegionProfile {
+    /// Returns whether a region takes part in the ledger with this profile as with an earlier one.
+    const fn votes_like(&self, old: &Self) -> bool {
+        self.tiebreaker == old.tiebreaker && self.max_rtt_ms == old.max_rtt_ms
+    }
+
     /// Returns whether this differs from an earlier profile only by fewer users.
     fn narrows(&self, old: &Self) -> bool {
         let has_no_more = self.users.iter().all(|(provider, users)| {
@@ -211,8 +235,13 @@ impl RegionProfile {
         old: Option<&Self>,
         document: &FederationDocument,
     ) -> Vec<String> {
-        let Self { jurisdiction, issuer, users, max_rtt_ms, .. } = self;
+        let Self { jurisdiction, issuer, users, max_rtt_ms, tiebreaker } = self;
         let mut sentences = Vec::new();
+        if !tiebreaker && old.is_some_and(|old| old.tiebreaker) {
+            sentences.push(format!(
+                "{name} is no longer a tiebreaker: it can then get users, borders and stand-ins"
+            ));
+        }
         if let Some(old) = old.map(|it| &it.jurisdiction).filter(|old| *old != jurisdiction) {
             sentences.push(format!(
                 "{name} moves from the jurisdiction {old} to {jurisdiction}. Its borders and \

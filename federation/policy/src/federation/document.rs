@@ -9,6 +9,7 @@ use std::{
 
 use exequatur_core::{
     fixed::{CapacityError, FixedBytes, List},
+    issuer::tiebreaker_issuer,
     region::{Jurisdiction, RegionId, RegionNumber},
 };
 use exequatur_ledger::{
@@ -257,6 +258,12 @@ impl FederationDocument {
             Some("a claim for its users that is no JSON Pointer")
         } else if roles.stand_ins.len() > STAND_INS_MAX || !roles.stand_ins.iter().all(is_other) {
             Some("too many stand-ins, or one that is no other region")
+        } else if profile.tiebreaker != (profile.issuer == tiebreaker_issuer(name.as_str())) {
+            Some("an issuer that does not fit `tiebreaker`")
+        } else if profile.tiebreaker && !(profile.users.is_empty() && roles.stand_ins.is_empty()) {
+            Some("users or stand-ins, although it is a tiebreaker")
+        } else if roles.stand_ins.iter().any(|stand_in| self.is_tiebreaker(stand_in)) {
+            Some("a tiebreaker as its stand-in")
         } else if region.to_json().len() > DESCRIPTION_BYTES_MAX {
             Some("more than 16 KiB of users and certificates")
         } else {

@@ -1,6 +1,9 @@
 //! Changes of the document of the examples.
 
-use exequatur_core::region::{Jurisdiction, RegionId, RegionNumber};
+use exequatur_core::{
+    issuer::tiebreaker_issuer,
+    region::{Jurisdiction, RegionId, RegionNumber},
+};
 
 use super::*;
 use crate::config::tests::federation;
@@ -102,4 +105,72 @@ fn words_are_lines_of_ascii() {
     let change = profile("us-east", |it| drop(it.users.insert("\r".to_owned(), users)));
     let words = change.describe(&federation()).concat();
     assert!(words.contains("us-east gets") && words.bytes().all(|it| (32..127).contains(&it)));
+}
+
+/// Returns the document of the examples with the tiebreaker `third`.
+fn with_tiebreaker() -> FederationDocument {
+    let mut document = federation();
+    let mut third = document.regions[&name("us-east")].clone();
+    third.number = RegionNumber::new(4).unwrap();
+    third.identity = None;
+    third.roles = RegionRoles::default();
+    third.profile.users.clear();
+    third.profile.issuer = tiebreaker_issuer("third");
+    third.profile.tiebreaker = true;
+    document.regions.insert(name("third"), third);
+    FederationDocument::parse(&document.canonical()).unwrap()
+}
+
+#[test]
+fn only_a_document_with_a_tiebreaker_has_the_member() {
+    assert!(!federation().canonical().contains("tiebreaker"));
+    assert_eq!(with_tiebreaker().canonical().matches("\"tiebreaker\":").count(), 1);
+}
+
+#[test]
+fn tiebreaker_gets_no_users_and_no_stand_in_role_without_approval() {
+    let document = with_tiebreaker();
+    let third = name("third");
+    let stand_in = |home: &str, other: &str| {
+        let roles = RegionRoles { stand_ins: [name(other)].into(), ..RegionRoles::default() };
+        DocumentChange::Roles(name(home), roles).apply(&document).unwrap_err().to_string()
+    };
+    assert!(stand_in("us-east", "third").contains("a tiebreaker as its stand-in"));
+    assert!(stand_in("third", "us-east").contains("although it is a tiebreaker"));
+
+    let mut profile = document.regions[&third].profile.clone();
+    profile.users.insert("https://other.example".to_owned(), Users::All);
+    let change = |profile: &RegionProfile| DocumentChange::Profile(third.clone(), profile.clone());
+    assert!(change(&profile).apply(&document).is_err());
+    profile.tiebreaker = false;
+    assert!(change(&profile).apply(&document).is_err(), "it has no issuer");
+    profile.issuer = "https://third.id.example".to_owned();
+    let change = change(&profile);
+    assert!(change.apply(&document).unwrap().is_some());
+    assert!(document.regions.keys().all(|region| change.needs_approval_of(&document, region)));
+    assert!(change.describe(&document).concat().contains("no longer a tiebreaker"));
+}
+
+#[test]
+fn region_for_users_cannot_become_a_tiebreaker() {
+    let change = profile("ap-southeast", |profile| {
+        profile.users.clear();
+        profile.issuer = tiebreaker_issuer("ap-southeast");
+        profile.tiebreaker = true;
+    });
+    let error = change.apply(&federation()).unwrap_err().to_string();
+    assert!(error.contains("cannot become a tiebreaker"), "{error}");
+}
+
+#[test]
+fn tiebreaker_approves_who_votes_and_nothing_about_users() {
+    let document = with_tiebreaker();
+    let needs = |change: DocumentChange| {
+        ["eu-central", "third"].map(|region| change.needs_approval_of(&document, &name(region)))
+    };
+    let users = profile("us-east", |new| drop(new.users.insert("other".into(), Users::All)));
+    assert_eq!(needs(users), [true, false]);
+    assert_eq!(needs(profile("us-east", |new| new.issuer.push('x'))), [true, false]);
+    assert_eq!(needs(profile("us-east", |new| new.max_rtt_ms += 1)), [true, true]);
+    assert_eq!(needs(DocumentChange::Remove(name("us-east"))), [true, true]);
 }

@@ -185,8 +185,25 @@ impl AgreementKeeper {
         self.federation.stage_document(&document).await
     }
 
-    /// Checks that the revision in force compiles with a document.
+    /// Checks that every node can read a document with a tiebreaker.
+    pub(super) fn check_tiebreakers_are_known(&self) -> Result<(), String> {
+        let ledger = self.federation.ledger();
+        if ledger.has_feature(Feature::Tiebreakers) {
+            return Ok(());
+        }
+        Err(format!(
+            "a tiebreaker needs feature level {0}, and level {1} is in force: update every node, and \
+             run `exequatur node raise-level {0}`",
+            Feature::Tiebreakers.level(),
+            ledger.level()
+        ))
+    }
+
+    /// Checks that every node can read a document, and that the revision in force compiles with it.
     pub(super) async fn check_revision(&self, document: &FederationDocument) -> Result<(), String> {
+        if document.regions.values().any(|region| region.profile.tiebreaker) {
+            self.check_tiebreakers_are_known()?;
+        }
         let (configured, document) = (self.configured(), document.clone());
         let compiled = run_blocking(&self.seams.blocking, move || {
             configured.recompile(Some(document)).map(drop)

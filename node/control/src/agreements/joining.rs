@@ -69,6 +69,9 @@ impl AgreementKeeper {
                 )
             });
         }
+        if invited.tiebreaker {
+            self.check_tiebreakers_are_known().map_err(refused)?;
+        }
         self.change(|_, _| Ok(())).await?;
         let view = self.federation_view();
         let region = self.agreements().check_invite(&view.facts(), invited).map_err(refused)?;
@@ -85,8 +88,11 @@ impl AgreementKeeper {
             Ok(())
         });
         let NewRegion { name, jurisdiction, issuer, users, .. } = region;
-        let words =
-            [format!("{name} ({jurisdiction}) with the issuer {issuer} and the users {users:?}")];
+        let words = [if region.is_tiebreaker() {
+            format!("{name} ({jurisdiction}) as a tiebreaker")
+        } else {
+            format!("{name} ({jurisdiction}) with the issuer {issuer} and the users {users:?}")
+        }];
         describe(action, format!("invite of {name}"), &words).await?;
         kept.await?;
         Ok(invite)
@@ -97,6 +103,11 @@ impl AgreementKeeper {
         let known = self.federation.ledger().id().zip(configured.compiled.description.identity);
         let (ledger, identity) =
             known.ok_or_else(|| unchanged("the ledger is not initialized yet"))?;
+        let rules = if region.is_tiebreaker() {
+            String::new()
+        } else {
+            with_users(&shared_rules(&configured.content.region), &region.users)
+        };
         let invitation = RegionInvitation {
             approval: self
                 .sealed
@@ -105,7 +116,7 @@ impl AgreementKeeper {
                 .map_err(unchanged)?,
             identity,
             federation: configured.compiled.federation.canonical(),
-            rules: with_users(&shared_rules(&configured.content.region), &region.users),
+            rules,
             nodes: self.federation.reachable(),
             region,
             expires_at,

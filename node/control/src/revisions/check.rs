@@ -72,7 +72,11 @@ impl Checker {
             compiled.policy.upstreams.values().find_map(|upstream| upstream.level_2_setting);
         let roles = compiled.settings.roles.as_ref().map(|_| "`[roles]`");
         let failover = compiled.policy.failover_after.map(|_| "`region.failover`");
+        // A region that has joined as a tiebreaker may not have the ledger yet.
+        let has_key = compiled.policy.values.contains("region.tiebreaker")
+            && !compiled.federation.is_tiebreaker(&compiled.policy.region);
         let lacking = [
+            (has_key.then_some("`region.tiebreaker`"), Feature::Tiebreakers),
             (failover, Feature::AutomaticFailover),
             (of_upstream, Feature::UpstreamSettings),
             (roles, Feature::RolesInRevision),

@@ -130,7 +130,11 @@ pub(super) fn on_loopback(
     let (theirs, settings) = (theirs.settings, ours.settings);
     let keys = |of| UpstreamFetch { keys: KeyLocation::Url(provider_keys.to_owned()), ..of };
     let settings = NodeSettings {
-        listen: Listen { public, operations: (Ipv4Addr::LOCALHOST, 0).into(), ..settings.listen },
+        listen: Listen {
+            public: Some(public),
+            operations: (Ipv4Addr::LOCALHOST, 0).into(),
+            ..settings.listen
+        },
         keys: Keys {
             algorithm: algorithm.unwrap_or(theirs.keys.algorithm),
             of_resources: theirs.keys.of_resources,

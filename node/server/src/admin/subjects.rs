@@ -191,6 +191,10 @@ impl SubjectService {
                 // Only the second record names the region. What is no region could be a person's id.
                 let number = self.consensus.region_number(&host)?;
                 action.set_target(format!("in {host}"));
+                if self.consensus.is_tiebreaker(number) {
+                    let text = format!("`{host}` is a tiebreaker, which has no records of users");
+                    return Err(AdminError::refused(text));
+                }
                 let pseudonym = guest::pseudonym(facade.pairwise(), &host, &user);
                 self.ask(number, &GuestRequest { pseudonym, query }).await?
             }

@@ -51,8 +51,9 @@ pub enum ListenError {
 
 /// Bound listeners.
 pub(super) struct Listeners<L> {
-    public: L,
-    pub(super) public_address: SocketAddr,
+    /// A tiebreaker may have none.
+    public: Option<L>,
+    pub(super) public_address: Option<SocketAddr>,
     operations: L,
     pub(super) operations_address: SocketAddr,
     operations_hosts: Arc<OperationsHosts>,
@@ -101,7 +102,11 @@ pub(super) async fn bind<M: Machine>(
         }
         _ => None,
     };
-    let (public, public_address) = bound(machine, "public", settings.listen.public).await?;
+    let (public, public_address) = match settings.listen.public {
+        Some(address) => Some(bound(machine, "public", address).await?),
+        None => None,
+    }
+    .unzip();
     let (operations, operations_address) =
         bound(machine, "operations", settings.listen.operations).await?;
     let count = |number| usize::try_from(number).unwrap_or(usize::MAX);
@@ -242,7 +247,15 @@ impl<L: Listener> Listeners<L> {
             }
         };
         let public = async {
-            tokio::join!(public.serve(self.public, stop.clone()), certified);
+            match self.public {
+                Some(listener) => {
+                    public.serve(listener, stop.clone()).await;
+                }
+                None => stop.clone().await,
+            }
+        };
+        let public = async {
+            tokio::join!(public, certified);
             // Health is served until the last request has ended.
             stopping.send_replace(true);
         };

@@ -280,9 +280,9 @@ impl<M: Machine> Node<M> {
         Isolation::new(Arc::clone(view_age), Arc::clone(feed), &self.publisher)
     }
 
-    /// Returns the address of the public endpoints.
+    /// Returns the address of the public endpoints. Only a tiebreaker may have none.
     #[must_use]
-    pub const fn public_address(&self) -> SocketAddr {
+    pub const fn public_address(&self) -> Option<SocketAddr> {
         self.listeners.public_address
     }
 

@@ -3,13 +3,13 @@
 
 use std::{
     fs, io,
-    net::{IpAddr, Ipv4Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket},
     path::{Path, PathBuf},
 };
 
 use exequatur_cluster::identity::read_document;
 use exequatur_ledger::membership::{NewRegion, RegionInvitation, RegionInvite, fingerprint};
-use exequatur_platform::entropy::draw;
+use exequatur_platform::{entropy::draw, net::loopback::free_port};
 use exequatur_policy::{
     client::SecretHash,
     config::{SourceFile, shared_rules},
@@ -41,11 +41,19 @@ const WRITTEN_FROM: &str = "# Written from an invite with the fingerprint ";
 #[derive(Serialize)]
 pub(crate) struct InvitedFile {
     path: PathBuf,
-    client: String,
-    client_secret: String,
+    /// A tiebreaker has no client.
+    #[serde(flatten)]
+    client: Option<ExampleClient>,
     /// The region that has written the invite, and its fingerprint.
     host: String,
     host_fingerprint: String,
+}
+
+/// The client that the file of a region with users begins with.
+#[derive(Serialize)]
+struct ExampleClient {
+    client: String,
+    client_secret: String,
 }
 
 impl New {
@@ -82,9 +90,18 @@ impl InvitedFile {
             let text = "no file was written: no region of the invite's federation has signed the invite. Ask for another with `exequatur region invite`";
             CliError::new(Exit::Local, text)
         })?;
-        let secret = new_secret(seams.entropy.as_ref())?;
-        let hash = SecretHash::compute(draw(seams.entropy.as_ref())?, &secret);
-        let text = region_text(invitation, if system { SYSTEM_STATE } else { "" }, &hash);
+        let state = if system { SYSTEM_STATE } else { "" };
+        let (text, client) = if invitation.region.is_tiebreaker() {
+            let listen = tiebreaker_listen_part(own_address(invitation))
+                .map_err(|error| CliError::unwritten(path, error))?;
+            (tiebreaker_text(invitation, &document, state, &listen), None)
+        } else {
+            let secret = new_secret(seams.entropy.as_ref())?;
+            let hash = SecretHash::compute(draw(seams.entropy.as_ref())?, &secret);
+            let client = gateway_id(&invitation.region.name);
+            let client = ExampleClient { client, client_secret: secret.to_string() };
+            (region_text(invitation, state, &hash), Some(client))
+        };
         let region = SourceFile { name: path.display().to_string(), text: text.clone() };
         compile(Files::new(path.to_owned()).sources(region, None)).map_err(|error| {
             CliError::new(Exit::Local, format_args!("no file was written: {error}"))
@@ -94,8 +111,7 @@ impl InvitedFile {
         written.map_err(|error| CliError::unwritten(path, error))?;
         Ok(Self {
             path: path.to_owned(),
-            client: gateway_id(&invitation.region.name),
-            client_secret: secret.to_string(),
+            client,
             host: host.to_string(),
             host_fingerprint: fingerprint(&invitation.identity),
         })
@@ -103,8 +119,9 @@ impl InvitedFile {
 
     pub(crate) fn write_text(&self, out: &mut dyn io::Write) -> io::Result<()> {
         writeln!(out, "wrote {}", self.path.display())?;
-        writeln!(out, "the client `{}` has this secret; it is shown only once:", self.client)?;
-        writeln!(out, "  {}", self.client_secret)
+        let Some(ExampleClient { client, client_secret }) = &self.client else { return Ok(()) };
+        writeln!(out, "the client `{client}` has this secret; it is shown only once:")?;
+        writeln!(out, "  {client_secret}")
     }
 }
 
@@ -173,6 +190,87 @@ url = "sqlite:{state}region.db"
     )
 }
 
+/// Returns the text of a tiebreaker's `region.toml`. It has the federation's longest round trip, so that
+/// the new region changes the timing of no other.
+fn tiebreaker_text(
+    invitation: &RegionInvitation,
+    document: &FederationDocument,
+    state: &'static str,
+    listen: &str,
+) -> String {
+    let max_rtt_ms = document.timing().max_rtt.as_millis();
+    let name = toml_text(&invitation.region.name);
+    let jurisdiction = toml_text(&invitation.region.jurisdiction);
+    let host_fingerprint = fingerprint(&invitation.identity);
+    format!(
+        r#"# A tiebreaker: a region that only votes and witnesses. `exequatur config explain KEY` explains a key.
+# Paths are relative to this file's directory.
+{WRITTEN_FROM}{host_fingerprint}
+
+[region]
+name         = {name}
+jurisdiction = {jurisdiction}
+tiebreaker   = true
+max_rtt_ms   = {max_rtt_ms:<33} # raise it if another region is further away
+{listen}
+[keys]
+provider = "software"
+software = {{ file = "{state}keys.sealed", passphrase_file = "{state}passphrase" }}
+
+[store]
+url = "sqlite:{state}region.db"
+"#
+    )
+}
+
+/// Returns the IP address from which this machine reaches the nodes in an invite. An ordinary region
+/// takes its address from its issuer, but a tiebreaker has none.
+fn own_address(invitation: &RegionInvitation) -> Option<IpAddr> {
+    let nodes = invitation.nodes.iter().map(|known| known.node.address.to_socket_addrs());
+    nodes.flatten().flatten().find_map(|node| {
+        let any: IpAddr = if node.is_ipv4() {
+            Ipv4Addr::UNSPECIFIED.into()
+        } else {
+            Ipv6Addr::UNSPECIFIED.into()
+        };
+        // This only selects a route: no packet is sent.
+        let socket = UdpSocket::bind((any, 0)).ok()?;
+        socket.connect(node).and_then(|()| socket.local_addr()).ok().map(|own| own.ip())
+    })
+}
+
+/// Returns the tables for the listeners of a tiebreaker that has this address.
+///
+/// # Errors
+/// The other regions are on this machine, and no port is free.
+fn tiebreaker_listen_part(own: Option<IpAddr>) -> io::Result<String> {
+    if own.is_some_and(|own| own.is_loopback()) {
+        let operations = free_port()?;
+        let peer = free_port()?;
+        return Ok(format!(
+            r#"
+[listen]                                         # for development on this machine
+operations = "{operations}"
+peer       = "{peer}"
+"#
+        ));
+    }
+    let any = if own.is_some_and(|own| own.is_ipv6()) { "[::]" } else { "0.0.0.0" };
+    let (address, mark) = match own {
+        Some(own) => (SocketAddr::new(own, 8445).to_string(), ""),
+        None => ("tiebreaker.example:8445".to_owned(), "CHANGE: "),
+    };
+    Ok(format!(
+        r#"
+[listen]
+peer = "{any}:8445"                            # only for the nodes of the federation
+
+[cluster]
+address = "{address}" # {mark}where other regions reach this machine
+"#
+    ))
+}
+
 /// Returns the id of the example client. It differs from those of other regions.
 fn gateway_id(region: &str) -> String {
     format!("{region}-gateway")
@@ -212,4 +310,20 @@ address = {} # CHANGE: where other regions reach this machine
 "#,
         toml_text(&format!("{host}:8445"))
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tiebreaker_is_reached_at_its_own_address_or_gets_a_placeholder() {
+        let part = |own: &str| tiebreaker_listen_part(own.parse().ok()).unwrap();
+        let routed = part("192.0.2.7");
+        assert!(routed.contains("address = \"192.0.2.7:8445\" # where"), "{routed}");
+        let six = part("2001:db8::7");
+        assert!(six.contains("\"[::]:8445\"") && six.contains("\"[2001:db8::7]:8445\""), "{six}");
+        assert!(part("unknown").contains("# CHANGE: "));
+        assert!(part("127.0.0.1").contains("peer       = \"127.0.0.1:"));
+    }
 }

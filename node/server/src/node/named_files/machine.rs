@@ -49,7 +49,7 @@ pub async fn check_machine(
         ));
     }
     let Listen { public, mtls, peer, admin, operations, .. } = settings.listen;
-    let public = [("public", Some(public)), ("mtls", mtls), ("operations", Some(operations))];
+    let public = [("public", public), ("mtls", mtls), ("operations", Some(operations))];
     for (key, address) in public.into_iter().chain([("peer", peer), ("admin", admin)]) {
         // The node itself may have the port.
         if let Some(address) = address
