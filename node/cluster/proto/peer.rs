@@ -248,11 +248,20 @@ pub struct ControlRequest {
     #[prost(fixed64, optional, tag = "1")]
     pub to: ::core::option::Option<u64>,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckVoterRequest {
+    /// True if the voter is to try which members it reaches now.
+    #[prost(bool, tag = "1")]
+    pub asks_reached: bool,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CheckVoterResponse {
     /// Why it could not, for the operator.
     #[prost(string, optional, tag = "1")]
     pub problem: ::core::option::Option<::prost::alloc::string::String>,
+    /// The members that have answered it, and itself. Empty if it was not asked, or has a problem.
+    #[prost(fixed64, repeated, tag = "2")]
+    pub reached: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CheckMembersResponse {
@@ -778,7 +787,7 @@ pub mod peer_client {
         /// The leader asks a voter whether it follows, and could lead.
         pub async fn check_voter(
             &mut self,
-            request: impl tonic::IntoRequest<super::Empty>,
+            request: impl tonic::IntoRequest<super::CheckVoterRequest>,
         ) -> std::result::Result<
             tonic::Response<super::CheckVoterResponse>,
             tonic::Status,
@@ -1016,7 +1025,7 @@ pub mod peer_server {
         /// The leader asks a voter whether it follows, and could lead.
         async fn check_voter(
             &self,
-            request: tonic::Request<super::Empty>,
+            request: tonic::Request<super::CheckVoterRequest>,
         ) -> std::result::Result<
             tonic::Response<super::CheckVoterResponse>,
             tonic::Status,
@@ -1486,7 +1495,7 @@ pub mod peer_server {
                 "/exequatur.peer.v1.Peer/CheckVoter" => {
                     #[allow(non_camel_case_types)]
                     struct CheckVoterSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::Empty>
+                    impl<T: Peer> tonic::server::UnaryService<super::CheckVoterRequest>
                     for CheckVoterSvc<T> {
                         type Response = super::CheckVoterResponse;
                         type Future = BoxFuture<
@@ -1495,7 +1504,7 @@ pub mod peer_server {
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<super::Empty>,
+                            request: tonic::Request<super::CheckVoterRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {

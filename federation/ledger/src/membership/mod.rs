@@ -5,6 +5,7 @@
 mod epoch;
 mod hello;
 mod judgement;
+pub mod leadership;
 mod loss;
 mod new_region;
 mod node;

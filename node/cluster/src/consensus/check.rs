@@ -75,7 +75,7 @@ impl Consensus {
         if node == self.own.node {
             return Some(self.own_problem(node));
         }
-        self.elsewhere.check_voter(node, self.answer_max()).await
+        Some(self.elsewhere.check_voter(node, false, self.answer_max()).await?.problem)
     }
 
     /// Returns the problem of a machine. `answer` is that of a voter, if it gave one.
@@ -121,15 +121,16 @@ impl Consensus {
     ) -> Result<NodeId, ControlError> {
         let mut error = ControlError::NoQuorum;
         while let Some(node) = self.successor(&candidates) {
-            let answer = self.elsewhere.check_voter(node, self.timing.heartbeat.saturating_mul(2));
-            let Some(problem) = answer.await.flatten() else { return Ok(node) };
+            let limit = self.timing.heartbeat.saturating_mul(2);
+            let answer = self.elsewhere.check_voter(node, false, limit).await;
+            let Some(problem) = answer.and_then(|answer| answer.problem) else { return Ok(node) };
             error = ControlError::VoterRules(format!("node {node} cannot lead: {problem}"));
             candidates.remove(&node);
         }
         Err(error)
     }
 
-    fn answer_max(&self) -> Duration {
+    pub(super) fn answer_max(&self) -> Duration {
         self.timing.silence_max().max(ANSWER_MIN)
     }
 }

@@ -29,7 +29,7 @@ use tokio::{
 use super::{
     AgreeRequest, AgreeResponder, AgreeResponse, FederationMap, GossipCall, LeaderContact,
     LogStore, MembersCheck, ProbeReply, Raft, RaftId, ReadIndexError, Snapshots, StandInAnswer,
-    StandInQuestion, StandInResponder, SubjectResponder,
+    StandInQuestion, StandInResponder, SubjectResponder, VoterAnswer,
     check::CheckFuture,
     control::{ActionFuture, ControlError},
     gossip::GossipFuture,
@@ -92,8 +92,13 @@ pub(super) trait RemoteNodes: Send + Sync {
     fn probe(&self, leader: NodeId, state: Option<StateDigest>, limit: Duration)
     -> ProbeFuture<'_>;
 
-    /// Asks a voter for its problem.
-    fn check_voter(&self, node: NodeId, limit: Duration) -> CheckFuture<'_, Option<String>>;
+    /// Asks a voter for its problem, and with `asks_reached` for the members that it reaches.
+    fn check_voter(
+        &self,
+        node: NodeId,
+        asks_reached: bool,
+        limit: Duration,
+    ) -> CheckFuture<'_, VoterAnswer>;
 
     /// Asks the leader to check the members.
     fn check_members(&self, leader: NodeId, limit: Duration) -> CheckFuture<'_, MembersCheck>;
@@ -330,8 +335,7 @@ impl Consensus {
         Err(ControlError::NoQuorum)
     }
 
-    /// Returns the other voter with the most recent log. Among equals, a preferred voter is
-    /// selected.
+    /// Returns the other voter with the most recent log. Among equals, the rank of the region decides.
     pub(super) fn successor(&self, voters: &BTreeSet<NodeId>) -> Option<NodeId> {
         let metrics = self.raft.data_metrics().borrow_watched().clone();
         let matched = |node: &NodeId| {
@@ -339,14 +343,7 @@ impl Consensus {
             Some(id.index)
         };
         let others = voters.iter().copied().filter(|node| *node != self.own.node);
-        others.max_by_key(|node| (matched(node), self.is_preferred(*node)))
-    }
-
-    /// Returns whether a node is in a region that prefers to lead.
-    pub(super) fn is_preferred(&self, node: NodeId) -> bool {
-        let view = self.view();
-        let region = view.ledger.member(node).and_then(|row| self.map.regions.find(row.region));
-        region.is_some_and(|(_, region)| region.prefer_leader)
+        others.max_by_key(|node| (matched(node), self.rank(*node)))
     }
 
     /// Creates a snapshot if one is due, and purges the log entries that the second newest snapshot

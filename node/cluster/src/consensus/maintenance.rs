@@ -1,6 +1,6 @@
 //! Background tasks of consensus: writes the first entry, keeps the members in line with the
-//! ledger, reports the time of an idle region, triggers snapshots, and moves leadership to preferred
-//! nodes and away from nodes that no longer vote or whose disk is full. None of these tasks waits for
+//! ledger, reports the time of an idle region, triggers snapshots, and moves leadership to better
+//! placed nodes and away from nodes that no longer vote or whose disk is full. None of these tasks waits for
 //! another one, because without a quorum some never end.
 
 use std::{sync::Arc, time::Duration};
@@ -16,7 +16,7 @@ use tokio::{
     time::{Instant, sleep_until, timeout_at},
 };
 
-use super::{Answer, Consensus, RaftId, control::ControlError, leader::wait_for_leader_change};
+use super::{Answer, Consensus, RaftId, leader::wait_for_leader_change};
 
 /// The interval of the maintenance tasks while entries are applied. It is much shorter than an
 /// election.
@@ -28,8 +28,6 @@ const QUIET_MAX: Ttl = Ttl::from_seconds(10);
 /// The time for which a leader's clock may disagree with those of the other regions. A new leader
 /// receives their times much earlier.
 const APART_MAX: Duration = Duration::from_secs(10);
-/// The interval at which a leader outside of the preferred regions looks for a successor in one.
-const PREFERENCE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The part of the node that reports a wrong clock.
 const CLOCK: &str = "clock";
@@ -50,6 +48,7 @@ impl Maintenance {
             self.keep_members(),
             self.report_time(),
             self.keep_log_short(),
+            self.replace_unfit_leader(),
             self.place_leader(),
             self.watch_disk(),
             self.arrange_voters(),
@@ -91,19 +90,15 @@ impl Maintenance {
         }
     }
 
-    async fn place_leader(&self) {
+    async fn replace_unfit_leader(&self) {
         let mut applied = self.consensus.shared.applied();
-        let (mut in_step, mut preferred) = (Instant::now(), Instant::now());
+        let mut in_step = Instant::now();
         loop {
             self.hand_over_without_a_vote().await;
             if !self.consensus.leads() || self.is_in_step() {
                 in_step = Instant::now();
             } else if in_step.elapsed() > APART_MAX {
                 self.hand_over_with_a_wrong_clock().await;
-            }
-            if preferred.elapsed() >= PREFERENCE_INTERVAL {
-                self.prefer().await;
-                preferred = Instant::now();
             }
             next_look(&mut applied).await;
         }
@@ -246,34 +241,6 @@ impl Maintenance {
             Err(error) => tracing::debug!(%error, "the region failed to report its time"),
         }
     }
-
-    async fn prefer(&self) {
-        let consensus = &self.consensus;
-        let mut preferred = consensus.members.voters().unwrap_or_default();
-        preferred.retain(|node| consensus.is_preferred(*node));
-        if !consensus.leads() || preferred.contains(&consensus.own.node) {
-            return;
-        }
-        let metrics = consensus.raft.data_metrics().borrow_watched().clone();
-        let last = metrics.last_log.map(|id| id.index);
-        let current = |node: &&NodeId| {
-            let matched = metrics
-                .replication
-                .as_ref()
-                .and_then(|all| all.get(&RaftId(**node)))
-                .and_then(Option::as_ref);
-            matched.map(|id| id.index) == last
-        };
-        let ledger = consensus.ledger();
-        let mut current = preferred.iter().filter(current);
-        if let Some(successor) = current.find(|node| is_time_confirmed(&ledger, **node)) {
-            match consensus.hand_over(Some(*successor)).await {
-                Ok(()) => tracing::info!(%successor, "leadership moved to a preferred node"),
-                Err(ControlError::NotLeader { .. }) => {}
-                Err(error) => tracing::info!(%error, "leadership was not moved"),
-            }
-        }
-    }
 }
 
 /// Returns a sentence if the leader has refused a proposal because of its time.
@@ -294,7 +261,7 @@ async fn next_look(applied: &mut watch::Receiver<Option<LogId>>) {
 }
 
 /// Returns whether another region has reported the same time as the node's region.
-fn is_time_confirmed(ledger: &Ledger, node: NodeId) -> bool {
+pub(super) fn is_time_confirmed(ledger: &Ledger, node: NodeId) -> bool {
     ledger.member(node).is_some_and(|row| ledger.is_time_confirmed(row.region))
 }
 

@@ -25,6 +25,7 @@ mod log_store;
 mod maintenance;
 mod members;
 mod network;
+mod placement;
 mod policies;
 mod problems;
 mod proposer;
@@ -47,7 +48,7 @@ pub use contact::{Election, LeaderContact};
 pub use convert::{
     ENTRIES_MAX, ForwardResponse, GatewayVerdicts, GossipAnswer, GossipCall, MemberCheck,
     MembersCheck, PeerHealth, ProbeConfirmation, ProbeReply, ServedClient, StandInAnswer,
-    StandInQuestion,
+    StandInQuestion, VoterAnswer,
 };
 pub use disk::{
     DataDirectory, DiskExecutor, DiskThread, Job, LogBytes, LogDisk, SnapshotBytes, SnapshotDisk,

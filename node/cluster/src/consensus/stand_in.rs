@@ -106,7 +106,7 @@ impl Consensus {
     pub async fn is_answering(&self, region: RegionNumber, limit: Duration) -> bool {
         let nodes = self.region_nodes(region).into_iter();
         let mut answers: FuturesUnordered<_> =
-            nodes.map(|node| self.elsewhere.check_voter(node, limit)).collect();
+            nodes.map(|node| self.elsewhere.check_voter(node, false, limit)).collect();
         while let Some(answer) = answers.next().await {
             if answer.is_some() {
                 return true;

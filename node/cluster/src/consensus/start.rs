@@ -22,7 +22,7 @@ use super::{
     AgreeRequest, AgreeResponse, Consensus, ENTRIES_MAX, FederationMap, ForwardResponse, Forwarder,
     GossipAnswer, GossipCall, LeaderContact, MembersCheck, Network, OutdatedProgram, Parts,
     PeerCalls, PeerService, ProbeReply, Raft, RaftId, RaftMember, ReadSnapshot, RequestHandler,
-    Snapshots, StandInAnswer, StandInQuestion, TypeConfig,
+    Snapshots, StandInAnswer, StandInQuestion, TypeConfig, VoterAnswer,
     check::CheckFuture,
     control::{ActionFuture, ControlError},
     convert::from_log_id,
@@ -140,8 +140,12 @@ impl RequestHandler for LeaderService {
         self.0.hand_over_from_here(to).await
     }
 
-    fn check_voter(&self, from: CertifiedNode) -> Option<String> {
-        self.0.own_problem(from.node)
+    async fn check_voter(&self, from: CertifiedNode, asks_reached: bool) -> VoterAnswer {
+        let problem = self.0.own_problem(from.node);
+        // Any node but this node's leader gets a problem, so no other one can make it call all members.
+        let tries = asks_reached && problem.is_none();
+        let reached = if tries { Some(self.0.reached_members().await) } else { None };
+        VoterAnswer { problem, reached }
     }
 
     async fn check_members(&self) -> Option<MembersCheck> {
@@ -188,8 +192,13 @@ impl<C: PeerConnector> RemoteNodes for (Forwarder<C>, Duration) {
         Box::pin(async move { self.0.probe(leader, state.as_ref(), limit).await })
     }
 
-    fn check_voter(&self, node: NodeId, limit: Duration) -> CheckFuture<'_, Option<String>> {
-        Box::pin(self.0.check_voter(node, limit))
+    fn check_voter(
+        &self,
+        node: NodeId,
+        asks_reached: bool,
+        limit: Duration,
+    ) -> CheckFuture<'_, VoterAnswer> {
+        Box::pin(self.0.check_voter(node, asks_reached, limit))
     }
 
     fn check_members(&self, leader: NodeId, limit: Duration) -> CheckFuture<'_, MembersCheck> {

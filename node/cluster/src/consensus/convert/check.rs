@@ -28,6 +28,29 @@ pub struct MemberCheck {
     pub problem: Option<String>,
 }
 
+/// A voter's answer to the leader.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct VoterAnswer {
+    /// The reason why the voter does not follow, or could not lead.
+    pub problem: Option<String>,
+    /// The members that have just answered the voter, and itself, if the leader has asked for them. A
+    /// node of 0.2.0 does not tell them.
+    pub reached: Option<BTreeSet<NodeId>>,
+}
+
+/// Encodes a voter's answer.
+pub(crate) fn wire_voter_answer(answer: VoterAnswer) -> proto::CheckVoterResponse {
+    let reached = answer.reached.into_iter().flatten().map(NodeId::bits).collect();
+    proto::CheckVoterResponse { problem: answer.problem, reached }
+}
+
+/// Decodes a voter's answer.
+pub(crate) fn read_voter_answer(message: proto::CheckVoterResponse) -> VoterAnswer {
+    let nodes = message.reached.into_iter().take(NODES_MAX);
+    let reached: BTreeSet<NodeId> = nodes.filter_map(NodeId::new).collect();
+    VoterAnswer { problem: message.problem, reached: (!reached.is_empty()).then_some(reached) }
+}
+
 impl MembersCheck {
     /// Returns the voters.
     pub(crate) fn voters(&self) -> BTreeSet<NodeId> {

@@ -30,8 +30,8 @@ pub(crate) use append::{
     wire_append, wire_append_result,
 };
 pub(crate) use ballot::{read_ballot, read_ballot_answer, wire_ballot, wire_ballot_answer};
-pub use check::{MemberCheck, MembersCheck};
-pub(crate) use check::{read_check, wire_check};
+pub use check::{MemberCheck, MembersCheck, VoterAnswer};
+pub(crate) use check::{read_check, read_voter_answer, wire_check, wire_voter_answer};
 pub(crate) use control::{read_done, read_successor, wire_done, wire_successor};
 pub(crate) use entry::{from_entry, to_entry};
 pub use forward::ForwardResponse;

@@ -12,13 +12,14 @@ use super::lane::{CallError, Lanes, Purpose};
 use crate::{
     consensus::{
         AgreeRequest, AgreeResponse, GossipAnswer, GossipCall, MembersCheck, ProbeReply,
-        ReadIndexError, StandInAnswer, StandInQuestion,
+        ReadIndexError, StandInAnswer, StandInQuestion, VoterAnswer,
         control::ControlError,
         convert::{
             ForwardResponse,
-            proto::{Empty, SubjectMessage, peer_client::PeerClient},
+            proto::{CheckVoterRequest, Empty, SubjectMessage, peer_client::PeerClient},
             read_check, read_done, read_forwarded, read_gossip_answer, read_probed, read_stand_in,
-            wire_gossip, wire_probe, wire_proposals, wire_question, wire_successor,
+            read_voter_answer, wire_gossip, wire_probe, wire_proposals, wire_question,
+            wire_successor,
         },
     },
     peer::transport::PeerConnector,
@@ -119,15 +120,18 @@ impl<C: PeerConnector> Forwarder<C> {
     }
 
     /// Asks a voter for the reason why it does not follow this leader or could not lead, and waits at
-    /// most `limit`. Returns `None` if the voter does not answer.
+    /// most `limit`. With `asks_reached`, it also tries which members it reaches. Returns `None` if the
+    /// voter does not answer.
     pub(crate) async fn check_voter(
         &self,
         node: NodeId,
+        asks_reached: bool,
         limit: Duration,
-    ) -> Option<Option<String>> {
+    ) -> Option<VoterAnswer> {
+        let message = CheckVoterRequest { asks_reached };
         let lane = self.lanes.lane(node, Purpose::Forward);
-        let answer = lane.call(limit, async |mut client| client.check_voter(Empty {}).await).await;
-        answer.ok().map(|answer| answer.problem)
+        let answer = lane.call(limit, async |mut client| client.check_voter(message).await).await;
+        answer.ok().map(read_voter_answer)
     }
 
     /// Asks the presumed leader to check the members, and waits at most `limit`. Returns `None` if it

@@ -32,7 +32,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{
     GossipAnswer, GossipCall, LeaderContact, MembersCheck, ProbeReply, SnapshotFile, Snapshots,
-    StandInAnswer, StandInQuestion, TypeConfig,
+    StandInAnswer, StandInQuestion, TypeConfig, VoterAnswer,
     control::ControlError,
     convert::{
         ForwardResponse, WireError, last_appended,
@@ -40,7 +40,7 @@ use super::{
         read_append, read_ballot, read_gossip, read_probe, read_proposals, read_question,
         read_successor, read_transfer, to_stream_result, wire_append_result, wire_ballot_answer,
         wire_check, wire_done, wire_forwarded, wire_gossip_answer, wire_probed, wire_stand_in,
-        wire_transfer_answer,
+        wire_transfer_answer, wire_voter_answer,
     },
 };
 use crate::peer::{LocalPeerState, limits::MESSAGE_BYTES_MAX};
@@ -80,9 +80,14 @@ pub trait RequestHandler: Send + Sync + 'static {
         to: Option<NodeId>,
     ) -> impl Future<Output = Result<(), ControlError>> + Send;
 
-    /// Returns the reason why this node does not follow the leader `from`, or could not lead.
-    fn check_voter(&self, _from: CertifiedNode) -> Option<String> {
-        None
+    /// Returns the reason why this node does not follow the leader `from`, or could not lead. With
+    /// `asks_reached`, it also tries which members it reaches.
+    fn check_voter(
+        &self,
+        _from: CertifiedNode,
+        _asks_reached: bool,
+    ) -> impl Future<Output = VoterAnswer> + Send {
+        std::future::ready(VoterAnswer::default())
     }
 
     /// Checks the members now. Returns `None` unless this node leads.
@@ -378,10 +383,11 @@ where
 
     async fn check_voter(
         &self,
-        request: Request<proto::Empty>,
+        request: Request<proto::CheckVoterRequest>,
     ) -> Result<Response<proto::CheckVoterResponse>, Status> {
         let from = self.gate.member(&request)?;
-        Ok(Response::new(proto::CheckVoterResponse { problem: self.leader.check_voter(from) }))
+        let answer = self.leader.check_voter(from, request.get_ref().asks_reached).await;
+        Ok(Response::new(wire_voter_answer(answer)))
     }
 
     async fn check_members(
