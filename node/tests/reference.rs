@@ -14,7 +14,7 @@ use exequatur_cli::Cli;
 use exequatur_policy::config::{KeyDoc, keys};
 
 /// Guides to commands: the command, and the address of the guide from `node/docs`.
-const GUIDES: [(&str, &str); 20] = [
+const GUIDES: [(&str, &str); 21] = [
     ("exequatur apply", "changes.md#change-the-configuration"),
     ("exequatur plan", "changes.md#change-the-configuration"),
     ("exequatur config", "changes.md#change-the-configuration"),
@@ -28,6 +28,7 @@ const GUIDES: [(&str, &str); 20] = [
     ("exequatur drill", "drills.md#drills-with-real-clients"),
     ("exequatur keys", "key-custody.md#custody-of-keys"),
     ("exequatur region", "federation-setup.md#add-a-region"),
+    ("exequatur region move-votes", "federation-setup.md#choose-which-of-two-regions-decides"),
     ("exequatur config export resource", "resource-servers.md#how-clients-find-the-region"),
     ("exequatur revoke", "../../federation/docs/revocation.md#what-is-revoked-everywhere"),
     ("exequatur run", "one-region.md#one-region"),

@@ -1,6 +1,7 @@
 //! `exequatur node remove`: removes a node permanently.
 
 use clap::Args;
+use exequatur_core::region::RegionId;
 use exequatur_server::admin::nodes::RemoveNode;
 
 use crate::{
@@ -23,6 +24,10 @@ other regions within an hour: the first one exits with code 4, the second one re
 The leader gives the vote of a removed node to another machine. The only voter cannot be removed:
 first start machines of its region until three of them vote.
 
+Without the last node of a third region, two regions remain, and one of them gets all votes. No
+stand-in can take over from that one. The command then says what each choice means, and needs
+--deciding. `exequatur region move-votes` changes the choice later.
+
 Example:
   exequatur node remove eu-2 --yes-permanently eu-2")]
 pub(crate) struct Remove {
@@ -32,6 +37,9 @@ pub(crate) struct Remove {
     /// The same again, to confirm.
     #[arg(long, value_name = "NODE", value_parser = MachineArgument::parse)]
     yes_permanently: MachineArgument,
+    /// The region that gets all votes, if two regions remain.
+    #[arg(long, value_name = "REGION", value_parser = RegionId::new)]
+    deciding: Option<RegionId>,
     #[command(flatten)]
     change: Change,
 }
@@ -54,8 +62,13 @@ impl Remove {
             );
             return Err(CliError::new(Exit::Refused, text));
         }
-        let done = self.change.send(&RemoveNode { node })?;
-        let text = format!("{label} is permanently removed");
+        let done = self.change.send(&RemoveNode { node, deciding: self.deciding.clone() })?;
+        let text = match &self.deciding {
+            Some(region) => format!(
+                "{label} is permanently removed, and {region} gets all votes: `exequatur status` shows when it has them"
+            ),
+            None => format!("{label} is permanently removed"),
+        };
         outcome::done(output, "remove", Some(node), done, &text)
     }
 }

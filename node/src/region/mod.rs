@@ -3,6 +3,7 @@
 
 mod failover;
 mod invite;
+mod move_votes;
 mod remove;
 mod transfers;
 
@@ -28,6 +29,8 @@ pub(super) enum Region {
     Return(failover::Return),
     /// Remove a region from the federation permanently.
     Remove(remove::Remove),
+    /// Let the other one of two regions decide.
+    MoveVotes(move_votes::MoveVotes),
     /// List what may cross the region's borders: rules with their legal basis, and stand-ins.
     Transfers(transfers::Transfers),
 }
@@ -37,6 +40,7 @@ impl Region {
         match self {
             Self::Evacuate(evacuate) => evacuate.run(output),
             Self::Invite(invite) => invite.run(output),
+            Self::MoveVotes(votes) => votes.run(output),
             Self::Remove(remove) => remove.run(output),
             Self::Return(back) => back.run(output),
             Self::Transfers(transfers) => transfers.run(output),

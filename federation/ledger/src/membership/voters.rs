@@ -104,8 +104,8 @@ pub fn follows_rules(membership: &Membership, regions: usize) -> bool {
 }
 
 /// Returns the voters that the leader chooses: an odd number, at most five.
-/// With three regions or more, each of them has one machine that votes. With fewer, the leader's
-/// region decides, and its machines vote.
+/// With three regions or more, each of them has one machine that votes. With fewer, the machines of
+/// one region vote: of the one that has all votes, or else of the leader's.
 ///
 /// Voters that respond keep their votes, the leader before all others. A lost machine keeps its
 /// vote until another one can have it, because fewer voters would survive less. For the same
@@ -126,15 +126,77 @@ pub fn chosen(leader: NodeId, machines: &[KnownMachine]) -> BTreeSet<NodeId> {
     let mut chosen = able.clone();
     chosen.retain(|machine| regions.insert(machine.region));
     if regions.len() < VOTER_REGIONS_MIN {
-        let deciding = machines.iter().find(|machine| machine.node == leader);
+        // A leader that has just moved the votes to the other region must not take them back.
+        let own = machines.iter().find(|machine| machine.node == leader);
+        let deciding = deciding_region(machines).or(own.map(|leader| leader.region));
         chosen = able;
-        chosen.retain(|machine| deciding.is_some_and(|leader| leader.region == machine.region));
+        chosen.retain(|machine| deciding == Some(machine.region));
     }
     let ready = chosen.iter().filter(|machine| machine.is_ready).count();
     let present = machines.iter().filter(|machine| machine.votes).count();
     let most = chosen.len().min(ready.max(present)).min(CHOSEN_MAX);
-    let odd = most.saturating_sub(usize::from(most.is_multiple_of(2)));
-    chosen.into_iter().take(odd).map(|machine| machine.node).collect()
+    chosen.into_iter().take(odd_at_most(most)).map(|machine| machine.node).collect()
+}
+
+fn odd_at_most(count: usize) -> usize {
+    count.saturating_sub(usize::from(count.is_multiple_of(2)))
+}
+
+/// Returns the region that has all votes, if there is one.
+#[must_use]
+pub fn deciding_region(machines: &[KnownMachine]) -> Option<RegionNumber> {
+    let mut regions = machines.iter().filter(|machine| machine.votes).map(|voter| voter.region);
+    regions.next().filter(|first| regions.all(|other| other == *first))
+}
+
+/// The reason why the votes cannot move to another region.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MoveFault {
+    /// The federation does not have exactly two regions with machines.
+    NotTwoRegions,
+    /// No machine of the other region is ready.
+    NoneReady,
+    /// This machine of the deciding region would miss the change. By [`may_vote`], it would then
+    /// follow no leader of the other region.
+    Behind(NodeId),
+}
+
+/// Returns the voters after an operator has moved all votes to one of two regions.
+///
+/// # Errors
+/// See [`MoveFault`].
+pub fn moved(machines: &[KnownMachine], to: RegionNumber) -> Result<BTreeSet<NodeId>, MoveFault> {
+    let regions: BTreeSet<RegionNumber> = machines.iter().map(|machine| machine.region).collect();
+    if regions.len() != 2 {
+        return Err(MoveFault::NotTwoRegions);
+    }
+    let (there, here): (Vec<&KnownMachine>, Vec<&KnownMachine>) =
+        machines.iter().partition(|machine| machine.region == to);
+    let ready = there.iter().filter(|machine| machine.is_ready);
+    let ready: BTreeSet<NodeId> = ready.map(|machine| machine.node).collect();
+    if ready.is_empty() {
+        return Err(MoveFault::NoneReady);
+    }
+    if let Some(behind) = here.iter().find(|machine| !machine.is_ready) {
+        return Err(MoveFault::Behind(behind.node));
+    }
+    let count = odd_at_most(ready.len().min(CHOSEN_MAX));
+    Ok(ready.into_iter().take(count).collect())
+}
+
+/// Returns the two regions that remain if the last node of a third one leaves. One of them then gets
+/// all votes. For any other removal it returns `None`.
+#[must_use]
+pub fn last_two(
+    members: &BTreeMap<NodeId, RegionNumber>,
+    leaving: NodeId,
+) -> Option<[RegionNumber; 2]> {
+    let others = members.iter().filter(|(node, _)| **node != leaving);
+    let remaining: BTreeSet<RegionNumber> = others.map(|(_, region)| *region).collect();
+    if remaining.contains(members.get(&leaving)?) {
+        return None;
+    }
+    Vec::from_iter(remaining).try_into().ok()
 }
 
 /// Returns whether a machine of this region may have become a voter, for a node that may have missed
@@ -264,9 +326,9 @@ mod tests {
         assert_eq!(faults(voters(&[1, 2, 2, 2, 3]), 3), [heavy(two, 3, 5, 2)]);
     }
 
-    /// Returns the numbers of the chosen voters. Each word is a region, and each letter a machine:
-    /// `v` votes, `x` votes and is lost, `r` is ready, `l` still learns. The first machine leads.
-    fn chosen_of(federation: &str) -> Vec<u64> {
+    /// Returns machines, which are numbered from 1. Each word is a region, and each letter a machine:
+    /// `v` votes, `x` votes and is lost, `r` is ready, `l` still learns.
+    fn machines_of(federation: &str) -> Vec<KnownMachine> {
         let machine = |region: u16, id: u64, kind: char| KnownMachine {
             node: NodeId::new(id).unwrap(),
             region: RegionNumber::new(region).unwrap(),
@@ -280,7 +342,49 @@ mod tests {
                 all.push(machine(region, all.len() as u64 + 1, kind));
             }
         }
-        chosen(NodeId::new(1).unwrap(), &all).into_iter().map(NodeId::bits).collect()
+        all
+    }
+
+    /// Returns the numbers of the chosen voters. The first machine leads.
+    fn chosen_of(federation: &str) -> Vec<u64> {
+        let chosen = chosen(NodeId::new(1).unwrap(), &machines_of(federation));
+        chosen.into_iter().map(NodeId::bits).collect()
+    }
+
+    #[test]
+    fn votes_move_to_ready_machines_while_none_would_miss_it() {
+        let behind = Err(MoveFault::Behind(NodeId::new(2).unwrap()));
+        for (federation, voters) in [
+            ("v r", Ok(vec![2])),
+            ("v lrr", Ok(vec![3])),
+            ("vvv rrrr", Ok(vec![4, 5, 6])),
+            ("v rrrrrrr", Ok(vec![2, 3, 4, 5, 6])),
+            ("v l", Err(MoveFault::NoneReady)),
+            ("vxv r", behind.clone()),
+            ("vl r", behind),
+            ("v", Err(MoveFault::NotTwoRegions)),
+            ("v v v", Err(MoveFault::NotTwoRegions)),
+        ] {
+            let moved = moved(&machines_of(federation), RegionNumber::new(2).unwrap());
+            let moved = moved.map(|nodes| nodes.into_iter().map(NodeId::bits).collect::<Vec<_>>());
+            assert_eq!(moved, voters, "{federation}");
+        }
+    }
+
+    #[test]
+    fn only_the_last_node_of_the_third_region_leaves_two() {
+        let leaves_two = |federation: &str, leaving| {
+            let members = machines_of(federation).into_iter();
+            let members = members.map(|machine| (machine.node, machine.region)).collect();
+            let two = last_two(&members, NodeId::new(leaving).unwrap());
+            two.map(|regions| regions.map(RegionNumber::number))
+        };
+        assert_eq!(leaves_two("vr v v", 3), Some([1, 3]));
+        for (federation, leaving) in
+            [("vr v v", 1), ("v v v r", 4), ("vr r", 1), ("v r", 2), ("v r", 9)]
+        {
+            assert_eq!(leaves_two(federation, leaving), None, "{leaving} of {federation}");
+        }
     }
 
     #[test]
@@ -309,6 +413,9 @@ mod tests {
             ("v r", &[1]),
             ("vrr rrr", &[1, 2, 3]),
             ("vvv x", &[1, 2, 3]),
+            // The leader has moved the votes, and has yet to hand over.
+            ("r v", &[2]),
+            ("rrr vvv", &[4, 5, 6]),
             // The third region has caught up.
             ("v r l", &[1]),
             ("v r r", &[1, 2, 3]),

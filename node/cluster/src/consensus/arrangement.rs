@@ -42,8 +42,9 @@ impl Maintenance {
             }
             // A voter that has just ended must not count for a greater number of voters.
             let Some(check) = consensus.check_members_here().await else { continue };
+            let seen = check.voters();
             tokio::select! {
-                arranged = consensus.members.arrange(check.nodes(|it| it.is_chosen)) => {
+                arranged = consensus.members.arrange(&seen, check.nodes(|it| it.is_chosen)) => {
                     if let Err(error) = arranged {
                         tracing::warn!(%error, "the voters were not changed");
                     }

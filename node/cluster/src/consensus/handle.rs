@@ -12,7 +12,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use exequatur_core::{fixed::Digest, region::RegionNumber, time::UnixTime};
+use exequatur_core::{
+    fixed::Digest,
+    region::{RegionId, RegionNumber},
+    time::UnixTime,
+};
 use exequatur_keystore::Signer;
 use exequatur_ledger::{
     Bearer, Command, KeyState, KeyThumbprint, Leave, Ledger, LogId, Outcome, Proposal, Rejection,
@@ -45,7 +49,7 @@ use super::{
 use crate::peer::Observations;
 
 /// The interval at which a transfer of leadership is checked.
-const LEADER_LOOK: Duration = Duration::from_millis(20);
+pub(super) const LEADER_LOOK: Duration = Duration::from_millis(20);
 /// The maximum time until the ledger has a new key of this region.
 const KEY_PUBLISHED_MAX: Duration = Duration::from_secs(5);
 
@@ -225,8 +229,12 @@ impl Consensus {
     }
 
     /// Removes a node permanently. The removal of another region's node needs the requests of two
-    /// other regions.
-    pub async fn remove(&self, node: NodeId) -> Result<(), ControlError> {
+    /// other regions. If it leaves two regions, `deciding` must name the one that gets all votes.
+    pub async fn remove(
+        &self,
+        node: NodeId,
+        deciding: Option<&RegionId>,
+    ) -> Result<(), ControlError> {
         // Without a leader, this node may lack members, and no change of the voters ends.
         let explained =
             |error| if self.present_leader().is_some() { error } else { ControlError::NoQuorum };
@@ -239,6 +247,7 @@ impl Consensus {
                  vote, and remove it then"
             )));
         }
+        self.prepare_last_two(node, deciding).await.map_err(explained)?;
         self.decide(Command::Leave(Leave { node })).await
     }
 

@@ -36,14 +36,27 @@ impl Members {
         Self { raft, ledger, one_at_a_time: Mutex::new(()) }
     }
 
-    /// Makes these nodes the voters, unless another change is in progress.
-    pub(crate) async fn arrange(&self, voters: BTreeSet<NodeId>) -> Result<(), ControlError> {
+    /// Makes these nodes the voters, unless another change is in progress. `seen` has the voters from
+    /// which they were chosen: a choice that another change has overtaken must not undo that change.
+    pub(crate) async fn arrange(
+        &self,
+        seen: &BTreeSet<NodeId>,
+        voters: BTreeSet<NodeId>,
+    ) -> Result<(), ControlError> {
         let Ok(_turn) = self.one_at_a_time.try_lock() else { return Ok(()) };
         let Ok(present) = self.voters() else { return Ok(()) };
-        if voters.is_empty() || voters == present {
+        if voters.is_empty() || voters == present || present != *seen {
             return Ok(());
         }
         tracing::info!(?present, ?voters, "the federation has other voters now");
+        self.replace_voters(voters).await
+    }
+
+    /// Makes these nodes the voters for an operator, after a change that is in progress.
+    pub(crate) async fn replace(&self, voters: BTreeSet<NodeId>) -> Result<(), ControlError> {
+        let _turn = self.one_at_a_time.lock().await;
+        let present = self.voters()?;
+        tracing::info!(?present, ?voters, "an operator moves the votes");
         self.replace_voters(voters).await
     }
 

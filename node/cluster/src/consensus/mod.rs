@@ -12,6 +12,7 @@ mod contact;
 pub mod control;
 mod control_error;
 mod convert;
+mod deciding;
 mod disk;
 mod entries;
 mod fault;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use exequatur_cluster::consensus::{Consensus, control::ControlError};
+use exequatur_core::region::RegionId;
 use exequatur_issuance::audit::AuditLog;
 use exequatur_ledger::membership::NodeId;
 use exequatur_operator::{
@@ -20,6 +21,7 @@ pub(super) fn routes(api: &mut Api<AdminParts>) {
         .record(drain)
         .record(transfer_leader)
         .record(remove_node)
+        .record(move_votes)
         .record(acknowledge_loss)
         .record(raise_level)
         .record(write_snapshot)
@@ -94,6 +96,10 @@ async fn transfer_leader(
 pub struct RemoveNode {
     /// The node.
     pub node: NodeId,
+    /// The region that gets all votes. It is needed exactly if the node is the last one of a third
+    /// region, unless one of the two that remain is a tiebreaker.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deciding: Option<RegionId>,
 }
 
 impl AdminRequest for RemoveNode {
@@ -111,7 +117,10 @@ impl RecordedRequest for RemoveNode {
     const EXAMPLE: &'static str = r#"{"node": "0123456789abcdef"}"#;
 
     fn audit_target(&self) -> Option<String> {
-        Some(self.node.to_string())
+        Some(match &self.deciding {
+            Some(region) => format!("{}, {region} decides", self.node),
+            None => self.node.to_string(),
+        })
     }
 }
 
@@ -119,7 +128,42 @@ async fn remove_node(
     consensus: Arc<Consensus>,
     request: Recorded<RemoveNode>,
 ) -> Result<Done, AdminError> {
-    consensus.remove(request.node).await?;
+    consensus.remove(request.node, request.deciding.as_ref()).await?;
+    Ok(Done {})
+}
+
+/// Moves all votes from this region to the other one of a federation of two, which then decides.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct MoveVotes {
+    /// The region that gets the votes.
+    pub to: RegionId,
+}
+
+impl AdminRequest for MoveVotes {
+    type Reply = Done;
+    const ROUTE: Route = Route::post("/v1/ledger/move-votes");
+    const PERMISSION: Permission = Permission::Administer;
+
+    fn lane(&self) -> Lane {
+        Lane::Exclusive
+    }
+}
+
+impl RecordedRequest for MoveVotes {
+    const ACTION: &'static str = "move_votes";
+    const EXAMPLE: &'static str = r#"{"to": "us-east"}"#;
+
+    fn audit_target(&self) -> Option<String> {
+        Some(self.to.to_string())
+    }
+}
+
+async fn move_votes(
+    consensus: Arc<Consensus>,
+    request: Recorded<MoveVotes>,
+) -> Result<Done, AdminError> {
+    consensus.move_votes(&request.to).await?;
     Ok(Done {})
 }
 
