@@ -65,6 +65,7 @@ mod cluster {
         mod rules;
         mod stale;
         mod subjects;
+        mod two_regions;
         mod updates;
     }
 }

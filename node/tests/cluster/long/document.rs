@@ -32,6 +32,14 @@ fn decide(lab: &Lab, node: usize, words: &[&str]) -> String {
     })
 }
 
+/// Removes the only node of the third region. The first region then decides.
+pub(super) fn remove_last_node(lab: &Lab, id: &str) {
+    let remove = ["node", "remove", id, "--yes-permanently", id, "--deciding", HOME];
+    wait_until("the removal of its node", || {
+        [0, 1].iter().any(|node| lab.sites[*node].exequatur(&remove).code == Some(0))
+    });
+}
+
 impl World {
     /// Returns the error id for a user with this value in the claim, or an empty text.
     fn refusal_of(&self, node: usize, value: &str) -> String {
@@ -92,12 +100,7 @@ fn a_region_leaves_when_the_others_approve_and_its_number_is_not_used_again() {
     world.lab.sites[2].exequatur(&["region", "evacuate", gone]).done();
     world.lab.stop(2);
     let lab = &world.lab;
-    wait_until("the removal of its node", || {
-        [0, 1].iter().any(|node| {
-            lab.sites[*node].exequatur(&["node", "remove", &id, "--yes-permanently", &id]).code
-                == Some(0)
-        })
-    });
+    remove_last_node(lab, &id);
     wait_until("the proposal", || {
         lab.sites[0].exequatur(&remove).out.contains("waits for us-east")
     });
@@ -148,14 +151,7 @@ fn a_region_that_has_lost_its_keys_returns_by_an_invite() {
     let (lost, id) = (REGIONS[2].name, world.lab.sites[2].id().unwrap().to_owned());
     world.lab.sites[2].exequatur(&["region", "evacuate", lost]).done();
     world.lab.kill(2);
-    wait_until("the removal of its node", || {
-        [0, 1].iter().any(|node| {
-            world.lab.sites[*node]
-                .exequatur(&["node", "remove", &id, "--yes-permanently", &id])
-                .code
-                == Some(0)
-        })
-    });
+    remove_last_node(&world.lab, &id);
     let before = world.lab.sites[0].document()["regions"][lost].clone();
     let (machine, host) = (world.lab.add_region_files(2), world.lab.sites[0].node.clone());
     let request = world.lab.sites[machine].init_invited(&host);

@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use super::super::lab::{Lab, Plan, load::Answer, status::Status};
+use exequatur_testkit::wait::retry;
+
+use super::super::lab::{Lab, Plan, files::NO_ISSUER, load::Answer, status::Status};
 
 /// Several elections long.
 const LONG: Duration = Duration::from_secs(5);
@@ -94,10 +96,33 @@ fn regions_connected_through_a_third_keep_working() {
     run_under_load(&mut lab, &nodes);
     assert!(lab.network().dropped_packets(far) > 0, "nothing was cut");
     load.stop();
-    // Now the one that both reach leads, and every node has everything despite the cut.
-    lab.hand_over(bridge);
+    // The one that both reach gets the leadership without a command, and every node has everything
+    // despite the cut.
+    let id = lab.sites[bridge].id().unwrap().to_owned();
+    lab.status_when(far, "a leader that it reaches", |status| status.leader.as_ref() == Some(&id));
+    lab.revoke_until_acknowledged(far);
     let last = lab.revoke_until_acknowledged(leader);
     lab.status_when(far, "all of it", |status| status.applied >= Some(last));
+    lab.finish();
+}
+
+#[test]
+fn preferred_leader_behind_a_broken_link_hands_over() {
+    let [preferred, far, bridge] = [0, 1, 2];
+    let mut lab = Lab::prepare(Plan { networks: true, ..Plan::PRODUCT }, NO_ISSUER, None);
+    lab.edit(preferred, |text| text.replace("[region]\n", "[region]\nprefer_leader = true\n"));
+    lab.start_all();
+    lab.hand_over(preferred);
+    lab.network().cut(preferred, far);
+
+    lab.wait_for_log(preferred, "reason=BrokenLink");
+    assert_eq!(lab.leader(), bridge);
+    for node in [preferred, far] {
+        retry("a fresh view", || {
+            let status = lab.sites[node].node.status().unwrap();
+            if status["view"]["state"] == "fresh" { Ok(()) } else { Err(status) }
+        });
+    }
     lab.finish();
 }
 

@@ -226,6 +226,11 @@ fn assert_border_works(updated: usize) {
         assert_reads_everything(&world.lab, region);
     }
 
+    // A node of 0.2.0 could not read a document with a tiebreaker.
+    let invite = ["region", "invite", "third", "--jurisdiction", "CH", "--tiebreaker"];
+    let said = world.lab.sites[updated].exequatur(&invite).refused(3);
+    assert!(said.contains("`exequatur node raise-level 2`"), "{said}");
+
     world.lab.update(1 - updated);
     raise_level(&world.lab, HOME);
     world.cross("joan");
