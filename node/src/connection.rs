@@ -214,9 +214,17 @@ impl Change {
         &self,
         request: &R,
     ) -> Result<Receipt<R::Reply>, CliError> {
+        self.run(async |node, id| node.send_with_id(Some(id), request).await)
+    }
+
+    /// Runs a command over one connection. It sends its one change with the given id.
+    pub(crate) fn run<T>(
+        &self,
+        mut command: impl AsyncFnMut(&AdminClient, OperatorRequestId) -> Result<T, CallError>,
+    ) -> Result<T, CliError> {
         let drawn = || OperatorRequestId::draw(&SystemEntropy::default());
         let id = self.request_id.map_or_else(drawn, Ok)?;
-        self.connection.call(Some(id), async |node| node.send_with_id(Some(id), request).await)
+        self.connection.call(Some(id), async |node| command(node, id).await)
     }
 }
 

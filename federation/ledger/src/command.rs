@@ -349,6 +349,34 @@ replicable! {
 }
 
 replicable! {
+    /// One region's part in a change of a region's state that needs two. Unlike the first
+    /// [`SetRegionState`] of two, it ends when its region wants, and says whether an operator gave it.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    pub struct RequestRegionState {
+        /// The change.
+        pub change: SetRegionState,
+        /// The part of the proposing region.
+        pub part: RequestPart,
+    }
+}
+
+replicable! {
+    /// The part that a region takes in a [`RequestRegionState`].
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    pub enum RequestPart {
+        /// An operator asks. Unless another region's request waits, this one waits for the given time.
+        Operator(Ttl),
+        /// A node asks for the evacuation of a lost region that has turned on automatic failover.
+        Automatic(Ttl),
+        /// A node agrees to a request that waits. A confirmation never waits itself, so two of them
+        /// cannot complete a request that was withdrawn.
+        Confirmation,
+        /// The region withdraws the request that this node of it has made.
+        Withdrawal(NodeId),
+    }
+}
+
+replicable! {
     /// The service state of a region.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
     #[serde(rename_all = "snake_case")]
@@ -482,6 +510,8 @@ replicable! {
         RaiseLevel(RaiseLevel),
         /// See [`AnnounceDrill`].
         AnnounceDrill(AnnounceDrill),
+        /// See [`RequestRegionState`].
+        RequestRegionState(RequestRegionState),
     }
 }
 
@@ -511,6 +541,7 @@ impl Command {
             Self::AnnounceConfig(_) => Kind::AnnounceConfig,
             Self::ActivateConfig(_) => Kind::ActivateConfig,
             Self::SetRegionState(_) => Kind::SetRegionState,
+            Self::RequestRegionState(_) => Kind::RequestRegionState,
             Self::RevokeRegion(_) => Kind::RevokeRegion,
             Self::Join(_) => Kind::Join,
             Self::Leave(_) => Kind::Leave,

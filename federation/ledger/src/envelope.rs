@@ -51,6 +51,8 @@ pub enum Kind {
     SetRegionState = 64,
     /// A proposal of [`super::RevokeRegion`].
     RevokeRegion = 65,
+    /// A proposal of [`super::RequestRegionState`].
+    RequestRegionState = 66,
     /// A proposal of [`super::Join`].
     Join = 80,
     /// A proposal of [`super::Leave`].
@@ -145,7 +147,7 @@ pub struct Envelope<'a> {
 
 impl Kind {
     /// Every kind.
-    pub const ALL: [Self; 36] = [
+    pub const ALL: [Self; 37] = [
         Self::Genesis,
         Self::Revoke,
         Self::Tick,
@@ -160,6 +162,7 @@ impl Kind {
         Self::ActivateConfig,
         Self::SetRegionState,
         Self::RevokeRegion,
+        Self::RequestRegionState,
         Self::Join,
         Self::Leave,
         Self::RaiseLevel,

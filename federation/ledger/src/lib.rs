@@ -23,6 +23,7 @@ mod issuance;
 mod key;
 mod ledger;
 mod logout_duty;
+mod loss;
 pub mod membership;
 mod note;
 mod outcome;
@@ -44,8 +45,9 @@ pub use command::{
     AcknowledgeKey, ActivateConfig, ActivateKey, AnchorCheckpoint, AnnounceConfig, AnnounceDrill,
     BlockId, COSIGNATURES_MAX, Command, ConfigScope, Cosign, Cosignature, DrillKind, FOUNDERS_MAX,
     FailoverRules, Genesis, Join, Leave, LogName, Mode, PROOF_HASHES_MAX, PolicyVersion,
-    PublishKey, REGIONS_MAX, RaiseLevel, RegionEntry, RegionState, RetireKey, Revoke, RevokeKey,
-    RevokeRegion, STAND_INS_MAX, SetRegionState, StatusTarget, Target, Tick, TreeHead,
+    PublishKey, REGIONS_MAX, RaiseLevel, RegionEntry, RegionState, RequestPart, RequestRegionState,
+    RetireKey, Revoke, RevokeKey, RevokeRegion, STAND_INS_MAX, SetRegionState, StatusTarget,
+    Target, Tick, TreeHead,
 };
 pub use copies::{CopyVersion, NoStandIn};
 pub use database_clock::{AgreeingClocks, DatabaseClock};
@@ -56,7 +58,7 @@ pub use entry::{
     Vote,
 };
 pub use envelope::{EnvelopeError, Kind};
-pub use failover::LOST_AFTER;
+pub use failover::{FailoverFacts, FailoverStep, LOST_AFTER, WaitingChange};
 pub use feature::Feature;
 pub use issuance::IssuanceBlock;
 pub use key::{
@@ -64,6 +66,7 @@ pub use key::{
 };
 pub use ledger::{Checks, Ledger};
 pub use logout_duty::LogoutDuty;
+pub use loss::{ANSWER_MAX, ASK_EVERY_MAX, Contacts, Loss, LossCause, Outage, Round};
 pub use note::{FinalHead, VerifierKey, log_verifier_key, read_checkpoint, witness_verifier_key};
 pub use outcome::{Objection, Outcome, Rejection};
 pub use proposal::{Header, LedgerId, PROPOSAL_BYTES_MAX, Proposal};
@@ -80,7 +83,7 @@ pub use snapshot::{SnapshotError, SnapshotHead, TABLE_BYTES_MAX};
 pub use state::{
     ConfigRow, Cosigner, CutRow, EndedLogin, FailoverRow, FederationRow, Head, Indexes, KeyRow,
     KeyState, LedgerPosition, ListRow, LogRow, LogoutTable, Logouts, MarkedHead, MemberRow, Owner,
-    PendingAction, PendingRow, Quota, ROWS_PER_SHARD_MAX, RegionRow, SHARDS, ShardedMap,
-    SharedRevocations, Spread, StagedPolicy, Window, Withdrawal, login_key,
+    PendingAction, PendingRow, Quota, ROWS_PER_SHARD_MAX, RegionRow, RequestedChange, SHARDS,
+    ShardedMap, SharedRevocations, Spread, StagedPolicy, Window, Withdrawal, login_key,
 };
 pub use usage::TableUsage;

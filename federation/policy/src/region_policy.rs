@@ -46,7 +46,7 @@ pub struct RegionPolicy {
     /// The issuer URLs that the region's clients use while it is out of service.
     pub stand_in_issuers: Vec<String>,
     /// The time after which other regions evacuate the region by themselves when it is lost, or `None`
-    /// if only operators do.
+    /// if only operators do. In the copy that a stand-in serves, it is the time that it has approved.
     pub failover_after: Option<Ttl>,
     /// The exact `iss` of every token issued here.
     pub issuer: String,

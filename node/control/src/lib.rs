@@ -1,5 +1,6 @@
 //! What changes a region: the [revisions](Revisions) of its configuration, and its
 //! [agreements](AgreementKeeper) with other regions. Operators reach both through [`RegionControl`].
+//! [`Failover`] takes a lost region out of service, and brings it back.
 //!
 //! The rules are in `exequatur_policy`. This crate applies them to the region's database, audit log and
 //! ledger. It knows neither HTTP nor the node that serves requests. It sees that node through
@@ -10,6 +11,7 @@ mod agreements;
 #[cfg(test)]
 mod bench;
 mod blocking;
+mod failover;
 mod federation;
 mod installer;
 mod region;
@@ -24,6 +26,7 @@ pub use agreements::{
     StandInPackage,
 };
 pub use blocking::run_blocking;
+pub use failover::{Failover, FailoverNode, RegionContacts, RegionRequest, waiting_requests};
 pub use federation::{ClusterFederation, Federation, LedgerReader};
 pub use installer::{Installer, Prepared, Standing};
 pub use region::RegionControl;

@@ -10,6 +10,7 @@ use exequatur_audit::SubjectPage;
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_exchange::comparison::Comparison;
 use exequatur_issuance::drills::DrillOutcome;
+use exequatur_ledger::{LossCause, Outage, RegionState};
 use exequatur_platform::telemetry::health::Fault;
 use exequatur_policy::{
     agreement::{Awaited, Proposal},
@@ -398,8 +399,20 @@ pub struct RegionOverview {
     pub stand_in_faults: BTreeMap<String, BTreeSet<StandInFault>>,
     /// The revision that it has announced.
     pub revision: Option<u64>,
-    /// The time for which it has been silent, in seconds; `None` if it is heard.
+    /// The time for which it has not answered the node that was asked, in seconds; `None` if it is heard.
     pub silent_seconds: Option<u64>,
+    /// Why and for how long it has been lost, by the questions of that node.
+    #[serde(default)]
+    pub loss: Option<RegionLoss>,
+    /// The requests to evacuate or return it that wait for a second region.
+    #[serde(default)]
+    pub requests: Vec<WaitingRequest>,
+    /// The `region.failover.after` that it has announced, in seconds. A stand-in must approve it too.
+    #[serde(default)]
+    pub failover_after_seconds: Option<u64>,
+    /// True if it is evacuated, and no operator has taken part in that.
+    #[serde(default)]
+    pub is_evacuated_automatically: bool,
     /// Its nodes by id, each with its answer.
     pub nodes: BTreeMap<String, Option<NodeSummary>>,
     /// The names of its machines by node id, also of those that do not answer. A node of 0.2.0 has none.
@@ -412,6 +425,47 @@ pub struct RegionOverview {
     /// The drills that run in it.
     #[serde(default)]
     pub drills: Vec<DrillOverview>,
+}
+
+/// The loss of a region, as one node sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RegionLoss {
+    /// The cause now.
+    pub cause: LossCause,
+    /// The time for which the region has issued no tokens for any such cause, in seconds.
+    pub seconds: u64,
+}
+
+/// A request to change the state of a region, which waits for a second region.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct WaitingRequest {
+    /// The region that asks.
+    pub by: String,
+    /// The requested state.
+    pub state: RegionState,
+    /// The requested stand-in.
+    pub stand_in: Option<String>,
+    /// True if a node asks, and no operator.
+    pub is_automatic: bool,
+    /// The time at which the request ends at the latest.
+    pub until: UnixTime,
+}
+
+/// How far a change of a region's state has come.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RegionProgress {
+    /// The state of the region now.
+    pub state: RegionState,
+    /// The region that the ledger names as its stand-in now.
+    pub stand_in: Option<String>,
+    /// The reason why that stand-in does not serve all of its users, with the next step.
+    pub unserved: Option<String>,
+    /// True while an operator's request of the node's region waits for a second region.
+    pub is_waiting: bool,
+    /// The requests of all regions that wait.
+    pub requests: Vec<WaitingRequest>,
+    /// The likely reason why no second region confirms an evacuation or a return, with the next step.
+    pub advice: String,
 }
 
 /// A drill that runs in a region.
@@ -446,6 +500,15 @@ pub struct NodeSummary {
     pub stand_in_faults: BTreeMap<String, BTreeSet<StandInFault>>,
     /// True if its disk has no space for entries of the ledger.
     pub is_disk_full: bool,
+    /// The regions whose users it serves now. A node of 0.2.0 does not say.
+    pub serves_for: Option<BTreeSet<String>>,
+    /// The regions that it takes over from without an operator, each with the time in seconds for which
+    /// that region must be lost.
+    pub failover_after: BTreeMap<String, u32>,
+    /// The part of its region that keeps it from issuing tokens.
+    pub outage: Option<Outage>,
+    /// The regions in which a machine without an outage has answered its last question.
+    pub hears: BTreeSet<String>,
     /// The number of its audit records that the ledger does not vouch for yet.
     pub unanchored_records: u64,
     /// The number of its revocations that the ledger does not have yet.
@@ -604,6 +667,20 @@ impl Overview {
     pub fn is_ready_to_stand_in(&self, stand_in: &str, home: &str) -> Option<bool> {
         let faults = self.stand_in_faults(stand_in, home);
         (!faults.contains(&StandInFault::Silent)).then_some(faults.is_empty())
+    }
+
+    /// Returns the time in seconds after which a lost region is evacuated without an operator. It is
+    /// `None` unless the region has turned that on, a stand-in that answers has approved it, and two
+    /// other regions are in service. The stand-in must also be [ready](Self::is_ready_to_stand_in).
+    #[must_use]
+    pub fn automatic_failover(&self, home: &str) -> Option<u64> {
+        let region = self.region(home)?;
+        self.regions.iter().filter(|other| other.serves && other.region != home).nth(1)?;
+        let approved = region.stand_ins.iter().filter_map(|stand_in| {
+            let machines = self.region(stand_in)?.nodes.values().flatten();
+            machines.filter_map(|machine| machine.failover_after.get(home)).max()
+        });
+        Some(region.failover_after_seconds?.max((*approved.min()?).into()))
     }
 
     /// Returns the stand-in for a region's users: the one that serves them, or else the first that is

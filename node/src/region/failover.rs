@@ -1,32 +1,15 @@
 //! `exequatur region evacuate` and `return`: take a region out of service, and bring it back.
 
-use std::time::Duration;
-
 use clap::Args;
-use exequatur_core::region::RegionId;
-use exequatur_ledger::RegionState;
-use exequatur_operator::{Done, Receipt, model::Overview};
-use exequatur_server::admin::{
-    regions::SetRegionState,
-    status::{GetOverview, GetStatus},
-};
-use tokio::time::sleep;
+use exequatur_core::{region::RegionId, time::Ttl};
+use exequatur_operator::{Done, Receipt};
+use exequatur_server::admin::failover::{self, Evacuated, Evacuation, Returned, StandInChoice};
 
 use crate::{
     CliError, Exit, Output,
     connection::{Change, region},
     outcome,
-    run::runtime,
 };
-
-/// The interval at which the node is asked whether the other regions have agreed.
-const ASK_EVERY: Duration = Duration::from_millis(500);
-/// The maximum number of these questions. The other regions agree 20 s after the last message of a
-/// lost region.
-const ASKED_MAX: u32 = 90;
-/// The number of these questions after which the request is repeated, if the region's state permits
-/// it. An evacuation without a stand-in looks the same as one with a stand-in.
-const ASKED_AGAIN: u32 = 4;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -34,16 +17,20 @@ An evacuated region issues no tokens (503 `region_out_of_service`), receives no 
 has no vote on changes to other regions. Its tokens stay valid until they expire: `exequatur revoke
 region` ends them. Its stand-in serves its users, and may revoke in its name.
 
-In the region itself, one command is enough. Elsewhere a second region must agree. With a stand-in,
-the other regions agree by themselves when they have not heard from the region for 20 s, and the
-command waits up to 45 s for that. Otherwise an operator of a second region runs the same command.
+In the region itself one command is enough, also while its database is down. Elsewhere a second
+region must agree. With a stand-in it agrees by itself, once it has found the region silent, or
+without its database or key store, for `region.failover.after`, or else for 20 s. The command waits
+25 s longer than that. Otherwise operators of two regions run it at the same time, with --wait. A
+request that is not confirmed ends with its command.
 
-Exit codes: 0 done, 1 error here, 2 the node cannot be reached, 3 refused by the rules, 4 another
-region must run the same command, or the stand-in is not ready.
+Exit codes: 0 the region is evacuated, and its stand-in serves if it has one, 1 error here, 2 the
+node cannot be reached, 3 refused by the rules, 4 no second region has agreed, or the stand-in does
+not serve.
 
 Examples:
   exequatur region evacuate eu-central
-  exequatur region evacuate eu-central --stand-in us-east")]
+  exequatur region evacuate eu-central --stand-in us-east
+  exequatur region evacuate eu-central --no-stand-in --wait 10m")]
 pub(crate) struct Evacuate {
     /// The region that leaves service.
     #[arg(value_name = "REGION", value_parser = region)]
@@ -54,18 +41,23 @@ pub(crate) struct Evacuate {
     /// Let no region serve its users. This also ends the service of a stand-in.
     #[arg(long, conflicts_with = "stand_in")]
     no_stand_in: bool,
+    /// Wait this long for the second region: at most 1h.
+    #[arg(long, value_name = "TIME", value_parser = Ttl::parse)]
+    wait: Option<Ttl>,
     #[command(flatten)]
     change: Change,
 }
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Start the nodes of the region first. Then run this command in another region. A region with a
-stand-in accepts its return by itself, once its node runs and its clock is correct, and the command
-waits up to 45 s for that. For any other, run the command in the region too.
+Start the nodes of the region first. Then run this command in another region. The region agrees by
+itself once a node of it can issue tokens: its database and key store work, its clock is correct,
+and it has the revision in force. The command waits up to 45 s for that, and its request ends with it.
 
-Exit codes: 0 the region serves, 1 error here, 2 the node cannot be reached, 3 refused by the rules,
-4 the region does not answer, or another region must run the same command.
+For a region that is in service, the command withdraws this region's request for its evacuation.
+
+Exit codes: 0 the region is in service, 1 error here, 2 the node cannot be reached, 3 refused by the
+rules, 4 the region has not agreed, or a request for its evacuation still waits.
 
 Example:
   exequatur region return eu-central")]
@@ -73,92 +65,48 @@ pub(crate) struct Return {
     /// The region that returns.
     #[arg(value_name = "REGION", value_parser = region)]
     region: RegionId,
+    /// Wait this long for the second region: at most 1h.
+    #[arg(long, value_name = "TIME", value_parser = Ttl::parse)]
+    wait: Option<Ttl>,
     #[command(flatten)]
     change: Change,
 }
 
 impl Evacuate {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let overview: Overview = self.change.connection().send(&GetOverview {})?;
         let home = &self.region;
-        let stand_in = match &self.stand_in {
-            None if !self.no_stand_in => overview.preferred_stand_in(home.as_str()),
-            named => named.clone(),
+        let choice = match &self.stand_in {
+            Some(other) => StandInChoice::Named(other.clone()),
+            None if self.no_stand_in => StandInChoice::None,
+            None => StandInChoice::Preferred,
         };
-        let change =
-            SetRegionState { region: home.clone(), state: RegionState::Evacuated, stand_in };
-        let done = request(&self.change, &change, change.stand_in.is_some())?;
-        let serving = change.stand_in.as_ref().map_or("no region", RegionId::as_str);
-        let text = format!("{home} is evacuated, and {serving} stands in for it");
-        outcome::done(output, "evacuate", None, done, &text)?;
-        let Some(other) = &change.stand_in else { return Ok(()) };
-        let fault = match overview.is_ready_to_stand_in(other.as_str(), home.as_str()) {
-            Some(true) => return Ok(()),
-            Some(false) => "is not ready to serve all users",
-            None => "did not say whether it can serve the users",
+        let Evacuated { stand_in, unserved, repeated } = self.change.run(async |node, id| {
+            let (region, stand_in) = (home.clone(), choice.clone());
+            let command = Evacuation { region, stand_in, wait: self.wait, id: Some(id) };
+            failover::evacuate(node, &command).await
+        })?;
+        let serving = stand_in.as_ref().map_or("no region", RegionId::as_str);
+        let text = match unserved {
+            None => format!("{home} is evacuated, and {serving} stands in for it"),
+            Some(_) => format!("{home} is evacuated, and {serving} is its stand-in"),
         };
-        let text = format_args!("{other} {fault} of {home}: run `exequatur status` there");
+        outcome::done(output, "evacuate", None, Receipt { reply: Done {}, repeated }, &text)?;
+        let Some(why) = unserved else { return Ok(()) };
+        let text = format_args!("{serving} was not seen to serve all users of {home}: {why}");
         Err(CliError::new(Exit::Degraded, text))
     }
 }
 
 impl Return {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let (node, home) = (self.change.connection(), self.region.as_str());
-        let overview: Overview = node.send(&GetOverview {})?;
-        let is_served = overview.region(home).is_some_and(|it| it.served_by.is_some());
-        let is_here = node.send(&GetStatus::default())?.region == home;
-        let (region, state) = (self.region.clone(), RegionState::Active);
-        let change = SetRegionState { region, state, stand_in: None };
-        let done = request(&self.change, &change, is_served && !is_here)?;
-        outcome::done(output, "return", None, done, &format!("{home} is in service"))
+        let home = &self.region;
+        let Returned { withdrew, repeated } = self.change.run(async |node, id| {
+            let command = failover::Return { region: home.clone(), wait: self.wait, id: Some(id) };
+            failover::return_region(node, &command).await
+        })?;
+        let note =
+            if withdrew { ", and no request for its evacuation waits any longer" } else { "" };
+        let text = format!("{home} is in service{note}");
+        outcome::done(output, "return", None, Receipt { reply: Done {}, repeated }, &text)
     }
-}
-
-/// Requests a change. If the part of a second region `follows` by itself, waits for it.
-fn request(
-    asked: &Change,
-    change: &SetRegionState,
-    follows: bool,
-) -> Result<Receipt<Done>, CliError> {
-    let ask = || asked.send(change);
-    match ask() {
-        // The request is recorded, and needs another region.
-        Err(error) if follows && error.exit == Exit::Degraded => {}
-        done => return done,
-    }
-    let serves = change.state == RegionState::Active;
-    for round in 0..ASKED_MAX {
-        let status = asked.connection().send(&GetStatus::default())?;
-        let mut regions = status.regions.iter();
-        if round.is_multiple_of(ASKED_AGAIN)
-            && regions.any(|row| row.region == change.region.as_str() && row.serves == serves)
-        {
-            match ask() {
-                Err(error) if error.exit == Exit::Degraded => {}
-                done => return done,
-            }
-        }
-        runtime()?.block_on(async { sleep(ASK_EVERY).await });
-    }
-    // The node knows whether the change took effect.
-    ask().map_err(|error| match error.exit {
-        Exit::Degraded => CliError::pending(explain_missing_agreement(change)),
-        Exit::Unread | Exit::Local | Exit::Remote | Exit::Refused => error,
-    })
-}
-
-/// Says why the other region's part did not follow.
-fn explain_missing_agreement(change: &SetRegionState) -> String {
-    let region = &change.region;
-    if change.state == RegionState::Active {
-        return format!(
-            "`{region}` has not accepted its return: start its nodes, and check their clocks and \
-             databases. It returns when they work"
-        );
-    }
-    format!(
-        "the other regions still hear from `{region}`, so they do not confirm its loss: run the \
-         same command in a second region, or once in `{region}`"
-    )
 }

@@ -157,9 +157,11 @@ fn requests_need_the_roles_that_the_guide_names() {
     }
     for Operation { path, described, .. } in operations() {
         let is_revocation = path.starts_with("/v1/revocations/") && path != "/v1/revocations/lift";
+        // The loss of the database may be the reason for an evacuation.
+        let is_deferrable = is_revocation || path == "/v1/regions/state";
         if described["x-audit-action"].is_string() {
             assert_ne!(described["x-role"], "viewer", "{path}");
-            assert_eq!(described["x-needs-database"], !is_revocation, "{path}");
+            assert_eq!(described["x-needs-database"], !is_deferrable, "{path}");
         }
     }
 }

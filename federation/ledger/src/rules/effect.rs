@@ -47,6 +47,8 @@ pub(crate) enum Effect {
     Level(u16),
     /// A two-region action waits for the second region.
     Wait(PendingAction, PendingRow),
+    /// One change follows another.
+    Both(Box<[Self; 2]>),
 }
 
 pub(super) fn take(state: &mut State, effect: Effect) {
@@ -79,6 +81,7 @@ pub(super) fn take(state: &mut State, effect: Effect) {
         Effect::Join(node, row) => {
             Arc::make_mut(&mut state.members).insert(node, row);
         }
+        Effect::Both(effects) => (*effects).into_iter().for_each(|effect| take(state, effect)),
         Effect::Leave(node) => leave(state, node),
         Effect::Level(level) => {
             if let Some(federation) = &mut state.federation {

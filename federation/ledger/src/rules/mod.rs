@@ -15,6 +15,7 @@ mod keys;
 mod members;
 mod purge;
 mod regions;
+mod requests;
 mod revocations;
 mod together;
 
@@ -99,6 +100,7 @@ pub(super) fn judge(case: &Case<'_>, command: &Command) -> Judgement {
         Command::AnnounceConfig(c) => config::announce(case, c),
         Command::ActivateConfig(c) => config::activate(case, c),
         Command::SetRegionState(c) => regions::set_state(case, c),
+        Command::RequestRegionState(c) => requests::judge(case, c),
         Command::RevokeRegion(c) => regions::revoke(case, c),
         Command::Join(c) => members::join(case, c),
         Command::Leave(c) => members::leave(case, c),
@@ -109,7 +111,11 @@ pub(super) fn judge(case: &Case<'_>, command: &Command) -> Judgement {
 
 /// Applies the effect of a verdict.
 pub(super) fn take(state: &mut State, verdict: Verdict) {
+    let before = std::sync::Arc::clone(&state.regions);
     effect::take(state, verdict.effect);
+    if !std::sync::Arc::ptr_eq(&before, &state.regions) {
+        requests::remove_overtaken(state, &before);
+    }
     if let Some(action) = verdict.settles {
         std::sync::Arc::make_mut(&mut state.pending).remove(&action);
     }

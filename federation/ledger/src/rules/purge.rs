@@ -69,7 +69,8 @@ pub(crate) fn purge(state: &mut State) {
 
 fn small_tables(state: &mut State, now: UnixTime) {
     let has_expired = |action: &PendingAction, row: &PendingRow| {
-        action.withdrawal().is_none() && is_over(row, now)
+        !matches!(action, PendingAction::RemoveStandIn(_) | PendingAction::Return(_))
+            && is_over(row, now)
     };
     if state.pending.iter().any(|(action, row)| has_expired(action, row)) {
         Arc::make_mut(&mut state.pending).retain(|action, row| !has_expired(action, row));

@@ -13,33 +13,42 @@ use crate::{Objection, RegionState, RevokeRegion, SetRegionState, state::Pending
 /// Judges a change of a region's state. A region can take itself out of service, or two others can, or
 /// the only other one. Its return needs the region itself and one other.
 pub(super) fn set_state(case: &Case<'_>, command: &SetRegionState) -> Judgement {
+    let Some(effect) = change_effect(case, command)? else { return Ok(Verdict::duplicate()) };
+    let action = PendingAction::SetRegionState(*command);
+    if command.state == RegionState::Active {
+        return both(case, action, RequiredRegions::AndOne(command.region), effect);
+    }
+    if case.header.region == command.region {
+        return Ok(Verdict::take(effect));
+    }
+    both(case, action, RequiredRegions::Others(command.region), effect)
+}
+
+/// Checks that the proposing region may take part in a change. Returns the effect that it has once the
+/// required regions agree, or `None` if the region has that state already.
+pub(super) fn change_effect(
+    case: &Case<'_>,
+    command: &SetRegionState,
+) -> Result<Option<Effect>, Objection> {
     let row = case.state.regions.get(&command.region).ok_or(Objection::Unknown)?;
-    let itself = case.header.region == command.region;
-    if !itself {
+    if case.header.region != command.region {
         check_proposer_in_service(case)?;
     }
     stand_in(case, command)?;
     if (row.state, row.stand_in) == (command.state, command.stand_in) {
-        return Ok(Verdict::duplicate());
+        return Ok(None);
     }
     if row.state == RegionState::Evacuated && command.state == RegionState::Draining {
         return Err(Objection::WrongState);
     }
+    if command.state != RegionState::Active {
+        another_stays(case, command.region)?;
+    } else if row.revoked {
+        return Err(Objection::WrongState);
+    }
     let mut next = row.clone();
     (next.state, next.stand_in) = (command.state, command.stand_in);
-    let effect = drills::with_region(case, command.region, next);
-    let action = PendingAction::SetRegionState(*command);
-    if command.state == RegionState::Active {
-        if row.revoked {
-            return Err(Objection::WrongState);
-        }
-        return both(case, action, RequiredRegions::AndOne(command.region), effect);
-    }
-    another_stays(case, command.region)?;
-    if itself {
-        return Ok(Verdict::take(effect));
-    }
-    both(case, action, RequiredRegions::Others(command.region), effect)
+    Ok(Some(drills::with_region(case, command.region, next)))
 }
 
 /// Judges the revocation of a region. A region itself can revoke everything that it has issued, and

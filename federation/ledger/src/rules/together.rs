@@ -73,7 +73,7 @@ pub(super) fn is_over(row: &PendingRow, now: UnixTime) -> bool {
 
 /// Returns whether no third region may take part in a decision about `region`. A region that is out of
 /// service still counts, so that the last region in service cannot decide about all others.
-fn is_only_other(case: &Case<'_>, region: RegionNumber) -> bool {
+pub(super) fn is_only_other(case: &Case<'_>, region: RegionNumber) -> bool {
     let by = case.header.region;
     let mut third = case.state.regions.keys().filter(|other| ![by, region].contains(other));
     !third.any(|other| case.state.may_propose(*other))

@@ -23,7 +23,8 @@ pub use cut::{CutRow, Indexes, LedgerPosition, ListRow, Owner};
 pub use logouts::{EndedLogin, LogoutTable, Logouts, login_key};
 pub use rows::{
     ConfigRow, Cosigner, FailoverRow, FederationRow, Head, KeyRow, KeyState, LogRow, MarkedHead,
-    MemberRow, PendingAction, PendingRow, Quota, RegionRow, StagedPolicy, Window, Withdrawal,
+    MemberRow, PendingAction, PendingRow, Quota, RegionRow, RequestedChange, StagedPolicy, Window,
+    Withdrawal,
 };
 pub use shards::{ROWS_PER_SHARD_MAX, SHARDS, ShardedMap, Spread};
 
@@ -98,6 +99,17 @@ impl State {
     pub(super) fn drills(&self) -> impl Iterator<Item = (crate::AnnounceDrill, PendingRow)> {
         self.pending.iter().filter_map(|(action, row)| {
             if let PendingAction::Drill(drill) = action { Some((*drill, *row)) } else { None }
+        })
+    }
+
+    /// Returns the requests about a region, also those that are over.
+    pub(super) fn requests(
+        &self,
+        region: RegionNumber,
+    ) -> impl Iterator<Item = (RequestedChange, PendingRow)> {
+        self.pending.iter().filter_map(move |(action, row)| {
+            let PendingAction::Request(request) = action else { return None };
+            (request.change.region == region).then_some((*request, *row))
         })
     }
 

@@ -16,7 +16,7 @@ use crate::{
     ActivateConfig, FailoverRules, IdentityKey, KeyPurpose, KeyThumbprint, Leave, LedgerId,
     LedgerKey, PolicyVersion, REGIONS_MAX, RegionEntry, RegionState, RevokeKey, RevokeRegion,
     SetRegionState, Signature, TreeHead,
-    membership::{Build, ClusterId, LevelRange},
+    membership::{Build, ClusterId, LevelRange, NodeId},
     rotation::DELEGATED_LIFETIME,
 };
 
@@ -125,7 +125,7 @@ replicable! {
         pub published_at: UnixTime,
         /// The nodes that publish the key and verify with it. The list is cleared when the key is
         /// activated.
-        pub acknowledged: List<crate::membership::NodeId, { crate::NODES_MAX }>,
+        pub acknowledged: List<NodeId, { crate::NODES_MAX }>,
     }
 }
 
@@ -252,9 +252,30 @@ replicable! {
         /// The removal of a withdrawn stand-in from the policy, which needs every active region. The
         /// stand-in has no rights meanwhile, and the row does not expire.
         RemoveStandIn(Withdrawal),
+        /// See [`RequestRegionState`](crate::RequestRegionState). A region has at most one about each
+        /// region.
+        Request(RequestedChange),
+        /// The return of a region that was evacuated without an operator. The row only says so: it is no
+        /// region's part, and does not expire.
+        Return(RegionNumber),
         /// A drill of the row's region. It waits for no other region. The row outlasts the drill,
         /// because an evacuation that the drill has caused may arrive after it.
         Drill(crate::AnnounceDrill),
+    }
+}
+
+replicable! {
+    /// A change of a region's state that one region has asked for.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    pub struct RequestedChange {
+        /// The change.
+        pub change: SetRegionState,
+        /// The node that has asked.
+        pub node: NodeId,
+        /// True if no operator has asked.
+        pub is_automatic: bool,
+        /// The end of the request, by the clock of that node.
+        pub until: UnixTime,
     }
 }
 

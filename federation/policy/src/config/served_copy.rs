@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use exequatur_core::region::RegionId;
+use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_verify::jose::Algorithm;
 
 use super::{
@@ -71,6 +71,7 @@ impl CompiledConfig {
             files: content.files,
             faults: Vec::new(),
         };
+        served.policy.failover_after = terms.failover_after.map(Ttl::from_seconds);
         let others: Vec<_> = earlier.iter().copied().chain([&self.policy]).collect();
         served.restrict_providers(rule, terms);
         served.restrict_clients(terms);

@@ -411,22 +411,28 @@ impl Consensus {
         metrics.running_state.err().map(|fatal| fatal.to_string())
     }
 
-    /// Proposes an operator's command. Every outcome except its effect is an error. After success,
-    /// the effect is visible on this node.
-    pub(super) async fn decide(&self, command: Command) -> Result<(), ControlError> {
+    /// Proposes a command, and waits until this node has applied it.
+    ///
+    /// # Errors
+    /// [`ControlError::Pending`] if the command waits for a second region, or the reason why it has
+    /// no effect. After [`ControlError::NoQuorum`] it may still take effect.
+    pub async fn decide(&self, command: Command) -> Result<(), ControlError> {
         match self.propose(command).await {
-            Ok(Answer::Decided { outcome: Outcome::Applied | Outcome::Duplicate, index }) => {
+            Ok(Answer::Decided {
+                outcome: outcome @ (Outcome::Applied | Outcome::Duplicate | Outcome::Pending),
+                index,
+            }) => {
                 let mut applied = self.published();
                 let here = async {
                     let has = applied.wait_for(|last| last.is_some_and(|last| last.index >= index));
                     has.await.is_ok()
                 };
                 match within(self.timing.failover_max, here).await {
+                    Ok(true) if outcome == Outcome::Pending => Err(ControlError::Pending),
                     Ok(true) => Ok(()),
                     Ok(false) | Err(_) => Err(ControlError::NoQuorum),
                 }
             }
-            Ok(Answer::Decided { outcome: Outcome::Pending, .. }) => Err(ControlError::Pending),
             Ok(
                 Answer::Decided { outcome: Outcome::Refused(objection), .. }
                 | Answer::Rejected(Rejection::Objection(objection)),

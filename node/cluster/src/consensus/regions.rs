@@ -1,7 +1,7 @@
-//! Takes regions out of service and brings them back, for operators and drills.
+//! Takes regions out of service and brings them back, for drills.
 
 use exequatur_core::region::{RegionId, RegionNumber};
-use exequatur_ledger::{Command, RegionState, SetRegionState};
+use exequatur_ledger::{Command, SetRegionState};
 
 use super::{
     Consensus,
@@ -9,9 +9,8 @@ use super::{
 };
 
 impl Consensus {
-    /// Takes a region out of service or brings it back. The region itself or two other regions can
-    /// take it out of service. Bringing it back requires the region itself and another one. With a
-    /// stand-in, the second part [follows by itself](exequatur_ledger::Ledger::due_in_failover).
+    /// Takes this node's region out of service for a drill, or brings it back. Another region's
+    /// agreement to the return [follows by itself](exequatur_ledger::Ledger::due_in_failover).
     pub async fn set_region(&self, change: &RegionChange) -> Result<(), ControlError> {
         let (region, state) = (self.region_number(&change.region)?, change.state);
         let stand_in = change.stand_in.as_ref().map(|name| self.region_number(name)).transpose()?;
@@ -21,17 +20,6 @@ impl Consensus {
         {
             let (region, stand_in) = (change.region.clone(), name.clone());
             return Err(ControlError::NoStandIn { region, stand_in });
-        }
-        if state == RegionState::Evacuated && stand_in.is_some() && ledger.drill(region).is_some() {
-            if region != self.own.region {
-                return Err(ControlError::InDrill(change.region.clone()));
-            }
-            // The drill ends first. Otherwise the other regions' agreement to its end would bring
-            // the region back.
-            if ledger.return_agreed_at(region).is_some() {
-                let back = SetRegionState { region, state: RegionState::Active, stand_in: None };
-                self.decide(Command::SetRegionState(back)).await?;
-            }
         }
         self.decide(Command::SetRegionState(SetRegionState { region, state, stand_in })).await?;
         // A repeated request of the same region still waits for another region.

@@ -7,6 +7,7 @@ pub mod audit;
 pub mod copies;
 pub mod disclosures;
 pub mod drills;
+pub mod failover;
 pub mod holds;
 pub mod keys;
 mod node_view;

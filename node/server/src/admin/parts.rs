@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use exequatur_cluster::consensus::Consensus;
-use exequatur_control::RegionControl;
+use exequatur_control::{Failover, RegionControl};
 use exequatur_issuance::{audit::AuditLog, drills::Drills};
 use exequatur_membership::LoadedConfig;
 use exequatur_operator::{AdminError, Cause, model::Overview};
@@ -34,6 +34,7 @@ pub(crate) struct AdminParts {
     pub(crate) custodian: CustodianSource,
     pub(crate) drills: Arc<Drills>,
     pub(crate) facade: ActiveFacade,
+    pub(crate) failover: Arc<Failover>,
     pub(crate) health: Arc<Health>,
     pub(crate) key_store: KeyStoreAccess,
     pub(crate) logs: Arc<AuditLogs>,

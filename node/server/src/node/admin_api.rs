@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use exequatur_cluster::consensus::Consensus;
-use exequatur_control::RegionControl;
+use exequatur_control::{Failover, RegionControl};
 use exequatur_operator::{AdminListener, AdminService, RoleSource, ServiceParts, model::Overview};
 use tokio::sync::watch;
 
@@ -25,6 +25,7 @@ pub(super) fn connect(
     consensus: &Arc<Consensus>,
     control: RegionControl,
     federation: Arc<FederationWatch>,
+    failover: Arc<Failover>,
 ) -> AdminParts {
     let TaskParts { active, state, health, drills, .. } = serving;
     let custodian: CustodianSource = Arc::new({
@@ -51,6 +52,7 @@ pub(super) fn connect(
         control,
         drills: Arc::clone(drills),
         facade: active.facade.clone(),
+        failover,
         health: Arc::clone(health),
         key_store: KeyStoreAccess::new(
             Arc::clone(&serving.key_rotator.store),

@@ -18,6 +18,10 @@ use tokio::{sync::Notify, time::sleep};
 
 use crate::facade::ActiveFacade;
 
+/// The name of the condition.
+pub(super) const KEY_STORE: &str = "key_store";
+/// The number of looks after which an idle node makes a test signature, if a failover depends on it.
+const TEST_EVERY: u32 = 4;
 /// The interval at which the condition is updated.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval at which the attributes of the keys are read back while that check fails.
@@ -50,11 +54,14 @@ impl KeyStoreWatch {
         };
         let reporting = async {
             let (mut look, mut signing_fault) = (every(LOOK_INTERVAL), None);
+            let mut untested = 0;
             loop {
                 look.tick().await;
+                untested = (untested + 1) % TEST_EVERY;
+                let is_due = untested == 0 && self.takes_part_in_failover();
                 let failing = self.keys.failing();
                 let is_asked = self.asked.notified().now_or_never().is_some();
-                if is_asked || signing_fault.is_some() || !failing.is_empty() {
+                if is_asked || is_due || signing_fault.is_some() || !failing.is_empty() {
                     let tested = self.facade.load().issuer().test_keys(failing).await;
                     signing_fault = tested.err().map(|_| "the key store makes no signatures");
                 }
@@ -67,6 +74,12 @@ impl KeyStoreWatch {
             never = checking => never,
             never = reporting => never,
         }
+    }
+
+    /// Returns whether the region has a stand-in, or is one. Other regions then rely on this node's word.
+    fn takes_part_in_failover(&self) -> bool {
+        let facade = self.facade.load();
+        !facade.policy().stand_ins.is_empty() || !facade.stand_ins().is_empty()
     }
 
     fn with_cause(&self, fault: &str) -> String {

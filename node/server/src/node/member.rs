@@ -17,8 +17,13 @@ use exequatur_revocation::OutboxSender;
 use tokio::sync::watch;
 
 use super::{
-    ConfigurationTasks, admin_api, anchoring::AnchorTask, background_tasks::TaskParts,
-    key_store_watch::KeyStoreWatch, overview::FederationWatch, status_page::StatusPage,
+    ConfigurationTasks, admin_api,
+    anchoring::AnchorTask,
+    background_tasks::TaskParts,
+    failover,
+    key_store_watch::{KEY_STORE, KeyStoreWatch},
+    overview::FederationWatch,
+    status_page::StatusPage,
     tasks::Tasks,
 };
 use crate::{admin::NodeView, facade::Neighbours};
@@ -97,7 +102,10 @@ impl Member {
             FederationWatch::new(serving, Arc::clone(consensus), control.revisions().ok().cloned());
         let agreements = Arc::clone(control.agreements());
         let roles = role_source(serving, &control);
-        let admin = admin_api::connect(serving, consensus, control, Arc::clone(&federation));
+        let failover = failover::connect(serving, consensus, &federation);
+        parts.forever(Arc::clone(&failover).run());
+        let admin =
+            admin_api::connect(serving, consensus, control, Arc::clone(&federation), failover);
         let runner = DrillRunner {
             region: Arc::<NodeView>::clone(&admin.view),
             drills: Arc::clone(drills),
@@ -141,7 +149,7 @@ fn exchange_health(parts: &mut Tasks, serving: &TaskParts, consensus: &Arc<Conse
         secrets: active.builder.secrets.clone(),
         facade: active.facade.clone(),
         blocking: Arc::clone(&seams.blocking),
-        condition: health.condition("key_store"),
+        condition: health.condition(KEY_STORE),
         asked: Arc::default(),
     };
     let exchange = HealthExchange {

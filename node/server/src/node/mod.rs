@@ -8,6 +8,7 @@ mod background_tasks;
 mod ceremony;
 mod configuration;
 mod facade;
+mod failover;
 mod file_access;
 mod installer;
 mod inventory;

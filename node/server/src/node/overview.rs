@@ -1,8 +1,9 @@
-//! Finds out what works in the whole federation. Every node asks each other region for a summary every
-//! few seconds, so each survivor of a loss notices it, not only the leader.
+//! Tells other nodes what works here, and shows what works in the whole federation. The
+//! [failover](exequatur_control::Failover) asks all nodes every few seconds, so each survivor of a loss
+//! notices it, not only the leader.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     convert::Infallible,
     pin::Pin,
     sync::{Arc, Mutex},
@@ -10,36 +11,31 @@ use std::{
 };
 
 use exequatur_cluster::consensus::{Consensus, control::StandInStatus};
-use exequatur_control::RevisionsHandle;
+use exequatur_control::{RegionContacts, RevisionsHandle, waiting_requests};
 use exequatur_core::{region::RegionNumber, time::UnixTime};
 use exequatur_drill::{CountersAnswer, DrilledMachines, MachineCounters};
-use exequatur_ledger::{Ledger, LogName, membership::NodeId};
-use exequatur_operator::model::{ConfigurationOverview, NodeSummary, RegionOverview};
+use exequatur_ledger::{ANSWER_MAX, Ledger, LogName, LossCause, membership::NodeId};
+use exequatur_operator::model::{ConfigurationOverview, NodeSummary, RegionLoss, RegionOverview};
 use exequatur_platform::{
     clock::{every, within},
     sync::lock,
 };
 use exequatur_policy::machine::{MachineName, MachineNames};
 use futures_util::future::join_all;
-use tokio::time::Instant;
 
 use super::{
     background_tasks::TaskParts,
+    failover::outage,
     readiness::Readiness,
     summary::{Answer, MachineFigures, OwnDrill, RegionAnswers},
 };
 
-/// The interval at which each other region is asked.
-const ASK_EVERY: Duration = Duration::from_secs(3);
-/// The time limit for an answer.
-const ANSWER_MAX: Duration = Duration::from_secs(3);
-/// The time without an answer after which a region counts as silent.
+/// The interval at which the metrics and the condition of other regions are updated.
+const REPORT_EVERY: Duration = Duration::from_secs(3);
+/// The time without an answer after which operators see a region as silent.
 const SILENT_AFTER: Duration = Duration::from_secs(10);
-/// The same for a region that this node hears of only through the ledger. An idle region reports its
-/// time there every 30 s.
-const SILENT_IN_LEDGER_AFTER: Duration = Duration::from_secs(45);
-/// The time after a region's last answer in which its last report may still arrive in the ledger.
-const REPORT_DELAY: Duration = Duration::from_secs(5);
+/// The time after which operators see a region without its database or key store as lost.
+const OUTAGE_AFTER: Duration = Duration::from_secs(3);
 /// The maximum size of a summary in bytes.
 const SUMMARY_BYTES_MAX: usize = 16 * 1024;
 /// The same with figures, which only a node of this region sends. They grow with its clients.
@@ -53,34 +49,9 @@ pub(super) struct FederationWatch {
     consensus: Arc<Consensus>,
     revisions: Option<RevisionsHandle>,
     started_at: UnixTime,
-    contacts: Mutex<BTreeMap<RegionNumber, Contact>>,
+    pub(super) contacts: Arc<RegionContacts>,
     /// The last name of each member's machine, by node id. A region that is lost tells none.
     names: Mutex<BTreeMap<String, MachineName>>,
-}
-
-/// When this node last heard of a region.
-#[derive(Clone, Copy, Debug, Default)]
-struct Contact {
-    /// The last node that answered, and when.
-    answered: Option<(NodeId, Instant)>,
-    /// The region's latest time in the ledger, and when this node first saw it.
-    reported: Option<(UnixTime, Instant)>,
-}
-
-impl Contact {
-    /// Returns the time for which the region has been silent, or `None` if it is heard.
-    fn silence(&self, now: Instant, wall: UnixTime) -> Option<Duration> {
-        let (silence, limit) = match (self.answered, self.reported?) {
-            (None, (latest, _)) => {
-                (Duration::from_secs(wall.since(latest)), SILENT_IN_LEDGER_AFTER)
-            }
-            (Some((_, at)), (_, seen)) if seen > at + REPORT_DELAY => {
-                (now - seen, SILENT_IN_LEDGER_AFTER)
-            }
-            (Some((_, at)), _) => (now - at, SILENT_AFTER),
-        };
-        (silence >= limit).then_some(silence)
-    }
 }
 
 impl FederationWatch {
@@ -97,7 +68,7 @@ impl FederationWatch {
             consensus,
             revisions,
             started_at: serving.state.clock.now(),
-            contacts: Mutex::default(),
+            contacts: RegionContacts::new(Arc::clone(&serving.state.clock)),
             names: Mutex::default(),
         });
         // Consensus must not keep the parts of a node that stops.
@@ -124,14 +95,25 @@ impl FederationWatch {
             unanchored_records: state.audit.head().size.saturating_sub(anchored),
             pending_revocations: state.metrics.revocations_pending.get().unsigned_abs(),
             view_age_ms: state.view_age.facts().age().and_then(|it| it.as_millis().try_into().ok()),
+            outage: outage(&state.audit, health),
+            hears: self
+                .contacts
+                .heard()
+                .into_iter()
+                .map(|region| self.consensus.region_name(region))
+                .collect(),
             ..NodeSummary::default()
         };
         // The readiness of a stand-in depends on what this node can do.
         let own = self.consensus.own();
         state.presence.record_own(own.node, own.region, summary.abilities());
+        let serves_for = summary.serves_for.insert(BTreeSet::new());
         for other in facade.stand_ins() {
-            let home = other.policy().region.to_string();
-            summary.stands_in_for.insert(home.clone(), can_serve(other.stand_in_status()));
+            let (home, status) = (other.policy().region.to_string(), other.stand_in_status());
+            serves_for.extend((status == StandInStatus::Serving).then(|| home.clone()));
+            let after = other.policy().failover_after;
+            summary.failover_after.extend(after.map(|after| (home.clone(), after.seconds())));
+            summary.stands_in_for.insert(home.clone(), can_serve(status));
             summary.stand_in_faults.insert(home, other.stand_in_readiness());
         }
         summary
@@ -170,7 +152,12 @@ impl FederationWatch {
     }
 
     /// Asks a node for its summary. Only one of this region is asked for figures.
-    async fn ask(&self, region: RegionNumber, node: NodeId, wants_figures: bool) -> Option<Answer> {
+    pub(super) async fn ask(
+        &self,
+        region: RegionNumber,
+        node: NodeId,
+        wants_figures: bool,
+    ) -> Option<Answer> {
         let own = self.consensus.own();
         let with_figures = wants_figures && region == own.region;
         if node == own.node {
@@ -183,51 +170,37 @@ impl FederationWatch {
         });
         let abilities = answer.as_ref().map(|answer| answer.summary.abilities());
         self.serving.state.presence.record(node, abilities);
-        let answer = answer?;
-        lock(&self.contacts).entry(region).or_default().answered = Some((node, Instant::now()));
-        Some(answer)
+        answer
     }
 
     /// Returns the time for which another region with nodes has been silent, in seconds.
     fn silence(&self, ledger: &Ledger, region: RegionNumber) -> Option<u64> {
-        let (latest, now) = (ledger.region(region)?.latest, Instant::now());
-        let mut contacts = lock(&self.contacts);
-        let contact = contacts.entry(region).or_default();
-        if contact.reported.is_none_or(|(known, _)| known != latest) {
-            contact.reported = Some((latest, now));
-        }
-        let is_watched = region != self.consensus.own().region && !nodes(ledger, region).is_empty();
-        let silence = contact.silence(now, self.serving.state.clock.now()).filter(|_| is_watched);
-        silence.map(|silence| silence.as_secs())
+        let silence =
+            self.contacts.silence(region).filter(|_| !nodes(ledger, region).is_empty())?;
+        (silence >= shown_after(ledger, region, SILENT_AFTER)).then_some(silence.as_secs())
     }
 
-    /// Asks the node of a region that answered last, and if it is silent, all others.
-    async fn ask_region(&self, region: RegionNumber, mut nodes: Vec<NodeId>) {
-        let last = lock(&self.contacts).get(&region).and_then(|contact| contact.answered);
-        if let Some((node, _)) = last {
-            if self.ask(region, node, false).await.is_some() {
-                return;
-            }
-            nodes.retain(|other| *other != node);
-        }
-        join_all(nodes.into_iter().map(|node| self.ask(region, node, false))).await;
+    /// Returns the loss of a region with nodes, once it is longer than a restart or a lost answer.
+    fn loss(&self, ledger: &Ledger, region: RegionNumber) -> Option<RegionLoss> {
+        let loss = self.contacts.loss(region).filter(|_| !nodes(ledger, region).is_empty())?;
+        let least = if loss.cause == LossCause::Silent { SILENT_AFTER } else { OUTAGE_AFTER };
+        let shown = RegionLoss { cause: loss.cause, seconds: loss.length.as_secs() };
+        (loss.length >= shown_after(ledger, region, least)).then_some(shown)
     }
 
     /// Keeps the metrics and the condition of silent regions up to date. Never returns.
     pub(super) async fn run(self: Arc<Self>) -> Infallible {
-        let (mut due, own) = (every(ASK_EVERY), self.consensus.own().region);
+        let (mut due, own) = (every(REPORT_EVERY), self.consensus.own().region);
         let TaskParts { state, health, .. } = &self.serving;
         loop {
             due.tick().await;
-            let others: Vec<_> = {
-                let ledger = self.consensus.ledger();
-                let others = ledger.regions().map(|(region, _)| region).filter(|it| *it != own);
-                others.map(|region| (region, nodes(&ledger, region))).collect()
-            };
-            join_all(others.iter().map(|(region, nodes)| self.ask_region(*region, nodes.clone())))
-                .await;
             let (ledger, mut silent) = (self.consensus.ledger(), Vec::new());
-            for (region, _) in &others {
+            let others: Vec<_> = ledger
+                .regions()
+                .map(|(region, _)| region)
+                .filter(|region| *region != own)
+                .collect();
+            for region in &others {
                 // Operators have already dealt with a region that is out of service.
                 let seconds = self.silence(&ledger, *region).filter(|_| ledger.serves(*region));
                 let name = self.consensus.region_name(*region);
@@ -274,6 +247,10 @@ impl FederationWatch {
                 answers.complete_trial(trial, &own.node.to_string());
             }
             let is_in_drill = ledger.drill(region).is_some();
+            // These answers are newer than those of the last round.
+            let has_answered = answers.0.values().any(Option::is_some);
+            let can_issue =
+                answers.0.values().flatten().any(|answer| answer.summary.outage.is_none());
             regions.push(RegionOverview {
                 region: name(region),
                 serves: row.serves(),
@@ -282,7 +259,13 @@ impl FederationWatch {
                 stand_ins: ledger.stand_ins(region).map(name).collect(),
                 stand_in_faults: readiness.faults(region, name),
                 revision: ledger.config(region).and_then(|row| row.own).map(|it| it.version),
-                silent_seconds: self.silence(&ledger, region),
+                silent_seconds: self.silence(&ledger, region).filter(|_| !has_answered),
+                loss: self.loss(&ledger, region).filter(|_| !can_issue),
+                requests: waiting_requests(&ledger, region, self.serving.state.clock.now(), name),
+                failover_after_seconds: ledger
+                    .failover_after(region)
+                    .map(|after| after.seconds().into()),
+                is_evacuated_automatically: ledger.is_evacuated_automatically(region),
                 names: self.remember_names(&answers),
                 absences: answers.absences(),
                 drills: answers.drills(is_in_drill, self.serving.state.clock.now()),
@@ -335,35 +318,8 @@ fn nodes(ledger: &Ledger, region: RegionNumber) -> Vec<NodeId> {
     ledger.members().filter(|(_, row)| row.region == region).map(|(node, _)| node).collect()
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Returns the silence of a region that has answered and reported these many seconds ago.
-    fn silence(answered: Option<u64>, reported: u64) -> Option<u64> {
-        let (now, wall) = (Instant::now() + Duration::from_secs(1_000), 1_000_000);
-        let ago = |seconds| now - Duration::from_secs(seconds);
-        let contact = Contact {
-            answered: answered.map(|seconds| (NodeId::new(1).unwrap(), ago(seconds))),
-            reported: Some((UnixTime::from_seconds(wall - reported), ago(reported))),
-        };
-        contact.silence(now, UnixTime::from_seconds(wall)).map(|silence| silence.as_secs())
-    }
-
-    #[test]
-    fn a_region_that_answers_is_heard_whatever_the_ledger_says() {
-        assert_eq!(silence(Some(9), 500), None);
-    }
-
-    #[test]
-    fn a_region_is_silent_since_its_last_answer() {
-        assert_eq!(silence(Some(25), 40), Some(25));
-        assert_eq!(silence(Some(25), 23), Some(25), "its last report arrived a little later");
-    }
-
-    #[test]
-    fn a_region_that_only_the_leader_reaches_is_judged_by_the_ledger() {
-        assert_eq!([silence(Some(300), 31), silence(None, 31)], [None, None]);
-        assert_eq!([silence(Some(300), 50), silence(None, 50)], [Some(50), Some(50)]);
-    }
+/// Returns the time after which operators see a loss: the `usual` one, or that of the region's failover if
+/// it is shorter.
+fn shown_after(ledger: &Ledger, region: RegionNumber, usual: Duration) -> Duration {
+    usual.min(Duration::from_secs(ledger.lost_after(region).seconds().into()))
 }

@@ -1,9 +1,14 @@
 //! What changes something: arguments, answers, exit codes, records.
 
 use exequatur_cluster::consensus::control::ControlError;
+use exequatur_ledger::RegionState;
+use exequatur_operator::model::RegionProgress;
 use serde_json::json;
 
-use super::{memory::node, service::Service};
+use super::{
+    memory::{in_service, node},
+    service::Service,
+};
 use crate::{exequatur, region::Region};
 
 const NODE: &str = "0000000000000003";
@@ -98,17 +103,32 @@ fn each_cause_has_its_exit_code() {
 }
 
 #[test]
-fn evacuated_region_gets_a_stand_in_when_others_agree() {
+fn evacuation_succeeds_only_when_the_stand_in_serves() {
     let service = Service::local();
-    service.cluster.status.lock().unwrap().regions[2].serves = false;
-    for _ in 0..2 {
+    let evacuate = |progress: Vec<RegionProgress>| {
+        *service.cluster.progress.lock().unwrap() = progress.into();
         service.cluster.fail(ControlError::Pending);
-    }
-    let start = ["region", "evacuate", "ap-south", "--stand-in", "us-east"];
-    let said = service.region.run(&start);
-    assert_eq!(said.out, "ap-south is evacuated, and us-east stands in for it\n");
-    assert!(said.failed(4).contains("us-east did not say whether it can serve"), "{}", said.err);
-    assert_eq!(service.cluster.asked().len(), 3);
+        service.region.run(&["region", "evacuate", "ap-south", "--stand-in", "us-east"])
+    };
+    let waiting = || RegionProgress { is_waiting: true, ..in_service() };
+    let evacuated = |unserved: Option<&str>| RegionProgress {
+        state: RegionState::Evacuated,
+        stand_in: Some("us-east".to_owned()),
+        unserved: unserved.map(str::to_owned),
+        ..in_service()
+    };
+    let stale = || evacuated(Some("us-east issues no tokens"));
+
+    let said = evacuate(vec![waiting(), stale(), stale(), evacuated(None)]).done();
+    assert_eq!(said, "ap-south is evacuated, and us-east stands in for it\n");
+    assert_eq!(service.cluster.asked().len(), 1, "the request is sent once");
+
+    let said = evacuate(vec![waiting(), stale()]);
+    assert_eq!(said.out, "ap-south is evacuated, and us-east is its stand-in\n");
+    assert!(said.failed(4).contains("users of ap-south: us-east issues no tokens"), "{}", said.err);
+
+    let said = evacuate(vec![waiting(), in_service()]);
+    assert!(said.failed(4).contains("the request has ended. Ask a second"), "{}", said.err);
 }
 
 #[test]

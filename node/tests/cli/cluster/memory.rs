@@ -13,11 +13,12 @@ use exequatur_cluster::consensus::control::{
 use exequatur_core::{fixed::FixedBytes, region::RegionNumber, time::UnixTime};
 use exequatur_ledger::{
     Batch, Command, EntryPayload, Header, IdentityKey, KeyPurpose, KeyState, LogEntry, LogId, Mode,
-    Proposal, Revoke, StatusTarget, Target,
+    Proposal, RegionState, Revoke, StatusTarget, Target,
     membership::{Build, LevelRange, NodeId},
 };
 use exequatur_operator::{
-    AdminError, Api, Authorized, Done, Recorded, RecordedRequest, model::Overview,
+    AdminError, Api, Authorized, Done, Recorded, RecordedRequest,
+    model::{Overview, RegionProgress},
 };
 use exequatur_policy::drill::Drill;
 use exequatur_server::admin::{
@@ -25,20 +26,28 @@ use exequatur_server::admin::{
         AcknowledgeLoss, DrainNode, Entry, GetEntry, RaiseLevel, RemoveNode, TransferLeader,
         WriteSnapshot,
     },
-    regions::SetRegionState,
+    regions::{GetRegionProgress, SetRegionState},
     status::{GetOverview, GetStatus},
 };
 use exequatur_verify::{jose::base64url, status_list::ListId};
 
 pub(super) struct MemoryCluster {
     pub(super) status: Mutex<ClusterStatus>,
+    /// The next answers to the question for the progress. The last one repeats.
+    pub(super) progress: Mutex<VecDeque<RegionProgress>>,
     asked: Mutex<Vec<String>>,
     failures: Mutex<VecDeque<ControlError>>,
 }
 
 impl MemoryCluster {
     pub(super) fn new(status: ClusterStatus) -> Self {
-        Self { status: Mutex::new(status), asked: Mutex::default(), failures: Mutex::default() }
+        let progress = Mutex::new([in_service()].into());
+        Self {
+            status: Mutex::new(status),
+            progress,
+            asked: Mutex::default(),
+            failures: Mutex::default(),
+        }
     }
 
     /// Returns the action and the target of each request that has reached a handler.
@@ -65,6 +74,11 @@ pub(super) fn api() -> Api<Arc<MemoryCluster>> {
             let frame = base64url(&revocation(request.index.unwrap_or(118)).seal());
             ready(cluster.outcome(Entry { frame }))
         })
+        .read(|cluster, _: Authorized<GetRegionProgress>| {
+            let mut next = cluster.progress.lock().unwrap();
+            let progress = if next.len() > 1 { next.pop_front() } else { next.front().cloned() };
+            ready(Ok(progress.unwrap()))
+        })
         .record(note::<AcknowledgeLoss>)
         .record(note::<DrainNode>)
         .record(note::<RaiseLevel>)
@@ -83,6 +97,18 @@ fn note<R: RecordedRequest<Reply = Done>>(
     let asked = format!("{} {}", R::ACTION, request.audit_target().unwrap_or_default());
     cluster.asked.lock().unwrap().push(asked.trim_end().to_owned());
     ready(cluster.outcome(Done {}))
+}
+
+/// Returns the progress of a region that serves, and about which no request waits.
+pub(super) fn in_service() -> RegionProgress {
+    RegionProgress {
+        state: RegionState::Active,
+        stand_in: None,
+        unserved: None,
+        is_waiting: false,
+        requests: Vec::new(),
+        advice: "Ask a second operator".to_owned(),
+    }
 }
 
 fn revocation(index: u64) -> LogEntry {

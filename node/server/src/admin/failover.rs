@@ -1,0 +1,217 @@
+//! The commands `region evacuate` and `region return` as sequences of [requests](super::regions). Each
+//! waits for the second region, and its request ends with it.
+
+use std::time::Duration;
+
+use exequatur_core::{region::RegionId, time::Ttl};
+use exequatur_ledger::RegionState;
+use exequatur_operator::{
+    AdminClient, AdminError, CallError, Cause, OperatorRequestId,
+    model::{RegionProgress, WaitingRequest},
+};
+use tokio::time::sleep;
+
+use super::{
+    regions::{GetRegionProgress, SetRegionState},
+    status::GetOverview,
+};
+use crate::node::rfc3339;
+
+/// The interval at which the node is asked for the progress.
+const ASK_EVERY: Duration = Duration::from_millis(250);
+/// The number of these questions within which a stand-in must serve. After the loss of the leader its
+/// view of revocations needs some seconds.
+const UNSERVED_QUESTIONS_MAX: u32 = 32;
+
+/// The region that is to serve the users of an evacuated one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StandInChoice {
+    /// The [preferred one](exequatur_operator::model::Overview::preferred_stand_in), if there is any.
+    Preferred,
+    /// This one.
+    Named(RegionId),
+    /// None. This also ends the service of a stand-in.
+    None,
+}
+
+/// The command to take a region out of service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Evacuation {
+    /// The region.
+    pub region: RegionId,
+    /// Its stand-in.
+    pub stand_in: StandInChoice,
+    /// See [`SetRegionState::wait_seconds`].
+    pub wait: Option<Ttl>,
+    /// The id that makes the request safe to repeat.
+    pub id: Option<OperatorRequestId>,
+}
+
+/// An evacuation that has taken effect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Evacuated {
+    /// The stand-in.
+    pub stand_in: Option<RegionId>,
+    /// The reason why the stand-in was not seen to serve all users, with the next step. The command has
+    /// then failed in its purpose.
+    pub unserved: Option<String>,
+    /// True if an earlier request with the same id had already done it.
+    pub repeated: bool,
+}
+
+/// The command to bring a region back into service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Return {
+    /// The region.
+    pub region: RegionId,
+    /// See [`SetRegionState::wait_seconds`].
+    pub wait: Option<Ttl>,
+    /// The id that makes the request safe to repeat.
+    pub id: Option<OperatorRequestId>,
+}
+
+/// A region that is in service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Returned {
+    /// True if it was in service before, and the command has withdrawn a request for its evacuation.
+    pub withdrew: bool,
+    /// True if an earlier request with the same id had already done it.
+    pub repeated: bool,
+}
+
+/// Evacuates a region, and waits until its stand-in serves.
+///
+/// # Errors
+/// [`Cause::Pending`] if no second region has agreed, or the error of a request.
+pub async fn evacuate(node: &AdminClient, command: &Evacuation) -> Result<Evacuated, CallError> {
+    let Evacuation { region, wait, id, .. } = command;
+    let stand_in = match &command.stand_in {
+        StandInChoice::Preferred => {
+            node.send(&GetOverview {}).await?.preferred_stand_in(region.as_str())
+        }
+        StandInChoice::Named(other) => Some(other.clone()),
+        StandInChoice::None => None,
+    };
+    let request = attended(region, RegionState::Evacuated, stand_in.clone(), *wait);
+    let repeated = change(node, *id, &request).await?;
+    let unserved = if stand_in.is_some() { until_served(node, &request).await } else { None };
+    Ok(Evacuated { stand_in, unserved, repeated })
+}
+
+/// Brings a region back into service. If it is in service, withdraws the request of the node's region
+/// for its evacuation.
+///
+/// # Errors
+/// [`Cause::Pending`] if the region has not agreed, or if a request for its evacuation still waits; or
+/// the error of a request.
+pub async fn return_region(node: &AdminClient, command: &Return) -> Result<Returned, CallError> {
+    let Return { region, wait, id } = command;
+    let before = progress(node, region).await?;
+    let repeated = change(node, *id, &attended(region, RegionState::Active, None, *wait)).await?;
+    if before.state != RegionState::Active || before.requests.is_empty() {
+        return Ok(Returned { withdrew: false, repeated });
+    }
+    let Some(waiting) = describe(&progress(node, region).await?.requests) else {
+        return Ok(Returned { withdrew: true, repeated });
+    };
+    Err(pending(format_args!(
+        "`{region}` is in service, but {waiting}. Only the region that asks can withdraw an operator's \
+         request, with this command and from feature level 2 on. A node asks for as long as it finds the \
+         region lost"
+    )))
+}
+
+fn attended(
+    region: &RegionId,
+    state: RegionState,
+    stand_in: Option<RegionId>,
+    wait_seconds: Option<Ttl>,
+) -> SetRegionState {
+    SetRegionState { region: region.clone(), state, stand_in, wait_seconds, is_attended: true }
+}
+
+/// Sends a request, and waits while it does. Returns whether an earlier request had already done it.
+async fn change(
+    node: &AdminClient,
+    id: Option<OperatorRequestId>,
+    request: &SetRegionState,
+) -> Result<bool, CallError> {
+    let first = match node.send_with_id(id, request).await {
+        Ok(receipt) => return Ok(receipt.repeated),
+        Err(error) if error.cause() == Some(Cause::Pending) => error,
+        Err(error) => return Err(error),
+    };
+    let mut has_waited = false;
+    loop {
+        let progress = progress(node, &request.region).await?;
+        if has_effect(request, &progress) {
+            return Ok(false);
+        }
+        if !progress.is_waiting {
+            return Err(if has_waited { unconfirmed(request, &progress) } else { first });
+        }
+        has_waited = true;
+        sleep(ASK_EVERY).await;
+    }
+}
+
+/// Waits until the stand-in serves, and otherwise returns why not. The evacuation has taken effect, so no
+/// error may hide that.
+async fn until_served(node: &AdminClient, request: &SetRegionState) -> Option<String> {
+    let mut unserved = None;
+    for _ in 0..UNSERVED_QUESTIONS_MAX {
+        unserved = Some(match progress(node, &request.region).await {
+            Ok(progress) if has_effect(request, &progress) => progress.unserved?,
+            Ok(_) => return Some("the state of the region has changed again".to_owned()),
+            Err(error) => return Some(error.to_string()),
+        });
+        sleep(ASK_EVERY).await;
+    }
+    unserved
+}
+
+/// Asks for the progress, and again while the rate limit refuses that.
+async fn progress(node: &AdminClient, region: &RegionId) -> Result<RegionProgress, CallError> {
+    loop {
+        match node.send(&GetRegionProgress { region: region.clone() }).await {
+            Err(error) if error.cause() == Some(Cause::RateLimited) => sleep(ASK_EVERY).await,
+            answer => return answer,
+        }
+    }
+}
+
+fn has_effect(request: &SetRegionState, progress: &RegionProgress) -> bool {
+    progress.state == request.state
+        && progress.stand_in.as_deref() == request.stand_in.as_ref().map(RegionId::as_str)
+}
+
+fn unconfirmed(request: &SetRegionState, progress: &RegionProgress) -> CallError {
+    let region = &request.region;
+    let is_return = request.state == RegionState::Active;
+    let failure = if is_return {
+        format!("`{region}` has not returned")
+    } else {
+        format!("no second region has confirmed the evacuation of `{region}`")
+    };
+    let rest = describe(&progress.requests).unwrap_or_else(|| "the request has ended".to_owned());
+    // The advice is about the change that leads out of the region's present state.
+    if is_return == (progress.state == RegionState::Active) {
+        return pending(format_args!("{failure}, and {rest}: see `exequatur status`"));
+    }
+    pending(format_args!("{failure}, and {rest}. {}", progress.advice))
+}
+
+/// Returns the waiting requests as a clause, or `None` if there are none.
+fn describe(requests: &[WaitingRequest]) -> Option<String> {
+    let clauses =
+        requests.iter().map(|WaitingRequest { by, state, is_automatic, until, .. }| {
+            let who = if *is_automatic { "a node" } else { "an operator" };
+            let what = if *state == RegionState::Active { "return" } else { "evacuation" };
+            format!("the request of {who} of `{by}` for the {what} waits until {}", rfc3339(*until))
+        });
+    clauses.reduce(|all, next| format!("{all}; {next}"))
+}
+
+fn pending(message: impl std::fmt::Display) -> CallError {
+    AdminError::new(Cause::Pending, message).into()
+}

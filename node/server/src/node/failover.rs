@@ -1,0 +1,129 @@
+//! Connects the [failover](Failover) to the parts of the node.
+
+use std::sync::Arc;
+
+use exequatur_cluster::consensus::{Consensus, control::ControlError};
+use exequatur_control::{Failover, FailoverNode, LedgerReader};
+use exequatur_core::region::{RegionId, RegionNumber};
+use exequatur_issuance::audit::{AuditFault, AuditLog};
+use exequatur_ledger::{Bearer, Command, IssuanceBlock, Ledger, Outage, membership::NodeId};
+use exequatur_operator::model::NodeSummary;
+use exequatur_platform::telemetry::health::{Capability, Health};
+use exequatur_store::StoreError;
+use futures_util::future::BoxFuture;
+
+use super::{background_tasks::TaskParts, key_store_watch::KEY_STORE, overview::FederationWatch};
+
+struct ServingNode {
+    serving: TaskParts,
+    consensus: Arc<Consensus>,
+    federation: Arc<FederationWatch>,
+}
+
+/// Creates the failover of a node. Its questions fill the contacts of `federation`.
+pub(super) fn connect(
+    serving: &TaskParts,
+    consensus: &Arc<Consensus>,
+    federation: &Arc<FederationWatch>,
+) -> Arc<Failover> {
+    let node = ServingNode {
+        serving: serving.clone(),
+        consensus: Arc::clone(consensus),
+        federation: Arc::clone(federation),
+    };
+    let (contacts, clock) = (Arc::clone(&federation.contacts), Arc::clone(&serving.state.clock));
+    Failover::new(Arc::new(node), contacts, serving.recorder(), clock)
+}
+
+/// Returns the part of the region that keeps this node from issuing tokens.
+///
+/// An idle node knows of both: its audit writer compares the log with a shared database twice a second,
+/// and the watch of its key store makes test signatures. Load is neither: the node refuses all requests
+/// while its writer has a fault, so a database that is merely busy soon passes the writer's test.
+pub(super) fn outage(audit: &AuditLog, health: &Health) -> Option<Outage> {
+    if audit.fault().is_some_and(|fault| is_of_database(&fault)) {
+        return Some(Outage::Database);
+    }
+    // The condition of a node that starts is not met either, before its first report.
+    let has_started = health.capability() != Capability::Nothing;
+    let fails = health.faults().iter().any(|fault| fault.name == KEY_STORE && !fault.is_met);
+    (has_started && fails).then_some(Outage::KeyStore)
+}
+
+/// Returns whether the database takes no writes. Rows that are false or missing do not count: like a halt,
+/// they may be the work of an intruder, and need an operator.
+const fn is_of_database(fault: &AuditFault) -> bool {
+    matches!(
+        fault,
+        AuditFault::Deadline
+            | AuditFault::Store(
+                StoreError::Full | StoreError::Unavailable { .. } | StoreError::Refused { .. }
+            )
+    )
+}
+
+impl LedgerReader for ServingNode {
+    fn own(&self) -> Bearer {
+        self.consensus.own()
+    }
+
+    fn ledger(&self) -> Ledger {
+        self.consensus.ledger()
+    }
+}
+
+impl FailoverNode for ServingNode {
+    fn region_name(&self, region: RegionNumber) -> String {
+        self.consensus.region_name(region)
+    }
+
+    fn region_number(&self, name: &RegionId) -> Result<RegionNumber, ControlError> {
+        self.consensus.region_number(name)
+    }
+
+    fn ask(&self, region: RegionNumber, node: NodeId) -> BoxFuture<'_, Option<NodeSummary>> {
+        Box::pin(async move { Some(self.federation.ask(region, node, false).await?.summary) })
+    }
+
+    fn decide(&self, command: Command) -> BoxFuture<'_, Result<(), ControlError>> {
+        Box::pin(self.consensus.decide(command))
+    }
+
+    fn issuance_obstacle(&self) -> Option<String> {
+        let TaskParts { health, state, .. } = &self.serving;
+        if let Some(fault) = state.audit.fault() {
+            return Some(fault.to_string());
+        }
+        // The conditions cover the key store, a halt and the revision.
+        if health.capability() != Capability::Tokens {
+            let unmet = health.faults().into_iter().filter(|fault| !fault.is_met);
+            return Some(unmet.map(|fault| fault.reason).collect::<Vec<_>>().join("; "));
+        }
+        // The condition `issuance` of an evacuated region says only that, and hides a wrong clock.
+        let (shared, region) = (self.consensus.shared(), self.consensus.own().region);
+        if !shared.agrees_with_database() {
+            return Some(IssuanceBlock::DatabaseClock.to_string());
+        }
+        (!shared.is_in_step(region, state.clock.now()))
+            .then(|| IssuanceBlock::ClockApart.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_database_that_takes_no_writes_is_an_outage() {
+        let code = || "57P03".to_owned();
+        let down = [StoreError::Full, StoreError::Unavailable { code: code() }];
+        assert!(down.map(AuditFault::Store).iter().all(is_of_database));
+        assert!(is_of_database(&AuditFault::Deadline));
+        let tampered = [
+            StoreError::Behind,
+            StoreError::Damaged { what: "a row" },
+            StoreError::Altered { records: 1..2 },
+        ];
+        assert!(!tampered.map(AuditFault::Store).iter().any(is_of_database));
+    }
+}
