@@ -11,7 +11,7 @@ use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_operator::model::Overview;
 use exequatur_policy::{
     config::CompiledConfig,
-    drill::{Drill as Kind, DrillPlan, Interruption},
+    drill::{Drill as Kind, DrillPlan, Interruption, OPERATOR_EVACUATES_WITHIN},
     region_policy::RegionPolicy,
 };
 use exequatur_server::admin::{
@@ -35,21 +35,25 @@ leader-loss  The node stops as in a power cut, if it is the leader, and restarts
 evacuation   The node answers `POST /token` with 503 `region_out_of_service`. Introspection and
              revocation continue. Start the drill on each node of the region.
 region-loss  The region leaves service, and its stand-in serves its users. Start the drill on one
-             node of the region.
+             node of the region. With --silent, all its machines fall silent instead, and the
+             other regions must notice that and evacuate it, as after a real loss.
 
 `leader-loss` needs a majority without the leader. The others need a leader, another region in
-service and fresh revocation data, and `region-loss` a stand-in that is ready. They end early when
-one of these is missing, or when ten requests have failed for reasons other than the drill. Every
-drill ends with the process of its node. A region returns to service by itself.
+service and fresh revocation data, and `region-loss` a stand-in that is ready and a quorum without
+the region. They end early when one of these is missing, or when ten requests have failed for
+reasons other than the drill. Every drill ends with the process of its node. A region returns to
+service by itself.
 
 The commands use the revision in force. With --address they need the role `responder`.
 
-Exit codes: 0 done, 1 error here, 2 the node cannot be reached, 3 not now.
+Exit codes: 0 done, 1 error here, 2 the node cannot be reached, 3 not now, 4 the verdict is not
+`pass` (`report`, and `start` with --probe, which waits for the verdict).
 
 Examples:
   exequatur drill start region-loss --for 5m --dry-run
   exequatur drill start region-loss --for 5m --probe https://orders.example/ \\
     --client probe --secret-file probe.secret
+  exequatur drill start region-loss --for 5m --silent
   exequatur drill stop
   exequatur drill report")]
 pub(super) enum Drill {
@@ -73,6 +77,10 @@ struct DrillArguments {
     /// The region that serves the users during `region-loss`. By default a stand-in that is ready.
     #[arg(long, value_name = "REGION", value_parser = region)]
     stand_in: Option<RegionId>,
+    /// Take the path of a real loss in `region-loss`: the region falls silent, and its users get no
+    /// tokens until the other regions have evacuated it.
+    #[arg(long)]
+    silent: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -116,6 +124,9 @@ struct PlanOutput<'a> {
     does_not_survive: Vec<LostFeature<'a>>,
     /// The region whose audit log keeps personal data of the users that it serves in the drill.
     records_remain_in: Option<&'a str>,
+    /// Who evacuates the region, if it falls silent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    evacuation: Option<String>,
     /// The reason why the drill may not start.
     obstacle: Option<String>,
 }
@@ -176,7 +187,7 @@ impl Stop {
 impl Start {
     /// Checks the arguments, and chooses a stand-in if they name none.
     fn plan(&self) -> Result<DrillPlan, CliError> {
-        let DrillArguments { name, length, stand_in } = self.arguments.clone();
+        let DrillArguments { name, length, stand_in, silent } = self.arguments.clone();
         let drill = Kind::from(name);
         let max = drill.length_max();
         if length > max || length.seconds() == 0 {
@@ -188,8 +199,14 @@ impl Start {
                 "only `region-loss` has a stand-in and a probe: remove --stand-in and --probe";
             return Err(CliError::new(Exit::Local, text));
         }
+        if drill != Kind::RegionLoss && silent {
+            return Err(CliError::new(
+                Exit::Local,
+                "only `region-loss` can be silent: remove --silent",
+            ));
+        }
         if drill != Kind::RegionLoss || stand_in.is_some() {
-            return Ok(DrillPlan { drill, length, stand_in });
+            return Ok(DrillPlan { drill, length, stand_in, silent });
         }
         let node = self.change.connection();
         let home = node.send(&GetStatus::default())?.region;
@@ -202,7 +219,25 @@ impl Start {
             };
             CliError::new(Exit::Refused, text)
         })?;
-        Ok(DrillPlan { drill, length, stand_in: Some(stand_in) })
+        Ok(DrillPlan { drill, length, stand_in: Some(stand_in), silent })
+    }
+
+    /// Says who evacuates the region in a silent drill. Other drills need no evacuation.
+    fn evacuation(&self, plan: &DrillPlan) -> Result<Option<String>, CliError> {
+        let Some(other) = plan.stand_in.as_ref().filter(|_| plan.silent) else { return Ok(None) };
+        let node = self.change.connection();
+        let home = node.send(&GetStatus::default())?.region;
+        let overview: Overview = node.send(&GetOverview {})?;
+        Ok(Some(match overview.automatic_failover(&home) {
+            Some(after) => format!(
+                "its users get no tokens until the other regions evacuate it, after about {after} s"
+            ),
+            None => format!(
+                "failover is not automatic, so its users get no tokens until an operator of {other} \
+                 runs `exequatur region evacuate {home} --stand-in {other}`; the drill waits {} s for that",
+                OPERATOR_EVACUATES_WITHIN.seconds().min(plan.length.seconds())
+            ),
+        }))
     }
 
     fn show_plan(&self, output: &mut Output<'_>) -> Result<(), CliError> {
@@ -232,6 +267,7 @@ impl Start {
                 .collect(),
             does_not_survive: plan.stand_in.iter().flat_map(|_| lost(&policy)).collect(),
             records_remain_in: plan.stand_in.as_ref().map(RegionId::as_str),
+            evacuation: self.evacuation(&plan)?,
             obstacle,
         };
         output.result(&planned, |out| {
@@ -269,6 +305,8 @@ impl Start {
                     .text(|out| write_lost(out, &lost).and_then(|()| write_records(out, &plan)))?;
             }
         }
+        // A region that is silent cannot tell.
+        let evacuation = self.evacuation(&plan)?;
         let done = self.change.send(&BeginDrill(plan.clone())).map_err(|error| {
             if plan.drill != Kind::LeaderLoss || error.exit != Exit::Refused {
                 return error;
@@ -289,15 +327,24 @@ impl Start {
                     Err(_) => format!("this machine issues no tokens for {seconds} s: {stop}"),
                 }
             }
-            Kind::RegionLoss => format!("this region is out of service for {seconds} s: {stop}"),
+            Kind::RegionLoss => match evacuation {
+                Some(evacuation) => {
+                    format!("this region is silent for {seconds} s: {stop}\n{evacuation}")
+                }
+                None => format!("this region is out of service for {seconds} s: {stop}"),
+            },
         };
         let Some(probe) = probe else {
             return outcome::done(output, "begin_drill", None, done, &text);
         };
-        if is_text {
-            output.text(|out| writeln!(out, "{text}"))?;
-        }
-        probe.follow(node, output)
+        let told = if is_text { output.text(|out| writeln!(out, "{text}")) } else { Ok(()) };
+        told.and_then(|()| probe.follow(node, output)).map_err(|error| {
+            if error.exit != Exit::Unread {
+                return error;
+            }
+            // A closed pipe must not look like a drill that has passed.
+            CliError::new(Exit::Degraded, "the probe ends, because its output is closed")
+        })
     }
 }
 
@@ -311,6 +358,10 @@ impl PlanOutput<'_> {
             Kind::Evacuation => format!(
                 "{region} issues no tokens for {seconds} s; introspection and revocation continue"
             ),
+            Kind::RegionLoss if plan.silent => {
+                let evacuation = self.evacuation.as_deref().unwrap_or_default();
+                format!("{region} is silent for {seconds} s: {evacuation}")
+            }
             Kind::RegionLoss => {
                 let other = plan.stand_in.as_ref().map_or("", RegionId::as_str);
                 format!("{region} is out of service for {seconds} s, and {other} serves its users")

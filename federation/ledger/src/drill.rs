@@ -120,6 +120,11 @@ impl Ledger {
             .filter(move |drill| !drill.is_over || is_evacuated && drill.kind == DrillKind::Silence)
     }
 
+    /// Returns whether a region has announced the end of a silence, and has yet to return from it.
+    pub(crate) fn has_ended_silence(&self, region: RegionNumber) -> bool {
+        self.announced_drills(region).any(|drill| drill.is_over && drill.kind == DrillKind::Silence)
+    }
+
     /// Returns whether a drill explains at `now` that clients of a region are sent to its stand-in, or
     /// back.
     #[must_use]

@@ -130,7 +130,7 @@ impl Ledger {
                 ReturnDelay::Here | ReturnDelay::NoAuditLog => false,
                 // If the region has no other node, the command that began the drill took effect
                 // only after it had failed.
-                ReturnDelay::Elsewhere => is_over || is_only_node,
+                ReturnDelay::Elsewhere => is_over || is_only_node || self.has_ended_silence(own),
                 ReturnDelay::None => true,
             }
     }

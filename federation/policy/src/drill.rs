@@ -1,19 +1,30 @@
 //! Drills on a running federation with real clients: the conditions to start a drill, and the
 //! conditions that end it. This module contains only the rules; the node simulates the failure.
 
+mod failures;
 mod region_loss;
+mod silence;
 
 use std::fmt;
 
 use exequatur_core::{region::RegionId, time::Ttl};
+use exequatur_ledger::{DrillKind, LOST_AFTER};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use failures::FailedRequests;
 pub use region_loss::{Interruption, LossScene, StandInState};
+pub use silence::{Attendance, OPERATOR_EVACUATES_WITHIN, RunnerAnswer, SilenceStage, SilentScene};
 
 /// The number of failed requests that ends a drill. Requests that the drill itself makes fail do
 /// not count.
 const FAILED_MAX: u64 = 10;
+
+/// The time that a region needs to fall silent, and the others to evacuate it once it counts as lost.
+const SWITCH_SECONDS: u32 = 5;
+
+/// The time that a node needs to start, and to answer other regions again.
+const RESTART_SECONDS: u32 = 10;
 
 /// The kind of failure that is simulated.
 #[derive(
@@ -39,6 +50,59 @@ pub struct DrillPlan {
     pub length: Ttl,
     /// The region that serves the users meanwhile. Only [`Drill::RegionLoss`] has one.
     pub stand_in: Option<RegionId>,
+    /// True if the region does not leave service by itself, but falls silent, so that the other regions
+    /// must notice the loss and evacuate it. Only for [`Drill::RegionLoss`], from feature level 2 on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub silent: bool,
+}
+
+/// What a federation is like, as far as that decides whether a drill may begin in one of its regions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Setting {
+    /// True if the feature level lets the region announce its drills.
+    pub can_announce: bool,
+    /// True if the voters of the other regions are a quorum.
+    pub has_quorum_without: bool,
+    /// True if the region serves the users of another one now.
+    pub stands_in: bool,
+    /// The number of the region's machines.
+    pub machines: usize,
+    /// The time after which the others evacuate the region by themselves, if they do.
+    pub failover_after: Option<Ttl>,
+}
+
+impl DrillPlan {
+    /// Returns the name under which other regions know the drill, or `None` if they see nothing of it.
+    #[must_use]
+    pub const fn announced_as(&self) -> Option<DrillKind> {
+        match self.drill {
+            Drill::LeaderLoss => Some(DrillKind::LeaderLoss),
+            Drill::Evacuation => None,
+            Drill::RegionLoss if self.silent => Some(DrillKind::Silence),
+            Drill::RegionLoss => Some(DrillKind::RegionLoss),
+        }
+    }
+
+    /// Returns the reason why the drill would prove nothing in this setting, or would do more than it
+    /// says. [`Drill::obstacle`] judges the federation's health.
+    #[must_use]
+    pub fn obstacle(&self, setting: &Setting) -> Option<Obstacle> {
+        let seconds = self.length.seconds();
+        let needed = setting.failover_after.unwrap_or(LOST_AFTER).seconds() + SWITCH_SECONDS;
+        match self.drill {
+            Drill::LeaderLoss => {
+                let after = setting.failover_after.filter(|_| setting.machines == 1)?.seconds();
+                (seconds + RESTART_SECONDS > after).then_some(Obstacle::WouldEvacuate { after })
+            }
+            Drill::Evacuation | Drill::RegionLoss if setting.stands_in => Some(Obstacle::StandsIn),
+            Drill::RegionLoss if !setting.has_quorum_without => Some(Obstacle::NoQuorumWithout),
+            Drill::RegionLoss if self.silent && !setting.can_announce => Some(Obstacle::Level),
+            Drill::RegionLoss if self.silent && seconds <= needed => {
+                Some(Obstacle::TooShort { needed })
+            }
+            Drill::Evacuation | Drill::RegionLoss => None,
+        }
+    }
 }
 
 /// The result of one call to the operator's service, which the command that began a drill has made.
@@ -106,6 +170,35 @@ pub enum Obstacle {
     OtherDrill,
     #[error("an operator has changed the state of the region")]
     Replaced,
+    #[error(
+        "the ledger has no quorum without this region, so no stand-in could take over after a real \
+         loss: add a third region or a tiebreaker (`exequatur region invite --help`)"
+    )]
+    NoQuorumWithout,
+    #[error("this region stands in for another one, whose users would get no tokens")]
+    StandsIn,
+    #[error("a silent drill needs feature level 2: see `exequatur node raise-level`")]
+    Level,
+    #[error(
+        "the other regions need {needed} s to notice the loss and evacuate this region: choose a \
+         longer `--for`"
+    )]
+    TooShort { needed: u32 },
+    #[error(
+        "this is the region's only machine, and the other regions evacuate a region that is silent for \
+         {after} s: the drill must be {RESTART_SECONDS} s shorter than that, or run in another region"
+    )]
+    WouldEvacuate { after: u32 },
+    #[error("the other regions have not evacuated this region in time")]
+    NotEvacuated,
+    #[error(
+        "a revocation of this region waits, and cannot reach the other regions during the silence"
+    )]
+    RevocationWaits,
+    #[error(
+        "the region's configuration has changed, and cannot reach the stand-in during the silence"
+    )]
+    Changed,
 }
 
 impl Obstacle {
@@ -123,6 +216,14 @@ impl Obstacle {
             Self::StandIn(state) => state.as_str(),
             Self::OtherDrill => "other_drill",
             Self::Replaced => "replaced",
+            Self::NoQuorumWithout => "no_quorum_without",
+            Self::StandsIn => "stands_in",
+            Self::Level => "level",
+            Self::TooShort { .. } => "too_short",
+            Self::WouldEvacuate { .. } => "would_evacuate",
+            Self::NotEvacuated => "not_evacuated",
+            Self::RevocationWaits => "revocation_waits",
+            Self::Changed => "changed",
         }
     }
 }
@@ -204,6 +305,41 @@ mod tests {
     fn healthy_federation_permits_every_drill() {
         for drill in Drill::ALL {
             assert_eq!(drill.obstacle(&CALM), None);
+        }
+    }
+
+    #[test]
+    fn a_drill_is_refused_where_it_would_mislead_or_do_more_than_it_says() {
+        let three = Setting {
+            can_announce: true,
+            has_quorum_without: true,
+            stands_in: false,
+            machines: 1,
+            failover_after: Some(Ttl::from_seconds(15)),
+        };
+        let manual = Setting { failover_after: None, ..three };
+        let two = Setting { has_quorum_without: false, ..three };
+        let level_1 = Setting { can_announce: false, ..three };
+        let standing_in = Setting { stands_in: true, ..three };
+        for (drill, silent, seconds, setting, expected) in [
+            (Drill::RegionLoss, false, 1, level_1, None),
+            (Drill::RegionLoss, false, 60, two, Some(Obstacle::NoQuorumWithout)),
+            (Drill::RegionLoss, true, 60, two, Some(Obstacle::NoQuorumWithout)),
+            (Drill::RegionLoss, true, 60, level_1, Some(Obstacle::Level)),
+            (Drill::RegionLoss, true, 21, three, None),
+            (Drill::RegionLoss, true, 20, three, Some(Obstacle::TooShort { needed: 20 })),
+            (Drill::RegionLoss, true, 21, manual, Some(Obstacle::TooShort { needed: 25 })),
+            (Drill::RegionLoss, true, 60, standing_in, Some(Obstacle::StandsIn)),
+            (Drill::Evacuation, false, 60, standing_in, Some(Obstacle::StandsIn)),
+            (Drill::Evacuation, false, 60, two, None),
+            (Drill::LeaderLoss, false, 5, three, None),
+            (Drill::LeaderLoss, false, 6, three, Some(Obstacle::WouldEvacuate { after: 15 })),
+            (Drill::LeaderLoss, false, 60, Setting { machines: 3, ..three }, None),
+            (Drill::LeaderLoss, false, 60, manual, None),
+        ] {
+            let plan =
+                DrillPlan { drill, length: Ttl::from_seconds(seconds), stand_in: None, silent };
+            assert_eq!(plan.obstacle(&setting), expected, "{plan:?} in {setting:?}");
         }
     }
 

@@ -455,6 +455,22 @@ pub struct StandInResponse {
     /// The signed statement about the report.
     #[prost(string, optional, tag = "5")]
     pub statement: ::core::option::Option<::prost::alloc::string::String>,
+    /// The token requests that failed there since the drill began.
+    #[prost(message, repeated, tag = "6")]
+    pub failures: ::prost::alloc::vec::Vec<FailedRequests>,
+    /// This node counts the caller's region as lost.
+    #[prost(bool, tag = "7")]
+    pub is_lost: bool,
+    /// This node's ledger has the caller's region out of service.
+    #[prost(bool, tag = "8")]
+    pub is_out: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FailedRequests {
+    #[prost(string, tag = "1")]
+    pub error_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub requests: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ServedClient {

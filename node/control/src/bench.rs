@@ -40,11 +40,7 @@ use exequatur_operator::{
     AdminError, Intent, RecordedAction, Recorder,
     model::{ApplyOutcome, ApplyRequest, Plan, Source},
 };
-use exequatur_platform::{
-    seams::Seams,
-    sync::lock,
-    telemetry::{health::Health, metrics::Metrics},
-};
+use exequatur_platform::{seams::Seams, sync::lock, telemetry::health::Health};
 use exequatur_policy::{
     config::SourceFile, federation::FederationDocument, operator::Operator,
     region_policy::RegionPolicy, revision::RevisionContent,
@@ -325,7 +321,7 @@ impl Region {
             observations: Observations {
                 secret_uses: Arc::default(),
                 contacts: Arc::default(),
-                drills: Arc::new(Drills::new(Arc::clone(&seams.clock), Arc::new(Metrics::new()))),
+                drills: Arc::new(Drills::new(Arc::clone(&seams.clock))),
             },
             seams: seams.clone(),
         };

@@ -12,12 +12,13 @@ mod records;
 mod report;
 mod runner;
 mod text;
+mod watch;
 
 pub use charts::{Charts, Timeline, Traffic};
 pub use history::{History, date, files};
 pub use live::{
-    ClientFigures, Figures, GatewayFigures, InterruptedFeature, LiveReport, MachineFigures,
-    NODE_LOST, Observation, PROMISES, ProbeFigures, RequestFigures,
+    ClientFigures, FailureFigures, Figures, GatewayFigures, InterruptedFeature, LiveReport,
+    MachineFigures, NODE_LOST, Observation, PROMISES, ProbeFigures, RequestFigures, SilenceFigures,
 };
 pub use records::{DrillRecords, drill_records};
 pub use report::{
@@ -25,3 +26,4 @@ pub use report::{
     ReportFiles, Verdict, milliseconds_at, rounded,
 };
 pub use runner::{CountersAnswer, DrillRunner, DrilledMachines, DrilledRegion, MachineCounters};
+pub use watch::DrillWatch;

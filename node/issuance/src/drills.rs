@@ -11,8 +11,8 @@ use std::{
 
 use exequatur_cluster::consensus::control::{ControlError, DrillStatus};
 use exequatur_core::time::Ttl;
-use exequatur_platform::{clock::Clock, sync::lock, telemetry::metrics::Metrics};
-use exequatur_policy::drill::{Drill, DrillPlan, Interruption, ProbeCall};
+use exequatur_platform::{clock::Clock, sync::lock};
+use exequatur_policy::drill::{Drill, DrillPlan, Interruption, ProbeCall, SilenceStage};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
@@ -47,19 +47,23 @@ pub struct DrillOutcome {
 /// The drills of a node. Only one can run at a time.
 pub struct Drills {
     clock: Arc<dyn Clock>,
-    metrics: Arc<Metrics>,
     current: watch::Sender<Option<RunningDrill>>,
     /// The number of requests that each interruption has refused since the node started, in the order
     /// of [`Interruption::ALL`].
     interrupted: [AtomicU64; Interruption::ALL.len()],
-    /// The number of requests that have failed at the region's other machines during the drill.
-    failed_elsewhere: AtomicU64,
+    /// The number of requests that have failed in the region during the drill, for other reasons.
+    failed: AtomicU64,
+    /// The time until which a silent drill refuses all clients, in milliseconds of the monotonic clock,
+    /// or 0. The drill may run on another machine.
+    refuses_until_ms: AtomicU64,
     /// The drill that has stopped this node and restarted it.
     survived: OnceLock<DrillPlan>,
     last: Mutex<Option<DrillOutcome>>,
     /// The probe calls that are not counted yet, each with its time on the monotonic clock. `None` while
     /// no drill is observed.
     probe_calls: Mutex<Option<Vec<(Duration, ProbeCall)>>>,
+    /// The verdict of the last drill of this process, once it is recorded.
+    verdict: Mutex<Option<String>>,
 }
 
 /// A drill that runs.
@@ -73,8 +77,8 @@ pub struct RunningDrill {
     pub began: Duration,
     /// The planned end on the same clock.
     pub until: Duration,
-    /// The number of requests that had failed before the drill.
-    failed: u64,
+    /// How far the region has fallen silent.
+    pub stage: SilenceStage,
     /// The operator who waits until the region has left service.
     operator: Arc<Mutex<Option<oneshot::Sender<Departure>>>>,
 }
@@ -96,11 +100,18 @@ impl RunningDrill {
 impl Drills {
     /// Creates the state without a drill.
     #[must_use]
-    pub fn new(clock: Arc<dyn Clock>, metrics: Arc<Metrics>) -> Self {
-        let interrupted = Interruption::ALL.map(|_| AtomicU64::new(0));
-        let (current, survived) = (watch::Sender::new(None), OnceLock::new());
-        let (failed_elsewhere, last, probe_calls) = Default::default();
-        Self { clock, metrics, current, interrupted, failed_elsewhere, survived, last, probe_calls }
+    pub fn new(clock: Arc<dyn Clock>) -> Self {
+        Self {
+            clock,
+            current: watch::Sender::new(None),
+            interrupted: Interruption::ALL.map(|_| AtomicU64::new(0)),
+            failed: AtomicU64::new(0),
+            refuses_until_ms: AtomicU64::new(0),
+            survived: OnceLock::new(),
+            last: Mutex::default(),
+            probe_calls: Mutex::default(),
+            verdict: Mutex::default(),
+        }
     }
 
     /// Notes drills that have ended on a machine of the region.
@@ -118,7 +129,7 @@ impl Drills {
     /// Records that a drill has stopped this node, and restarted it after `length`.
     pub fn survive(&self, length: Duration) {
         let length = Ttl::from_seconds(u32::try_from(length.as_secs()).unwrap_or(u32::MAX));
-        let plan = DrillPlan { drill: Drill::LeaderLoss, length, stand_in: None };
+        let plan = DrillPlan { drill: Drill::LeaderLoss, length, stand_in: None, silent: false };
         // A process is restarted once.
         let _ = self.survived.set(plan);
     }
@@ -134,15 +145,16 @@ impl Drills {
     pub fn begin(&self, plan: DrillPlan, began_by: &str) -> Option<oneshot::Receiver<Departure>> {
         let began = self.clock.monotonic();
         let until = began + Duration::from_secs(plan.length.seconds().into());
-        let failed = self.metrics.requests.failed();
+        let stage = SilenceStage::Speaking;
         let (plan, began_by) = (Arc::new(plan), Arc::from(began_by));
         let (operator, departure) = oneshot::channel();
         let operator = Arc::new(Mutex::new(Some(operator)));
         let begun = self.current.send_if_modified(|current| {
             let free = current.is_none();
             if free {
-                *current = Some(RunningDrill { plan, began_by, began, until, failed, operator });
-                self.failed_elsewhere.store(0, Ordering::Relaxed);
+                *current = Some(RunningDrill { plan, began_by, began, until, stage, operator });
+                self.failed.store(0, Ordering::Relaxed);
+                *lock(&self.verdict) = None;
             }
             free
         });
@@ -166,6 +178,47 @@ impl Drills {
         lock(&self.probe_calls).as_mut().map(std::mem::take).unwrap_or_default()
     }
 
+    /// Sets the verdict of the drill that has ended on this node.
+    pub fn set_verdict(&self, verdict: &str) {
+        *lock(&self.verdict) = Some(verdict.to_owned());
+    }
+
+    /// Returns the verdict of the last drill of this process, or `None` until it is recorded.
+    #[must_use]
+    pub fn verdict(&self) -> Option<String> {
+        lock(&self.verdict).clone()
+    }
+
+    /// Lets the drill that began at this time go to another stage, if it still runs.
+    pub fn set_stage(&self, began: Duration, stage: SilenceStage) {
+        self.current.send_if_modified(|current| {
+            let running = current.as_mut().filter(|running| running.began == began);
+            running.is_some_and(|running| std::mem::replace(&mut running.stage, stage) != stage)
+        });
+    }
+
+    /// Returns the stage of the loss of the region, if this node runs that drill.
+    #[must_use]
+    pub fn stage(&self) -> Option<SilenceStage> {
+        let current = self.current.borrow();
+        let running = current.as_ref().filter(|running| running.plan.drill == Drill::RegionLoss);
+        running.map(|running| running.stage)
+    }
+
+    /// Lets this node refuse all clients for this time from now. Zero ends that.
+    pub fn refuse_clients_for(&self, time: Duration) {
+        let until = if time.is_zero() { time } else { self.clock.monotonic() + time };
+        let until = u64::try_from(until.as_millis()).unwrap_or(u64::MAX);
+        self.refuses_until_ms.store(until, Ordering::Relaxed);
+    }
+
+    /// Returns true if a silent drill refuses all clients. Every request asks this.
+    #[must_use]
+    pub fn refuses_clients(&self) -> bool {
+        let until = self.refuses_until_ms.load(Ordering::Relaxed);
+        until != 0 && self.clock.monotonic() < Duration::from_millis(until)
+    }
+
     /// Ends the current drill, if there is one.
     pub fn end(&self) -> Option<Drill> {
         self.current.send_replace(None).map(|running| running.plan.drill)
@@ -177,18 +230,17 @@ impl Drills {
         self.current.borrow().clone()
     }
 
-    /// Sets the number of requests that have failed at the region's other machines during the drill.
-    pub fn set_failed_elsewhere(&self, failed: u64) {
-        self.failed_elsewhere.store(failed, Ordering::Relaxed);
+    /// Sets the number of requests that have failed in the region during the drill, for other reasons.
+    pub fn set_failed(&self, failed: u64) {
+        self.failed.store(failed, Ordering::Relaxed);
     }
 
     /// Returns the status of the current drill, with the failures of the whole region.
     #[must_use]
     pub fn status(&self) -> Option<DrillStatus> {
-        let RunningDrill { plan, until, failed, .. } = self.current()?;
+        let RunningDrill { plan, until, .. } = self.current()?;
         let left = until.saturating_sub(self.clock.monotonic()).as_secs();
-        let elsewhere = self.failed_elsewhere.load(Ordering::Relaxed);
-        let failed = elsewhere.saturating_add(self.metrics.requests.failed() - failed);
+        let failed = self.failed.load(Ordering::Relaxed);
         Some(DrillStatus { drill: plan.drill, left, failed })
     }
 

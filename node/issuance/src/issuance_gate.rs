@@ -138,6 +138,24 @@ impl IssuanceGate {
         }
     }
 
+    /// Returns true if a silent drill refuses all clients of this node.
+    #[must_use]
+    pub fn is_silent(&self) -> bool {
+        self.0.as_ref().is_some_and(|member| member.drills.refuses_clients())
+    }
+
+    /// Returns true if a drill that is not overdue explains a refusal for the users of `home`.
+    #[must_use]
+    pub fn is_refused_by_drill(&self, refused: RefusalId, home: RegionNumber) -> bool {
+        let Some(Member { shared, region, clock, drills, .. }) = &self.0 else { return false };
+        let is_moved = |region| shared.load().ledger.is_moved_by_drill(region, clock.now());
+        if refused == refusal::REGION_OUT_OF_SERVICE {
+            drills.is_evacuated() || drills.refuses_clients() || is_moved(*region)
+        } else {
+            refused == refusal::STAND_IN_NOT_ASKED && is_moved(home)
+        }
+    }
+
     fn check_all(&self) -> Result<(), IssuanceBlock> {
         ISSUED_UNDER.into_iter().try_for_each(|purpose| self.check(purpose))
     }

@@ -483,6 +483,12 @@ pub struct DrillOverview {
     pub failed: u64,
     /// The ids of the nodes that tell nothing of drills, because they are silent or of 0.2.0.
     pub uncounted: Vec<String>,
+    /// True if the region falls silent in this drill, so that other regions must evacuate it.
+    #[serde(default)]
+    pub is_silent: bool,
+    /// True if the drill should have ended, and its region have returned. It then explains no fault.
+    #[serde(default)]
+    pub is_overdue: bool,
 }
 
 /// What a node tells every other one about itself. It has no operators' names and no reasons, which
@@ -585,6 +591,12 @@ impl RegionOverview {
     #[must_use]
     pub fn is_replaced(&self, node: &str) -> bool {
         self.absences.get(node) == Some(&Absence::Replaced)
+    }
+
+    /// Returns whether a drill keeps the region silent, and ends by itself.
+    #[must_use]
+    pub fn is_silent_by_drill(&self) -> bool {
+        self.drills.iter().any(|drill| drill.is_silent && !drill.is_overdue)
     }
 
     /// Returns whether a drill has stopped a node, which starts again by itself.

@@ -3,15 +3,23 @@
 use std::{fs, path::Path};
 
 use exequatur_core::fixed::FixedBytes;
+use exequatur_drill::Verdict;
 use exequatur_ledger::{KeyPurpose, KeyState, KeyThumbprint};
 use exequatur_server::admin::status::GetStatus;
 use exequatur_verify::jose::sha256;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
     super::{CliError, Exit, Output, connection::Connection},
     statement,
 };
+
+/// The part of a drill's report that decides the exit code. Every release writes it.
+#[derive(Deserialize)]
+struct DrillReport {
+    verdict: Verdict,
+}
 
 /// Verifies the statement in the file `path`, and that it is about `file`. The node says whose key has
 /// signed it.
@@ -26,20 +34,29 @@ pub(super) fn verify(
     let (jws, kid) = statement::verify(&text)?;
     let refused = |why: &str| Err(CliError::new(Exit::Refused, why));
     let said = jws.payload().get("sha256").and_then(Value::as_str);
-    if let Some(file) = file
-        && said != Some(FixedBytes(sha256(&read(file)?)).to_string().as_str())
+    let file = file.map(read).transpose()?;
+    if let Some(file) = &file
+        && said != Some(FixedBytes(sha256(file)).to_string().as_str())
     {
         return refused("the statement is about another file");
     }
     let region = signing_region(node, kid)?;
     let checked = json!({ "region": region, "statement": jws.payload() });
-    output.result(&checked, |out| {
+    let shown = output.result(&checked, |out| {
         writeln!(out, "signed by {region}:")?;
         for (name, value) in jws.payload().iter().filter(|(name, _)| *name != "key") {
             writeln!(out, "  {name}: {value}")?;
         }
         Ok(())
-    })
+    });
+    // A pipeline that checks only the signature must not take a failed drill for a success.
+    match file.and_then(|file| serde_json::from_slice::<DrillReport>(&file).ok()) {
+        Some(DrillReport { verdict }) if verdict != Verdict::Pass => Err(CliError::new(
+            Exit::Degraded,
+            format_args!("the report is genuine, but its verdict is `{}`", verdict.word()),
+        )),
+        Some(_) | None => shown,
+    }
 }
 
 /// Asks a node whose audit key this is. Fails if no region has it, or if it is revoked.

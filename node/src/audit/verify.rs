@@ -51,7 +51,8 @@ it has all records of a period.
 `exequatur drill report` and `exequatur audit incident` write statements. For one of them, the
 command verifies the signature, and asks a node of any region whose key it is. Nodes know a key for
 400 days after it was replaced. The time in the statement is the region's own claim. Exit code 3 if
-it is not genuine, or is about another file.
+it is not genuine, or is about another file. Exit code 4 if --file is the genuine report of a drill
+that has not passed.
 
 Examples:
   exequatur audit verify --anchored

@@ -15,10 +15,11 @@ use exequatur_core::{
     oauth::{GRANT_CLIENT_CREDENTIALS, GRANT_TOKEN_EXCHANGE, TokenType},
     region::RegionId,
 };
+use exequatur_drill::Verdict;
 use exequatur_membership::LoadedConfig;
 use exequatur_policy::{drill::ProbeCall, url::sanitise};
 use exequatur_providers::{Egress, HttpFetcher, PostForm, RemoteUrl};
-use exequatur_server::admin::drills::ReportProbeCall;
+use exequatur_server::admin::drills::{ProbeReceipt, ReportProbeCall};
 use exequatur_server::node::egress;
 use exequatur_verify::jose::parse_object;
 use http::{HeaderValue, StatusCode};
@@ -81,11 +82,12 @@ struct Issuer {
     in_service: RemoteUrl,
 }
 
-/// The numbers of the command's calls.
+/// The numbers of the command's calls, and the drill's verdict.
 #[derive(Debug, Default, Serialize)]
 struct CallCounts {
     calls: u64,
     failed: u64,
+    verdict: Option<String>,
 }
 
 impl ProbeArguments {
@@ -216,7 +218,8 @@ impl Probe<'_> {
         }
     }
 
-    /// Calls the service until the node has recorded the drill, and shows each change.
+    /// Calls the service until the node has recorded the drill, and shows each change. Only the verdict
+    /// `pass` is a success.
     pub(super) fn follow(
         &self,
         node: &Connection,
@@ -226,9 +229,12 @@ impl Probe<'_> {
         let (mut counts, mut last, mut unreported) = (CallCounts::default(), None, 0);
         loop {
             let (started, call) = (Instant::now(), runtime.block_on(self.call_serving()));
-            match node.send(&ReportProbeCall(call.clone())).map(|receipt| receipt.is_counted) {
-                Ok(false) => break,
-                Ok(true) => unreported = 0,
+            match node.send(&ReportProbeCall(call.clone())) {
+                Ok(ProbeReceipt { is_counted: false, verdict }) => {
+                    counts.verdict = verdict;
+                    break;
+                }
+                Ok(_) => unreported = 0,
                 Err(_) if unreported < UNREPORTED_MAX => unreported += 1,
                 Err(error) => {
                     let text = format_args!(
@@ -250,10 +256,18 @@ impl Probe<'_> {
             last = Some(call);
             runtime.block_on(async { sleep(CALL_EVERY.saturating_sub(started.elapsed())).await });
         }
-        let CallCounts { calls, failed } = counts;
+        let CallCounts { calls, failed, verdict } = &counts;
         output.result(&counts, |out| {
-            writeln!(out, "the drill is over, and {failed} of {calls} calls failed: `exequatur drill report` has the verdict")
-        })
+            writeln!(out, "the drill is over, and {failed} of {calls} calls failed: `exequatur drill report` writes its report")
+        })?;
+        let text = match verdict {
+            Some(verdict) if verdict == Verdict::Pass.word() => return Ok(()),
+            Some(verdict) => {
+                format!("the verdict is `{verdict}`: `exequatur drill report` says why")
+            }
+            None => "the node has no verdict of the drill: see `exequatur drill report`".to_owned(),
+        };
+        Err(CliError::new(Exit::Degraded, text))
     }
 }
 

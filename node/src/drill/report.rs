@@ -47,8 +47,9 @@ report of a lone region has no signature.
 A line of a clients' file is a request that a client sent:
   {\"client\": \"orders-gateway\", \"at\": 1800000000.5, \"served\": true}
 
-Exit codes: 0 the report is written, whatever its verdict, and signed if there is another region,
-1 error here, 2 a region cannot be reached, 3 refused by the rules.
+Exit codes: 0 the verdict is `pass`, and the report is signed if there is another region, 1 error
+here or no report yet, 2 a region cannot be reached, 3 refused by the rules, 4 the report is written
+and signed, but its verdict is `fail`, `invalid` or `aborted`.
 
 Examples:
   exequatur drill report --out drills/2026-03-region-loss
@@ -207,16 +208,23 @@ impl Report {
         let (drill, verdict, not_tested) = (report.drill, report.verdict, report.not_tested);
         let written =
             ReportOutput { drill, began_at, verdict, faults, not_tested, folder, signed_by };
-        output.result(&written, |out| {
+        let shown = output.result(&written, |out| {
             written.write(out)?;
             if matches!(signed, Ok(None)) {
                 writeln!(out, "it is not signed, because the federation has no other region")?;
             }
             Ok(())
-        })?;
-        signed.map(drop).map_err(|error| {
+        });
+        signed.map_err(|error| {
             CliError::new(error.exit, format_args!("the report is not signed: {error}"))
-        })
+        })?;
+        // This comes before an error of the output, because a closed pipe counts as a success.
+        if verdict != Verdict::Pass {
+            let text =
+                format_args!("the drill has not passed: its verdict is `{}`", verdict.word());
+            return Err(CliError::new(Exit::Degraded, text));
+        }
+        shown
     }
 
     /// Searches the node's log backwards, until the command that began the last drill.

@@ -5,7 +5,7 @@ use crate::region::Region;
 #[test]
 fn a_plan_that_no_node_would_accept_is_refused_at_once() {
     let region = Region::new();
-    let cases: [(&[&str], &str); 7] = [
+    let cases: [(&[&str], &str); 8] = [
         (&["leader-loss", "--for", "61s"], "this drill lasts from 1 to 60 s"),
         (&["evacuation", "--for", "2h"], "this drill lasts from 1 to 3600 s"),
         (&["evacuation", "--for", "0s"], "this drill lasts from 1 to 3600 s"),
@@ -14,6 +14,7 @@ fn a_plan_that_no_node_would_accept_is_refused_at_once() {
             "this drill lasts from 1 to 1500 s",
         ),
         (&["evacuation", "--stand-in", "us-east"], "only `region-loss` has a stand-in"),
+        (&["evacuation", "--silent"], "only `region-loss` can be silent"),
         (&["region-loss", "--probe", "https://api.example"], "--secret-file <FILE>"),
         (&["region-loss", "--probe", "http://api.example"], "https"),
     ];

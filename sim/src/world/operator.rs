@@ -279,7 +279,8 @@ impl MachineOperator {
         let left = self.until.saturating_sub(elapsed()).as_secs();
         let left = u32::try_from(left).unwrap_or(u32::MAX).max(1);
         let length = Ttl::from_seconds(draws.random_range(1..15).min(left));
-        let plan = DrillPlan { drill: Drill::RegionLoss, length, stand_in: Some(stand_in) };
+        let plan =
+            DrillPlan { drill: Drill::RegionLoss, length, stand_in: Some(stand_in), silent: false };
         let Some(departure) = self.drills.begin(plan, "operator") else { return };
         // Like a node's operator service, the operator stops waiting, which cancels the drill.
         if let Ok(Ok(done)) = tokio::time::timeout(DRILL_BEGINS_WITHIN, departure).await {

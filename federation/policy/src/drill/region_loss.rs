@@ -11,7 +11,7 @@ use crate::region_policy::RegionPolicy;
 
 /// The time without service from the stand-in that ends a drill. At the beginning, the stand-in
 /// learns of the drill within a second.
-const UNSERVED_MAX: Duration = Duration::from_secs(10);
+pub(super) const UNSERVED_MAX: Duration = Duration::from_secs(10);
 
 /// The state of the stand-in, as the region in the drill sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -95,6 +95,8 @@ pub struct LossScene {
     pub scene: Scene,
     /// True if the ledger still has the region in this drill.
     pub in_drill: bool,
+    /// True if the voters of the other regions are still a quorum.
+    pub has_quorum_without: bool,
     /// The state of the stand-in.
     pub stand_in: StandInState,
     /// The time since the stand-in last served the region's users, or since the drill began.
@@ -115,6 +117,8 @@ impl LossScene {
             Some(Obstacle::Replaced)
         } else if !led {
             Some(Obstacle::NoLeader)
+        } else if !self.has_quorum_without {
+            Some(Obstacle::NoQuorumWithout)
         } else if failed >= FAILED_MAX {
             Some(Obstacle::Failures { failed })
         } else if !fresh {
@@ -222,6 +226,7 @@ mod tests {
         let calm = LossScene {
             scene: Scene { serves: false, ..CALM },
             in_drill: true,
+            has_quorum_without: true,
             stand_in: StandInState::Serving,
             unserved: Duration::ZERO,
             failed_there: 0,
@@ -236,6 +241,7 @@ mod tests {
             (with(Scene { led: false, ..calm.scene }), Some(Obstacle::NoLeader)),
             (with(Scene { fresh: false, ..calm.scene }), Some(Obstacle::NotFresh)),
             (with(Scene { failed: 10, ..calm.scene }), Some(Obstacle::Failures { failed: 10 })),
+            (LossScene { has_quorum_without: false, ..calm }, Some(Obstacle::NoQuorumWithout)),
             (LossScene { failed_there: 9, ..calm }, None),
             (LossScene { failed_there: 10, ..calm }, Some(Obstacle::Failures { failed: 10 })),
             (LossScene { stand_in: ready, unserved: just, ..calm }, None),

@@ -46,7 +46,7 @@ use super::{
     signing::ProposalMaker,
     state_machine::{LedgerView, SharedLedger},
 };
-use crate::peer::Observations;
+use crate::peer::{Observations, Silence};
 
 /// The interval at which a transfer of leadership is checked.
 pub(super) const LEADER_LOOK: Duration = Duration::from_millis(20);
@@ -78,6 +78,7 @@ pub struct Consensus {
     /// See [`Self::awaits_vote`].
     pub(super) awaits_vote: AtomicBool,
     pub(super) observations: Arc<Observations>,
+    pub(super) silence: Silence,
     pub(super) reported: ReportedProblems,
     /// Answers the questions of other regions.
     pub(super) stands_in: OnceLock<Weak<dyn StandInResponder>>,

@@ -14,6 +14,7 @@ mod control_error;
 mod convert;
 mod deciding;
 mod disk;
+mod drills;
 mod entries;
 mod fault;
 mod federation_map;

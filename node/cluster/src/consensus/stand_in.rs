@@ -135,6 +135,11 @@ fn both(mut all: StandInAnswer, other: StandInAnswer) -> StandInAnswer {
     } else if is_ready {
         all.refusal = other.refusal;
     }
+    all.is_lost |= other.is_lost;
+    all.is_out |= other.is_out;
+    for (error_id, requests) in other.failures.iter() {
+        all.failures.add(error_id, requests);
+    }
     let new = other.faults.into_iter().filter(|fault| !all.faults.contains(fault));
     let new: Vec<String> = new.collect();
     all.faults.extend(new);

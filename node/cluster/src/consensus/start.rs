@@ -232,6 +232,7 @@ pub async fn start<C: PeerConnector>(
     let wants_snapshot = parts.machine.wants_snapshot();
     let (elsewhere, observations) = (parts.network.forwarder(), parts.network.observations());
     let followers = parts.network.followers();
+    let silence = parts.network.silence();
     let own = RaftId(parts.own.node);
     let (log, network) = (parts.log.clone(), parts.network);
     let raft = Raft::new(own, config, network, log, parts.machine).await?;
@@ -273,6 +274,7 @@ pub async fn start<C: PeerConnector>(
         wants_snapshot,
         draining: watch::Sender::new(false),
         observations,
+        silence,
         reported: ReportedProblems::default(),
         stands_in: OnceLock::new(),
         agrees: OnceLock::new(),

@@ -33,6 +33,8 @@ pub enum DialError {
     /// The node tried to connect to itself. A node that counted its own response would vote twice.
     #[error("node {node} is this node")]
     Itself { node: NodeId },
+    #[error("node {node} is in another region, and a drill keeps this one silent")]
+    Silent { node: NodeId },
     #[error("node {node} did not answer within {limit:?}")]
     Slow { node: NodeId, limit: Duration },
 }

@@ -7,7 +7,7 @@ use exequatur_ledger::{
     EnvelopeError,
     membership::{
         End, EpochNotice, EpochStart, Greeting, HELLO_BYTES_MAX, Hello, HelloRefusal, Judgement,
-        NodeId, WitnessedProgress,
+        NodeId, PeerStatus, WitnessedProgress,
     },
 };
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -15,6 +15,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use super::{
     local_peer_state::{LocalPeerState, NodeKeyError, NodeSigner},
     observations::Observations,
+    silence::Silence,
     transport::SecuredConnection,
 };
 
@@ -26,6 +27,8 @@ pub struct Greeter {
     pub key: Arc<dyn NodeSigner>,
     /// The observations of other nodes.
     pub observations: Arc<Observations>,
+    /// The silence toward other regions in a drill.
+    pub silence: Silence,
 }
 
 /// Reasons why the handshake of two nodes failed.
@@ -70,6 +73,14 @@ const fn reason(refused: HelloRefusal) -> &'static str {
 }
 
 impl Greeter {
+    /// Returns the silence that connections with a node obey, or `None` for a member of this region.
+    pub(crate) fn silence_toward(&self, node: NodeId) -> Option<Silence> {
+        let own = self.local_peer_state.greeting(node).region;
+        let status = self.local_peer_state.peer_status(node);
+        let is_of_region = matches!(status, PeerStatus::Member { region, .. } if region == own);
+        (!is_of_region).then(|| self.silence.clone())
+    }
+
     /// Performs the handshake as the node that connected to `node`.
     pub(super) async fn initiate<Io>(
         &self,

@@ -10,9 +10,9 @@ pub const MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The maximum number of connections in the handshake. Unauthenticated clients can use only these.
 const HANDSHAKES_MAX: usize = 128;
 
-/// The maximum number of connections from one node: four lanes, twice as many while they are
+/// The maximum number of connections from one node: five lanes, twice as many while they are
 /// replaced, and the same number again for connections whose failure was not noticed yet.
-const CONNECTIONS_PER_NODE_MAX: usize = 16;
+const CONNECTIONS_PER_NODE_MAX: usize = 20;
 
 /// The time limit for the TLS handshake and the greeting, which take four round trips.
 const HANDSHAKE: Duration = Duration::from_secs(10);

@@ -33,6 +33,7 @@ use super::{
     greeter::{GreetError, Greeter},
     join::{self, JoinResponder},
     limits::{CONNECTION_WINDOW_BYTES, PeerLimits, STREAM_WINDOW_BYTES},
+    silence::{Silence, SilencedIo},
     transport::{Accepted, PeerAcceptor, PeerIo},
 };
 
@@ -244,7 +245,7 @@ impl<A, S: PeerHandler> ListenerState<A, S> {
     async fn accept_peer<Raw>(
         &self,
         raw: Raw,
-    ) -> Result<Option<(A::Io, CertifiedNode)>, Box<dyn Error + Send + Sync>>
+    ) -> Result<Option<(SilencedIo<A::Io>, CertifiedNode)>, Box<dyn Error + Send + Sync>>
     where
         A: PeerAcceptor<Raw>,
     {
@@ -254,8 +255,12 @@ impl<A, S: PeerHandler> ListenerState<A, S> {
                 return Ok(join::serve(io, &self.server.applicants).await.map(|()| None)?);
             }
         };
+        let silence = self.server.greeter.silence_toward(secured.certified.node);
+        if silence.as_ref().is_some_and(Silence::is_kept) {
+            return Ok(None);
+        }
         self.server.greeter.respond(&mut secured).await?;
-        Ok(Some((secured.io, secured.certified)))
+        Ok(Some((SilencedIo::new(secured.io, silence), secured.certified)))
     }
 
     async fn serve<Io: PeerIo>(

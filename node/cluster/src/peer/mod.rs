@@ -16,6 +16,7 @@ mod listener;
 mod local_peer_state;
 mod name;
 mod observations;
+mod silence;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
@@ -37,4 +38,6 @@ pub use listener::{PeerHandler, PeerServer};
 pub use local_peer_state::{LocalPeerState, NodeKeyError, NodeSigner};
 pub use name::{PeerName, PeerNameError};
 pub use observations::Observations;
+pub use silence::Silence;
+pub(crate) use silence::SilencedIo;
 pub use tls::{TlsAcceptor, TlsConnector};

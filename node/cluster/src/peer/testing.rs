@@ -297,6 +297,7 @@ impl World {
             local_peer_state: Arc::clone(&local_peer_state) as Arc<dyn LocalPeerState>,
             key: Arc::clone(&self.keys[&id]) as Arc<dyn NodeSigner>,
             observations: Arc::new(Observations::default()),
+            silence: super::Silence::default(),
         });
         let registered = self.nodes.clone().into();
         let directory = Arc::new(Directory { registered, ..self.directory.clone() });

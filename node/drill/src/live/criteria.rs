@@ -2,11 +2,21 @@
 
 use std::time::Duration;
 
-use super::{BACK_WITHIN, EVACUATION, Figures, NODE_LOST, ProbeFigures, SWITCH_WITHIN, ending};
+use exequatur_policy::drill::OPERATOR_EVACUATES_WITHIN;
+
+use super::{
+    BACK_WITHIN, EVACUATION, Figures, NODE_LOST, ProbeFigures, SWITCH_WITHIN, SilenceFigures,
+    ending,
+};
 use crate::{Class, Criterion};
 
 /// The maximum time until clients of a lost region are served by its stand-in.
 const SERVED_WITHIN: Duration = Duration::from_secs(30);
+/// The maximum time until a silent region is shown as lost. That happens after 10 s without an answer.
+const NOTICED_WITHIN_S: f64 = 20.0;
+/// The maximum time from the end of `failover.after` until the evacuation. The region takes seconds to
+/// fall silent, and may have had the leader.
+const EVACUATED_WITHIN_S: f64 = 15.0;
 /// The criteria that rest on what the machines count. Lost revocations are found in the database, and
 /// the operator's command makes the calls of the service.
 const COUNTING: [&str; 3] =
@@ -14,16 +24,17 @@ const COUNTING: [&str; 3] =
 
 pub(super) fn criteria(figures: &Figures) -> Vec<Criterion> {
     let planned = Criterion::holds("ended_as_planned", !figures.is_aborted());
-    let ending = ending(&figures.why, figures.seconds);
+    let ending = ending(&figures.why, figures.seconds, &figures.failures);
     let mut found = vec![planned.worded("No stop condition ends the drill.", ending)];
     if figures.why == NODE_LOST {
         return found;
     }
     found.push(revocations(figures));
+    found.extend(figures.silence.iter().flat_map(silence));
     if figures.stand_in.is_some() {
         found.extend(stand_in(figures));
         found.push(gateways(figures));
-        found.extend(probe(figures.probe.as_ref()));
+        found.extend(probe(figures.probe.as_ref(), figures.switch_delay()));
     }
     if figures.is_leader_lost() {
         let (limit, back) = (figures.elected_max_s, BACK_WITHIN.as_secs_f64());
@@ -91,8 +102,27 @@ fn revocations(figures: &Figures) -> Criterion {
     none(name, requirement, lost, figures.revocations.max(lost), "revocations were lost")
 }
 
+fn silence(figures: &SilenceFigures) -> [Criterion; 3] {
+    let (event, limit) = figures.failover_after_s.map_or_else(
+        || ("An operator evacuates the region", f64::from(OPERATOR_EVACUATES_WITHIN.seconds())),
+        |after| ("The other regions evacuate the region", f64::from(after) + EVACUATED_WITHIN_S),
+    );
+    let served = figures.evacuated_s.unwrap_or(limit).ceil() + SWITCH_WITHIN.as_secs_f64();
+    [
+        within(
+            "noticed_s",
+            "The stand-in notices the silence",
+            figures.noticed_s,
+            NOTICED_WITHIN_S,
+        ),
+        within("evacuated_s", event, figures.evacuated_s, limit),
+        within("served_s", "The stand-in serves the region's users", figures.served_s, served),
+    ]
+}
+
 fn stand_in(figures: &Figures) -> [Criterion; 3] {
-    let (served, back) = (SERVED_WITHIN.as_secs_f64(), BACK_WITHIN.as_secs_f64());
+    let served = figures.switch_delay() + SERVED_WITHIN.as_secs_f64();
+    let back = BACK_WITHIN.as_secs_f64();
     let waited = figures.served_after();
     let has_served = figures.clients.iter().any(|client| client.tokens > 0);
     // The time of a client without a token ends with the drill, which may be shorter than the limit.
@@ -119,13 +149,13 @@ fn gateways(figures: &Figures) -> Criterion {
         .map(|it| it.refused_at_home.max(it.allowed + it.denied + it.undecided));
     let requirement = format!(
         "Every gateway that asks the region follows it to the stand-in within {} s.",
-        SWITCH_WITHIN.as_secs()
+        figures.switch_delay() + SWITCH_WITHIN.as_secs_f64()
     );
     none("gateway_requests_lost", &requirement, lost, asked.sum(), "requests were lost")
 }
 
-fn probe(figures: Option<&ProbeFigures>) -> Vec<Criterion> {
-    let switch = SWITCH_WITHIN.as_secs_f64();
+fn probe(figures: Option<&ProbeFigures>, delay: f64) -> Vec<Criterion> {
+    let switch = delay + SWITCH_WITHIN.as_secs_f64();
     let outage = |seconds: f64| {
         let requirement =
             format!("The operator's service is never unavailable for more than {switch} s.");

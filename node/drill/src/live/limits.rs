@@ -38,6 +38,12 @@ pub(super) fn not_tested(figures: &Figures) -> Vec<String> {
     }
     if figures.is_leader_lost() {
         found.push("Requests of clients: the stopped node could not count them.".to_owned());
+    } else if figures.silence.is_some() {
+        found.push(
+            "The loss of machines or networks: they kept running. Clients got status 503 at once, and \
+             waited for no timeout."
+                .to_owned(),
+        );
     } else {
         found.push(
             "The loss of machines or networks, and whether it is noticed: they kept running, and \

@@ -8,8 +8,8 @@ mod tests;
 
 use std::time::Duration;
 
-use exequatur_core::time::UnixTime;
-use exequatur_policy::machine::FigureGap;
+use exequatur_core::{region::RegionId, time::UnixTime};
+use exequatur_policy::{drill::FailedRequests, machine::FigureGap};
 use serde::{Deserialize, Serialize};
 
 use self::limits::{limits, not_tested};
@@ -99,6 +99,60 @@ pub struct Figures {
     /// after `leader-loss`, and in the figures of 0.2.0, which are those of one machine.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub machines: Vec<MachineFigures>,
+    /// The requests that failed for other reasons than the drill, until it ended. 0.2.0 names none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failures: Vec<FailureFigures>,
+    /// What the other regions did, if the region fell silent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub silence: Option<SilenceFigures>,
+}
+
+/// Requests that failed with one error id, which no drill causes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailureFigures {
+    /// The region that answered them. Of a stand-in, only those since its last token count.
+    pub region: String,
+    /// The error id, or `unknown`.
+    pub error_id: String,
+    /// Their number.
+    pub requests: u64,
+}
+
+impl FailureFigures {
+    pub(crate) fn list(region: &RegionId, failed: &FailedRequests) -> Vec<Self> {
+        let figures = failed.iter().map(|(error_id, requests)| Self {
+            region: region.to_string(),
+            error_id: error_id.to_owned(),
+            requests,
+        });
+        figures.collect()
+    }
+
+    /// Returns a text such as ``7 with `overloaded` in eu-central, 3 with `view_stale` in eu-central``.
+    pub(crate) fn describe(all: &[Self]) -> String {
+        let texts = all.iter().map(|Self { region, error_id, requests }| {
+            format!("{requests} with `{error_id}` in {region}")
+        });
+        texts.collect::<Vec<_>>().join(", ")
+    }
+}
+
+/// What the other regions made of a region's silence. The times are in seconds since the region began to
+/// refuse clients, by the stand-in's answers once a second. `None` means that it did not happen.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct SilenceFigures {
+    /// The region's `failover.after`, or `None` if an operator had to evacuate it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failover_after_s: Option<u32>,
+    /// The time until the stand-in counted the region as lost.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub noticed_s: Option<f64>,
+    /// The time until the ledger had the region out of service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub evacuated_s: Option<f64>,
+    /// The time until the stand-in served the region's users.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub served_s: Option<f64>,
 }
 
 /// The part of one machine in the figures.
@@ -252,6 +306,12 @@ pub struct LiveReport {
     /// The calls of the operator's service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub probe: Option<ProbeFigures>,
+    /// The requests that failed for other reasons than the drill.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub failures: Vec<FailureFigures>,
+    /// What the other regions did, if the region fell silent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub silence: Option<SilenceFigures>,
 }
 
 /// The time without a token that a client has observed, as its library writes it.
@@ -300,6 +360,12 @@ impl Figures {
         !PLANNED.contains(&self.why.as_str())
     }
 
+    /// Returns the time for which the drill itself kept the stand-in from serving, in whole seconds. The
+    /// criteria for the evacuation judge it, so the other limits begin after it.
+    fn switch_delay(&self) -> f64 {
+        self.silence.and_then(|silence| silence.evacuated_s).unwrap_or_default().ceil()
+    }
+
     fn is_leader_lost(&self) -> bool {
         self.drill == LEADER_LOSS
     }
@@ -337,7 +403,9 @@ impl Figures {
             let are_out = !self.own_machines().any(MachineFigures::stayed_in_service);
             found.push(Control::new("every machine of the region is in the drill", are_out));
         }
-        if self.stand_in.is_some() {
+        // If the others have not evacuated a silent region, the drill has failed, and is not invalid.
+        if self.stand_in.is_some() && self.silence.is_none_or(|silence| silence.served_s.is_some())
+        {
             let served = self.clients.iter().any(|client| client.tokens > 0);
             found.push(Control::new("a client uses the stand-in", served));
         }
@@ -411,6 +479,9 @@ impl Figures {
     fn fault(&self) -> String {
         let region = &self.region;
         match &self.stand_in {
+            Some(other) if self.silence.is_some() => {
+                format!("{region} is silent, and {other} must stand in for it")
+            }
             Some(other) => format!("{region} is out of service, and {other} stands in for it"),
             None if self.is_leader_lost() => format!("the leader, a node of {region}, is stopped"),
             None => format!("{region} issues no tokens"),
@@ -424,6 +495,8 @@ impl Figures {
             gateways: self.gateways.clone(),
             machines: self.machines.clone(),
             probe: self.probe.clone(),
+            failures: self.failures.clone(),
+            silence: self.silence,
             region: self.region.clone(),
             stand_in: self.stand_in.clone(),
             began_by: self.began_by.clone(),
@@ -456,12 +529,12 @@ impl LiveReport {
     /// Returns a sentence about how the drill ended, after so many seconds.
     #[must_use]
     pub fn ending(&self, seconds: f64) -> String {
-        ending(&self.ended_because, seconds)
+        ending(&self.ended_because, seconds, &self.failures)
     }
 }
 
 /// Returns a sentence about the end of a drill. `why` is the reason in the audit log.
-fn ending(why: &str, seconds: f64) -> String {
+fn ending(why: &str, seconds: f64, failures: &[FailureFigures]) -> String {
     let cause = match why {
         "over" => return format!("Ended as planned after {seconds:.0} s."),
         "stopped" => return format!("Ended by an operator after {seconds:.0} s."),
@@ -470,6 +543,14 @@ fn ending(why: &str, seconds: f64) -> String {
         }
         "no_leader" => "the federation had no leader",
         "not_fresh" => "the region's data about revocations was out of date",
+        "failures" if !failures.is_empty() => &format!(
+            "requests failed for other reasons than the drill: {}",
+            FailureFigures::describe(failures)
+        ),
+        "no_quorum_without" => "the ledger had no quorum without the region",
+        "not_evacuated" => "the other regions did not evacuate the silent region in time",
+        "revocation_waits" => "a revocation of the region had to reach the other regions",
+        "changed" => "a change of the region's configuration had to reach the stand-in",
         "failures" => "ten requests failed for other reasons than the drill",
         "replaced" => "the state of the region was changed by an operator or by another node",
         "out_of_service" => "the region was taken out of service",

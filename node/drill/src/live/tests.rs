@@ -88,6 +88,48 @@ fn each_promise_has_its_criterion() {
 }
 
 #[test]
+fn an_abort_names_the_error_ids_that_it_counted() {
+    let failed = FailedRequests::from_iter([("audit_unavailable", 7), ("overloaded", 3)]);
+    let failures = FailureFigures::list(&RegionId::new("eu-central").unwrap(), &failed);
+    let report = Figures { why: "failures".to_owned(), failures, ..figures() }.report("acme", None);
+    let expected = "Aborted after 900 s, because requests failed for other reasons than the drill: 7 with \
+                    `audit_unavailable` in eu-central, 3 with `overloaded` in eu-central.";
+    assert_eq!(report.criteria[0].finding, expected);
+    assert_eq!(report.live.unwrap().failures.len(), 2);
+}
+
+#[test]
+fn a_silent_region_must_be_noticed_evacuated_and_served_in_time() {
+    let with = |change: fn(&mut SilenceFigures)| {
+        failing(|figures| {
+            let mut silence = SilenceFigures {
+                failover_after_s: Some(60),
+                noticed_s: Some(12.0),
+                evacuated_s: Some(63.0),
+                served_s: Some(63.0),
+            };
+            change(&mut silence);
+            figures.silence = Some(silence);
+            // Clients and the service wait for the evacuation.
+            figures.clients[0].waited_s = Some(64.0);
+            figures.probe.as_mut().unwrap().outage_s = 64.0;
+        })
+    };
+    assert_eq!(with(|_| {}), (Verdict::Pass, vec![]));
+    let fails = |name| (Verdict::Fail, vec![name]);
+    assert_eq!(with(|silence| silence.noticed_s = Some(20.1)), fails("noticed_s"));
+    assert_eq!(with(|silence| silence.failover_after_s = Some(15)), fails("evacuated_s"));
+    assert_eq!(with(|silence| silence.failover_after_s = None), (Verdict::Pass, vec![]));
+    assert_eq!(with(|silence| silence.served_s = Some(73.1)), fails("served_s"));
+    let (verdict, unmet) = failing(|figures| {
+        figures.silence = Some(SilenceFigures::default());
+        figures.clients[0].tokens = 0;
+    });
+    assert_eq!(verdict, Verdict::Fail, "a loss that no region notices is no invalid drill");
+    assert_eq!(unmet, ["noticed_s", "evacuated_s", "served_s", "served_again_s"]);
+}
+
+#[test]
 fn after_the_loss_of_the_leader_another_one_must_be_elected_in_time() {
     let with = |change: fn(&mut Figures)| {
         failing(|figures| {

@@ -15,7 +15,11 @@ pub(super) const GATEWAYS_MAX: usize = 20;
 
 /// What the regions have answered to each gateway.
 #[derive(Debug, Default)]
-pub(super) struct Gateways(BTreeMap<String, Answers>);
+pub(super) struct Gateways {
+    answers: BTreeMap<String, Answers>,
+    /// The time until the region was evacuated, before which no gateway can follow it.
+    pub(super) delay: Duration,
+}
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Answers {
@@ -47,9 +51,9 @@ impl Gateways {
         add: fn(&mut Answers, GatewayVerdicts),
     ) {
         for client in clients.iter().filter(|it| it.verdicts != GatewayVerdicts::default()) {
-            let known = self.0.entry(client.client.clone()).or_default();
+            let known = self.answers.entry(client.client.clone()).or_default();
             add(known, client.verdicts);
-            if at <= SWITCH_WITHIN {
+            if at <= self.delay + SWITCH_WITHIN {
                 known.tolerated = (known.refused_at_home, known.at_stand_in.undecided);
             }
         }
@@ -57,7 +61,7 @@ impl Gateways {
 
     /// Returns the figures. Gateways with lost requests come first, so that the limit removes none.
     pub(super) fn figures(self) -> Vec<GatewayFigures> {
-        let figures = self.0.into_iter().map(|(gateway, answers)| {
+        let figures = self.answers.into_iter().map(|(gateway, answers)| {
             let Answers { refused_at_home, at_stand_in, tolerated } = answers;
             let GatewayVerdicts { allowed, denied, undecided } = at_stand_in;
             let answered = allowed.saturating_add(denied).saturating_add(undecided);

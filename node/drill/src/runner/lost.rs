@@ -7,7 +7,7 @@ use exequatur_core::time::UnixTime;
 use exequatur_store::{OutboxKey, OutboxQuery, OutboxState};
 use tokio::time::{sleep, timeout};
 
-use super::{BACK_INTERVAL, DrillRunner};
+use super::{BACK_INTERVAL, DrillRunner, LOOK_INTERVAL};
 
 /// The maximum time for which the figures wait for pending revocations.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
@@ -20,6 +20,15 @@ impl DrillRunner {
     /// Returns `None` if the database does not answer.
     pub(super) async fn lost_since(&self, began: UnixTime) -> Option<u64> {
         lost(began..=self.clock.now(), || self.undelivered(began)).await
+    }
+
+    /// Returns whether the region's database has a revocation that the ledger lacks. A database that does
+    /// not answer has acknowledged none, and must not delay the other stop conditions.
+    pub(super) async fn has_pending_revocation(&self) -> bool {
+        let rows = timeout(LOOK_INTERVAL, self.undelivered(self.clock.now())).await;
+        rows.ok()
+            .flatten()
+            .is_some_and(|rows| rows.iter().any(|(_, state)| *state == OutboxState::Pending))
     }
 
     /// Reads the outbox, with the rows that have expired since `began`.

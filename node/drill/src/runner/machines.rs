@@ -11,7 +11,10 @@ use exequatur_core::time::UnixTime;
 use exequatur_issuance::drills::Drills;
 use exequatur_ledger::membership::NodeId;
 use exequatur_platform::telemetry::metrics::Metrics;
-use exequatur_policy::{drill::Interruption, machine::FigureGap};
+use exequatur_policy::{
+    drill::{FailedRequests, Interruption, RunnerAnswer},
+    machine::FigureGap,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{observations::Counts, seconds};
@@ -25,6 +28,10 @@ const SETTLED_ANSWERS: u32 = 3;
 pub trait DrilledMachines: Send + Sync {
     /// Asks every machine of this region for its counters, also this one. A silent one delays it by 2 s.
     fn counters(&self) -> Pin<Box<dyn Future<Output = Vec<CountersAnswer>> + Send + '_>>;
+
+    /// Asks another machine of this region whether it runs the loss of the region. A silent one delays it
+    /// by 2 s.
+    fn ask_runner(&self, node: NodeId) -> Pin<Box<dyn Future<Output = RunnerAnswer> + Send + '_>>;
 
     /// Returns the words by which operators know a machine of any region.
     fn label(&self, node: NodeId) -> String;
@@ -42,8 +49,8 @@ pub struct MachineCounters {
     /// True if the machine refuses tokens now, because of a drill or its region's state.
     is_out: bool,
     counts: Counts,
-    /// The number of requests that have failed, except those that a drill makes fail.
-    failed: u64,
+    /// The requests that have failed, except those that a drill makes fail.
+    failures: FailedRequests,
     /// The number of refused requests for each of [`Interruption::ALL`].
     interrupted: Vec<u64>,
     /// What the machine has refused to each client, because the region issued no tokens.
@@ -80,9 +87,9 @@ impl MachineCounters {
         });
         Self {
             started_at,
-            is_out: !serves || drills.is_evacuated(),
+            is_out: !serves || drills.is_evacuated() || drills.refuses_clients(),
             counts: Counts::from_metrics(metrics),
-            failed: metrics.requests.failed(),
+            failures: metrics.requests.failures().into_iter().collect(),
             interrupted: drills.interrupted().map(|(_, requests)| requests).collect(),
             clients: clients.collect(),
         }
@@ -92,7 +99,6 @@ impl MachineCounters {
 /// The sums over a region's machines. All times are since the beginning of the drill.
 #[derive(Debug)]
 pub(super) struct RegionTally {
-    own: NodeId,
     machines: BTreeMap<NodeId, SeenMachine>,
     interrupted: [u64; Interruption::ALL.len()],
     /// For each client, the time of its first refusal, and its refused questions as a gateway.
@@ -108,7 +114,7 @@ struct SeenMachine {
     /// The reason why requests are missing that no later answer brings back.
     lost: Option<FigureGap>,
     counts: Counts,
-    failed: u64,
+    failures: FailedRequests,
     /// The number of its last answers in a row by which it issued no tokens.
     out_answers: u32,
     /// The time for which it was seen to issue none.
@@ -132,7 +138,7 @@ impl RegionTally {
             (node, machine)
         });
         let interrupted = Interruption::ALL.map(|_| 0);
-        Self { own, machines: machines.collect(), interrupted, clients: BTreeMap::new() }
+        Self { machines: machines.collect(), interrupted, clients: BTreeMap::new() }
     }
 
     /// Adds the answers to a question at `at`.
@@ -206,11 +212,16 @@ impl RegionTally {
         self.machines.values().fold(Counts::default(), |sum, machine| sum.plus(&machine.counts))
     }
 
-    /// Returns the number of requests that have failed at other machines, for other reasons than the
-    /// drill.
-    pub(super) fn failed_elsewhere(&self) -> u64 {
-        let others = self.machines.iter().filter(|(node, _)| **node != self.own);
-        others.map(|(_, machine)| machine.failed).fold(0, u64::saturating_add)
+    /// Returns the requests that have failed for other reasons than the drill.
+    pub(super) fn failures(&self) -> FailedRequests {
+        self.machines.values().flat_map(|machine| machine.failures.iter()).collect()
+    }
+
+    /// Returns whether every machine that answers refuses tokens.
+    pub(super) fn are_all_out(&self) -> bool {
+        self.machines
+            .values()
+            .all(|machine| machine.unanswered.is_some() || machine.out_answers > 0)
     }
 
     /// Returns the refused requests that the stand-in could not serve either.
@@ -253,7 +264,7 @@ impl SeenMachine {
     fn add(&mut self, now: &MachineCounters, last: &MachineCounters, elapsed: Duration) {
         let counts = now.counts.since(&last.counts);
         self.counts = self.counts.plus(&counts);
-        self.failed = self.failed.saturating_add(now.failed.saturating_sub(last.failed));
+        self.failures.add_since(&now.failures, &last.failures);
         if now.is_out && last.is_out {
             self.out_for = Some(self.out_for.unwrap_or_default() + elapsed);
             if self.out_answers >= SETTLED_ANSWERS {
@@ -289,7 +300,9 @@ mod tests {
         MachineCounters {
             is_out: true,
             counts: Counts::of_tokens(0, refused),
-            failed: refused,
+            failures: [("overloaded", refused), ("region_out_of_service", 99)]
+                .into_iter()
+                .collect(),
             interrupted: vec![refused],
             clients: [("gateway".to_owned(), refusals)].into(),
             ..MachineCounters::default()
@@ -317,7 +330,7 @@ mod tests {
         assert_eq!(tally.counts().tokens(), [0, 28]);
         assert_eq!(tally.refused_clients(at(1))[0].verdicts.undecided, 28);
         assert_eq!(tally.interrupted().next(), Some((Interruption::ALL[0], 28)));
-        assert_eq!(tally.failed_elsewhere(), 18);
+        assert_eq!(Vec::from_iter(tally.failures().iter()), [("overloaded", 28)]);
     }
 
     #[test]

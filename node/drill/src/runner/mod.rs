@@ -7,6 +7,7 @@ mod lost;
 mod machines;
 mod observations;
 mod probe;
+mod silence;
 
 use std::{collections::BTreeSet, convert::Infallible, pin::pin, sync::Arc, time::Duration};
 
@@ -23,10 +24,10 @@ use exequatur_issuance::{
     audit::AuditLog,
     drills::{DrillOutcome, Drills, RunningDrill},
 };
-use exequatur_ledger::{RegionState, ReturnDelay, membership::NodeId};
+use exequatur_ledger::{DrillKind, RegionState, ReturnDelay, membership::NodeId};
 use exequatur_platform::clock::{Clock, every};
 use exequatur_policy::{
-    drill::{Drill, DrillPlan, LossScene, Obstacle, Scene, StandInState},
+    drill::{Drill, DrillPlan, LossScene, Obstacle, Scene, Setting, SilenceStage, StandInState},
     machine::FigureGap,
     region_policy::RegionPolicy,
 };
@@ -37,8 +38,9 @@ pub use self::machines::{CountersAnswer, DrilledMachines, MachineCounters};
 use self::{
     machines::RegionTally,
     observations::{DrillObservations, interrupted_features, limited},
+    silence::SeenSilence,
 };
-use crate::{Figures, MachineFigures, live::BACK_WITHIN, rounded};
+use crate::{FailureFigures, Figures, MachineFigures, live::BACK_WITHIN, rounded};
 
 /// The interval at which the node checks that a drill may continue.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -58,6 +60,9 @@ pub trait DrilledRegion: Send + Sync {
 
     /// Returns the state of the federation, as this node sees it.
     fn scene(&self) -> Scene;
+
+    /// Returns what the federation is like for a drill of this region.
+    fn setting(&self) -> Setting;
 
     /// Drops this machine's figures of clients.
     fn forget_served(&self);
@@ -96,6 +101,8 @@ struct ActiveDrill {
     tally: RegionTally,
     /// The stand-in's machines whose figures were missing from one of its answers.
     silent_there: BTreeSet<NodeId>,
+    /// What the others have made of the region's silence, if the drill has one.
+    silence: Option<SeenSilence>,
 }
 
 impl DrillRunner {
@@ -142,8 +149,12 @@ impl DrillRunner {
             return false;
         }
         self.region.forget_served();
-        let change = self.change(RegionState::Draining, Some(stand_in.clone()));
-        let left = self.consensus.set_region(&change).await.and_then(|()| self.is_alone());
+        let mut left = self.consensus.announce_drill(&running.plan).await;
+        if left.is_ok() && !running.plan.silent {
+            let change = self.change(RegionState::Draining, Some(stand_in.clone()));
+            left = self.consensus.set_region(&change).await;
+        }
+        let left = left.and_then(|()| self.is_alone());
         if left.is_ok() {
             return true;
         }
@@ -168,13 +179,19 @@ impl DrillRunner {
     async fn begin(&self, running: RunningDrill, began_at: UnixTime) -> ActiveDrill {
         let stand_in = running.plan.stand_in.as_ref();
         let began = self.clock.monotonic();
+        let tally = RegionTally::new(self.consensus.own().node, self.machines.counters().await);
+        let silence = running.plan.silent.then(|| {
+            self.drills.set_stage(running.began, SilenceStage::Refusing);
+            SeenSilence::new(self.region.setting().failover_after, self.region.policy().digest)
+        });
         ActiveDrill {
             began_at,
             began,
             stand_in: stand_in.and_then(|name| self.consensus.region_number(name).ok()),
             served_at: began,
             seen: DrillObservations::new(running.plan.length),
-            tally: RegionTally::new(self.consensus.own().node, self.machines.counters().await),
+            tally,
+            silence,
             silent_there: BTreeSet::new(),
             running,
         }
@@ -186,8 +203,14 @@ impl DrillRunner {
         loop {
             look.tick().await;
             let state = self.observe(drill).await;
-            if let Some(obstacle) = self.obstacle(drill, state) {
-                tracing::warn!(%obstacle, "the drill was aborted");
+            let obstacle = if drill.silence.is_some() {
+                self.keep_silence(drill, state).await
+            } else {
+                self.obstacle(drill, state)
+            };
+            if let Some(obstacle) = obstacle {
+                let failures = FailureFigures::describe(&self.failures(drill));
+                tracing::warn!(%obstacle, failures, "the drill was aborted");
                 return obstacle.as_str();
             }
             if self.clock.monotonic() >= drill.running.until {
@@ -227,7 +250,19 @@ impl DrillRunner {
         let in_drill = consensus.ledger().drill(consensus.own().region) == Some(region);
         let unserved = self.clock.monotonic().saturating_sub(drill.served_at);
         let failed_there = drill.seen.stand_in_failures();
-        LossScene { scene, in_drill, stand_in, unserved, failed_there }.obstacle()
+        let has_quorum_without = self.region.setting().has_quorum_without;
+        LossScene { scene, in_drill, has_quorum_without, stand_in, unserved, failed_there }
+            .obstacle()
+    }
+
+    /// Returns the requests that count toward the stop condition, in the region and at its stand-in.
+    fn failures(&self, drill: &ActiveDrill) -> Vec<FailureFigures> {
+        let mut failures =
+            FailureFigures::list(&self.region.policy().region, &drill.tally.failures());
+        if let Some(stand_in) = &drill.running.plan.stand_in {
+            failures.extend(FailureFigures::list(stand_in, &drill.seen.named_stand_in_failures()));
+        }
+        failures
     }
 
     /// Adds what has happened since the last look. Returns the state of the stand-in.
@@ -249,7 +284,7 @@ impl DrillRunner {
         drill.tally.add(self.machines.counters().await, at);
         // The failures of this drill must not end the next one.
         if self.drills.current().is_some_and(|current| current.began == drill.running.began) {
-            self.drills.set_failed_elsewhere(drill.tally.failed_elsewhere());
+            self.drills.set_failed(drill.tally.failures().total());
         }
         at
     }
@@ -277,10 +312,16 @@ impl DrillRunner {
         };
         drill.silent_there.extend(silent);
         let state = StandInState::from_answer(answer.refusal.as_deref(), !answer.faults.is_empty());
-        if state == StandInState::Serving {
+        let at = self.passed(drill);
+        // Until the evacuation, the stand-in of a silent region only has to answer.
+        let awaits_evacuation = drill.silence.as_mut().is_some_and(|seen| seen.note(&answer, at));
+        if awaits_evacuation {
+            drill.seen.delay_switch(at);
+        }
+        if state == StandInState::Serving || awaits_evacuation {
             drill.served_at = self.clock.monotonic();
         }
-        drill.seen.note(&answer, self.passed(drill));
+        drill.seen.note(&answer, at);
         state
     }
 
@@ -288,6 +329,8 @@ impl DrillRunner {
     async fn finish(&self, mut drill: ActiveDrill, why: &'static str) {
         let (ended, took) = (self.clock.monotonic(), self.passed(&drill));
         self.end(drill.running.began);
+        // What fails from now on has not ended the drill.
+        let failures = self.failures(&drill);
         // An operator who has replaced the drill decides about the return.
         let returns = drill.stand_in.is_some() && why != Obstacle::Replaced.as_str();
         let mut back = pin!(self.return_to_service());
@@ -296,8 +339,16 @@ impl DrillRunner {
                 if returns { timeout(BACK_MAX, back.as_mut()).await.ok() } else { Some(false) };
             (returned, self.clock.monotonic().saturating_sub(ended))
         };
+        let last_look = async {
+            // The stand-in may have taken over since the last question. A later evacuation is no success.
+            if drill.silence.is_some() {
+                self.ask(&mut drill).await;
+            }
+            self.count(&mut drill).await;
+        };
         // A machine that is silent must not delay the return.
-        let (_, (returned, back_after)) = tokio::join!(biased; self.count(&mut drill), returning);
+        let ((), (returned, back_after)) = tokio::join!(biased; last_look, returning);
+        let silence = drill.silence.take().map(|seen| seen.figures());
         let counts = drill.tally.counts();
         let machines = self.machine_figures(&drill);
         let interrupted = if drill.stand_in.is_some() {
@@ -318,6 +369,8 @@ impl DrillRunner {
             why: why.to_owned(),
             back_after_s: (returned == Some(true)).then(|| seconds(back_after)),
             interrupted,
+            failures,
+            silence,
             machines,
             ..drill.seen.figures(plan, policy, counts, took, observed)
         };
@@ -348,10 +401,11 @@ impl DrillRunner {
     /// Adds the lost revocations to the figures, and writes them to the audit log.
     async fn record(&self, drill: Drill, why: &'static str, mut figures: Figures) {
         figures.revocations_lost = self.lost_since(figures.began_at).await;
+        let verdict = figures.report("", None).verdict.word();
         self.drills.note_outcomes([DrillOutcome {
             ended_at: self.clock.now(),
             drill: figures.drill.clone(),
-            verdict: figures.report("", None).verdict.word().to_owned(),
+            verdict: verdict.to_owned(),
             node: Some(self.consensus.own().node.to_string()),
             began_at: Some(figures.began_at),
         }]);
@@ -360,6 +414,8 @@ impl DrillRunner {
         let record = AuditRecord::new(self.clock.now(), None, event);
         if self.audit.record_only(&record).await.is_err() {
             tracing::error!("cannot record the end of the drill in the audit log");
+        } else {
+            self.drills.set_verdict(verdict);
         }
     }
 
@@ -372,7 +428,16 @@ impl DrillRunner {
         loop {
             let hold =
                 if self.audit.authorizes() { ReturnDelay::None } else { ReturnDelay::NoAuditLog };
-            let may_return = consensus.ledger().may_return(own, hold, self.clock.now());
+            let ledger = consensus.ledger();
+            // After a silence, only the entry with its end shows that this ledger has caught up.
+            let awaits_end =
+                ledger.drills_to_end(own).any(|drill| drill.kind == DrillKind::Silence);
+            let may_return = if awaits_end {
+                Some(false)
+            } else {
+                ledger.may_return(own, hold, self.clock.now())
+            };
+            drop(ledger);
             let Some(may_return) = may_return else { return false };
             if may_return {
                 match consensus.set_region(&change).await {

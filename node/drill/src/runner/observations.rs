@@ -7,7 +7,7 @@ use exequatur_cluster::consensus::{ServedClient, StandInAnswer};
 use exequatur_core::time::Ttl;
 use exequatur_platform::telemetry::metrics::{Endpoint, Metrics, Tally};
 use exequatur_policy::{
-    drill::{Drill, DrillPlan, Interruption},
+    drill::{Drill, DrillPlan, FailedRequests, Interruption},
     region_policy::RegionPolicy,
 };
 use serde::{Deserialize, Serialize};
@@ -116,6 +116,10 @@ pub(super) struct DrillObservations {
     is_served: bool,
     /// The number of requests that have failed in a row at the stand-in, although it served.
     failed_there: u64,
+    /// Those of them whose error id the stand-in has named.
+    named_there: FailedRequests,
+    /// The largest numbers of failures in the stand-in's answers.
+    counted_there: FailedRequests,
     /// The length of a period in seconds.
     every: u32,
     /// The answered and the served token requests of the region and of its stand-in.
@@ -133,6 +137,8 @@ impl DrillObservations {
             view_age: Duration::ZERO,
             is_served: false,
             failed_there: 0,
+            named_there: FailedRequests::default(),
+            counted_there: FailedRequests::default(),
             every: (length.seconds() + AFTER_END_S).div_ceil(PERIODS_MAX),
             last: [0; 4],
             issued: Vec::new(),
@@ -160,6 +166,26 @@ impl DrillObservations {
         let is_row = self.is_served && is_served && now.served == before.served;
         self.failed_there = if is_row { self.failed_there + now.failed - before.failed } else { 0 };
         self.is_served = is_served;
+        let counted = self.counted_there.clone();
+        self.counted_there.add_since(&answer.failures, &counted);
+        if is_row {
+            self.named_there.add_since(&answer.failures, &counted);
+        } else {
+            self.named_there = FailedRequests::default();
+        }
+    }
+
+    /// Notes that the region was not evacuated before `at`.
+    pub(super) const fn delay_switch(&mut self, at: Duration) {
+        self.gateways.delay = at;
+        self.probe.delay = at;
+    }
+
+    /// Returns the failures in a row at the stand-in by error id. A stand-in of 0.2.0 names none.
+    pub(super) fn named_stand_in_failures(&self) -> FailedRequests {
+        let mut named = self.named_there.clone();
+        named.add("", self.failed_there.saturating_sub(named.total()));
+        named
     }
 
     /// Returns the number of failures in a row at the stand-in while it served.
@@ -466,8 +492,14 @@ mod tests {
             let client = "orders-gateway".to_owned();
             let clients = vec![ServedClient { client, tokens, failed, ..ServedClient::default() }];
             let refusal = refusal.map(str::to_owned);
-            seen.note(&StandInAnswer { refusal, clients, ..StandInAnswer::default() }, at(1));
+            let failures = FailedRequests::from_iter([("audit_unavailable", failed)]);
+            seen.note(
+                &StandInAnswer { refusal, clients, failures, ..StandInAnswer::default() },
+                at(1),
+            );
             assert_eq!(seen.stand_in_failures(), expected, "{tokens} tokens, {failed} failures");
+            let named = FailedRequests::from_iter([("audit_unavailable", expected)]);
+            assert_eq!(seen.named_stand_in_failures(), named, "{tokens} tokens, {failed} failures");
         }
     }
 

@@ -13,6 +13,8 @@ pub(super) struct ProbeCalls {
     calls: Vec<Call>,
     /// The address, the client and the last fault.
     texts: ProbeFigures,
+    /// The time until the region was evacuated, before which no call can succeed.
+    pub(super) delay: Duration,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -52,7 +54,7 @@ impl ProbeCalls {
         self.calls.first()?;
         let count =
             |is: &dyn Fn(&Call) -> bool| self.calls.iter().filter(|it| is(it)).count() as u64;
-        let is_late = |call: &Call| (SWITCH_WITHIN..end).contains(&call.at);
+        let is_late = |call: &Call| (self.delay + SWITCH_WITHIN..end).contains(&call.at);
         // Time without calls counts too, so that a command that was ended hides no failure.
         let served = self.calls.iter().filter(|call| call.is_served).map(|call| call.at);
         let times: Vec<Duration> =

@@ -11,7 +11,7 @@ use exequatur_cluster::{
     consensus::{Consensus, FaultSignal, LogStore, OpenLogError, OpenedLog},
     identity::{ClusterDirectory, DirectoryFacts, EpochDocument, Pin, build},
     peer::{
-        Dialer, Greeter, LocalPeerState, Observations, Regions, limits::PeerLimits,
+        Dialer, Greeter, LocalPeerState, Observations, Regions, Silence, limits::PeerLimits,
         transport::PeerConnector,
     },
 };
@@ -320,7 +320,12 @@ async fn ask<C: PeerConnector, A>(
     let PeerLinks { connector, credential_refresh, .. } = links;
     let (observations, limits) = (Arc::new(Observations::default()), PeerLimits::default());
     let local_peer_state = Arc::new(OutsiderState(own));
-    let greeter = Greeter { local_peer_state, key, observations: Arc::clone(&observations) };
+    let greeter = Greeter {
+        local_peer_state,
+        key,
+        observations: Arc::clone(&observations),
+        silence: Silence::default(),
+    };
     let greeter = Arc::new(greeter);
     let dialer = &Dialer { connector, greeter, limits };
     let asking = async {

@@ -13,7 +13,7 @@ use exequatur_cluster::{
     },
     peer::{
         CertificateSource, CredentialError, CredentialFiles, CredentialWatch, Dialer, Directory,
-        Greeter, LocalPeerState, Observations, PeerName, Regions, RegisteredNodes,
+        Greeter, LocalPeerState, Observations, PeerName, Regions, RegisteredNodes, Silence,
         limits::PeerLimits,
     },
 };
@@ -105,6 +105,7 @@ pub(super) async fn assemble<M: MemberMachine>(
         local_peer_state: Arc::clone(&local_peer_state),
         key: Arc::new(LocalKey(node.key)),
         observations: Arc::new(observations(&directory)),
+        silence: Silence::default(),
     });
     let dialer = Dialer { connector, greeter: Arc::clone(&greeter), limits: PeerLimits::default() };
     let map = FederationMap { regions: regions.clone(), registered, gossip, ..Default::default() };

@@ -65,6 +65,10 @@ pub fn describe_drill(
     region: &RegionOverview,
     names: &MachineNames,
 ) -> String {
+    if drill.is_overdue {
+        return "it is OVERDUE: the region has not returned after its end, and may be lost"
+            .to_owned();
+    }
     let Some((left, until)) = drill.seconds_left.zip(drill.until) else {
         return "its end is unknown: the region is returning, or the drill's machine is silent or runs an \
                 older release"
@@ -77,11 +81,16 @@ pub fn describe_drill(
     let others = region.nodes.keys().filter(|node| {
         !drill.nodes.contains(node) && !drill.uncounted.contains(node) && !region.is_replaced(node)
     });
+    if drill.is_silent {
+        parts.push("the region is silent on purpose".to_owned());
+    }
     if drill.drill == Drill::Evacuation.as_str() && others.clone().next().is_some() {
         parts.push(format!("not started on {}", labels(others, names)));
     }
-    // The machine that counts is the one that this drill stops.
-    if drill.drill != Drill::LeaderLoss.as_str() {
+    // Only the machine that runs the drill counts, and the drill may have stopped or silenced it.
+    if drill.drill != Drill::LeaderLoss.as_str()
+        && drill.nodes.iter().all(|node| !drill.uncounted.contains(node))
+    {
         let uncounted = labels(&drill.uncounted, names);
         let without = if uncounted.is_empty() {
             String::new()

@@ -81,10 +81,11 @@ impl RecordedRequest for BeginDrill {
         r#"{"drill": "region_loss", "length": 60, "stand_in": "us-east"}"#;
 
     fn audit_target(&self) -> Option<String> {
-        let DrillPlan { drill, length, stand_in } = &self.0;
+        let DrillPlan { drill, length, stand_in, silent } = &self.0;
         let plan = format!("{drill} {} s", length.seconds());
         Some(match stand_in {
             None => plan,
+            Some(other) if *silent => format!("{plan}, stand-in {other} (silent)"),
             Some(other) => format!("{plan}, stand-in {other}"),
         })
     }
@@ -101,6 +102,10 @@ async fn begin_drill(
     if let Some(obstacle) = view.obstacle(&plan, true).await? {
         return Err(ControlError::Obstacle(obstacle).into());
     }
+    // The node stops a second after the beginning, so the other regions must know by then.
+    if plan.drill == Drill::LeaderLoss {
+        view.consensus.announce_drill(&plan).await?;
+    }
     let leaves = plan.stand_in.is_some();
     let departure = view.drills.begin(plan, action.operator().name());
     let departure = departure.ok_or(ControlError::DrillInProgress)?;
@@ -110,7 +115,7 @@ async fn begin_drill(
     Ok(Done {})
 }
 
-fn check_plan(DrillPlan { drill, length, stand_in }: &DrillPlan) -> Result<(), AdminError> {
+fn check_plan(DrillPlan { drill, length, stand_in, silent }: &DrillPlan) -> Result<(), AdminError> {
     let max = drill.length_max().seconds();
     if !(1..=max).contains(&length.seconds()) {
         let text = format_args!("a drill of this kind must last from 1 to {max} seconds");
@@ -119,6 +124,9 @@ fn check_plan(DrillPlan { drill, length, stand_in }: &DrillPlan) -> Result<(), A
     if stand_in.is_some() != (*drill == Drill::RegionLoss) {
         let text = "the loss of a region needs a stand-in, and no other drill has one";
         return Err(AdminError::malformed(text));
+    }
+    if *silent && *drill != Drill::RegionLoss {
+        return Err(AdminError::malformed("only the loss of a region can be silent"));
     }
     Ok(())
 }
@@ -164,13 +172,17 @@ impl AdminRequest for ReportProbeCall {
 pub struct ProbeReceipt {
     /// False once the drill has been recorded.
     pub is_counted: bool,
+    /// The drill's verdict from then on: `pass`, `fail`, `invalid` or `aborted`. It is `null` if the node
+    /// has recorded none, as after its restart.
+    pub verdict: Option<String>,
 }
 
 async fn report_probe_call(
     drills: Arc<Drills>,
     request: Authorized<ReportProbeCall>,
 ) -> Result<ProbeReceipt, AdminError> {
-    Ok(ProbeReceipt { is_counted: drills.add_probe_call(request.into_inner().0) })
+    let is_counted = drills.add_probe_call(request.into_inner().0);
+    Ok(ProbeReceipt { is_counted, verdict: drills.verdict() })
 }
 
 /// Returns what this node's audit log has of the drills of the last seven days, and no other records. The

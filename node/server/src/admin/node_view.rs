@@ -8,8 +8,9 @@ use exequatur_cluster::consensus::{
 };
 use exequatur_drill::DrilledRegion;
 use exequatur_issuance::drills::Drills;
+use exequatur_ledger::Feature;
 use exequatur_policy::{
-    drill::{DrillPlan, Obstacle, Scene, StandInState},
+    drill::{DrillPlan, Obstacle, Scene, Setting, StandInState},
     region_policy::RegionPolicy,
 };
 use exequatur_revocation::ViewAge;
@@ -34,6 +35,7 @@ impl NodeView {
         begins: bool,
     ) -> Result<Option<Obstacle>, ControlError> {
         let obstacle = plan.drill.obstacle(&self.status().scene());
+        let obstacle = obstacle.or_else(|| plan.obstacle(&self.setting()));
         let (None, Some(stand_in)) = (obstacle, &plan.stand_in) else { return Ok(obstacle) };
         if self.facade.load().out_of_service().is_some() {
             return Ok(Some(Obstacle::OutOfService));
@@ -87,6 +89,23 @@ impl DrilledRegion for NodeView {
 
     fn scene(&self) -> Scene {
         self.status().scene()
+    }
+
+    fn setting(&self) -> Setting {
+        let own = self.consensus.own().region;
+        let ledger = self.consensus.ledger();
+        // Automatic failover needs a region that asks and one that confirms.
+        let mut others =
+            ledger.regions().filter(|(region, _)| *region != own && ledger.is_active(*region));
+        let has_two_others = others.nth(1).is_some();
+        Setting {
+            can_announce: ledger.has_feature(Feature::DrillNotices),
+            // The stand-in's readiness says whether these voters run.
+            has_quorum_without: self.consensus.has_quorum_without(own, |_| true),
+            stands_in: ledger.regions().any(|(_, row)| !row.serves() && row.stand_in == Some(own)),
+            machines: ledger.members().filter(|(_, row)| row.region == own).count(),
+            failover_after: ledger.failover_after(own).filter(|_| has_two_others),
+        }
     }
 
     fn forget_served(&self) {

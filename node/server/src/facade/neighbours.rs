@@ -24,10 +24,14 @@ use super::{router::ActiveFacade, state::SharedState};
 /// The time between two signatures for the same region. Each one writes an audit record.
 const SIGNED_INTERVAL: Duration = Duration::from_secs(10);
 
+/// Returns whether this node counts a region as lost.
+pub(crate) type LossCheck = Box<dyn Fn(RegionNumber) -> bool + Send + Sync>;
+
 /// Answers the questions of other regions.
 pub(crate) struct Neighbours {
     facade: ActiveFacade,
     drills: Arc<Drills>,
+    is_lost: LossCheck,
     /// The time of the last signature for each region, on the monotonic clock.
     signed: Mutex<BTreeMap<RegionNumber, Duration>>,
 }
@@ -39,8 +43,8 @@ impl StandInResponder for Neighbours {
 }
 
 impl Neighbours {
-    pub(crate) fn new(facade: ActiveFacade, drills: Arc<Drills>) -> Self {
-        Self { facade, drills, signed: Mutex::default() }
+    pub(crate) fn new(facade: ActiveFacade, drills: Arc<Drills>, is_lost: LossCheck) -> Self {
+        Self { facade, drills, is_lost, signed: Mutex::default() }
     }
 
     async fn answer_to(
@@ -63,7 +67,11 @@ impl Neighbours {
         };
         let home = facade.stand_ins().iter().find(|other| other.policy().region == *name);
         match home {
-            Some(home) => Ok(StandInAnswer { statement, ..home.answer_home(question.begins) }),
+            Some(home) => Ok(StandInAnswer {
+                statement,
+                is_lost: (self.is_lost)(from),
+                ..home.answer_home(question.begins)
+            }),
             None if statement.is_some() => {
                 Ok(StandInAnswer { statement, ..StandInAnswer::default() })
             }

@@ -92,7 +92,13 @@ pub(super) async fn serve(facade: &Arc<Facade>, endpoint: Endpoint, request: Req
     let now = facade.shared.clock.monotonic();
     facade.memory.refusal_log.report(now);
     let took = now.saturating_sub(call.started);
-    facade.shared.metrics.requests.answered(endpoint, refused, took);
+    let requests = &facade.shared.metrics.requests;
+    match refused
+        .filter(|id| facade.issuance_gate.is_refused_by_drill(*id, facade.policy.region_number))
+    {
+        Some(id) => requests.refused_by_drill(endpoint, id, took),
+        None => requests.answered(endpoint, refused, took),
+    }
     if let Some(trace) = trace {
         tracing::debug!(
             trace_id = trace.trace_id(),
@@ -131,6 +137,11 @@ impl<'f> Call<'f> {
             self.log(None, &refused.refusal);
             refused
         };
+        if self.facade.issuance_gate.is_silent() {
+            // The refusal is the same, whatever is wrong with the request.
+            let _ = Box::pin(self.count_in_silence(parts, body)).await;
+            return Err(counted(refusal::REGION_OUT_OF_SERVICE.into()));
+        }
         if FOR_PROVIDERS.contains(&self.endpoint) {
             let body = whole_body(parts, body).map_err(counted)?;
             return Box::pin(logout::answer(self, parts, &body)).await.map_err(counted);
@@ -177,6 +188,25 @@ impl<'f> Call<'f> {
             Ok(answer) => Ok(answer),
             Err(refused) => Err(self.record_refusal(&client, refused).await),
         }
+    }
+
+    /// Notes which client or gateway a silent drill refuses, so that its report shows whether that one
+    /// finds the stand-in.
+    async fn count_in_silence(
+        &self,
+        parts: &Parts,
+        body: Result<Bytes, BodyError>,
+    ) -> Result<(), RequestRefusal> {
+        if ![Endpoint::Token, Endpoint::Verify].contains(&self.endpoint) {
+            return Ok(());
+        }
+        let form = self.form(parts, body)?;
+        let client = self.admit(parts, &form).await?;
+        if self.endpoint == Endpoint::Token {
+            return token::count_unserved(self, &client, &form).await;
+        }
+        self.facade.count_verdict(&client.client().id, Some(refusal::REGION_OUT_OF_SERVICE));
+        Ok(())
     }
 
     fn form(&self, parts: &Parts, body: Result<Bytes, BodyError>) -> Result<Form, RequestRefusal> {

@@ -106,7 +106,8 @@ fn endpoints(facade: &Arc<Facade>) -> Router<Arc<Facade>> {
         .route(&at("/jwks"), get(jwks))
         .route(&at("/statuslists/{id}"), get(status_list::answer))
         .route(&facade.documents.oauth_metadata_path(), get(metadata))
-        .route(&facade.documents.openid_metadata_path(), get(metadata));
+        .route(&facade.documents.openid_metadata_path(), get(metadata))
+        .route_layer(from_fn_with_state(Arc::clone(facade), check_silence));
     // These endpoints authenticate their callers.
     let serve = |endpoint: Endpoint| {
         move |State(facade): State<Arc<Facade>>, request: Request| async move {
@@ -164,6 +165,19 @@ async fn unknown_address(State(facade): State<Arc<Facade>>, request: Request) ->
 
 async fn wrong_method(State(facade): State<Arc<Facade>>, request: Request) -> Response {
     refuse(&facade, &request, refusal::METHOD_NOT_ALLOWED)
+}
+
+/// Refuses a request for a document during a silent drill. After a real loss, services have only the keys
+/// and lists that they fetched before.
+async fn check_silence(
+    State(facade): State<Arc<Facade>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    if facade.issuance_gate.is_silent() {
+        return refuse(&facade, &request, refusal::REGION_OUT_OF_SERVICE);
+    }
+    next.run(request).await
 }
 
 /// Refuses a request for another region's host, because its sender expects that region's policy.

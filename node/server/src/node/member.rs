@@ -6,7 +6,7 @@ use std::sync::Arc;
 use exequatur_audit::Event;
 use exequatur_cluster::consensus::{Consensus, StandInResponder};
 use exequatur_control::RegionControl;
-use exequatur_drill::DrillRunner;
+use exequatur_drill::{DrillRunner, DrillWatch};
 use exequatur_issuance::{drills::Drills, issuance_gate::IssuanceGate, keyring::KeyRing};
 use exequatur_ledger::PolicyVersion;
 use exequatur_membership::{ClusterPart, HealthExchange, Registry, RequiredProposals};
@@ -96,10 +96,10 @@ impl Member {
         let age = Arc::clone(&state.view_age);
         parts.spawn(self.registry.watch(Arc::clone(store), Arc::clone(consensus), age));
         parts.spawn(self.sender.run(health.condition("revocations"), Arc::clone(&state.view_age)));
-        answer_neighbours(parts, serving, consensus);
         exchange_health(parts, serving, consensus);
         let federation =
             FederationWatch::new(serving, Arc::clone(consensus), control.revisions().ok().cloned());
+        answer_neighbours(parts, serving, consensus, Arc::clone(&federation));
         let agreements = Arc::clone(control.agreements());
         let roles = role_source(serving, &control);
         let failover = failover::connect(serving, consensus, &federation);
@@ -115,6 +115,7 @@ impl Member {
             machines: Arc::<FederationWatch>::clone(&federation),
             clock: Arc::clone(&state.clock),
         };
+        parts.forever(DrillWatch::beside(&runner, Arc::clone(&state.metrics)).run());
         parts.forever(runner.run());
         parts.forever(federation.run());
         parts.forever(agreements.run());
@@ -164,9 +165,15 @@ fn exchange_health(parts: &mut Tasks, serving: &TaskParts, consensus: &Arc<Conse
 
 /// Answers other regions' questions about their users, and this region's about its drill, until the
 /// node stops.
-fn answer_neighbours(parts: &mut Tasks, serving: &TaskParts, consensus: &Consensus) {
+fn answer_neighbours(
+    parts: &mut Tasks,
+    serving: &TaskParts,
+    consensus: &Consensus,
+    federation: Arc<FederationWatch>,
+) {
     let (facade, drills) = (serving.active.facade.clone(), Arc::clone(&serving.drills));
-    let answers: Arc<dyn StandInResponder> = Arc::new(Neighbours::new(facade, drills));
+    let is_lost = Box::new(move |region| federation.is_lost(region));
+    let answers: Arc<dyn StandInResponder> = Arc::new(Neighbours::new(facade, drills, is_lost));
     consensus.answer_with(&answers);
     parts.spawn(keep_alive(answers));
 }

@@ -219,7 +219,7 @@ impl<M: Machine> Node<M> {
                 return Err(error);
             }
         };
-        let drills = Arc::new(Drills::new(Arc::clone(&seams.clock), Arc::clone(&metrics)));
+        let drills = Arc::new(Drills::new(Arc::clone(&seams.clock)));
         let (ring, policy) = (Arc::clone(signers.ring()), &configured.compiled.federation.policy());
         let issuance_gate = gate_of_member(consensus, policy, &ring, &seams, &drills);
         let state = early.shared_state(&opened, &store, view_age, consensus, metrics, &seams);

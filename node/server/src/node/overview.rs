@@ -20,14 +20,17 @@ use exequatur_platform::{
     clock::{every, within},
     sync::lock,
 };
-use exequatur_policy::machine::{MachineName, MachineNames};
+use exequatur_policy::{
+    drill::RunnerAnswer,
+    machine::{MachineName, MachineNames},
+};
 use futures_util::future::join_all;
 
 use super::{
     background_tasks::TaskParts,
     failover::outage,
     readiness::Readiness,
-    summary::{Answer, MachineFigures, OwnDrill, RegionAnswers},
+    summary::{Answer, LedgerDrills, MachineFigures, OwnDrill, RegionAnswers},
 };
 
 /// The interval at which the metrics and the condition of other regions are updated.
@@ -124,6 +127,7 @@ impl FederationWatch {
             drill: status.drill.as_str().to_owned(),
             seconds_left: status.left,
             failed: status.failed,
+            stage: self.serving.drills.stage(),
         });
         Answer {
             summary: self.summary(),
@@ -188,6 +192,11 @@ impl FederationWatch {
         (loss.length >= shown_after(ledger, region, least)).then_some(shown)
     }
 
+    /// Returns whether this node counts a region as lost.
+    pub(super) fn is_lost(&self, region: RegionNumber) -> bool {
+        self.loss(&self.consensus.ledger(), region).is_some()
+    }
+
     /// Keeps the metrics and the condition of silent regions up to date. Never returns.
     pub(super) async fn run(self: Arc<Self>) -> Infallible {
         let (mut due, own) = (every(REPORT_EVERY), self.consensus.own().region);
@@ -246,11 +255,11 @@ impl FederationWatch {
             if let Some(trial) = trial.as_deref_mut().filter(|_| region == own.region) {
                 answers.complete_trial(trial, &own.node.to_string());
             }
-            let is_in_drill = ledger.drill(region).is_some();
             // These answers are newer than those of the last round.
             let has_answered = answers.0.values().any(Option::is_some);
             let can_issue =
                 answers.0.values().flatten().any(|answer| answer.summary.outage.is_none());
+            let in_ledger = LedgerDrills::of(&ledger, region);
             regions.push(RegionOverview {
                 region: name(region),
                 serves: row.serves(),
@@ -268,7 +277,7 @@ impl FederationWatch {
                 is_evacuated_automatically: ledger.is_evacuated_automatically(region),
                 names: self.remember_names(&answers),
                 absences: answers.absences(),
-                drills: answers.drills(is_in_drill, self.serving.state.clock.now()),
+                drills: answers.drills(&in_ledger, self.serving.state.clock.now()),
                 nodes: (answers.0.into_iter())
                     .map(|(node, answer)| (node, answer.map(|answer| answer.summary)))
                     .collect(),
@@ -298,6 +307,18 @@ impl DrilledMachines for FederationWatch {
             self.remember_names(&answers);
             let counters = |node: &NodeId| Some((*node, answers.counters(&node.to_string())?));
             members.iter().filter_map(counters).collect()
+        })
+    }
+
+    fn ask_runner(&self, node: NodeId) -> Pin<Box<dyn Future<Output = RunnerAnswer> + Send + '_>> {
+        Box::pin(async move {
+            let asked = within(COUNTERS_MAX, self.ask(self.consensus.own().region, node, false));
+            asked.await.ok().flatten().map_or(RunnerAnswer::Missing, |answer| {
+                answer
+                    .drill
+                    .and_then(|drill| drill.stage)
+                    .map_or(RunnerAnswer::Ended, RunnerAnswer::Runs)
+            })
         })
     }
 

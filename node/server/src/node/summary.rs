@@ -6,12 +6,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_control::NotedMachine;
-use exequatur_core::time::{Ttl, UnixTime};
+use exequatur_core::{
+    region::RegionNumber,
+    time::{Ttl, UnixTime},
+};
 use exequatur_drill::MachineCounters;
 use exequatur_exchange::comparison::Comparison;
+use exequatur_ledger::{AnnounceDrill, DRILL_RETURN_MAX, DrillKind, Ledger};
 use exequatur_operator::model::{DrillOverview, NodeSummary, TrialOverview, TrialPart};
 use exequatur_policy::{
-    drill::Drill,
+    drill::{Drill, SilenceStage},
     machine::{Absence, FigureGap, MachineName},
     revision::Fingerprint,
 };
@@ -41,6 +45,32 @@ pub(super) struct OwnDrill {
     pub(super) seconds_left: u64,
     /// The number of requests that have failed in the whole region.
     pub(super) failed: u64,
+    /// How far the region has fallen silent. Only the loss of a region has it.
+    pub(super) stage: Option<SilenceStage>,
+}
+
+/// What the ledger has of a region's drills. A region that is silent tells nothing else of them.
+#[derive(Debug, Default)]
+pub(super) struct LedgerDrills {
+    /// True if the region has left service for a drill.
+    has_left: bool,
+    announced: Vec<AnnounceDrill>,
+}
+
+impl LedgerDrills {
+    pub(super) fn of(ledger: &Ledger, region: RegionNumber) -> Self {
+        Self {
+            has_left: ledger.drill(region).is_some(),
+            announced: ledger.announced_drills(region).collect(),
+        }
+    }
+
+    fn find(&self, drill: Drill) -> Option<&AnnounceDrill> {
+        self.announced.iter().find(|announced| match announced.kind {
+            DrillKind::LeaderLoss => drill == Drill::LeaderLoss,
+            DrillKind::RegionLoss | DrillKind::Silence => drill == Drill::RegionLoss,
+        })
+    }
 }
 
 /// What a machine has counted.
@@ -110,15 +140,35 @@ impl RegionAnswers {
         gaps.collect()
     }
 
-    /// Returns the drills that run. `is_in_drill` is true if the ledger has the region in one.
-    pub(super) fn drills(&self, is_in_drill: bool, now: UnixTime) -> Vec<DrillOverview> {
+    /// Returns the drills that run.
+    pub(super) fn drills(&self, in_ledger: &LedgerDrills, now: UnixTime) -> Vec<DrillOverview> {
         let stopped = self.silent().filter_map(|(node, noted)| {
             let seconds_left = noted.stopped_until.filter(|until| *until > now)?.since(now);
             let drill = Drill::LeaderLoss.as_str().to_owned();
-            Some((node, OwnDrill { drill, seconds_left, failed: 0 }))
+            Some((node, OwnDrill { drill, seconds_left, ..OwnDrill::default() }))
         });
         let own = self.answered().filter_map(|(node, answer)| Some((node, answer.drill.clone()?)));
-        let running: Vec<_> = own.chain(stopped).collect();
+        let mut running: Vec<_> = own.chain(stopped).collect();
+        for drill in Drill::ALL {
+            let Some(announced) = in_ledger.find(drill) else { continue };
+            let silent = self
+                .0
+                .get_key_value(&announced.node.to_string())
+                .filter(|(_, answer)| answer.is_none());
+            let is_known = running.iter().any(|(_, own)| own.drill == drill.as_str());
+            let runs = !announced.is_over && announced.until > now;
+            if let Some((node, _)) = silent.filter(|_| runs && !is_known) {
+                let drill = drill.as_str().to_owned();
+                running.push((
+                    node,
+                    OwnDrill {
+                        drill,
+                        seconds_left: announced.until.since(now),
+                        ..OwnDrill::default()
+                    },
+                ));
+            }
+        }
         let uncounted: Vec<String> =
             self.uncounted().into_iter().map(|(node, _)| node.clone()).collect();
         let overviews = Drill::ALL.into_iter().filter_map(|drill| {
@@ -127,7 +177,12 @@ impl RegionAnswers {
             let left = longest.map(|left| {
                 Ttl::from_seconds(left.try_into().unwrap_or(u32::MAX)).min(drill.length_max())
             });
-            (left.is_some() || is_in_drill && drill == Drill::RegionLoss).then(|| DrillOverview {
+            let announced = in_ledger.find(drill);
+            let is_in_ledger =
+                drill == Drill::RegionLoss && (in_ledger.has_left || announced.is_some());
+            (left.is_some() || is_in_ledger).then(|| DrillOverview {
+                is_silent: announced.is_some_and(|drill| drill.kind == DrillKind::Silence),
+                is_overdue: announced.is_some_and(|drill| drill.until.plus(DRILL_RETURN_MAX) < now),
                 drill: drill.as_str().to_owned(),
                 nodes: runners().map(|(node, _)| (*node).clone()).collect(),
                 seconds_left: left.map(|left| left.seconds().into()),
@@ -238,6 +293,24 @@ mod tests {
     }
 
     #[test]
+    fn a_region_that_answers_nothing_is_in_the_drill_that_it_has_announced() {
+        let node = exequatur_ledger::membership::NodeId::new(1).unwrap();
+        let region = RegionAnswers([(node.to_string(), None)].into());
+        let shown = |kind, now| {
+            let drill =
+                AnnounceDrill { kind, node, until: UnixTime::from_seconds(1_060), is_over: false };
+            let in_ledger = LedgerDrills { has_left: false, announced: vec![drill] };
+            let drill = region.drills(&in_ledger, UnixTime::from_seconds(now)).pop()?;
+            Some((drill.nodes.len(), drill.seconds_left, drill.is_silent, drill.is_overdue))
+        };
+        assert_eq!(shown(DrillKind::LeaderLoss, 1_000), Some((1, Some(60), false, false)));
+        assert_eq!(shown(DrillKind::LeaderLoss, 1_060), None, "the node is missing from now on");
+        assert_eq!(shown(DrillKind::Silence, 1_000), Some((1, Some(60), true, false)));
+        assert_eq!(shown(DrillKind::Silence, 1_150), Some((0, None, true, false)));
+        assert_eq!(shown(DrillKind::Silence, 1_151), Some((0, None, true, true)));
+    }
+
+    #[test]
     fn drills_come_from_their_machines_from_notes_and_from_the_ledger() {
         let runs = |drill: &str, left: u64| {
             let noted = json!({ "d": { "stopped_until": 1_020 } });
@@ -249,8 +322,9 @@ mod tests {
             runs("<script>", 5),
             Value::Null,
         ]);
-        let found = |is_in_drill, now| -> Vec<_> {
-            let drills = region.drills(is_in_drill, now).into_iter();
+        let found = |has_left, now| -> Vec<_> {
+            let drills =
+                region.drills(&LedgerDrills { has_left, announced: Vec::new() }, now).into_iter();
             drills.map(|drill| (drill.drill, drill.nodes.join(""), drill.seconds_left)).collect()
         };
         let drill = |name: &str, nodes: &str, left| (name.to_owned(), nodes.to_owned(), left);
@@ -258,7 +332,7 @@ mod tests {
         assert_eq!(found(false, NOW), [drill("leader_loss", "d", Some(20)), evacuation.clone()]);
         let later = UnixTime::from_seconds(1_020);
         assert_eq!(found(true, later), [evacuation, drill("region_loss", "", None)]);
-        let shown = region.drills(false, later).remove(0);
+        let shown = region.drills(&LedgerDrills::default(), later).remove(0);
         assert_eq!((shown.failed, shown.uncounted), (3, vec!["d".to_owned()]));
     }
 }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use exequatur_core::fixed::{Digest, FixedBytes};
+use exequatur_policy::drill::FailedRequests;
 
 use super::{WireError, proto};
 
@@ -30,6 +31,12 @@ pub struct StandInAnswer {
     pub view_age_ms: Option<u64>,
     /// The signed statement about the report.
     pub statement: Option<String>,
+    /// The token requests that have failed since the drill began. 0.2.0 names none.
+    pub failures: FailedRequests,
+    /// True if the node counts the region that asks as lost.
+    pub is_lost: bool,
+    /// True if the node's ledger has that region out of service.
+    pub is_out: bool,
 }
 
 /// What a client got from the stand-in.
@@ -91,7 +98,13 @@ pub(crate) fn read_question(message: &proto::StandInRequest) -> Result<StandInQu
 
 /// Encodes an answer.
 pub(crate) fn wire_stand_in(answer: StandInAnswer) -> proto::StandInResponse {
-    let StandInAnswer { refusal, faults, clients, view_age_ms, statement } = answer;
+    let StandInAnswer { refusal, faults, clients, view_age_ms, statement, is_lost, is_out, .. } =
+        answer;
+    let failed = |(error_id, requests): (&str, u64)| proto::FailedRequests {
+        error_id: error_id.to_owned(),
+        requests,
+    };
+    let failures = answer.failures.iter().map(failed).collect();
     let client = |of: ServedClient| {
         let ServedClient { client, first_ms_ago, failed_ms_ago, tokens, failed, verdicts } = of;
         let GatewayVerdicts { allowed, denied, undecided } = verdicts;
@@ -107,7 +120,16 @@ pub(crate) fn wire_stand_in(answer: StandInAnswer) -> proto::StandInResponse {
         }
     };
     let clients = clients.into_iter().map(client).collect();
-    proto::StandInResponse { refusal, faults, clients, view_age_ms, statement }
+    proto::StandInResponse {
+        refusal,
+        faults,
+        clients,
+        view_age_ms,
+        statement,
+        failures,
+        is_lost,
+        is_out,
+    }
 }
 
 /// Decodes an answer.
@@ -115,7 +137,18 @@ pub(crate) fn wire_stand_in(answer: StandInAnswer) -> proto::StandInResponse {
 /// # Errors
 /// The answer has too many clients.
 pub(crate) fn read_stand_in(message: proto::StandInResponse) -> Result<StandInAnswer, WireError> {
-    let proto::StandInResponse { refusal, faults, clients, view_age_ms, statement } = message;
+    let proto::StandInResponse {
+        refusal,
+        faults,
+        clients,
+        view_age_ms,
+        statement,
+        is_lost,
+        is_out,
+        ..
+    } = message;
+    let failures =
+        message.failures.iter().map(|failed| (&failed.error_id, failed.requests)).collect();
     if clients.len() > CLIENTS_MAX {
         return Err(WireError::Field { what: "the clients of a region" });
     }
@@ -126,7 +159,16 @@ pub(crate) fn read_stand_in(message: proto::StandInResponse) -> Result<StandInAn
         ServedClient { client, first_ms_ago, failed_ms_ago, tokens, failed, verdicts }
     };
     let clients = clients.into_iter().map(client).collect();
-    Ok(StandInAnswer { refusal, faults, clients, view_age_ms, statement })
+    Ok(StandInAnswer {
+        refusal,
+        faults,
+        clients,
+        view_age_ms,
+        statement,
+        failures,
+        is_lost,
+        is_out,
+    })
 }
 
 #[cfg(test)]
@@ -153,6 +195,9 @@ mod tests {
             clients: vec![client],
             view_age_ms: Some(40),
             statement: Some("a.b.c".to_owned()),
+            failures: FailedRequests::from_iter([("overloaded", 2)]),
+            is_lost: true,
+            is_out: false,
         };
         assert_eq!(read_stand_in(wire_stand_in(answer.clone())), Ok(answer));
     }

@@ -200,7 +200,7 @@ impl<C: PeerConnector> Forwarder<C> {
         let message = wire_question(&question);
         let answer = self
             .lanes
-            .lane(node, Purpose::Forward)
+            .lane(node, Purpose::StandIn)
             .call(ANSWERED_WITHIN, async |mut client| client.stand_in(message).await)
             .await
             .and_then(|answer| Ok(read_stand_in(answer)?));

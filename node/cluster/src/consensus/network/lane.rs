@@ -22,7 +22,7 @@ use super::open::OpenIo;
 use crate::{
     consensus::convert::{WireError, proto::peer_client::PeerClient},
     peer::{
-        DialError, Dialer,
+        DialError, Dialer, Silence, SilencedIo,
         limits::{CONNECTION_WINDOW_BYTES, MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES},
         transport::PeerConnector,
     },
@@ -47,6 +47,9 @@ pub(super) enum Purpose {
     Snapshot,
     /// Proposals to the leader.
     Forward,
+    /// Questions to a stand-in. Only this lane stays open while a drill keeps the region silent,
+    /// because the drill must end if the stand-in fails.
+    StandIn,
 }
 
 /// All lanes of a node.
@@ -63,6 +66,7 @@ type LaneMap<C> = BTreeMap<(NodeId, Purpose), Arc<Lane<C>>>;
 pub(super) struct Lane<C> {
     dialer: Arc<Dialer<C>>,
     node: NodeId,
+    purpose: Purpose,
     open: Mutex<Option<OpenChannel>>,
     /// A reference count: each open connection has a copy.
     connected: Arc<()>,
@@ -129,7 +133,13 @@ impl<C: PeerConnector> Lanes<C> {
         let mut lanes = lock(&self.lanes);
         let new = || {
             let dialer = Arc::clone(&self.dialer);
-            Arc::new(Lane { dialer, node, open: Mutex::default(), connected: Arc::default() })
+            Arc::new(Lane {
+                dialer,
+                node,
+                purpose,
+                open: Mutex::default(),
+                connected: Arc::default(),
+            })
         };
         Arc::clone(lanes.entry((node, purpose)).or_insert_with(new))
     }
@@ -141,7 +151,7 @@ impl<C: PeerConnector> Lane<C> {
         let mut open = lock(&self.open);
         let open = open.get_or_insert_with(|| {
             let connected = Arc::downgrade(&self.connected);
-            let channel = channel(Arc::clone(&self.dialer), self.node, connected);
+            let channel = channel(Arc::clone(&self.dialer), self.node, self.purpose, connected);
             OpenChannel { channel, silent_since: None }
         });
         PeerClient::new(open.channel.clone())
@@ -195,12 +205,22 @@ impl<C: PeerConnector> Lane<C> {
     }
 }
 
-fn channel<C: PeerConnector>(dialer: Arc<Dialer<C>>, node: NodeId, connected: Weak<()>) -> Channel {
+fn channel<C: PeerConnector>(
+    dialer: Arc<Dialer<C>>,
+    node: NodeId,
+    purpose: Purpose,
+    connected: Weak<()>,
+) -> Channel {
     let limits = dialer.limits;
     let connector = tower::service_fn(move |_: Uri| {
         let (dialer, connected) = (Arc::clone(&dialer), connected.upgrade());
         async move {
-            let io = dialer.dial(node).await?;
+            let silence =
+                dialer.greeter.silence_toward(node).filter(|_| purpose != Purpose::StandIn);
+            if silence.as_ref().is_some_and(Silence::is_kept) {
+                return Err(DialError::Silent { node });
+            }
+            let io = SilencedIo::new(dialer.dial(node).await?, silence);
             Ok::<_, DialError>(TokioIo::new(OpenIo::new(io, connected)))
         }
     });

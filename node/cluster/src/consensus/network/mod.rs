@@ -35,7 +35,7 @@ use crate::{
             to_single_answer, wire_append, wire_ballot, wire_transfer,
         },
     },
-    peer::{Dialer, Observations, transport::PeerConnector},
+    peer::{Dialer, Observations, Silence, transport::PeerConnector},
 };
 use lane::{CallError, Lane, Lanes, Purpose};
 
@@ -56,6 +56,7 @@ pub struct Network<C> {
     lanes: Arc<Lanes<C>>,
     observations: Arc<Observations>,
     followers: Arc<Followers>,
+    silence: Silence,
 }
 
 /// Connects to one node for one purpose.
@@ -76,8 +77,14 @@ impl<C: PeerConnector> Network<C> {
     #[must_use]
     pub fn new(own: NodeId, dialer: Dialer<C>) -> Self {
         let observations = Arc::clone(&dialer.greeter.observations);
+        let silence = dialer.greeter.silence.clone();
         let lanes = Arc::new(Lanes::new(Arc::new(dialer)));
-        Self { own, lanes, observations, followers: Arc::default() }
+        Self { own, lanes, observations, followers: Arc::default(), silence }
+    }
+
+    /// Returns the silence that the connections with other regions obey.
+    pub(crate) fn silence(&self) -> Silence {
+        self.silence.clone()
     }
 
     /// Returns the record of followers that lag.
@@ -233,7 +240,7 @@ impl<C: PeerConnector> RaftNetworkV2<TypeConfig> for Connection<C> {
     {
         match self.purpose {
             Purpose::Append => Box::pin(append::stream(self, input)),
-            Purpose::Heartbeat | Purpose::Snapshot | Purpose::Forward => {
+            Purpose::Heartbeat | Purpose::Snapshot | Purpose::Forward | Purpose::StandIn => {
                 stream_append_sequential(self, input, option)
             }
         }

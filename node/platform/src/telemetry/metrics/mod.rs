@@ -7,6 +7,7 @@
 mod audit_streams;
 mod conditions;
 mod connections;
+mod drills;
 mod regions;
 mod requests;
 mod status_lists;
@@ -27,6 +28,7 @@ pub use self::audit_streams::StreamMeters;
 pub use self::conditions::ConditionMeters;
 use self::connections::ConnectionFamilies;
 pub use self::connections::ConnectionMeters;
+pub use self::drills::DrillMeters;
 pub use self::regions::RegionMeters;
 pub use self::requests::{Endpoint, RequestMeters, Tally};
 pub use self::status_lists::StatusListMeters;
@@ -52,6 +54,8 @@ pub struct Metrics {
     pub conditions: ConditionMeters,
     /// The revision in force, and the silence of other regions.
     pub regions: RegionMeters,
+    /// The drills of all regions.
+    pub drills: DrillMeters,
     /// The metrics of signing.
     pub signer: SignerMeters,
     /// The metrics of the audit writer.
@@ -138,6 +142,7 @@ impl Metrics {
             requests: RequestMeters::register(r),
             conditions: ConditionMeters::register(r),
             regions: RegionMeters::register(r),
+            drills: DrillMeters::register(r),
             signer: SignerMeters::register(r),
             audit: AuditMeters::register(r),
             view: ViewMeters::register(r),
@@ -349,18 +354,18 @@ mod tests {
         for refusal in refusals {
             metrics.requests.answered(Endpoint::Token, Some(refusal), took);
         }
-        assert_eq!(metrics.requests.failed(), 0, "only tokens were not issued");
-        metrics.requests.answered(Endpoint::Revoke, Some(refusal::REGION_OUT_OF_SERVICE), took);
-        assert_eq!(metrics.requests.failed(), 1);
+        metrics.requests.refused_by_drill(Endpoint::Token, refusal::REGION_OUT_OF_SERVICE, took);
+        assert_eq!(metrics.requests.failures(), [("region_out_of_service", 1)].into());
         let issued = metrics.requests.tally(Endpoint::Token);
-        assert_eq!(issued, Tally { served: 1, failed: 1 }, "one was refused by a client's fault");
+        assert_eq!(issued, Tally { served: 1, failed: 2 }, "one was refused by a client's fault");
         let text = metrics.text().unwrap();
         for line in [
             r#"exequatur_requests_total{endpoint="token",outcome="ok"} 1"#,
             r#"exequatur_requests_total{endpoint="token",outcome="home_region_elsewhere"} 1"#,
-            r#"exequatur_request_seconds_count{endpoint="token"} 3"#,
+            r#"exequatur_request_seconds_count{endpoint="token"} 4"#,
             r#"exequatur_request_seconds_bucket{le="0.0002",endpoint="token"} 0"#,
-            r#"exequatur_request_seconds_bucket{le="0.0004",endpoint="token"} 3"#,
+            r#"exequatur_request_seconds_bucket{le="0.0004",endpoint="token"} 4"#,
+            r#"exequatur_request_failures_total{endpoint="token"} 1"#,
         ] {
             assert!(text.lines().any(|l| l == line), "{line} is missing in\n{text}");
         }

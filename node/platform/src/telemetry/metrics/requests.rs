@@ -1,9 +1,6 @@
 //! Request metrics by endpoint and outcome, and response times.
 
-use std::{
-    sync::atomic::{AtomicU64, Ordering},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
 use exequatur_core::refusal::RefusalId;
 use prometheus_client::{
@@ -13,6 +10,7 @@ use prometheus_client::{
 };
 
 use super::{add, latency};
+use crate::sync::lock;
 
 /// The outcome label of a request that was not refused.
 const OUTCOME_OK: &str = "ok";
@@ -59,23 +57,22 @@ pub struct RequestMeters {
     revocation_feed: EndpointMeters,
     document: EndpointMeters,
     unrouted: EndpointMeters,
-    failed: AtomicU64,
+    failures: Mutex<BTreeMap<&'static str, u64>>,
 }
 
 impl RequestMeters {
-    /// Returns the number of requests that failed with a server error, except token requests.
-    /// Requests about existing tokens must succeed even if issuance fails.
+    /// Returns the numbers of requests that have failed with a server error, by error id.
     #[must_use]
-    pub fn failed(&self) -> u64 {
-        self.failed.load(Ordering::Relaxed)
+    pub fn failures(&self) -> BTreeMap<&'static str, u64> {
+        lock(&self.failures).clone()
     }
 
     /// Returns the number of requests of an endpoint that succeeded, and of those that failed with
     /// a server error.
     #[must_use]
     pub fn tally(&self, endpoint: Endpoint) -> Tally {
-        let EndpointMeters { ok, failed, .. } = self.meters(endpoint);
-        Tally { served: ok.get(), failed: failed.get() }
+        let EndpointMeters { ok, failed, drilled, .. } = self.meters(endpoint);
+        Tally { served: ok.get(), failed: failed.get() + drilled.get() }
     }
 
     const fn meters(&self, endpoint: Endpoint) -> &EndpointMeters {
@@ -99,31 +96,46 @@ impl RequestMeters {
         let labels =
             RequestLabels { endpoint: Endpoint::Unrouted.name(), outcome: refusal.as_str() };
         self.outcomes.get_or_create(&labels).inc();
-        self.unrouted.failed.inc_by((refusal.status() >= 500).into());
+        self.count_failure(&self.unrouted, refusal);
     }
 
     /// Counts a finished request. `refusal` is the reason if it was refused.
     pub fn answered(&self, endpoint: Endpoint, refusal: Option<RefusalId>, took: Duration) {
         let meters = self.meters(endpoint);
         meters.seconds.observe(took.as_secs_f64());
-        if refusal.is_some_and(|refusal| refusal.status() >= 500) {
-            meters.failed.inc();
-        }
         match refusal {
             None => meters.ok.inc(),
             Some(refusal) => {
-                if endpoint != Endpoint::Token && refusal.status() >= 500 {
-                    self.failed.fetch_add(1, Ordering::Relaxed);
-                }
+                self.count_failure(meters, refusal);
                 let labels = RequestLabels { endpoint: endpoint.name(), outcome: refusal.as_str() };
                 self.outcomes.get_or_create(&labels).inc()
             }
         };
     }
 
+    /// Counts a request that a drill has refused on purpose. It uses no error budget.
+    pub fn refused_by_drill(&self, endpoint: Endpoint, refusal: RefusalId, took: Duration) {
+        let meters = self.meters(endpoint);
+        meters.seconds.observe(took.as_secs_f64());
+        meters.drilled.inc();
+        let labels = RequestLabels { endpoint: endpoint.name(), outcome: refusal.as_str() };
+        self.outcomes.get_or_create(&labels).inc();
+    }
+
+    fn count_failure(&self, meters: &EndpointMeters, refusal: RefusalId) {
+        if refusal.status() >= 500 {
+            meters.failed.inc();
+            *lock(&self.failures).entry(refusal.as_str()).or_default() += 1;
+        }
+    }
+
     pub(super) fn register(registry: &mut Registry) -> Self {
         let outcomes = add(registry, "requests", "Requests by endpoint and outcome");
-        let failures = add(registry, "request_failures", "Requests with status 500 or more");
+        let failures = add(
+            registry,
+            "request_failures",
+            "Requests with status 500 or more, except those that a drill refuses",
+        );
         let seconds = Family::new_with_constructor(latency as fn() -> Histogram);
         registry.register("request_seconds", "Response time by endpoint", seconds.clone());
         let of = |endpoint| EndpointMeters::resolve(&outcomes, &failures, &seconds, endpoint);
@@ -140,7 +152,7 @@ impl RequestMeters {
             document: of(Endpoint::Document),
             unrouted: of(Endpoint::Unrouted),
             outcomes,
-            failed: AtomicU64::new(0),
+            failures: Mutex::default(),
         }
     }
 }
@@ -179,6 +191,8 @@ struct EndpointMeters {
     ok: Counter,
     seconds: Histogram,
     failed: Counter,
+    /// The requests that a drill has refused. No metric of its own shows them.
+    drilled: Counter,
 }
 
 impl EndpointMeters {
@@ -194,6 +208,7 @@ impl EndpointMeters {
             ok: outcomes.get_or_create_owned(&labels),
             seconds: seconds.get_or_create_owned(&EndpointLabels { endpoint }),
             failed: failures.get_or_create_owned(&EndpointLabels { endpoint }),
+            drilled: Counter::default(),
         }
     }
 }

@@ -22,7 +22,7 @@ use exequatur_ledger::{KeyPurpose, NoStandIn};
 use exequatur_platform::{clock::every, sync::lock, telemetry::health::Condition};
 use exequatur_policy::{
     client::{ClientAuth, ClientId},
-    drill::Interruption,
+    drill::{FailedRequests, Interruption},
     freshness::{DataScope, judge},
     region_policy::RegionPolicy,
     stand_in::{StandInFacts, StandInFault, StandInMachine, Survivors},
@@ -80,7 +80,11 @@ fn interruption(asked: &RequestedGrant<'_>, assertion: Option<&str>) -> Option<I
 /// What clients got here since the last drill of their region began. The region itself counts only
 /// the requests that it refuses because it is out of service.
 #[derive(Debug, Default)]
-pub(crate) struct ServedClients(Mutex<BTreeMap<ClientId, ClientOutcome>>);
+pub(crate) struct ServedClients {
+    clients: Mutex<BTreeMap<ClientId, ClientOutcome>>,
+    /// The error ids of the token requests that have failed at the stand-in.
+    failures: Mutex<FailedRequests>,
+}
 
 /// What a client got.
 #[derive(Clone, Copy, Debug, Default)]
@@ -96,14 +100,14 @@ struct ClientOutcome {
 
 impl ServedClients {
     fn issued(&self, client: &ClientId, now: Duration) {
-        let mut clients = lock(&self.0);
+        let mut clients = lock(&self.clients);
         let served = clients.entry(client.clone()).or_default();
         served.first.get_or_insert(now);
         served.tokens += 1;
     }
 
     fn failed(&self, client: &ClientId, now: Duration) {
-        let mut clients = lock(&self.0);
+        let mut clients = lock(&self.clients);
         let served = clients.entry(client.clone()).or_default();
         served.first_failed.get_or_insert(now);
         served.failed += 1;
@@ -122,7 +126,7 @@ impl ServedClients {
                 verdicts: served.verdicts,
             }
         };
-        lock(&self.0).iter().map(figures).collect()
+        lock(&self.clients).iter().map(figures).collect()
     }
 }
 
@@ -146,6 +150,7 @@ impl Facade {
     /// Counts a refused request of a client of another region, if this region was the cause.
     pub(crate) fn count_refused(&self, client: &ClientId, refusal: RefusalId) {
         if self.is_stand_in() && refusal.status() >= 500 {
+            lock(&self.memory.served.failures).add(refusal.as_str(), 1);
             self.memory.served.failed(client, self.shared.clock.monotonic());
         }
     }
@@ -179,7 +184,7 @@ impl Facade {
         if !is_counted {
             return;
         }
-        let mut clients = lock(&self.memory.served.0);
+        let mut clients = lock(&self.memory.served.clients);
         let verdicts = &mut clients.entry(gateway.clone()).or_default().verdicts;
         match refused.map(Denial::from_refusal) {
             None => verdicts.allowed += 1,
@@ -190,7 +195,8 @@ impl Facade {
 
     /// Drops the figures of clients when a drill begins.
     pub(crate) fn forget_served(&self) {
-        lock(&self.memory.served.0).clear();
+        lock(&self.memory.served.clients).clear();
+        *lock(&self.memory.served.failures) = FailedRequests::default();
     }
 
     /// Returns what this machine has refused to the clients of its own region while that was out of service.
@@ -209,7 +215,15 @@ impl Facade {
             faults: self.stand_in_faults(),
             clients: self.memory.served.figures(self.shared.clock.monotonic()),
             view_age_ms: self.shared.view_age.facts().age().map(milliseconds),
-            statement: None,
+            failures: lock(&self.memory.served.failures).clone(),
+            is_out: !self
+                .shared
+                .revocations
+                .ledger()
+                .load()
+                .ledger
+                .serves(self.policy.region_number),
+            ..StandInAnswer::default()
         }
     }
 
@@ -236,6 +250,9 @@ impl Facade {
 
     /// Returns why this node cannot issue tokens now, even if it is asked to stand in.
     fn blocked(&self) -> Option<RefusalId> {
+        if self.issuance_gate.is_silent() {
+            return Some(refusal::REGION_OUT_OF_SERVICE);
+        }
         let view = self.shared.view_age.facts();
         let stale = judge(&self.policy.freshness, DataScope::Resident, &view).permit().err();
         let refusal = self.check_revision().err().or(stale);

@@ -432,8 +432,7 @@ impl Lab {
     /// Returns the conditions of a ledger for issuing tokens. It does not have the region's keys.
     pub(crate) fn gate(&self, ledger: SharedLedger) -> IssuanceGate {
         let time: Arc<dyn Clock> = Arc::<HandClock>::clone(&self.clock);
-        let metrics = Arc::clone(&self.facade.shared.metrics);
-        let drills = Arc::new(Drills::new(Arc::clone(&time), metrics));
+        let drills = Arc::new(Drills::new(Arc::clone(&time)));
         let (keys, policy) = (Arc::clone(self.facade.issuer.keys()), FixedBytes([0; 32]));
         IssuanceGate::for_member(ledger, RegionNumber::FIRST, keys, policy, time, drills)
     }

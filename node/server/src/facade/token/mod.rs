@@ -117,6 +117,20 @@ async fn issue(
     release(call, client, policy, grant.key_purpose(), issued).await
 }
 
+/// Counts a request that a silent drill refuses, if the region would have considered it.
+pub(super) async fn count_unserved(
+    call: &Call<'_>,
+    client: &AuthenticatedClient<'_>,
+    form: &Form,
+) -> Result<(), RequestRefusal> {
+    let request = parse(form)?;
+    let subject = SubjectToken::read(call, client, form, &request.grant_type).await?;
+    let regional = subject.as_ref().and_then(SubjectToken::regional);
+    let grant = precheck(call.policy(), client, &request, regional)?;
+    call.facade.count_unserved(&client.client().id, &grant, form.optional("assertion")?);
+    Ok(())
+}
+
 /// Refuses a request before a provider's keys are fetched, if the node could issue nothing now. The
 /// fetch may take long, so the decision judges a newer view.
 fn check_may_issue(

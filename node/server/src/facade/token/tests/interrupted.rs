@@ -71,7 +71,7 @@ async fn in_drill(policy: RegionPolicy) -> (Lab, Arc<Drills>, String) {
     lab.confirm();
     let received = lab.token(RELAY).await;
     let time: Arc<dyn Clock> = Arc::<HandClock>::clone(&lab.clock);
-    let drills = Arc::new(Drills::new(Arc::clone(&time), Arc::clone(&lab.facade.shared.metrics)));
+    let drills = Arc::new(Drills::new(Arc::clone(&time)));
     let (keys, policy) = (Arc::clone(lab.facade.issuer.keys()), FixedBytes([0; 32]));
     // By a ledger without entries, no region may issue tokens.
     let (ledger, region) = (SharedLedger::empty(), RegionNumber::FIRST);
@@ -81,6 +81,7 @@ async fn in_drill(policy: RegionPolicy) -> (Lab, Arc<Drills>, String) {
         drill: Drill::RegionLoss,
         length: Ttl::from_seconds(600),
         stand_in: Some(RegionId::new("us-east").unwrap()),
+        silent: false,
     };
     assert!(drills.begin(plan, "operator").is_some());
     (lab, drills, received)
@@ -151,6 +152,26 @@ async fn predicted_interruptions_are_counted_during_a_drill() {
     }
     assert_eq!(counted(&drills), expected);
     assert_eq!(lab.facade.answer_home(false).clients[0].failed, 2);
+}
+
+#[tokio::test]
+async fn a_silent_region_refuses_every_endpoint_and_uses_no_error_budget() {
+    let (lab, drills, received) = in_drill(region()).await;
+    drills.refuse_clients_for(std::time::Duration::from_secs(10));
+    let global = lab.provider_token("drill");
+    let token = [("token", received.as_str())];
+    for (endpoint, form) in [
+        (Endpoint::Token, &exchange(&global, "resource", ORDERS)[..]),
+        (Endpoint::Introspect, &token),
+        (Endpoint::Revoke, &token),
+        (Endpoint::Logout, &[("logout_token", "any")]),
+    ] {
+        assert_eq!(lab.post(endpoint, form, "*/*").await.status, 503, "{endpoint:?}");
+    }
+    let requests = &lab.facade.shared.metrics.requests;
+    assert_eq!(requests.failures(), BTreeMap::new());
+    assert_eq!(requests.tally(Endpoint::Introspect).failed, 1, "the report counts it");
+    assert_eq!(lab.facade.refused_clients()[0].failed, 1, "the client waits for the stand-in");
 }
 
 #[tokio::test]
