@@ -133,11 +133,18 @@ pub(super) struct List {
 #[command(after_help = "\
 An operator can revoke everything that the same region has issued. To revoke another region, two
 regions other than that one must run this command. The first one exits with code 4. Afterwards no
-region accepts signatures of the revoked region's keys.")]
+region accepts signatures of the revoked region's keys.
+
+A stand-in that serves the region's users goes on with the copy that it has, and takes no further one
+from the revoked key. If an attacker may have changed the region's configuration, add --end-stand-in
+in both regions.")]
 pub(super) struct Region {
     /// Name of the region.
     #[arg(value_name = "REGION", value_parser = region)]
     region: RegionId,
+    /// Also stop the stand-in that serves the region's users. They then get no tokens.
+    #[arg(long)]
+    end_stand_in: bool,
     #[command(flatten)]
     why: ReasonArguments,
     #[command(flatten)]
@@ -267,9 +274,13 @@ impl Revoke {
             Self::StatusList(List { list, change }) => {
                 ask(output, &RevokeStatusList { list: *list }, change)
             }
-            Self::Region(Region { region, why, change }) => ask(
+            Self::Region(Region { region, why, end_stand_in, change }) => ask(
                 output,
-                &RevokeRegion { region: region.clone(), reason: why.reason.clone() },
+                &RevokeRegion {
+                    region: region.clone(),
+                    reason: why.reason.clone(),
+                    end_stand_in: *end_stand_in,
+                },
                 change,
             ),
             Self::Session(Session { of, home, change }) => {

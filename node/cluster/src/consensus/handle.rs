@@ -19,8 +19,8 @@ use exequatur_core::{
 };
 use exequatur_keystore::Signer;
 use exequatur_ledger::{
-    Bearer, Command, KeyState, KeyThumbprint, Leave, Ledger, LogId, Outcome, Proposal, Rejection,
-    Revoke, RevokeKey, RevokeRegion, StateDigest,
+    Bearer, Command, KeyState, KeyThumbprint, Leave, Ledger, LogId, Outcome, Proposal, RegionState,
+    Rejection, Revoke, RevokeKey, RevokeRegion, SetRegionState, StateDigest,
     membership::{NodeId, RaftTiming},
 };
 use exequatur_platform::clock::{Clock, within};
@@ -259,6 +259,19 @@ impl Consensus {
         // A repeated request of the same region still waits for another region.
         let ended = self.ledger().region(region).is_some_and(|row| row.revoked);
         if ended || region == self.own.region { Ok(()) } else { Err(ControlError::Pending) }
+    }
+
+    /// Lets no region serve the users of one that is out of service. For another region, this takes effect
+    /// once two other regions have requested it.
+    pub async fn end_stand_in(&self, region: RegionNumber) -> Result<(), ControlError> {
+        let has_stand_in =
+            || self.ledger().region(region).is_some_and(|row| row.stand_in.is_some());
+        if has_stand_in() {
+            let change = SetRegionState { region, state: RegionState::Evacuated, stand_in: None };
+            self.decide(Command::SetRegionState(change)).await?;
+        }
+        // A repeated request of the same region still waits for another region.
+        if has_stand_in() { Err(ControlError::Pending) } else { Ok(()) }
     }
 
     /// Revokes a key, and with it everything that it signed. For a key of another region, this

@@ -15,7 +15,7 @@ use exequatur_exchange::revocation::{OrderError, RevocationMode, RevocationTarge
 use exequatur_issuance::key_rotation::KeyRotator;
 use exequatur_ledger::{CutRow, KeyThumbprint, Ledger};
 use exequatur_operator::{
-    AdminError, AdminRequest, Api, Authorized, Durability, Lane, PersonalText, Recorded,
+    AdminError, AdminRequest, Api, Authorized, Cause, Durability, Lane, PersonalText, Recorded,
     RecordedAction, RecordedRequest, Route,
     model::{Block, Blocks},
 };
@@ -39,7 +39,7 @@ pub(super) fn routes(api: &mut Api<AdminParts>) {
         .record(revoke::<SuspendTransfer>)
         .record(revoke::<LiftBlock>)
         .record(revoke::<RevokeKey>)
-        .record(revoke::<RevokeRegion>);
+        .record(revoke_region);
     api.with(|parts| (parts.facade.clone(), Arc::clone(&parts.pending_revocations)))
         .read(list_blocks);
 }
@@ -440,6 +440,9 @@ pub struct RevokeRegion {
     pub region: RegionId,
     /// The reason, as one line of at most 200 characters. Only this region's audit log gets it.
     pub reason: Option<String>,
+    /// Whether a stand-in that serves the region's users stops too. By default it goes on with its copy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub end_stand_in: bool,
 }
 
 impl AdminRequest for RevokeRegion {
@@ -458,7 +461,8 @@ impl RecordedRequest for RevokeRegion {
     const DURABILITY: Durability = Durability::Deferrable;
 
     fn audit_target(&self) -> Option<String> {
-        Some(self.region.to_string())
+        let stand_in = if self.end_stand_in { ", and the service of its stand-in" } else { "" };
+        Some(format!("{}{stand_in}", self.region))
     }
 
     fn reason(&self) -> Option<&str> {
@@ -470,6 +474,19 @@ impl RevocationRequest for RevokeRegion {
     fn revocation(&self) -> RequestedRevocation<'_> {
         RequestedRevocation::cutoff(RevocationTarget::Region(self.region.as_str()))
     }
+}
+
+async fn revoke_region(
+    revoker: Revoker,
+    request: Recorded<RevokeRegion>,
+) -> Result<RevocationReceipt, AdminError> {
+    let revoked = revoker.revoke(request.action(), &request.revocation()).await;
+    // Both commands need a second region, so the first region proposes both.
+    if request.end_stand_in && !revoked.as_ref().is_err_and(|error| error.cause != Cause::Pending) {
+        let consensus = &revoker.consensus;
+        consensus.end_stand_in(consensus.region_number(&request.region)?).await?;
+    }
+    revoked
 }
 
 /// Carries out revocations. It is cheap to clone.
