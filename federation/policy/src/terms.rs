@@ -141,7 +141,7 @@ impl TransferTerms {
 }
 
 impl StandInTerms {
-    fn intersect(&self, other: &Self) -> Self {
+    pub(crate) fn intersect(&self, other: &Self) -> Self {
         Self {
             providers: &self.providers & &other.providers,
             hosts: &self.hosts & &other.hosts,

@@ -529,6 +529,12 @@ pub struct AgreeResponse {
     /// The node serves requests with that package, if there is one.
     #[prost(bool, tag = "4")]
     pub has_package: bool,
+    /// The revision of the copy by which the node stands in, if that is not the one in the package.
+    #[prost(uint64, optional, tag = "5")]
+    pub earlier_copy: ::core::option::Option<u64>,
+    /// A reason why the node does not serve all of its copy.
+    #[prost(string, optional, tag = "6")]
+    pub copy_fault: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// Generated client implementations.
 pub mod peer_client {

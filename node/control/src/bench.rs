@@ -6,7 +6,7 @@ use std::{
     fs,
     sync::{
         Arc, Mutex, Weak,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -31,9 +31,9 @@ use exequatur_keystore::{
     software::{SoftwareConfig, SoftwareKeyStore},
 };
 use exequatur_ledger::{
-    AnnounceConfig, Batch, Bearer, Command, ConfigScope, Header, IdentityKey, Ledger, LedgerId,
-    Outcome, PolicyVersion, Proposal, STAND_INS_MAX,
-    membership::{LevelRange, NodeDescription, NodeId, Registration},
+    AnnounceConfig, Batch, Bearer, Command, ConfigScope, Header, IdentityKey, Join, Ledger,
+    LedgerId, Outcome, PolicyVersion, Proposal, STAND_INS_MAX,
+    membership::{LevelRange, NodeDescription, NodeId, NodeTicket, Registration},
 };
 use exequatur_membership::{KnownDocument, LoadedConfig, OwnConfiguration, Sources};
 use exequatur_operator::{
@@ -148,13 +148,15 @@ pub(crate) struct Region {
     pub(crate) name: RegionId,
     pub(crate) store: Arc<FaultyStore>,
     text: String,
-    number: RegionNumber,
+    pub(crate) number: RegionNumber,
     document: FederationDocument,
     identity: Arc<dyn Signer>,
     keys: SealingKeys,
     secrets: Secrets,
     audit: AuditLog,
-    ledger: Mutex<Ledger>,
+    ledger: Arc<Mutex<Ledger>>,
+    /// The number of the region's proposals.
+    serial: AtomicU64,
     network: Network,
     machines: AtomicUsize,
     seams: Seams,
@@ -178,6 +180,10 @@ pub(crate) struct Node {
     pub(crate) lacks: Mutex<Option<&'static str>>,
     /// The number of checks that have come to the gate.
     pub(crate) at_gate: AtomicUsize,
+    /// While this is true, the node reaches no node of the other region.
+    pub(crate) is_cut_off: AtomicBool,
+    /// While this is true, the node has not caught up with the ledger.
+    pub(crate) is_joining: AtomicBool,
     gate: watch::Sender<bool>,
     id: NodeId,
     region: Arc<Region>,
@@ -196,6 +202,19 @@ fn node_id(region: RegionNumber, place: usize) -> NodeId {
 impl Region {
     /// Founds `eu-central` and `us-east` at a feature level. Each has a ledger of its own.
     pub(crate) async fn pair(level: u16) -> [Arc<Self>; 2] {
+        Box::pin(Self::found(level, false)).await
+    }
+
+    /// Founds both regions with one ledger. The second one is the declared stand-in of the first.
+    pub(crate) async fn with_stand_in(level: u16) -> [Arc<Self>; 2] {
+        let [home, stand_in] = Box::pin(Self::found(level, true)).await;
+        let ticket =
+            ticket(stand_in.identity.as_ref(), &home.document, stand_in.number, level).await;
+        assert_eq!(stand_in.propose(Command::Join(Join { ticket })).await, Outcome::Applied);
+        [home, stand_in]
+    }
+
+    async fn found(level: u16, has_stand_in: bool) -> [Arc<Self>; 2] {
         let seams = Seams::system();
         let mut document: Option<FederationDocument> = None;
         let mut sites = Vec::new();
@@ -209,7 +228,10 @@ impl Region {
             let keys = SoftwareKeyStore::initialise(config, Arc::clone(&seams.entropy)).unwrap();
             let identity =
                 keys.create(Purpose::Identity, IDENTITY_ALGORITHM, seams.clock.now()).unwrap();
-            let text = region_file(name, jurisdiction);
+            let mut text = region_file(name, jurisdiction);
+            if has_stand_in && number == 1 {
+                text = text.replace("[listen]", "stand_ins.us-east = 'US'\n[listen]");
+            }
             let alone = load(&directory, text.clone(), None).compiled;
             let mut description = alone.description;
             description.number = RegionNumber::new(number).unwrap();
@@ -229,7 +251,7 @@ impl Region {
         }
         let document = document.unwrap();
         let network = Network::default();
-        let mut regions = Vec::new();
+        let mut regions: Vec<Arc<Self>> = Vec::new();
         for (name, number, text, keys, identity, directory) in sites {
             let mut secrets = Secrets::default();
             for secret in SECRETS {
@@ -242,7 +264,9 @@ impl Region {
             let (audit, writer) = opened.await.unwrap();
             let mut writing = JoinSet::new();
             writing.spawn(async { writer.run().await.unwrap() });
-            let ledger = found_ledger(identity.as_ref(), &document, number, level, &seams).await;
+            let own = found_ledger(identity.as_ref(), &document, number, level, &seams).await;
+            let shared =
+                regions.first().filter(|_| has_stand_in).map(|home| Arc::clone(&home.ledger));
             regions.push(Arc::new(Self {
                 name,
                 store,
@@ -253,7 +277,8 @@ impl Region {
                 keys: SealingKeys::read(&keys, &secrets).unwrap(),
                 secrets,
                 audit,
-                ledger: Mutex::new(ledger),
+                ledger: shared.unwrap_or_else(|| Arc::new(Mutex::new(own))),
+                serial: AtomicU64::new(1),
                 network: Arc::clone(&network),
                 machines: AtomicUsize::new(0),
                 seams: seams.clone(),
@@ -290,6 +315,8 @@ impl Region {
         let node = Arc::new(Node {
             lacks: Mutex::default(),
             at_gate: AtomicUsize::new(0),
+            is_cut_off: AtomicBool::new(false),
+            is_joining: AtomicBool::new(false),
             gate: watch::Sender::new(false),
             id,
             region: Arc::clone(self),
@@ -378,33 +405,60 @@ impl Region {
         lock(&self.ledger).config(self.number)?.own.map(|own| own.version)
     }
 
+    pub(crate) fn ledger(&self) -> Ledger {
+        lock(&self.ledger).clone()
+    }
+
+    /// Signs a command as the region's first node, and applies it to the ledger.
+    pub(crate) async fn propose(&self, command: Command) -> Outcome {
+        let serial = self.serial.fetch_add(1, Ordering::SeqCst);
+        let header = Header {
+            region: self.number,
+            node: node_id(self.number, 0),
+            serial,
+            level: self.ledger().level(),
+            proposed_at: self.seams.clock.now(),
+        };
+        let proposal = if command.is_signed() {
+            sign_command(self.identity.as_ref(), LEDGER, header, command).await.unwrap()
+        } else {
+            Proposal::unsigned(header, command).unwrap()
+        };
+        lock(&self.ledger).apply(serial, &Batch::from_proposal(&proposal).unwrap())[0]
+    }
+
     /// Tells the ledger each revision that a machine loads, as a node does.
     async fn announce(self: Arc<Self>, mut loaded: watch::Receiver<Option<OwnConfiguration>>) {
         loop {
             let own = *loaded.borrow_and_update();
-            if let Some(OwnConfiguration { digest, revision: Some(version) }) = own {
+            if let Some(OwnConfiguration { digest, revision: Some(version), .. }) = own {
                 let policy = PolicyVersion { digest, version };
                 let command =
                     Command::AnnounceConfig(AnnounceConfig { policy, scope: ConfigScope::Region });
-                let header = Header {
-                    region: self.number,
-                    node: node_id(self.number, 0),
-                    serial: version,
-                    level: lock(&self.ledger).level(),
-                    proposed_at: self.seams.clock.now(),
-                };
-                let proposal = if command.is_signed() {
-                    sign_command(self.identity.as_ref(), LEDGER, header, command).await.unwrap()
-                } else {
-                    Proposal::unsigned(header, command).unwrap()
-                };
-                lock(&self.ledger).apply(version, &Batch::from_proposal(&proposal).unwrap());
+                self.propose(command).await;
             }
             if loaded.changed().await.is_err() {
                 return;
             }
         }
     }
+}
+
+async fn ticket(
+    identity: &dyn Signer,
+    document: &FederationDocument,
+    region: RegionNumber,
+    level: u16,
+) -> NodeTicket {
+    let description = NodeDescription {
+        federation: federation_digest(&document.name),
+        region,
+        node: node_id(region, 0),
+        key: IdentityKey::from_public(identity.public_key()).unwrap(),
+        levels: LevelRange { lowest: 1, highest: level },
+        build: build(),
+    };
+    make_ticket(identity, description).await.unwrap()
 }
 
 async fn found_ledger(
@@ -414,15 +468,7 @@ async fn found_ledger(
     level: u16,
     seams: &Seams,
 ) -> Ledger {
-    let description = NodeDescription {
-        federation: federation_digest(&document.name),
-        region,
-        node: node_id(region, 0),
-        key: IdentityKey::from_public(identity.public_key()).unwrap(),
-        levels: LevelRange { lowest: 1, highest: level },
-        build: build(),
-    };
-    let founder = make_ticket(identity, description).await.unwrap();
+    let founder = ticket(identity, document, region, level).await;
     let genesis =
         make_genesis(identity, document, founder, LEDGER, seams.clock.now()).await.unwrap();
     let mut ledger = Ledger::new(FixedBytes(sha256(&genesis.seal())));
@@ -576,6 +622,22 @@ impl ServedRevision for Node {
         Box::pin(async { (configured, approvals) })
     }
 
+    fn copy_faults<'a>(&'a self, home: &'a RegionId) -> BoxFuture<'a, Vec<String>> {
+        let configured = Arc::clone(&self.configured.borrow());
+        let held = self.approvals.borrow().copies.get(home).cloned();
+        let served = held.and_then(|(held, package)| {
+            Some(configured.compiled.serve_copy(
+                home,
+                &package.stand_in.as_ref()?.copy,
+                &held.terms,
+                &[],
+            ))
+        });
+        let faults =
+            served.map(|served| served.map_or_else(|fault| vec![fault], |copy| copy.faults));
+        Box::pin(async { faults.unwrap_or_default() })
+    }
+
     fn follow_approvals(&self) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async { Ok(()) })
     }
@@ -603,6 +665,10 @@ impl Federation for Node {
 
     fn has_peers(&self) -> watch::Receiver<bool> {
         watch::channel(true).1
+    }
+
+    fn is_member(&self) -> bool {
+        !self.is_joining.load(Ordering::SeqCst)
     }
 
     fn reachable(&self) -> Vec<Registration> {
@@ -634,9 +700,21 @@ impl Federation for Node {
         let network = lock(&self.region.network).clone();
         let found = network.iter().find(|(region, _)| node_id(**region, 0) == node);
         let keeper = found.and_then(|(_, keeper)| keeper.upgrade());
+        let keeper = keeper.filter(|_| !self.is_cut_off.load(Ordering::SeqCst));
         Box::pin(async move {
             let keeper = keeper.ok_or(ControlError::Unknown(node))?;
             Ok(keeper.answer(self.region.number, request).await)
+        })
+    }
+
+    fn announce(&self, announcement: AnnounceConfig) -> BoxFuture<'_, Result<(), ControlError>> {
+        Box::pin(async move {
+            let outcome = self.region.propose(Command::AnnounceConfig(announcement)).await;
+            if matches!(outcome, Outcome::Refused(_)) {
+                Err(ControlError::NoQuorum)
+            } else {
+                Ok(())
+            }
         })
     }
 

@@ -10,7 +10,7 @@ use exequatur_core::{
     region::{RegionId, RegionNumber},
 };
 use exequatur_ledger::{
-    Bearer, Ledger, PolicyVersion, STAND_INS_MAX,
+    AnnounceConfig, Bearer, Ledger, PolicyVersion, STAND_INS_MAX,
     membership::{NodeId, Registration},
 };
 use exequatur_membership::{ClusterPart, DocumentFollower, KnownDocument, Registry};
@@ -39,6 +39,9 @@ pub trait Federation: LedgerReader {
     /// Returns whether the node accepts connections from others, which may begin while it runs.
     fn has_peers(&self) -> watch::Receiver<bool>;
 
+    /// Returns whether the ledger that this node has applied has the node as a member.
+    fn is_member(&self) -> bool;
+
     /// Returns the registrations of the nodes that have an address.
     fn reachable(&self) -> Vec<Registration>;
 
@@ -60,6 +63,9 @@ pub trait Federation: LedgerReader {
         node: NodeId,
         request: AgreeRequest,
     ) -> BoxFuture<'_, Result<AgreeResponse, ControlError>>;
+
+    /// Announces a revision of this region.
+    fn announce(&self, announcement: AnnounceConfig) -> BoxFuture<'_, Result<(), ControlError>>;
 
     /// Withdraws exactly these of the stand-ins that the document `policy` gives this region.
     fn withdraw_stand_ins(
@@ -122,6 +128,10 @@ impl Federation for ClusterFederation {
         self.registry.has_peers()
     }
 
+    fn is_member(&self) -> bool {
+        self.ledger().member(self.own().node).is_some()
+    }
+
     fn reachable(&self) -> Vec<Registration> {
         self.registry.reachable()
     }
@@ -149,6 +159,10 @@ impl Federation for ClusterFederation {
         request: AgreeRequest,
     ) -> BoxFuture<'_, Result<AgreeResponse, ControlError>> {
         Box::pin(self.consensus.agree(node, request))
+    }
+
+    fn announce(&self, announcement: AnnounceConfig) -> BoxFuture<'_, Result<(), ControlError>> {
+        Box::pin(self.consensus.announce(announcement))
     }
 
     fn withdraw_stand_ins(

@@ -23,7 +23,7 @@ mod trial;
 
 pub use agreements::{
     AgreementKeeper, AgreementParts, Approvals, Package, RegionSecrets, ServedRevision,
-    StandInPackage,
+    StandInPackage, describe_copy,
 };
 pub use blocking::run_blocking;
 pub use failover::{Failover, FailoverNode, RegionContacts, RegionRequest, waiting_requests};

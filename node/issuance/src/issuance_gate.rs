@@ -2,17 +2,20 @@
 //! for every request. [`Ledger::check_issuance`](exequatur_ledger::Ledger::check_issuance) defines
 //! the rule.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
 
 use exequatur_cluster::consensus::SharedLedger;
 use exequatur_core::{
-    fixed::{Digest, FixedBytes},
+    fixed::Digest,
     refusal::{self, RefusalId},
     region::RegionNumber,
 };
 use exequatur_ledger::{CopyVersion, IssuanceBlock, KeyPurpose, NoStandIn};
 use exequatur_platform::{clock::Clock, failpoint, telemetry::health::Condition};
-use exequatur_policy::{drill::Interruption, region_policy::RegionPolicy};
+use exequatur_policy::{agreement::CopyLabel, drill::Interruption};
 use tokio::sync::watch;
 
 use crate::{drills::Drills, keyring::KeyRing};
@@ -36,8 +39,22 @@ struct Member {
     policies: watch::Sender<(Digest, Option<Digest>)>,
     clock: Arc<dyn Clock>,
     drills: Arc<Drills>,
-    /// The region that this one stands in for, and the digest of that region's configuration.
-    instead_of: Option<(RegionNumber, Digest)>,
+    /// The copy by which this region stands in for another one, and whether the next one has replaced it
+    /// while it was served.
+    instead_of: Option<(HomeCopy, Arc<AtomicBool>)>,
+}
+
+/// The copy of another region's configuration, by which this region serves its users.
+#[derive(Clone, Copy, Debug)]
+pub struct HomeCopy {
+    /// The other region.
+    pub home: RegionNumber,
+    /// What identifies the copy for the ledger.
+    pub version: CopyVersion,
+    /// Its label, from feature level 2 on.
+    pub label: Option<CopyLabel>,
+    /// True if an operator has accepted it although it is out of date.
+    pub is_accepted: bool,
 }
 
 impl IssuanceGate {
@@ -69,9 +86,23 @@ impl IssuanceGate {
 
     /// Creates the conditions for serving users of another region, under that region's policy.
     #[must_use]
-    pub fn standing_in_for(&self, home: &RegionPolicy) -> Self {
-        let instead_of = Some((home.region_number, FixedBytes(home.own_digest)));
+    pub fn standing_in_for(&self, copy: HomeCopy) -> Self {
+        let instead_of = Some((copy, Arc::default()));
         Self(self.0.clone().map(|member| Member { instead_of, ..member }))
+    }
+
+    /// Returns the copy by which the region serves another one's users, if these conditions are for that.
+    #[must_use]
+    pub fn home_copy(&self) -> Option<HomeCopy> {
+        self.0.as_ref()?.instead_of.as_ref().map(|(copy, _)| *copy)
+    }
+
+    /// Notes that no further request begins under these conditions, because the next copy is served. Those
+    /// that have begun end normally when the minimum revision rises, as they do at home during an `apply`.
+    pub fn let_requests_finish(&self) {
+        if let Some(Member { instead_of: Some((_, is_replaced)), .. }) = &self.0 {
+            is_replaced.store(self.check_must_serve().is_ok(), Ordering::Relaxed);
+        }
     }
 
     /// Checks that the region must currently serve these users. Its own users always pass. This
@@ -82,9 +113,9 @@ impl IssuanceGate {
     pub fn check_must_serve(&self) -> Result<(), NoStandIn> {
         failpoint!("stand-in-unasked", Ok(()));
         match &self.0 {
-            Some(Member { shared, region, instead_of: Some((home, configuration)), .. }) => {
-                let copy = CopyVersion { digest: *configuration, revision: None };
-                shared.load().ledger.stands_in(*region, *home, copy, false)
+            Some(Member { shared, region, instead_of: Some((copy, is_replaced)), .. }) => {
+                let accepts_older = copy.is_accepted || is_replaced.load(Ordering::Relaxed);
+                shared.load().ledger.stands_in(*region, copy.home, copy.version, accepts_older)
             }
             _ => Ok(()),
         }

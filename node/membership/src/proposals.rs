@@ -20,6 +20,7 @@ use exequatur_platform::{
     clock::{Clock, next_tick},
     failpoint,
 };
+use exequatur_policy::agreement::CopyLabel;
 use futures_util::{StreamExt as _, stream::iter};
 use tokio::{
     sync::watch,
@@ -90,6 +91,8 @@ pub struct OwnConfiguration {
     pub digest: Digest,
     /// The number of the revision. Without it, another digest counts as the next revision.
     pub revision: Option<u64>,
+    /// What the header of that revision says for stand-ins.
+    pub label: Option<CopyLabel>,
 }
 
 impl OwnConfiguration {

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fmt,
     net::SocketAddr,
     path::PathBuf,
 };
@@ -222,6 +223,23 @@ pub struct CopyOverview {
     pub minimum_revision: u64,
     /// Whether it is served.
     pub state: CopyState,
+}
+
+impl fmt::Display for CopyOverview {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { revision, minimum_revision, age_seconds, .. } = *self;
+        let age = match age_seconds {
+            0..120 => format!("{age_seconds} s"),
+            120..7_200 => format!("{} min", age_seconds / 60),
+            7_200..172_800 => format!("{} h", age_seconds / 3_600),
+            _ => format!("{} days", age_seconds / 86_400),
+        };
+        write!(f, "the copy of revision {revision}, which was applied {age} ago")?;
+        if self.state != CopyState::Current {
+            write!(f, " and has what revisions up to {minimum_revision} have withdrawn")?;
+        }
+        Ok(())
+    }
 }
 
 /// Whether a stand-in serves by its copy.
@@ -502,6 +520,8 @@ pub struct NodeSummary {
     pub failed: BTreeMap<String, u64>,
     /// The regions that it is a stand-in for, each with whether it could serve their users.
     pub stands_in_for: BTreeMap<String, bool>,
+    /// Its copies of those regions' rules, from feature level 2 on.
+    pub copies: BTreeMap<String, CopyOverview>,
     /// For each of these regions, the reasons why it could not. A node of 0.2.0 gives none.
     pub stand_in_faults: BTreeMap<String, BTreeSet<StandInFault>>,
     /// True if its disk has no space for entries of the ledger.

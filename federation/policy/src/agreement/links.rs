@@ -13,7 +13,9 @@ use exequatur_core::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{SignedStatement, Statement, changes::ChangeDecision, invites::OpenInvite};
+use super::{
+    ArrivedCopy, HeldCopy, SignedStatement, Statement, changes::ChangeDecision, invites::OpenInvite,
+};
 use crate::{config::CompiledConfig, content::Fingerprint, terms::Terms};
 
 /// The time after which a proposal ends that the other region has not approved.
@@ -31,6 +33,9 @@ pub struct Agreements {
     has_logins: bool,
     /// The regions with which anything was proposed.
     pub links: BTreeMap<RegionId, Link>,
+    /// The copies by which this region stands in, by their home regions. Empty at feature level 1.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub copies: BTreeMap<RegionId, HeldCopy>,
     /// What operators have decided about changes of the federation document.
     pub(super) decisions: Vec<ChangeDecision>,
     /// The regions that this one has invited.
@@ -69,6 +74,9 @@ pub struct Link {
     rejected_changes: Vec<Fingerprint>,
     /// The digest of the other region's package that the database has.
     pub package: Option<Fingerprint>,
+    /// The copy in that package, if it has one with a label.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy: Option<ArrivedCopy>,
 }
 
 /// The part of a [`Link`] that decides about requests.
@@ -158,6 +166,7 @@ impl Link {
             key,
             rejected_changes,
             package,
+            copy: None,
         }
     }
 
@@ -210,6 +219,7 @@ impl Link {
         self.accepted = offers.intersect(&self.accepted).consented(facts.compiled, other);
         self.rejected = self.rejected.filter(|id| *id == offers.id());
         self.package = self.package.filter(|_| !self.accepted.is_empty());
+        self.copy = self.copy.take().filter(|_| self.package.is_some());
     }
 
     /// Returns the next statement, or `None` if the last one still says all. `key` and `package`
@@ -257,6 +267,13 @@ impl Agreements {
             .binding(other)
             .ok_or_else(|| format!("`{other}` is no other region of the federation"))?;
         Ok(self.links.entry(other.clone()).or_insert_with(|| Link::new(binding)))
+    }
+
+    /// Returns whether a machine of the region has seen feature level 2. All machines go by this and not
+    /// by their own ledger, so that they make the same packages.
+    #[must_use]
+    pub const fn has_level_2(&self) -> bool {
+        self.has_logins
     }
 
     /// Returns whether a machine has all that the last one had that settled the agreements.

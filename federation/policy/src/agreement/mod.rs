@@ -6,6 +6,7 @@
 //! [`Agreements`] has the rules for both.
 
 mod changes;
+mod copies;
 mod invites;
 mod links;
 mod statement;
@@ -15,6 +16,7 @@ mod tests;
 
 pub use crate::terms::{StandInTerms, Terms, TransferTerms};
 pub use changes::{ChangeFacts, OpenChange};
+pub use copies::{ArrivedCopy, CopyLabel, HeldCopy, StandInDuties};
 pub use invites::{INVITE_TTL, InvitedRegion};
 pub use links::{
     AgreementFacts, Agreements, Approved, Awaited, Link, PROPOSAL_TTL, Progress, Proposal,

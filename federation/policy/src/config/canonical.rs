@@ -7,6 +7,8 @@
 //! keys are left out, because an address or a certificate may change without a
 //! change of policy.
 
+use std::collections::BTreeMap;
+
 use exequatur_verify::jose::sha256;
 use serde_json::Value;
 use toml::de::{DeTable, DeValue};
@@ -21,18 +23,39 @@ pub(super) fn digest(table: &DeTable<'_>, fields: &[Field]) -> [u8; 32] {
     sha256(table_text(table, fields).as_bytes())
 }
 
+/// Returns the digest that the file has on a machine which differs in whether it has settings in
+/// `[limits]`. Those settings are not in the canonical form, but the empty table that they leave is.
+/// Returns `None` if the table has keys of the policy, so that all machines have it.
+pub(super) fn digest_on_other_machines(table: &DeTable<'_>, fields: &[Field]) -> Option<[u8; 32]> {
+    let mut members = members(table, fields);
+    match members.remove("limits").as_deref() {
+        None => drop(members.insert("limits".to_owned(), "{}".to_owned())),
+        Some("{}") => {}
+        Some(_) => return None,
+    }
+    Some(sha256(object_text(&members).as_bytes()))
+}
+
 fn table_text(table: &DeTable<'_>, fields: &[Field]) -> String {
-    let mut members = Vec::new();
+    object_text(&members(table, fields))
+}
+
+/// Returns the canonical form of each value by its key.
+fn members(table: &DeTable<'_>, fields: &[Field]) -> BTreeMap<String, String> {
+    let mut members = BTreeMap::new();
     for (key, value) in table.iter() {
         let field = find(fields, key.get_ref());
         if !field.is_some_and(|field| field.scope == Scope::Operational) {
             let kind = field.map(|field| &field.kind);
-            members.push((key.get_ref(), value_text(value.get_ref(), kind)));
+            members.insert(key.get_ref().to_string(), value_text(value.get_ref(), kind));
         }
     }
-    members.sort();
+    members
+}
+
+fn object_text(members: &BTreeMap<String, String>) -> String {
     let members: Vec<String> =
-        members.into_iter().map(|(key, value)| format!("{}:{value}", text(key))).collect();
+        members.iter().map(|(key, value)| format!("{}:{value}", text(key))).collect();
     format!("{{{}}}", members.join(","))
 }
 

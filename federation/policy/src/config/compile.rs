@@ -49,6 +49,8 @@ pub(super) fn compile_with(
         let (mut policy, mut settings, description) =
             region::compile(&table, &shared, &files, report)?;
         policy.own_digest = own_digest(canonical::digest(&raw, &REGION), &files);
+        let other_digest = canonical::digest_on_other_machines(&raw, &REGION)
+            .map(|table| own_digest(table, &files));
         stand_in::warn_of_secrets(table.client.items(), &policy, report);
         let stand_ins = table.stand_in.items();
         let homes =
@@ -64,7 +66,16 @@ pub(super) fn compile_with(
             FederationDocument { name, version: 1, retired: 0, regions }
         });
         let (files, warnings) = Default::default();
-        Some(CompiledConfig { policy, settings, federation, description, homes, files, warnings })
+        Some(CompiledConfig {
+            policy,
+            settings,
+            federation,
+            description,
+            homes,
+            files,
+            warnings,
+            other_digest,
+        })
     });
     let Some(mut compiled) = compiled.filter(|_| !report.has_errors()) else {
         return Err(report.into_diagnostics());

@@ -31,9 +31,20 @@ pub struct CompiledConfig {
     pub files: Vec<NamedFile>,
     /// The warnings.
     pub warnings: Vec<Diagnostic>,
+    /// The other value that `policy.own_digest` has on some machines, if there is one.
+    pub other_digest: Option<[u8; 32]>,
 }
 
 impl CompiledConfig {
+    /// Returns whether this is the configuration that a machine has announced with `digest`.
+    ///
+    /// A file without keys of the policy in `[limits]` has two digests, depending on whether the machine
+    /// has settings in that table. They cannot be made one, because ledgers already have both kinds.
+    #[must_use]
+    pub fn has_digest(&self, digest: &[u8; 32]) -> bool {
+        self.policy.own_digest == *digest || self.other_digest == Some(*digest)
+    }
+
     /// Adds the files with certificate authorities and providers' keys to the values that
     /// comparisons use. `read` returns the content of a file, or `None` if it cannot be read.
     pub fn fingerprint_authorities(&mut self, read: impl Fn(&NamedFile) -> Option<Vec<u8>>) {

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
 use super::{
+    compiled::CompiledConfig,
     region_file::REGION,
     scalar::{FileContent, Format},
     schema::{Field, Kind, Mark, find},
@@ -30,9 +31,9 @@ const MACHINE: &str = r#"
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StandInCopy {
     /// The tables as JSON, with sorted keys.
-    tables: serde_json::Value,
+    pub(super) tables: serde_json::Value,
     /// The texts of the public files, by names that are their digests.
-    files: BTreeMap<String, String>,
+    pub(super) files: BTreeMap<String, String>,
 }
 
 /// A walk through the tables of a file.
@@ -67,6 +68,20 @@ impl StandInCopy {
         let mut tables = serde_json::to_value(tables).unwrap_or_default();
         tables.sort_all_objects();
         Self { tables, files: selection.files }
+    }
+
+    /// Returns the copy of `compiled` as a machine makes it on which that has this
+    /// [digest](CompiledConfig::has_digest), so that all machines of a region send the same bytes.
+    #[must_use]
+    pub fn with_digest(mut self, compiled: &CompiledConfig, digest: &[u8; 32]) -> Self {
+        let tables = self.tables.as_object_mut().filter(|_| compiled.other_digest == Some(*digest));
+        if let Some(tables) = tables {
+            if tables.remove("limits").is_none() {
+                tables.insert("limits".to_owned(), serde_json::Map::new().into());
+            }
+            tables.sort_keys();
+        }
+        self
     }
 
     /// Returns the copy as the file of a region, with the files that it names.

@@ -80,6 +80,7 @@ mod uri;
 mod user_api;
 mod values;
 mod whole_file;
+mod withdrawal;
 mod workload;
 mod workload_checks;
 

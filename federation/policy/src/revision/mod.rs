@@ -60,6 +60,10 @@ pub struct RevisionHeader {
     /// header names the candidate before it. Release 0.2 ignores this member, and never writes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tried: Option<Fingerprint>,
+    /// The last revision before this one that has withdrawn something from stand-ins, if this one withdraws
+    /// nothing. Release 0.2 ignores this member, and never writes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_withdrawal: Option<u64>,
 }
 
 /// What is in force in a region. All its machines share it.
@@ -91,6 +95,13 @@ pub struct Trial {
 pub struct History<'h>(pub &'h [RevisionHeader]);
 
 impl RevisionHeader {
+    /// Returns the oldest revision whose copy a stand-in may serve while this one is in force. Each header
+    /// has it, so it also covers withdrawals that the ledger has never learned of.
+    #[must_use]
+    pub fn minimum_revision(&self) -> u64 {
+        self.last_withdrawal.unwrap_or(self.number)
+    }
+
     /// Returns false if the header shows that the revision has the `[[upstream]]` tables of its parent.
     #[must_use]
     pub fn may_change_providers(&self) -> bool {

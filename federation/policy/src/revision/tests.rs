@@ -24,6 +24,7 @@ fn headers(letters: &str) -> Vec<RevisionHeader> {
         changes: Vec::new(),
         removed: Vec::new(),
         tried: None,
+        last_withdrawal: None,
     };
     (1..).zip(letters.chars()).map(header).collect()
 }

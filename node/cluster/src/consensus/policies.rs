@@ -16,6 +16,11 @@ impl Consensus {
         self.decide(Command::AnnounceConfig(AnnounceConfig { policy, scope })).await
     }
 
+    /// Announces a revision of this region's own configuration.
+    pub async fn announce(&self, announcement: AnnounceConfig) -> Result<(), ControlError> {
+        self.decide(Command::AnnounceConfig(announcement)).await
+    }
+
     /// Withdraws exactly these of the stand-ins that the document `policy` gives this region.
     pub async fn withdraw_stand_ins(
         &self,

@@ -114,13 +114,7 @@ impl AgreementKeeper {
     /// Returns the state of the federation, unless this machine lacks the latest revision or document. It
     /// must not undo what another machine of the region has proposed.
     fn current_view(&self) -> Option<FederationView> {
-        let (_, progress) = self.in_force()?;
-        let view = self.federation_view();
-        let announced =
-            self.federation.ledger().config(self.federation.own().region).and_then(|row| row.own);
-        let is_behind =
-            progress.revision > 0 && announced.is_some_and(|own| own.version > progress.revision);
-        (!is_behind).then_some(view)
+        self.in_force().map(|_| self.federation_view())
     }
 
     /// Returns the document in force and the stand-ins that the region withdraws from it, unless the

@@ -16,7 +16,7 @@ use exequatur_policy::{
 };
 use tokio::time::sleep;
 
-use super::{AgreementKeeper, operators::describe, unchanged};
+use super::{AgreementKeeper, InForce, operators::describe, unchanged};
 
 /// The time that an invite waits until the document has the region's own file, and the ledger its address.
 const CURRENT_MAX: Duration = Duration::from_secs(8);
@@ -46,7 +46,7 @@ impl AgreementKeeper {
         let has_address =
             || self.federation.reachable().iter().any(|known| known.node.region() == own);
         let is_described = || {
-            let compiled = self.in_force().map(|(configured, _)| configured);
+            let compiled = self.in_force().map(|in_force| in_force.configured);
             compiled.is_some_and(|it| {
                 let known = it.compiled.federation.region(own).map(|(_, known)| &known.profile);
                 it.compiled.federation.regions.len() > 1
@@ -172,7 +172,7 @@ impl AgreementKeeper {
 
     /// Answers a request to join. Anyone can send one, so only a valid one with news reaches the database.
     pub(super) async fn take_request(&self, request: RegionRequest) -> JoinAnswer {
-        let (Some((configured, _)), Some(ledger)) =
+        let (Some(InForce { configured, .. }), Some(ledger)) =
             (self.in_force(), self.federation.ledger().id())
         else {
             return JoinAnswer::Unavailable(

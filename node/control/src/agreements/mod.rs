@@ -5,6 +5,9 @@
 //! when the approvals change. [`exequatur_policy::agreement`] has the rules.
 
 mod changes;
+mod copies;
+#[cfg(test)]
+mod copies_test;
 mod joining;
 mod operators;
 mod package;
@@ -21,14 +24,16 @@ use std::{
 
 use exequatur_audit::{AuditRecord, Event};
 use exequatur_cluster::identity::ReceiverKey;
-use exequatur_core::region::RegionId;
+use exequatur_core::{fixed::Digest, region::RegionId};
 use exequatur_issuance::audit::AuditLog;
 use exequatur_ledger::Feature;
 use exequatur_membership::{LoadedConfig, OwnConfiguration};
 use exequatur_operator::{AdminError, Recorder};
 use exequatur_platform::{clock::every, error_chain::with_causes, seams::Seams, sync::lock};
 use exequatur_policy::{
-    agreement::{AgreementFacts, Agreements, Approved, Link, Progress, SignedStatement},
+    agreement::{
+        AgreementFacts, Agreements, Approved, CopyLabel, HeldCopy, Link, Progress, SignedStatement,
+    },
     revision::Fingerprint,
 };
 use exequatur_store::{AGREEMENTS_NOTE, Note};
@@ -42,6 +47,7 @@ use crate::{
     sealed_store::{SealedError, SealedStore, local, with_deadline},
 };
 
+pub use copies::describe_copy;
 pub use package::{Package, RegionSecrets, StandInPackage};
 
 /// The interval at which the note is read.
@@ -53,8 +59,40 @@ const ATTEMPTS: usize = 4;
 /// The action in the record of a package that leaves the region.
 const SHARE_KEY: &str = "share_key";
 
-/// What is approved with each region, and the package that it has sent.
-pub type Approvals = BTreeMap<RegionId, (Approved, Option<Arc<Package>>)>;
+/// What limits the revision that a node serves, and adds other regions' users to it.
+#[derive(Default)]
+pub struct Approvals {
+    /// What is approved with each region, and the package that it has sent.
+    pub links: BTreeMap<RegionId, (Approved, Option<Arc<Package>>)>,
+    /// The copies that the region holds, with their packages. Without one, the copy of the link counts.
+    pub copies: BTreeMap<RegionId, (HeldCopy, Arc<Package>)>,
+}
+
+impl Approvals {
+    /// Returns what is approved with a region, and the package that it has sent.
+    #[must_use]
+    pub fn get(&self, region: &RegionId) -> Option<&(Approved, Option<Arc<Package>>)> {
+        self.links.get(region)
+    }
+
+    /// Returns all packages with their digests.
+    fn packages(&self) -> impl Iterator<Item = (Fingerprint, &Arc<Package>)> {
+        let sent = self.links.values();
+        let sent = sent.filter_map(|(approved, package)| approved.package.zip(package.as_ref()));
+        sent.chain(self.copies.values().map(|(held, package)| (held.package, package)))
+    }
+
+    /// Returns whether both have the same terms, and packages with the same digests.
+    fn equals(&self, other: &Self) -> bool {
+        fn without_packages<T, P>(
+            all: &BTreeMap<RegionId, (T, P)>,
+        ) -> impl Iterator<Item = (&RegionId, &T)> {
+            all.iter().map(|(region, (terms, _))| (region, terms))
+        }
+        without_packages(&self.links).eq(without_packages(&other.links))
+            && without_packages(&self.copies).eq(without_packages(&other.copies))
+    }
+}
 
 /// What agreements need of the node that serves the revision in force.
 pub trait ServedRevision: Send + Sync {
@@ -69,6 +107,9 @@ pub trait ServedRevision: Send + Sync {
 
     /// Returns the configuration and the approvals by which requests are decided now.
     fn installed(&self) -> BoxFuture<'_, (Arc<LoadedConfig>, Arc<Approvals>)>;
+
+    /// Returns why the node does not serve the copy of a region, or parts of it.
+    fn copy_faults<'a>(&'a self, home: &'a RegionId) -> BoxFuture<'a, Vec<String>>;
 
     /// Serves by the present approvals at once.
     fn follow_approvals(&self) -> BoxFuture<'_, Result<(), String>>;
@@ -120,10 +161,22 @@ pub struct AgreementKeeper {
 /// A package for another region.
 #[derive(Clone)]
 struct Outgoing {
-    /// The binding, the digest of the configuration, and whether it is for a border and a stand-in.
-    basis: (Fingerprint, [u8; 32], bool, bool),
+    /// The files that it was made from. The digest in the ledger does not cover all that a copy has.
+    configured: Arc<LoadedConfig>,
+    /// The binding, what the copy is called, and whether it is for a border and a stand-in.
+    basis: (Fingerprint, Digest, Option<CopyLabel>, bool, bool),
     id: Fingerprint,
     package: Arc<Package>,
+}
+
+/// The revision and the document in force, on a machine that has both.
+struct InForce {
+    configured: Arc<LoadedConfig>,
+    progress: Progress,
+    /// The digest that the ledger has of the revision.
+    digest: Digest,
+    /// The label of its copy, from feature level 2 on.
+    label: Option<CopyLabel>,
 }
 
 fn unchanged(cause: impl std::fmt::Display) -> AdminError {
@@ -202,6 +255,7 @@ impl AgreementKeeper {
             never = follow => never,
             never = self.tell_regions() => never,
             never = self.stage_changes() => never,
+            never = self.announce_rules() => never,
         }
     }
 
@@ -228,27 +282,21 @@ impl AgreementKeeper {
     /// Lets the node serve by these agreements.
     async fn publish(&self, agreements: Agreements) -> Result<(), SealedError> {
         let sender = self.served.approvals();
-        let (before, mut approvals) = (Arc::clone(&sender.borrow()), Approvals::new());
+        let (before, mut approvals) = (Arc::clone(&sender.borrow()), Approvals::default());
         for (region, link) in &agreements.links {
             let mut approved = link.approved();
-            let known = before.get(region).filter(|(known, _)| known.package == approved.package);
-            let package = match (known, approved.package) {
-                (Some((_, package)), _) => package.clone(),
-                (None, None) => None,
-                (None, Some(id)) => match self.sealed.read(id).await {
-                    Ok(bytes) => serde_json::from_slice(&bytes).ok().map(Arc::new),
-                    // The other region sends it again.
-                    Err(SealedError::Missing) => None,
-                    Err(error) => return Err(error),
-                },
+            let package = match approved.package {
+                Some(id) => self.package(id, &before).await?,
+                None => None,
             };
             approved.package = approved.package.filter(|_| package.is_some());
-            approvals.insert(region.clone(), (approved, package));
+            approvals.links.insert(region.clone(), (approved, package));
         }
-        let terms = |all: &Approvals| {
-            all.iter().map(|(region, (it, _))| (region.clone(), it.clone())).collect::<Vec<_>>()
-        };
-        if terms(&approvals) != terms(&before) {
+        for (home, held) in &agreements.copies {
+            let package = self.package(held.package, &before).await?;
+            approvals.copies.extend(package.map(|package| (home.clone(), (held.clone(), package))));
+        }
+        if !approvals.equals(&before) {
             sender.send_replace(Arc::new(approvals));
         }
         if *self.agreements() != agreements {
@@ -257,18 +305,46 @@ impl AgreementKeeper {
         Ok(())
     }
 
-    /// Returns the configuration in force and the progress of this machine, unless it lacks the
-    /// revision or the document in force.
-    fn in_force(&self) -> Option<(Arc<LoadedConfig>, Progress)> {
-        let announced = (*self.served.announcement().borrow())?;
-        let (configured, policy) = (self.configured(), self.federation.ledger().policy());
-        let compiled = &configured.compiled;
-        let is_in_force = announced.digest.0 == compiled.policy.own_digest
+    /// Returns a package from those that are `known`, or else from the database.
+    async fn package(
+        &self,
+        id: Fingerprint,
+        known: &Approvals,
+    ) -> Result<Option<Arc<Package>>, SealedError> {
+        let found = known.packages().find(|(known, _)| *known == id);
+        if let Some((_, package)) = found {
+            return Ok(Some(Arc::clone(package)));
+        }
+        match self.sealed.read(id).await {
+            Ok(bytes) => Ok(serde_json::from_slice(&bytes).ok().map(Arc::new)),
+            // The other region sends it again.
+            Err(SealedError::Missing) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns what is in force, unless this machine lacks the revision or the document in force.
+    fn in_force(&self) -> Option<InForce> {
+        let own = (*self.served.announcement().borrow())?;
+        // A machine that was restored starts with an empty ledger, which cannot tell it that its revision
+        // is old. The entry that makes it a member follows all announcements from before the loss.
+        let is_member = self.federation.is_member();
+        let (configured, ledger) = (self.configured(), self.federation.ledger());
+        let announced = ledger.config(self.federation.own().region).and_then(|row| row.own);
+        let is_behind = own.revision.zip(announced).is_some_and(|(own, known)| own < known.version);
+        let (compiled, policy) = (&configured.compiled, ledger.policy());
+        let is_in_force = is_member
+            && !is_behind
+            && compiled.has_digest(&own.digest.0)
             && compiled.federation.policy() == policy;
-        let (revision, policy) =
-            (announced.revision.unwrap_or_default(), (self.federation.epoch(), policy.version));
-        is_in_force
-            .then(|| (configured, Progress { revision, policy, secrets: self.secrets.count() }))
+        let progress = Progress {
+            revision: own.revision.unwrap_or_default(),
+            policy: (self.federation.epoch(), policy.version),
+            secrets: self.secrets.count(),
+        };
+        // A node of 0.2 in this region must make the same package.
+        let label = own.label.filter(|_| self.agreements().has_level_2());
+        is_in_force.then_some(InForce { configured, progress, digest: own.digest, label })
     }
 
     /// Reads the agreements, settles them, applies a change, and saves them if they differ then.
@@ -281,21 +357,23 @@ impl AgreementKeeper {
         for _ in 0..ATTEMPTS {
             let stored = self.read(&mut known).await.map_err(failed)?;
             let before = self.agreements();
-            let in_force = self.in_force().filter(|(_, progress)| before.is_current(*progress));
+            let in_force = self.in_force().filter(|in_force| before.is_current(in_force.progress));
             let behind = "this node lacks the latest revision, document or secret of its region";
-            let (configured, progress) = in_force.ok_or_else(|| unchanged(behind))?;
+            let in_force = in_force.ok_or_else(|| unchanged(behind))?;
+            let ledger = self.federation.ledger();
             let facts = AgreementFacts {
-                compiled: &configured.compiled,
-                progress,
-                has_logins: self.federation.ledger().has_feature(Feature::LoginsInTerms),
+                compiled: &in_force.configured.compiled,
+                progress: in_force.progress,
+                has_logins: ledger.has_feature(Feature::LoginsInTerms),
                 now: self.seams.clock.now(),
             };
             let mut next = Agreements::clone(&before);
             next.settle(&facts);
             change(&mut next, &facts).map_err(AdminError::refused)?;
             next.settle(&facts);
+            next.hold_copies(facts.compiled, &self.duties(facts.compiled, &ledger));
             for (region, link) in &mut next.links {
-                Box::pin(self.renew_statement(&configured, &facts, region, link)).await?;
+                Box::pin(self.renew_statement(&in_force, &facts, region, link)).await?;
             }
             if next == *before && stored == *known {
                 return Ok(());
@@ -319,7 +397,8 @@ impl AgreementKeeper {
         // A database that has lost the note may have lost the packages too.
         if stored != known {
             let approvals = Arc::clone(&self.served.approvals().borrow());
-            for package in approvals.values().filter_map(|(_, package)| package.as_ref()) {
+            let packages: BTreeMap<_, _> = approvals.packages().collect();
+            for package in packages.into_values() {
                 self.sealed.write(&package.encode()).await?;
             }
         }
@@ -336,13 +415,13 @@ impl AgreementKeeper {
     /// for the first time is recorded before.
     async fn renew_statement(
         &self,
-        configured: &LoadedConfig,
+        in_force: &InForce,
         facts: &AgreementFacts<'_>,
         region: &RegionId,
         link: &mut Link,
     ) -> Result<(), AdminError> {
         let key = self.receiver.as_ref().map(|key| base64url(key.public())).unwrap_or_default();
-        let outgoing = self.outgoing(configured, region, link);
+        let outgoing = self.outgoing(in_force, region, link);
         let Some(statement) =
             link.next_statement(facts, region, key, outgoing.as_ref().map(|it| it.id))
         else {
@@ -364,26 +443,20 @@ impl AgreementKeeper {
     }
 
     /// Returns the package for what both regions have approved, if they have approved anything.
-    fn outgoing(
-        &self,
-        configured: &LoadedConfig,
-        region: &RegionId,
-        link: &Link,
-    ) -> Option<Outgoing> {
+    fn outgoing(&self, in_force: &InForce, region: &RegionId, link: &Link) -> Option<Outgoing> {
+        let InForce { configured, digest, label, .. } = in_force;
         let terms = Some(link.outgoing()).filter(|terms| !terms.is_empty())?;
-        let basis = (
-            link.binding,
-            configured.compiled.policy.own_digest,
-            terms.has_border(),
-            terms.stand_in.is_some(),
-        );
+        let basis = (link.binding, *digest, *label, terms.has_border(), terms.stand_in.is_some());
         let mut packages = lock(&self.packages);
-        if packages.get(region).is_none_or(|known| known.basis != basis) {
-            let package = Arc::new(self.secrets.package(configured, link.binding, &terms));
-            packages.insert(
-                region.clone(),
-                Outgoing { basis, id: Fingerprint::new(&package.encode()), package },
-            );
+        let is_current = |known: &Outgoing| {
+            known.basis == basis
+                && (Arc::ptr_eq(&known.configured, configured)
+                    || known.configured.content == configured.content)
+        };
+        if !packages.get(region).is_some_and(is_current) {
+            let package = Arc::new(self.secrets.package(in_force, link.binding, &terms));
+            let (configured, id) = (Arc::clone(configured), Fingerprint::new(&package.encode()));
+            packages.insert(region.clone(), Outgoing { configured, basis, id, package });
         }
         packages.get(region).cloned()
     }

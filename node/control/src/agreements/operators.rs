@@ -12,14 +12,11 @@ use exequatur_policy::{
     agreement::{Awaited, Link, OpenChange, Proposal, Terms},
     federation::DocumentChange,
 };
-use tokio::time::sleep;
 
 use super::{AgreementKeeper, Approvals};
 
-/// The time for which an apply waits until the stand-ins have their copy.
-const COPY_MAX: Duration = Duration::from_secs(5);
-/// The interval at which that is checked.
-const COPY_LOOK: Duration = Duration::from_millis(50);
+/// The time for which an apply waits until the ledger has the withdrawal of a stand-in.
+const WITHDRAWAL_MAX: Duration = Duration::from_secs(5);
 
 impl AgreementKeeper {
     /// Returns what is not settled with other regions: requests to join, changes of the document, borders.
@@ -66,8 +63,9 @@ impl AgreementKeeper {
         let open = |region: &RegionId| {
             let (proposal, link) =
                 (agreements.proposal(compiled, region), agreements.link(compiled, region));
-            let is_on_its_way =
-                |link| !self.is_told(region, link) || !is_served(&approvals, region, link);
+            let is_on_its_way = |link| {
+                self.confirmation(region, link).is_none() || !is_served(&approvals, region, link)
+            };
             let awaited = link.and_then(|link| {
                 link.awaited().or_else(|| is_on_its_way(link).then_some(Awaited::Delivery))
             });
@@ -83,12 +81,6 @@ impl AgreementKeeper {
             })
         };
         compiled.federation.regions.keys().filter_map(open).collect()
-    }
-
-    /// Returns whether the other region has confirmed this one's latest statement.
-    fn is_told(&self, region: &RegionId, link: &Link) -> bool {
-        let (sent, contacts) = (link.sent.as_ref().map(|it| it.id()), lock(&self.contacts));
-        contacts.get(region).is_some_and(|it| Some(it.statement) == sent && it.outcome == Ok(true))
     }
 
     /// Records and carries out an operator's decision.
@@ -204,7 +196,7 @@ impl AgreementKeeper {
             return;
         }
         let in_force =
-            self.in_force().filter(|(_, progress)| progress.revision == outcome.revision);
+            self.in_force().filter(|in_force| in_force.progress.revision == outcome.revision);
         let own = self
             .unapproved_profile()
             .filter(|it| in_force.is_some() && regions.contains(it.region()));
@@ -220,43 +212,24 @@ impl AgreementKeeper {
             ));
         }
         for region in regions {
-            let proposal = in_force
-                .as_ref()
-                .and_then(|(it, _)| self.agreements().proposal(&it.compiled, region));
+            let proposal = in_force.as_ref().and_then(|in_force| {
+                self.agreements().proposal(&in_force.configured.compiled, region)
+            });
             let Some(terms) = proposal.and_then(|proposal| proposal.outgoing) else { continue };
             let offer = |approval| async move { self.offer(&approval, region, &terms).await };
             if let Err(error) = self.approve_for(action, offer).await {
                 outcome.pending.push(format!("nothing is proposed to {region}, because {error}. Run `exequatur approve {region}`"));
             }
         }
-        let is_settled = self.change(|_, _| Ok(())).await.is_ok();
-        let withdrawn = within(COPY_MAX, Box::pin(self.withdraw_stand_ins())).await;
+        // After a failure, the stand-ins are reported as not confirmed.
+        let _ = self.change(|_, _| Ok(())).await;
+        let withdrawn = within(WITHDRAWAL_MAX, Box::pin(self.withdraw_stand_ins())).await;
         if let Err(cause) = withdrawn.unwrap_or_else(|_| Err("no answer in time".to_owned())) {
             outcome.pending.push(format!(
                 "the ledger has not confirmed the change of stand-ins ({cause}). The nodes keep trying"
             ));
         }
-        let copies = || {
-            let agreements = self.agreements();
-            let stand_ins =
-                agreements.links.iter().filter(|(_, link)| link.outgoing().stand_in.is_some());
-            stand_ins
-                .map(|(region, link)| (region.clone(), is_settled && self.is_told(region, link)))
-                .collect::<Vec<_>>()
-        };
-        let copied = async {
-            while is_settled && !copies().iter().all(|(_, has_it)| *has_it) {
-                sleep(COPY_LOOK).await;
-            }
-        };
-        let _ = within(COPY_MAX, copied).await;
-        for (region, has_it) in copies() {
-            if has_it {
-                outcome.copied_to.push(region);
-            } else {
-                outcome.pending.push(format!("{region} has not confirmed its copy, and cannot stand in until it has. The nodes keep trying"));
-            }
-        }
+        Box::pin(self.confirm_copies(outcome)).await;
         outcome.agreements = self.open_agreements().await;
         outcome
             .agreements

@@ -3,18 +3,24 @@
 use std::collections::BTreeMap;
 
 use exequatur_cluster::identity::{ReceiverKey, derive_key};
+use exequatur_core::fixed::FixedBytes;
 use exequatur_exchange::seal::{DigestKey, KeyVersion, ReaderKey, Versions};
 use exequatur_issuance::{
     key_plan::RegionKeysError,
     secrets::{DIGEST, PAIRWISE, TRAILER, all_versions},
 };
 use exequatur_keystore::Secrets;
-use exequatur_membership::LoadedConfig;
+use exequatur_ledger::CopyVersion;
 use exequatur_policy::{
-    agreement::Terms, config::StandInCopy, revision::Fingerprint, subject::PairwiseKey,
+    agreement::{CopyLabel, Terms},
+    config::StandInCopy,
+    revision::Fingerprint,
+    subject::PairwiseKey,
 };
 use serde::{Deserialize, Serialize};
 use zeroize::{Zeroize as _, Zeroizing};
+
+use super::InForce;
 
 /// A secret that is wiped when dropped.
 #[derive(Clone, Serialize, Deserialize)]
@@ -50,6 +56,9 @@ pub struct StandInPackage {
     pub configuration: Fingerprint,
     /// The part of that configuration which a stand-in serves by.
     pub copy: StandInCopy,
+    /// The revision of the copy, from feature level 2 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub label: Option<CopyLabel>,
 }
 
 impl Drop for Secret {
@@ -126,15 +135,18 @@ impl RegionSecrets {
     /// Returns the package for terms that both regions have approved.
     pub(super) fn package(
         &self,
-        configured: &LoadedConfig,
+        in_force: &InForce,
         binding: Fingerprint,
         terms: &Terms,
     ) -> Package {
+        let InForce { configured, digest, label, .. } = in_force;
         let stand_in = terms.stand_in.as_ref().map(|_| StandInPackage {
             pairwise: self.pairwise.clone(),
             digests: self.digests.clone(),
-            configuration: Fingerprint(configured.compiled.policy.own_digest),
-            copy: StandInCopy::new(&configured.content),
+            configuration: Fingerprint(digest.0),
+            copy: StandInCopy::new(&configured.content)
+                .with_digest(&configured.compiled, &digest.0),
+            label: *label,
         });
         Package {
             border: self.border(binding, if terms.has_border() { u16::MAX } else { 0 }),
@@ -147,6 +159,11 @@ impl Package {
     pub(super) fn encode(&self) -> Zeroizing<Vec<u8>> {
         // Its maps have texts and numbers as keys.
         Zeroizing::new(serde_json::to_vec(self).unwrap_or_default())
+    }
+
+    /// Returns what identifies the copy, if the package has one.
+    pub(super) fn copy_version(&self) -> Option<CopyVersion> {
+        self.stand_in.as_ref().map(StandInPackage::version)
     }
 
     /// Returns the newest version of the border key.
@@ -178,6 +195,13 @@ impl Package {
 }
 
 impl StandInPackage {
+    /// Returns what identifies the copy for the ledger.
+    #[must_use]
+    pub fn version(&self) -> CopyVersion {
+        let revision = self.label.map(|label| label.revision);
+        CopyVersion { digest: FixedBytes(self.configuration.0), revision }
+    }
+
     /// Returns the home region's keys for pseudonyms and for digests.
     pub fn keys(&self) -> Option<(PairwiseKey, Versions<DigestKey>)> {
         Some((PairwiseKey::new(&self.pairwise.0), self.digests.keys(DigestKey::new)?))

@@ -12,9 +12,12 @@ use exequatur_cluster::{
 use exequatur_core::region::{RegionId, RegionNumber};
 use exequatur_ledger::membership::{JoinAnswer, RegionRequest};
 use exequatur_operator::AdminError;
-use exequatur_platform::{clock::every, sync::lock};
+use exequatur_platform::{
+    clock::{every, within},
+    sync::lock,
+};
 use exequatur_policy::{
-    agreement::{Link, SignedStatement},
+    agreement::{ArrivedCopy, Link, SignedStatement},
     revision::Fingerprint,
     url::sanitise,
 };
@@ -26,7 +29,7 @@ use futures_util::{
 };
 use tokio::time::Instant;
 
-use super::{AgreementKeeper, Outgoing, Package, unchanged};
+use super::{AgreementKeeper, Approvals, Outgoing, Package, unchanged};
 
 /// The pause before a statement is repeated that a node has not confirmed.
 const TELL_AGAIN: Duration = Duration::from_millis(250);
@@ -34,6 +37,8 @@ const TELL_AGAIN: Duration = Duration::from_millis(250);
 const AFTER_FAULT: Duration = Duration::from_secs(2);
 /// The interval at which a confirmed statement is repeated, because a database may lose it.
 const REPEAT_EVERY: Duration = Duration::from_secs(15);
+/// The time for which a copy that looks older waits for its announcement in the ledger.
+const ANNOUNCEMENT_MAX: Duration = Duration::from_secs(1);
 /// The action in the record of a package that has arrived.
 const TAKE_KEY: &str = "take_key";
 
@@ -41,15 +46,26 @@ const TAKE_KEY: &str = "take_key";
 pub(super) struct Contact {
     pub(super) statement: Fingerprint,
     at: Instant,
-    /// Whether every node that answers has the statement and its package, or the fault.
-    pub(super) outcome: Result<bool, String>,
+    /// The confirmation once every node that answers has the statement and its package, or the fault.
+    pub(super) outcome: Result<Option<Confirmation>, String>,
+}
+
+/// What the nodes of a region have answered that have a statement and its package.
+#[derive(Clone)]
+pub(super) struct Confirmation {
+    /// The oldest revision of this region by which one of them stands in, if that is not the package's.
+    pub(super) copy_revision: Option<u64>,
+    /// The reason why one of them does not serve all of its copy.
+    pub(super) copy_fault: Option<String>,
+    /// False if a member in that region has not answered.
+    pub(super) is_from_all_nodes: bool,
 }
 
 impl Contact {
     fn is_due(&self, statement: &SignedStatement) -> bool {
         let pause = match self.outcome {
-            Ok(true) => REPEAT_EVERY,
-            Ok(false) => TELL_AGAIN,
+            Ok(Some(_)) => REPEAT_EVERY,
+            Ok(None) => TELL_AGAIN,
             Err(_) => AFTER_FAULT,
         };
         self.statement != statement.id() || self.at.elapsed() >= pause
@@ -106,18 +122,25 @@ impl AgreementKeeper {
         }
     }
 
-    /// Sends a statement to all nodes of a region. Returns whether those that answer have all of it.
+    /// Returns the answer of a region that has confirmed this one's latest statement.
+    pub(super) fn confirmation(&self, region: &RegionId, link: &Link) -> Option<Confirmation> {
+        let (sent, contacts) = (link.sent.as_ref()?.id(), lock(&self.contacts));
+        contacts.get(region).filter(|last| last.statement == sent)?.outcome.clone().ok()?
+    }
+
+    /// Sends a statement to all nodes of a region. Confirms it if those that answer have all of it.
     async fn tell(
         &self,
         region: &RegionId,
         link: &Link,
         statement: &SignedStatement,
-    ) -> Result<bool, String> {
-        let (configured, _) =
+    ) -> Result<Option<Confirmation>, String> {
+        let in_force =
             self.in_force().ok_or("this node lacks the revision or the document in force")?;
+        let configured = &in_force.configured;
         let number = self.federation.region_number(region).map_err(|error| error.to_string())?;
         if configured.compiled.binding(region) != Some(link.binding) {
-            return Ok(false);
+            return Ok(None);
         }
         let request = AgreeRequest { statement: statement.clone().into(), package: None };
         let nodes = self.federation.region_nodes(number);
@@ -129,7 +152,7 @@ impl AgreementKeeper {
             return Err("none of its nodes answers".to_owned());
         }
         let named = statement.statement().package;
-        let outgoing = self.outgoing(&configured, region, link).filter(|it| Some(it.id) == named);
+        let outgoing = self.outgoing(&in_force, region, link).filter(|it| Some(it.id) == named);
         let needs = answers.iter().find(|(_, answer)| answer.needs_package);
         if let Some(((node, _), Outgoing { package, .. })) = needs.zip(outgoing.as_ref()) {
             let key =
@@ -144,25 +167,27 @@ impl AgreementKeeper {
             return answer
                 .map_err(|it| it.to_string())?
                 .refusal
-                .map_or(Ok(false), |it| Err(sanitise(&it)));
+                .map_or(Ok(None), |it| Err(sanitise(&it)));
         }
         self.conclude(
             region,
             link,
             outgoing,
             answers.into_iter().map(|(_, answer)| answer).collect(),
+            nodes.len(),
         )
         .await
     }
 
-    /// Acts on the answers of a region's nodes. Returns whether they have all that was sent.
+    /// Acts on the answers of a region with some `members`. Confirms if they have all that was sent.
     async fn conclude(
         &self,
         region: &RegionId,
         link: &Link,
         outgoing: Option<Outgoing>,
         answers: Vec<AgreeResponse>,
-    ) -> Result<bool, String> {
+        members: usize,
+    ) -> Result<Option<Confirmation>, String> {
         if let Some(later) =
             answers.iter().find_map(|it| SignedStatement::try_from(it.later.clone()?).ok())
         {
@@ -170,13 +195,13 @@ impl AgreementKeeper {
                 agreements.overtake(facts.compiled, region, &later);
                 Ok(())
             });
-            return overtaken.await.map(|()| false).map_err(|error| error.to_string());
+            return overtaken.await.map(|()| None).map_err(|error| error.to_string());
         }
         if !answers.iter().all(|answer| answer.has_package) {
             return answers
                 .iter()
                 .find_map(|it| it.refusal.as_deref())
-                .map_or(Ok(false), |it| Err(sanitise(it)));
+                .map_or(Ok(None), |it| Err(sanitise(it)));
         }
         let key = outgoing.and_then(|outgoing| outgoing.package.newest_key());
         if key > link.key {
@@ -187,7 +212,13 @@ impl AgreementKeeper {
             });
             confirmed.await.map_err(|error| error.to_string())?;
         }
-        Ok(true)
+        Ok(Some(Confirmation {
+            copy_revision: answers.iter().filter_map(|answer| answer.earlier_copy).min(),
+            copy_fault: answers
+                .iter()
+                .find_map(|answer| answer.copy_fault.as_deref().map(sanitise)),
+            is_from_all_nodes: answers.len() == members,
+        }))
     }
 
     /// Keeps the statement of another region, and its package if it has sent that.
@@ -215,16 +246,53 @@ impl AgreementKeeper {
         // The other region has yet to learn that this one has withdrawn its approval.
         let named = statement.statement().package;
         let is_wanted = named.is_some() && !link.approved().receives.is_empty();
-        let has = |approvals: &super::Approvals| {
-            approvals.get(region).and_then(|(it, _)| it.package) == named
-        };
+        let has =
+            |approvals: &Approvals| approvals.get(region).and_then(|(it, _)| it.package) == named;
         let mut needs_package = is_wanted && !has(&self.served.approvals().borrow());
         if let Some(sealed) = request.package.filter(|_| needs_package) {
             self.keep_package(region, &link, &sealed).await?;
             needs_package = false;
         }
-        let has_package = named.is_none() || has(&self.served.installed().await.1);
-        Ok(AgreeResponse { needs_package, has_package, ..AgreeResponse::default() })
+        let (_, installed) = self.served.installed().await;
+        let has_package = named.is_none() || has(&installed);
+        let held = installed.copies.get(region).map(|(held, _)| held);
+        let earlier_copy =
+            held.filter(|held| Some(held.package) != named).map(|held| held.label.revision);
+        let mut faults = Vec::new();
+        if link.approved().receives.stand_in.is_some() {
+            faults = self.served.copy_faults(region).await;
+        }
+        Ok(AgreeResponse {
+            needs_package,
+            has_package,
+            earlier_copy,
+            copy_fault: faults.into_iter().next(),
+            ..AgreeResponse::default()
+        })
+    }
+
+    /// Checks that the copy in a package may replace those that this region has of `home`.
+    async fn check_copy(&self, home: &RegionId, package: &Package) -> Result<(), AdminError> {
+        let Some(offered) = package.copy_version() else { return Ok(()) };
+        let number = self.federation.region_number(home)?;
+        if self.federation.ledger().region(number).is_none_or(|row| row.revoked) {
+            return Err(AdminError::refused("the stand-in takes no copy from a revoked region"));
+        }
+        let approvals = Arc::clone(&self.served.approvals().borrow());
+        let sent = approvals.get(home).and_then(|(_, package)| package.as_ref());
+        let held = approvals.copies.get(home).map(|(_, package)| package);
+        let known: Vec<_> =
+            sent.into_iter().chain(held).filter_map(|known| known.copy_version()).collect();
+        let is_taken = || {
+            let ledger = self.federation.ledger();
+            known.iter().all(|known| ledger.takes_copy(number, *known, offered))
+        };
+        // At feature level 1, a later copy is only recognised by its announcement, which is on its way too.
+        within(ANNOUNCEMENT_MAX, self.federation.wait_until(&is_taken)).await.map_err(|_| {
+            AdminError::refused(
+                "the stand-in keeps its copy, because the ledger does not show that this one is later",
+            )
+        })
     }
 
     /// Decrypts, records and stores the package that the other region's statement names.
@@ -244,12 +312,19 @@ impl AgreementKeeper {
         // The error of the parser could quote a secret.
         let package: Package = serde_json::from_slice(&bytes)
             .map_err(|_| unchanged("this release cannot read the package"))?;
+        self.check_copy(region, &package).await?;
+        let label = package.stand_in.as_ref().and_then(|stand_in| stand_in.label);
+        let needs = link.theirs().and_then(|theirs| theirs.offers.stand_in.clone());
+        let copy = label.zip(needs).map(|(label, needs)| ArrivedCopy { label, needs });
         self.record_hand_over(TAKE_KEY, &format!("{} from {region}", package.names()), link)
             .await?;
         self.sealed.write(&bytes).await.map_err(unchanged)?;
         self.change(|agreements, _| {
             let same = agreements.links.get_mut(region).filter(|it| it.received == link.received);
-            same.into_iter().for_each(|link| link.package = named);
+            if let Some(link) = same {
+                link.package = named;
+                link.copy.clone_from(&copy);
+            }
             Ok(())
         })
         .await

@@ -69,7 +69,7 @@ async fn waiting(machine: &Machine) -> Option<Proposal> {
     open.iter().find_map(|open| open.unapproved().cloned())
 }
 
-async fn proposal(machine: &Machine) -> Proposal {
+pub(super) async fn proposal(machine: &Machine) -> Proposal {
     for _ in 0..6_000 {
         if let Some(proposal) = waiting(machine).await {
             return proposal;
@@ -79,7 +79,7 @@ async fn proposal(machine: &Machine) -> Proposal {
     panic!("no proposal has arrived");
 }
 
-async fn decide(
+pub(super) async fn decide(
     region: &Region,
     machine: &Machine,
     about: &Region,

@@ -4,7 +4,8 @@
 //!    candidate. One that cannot stops the change.
 //! 2. The header is signed and stored, and the audit log records every difference.
 //! 3. The head is replaced, unless another operator was faster. This one write is the change.
-//! 4. The machines load it, and the ledger learns its number. Both go on without this node.
+//! 4. The machines load it, and the ledger learns its number. The stand-ins get their copy, and then the
+//!    minimum revision rises. All of this goes on without this node.
 
 use std::{sync::Arc, time::Duration};
 
@@ -181,6 +182,7 @@ impl Revisions {
             changes: Vec::new(),
             removed: Vec::new(),
             tried: None,
+            last_withdrawal: None,
         };
         let made = async {
             self.archive.keep_content(&started.content).await?;
@@ -245,7 +247,9 @@ impl Revisions {
                 None => self.confirm(before.unwrap_or_default(), &[]).await,
             });
         }
-        let ComparedPlan { plan, parent, rollback_to, removed, is_own_file, .. } = checked;
+        let ComparedPlan {
+            plan, parent, rollback_to, removed, is_own_file, last_withdrawal, ..
+        } = checked;
         let candidate = Arc::clone(&self.checked);
         let number = head
             .as_ref()
@@ -267,6 +271,9 @@ impl Revisions {
             changes: changed_tables(&plan.difference),
             removed,
             tried: head.as_ref().and_then(|head| head.trial.as_ref()).map(|trial| trial.candidate),
+            last_withdrawal: last_withdrawal
+                .filter(|(before, _)| before + 1 == number)
+                .map(|(_, last)| last),
         };
         let tried = self
             .loaded
@@ -424,17 +431,13 @@ impl Revisions {
                 None => outcome.confirmed += 1,
             }
         }
-        let reader = &self.parts.ledger;
         let began = Instant::now();
-        let is_awaited = || {
-            reader.ledger().serves(reader.own().region)
-                && self.announced().is_none_or(|it| it.version < revision)
-        };
+        let is_awaited = || self.announced().is_none_or(|own| own.version < revision);
         while is_awaited() && began.elapsed() < LEDGER_MAX && !self.requests.has_rollback() {
             sleep(WAIT_INTERVAL).await;
         }
         if is_awaited() {
-            let text = "the ledger does not know of it yet, so a stand-in would serve the revision before. The node keeps trying";
+            let text = "the ledger does not know of it yet, so a stand-in may still serve an earlier copy. The node keeps trying";
             outcome.pending.push(text.to_owned());
         }
         outcome

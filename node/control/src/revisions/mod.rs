@@ -46,6 +46,7 @@ use exequatur_platform::{
     telemetry::health::{Condition, Health},
 };
 use exequatur_policy::{
+    agreement::CopyLabel,
     client::ClientAuth,
     config::sets_machine_limits,
     drill::Drill,
@@ -393,8 +394,9 @@ impl Revisions {
                 return Err(fault);
             }
         }
-        let digest = FixedBytes(self.served.prepared.policy().own_digest);
-        if announced.is_some_and(|it| it.version == number && it.digest != digest) {
+        let compiled = &self.served.prepared.configured().compiled;
+        if announced.is_some_and(|own| own.version == number && !compiled.has_digest(&own.digest.0))
+        {
             self.publish_roles(None);
             return Err(format!(
                 "the ledger has another revision {number} than this machine: run `exequatur apply`"
@@ -511,9 +513,23 @@ impl Revisions {
 
     /// Lets the node serve clients, or not. `read_at` is a time before the head was read.
     fn set_fault(&mut self, fault: Option<String>, read_at: Option<Instant>) {
-        let digest = FixedBytes(self.served.prepared.policy().own_digest);
+        let compiled = &self.served.prepared.configured().compiled;
+        // A revision can have two digests. All machines use the one that the ledger has.
+        let number = self.loaded.as_ref().map(|loaded| loaded.head.number);
+        let announced =
+            self.announced().filter(|own| Some(own.version) == number).map(|own| own.digest);
+        let digest = announced.filter(|digest| compiled.has_digest(&digest.0));
+        let digest = digest.unwrap_or(FixedBytes(compiled.policy.own_digest));
         let standing = self.loaded.as_ref().filter(|_| fault.is_none()).map(|loaded| Standing {
-            announcement: OwnConfiguration { digest, revision: Some(loaded.head.number) },
+            announcement: OwnConfiguration {
+                digest,
+                revision: Some(loaded.head.number),
+                label: Some(CopyLabel {
+                    revision: loaded.head.number,
+                    minimum_revision: loaded.header.minimum_revision(),
+                    applied_at: loaded.header.at,
+                }),
+            },
             clients: Arc::clone(&loaded.clients),
             read_at,
         });

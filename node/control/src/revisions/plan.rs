@@ -6,7 +6,6 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::{CutRow, Feature};
 use exequatur_membership::LoadedConfig;
 use exequatur_operator::{
@@ -19,7 +18,7 @@ use exequatur_policy::{
     change::{ActiveBlocks, IrreversibleChange, Summary},
     client::{ClientAuth, ClientId},
     config::{
-        CompiledConfig, ConfigPart, ConfigValues, keep_longer_periods, keep_roles,
+        CompiledConfig, ConfigPart, ConfigValues, StandInCopy, keep_longer_periods, keep_roles,
         with_limits_table,
     },
     region_policy::RegionPolicy,
@@ -57,6 +56,8 @@ pub(super) struct ComparedPlan {
     pub(super) rollback_to: Option<u64>,
     /// The credentials that go.
     pub(super) removed: Vec<Fingerprint>,
+    /// If it withdraws nothing from stand-ins: the revision that this is known of, and the minimum revision.
+    pub(super) last_withdrawal: Option<(u64, u64)>,
     /// True if the source is this machine's own region file.
     pub(super) is_own_file: bool,
     /// The machine settings of that file, if they open the peer port.
@@ -212,6 +213,61 @@ impl Revisions {
         IrreversibleChange::between(old, new, &blocked.unwrap_or_default())
     }
 
+    /// Returns the latest revision and the minimum revision, if `new` withdraws nothing of the former that a
+    /// stand-in serves.
+    ///
+    /// # Errors
+    /// Says what it withdraws, or why that is unknown.
+    fn last_withdrawal(
+        &self,
+        in_force: Option<(&RevisionHeader, &LoadedConfig)>,
+        new: &LoadedConfig,
+    ) -> Result<(u64, u64), String> {
+        if new.compiled.policy.stand_ins.is_empty() {
+            return Err("the region has no stand-in".to_owned());
+        }
+        let announced = self.announced();
+        let is_latest = |(header, old): &(&RevisionHeader, &LoadedConfig)| {
+            announced.is_none_or(|own| {
+                own.version < header.number
+                    || own.version == header.number && old.compiled.has_digest(&own.digest.0)
+            })
+        };
+        if let Some((header, old)) = in_force.filter(is_latest) {
+            return match StandInCopy::new(&old.content)
+                .withdrawn_by(&StandInCopy::new(&new.content))
+            {
+                Some(key) => Err(format!("this may withdraw something with `{key}`")),
+                None => Ok((header.number, header.minimum_revision())),
+            };
+        }
+        // After a restore, the digest in the ledger vouches for files that equal the lost revision. It does
+        // not cover the authorities of providers.
+        let mut providers = new.compiled.settings.upstreams.values();
+        let is_covered = providers.all(|provider| provider.ca_file.is_none());
+        let equal = announced.filter(|own| is_covered && new.compiled.has_digest(&own.digest.0));
+        equal.map(|own| (own.version, own.version)).ok_or_else(|| {
+            "the revision in force is lost, so this may withdraw something".to_owned()
+        })
+    }
+
+    /// Returns a warning if a withdrawal for this `cause` concerns a stand-in that serves now.
+    fn outage_warning(&self, new: &CompiledConfig, cause: &str) -> Option<String> {
+        let reader = &self.parts.ledger;
+        let (stand_in, _) =
+            new.federation.region(reader.ledger().serving_stand_in(reader.own().region)?)?;
+        Some(if new.policy.stand_ins.contains(stand_in) {
+            format!(
+                "{stand_in} serves this region's users now, and {cause}. It then serves only the new \
+                 copy: nothing while it cannot be reached, and nothing that it has yet to approve"
+            )
+        } else {
+            format!(
+                "{stand_in} serves this region's users now, and this withdraws it as a stand-in"
+            )
+        })
+    }
+
     /// Returns the number of the last revision in a history that the machine's files have equalled.
     pub(super) async fn matched_in(&mut self, history: &[RevisionHeader]) -> Option<u64> {
         let header = self.archive.header(self.matched?).await.ok()?;
@@ -326,9 +382,7 @@ impl Revisions {
         };
         // The ledger has a digest of the revision in force, which can vouch for files that equal it.
         let is_vouched_for = self.announced().is_none_or(|announced| {
-            [&old.compiled, new]
-                .iter()
-                .any(|config| FixedBytes(config.policy.own_digest) == announced.digest)
+            [&old.compiled, new].iter().any(|config| config.has_digest(&announced.digest.0))
         });
         if (in_force.is_none() || self.is_behind_ledger) && !is_vouched_for {
             plan.irreversible.push(IrreversibleChange::unknown());
@@ -368,6 +422,12 @@ impl Revisions {
                 plan.warnings.extend(latest.and_then(rollback_warning));
             }
         }
+        let last_withdrawal = self.last_withdrawal(latest.zip(in_force.as_deref()), &configured);
+        let last_withdrawal = last_withdrawal
+            .map_err(|cause| {
+                plan.warnings.extend(self.outage_warning(new, &cause).filter(|_| has_changes))
+            })
+            .ok();
         let old_policy = in_force.as_ref().map(|in_force| &in_force.compiled.policy);
         let removed = add_differences(&mut plan, old_policy, &new.policy, History(&revisions));
         Ok(ComparedPlan {
@@ -379,6 +439,7 @@ impl Revisions {
             parent,
             rollback_to,
             removed,
+            last_withdrawal,
             is_own_file,
             with_port,
         })

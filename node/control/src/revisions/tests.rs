@@ -1,15 +1,18 @@
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use exequatur_operator::{
     Cause,
     model::{ApplyRequest, Source},
 };
 use exequatur_platform::sync::lock;
-use exequatur_policy::{operator::Permission, rollout::StopLimits};
+use exequatur_policy::{config::StandInCopy, operator::Permission, rollout::StopLimits};
 use exequatur_store::{HEAD_NOTE, Note, NoteStore as _};
 
 use super::Revisions;
-use crate::bench::{CI, LEAD, Machine, ROLES, Region, SLOW, service, socket, until};
+use crate::{
+    ServedRevision as _,
+    bench::{CI, LEAD, Machine, ROLES, Region, SLOW, service, socket, until},
+};
 
 const HELP_DESK: &str = "spiffe://example/help-desk";
 
@@ -61,8 +64,16 @@ async fn machines_with_other_limits_agree_on_each_new_revision() {
     let plain = region.start("").await;
     until("the first revision in the ledger", || region.announced() == Some(1)).await;
     let limited = region.start("\n[limits]\nconnections = 777\n").await;
-    assert_eq!([plain.serves(), limited.serves()], [Some(1), None]);
-    // The same files are no change otherwise.
+    assert_eq!([plain.serves(), limited.serves()], [Some(1); 2]);
+    let copy = |machine: &Machine| {
+        let digest = machine.node.announcement.borrow().unwrap().digest;
+        let configured = Arc::clone(&machine.node.configured().borrow());
+        let copy =
+            StandInCopy::new(&configured.content).with_digest(&configured.compiled, &digest.0);
+        (digest, serde_json::to_string(&copy).unwrap())
+    };
+    assert_eq!(copy(&plain), copy(&limited));
+    // A machine of 0.2 knows only its own digest, so the same files make a new revision.
     plain.apply(&socket(), "").await.unwrap();
     assert_eq!([plain.serves(), limited.serves()], [Some(2); 2]);
     let outcome = limited.apply(&socket(), &service("new")).await.unwrap();

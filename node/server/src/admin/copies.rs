@@ -1,10 +1,21 @@
 //! Requests about the copies by which this region stands in for others.
 
+use std::sync::Arc;
+
+use exequatur_control::AgreementKeeper;
 use exequatur_core::region::RegionId;
-use exequatur_operator::{AdminRequest, Lane, RecordedRequest, Route, model::CopyOverview};
+use exequatur_operator::{
+    AdminError, AdminRequest, Api, Lane, Recorded, RecordedRequest, Route, model::CopyOverview,
+};
 use exequatur_policy::operator::Permission;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+use super::parts::AdminParts;
+
+pub(super) fn routes(api: &mut Api<AdminParts>) {
+    api.with(|parts| Arc::clone(parts.control.agreements())).record(accept_older_copy);
+}
 
 /// Serves the users of an evacuated region by the copy that this region has, although the other region has
 /// withdrawn something since, such as a client. This ends when that region returns, or when a current copy
@@ -33,4 +44,11 @@ impl RecordedRequest for AcceptOlderCopy {
     fn audit_target(&self) -> Option<String> {
         Some(self.region.to_string())
     }
+}
+
+async fn accept_older_copy(
+    agreements: Arc<AgreementKeeper>,
+    request: Recorded<AcceptOlderCopy>,
+) -> Result<CopyOverview, AdminError> {
+    agreements.accept_older_copy(request.action(), &request.region).await
 }

@@ -38,6 +38,7 @@ pub(crate) fn api() -> Api<AdminParts> {
     let mut api = Api::default();
     agreements::routes(&mut api);
     audit::routes(&mut api);
+    copies::routes(&mut api);
     disclosures::routes(&mut api);
     drills::routes(&mut api);
     holds::routes(&mut api);

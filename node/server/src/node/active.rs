@@ -68,7 +68,7 @@ impl RevisionSettings {
         let numbers = || Arc::new(policy.client_numbers.clone());
         let clients = is_fixed.then(|| RegisteredClients { numbers: numbers(), as_of: None });
         let announcement =
-            OwnConfiguration { digest: FixedBytes(policy.own_digest), revision: None };
+            OwnConfiguration { digest: FixedBytes(policy.own_digest), revision: None, label: None };
         Self {
             configured: watch::Sender::new(Arc::clone(configured)),
             node: watch::Sender::new(Arc::new(settings.clone())),
@@ -161,6 +161,9 @@ impl ActiveRevision {
         }
         let next_digest = next.as_ref().map(|(digest, _)| *digest);
         self.facade.store(facade, next);
+        for replaced in earlier.stand_ins() {
+            replaced.issuance_gate().let_requests_finish();
+        }
         self.parts.issuance_gate.set_policies(known.applied.policy.digest, next_digest);
         self.publish(&revision);
         self.documents.set_prepared(staged.map(|staged| staged.policy.digest));
@@ -214,9 +217,10 @@ impl FacadeParts {
         let stand_in = |served: &ServedRegion| {
             let mut known = earlier.into_iter().flat_map(Facade::stand_ins).map(Arc::as_ref);
             let earlier = known.find(|it| it.policy().region == served.policy.region);
-            Arc::new(build(served, self.issuance_gate.standing_in_for(&served.policy), earlier))
+            let copy = prepared.copies.get(&served.policy.region)?;
+            Some(Arc::new(build(served, self.issuance_gate.standing_in_for(*copy), earlier)))
         };
-        let stand_ins = prepared.stand_ins.iter().map(stand_in).collect();
+        let stand_ins = prepared.stand_ins.iter().filter_map(stand_in).collect();
         build(&prepared.own, self.issuance_gate.clone(), earlier).with(stand_ins, trial)
     }
 }

@@ -10,6 +10,7 @@ use exequatur_control::{Approvals, Package, RegionSecrets, run_blocking};
 use exequatur_core::region::RegionId;
 use exequatur_exchange::seal::SealKeys;
 use exequatur_issuance::{
+    issuance_gate::HomeCopy,
     key_plan::{RESPONSE_ALGORITHM, held_keys},
     keyring::HeldKeys,
     secrets::seal_keys,
@@ -64,6 +65,8 @@ pub(super) struct PreparedRevision {
     pub(super) own: ServedRegion,
     /// The parts for other regions' users.
     pub(super) stand_ins: Vec<ServedRegion>,
+    /// The copies that these parts were made from, by their home regions.
+    pub(super) copies: BTreeMap<RegionId, HomeCopy>,
     pub(super) held: HeldKeys,
     pub(super) secrets: Arc<RegionSecrets>,
     /// The approvals with which it was prepared.
@@ -90,6 +93,16 @@ impl PreparedRevision {
     /// Returns the parts for the users of this region, and then those for other regions' users.
     pub(super) fn served(&self) -> impl Iterator<Item = &ServedRegion> {
         std::iter::once(&self.own).chain(&self.stand_ins)
+    }
+
+    /// Returns why the copy of a region is not served, or parts of it.
+    pub(super) fn copy_faults(&self, home: &RegionId) -> Vec<String> {
+        if let Some(served) = self.stand_ins.iter().find(|served| served.policy.region == *home) {
+            return served.faults.clone();
+        }
+        let prefix = format!("`{home}`: ");
+        let faults = self.own.faults.iter().filter_map(|fault| fault.strip_prefix(&prefix));
+        faults.map(str::to_owned).collect()
     }
 }
 
@@ -160,9 +173,13 @@ impl RevisionBuilder {
         let preparation =
             Preparation { builder: self, configured: &configured, earlier, held: &held };
         let (copies, mut faults) = preparation.copies(&approvals, &seal);
+        let home_copies = copies
+            .iter()
+            .map(|(copy, _, identity)| (copy.policy.region.clone(), *identity))
+            .collect();
         let policy = open_borders(compiled, &approvals, &secrets, &mut seal);
         let client_keys =
-            Arc::new(preparation.client_keys(copies.iter().map(|(copy, _)| &copy.policy))?);
+            Arc::new(preparation.client_keys(copies.iter().map(|(copy, ..)| &copy.policy))?);
         let own_providers = Providers {
             fetches: compiled.settings.upstreams.clone(),
             files: configured.content.files.clone(),
@@ -175,7 +192,8 @@ impl RevisionBuilder {
         )?;
         let (mut providers, mut stand_ins) =
             (BTreeMap::from([(own.policy.region.clone(), own_providers)]), Vec::new());
-        for (ServedCopy { policy, upstreams: fetches, files, faults: left_out }, secrets) in copies
+        for (ServedCopy { policy, upstreams: fetches, files, faults: left_out }, secrets, _) in
+            copies
         {
             let (home, theirs) = (policy.region.clone(), Providers { fetches, files });
             // What another region has sent must not prevent a revision of this one.
@@ -192,6 +210,7 @@ impl RevisionBuilder {
             configured: Arc::new(configured),
             own,
             stand_ins,
+            copies: home_copies,
             held,
             secrets,
             approvals,
@@ -272,23 +291,36 @@ impl Preparation<'_> {
         &self,
         approvals: &Approvals,
         seal: &SealKeys,
-    ) -> (Vec<(ServedCopy, ServedKeys)>, Vec<String>) {
+    ) -> (Vec<(ServedCopy, ServedKeys, HomeCopy)>, Vec<String>) {
         let (compiled, mut copies, mut faults) =
-            (&self.configured.compiled, Vec::<(ServedCopy, _)>::new(), Vec::new());
+            (&self.configured.compiled, Vec::<(ServedCopy, _, _)>::new(), Vec::new());
         for home in compiled.homes.keys() {
             let serve = || {
-                let approved = approved(compiled, approvals, home);
-                let terms = approved.and_then(|(approved, _)| approved.receives.stand_in.as_ref());
+                let held = approvals.copies.get(home);
+                let held = held.filter(|(held, _)| held.is_permitted(compiled, home));
+                let (terms, package) = match (held, approved(compiled, approvals, home)) {
+                    (Some((held, package)), _) => (Some(&held.terms), Some(&**package)),
+                    (None, Some((approved, package))) => {
+                        (approved.receives.stand_in.as_ref(), package)
+                    }
+                    (None, None) => (None, None),
+                };
                 let terms = terms
                     .ok_or("both regions must approve the stand-in: see `exequatur approve`")?;
-                let package = approved.and_then(|(_, package)| package?.stand_in.as_ref());
+                let package = package.and_then(|package| package.stand_in.as_ref());
                 let (package, (pairwise, digest)) = package
                     .and_then(|it| Some((it, it.keys()?)))
                     .ok_or("its copy has not arrived")?;
-                let earlier: Vec<_> = copies.iter().map(|(copy, _)| &copy.policy).collect();
+                let earlier: Vec<_> = copies.iter().map(|(copy, ..)| &copy.policy).collect();
                 let mut copy = compiled.serve_copy(home, &package.copy, terms, &earlier)?;
                 copy.policy.own_digest = package.configuration.0;
-                Ok::<_, String>((copy, (pairwise, SealKeys { digest, ..seal.clone() })))
+                let identity = HomeCopy {
+                    home: copy.policy.region_number,
+                    version: package.version(),
+                    label: package.label,
+                    is_accepted: held.is_some_and(|(held, _)| held.accepted_at.is_some()),
+                };
+                Ok::<_, String>((copy, (pairwise, SealKeys { digest, ..seal.clone() }), identity))
             };
             match serve() {
                 Ok(copy) => copies.push(copy),

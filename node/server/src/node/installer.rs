@@ -8,6 +8,7 @@ use std::{
 
 use exequatur_cluster::consensus::Consensus;
 use exequatur_control::{Approvals, Installer, Prepared, ServedRevision, Standing, Trial};
+use exequatur_core::region::RegionId;
 use exequatur_membership::{LoadedConfig, OwnConfiguration, PeerPort};
 use exequatur_platform::{clock::within, error_chain::with_causes};
 use exequatur_policy::{
@@ -178,6 +179,10 @@ impl ServedRevision for ActiveRevision {
             let prepared = self.prepared().await;
             (Arc::clone(&prepared.configured), Arc::clone(&prepared.approvals))
         })
+    }
+
+    fn copy_faults<'a>(&'a self, home: &'a RegionId) -> BoxFuture<'a, Vec<String>> {
+        Box::pin(async move { self.prepared().await.copy_faults(home) })
     }
 
     fn follow_approvals(&self) -> BoxFuture<'_, Result<(), String>> {

@@ -117,6 +117,7 @@ impl FederationWatch {
             let after = other.policy().failover_after;
             summary.failover_after.extend(after.map(|after| (home.clone(), after.seconds())));
             summary.stands_in_for.insert(home.clone(), can_serve(status));
+            summary.copies.extend(other.copy_overview().map(|copy| (home.clone(), copy)));
             summary.stand_in_faults.insert(home, other.stand_in_readiness());
         }
         summary

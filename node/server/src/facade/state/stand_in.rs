@@ -14,11 +14,13 @@ use std::{
 use exequatur_cluster::consensus::{
     GatewayVerdicts, ServedClient, StandInAnswer, control::StandInStatus,
 };
+use exequatur_control::describe_copy;
 use exequatur_core::refusal::{self, RefusalId};
 use exequatur_exchange::{
     gateway::Denial, requested_grant::RequestedGrant, verified::is_identity_assertion,
 };
 use exequatur_ledger::{KeyPurpose, NoStandIn};
+use exequatur_operator::model::{CopyOverview, CopyState};
 use exequatur_platform::{clock::every, sync::lock, telemetry::health::Condition};
 use exequatur_policy::{
     client::{ClientAuth, ClientId},
@@ -309,6 +311,29 @@ impl Facade {
         self.stand_in_readiness().into_iter().flat_map(describe).collect()
     }
 
+    /// Returns the copy by which this issuer serves another region's users, if it has a label.
+    pub(crate) fn copy_overview(&self) -> Option<CopyOverview> {
+        let (copy, view) =
+            (self.issuance_gate.home_copy()?, self.shared.revocations.ledger().load());
+        let state = if view.ledger.is_current_copy(copy.home, copy.version) {
+            CopyState::Current
+        } else if self.issuance_gate.check_must_serve().is_ok() {
+            CopyState::OlderAccepted
+        } else {
+            CopyState::Outdated
+        };
+        let minimum = view.ledger.minimum_revision(copy.home);
+        Some(describe_copy(copy.label?, minimum, state, self.shared.clock.now()))
+    }
+
+    /// Returns the warning that stays for as long as an older copy is served.
+    fn older_copy_warning(&self) -> Option<String> {
+        let copy = self.copy_overview().filter(|copy| copy.state == CopyState::OlderAccepted)?;
+        Some(format!(
+            "an operator has accepted {copy}. This ends when the region returns, or sends a current copy"
+        ))
+    }
+
     /// Returns whether this region can serve the users of the other one.
     pub(crate) fn stand_in_status(&self) -> StandInStatus {
         let faults = self.stand_in_readiness();
@@ -328,7 +353,8 @@ impl Facade {
             check.tick().await;
             let reasons = self.stand_ins.iter().flat_map(|other| {
                 let home = &other.policy.region;
-                other.stand_in_faults().into_iter().map(move |fault| format!("`{home}`: {fault}"))
+                let found = other.stand_in_faults().into_iter().chain(other.older_copy_warning());
+                found.map(move |fault| format!("`{home}`: {fault}"))
             });
             let reasons: Vec<String> = self.faults.iter().cloned().chain(reasons).collect();
             if reasons.is_empty() {

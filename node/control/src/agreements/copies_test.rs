@@ -1,0 +1,278 @@
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use exequatur_ledger::{
+    AnnounceConfig, Command, ConfigScope, NoStandIn, Outcome, PolicyVersion, RegionState,
+    SetRegionState, Tick,
+};
+use exequatur_operator::{
+    AdminError, Cause,
+    model::{ApplyOutcome, ApplyRequest, CopyOverview, CopyState, Source},
+};
+
+use super::{
+    ServedRevision as _,
+    tests::{decide, proposal},
+};
+use crate::bench::{Machine, Region, service, socket, until};
+
+const CONSENT: &str = "[[stand_in]]\nregion = 'eu-central'\n";
+/// A service with a claim of a class that the stand-in has not approved.
+const WIDER: &str = r#"
+[[claim]]
+from   = "/email"
+class  = "contact"
+action = { coarsen = "email-domain", domains = ["example.com"] }
+to     = "domain"
+[[resource]]
+id     = "https://api.example/mail"
+claims = ["domain"]
+"#;
+
+/// A region with a service that it can withdraw, and its stand-in, which has the copy of revision 1.
+struct Pair {
+    eu: Arc<Region>,
+    us: Arc<Region>,
+    home: Machine,
+    stand_in: Machine,
+}
+
+impl Pair {
+    async fn new(level: u16) -> Self {
+        let [eu, us] = Box::pin(Region::with_stand_in(level)).await;
+        let home = eu.start(&service("old")).await;
+        let stand_in = us.start(CONSENT).await;
+        decide(&eu, &home, &us, proposal(&home).await.id).await.unwrap();
+        let pair = Self { eu, us, home, stand_in };
+        pair.approve().await;
+        until("the first copy", || pair.verdict(&pair.stand_in) == Some(Err(NoStandIn::NotAsked)))
+            .await;
+        until("the first minimum", || level == 1 || pair.minimum() == Some(1)).await;
+        pair
+    }
+
+    async fn approve(&self) {
+        let id = proposal(&self.stand_in).await.id;
+        decide(&self.us, &self.stand_in, &self.eu, id).await.unwrap();
+    }
+
+    async fn set_state(&self, by: &Region, state: RegionState) -> Outcome {
+        let stand_in = (state == RegionState::Evacuated).then_some(self.us.number);
+        by.propose(Command::SetRegionState(SetRegionState {
+            region: self.eu.number,
+            state,
+            stand_in,
+        }))
+        .await
+    }
+
+    async fn evacuate(&self) {
+        assert_eq!(self.set_state(&self.eu, RegionState::Evacuated).await, Outcome::Applied);
+    }
+
+    async fn apply(&self, tables: &str) -> ApplyOutcome {
+        let request = ApplyRequest::new(self.eu.files(tables));
+        let request = ApplyRequest { overwrite: true, allow_irreversible: true, ..request };
+        self.home.send(&socket(), request).await.unwrap()
+    }
+
+    async fn accept(&self) -> Result<CopyOverview, AdminError> {
+        let agreements = self.stand_in.control.agreements();
+        let accept =
+            |action| async move { agreements.accept_older_copy(&action, &self.eu.name).await };
+        self.us.act(&socket(), "accept_older_copy", accept).await
+    }
+
+    fn cut(&self, is_cut_off: bool) {
+        self.home.node.is_cut_off.store(is_cut_off, Ordering::SeqCst);
+    }
+
+    fn minimum(&self) -> Option<u64> {
+        self.eu.ledger().minimum_revision(self.eu.number)
+    }
+
+    /// Returns the revision of the copy that the stand-in holds.
+    fn held(&self) -> Option<u64> {
+        let approvals = self.stand_in.node.approvals().borrow();
+        approvals.copies.get(&self.eu.name).map(|(held, _)| held.label.revision)
+    }
+
+    /// Returns whether a machine of the stand-in serves, or `None` if it has no copy.
+    fn verdict(&self, machine: &Machine) -> Option<Result<(), NoStandIn>> {
+        let approvals = Arc::clone(&machine.node.approvals().borrow());
+        let (package, is_accepted) = match approvals.copies.get(&self.eu.name) {
+            Some((held, package)) => (package, held.accepted_at.is_some()),
+            None => (approvals.get(&self.eu.name)?.1.as_ref()?, false),
+        };
+        let copy = package.copy_version()?;
+        Some(self.eu.ledger().stands_in(self.us.number, self.eu.number, copy, is_accepted))
+    }
+
+    /// Runs `work`, and fails if the stand-in stops serving meanwhile.
+    async fn without_a_gap<T>(&self, work: impl Future<Output = T>) -> T {
+        let stopped = until("a gap", || self.verdict(&self.stand_in) != Some(Ok(())));
+        tokio::select! {
+            biased;
+            () = stopped => panic!("stopped at {:?} with {:?}", self.minimum(), self.held()),
+            result = work => result,
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_minimum_rises_with_withdrawals_only_and_after_the_copy() {
+    let pair = Box::pin(Pair::new(2)).await;
+    pair.evacuate().await;
+    let added = pair.without_a_gap(Box::pin(pair.apply(&(service("old") + &service("new"))))).await;
+    assert_eq!((added.pending, added.copied_to), (vec![], vec![pair.us.name.clone()]));
+    assert_eq!((pair.minimum(), pair.held()), (Some(1), Some(2)));
+
+    let rollback = ApplyRequest::new(Source::Revision(None));
+    let back = pair.without_a_gap(Box::pin(pair.home.send(&socket(), rollback))).await.unwrap();
+    assert_eq!(back.pending, Vec::<String>::new());
+    assert_eq!((pair.minimum(), pair.held()), (Some(3), Some(3)));
+
+    // The stand-in cannot be reached at first, and the minimum waits for it.
+    pair.cut(true);
+    let mended = async {
+        until("revision 4", || pair.eu.announced() == Some(4)).await;
+        pair.cut(false);
+    };
+    let (late, ()) =
+        pair.without_a_gap(Box::pin(async { tokio::join!(pair.apply(""), mended) })).await;
+    assert_eq!((late.pending, pair.minimum()), (vec![], Some(4)));
+}
+
+#[tokio::test]
+async fn a_withdrawal_that_no_machine_has_announced_counts_with_the_next_revision() {
+    let pair = Box::pin(Pair::new(2)).await;
+    // This machine's apply ends with the commit, as if it had crashed. The next one only adds.
+    pair.cut(true);
+    for tables in [String::new(), service("new")] {
+        let request = ApplyRequest::new(pair.eu.files(&tables));
+        let request = ApplyRequest { overwrite: true, allow_irreversible: true, ..request };
+        let revisions = pair.home.revisions();
+        let apply = |action| async move { revisions.apply(&action, request).await };
+        pair.eu.act(&socket(), "apply", apply).await.unwrap();
+    }
+    let header = pair.home.revisions().overview().revision.unwrap();
+    assert_eq!((header.number, header.minimum_revision()), (3, 2));
+    let Pair { eu, home, .. } = pair;
+    drop(home);
+    let _next = eu.start("").await;
+    until("the minimum", || eu.ledger().minimum_revision(eu.number) == Some(2)).await;
+}
+
+#[tokio::test]
+async fn an_operator_accepts_an_older_copy_for_one_outage() {
+    let pair = Box::pin(Pair::new(2)).await;
+    pair.cut(true);
+    let said = pair.apply("").await.pending.concat();
+    assert!(said.contains("no failover is possible") && said.contains("--older-copy"), "{said}");
+    assert_eq!((pair.minimum(), pair.held()), (Some(2), Some(1)));
+    assert_eq!(pair.accept().await.unwrap_err().cause, Cause::Refused, "the region is in service");
+
+    pair.evacuate().await;
+    assert_eq!(pair.verdict(&pair.stand_in), Some(Err(NoStandIn::Outdated)));
+    let copy = pair.accept().await.unwrap();
+    assert_eq!(
+        (copy.revision, copy.minimum_revision, copy.state),
+        (1, 2, CopyState::OlderAccepted)
+    );
+    let words = pair.us.records(&[("action", "describe_change")]).await;
+    assert!(words.iter().any(|record| record.to_string().contains("was applied")), "{words:?}");
+    let restarted = pair.us.start(CONSENT).await;
+    for machine in [&pair.stand_in, &restarted] {
+        until("the service of both machines", || pair.verdict(machine) == Some(Ok(()))).await;
+    }
+
+    pair.set_state(&pair.us, RegionState::Active).await;
+    assert_eq!(pair.set_state(&pair.eu, RegionState::Active).await, Outcome::Applied);
+    let is_accepted = || {
+        let approvals = pair.stand_in.node.approvals().borrow();
+        approvals.copies.values().any(|(held, _)| held.accepted_at.is_some())
+    };
+    // Regions report their time every few seconds.
+    while is_accepted() {
+        for region in [&pair.eu, &pair.us] {
+            region.propose(Command::Tick(Tick {})).await;
+        }
+        pair.stand_in.control.agreements().change(|_, _| Ok(())).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    pair.evacuate().await;
+    assert_eq!(pair.verdict(&pair.stand_in), Some(Err(NoStandIn::Outdated)));
+
+    pair.accept().await.unwrap();
+    pair.cut(false);
+    until("the current copy", || pair.held() == Some(2)).await;
+    assert!(!is_accepted());
+    assert_eq!(pair.accept().await.unwrap().state, CopyState::Current);
+}
+
+#[tokio::test]
+async fn terms_that_await_approval_stop_no_stand_in() {
+    let pair = Box::pin(Pair::new(2)).await;
+    pair.evacuate().await;
+    let wider = pair.without_a_gap(Box::pin(pair.apply(&(service("old") + WIDER)))).await;
+    assert_eq!((&wider.pending, &wider.copied_to), (&vec![], &vec![]));
+    assert!(wider.warnings.concat().contains("us-east stands in with revision 1"), "{wider:?}");
+    assert_eq!(pair.held(), Some(1));
+
+    // The earlier copy is forbidden now, so the stand-in serves what it has approved of the new one.
+    let plan = pair.home.plan(pair.eu.files(WIDER)).await.unwrap();
+    assert!(plan.warnings.concat().contains("us-east serves this region's users now"), "{plan:?}");
+    let said = pair.without_a_gap(Box::pin(pair.apply(WIDER))).await.pending.concat();
+    assert!(said.contains("mail\" is not served") && said.contains("exequatur approve"), "{said}");
+    assert_eq!((pair.minimum(), pair.held()), (Some(3), Some(3)));
+
+    pair.approve().await;
+    let again = pair.apply(WIDER).await;
+    assert_eq!((again.pending, again.copied_to), (vec![], vec![pair.us.name.clone()]));
+}
+
+#[tokio::test]
+async fn a_machine_that_is_behind_or_still_joins_changes_no_agreement() {
+    let pair = Box::pin(Pair::new(2)).await;
+    let agreements = pair.home.control.agreements();
+    pair.home.node.is_joining.store(true, Ordering::SeqCst);
+    assert!(agreements.change(|_, _| Ok(())).await.is_err());
+    pair.home.node.is_joining.store(false, Ordering::SeqCst);
+
+    // This machine does not poll, so it has not noticed yet that the ledger knows of a later revision.
+    let (behind, _revisions) = Box::pin(pair.eu.prepare(&service("old"), false)).await;
+    assert!(behind.control.agreements().in_force().is_some());
+    let policy = PolicyVersion { version: 2, ..pair.eu.ledger().policy() };
+    let scope = ConfigScope::Region;
+    pair.eu.propose(Command::AnnounceConfig(AnnounceConfig { policy, scope })).await;
+    assert_eq!(behind.serves(), Some(1));
+    assert!(behind.control.agreements().in_force().is_none());
+}
+
+#[tokio::test]
+async fn another_authority_of_a_provider_is_another_copy_at_both_levels() {
+    for level in [1, 2] {
+        let pair = Box::pin(Pair::new(level)).await;
+        pair.evacuate().await;
+        for authority in ["first", "second"] {
+            let Source::Files { mut content, path } = pair.eu.files("") else { panic!() };
+            content.region = content.region.replace("preset ", "ca_file = 'ca.pem'\npreset ");
+            content
+                .files
+                .insert("ca.pem".to_owned(), format!("-----BEGIN CERTIFICATE-----\n{authority}"));
+            let request = ApplyRequest::new(Source::Files { content, path });
+            let request = ApplyRequest { allow_irreversible: true, ..request };
+            let outcome = pair.home.send(&socket(), request).await.unwrap();
+            assert_eq!(outcome.copied_to, std::slice::from_ref(&pair.us.name), "{outcome:?}");
+            let approvals = Arc::clone(&pair.stand_in.node.approvals().borrow());
+            let package = approvals.get(&pair.eu.name).unwrap().1.as_ref().unwrap().encode();
+            let package = String::from_utf8_lossy(&package);
+            assert!(package.contains(&format!("\\n{authority}")), "{authority} at level {level}");
+            assert_eq!(package.contains("\"label\""), level == 2, "0.2 must make the same package");
+            assert_eq!(pair.verdict(&pair.stand_in), Some(Ok(())));
+        }
+        assert_eq!(pair.minimum(), (level == 2).then_some(3));
+    }
+}
