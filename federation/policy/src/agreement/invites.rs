@@ -197,6 +197,7 @@ impl Agreements {
         compiled: &CompiledConfig,
         applicant: &Applicant,
     ) -> Result<(), String> {
+        let has_level_2 = self.has_level_2();
         let again = "ask for another one, and run `exequatur init --invite FILE` with it";
         let is_its = |it: &OpenInvite| {
             (&it.region, it.expires_at) == (&applicant.region, applicant.expires_at)
@@ -221,7 +222,12 @@ impl Agreements {
             ));
         }
         (new.number, new.identity) = (*number, Some(applicant.identity));
-        new.roles.stand_ins.clear();
+        // A stand-in that serves the users of a lost region goes on until that returns. It gets nothing
+        // from the new key without a new approval. 0.2 refuses such an admission.
+        let known = compiled.federation.regions.get(name);
+        let kept = known
+            .filter(|known| has_level_2 && known.profile.jurisdiction == new.profile.jurisdiction);
+        new.roles.stand_ins = kept.map(|known| known.roles.stand_ins.clone()).unwrap_or_default();
         let request = DocumentChange::Admit(name.clone(), Box::new(new));
         request.apply(&compiled.federation).map_err(|error| error.to_string())?;
         check_users(&request, &invite.region.users, &compiled.federation)?;

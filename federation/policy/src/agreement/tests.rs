@@ -838,3 +838,98 @@ fn stand_in_serves_nothing_beyond_the_approved_terms() {
     let served = serve("\"planted.jwks\"", "\"https://other.example/keys\"");
     assert!(served.policy.clients.is_empty(), "{:?}", served.faults);
 }
+
+impl World {
+    /// The second region holds the copy of revision 5 of the first one, and is its declared stand-in.
+    fn with_copy() -> Self {
+        let mut world = Self::new();
+        world.regions[EU].edit("[listen]", "stand_ins.us-east = \"US\"\n[listen]");
+        world.regions[US].text += STAND_IN;
+        world.approve(EU, US).unwrap();
+        world.approve(US, EU).unwrap();
+        let (home, stand_in) = (world.name(EU), world.name(US));
+        world.document.regions.get_mut(&home).unwrap().roles.stand_ins = [stand_in].into();
+        let link = world.regions[US].agreements.links.get_mut(&home).unwrap();
+        let needs = link.theirs().unwrap().offers.stand_in.clone().unwrap();
+        let label = CopyLabel { revision: 5, minimum_revision: 5, applied_at: NOW };
+        link.package = Some(crate::content::Fingerprint::new(b"revision 5"));
+        link.copy = Some(ArrivedCopy { label, needs });
+        assert!(world.held_copy(false).is_some());
+        world
+    }
+
+    /// Lets the second region settle, and returns the copy that it then holds of the first one.
+    fn held_copy(&mut self, is_serving: bool) -> Option<HeldCopy> {
+        let (compiled, home) = (self.compiled(US), self.name(EU));
+        let homes = is_serving.then(|| home.clone()).into_iter().collect();
+        let (facts, agreements) = (self.facts(&compiled), &mut self.regions[US].agreements);
+        agreements.settle(&facts);
+        agreements.hold_copies(&compiled, &StandInDuties { homes, time: NOW });
+        agreements.copies.get(&home).cloned()
+    }
+
+    /// Admits the first region with a new identity key. Returns the words of that change.
+    fn replace_identity(&mut self, jurisdiction: &str) -> String {
+        let (name, until) = (self.name(EU), NOW.plus(INVITE_TTL));
+        let entry = NewRegion {
+            name: name.to_string(),
+            number: self.document.regions[&name].number,
+            jurisdiction: jurisdiction.to_owned(),
+            issuer: "https://eu-central.id.example".to_owned(),
+            users: "eu".to_owned(),
+        };
+        let request = Region::new("eu-central", jurisdiction, "eu").request(&entry, until);
+        let (compiled, agreements) = (self.compiled(US), &mut self.regions[US].agreements);
+        agreements.invite(&name, entry, until);
+        agreements.receive_request(&compiled, &request).unwrap();
+        let change = agreements.requests().next().unwrap().clone();
+        let next = change.apply(&self.document).unwrap().unwrap();
+        assert_eq!(DocumentChange::between(&self.document, &next).as_ref(), Some(&change));
+        let words = change.describe(&self.document).join("\n");
+        self.document = next;
+        words
+    }
+}
+
+#[test]
+fn stand_in_that_serves_outlasts_a_new_identity_key_until_the_return() {
+    let mut world = World::with_copy();
+    let held = world.held_copy(true);
+    let words = world.replace_identity("EU");
+    assert!(words.contains("it goes on until eu-central returns"), "{words}");
+    assert_eq!(world.document.regions[&world.name(EU)].roles.stand_ins, [world.name(US)].into());
+    assert_eq!(world.held_copy(true), held);
+    assert!(world.regions[US].agreements.links.is_empty(), "the new key has no approval");
+    assert_eq!(world.held_copy(false), None);
+}
+
+#[test]
+fn stand_in_that_serves_ends_with_a_move_or_by_its_own_file() {
+    let mut world = World::with_copy();
+    let words = world.replace_identity("CH");
+    assert!(words.contains("it stops at once"), "{words}");
+    assert_eq!(world.held_copy(true), None);
+
+    let mut world = World::with_copy();
+    world.regions[US].edit(STAND_IN, "");
+    assert_eq!(world.held_copy(true), None);
+}
+
+#[test]
+fn statement_of_a_restored_region_takes_nothing_from_the_copy_that_is_served() {
+    let mut world = World::with_copy();
+    let held = world.held_copy(true);
+    assert!(held.as_ref().is_some_and(|held| held.terms.classes.contains("entitlement")));
+    // The backup has other files.
+    world.regions[EU].edit("claims = [\"roles\"]", "");
+    world.talk();
+    assert_eq!(world.held_copy(true), held);
+    // The backup has no approvals.
+    world.regions[EU].agreements = Agreements::default();
+    world.now = NOW.plus(INVITE_TTL);
+    let signed = world.statement(US, EU).unwrap();
+    world.deliver(US, EU, &signed).unwrap();
+    world.talk();
+    assert_eq!(world.held_copy(true), held);
+    assert_eq!(world.held_copy(false), None);
+}

@@ -86,7 +86,7 @@ impl DocumentChange {
             (Self::Admit(_, new), None) if new.number.number() <= document.retired => {
                 return Err(invalid("the number of a region that has left"));
             }
-            (Self::Admit(_, new), _) if !new.roles.stand_ins.is_empty() => {
+            (Self::Admit(_, new), _) if !has_known_stand_ins(new, document.regions.get(name)) => {
                 return Err(invalid("stand-ins that have not approved it"));
             }
             (Self::Admit(_, new), _) => {
@@ -176,6 +176,16 @@ impl DocumentChange {
                          approvals"
                     ),
                 }];
+                let had = document.regions.get(name).map(|known| &known.roles.stand_ins);
+                sentences.extend(had.into_iter().flatten().map(|stand_in| {
+                    if new.roles.stand_ins.contains(stand_in) {
+                        format!(
+                            "if {stand_in} serves its users now, it goes on until {name} returns"
+                        )
+                    } else {
+                        format!("if {stand_in} serves its users now, it stops at once")
+                    }
+                }));
                 sentences.extend(new.profile.describe(name, known, document));
                 sentences.extend(new.roles.ca.as_ref().map(|pem| {
                     let digest = Fingerprint::new(pem.as_bytes());
@@ -204,6 +214,14 @@ impl DocumentChange {
             }
         }
     }
+}
+
+/// Returns whether a region that is admitted has only stand-ins that it had before, in the same
+/// jurisdiction.
+fn has_known_stand_ins(new: &RegionDescription, known: Option<&RegionDescription>) -> bool {
+    let known = known.filter(|known| known.profile.jurisdiction == new.profile.jurisdiction);
+    let is_known = |stand_in| known.is_some_and(|known| known.roles.stand_ins.contains(stand_in));
+    new.roles.stand_ins.iter().all(is_known)
 }
 
 impl FederationDocument {
