@@ -2,7 +2,7 @@
 
 use clap::Args;
 use exequatur_core::{region::RegionId, time::Ttl};
-use exequatur_operator::{Done, Receipt};
+use exequatur_operator::{Done, Receipt, model::CopyState};
 use exequatur_server::admin::failover::{self, Evacuated, Evacuation, Returned, StandInChoice};
 
 use crate::{
@@ -23,6 +23,10 @@ without its database or key store, for `region.failover.after`, or else for 20 s
 25 s longer than that. Otherwise operators of two regions run it at the same time, with --wait. A
 request that is not confirmed ends with its command.
 
+A stand-in does not serve a copy that lacks a later withdrawal, such as that of a client. If the
+region was lost before it could send the next copy, run this command with --older-copy in the
+stand-in. `exequatur status` there shows the age of the copy.
+
 Exit codes: 0 the region is evacuated, and its stand-in serves if it has one, 1 error here, 2 the
 node cannot be reached, 3 refused by the rules, 4 no second region has agreed, or the stand-in does
 not serve.
@@ -30,6 +34,7 @@ not serve.
 Examples:
   exequatur region evacuate eu-central
   exequatur region evacuate eu-central --stand-in us-east
+  exequatur region evacuate eu-central --older-copy
   exequatur region evacuate eu-central --no-stand-in --wait 10m")]
 pub(crate) struct Evacuate {
     /// The region that leaves service.
@@ -41,6 +46,10 @@ pub(crate) struct Evacuate {
     /// Let no region serve its users. This also ends the service of a stand-in.
     #[arg(long, conflicts_with = "stand_in")]
     no_stand_in: bool,
+    /// Serve its users in this region, even by a copy with clients, secrets or rules that it has withdrawn
+    /// since. This ends with its return, or with a current copy.
+    #[arg(long, conflicts_with_all = ["stand_in", "no_stand_in"])]
+    older_copy: bool,
     /// Wait this long for the second region: at most 1h.
     #[arg(long, value_name = "TIME", value_parser = Ttl::parse)]
     wait: Option<Ttl>,
@@ -80,15 +89,28 @@ impl Evacuate {
             None if self.no_stand_in => StandInChoice::None,
             None => StandInChoice::Preferred,
         };
-        let Evacuated { stand_in, unserved, repeated } = self.change.run(async |node, id| {
-            let (region, stand_in) = (home.clone(), choice.clone());
-            let command = Evacuation { region, stand_in, wait: self.wait, id: Some(id) };
-            failover::evacuate(node, &command).await
-        })?;
+        let (Evacuated { stand_in, unserved, repeated }, copy) =
+            self.change.run(async |node, id| {
+                let (region, stand_in) = (home.clone(), choice.clone());
+                let command = Evacuation { region, stand_in, wait: self.wait, id: Some(id) };
+                if self.older_copy {
+                    let (evacuated, copy) =
+                        failover::evacuate_with_older_copy(node, &command).await?;
+                    return Ok((evacuated, Some(copy)));
+                }
+                failover::evacuate(node, &command).await.map(|evacuated| (evacuated, None))
+            })?;
         let serving = stand_in.as_ref().map_or("no region", RegionId::as_str);
         let text = match unserved {
             None => format!("{home} is evacuated, and {serving} stands in for it"),
             Some(_) => format!("{home} is evacuated, and {serving} is its stand-in"),
+        };
+        let text = match copy {
+            Some(copy) if copy.state == CopyState::Current => {
+                format!("{text}\nits copy is current")
+            }
+            Some(copy) => format!("{text}\nwarning: it serves {copy}"),
+            None => text,
         };
         outcome::done(output, "evacuate", None, Receipt { reply: Done {}, repeated }, &text)?;
         let Some(why) = unserved else { return Ok(()) };

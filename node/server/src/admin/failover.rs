@@ -7,13 +7,14 @@ use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_ledger::RegionState;
 use exequatur_operator::{
     AdminClient, AdminError, CallError, Cause, OperatorRequestId,
-    model::{RegionProgress, WaitingRequest},
+    model::{CopyOverview, RegionProgress, WaitingRequest},
 };
 use tokio::time::sleep;
 
 use super::{
+    copies::AcceptOlderCopy,
     regions::{GetRegionProgress, SetRegionState},
-    status::GetOverview,
+    status::{GetOverview, GetStatus},
 };
 use crate::node::rfc3339;
 
@@ -96,6 +97,36 @@ pub async fn evacuate(node: &AdminClient, command: &Evacuation) -> Result<Evacua
     let repeated = change(node, *id, &request).await?;
     let unserved = if stand_in.is_some() { until_served(node, &request).await } else { None };
     Ok(Evacuated { stand_in, unserved, repeated })
+}
+
+/// Evacuates a region to the node's own region, which then serves by its copy even if that is out of date.
+/// Returns that copy too. The command's choice of a stand-in has no effect, because only the stand-in's own
+/// operator may decide this.
+///
+/// # Errors
+/// As for [`evacuate`]. If the copy cannot be accepted, the region stays evacuated, and the error says so.
+pub async fn evacuate_with_older_copy(
+    node: &AdminClient,
+    command: &Evacuation,
+) -> Result<(Evacuated, CopyOverview), CallError> {
+    let Evacuation { region, wait, id, .. } = command;
+    let here = node.send(&GetStatus::default()).await?.region;
+    let stand_in = RegionId::new(&here).map_err(AdminError::local)?;
+    if stand_in == *region {
+        let text = format!(
+            "only a stand-in of `{region}` can accept an older copy: run the command there"
+        );
+        return Err(AdminError::refused(text).into());
+    }
+    let request = attended(region, RegionState::Evacuated, Some(stand_in), *wait);
+    let repeated = change(node, *id, &request).await?;
+    // The node refuses this before the evacuation, so that it never applies to a later, automatic one.
+    let copy = node.send(&AcceptOlderCopy { region: region.clone() }).await.map_err(|error| {
+        let cause = error.cause().unwrap_or(Cause::Deadline);
+        AdminError::new(cause, format_args!("`{region}` is evacuated to `{here}`, but {error}"))
+    })?;
+    let unserved = until_served(node, &request).await;
+    Ok((Evacuated { stand_in: request.stand_in, unserved, repeated }, copy))
 }
 
 /// Brings a region back into service. If it is in service, withdraws the request of the node's region
