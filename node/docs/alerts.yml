@@ -46,6 +46,20 @@ groups:
 
   - name: exequatur
     rules:
+      # A drill excuses what it causes, and only until its region must be back: see drills.md.
+      - record: exequatur:drill:in_time
+        expr: exequatur_drill_seconds_left{drill!="leader_loss"} > -90 or exequatur_drill_seconds_left > 0
+      # The node's own region is silent, so the node hears no other region and no leader.
+      - record: exequatur:drill:silent_here
+        expr: exequatur:drill:in_time{drill="silent_region_loss", other_region=""}
+
+      - alert: ExequaturDrillOverdue
+        expr: exequatur_drill_seconds_left <= -90
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} sees no return from the drill {{ $labels.drill }}"
+          runbook: drills.md#a-drill-is-overdue
+
       - alert: ExequaturDown
         expr: up{job="exequatur"} == 0
         for: 2m
@@ -59,7 +73,10 @@ groups:
           runbook: operations.md#a-node-does-not-answer
 
       - alert: ExequaturRegionSilent
-        expr: exequatur_region_silent_seconds > 0
+        expr: >-
+          exequatur_region_silent_seconds > 0
+          unless on (instance, other_region) exequatur:drill:in_time{drill=~"leader_loss|silent_region_loss"}
+          unless on (instance) exequatur:drill:silent_here
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -67,7 +84,9 @@ groups:
           runbook: operations.md#a-region-is-silent
 
       - alert: ExequaturNotReady
-        expr: exequatur_condition_ready == 0
+        expr: >-
+          exequatur_condition_ready == 0
+          unless (exequatur_condition_ready{condition="revocation_view"} and on (instance) exequatur:drill:silent_here)
         for: 2m
         labels: { severity: critical }
         annotations:
@@ -75,7 +94,12 @@ groups:
           runbook: operations.md#a-condition-is-not-met
 
       - alert: ExequaturDegraded
-        expr: exequatur_condition_degraded == 1
+        expr: >-
+          exequatur_condition_degraded == 1
+          unless (exequatur_condition_degraded{condition="stand_ins"} and on (instance) exequatur:drill:in_time{drill!="leader_loss"})
+          unless (exequatur_condition_degraded{condition="issuance"} and on (instance) exequatur:drill:in_time{drill!="leader_loss", other_region=""})
+          unless (exequatur_condition_degraded{condition=~"consensus|regions"} and on (instance) exequatur:drill:in_time{drill="silent_region_loss"})
+          unless (exequatur_condition_degraded{condition="revocation_view"} and on (instance) exequatur:drill:silent_here)
         for: 15m
         labels: { severity: warning }
         annotations:
@@ -186,7 +210,7 @@ groups:
           runbook: operations.md#a-certificate-expires
 
       - alert: ExequaturViewStale
-        expr: exequatur_view_state{state=~"local|stale"} == 1
+        expr: exequatur_view_state{state=~"local|stale"} == 1 unless on (instance) exequatur:drill:silent_here
         for: 1m
         labels: { severity: critical }
         annotations:

@@ -9,6 +9,7 @@ tests:
     input_series:
       - { series: 'up{job="exequatur", instance="eu1"}', values: "0x30" }
       - { series: 'exequatur_region_silent_seconds{instance="eu1", other_region="us-east"}', values: "0+60x30" }
+      - { series: 'exequatur_drill_seconds_left{instance="eu1", drill="region_loss"}', values: "60-60x30" }
       - { series: 'exequatur_condition_ready{instance="eu1", condition="key_store"}', values: "0x30" }
       - { series: 'exequatur_condition_degraded{instance="eu1", condition="audit_loss"}', values: "1x30" }
       - { series: 'exequatur_requests_total{instance="eu1", endpoint="token", outcome="signing_unavailable"}', values: "0+7x30" }
@@ -33,6 +34,7 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 30m
         exp_samples:
+          - { labels: '{alertname="ExequaturDrillOverdue"}', value: 1 }
           - { labels: '{alertname="ExequaturDown"}', value: 1 }
           - { labels: '{alertname="ExequaturRegionSilent"}', value: 1 }
           - { labels: '{alertname="ExequaturNotReady"}', value: 1 }

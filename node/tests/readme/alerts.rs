@@ -15,6 +15,8 @@ use super::harness::{process::run_to_end, repository::root};
 const RULES: &str = "node/docs/alerts.yml";
 /// Makes each alert fire with a node on which everything fails.
 const TESTS: &str = "node/tests/alerts/alerts_test.yml";
+/// Shows that drills make none fire, and hide no other fault.
+const OF_DRILLS: &str = "node/tests/alerts/drills_test.yml";
 /// Makes each alert fire with running nodes.
 const DRILL: &str = "node/tests/cluster/long/alerts/mod.rs";
 /// The labels that Prometheus adds to each series.
@@ -63,6 +65,7 @@ fn series() -> BTreeMap<String, BTreeSet<String>> {
     metrics.audit_stream("soc").lag_records.set(1);
     metrics.regions.set_silence("us-east", 0);
     metrics.regions.set_machine("eu-2", "178fa89a13ccd1a7");
+    metrics.drills.show([("region_loss", Some("us-east".to_owned()), 60)]);
     let text = metrics.text().unwrap();
     let mut known = BTreeMap::<String, BTreeSet<String>>::new();
     for (name, labels) in text.lines().filter(|line| !line.starts_with('#')).map(named) {
@@ -107,6 +110,7 @@ fn each_alert_fires_when_it_should_and_none_for_a_healthy_node() {
     };
     promtool(["check", "rules", RULES]);
     promtool(["test", "rules", TESTS]);
+    promtool(["test", "rules", OF_DRILLS]);
     // The tests compare all alerts that fire with a list. It must contain each alert.
     let [rules, tests] = [RULES, TESTS].map(|file| fs::read_to_string(root().join(file)).unwrap());
     for Alert { name, .. } in alerts(&rules) {
@@ -117,7 +121,8 @@ fn each_alert_fires_when_it_should_and_none_for_a_healthy_node() {
 /// The tests of the alerts would pass with series that no node has.
 #[test]
 fn the_alerts_are_tested_with_series_of_a_node() {
-    let tests = fs::read_to_string(root().join(TESTS)).unwrap();
+    let tests =
+        [TESTS, OF_DRILLS].map(|file| fs::read_to_string(root().join(file)).unwrap()).concat();
     let known = series();
     let tested = tests.split("series: '").skip(1).filter_map(|rest| rest.split('\'').next());
     let tested: Vec<_> = tested.map(named).collect();

@@ -1,7 +1,7 @@
 //! The drill of `node/docs/alerts.yml`: one fault after the other damages a federation, until each
 //! alert has fired from the metrics of its nodes.
 
-mod prometheus;
+pub(super) mod prometheus;
 
 use std::{fs, net::TcpStream, process::Command, time::Duration};
 
@@ -72,6 +72,9 @@ fn each_alert_fires_for_a_fault_of_running_nodes() {
         }
         drill.read().fires(&before, ".+", &[])
     });
+    drill.step(&["ExequaturDrillOverdue"], Drill::lose_leader_for_longer_than_its_drill);
+    drill.start_node(FORGETFUL);
+    drill.lab().settle();
     drill.step(&["ExequaturHandlerPanicked"], Drill::cause_internal_fault);
     drill.step(&["ExequaturConnectionsRefused"], Drill::use_up_connections);
     let locked = [
@@ -178,6 +181,15 @@ impl Drill {
     fn catch_up(&mut self, node: usize) {
         let applied = self.lab().status_when(HOME, "a status", |_| true).applied;
         self.lab().status_when(node, "the last entry", |status| status.applied >= applied);
+    }
+
+    fn lose_leader_for_longer_than_its_drill(&mut self) {
+        wait_until("room for the drill", || {
+            self.lab().hand_over(FORGETFUL);
+            let start = ["drill", "start", "leader-loss", "--for", "5s"];
+            self.lab().sites[FORGETFUL].exequatur(&start).code == Some(0)
+        });
+        self.lab().kill(FORGETFUL);
     }
 
     fn cause_internal_fault(&mut self) {

@@ -20,12 +20,12 @@ const GROWTH: [(&str, f64); 4] = [
 ];
 
 /// The values of all nodes at one time, by metric and labels.
-pub(super) struct MetricsSample(BTreeMap<(String, String), f64>);
+pub(crate) struct MetricsSample(BTreeMap<(String, String), f64>);
 
 impl MetricsSample {
     /// Collects the metrics that the rules name, and adds `up`, `job` and `instance` as Prometheus
     /// does.
-    pub(super) fn scrape(targets: &[Addresses]) -> Self {
+    pub(crate) fn scrape(targets: &[Addresses]) -> Self {
         let rules = fs::read_to_string(root().join(RULES)).unwrap();
         let now = Duration::from_secs(wall_seconds()).as_secs_f64();
         let mut values = BTreeMap::new();
@@ -51,14 +51,14 @@ impl MetricsSample {
     }
 
     /// Returns the highest value of a metric, or zero.
-    pub(super) fn highest(&self, metric: &str) -> f64 {
+    pub(crate) fn highest(&self, metric: &str) -> f64 {
         let series = self.0.iter().filter(|((name, _), _)| name == metric);
         series.map(|(_, value)| *value).fold(0.0, f64::max)
     }
 
     /// Checks that, of the alerts whose names match the pattern `among`, exactly `expected` fire
     /// after half an hour. The error is the output of `promtool`.
-    pub(super) fn fires(
+    pub(crate) fn fires(
         &self,
         before: &Self,
         among: &str,
@@ -98,9 +98,12 @@ tests:
             let change = (value - before.0.get(series).copied().unwrap_or_default()).max(0.0);
             let growth = GROWTH.iter().find(|(ending, _)| name.ends_with(ending));
             let step = growth.map_or(0.0, |(_, times)| change * times);
+            // A drill that has passed its end stays there.
+            let is_late = name == "exequatur_drill_seconds_left" && *value < 0.0;
+            let step = if is_late { "-60".to_owned() } else { format!("+{step}") };
             writeln!(
                 text,
-                "      - {{ series: '{name}{{{labels}}}', values: '{value}+{step}x30' }}"
+                "      - {{ series: '{name}{{{labels}}}', values: '{value}{step}x30' }}"
             )
             .unwrap();
         }
