@@ -390,12 +390,7 @@ mod long {
         assert!(own["tokens"].as_u64() > Some(0), "{own}");
         check_evidence(world, &folder, &report);
 
-        // The criteria in seconds depend on the speed of the machine.
-        let mut criteria = report["criteria"].as_array().unwrap().iter();
-        let mut failed = criteria.clone().filter(|it| it["ok"] != true);
-        assert!(failed.all(|it| it["name"].as_str().unwrap().ends_with("_s")), "{report:#}");
-        let verdict = if criteria.all(|it| it["ok"] == true) { "pass" } else { "fail" };
-        assert_eq!(report["verdict"], verdict, "{report:#}");
+        assert_eq!(report["verdict"], "pass", "{report:#}");
         assert_eq!(report["live"]["ended_because"], "stopped", "{report:#}");
 
         let began = report["live"]["began_at"].as_f64().unwrap();
@@ -411,9 +406,10 @@ mod long {
             .unwrap();
         let said = wait_for("the next signature", || {
             let said = drill(&confirm);
-            (!said.err.contains("signs at most one report in")).then(|| said.done())
+            (!said.err.contains("signs at most one report in")).then_some(said)
         });
-        assert!(said.starts_with("region-loss: fail\nthe drill began at 2"), "{said}");
+        assert!(said.out.starts_with("region-loss: fail\nthe drill began at 2"), "{said:?}");
+        assert!(said.refused(4).contains("its verdict is `fail`"));
         let report = std::fs::read(folder.join("confirmed/report.json")).unwrap();
         let report: Value = serde_json::from_slice(&report).unwrap();
         assert_eq!(report["live"]["clients"][0]["observed_s"], 45.0, "{report:#}");

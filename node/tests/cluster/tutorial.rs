@@ -233,10 +233,7 @@ impl Tutorial {
         let printed = retry(&line, || {
             let Output { code, out, err } = self.run(&line);
             let printed = out + &err;
-            // The verdict depends on the speed of the machine.
-            let shown = shown.iter().map(|it| it.replace("region-loss: pass", "region-loss: …"));
-            let missing =
-                shown.into_iter().find(|it| !printed.lines().any(|line| matches(it, line)));
+            let missing = shown.iter().find(|it| !printed.lines().any(|line| matches(it, line)));
             runs += 1;
             if code == Some(0) && missing.is_none() {
                 return Ok(printed);
@@ -283,7 +280,7 @@ fn tutorial_leads_to_a_drill_in_few_steps() {
     // After a pause of the machine, a node first has to learn what was revoked meanwhile.
     assert!(failures.iter().all(|it| it.contains("view_stale")), "{failures:?}");
     let report = tutorial.run_drill();
-    assert_ne!(report["verdict"], "invalid", "{report:#}");
+    assert_eq!(report["verdict"], "pass", "{report:#}");
 
     let effort = &tutorial.effort;
     assert!(

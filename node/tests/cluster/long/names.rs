@@ -8,6 +8,7 @@ use super::super::{
     revocation::World,
     stand_in,
 };
+use super::drills::{passed, signed_report};
 use crate::harness::postgres::database;
 
 fn name(lab: &Lab, machine: usize, name: &str) {
@@ -149,16 +150,6 @@ fn a_machine_and_its_replacement_with_the_same_name_stay_apart() {
     world.lab.finish();
 }
 
-fn signed_report(world: &World, machine: usize) -> Value {
-    let folder = world.lab.sites[machine].path("drill");
-    let report = ["drill", "report", "--out", &folder.display().to_string()];
-    retry("the report", || {
-        let said = run(world, machine, &report);
-        if said.out.contains("signed by") { Ok(()) } else { Err(said) }
-    });
-    serde_json::from_slice(&std::fs::read(folder.join("report.json")).unwrap()).unwrap()
-}
-
 /// Returns each machine of a report with the token requests that it has refused, and its gap.
 fn refusals(report: &Value) -> Value {
     let machines = report["live"]["machines"].as_array().unwrap().iter();
@@ -199,12 +190,12 @@ fn every_machine_shows_a_drill_and_its_report_counts_all_of_them() {
     page_with(&mut world, third, &["<code>region_loss</code> runs in eu-central", ", on eu-2;"]);
     assert!(run(&world, first, &["drill", "stop"]).refused(3).contains("runs on eu-2"));
     run(&world, second, &["drill", "stop"]).done();
-    let report = signed_report(&world, second);
+    let report = signed_report(&world.lab.sites[second]);
     let expected = json!([["eu-1", 4, null], ["eu-2", 2, null], ["eu-3", 3, null]]);
     assert_eq!(refusals(&report), expected, "{report:#}");
     assert_eq!(report["availability"][0]["failed"], 9, "{report:#}");
     assert_eq!(report["live"]["clients"][0]["client"], CLIENT, "{report:#}");
-    assert_ne!(report["verdict"], "invalid", "{report:#}");
+    assert_eq!(report["verdict"], "pass", "{report:#}");
     wait_until("the machine with the report", || {
         run(&world, third, &["drill", "report"]).err.contains("ran on eu-2")
     });
@@ -217,7 +208,7 @@ fn every_machine_shows_a_drill_and_its_report_counts_all_of_them() {
     be_refused(&world, first, 1);
     world.exchange(second, "ada");
     run(&world, first, &["drill", "stop"]).done();
-    let report = signed_report(&world, first);
+    let report = signed_report(&world.lab.sites[first]);
     let expected = json!([["eu-1", 1, null], ["eu-2", 0, null], ["eu-3", 0, "silent"]]);
     assert_eq!(refusals(&report), expected, "{report:#}");
     assert_eq!(report["verdict"], "invalid", "{report:#}");
@@ -251,16 +242,22 @@ fn the_report_of_a_lone_region_needs_no_signature() {
     let url = database("names_lone_report");
     let mut world = World::single_region(&url);
     world.lab.grow(&url, 3, |lab, machine| name(lab, machine, &format!("eu-{machine}")));
-    world.lab.hand_over(0);
-    wait_until("room for the drill", || {
-        run(&world, 0, &["drill", "start", "leader-loss", "--for", "5s"]).code == Some(0)
-    });
     let folder = world.lab.sites[0].path("drill");
-    let said = retry("the report", || {
-        let said = run(&world, 0, &["drill", "report", "--out", &folder.display().to_string()]);
-        if said.code == Some(0) { Ok(said.out) } else { Err(said) }
+    passed(|| {
+        world.lab.hand_over(0);
+        wait_until("room for the drill", || {
+            run(&world, 0, &["drill", "start", "leader-loss", "--for", "5s"]).code == Some(0)
+        });
+        let said = retry("the report", || {
+            let said = run(&world, 0, &["drill", "report", "--out", &folder.display().to_string()]);
+            if matches!(said.code, Some(0 | 4)) { Ok(said.out) } else { Err(said) }
+        });
+        assert!(
+            said.ends_with("not signed, because the federation has no other region\n"),
+            "{said}"
+        );
+        serde_json::from_slice(&std::fs::read(folder.join("report.json")).unwrap()).unwrap()
     });
-    assert!(said.ends_with("not signed, because the federation has no other region\n"), "{said}");
     assert!(folder.join("report.json").exists() && !folder.join("report.jwt").exists());
 }
 

@@ -7,7 +7,13 @@ use exequatur_testkit::pages::Pages;
 use serde_json::Value;
 
 use super::{
-    super::super::{lab::wait_for, stand_in::prepare},
+    super::{
+        super::{
+            lab::{Lab, wait_for},
+            stand_in::prepare,
+        },
+        drills::{passed, signed_report, silent},
+    },
     CLIENT, Gateway, HOME, Page, Plan, Process, REGIONS, Region, SECRET, World, start_service,
     wait_until,
 };
@@ -22,6 +28,10 @@ struct Scene {
 
 impl Scene {
     fn new() -> Self {
+        Self::with(prepare)
+    }
+
+    fn with(prepare: fn(&Lab)) -> Self {
         let world = World::form_with(Plan::TLS, prepare);
         world.wait_for_status("us-east is ready to stand in");
         Self { world, service: start_service() }
@@ -45,25 +55,33 @@ impl Scene {
     }
 
     /// Runs a drill that calls the service through a gateway until it has printed `until`, and
-    /// returns its report.
-    fn drill(&self, gateway: &Gateway, until: &str) -> Value {
+    /// `meanwhile` has returned. Returns its report.
+    fn drill(
+        &self,
+        gateway: &Gateway,
+        options: &[&str],
+        until: &str,
+        meanwhile: impl FnOnce(),
+    ) -> Value {
         let (site, url) =
             (&self.world.lab.sites[HOME], format!("http://{}/orders?x=1", gateway.address));
         // A refused drill has no effect.
         wait_until("room for the drill", || {
-            site.exequatur(&[&start(&url)[..], &["--dry-run"]].concat()).code == Some(0)
+            site.exequatur(&[&start(&url)[..], options, &["--dry-run"]].concat()).code == Some(0)
         });
-        let log = site.path(&format!("probe-{}.log", gateway.address.port()));
+        let log = site.path("probe.log");
+        fs::write(&log, "").unwrap();
         let lines = fs::File::options().create(true).append(true).open(&log).unwrap();
-        let mut probe = Process::spawn(site.command(&start(&url)).stdout(lines), &log);
+        let mut probe =
+            Process::spawn(site.command(&[&start(&url)[..], options].concat()).stdout(lines), &log);
         probe.wait_for_line(until);
-        site.exequatur(&["drill", "stop"]).done();
-        assert!(probe.ended().success(), "{}", probe.log());
-        let report = ["drill", "report", "--out", "report"];
-        wait_until("a signed report", || site.exequatur(&report).code == Some(0));
-        let files = ["audit", "verify", "report/report.jwt", "--file", "report/report.json"];
-        assert!(site.exequatur(&files).done().starts_with("signed by us-east"));
-        serde_json::from_slice(&fs::read(site.path("report/report.json")).unwrap()).unwrap()
+        meanwhile();
+        let stopped = site.exequatur(&["drill", "stop"]);
+        let code = probe.ended().code();
+        let report = signed_report(site);
+        assert!(stopped.code == Some(0) || report["verdict"] == "aborted", "{stopped:?}");
+        assert_eq!(code, Some(if report["verdict"] == "pass" { 0 } else { 4 }), "{}", probe.log());
+        report
     }
 
     fn write_secret(&self, secret: &str) {
@@ -159,17 +177,37 @@ fn require_failover_of(names: &[&'static str]) {
 }
 
 #[test]
-fn a_drill_fails_unless_the_gateway_follows() {
-    let scene = Scene::new();
+fn a_drill_passes_only_if_the_gateway_follows() {
+    let scene = Scene::with(silent::with_failover);
     scene.write_secret(SECRET);
-    let followed =
-        scene.drill(&scene.gateway("nginx", Some(STAND_IN)), "accepts a token of us-east");
-    // The other criteria depend on the speed of the machine.
-    assert!(holds(&followed, "api_calls_by_stand_in"), "{followed:#}");
-    assert!(followed["live"]["gateways"][0]["allowed"].as_u64() > Some(0), "{followed:#}");
+    silent::wait_for_automatic_failover(&scene.world);
+    let (nginx, lab) = (scene.gateway("nginx", Some(STAND_IN)), &scene.world.lab);
+    // nginx asks the region first, so the region refuses each of these requests.
+    let call_often = || {
+        let token = scene.token(STAND_IN);
+        (0..100).for_each(|_| drop(nginx.serves(&token, &scene.service)));
+    };
+    let accepted = "accepts a token of us-east";
+    let mut changes = 0;
+    let with_change = passed(|| {
+        scene.drill(&nginx, &[], accepted, || {
+            changes += 1;
+            let resource = format!("[[resource]]\nid = \"https://api.example/{changes}\"\n");
+            lab.edit(HOME, |text| format!("{text}\n{resource}"));
+            lab.sites[HOME].exequatur(&["apply", "--yes"]).done();
+            call_often();
+        })
+    });
+    let in_silence = passed(|| scene.drill(&nginx, &["--silent"], accepted, call_often));
+    for report in [with_change, in_silence] {
+        assert!(holds(&report, "api_calls_by_stand_in") && holds(&report, "gateway_requests_lost"));
+        let gateway = &report["live"]["gateways"][0];
+        assert!(gateway["refused_at_home"].as_u64() >= Some(100), "{report:#}");
+        assert!(gateway["allowed"].as_u64() >= Some(100), "{report:#}");
+    }
 
-    let stayed =
-        scene.drill(&scene.gateway("nginx", None), "503 Service Unavailable to a token of us-east");
+    let refused = "503 Service Unavailable to a token of us-east";
+    let stayed = scene.drill(&scene.gateway("nginx", None), &[], refused, || ());
     assert_eq!(stayed["verdict"], "fail", "{stayed:#}");
     assert!(!holds(&stayed, "api_calls_by_stand_in") && !holds(&stayed, "gateway_requests_lost"));
     scene.world.lab.finish();

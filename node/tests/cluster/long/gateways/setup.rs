@@ -68,7 +68,7 @@ fn service_is_served_in_the_drill_and_after_a_loss() {
     let successes: Vec<_> = client.stop().into_iter().flatten().chain([now()]).collect();
     let after_loss = outage(start, &successes);
 
-    assert_ne!(report["verdict"], "invalid", "{report:#}");
+    assert_eq!(report["verdict"], "pass", "{report:#}");
     let mut figures = json!(tutorial.effort);
     figures["verdict"] = report["verdict"].clone();
     figures["drill_outage_s"] = json!(in_drill);
