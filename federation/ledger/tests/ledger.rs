@@ -22,6 +22,7 @@ mod ledger {
     mod required_proposals;
 
     mod keys;
+    mod loss;
     mod members;
 
     mod properties;

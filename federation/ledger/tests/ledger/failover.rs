@@ -1,10 +1,9 @@
-//! Tests the proposals that nodes make by themselves when a region leaves service and returns.
+//! Tests the proposals that nodes make by themselves when a region returns from a drill.
 
 use std::time::Duration;
 
 use exequatur_ledger::{
-    Command, DRILL_MAX, DRILL_SILENCE_MAX, DrillWitness, LOST_AFTER, Outcome, RegionState,
-    ReturnDelay, Tick,
+    Command, DRILL_MAX, DRILL_SILENCE_MAX, DrillWitness, Outcome, RegionState, ReturnDelay, Tick,
 };
 
 use super::{
@@ -26,64 +25,6 @@ fn pass(world: &mut World, seconds: u64, regions: &[u16]) {
 
 fn return_to_service(number: u16) -> Command {
     set(number, RegionState::Active, None)
-}
-
-#[test]
-fn other_regions_confirm_the_loss_of_a_silent_region() {
-    let mut world = World::new(3, 1);
-    world.pass(30, 3);
-    let lost = set(1, RegionState::Evacuated, Some(2));
-    assert_eq!(due(&world, 3, ReturnDelay::None), [], "no region has asked");
-    assert_eq!(world.propose(2, lost.clone()), Outcome::Pending);
-    pass(&mut world, u64::from(LOST_AFTER.seconds()) - 1, &[2, 3]);
-    assert_eq!(due(&world, 3, ReturnDelay::None), [], "region 1 may have missed one report");
-    pass(&mut world, 1, &[2, 3]);
-    assert_eq!(due(&world, 2, ReturnDelay::None), [], "it has asked, and cannot confirm itself");
-    assert_eq!(due(&world, 3, ReturnDelay::None), std::slice::from_ref(&lost));
-    assert_eq!(world.propose(3, lost), Outcome::Applied);
-    assert_eq!(due(&world, 3, ReturnDelay::None), []);
-}
-
-#[test]
-fn a_node_that_was_cut_off_confirms_no_loss() {
-    let mut world = World::new(3, 1);
-    world.pass(30, 3);
-    let lost = set(1, RegionState::Evacuated, Some(2));
-    assert_eq!(world.propose(2, lost.clone()), Outcome::Pending);
-    world.now += 25;
-    assert_eq!(due(&world, 3, ReturnDelay::None), [], "its ledger has no report of any region");
-    pass(&mut world, 0, &[2]);
-    assert_eq!(due(&world, 3, ReturnDelay::None), [lost]);
-}
-
-#[test]
-fn a_region_accepts_its_return_when_another_one_asks() {
-    let mut world = World::new(3, 1);
-    world.pass(30, 3);
-    for number in [2, 3] {
-        world.propose(number, set(1, RegionState::Evacuated, Some(2)));
-    }
-    assert!([1, 2, 3].iter().all(|number| due(&world, *number, ReturnDelay::None).is_empty()));
-    assert_eq!(world.propose(2, return_to_service(1)), Outcome::Pending);
-    assert_eq!(due(&world, 3, ReturnDelay::None), [], "the region itself must agree");
-    assert_eq!(due(&world, 1, ReturnDelay::None), [return_to_service(1)]);
-    assert_eq!(world.propose(1, return_to_service(1)), Outcome::Applied);
-    assert!(world.ledger.is_active(region(1)));
-}
-
-#[test]
-fn evacuation_without_stand_in_needs_both_regions() {
-    let mut world = World::new(3, 1);
-    world.pass(30, 3);
-    world.propose(2, set(1, RegionState::Evacuated, None));
-    pass(&mut world, 60, &[2, 3]);
-    assert_eq!(due(&world, 3, ReturnDelay::None), []);
-    for state in [RegionState::Draining, RegionState::Evacuated] {
-        assert_eq!(world.propose(1, set(1, state, None)), Outcome::Applied);
-        assert_eq!(due(&world, 2, ReturnDelay::None), [], "{state:?} is no drill");
-    }
-    assert_eq!(world.propose(2, return_to_service(1)), Outcome::Pending);
-    assert_eq!(due(&world, 1, ReturnDelay::None), []);
 }
 
 #[test]
