@@ -66,7 +66,7 @@ pub(crate) const ROLES: &str =
 pub(crate) const SLOW: &str = "waits-at-the-gate";
 
 const LEDGER: LedgerId = LedgerId { cluster: FixedBytes([0xc1; 16]), epoch: 0 };
-const SITES: [(&str, &str); 2] = [("eu-central", "EU"), ("us-east", "US")];
+const SITES: [(&str, &str); 3] = [("eu-central", "EU"), ("us-east", "US"), ("ap-south", "IN")];
 
 /// Returns the table of a further service.
 pub(crate) fn service(name: &str) -> String {
@@ -195,7 +195,7 @@ pub(crate) struct Node {
 
 struct Compiled(Arc<LoadedConfig>, Arc<RegionPolicy>);
 
-fn node_id(region: RegionNumber, place: usize) -> NodeId {
+pub(crate) fn node_id(region: RegionNumber, place: usize) -> NodeId {
     NodeId::new((u64::from(region.number()) << 16) + place as u64).unwrap()
 }
 
@@ -205,20 +205,22 @@ impl Region {
         Box::pin(Self::found(level, false)).await
     }
 
-    /// Founds both regions with one ledger. The second one is the declared stand-in of the first.
-    pub(crate) async fn with_stand_in(level: u16) -> [Arc<Self>; 2] {
-        let [home, stand_in] = Box::pin(Self::found(level, true)).await;
-        let ticket =
-            ticket(stand_in.identity.as_ref(), &home.document, stand_in.number, level).await;
-        assert_eq!(stand_in.propose(Command::Join(Join { ticket })).await, Outcome::Applied);
-        [home, stand_in]
+    /// Founds two or three regions with one ledger. The second is the declared stand-in of the first.
+    pub(crate) async fn with_stand_in<const N: usize>(level: u16) -> [Arc<Self>; N] {
+        let regions = Box::pin(Self::found(level, true)).await;
+        for region in regions.iter().skip(1) {
+            let ticket =
+                ticket(region.identity.as_ref(), &region.document, region.number, level).await;
+            assert_eq!(region.propose(Command::Join(Join { ticket })).await, Outcome::Applied);
+        }
+        regions
     }
 
-    async fn found(level: u16, has_stand_in: bool) -> [Arc<Self>; 2] {
+    async fn found<const N: usize>(level: u16, has_stand_in: bool) -> [Arc<Self>; N] {
         let seams = Seams::system();
         let mut document: Option<FederationDocument> = None;
         let mut sites = Vec::new();
-        for (number, (name, jurisdiction)) in (1..).zip(SITES) {
+        for (number, (name, jurisdiction)) in (1..).zip(SITES).take(N) {
             let directory = tempfile::tempdir().unwrap();
             let config = SoftwareConfig {
                 region: RegionId::new(name).unwrap(),
@@ -236,6 +238,10 @@ impl Region {
             let mut description = alone.description;
             description.number = RegionNumber::new(number).unwrap();
             description.identity = IdentityKey::from_public(identity.public_key());
+            if has_stand_in && number == 1 {
+                // The file is compiled without the document, so it knows no other region yet.
+                description.roles.stand_ins = [RegionId::new("us-east").unwrap()].into();
+            }
             sites.push((
                 alone.policy.region.clone(),
                 description.number,
@@ -375,7 +381,7 @@ impl Region {
         Source::Files { content: RevisionContent { region: self.file(tables), files }, path: None }
     }
 
-    fn recorder(&self) -> Recorder {
+    pub(crate) fn recorder(&self) -> Recorder {
         let Seams { clock, entropy, .. } = &self.seams;
         Recorder::new(self.audit.clone(), Arc::clone(clock), Arc::clone(entropy), None)
     }
