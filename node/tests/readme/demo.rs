@@ -59,7 +59,8 @@ fn the_tour_has_70_lines_at_most_and_its_next_step_works() {
     let (text, next) = (story.join("\n"), lines.next().unwrap_or_else(|| panic!("{story:#?}")));
     assert!(story.len() + 2 <= 70, "{text}");
     let mut rest = text.as_str();
-    for part in ["see of one user", "refuses the", ", as at home", "login_revoked", "http://"] {
+    let parts = ["see of one user", "refuses the", "no command", ", as at home", "login_revoked"];
+    for part in parts.into_iter().chain(["http://"]) {
         rest = rest.split_once(part).unwrap_or_else(|| panic!("no `{part}` in\n{text}")).1;
     }
     let page = || HttpRequest::new("GET", "/").send(rest.trim().trim_end_matches('/')).body;

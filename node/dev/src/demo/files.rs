@@ -2,7 +2,10 @@
 //! its configuration, certificate and keys. The directory above contains the authority's
 //! certificate, the clients' credentials for `curl`, and the clients' keys.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use zeroize::Zeroizing;
 
@@ -20,6 +23,10 @@ use crate::{
 
 /// The certificate of the authority for all regions' endpoints.
 pub(crate) const AUTHORITY_FILE: &str = "ca.pem";
+
+/// The time after which the second region takes over from the first: the shortest that `plan` accepts
+/// without a warning.
+pub(crate) const FAILOVER_AFTER: Duration = Duration::from_secs(10);
 
 /// The paths and the issuer of one region.
 #[derive(Debug)]
@@ -43,7 +50,7 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) authority: Option<&'a Authority>,
     /// True if the keys are in SoftHSM.
     pub(crate) hsm: bool,
-    /// True if the second region can stand in for the first.
+    /// True if the second region stands in for the first, without an operator.
     pub(crate) stand_in: bool,
 }
 
@@ -75,6 +82,7 @@ pub(crate) fn write(tables: Tables<'_>, around: Surroundings<'_>) -> Result<Node
     file.tables = tables.to_toml();
     if around.stand_in && name == REGION {
         file.stand_ins = vec![SITES[1]];
+        file.failover_after = Some(FAILOVER_AFTER);
     } else if around.stand_in && name == OTHER_REGION {
         file.tables += &stand_in_table();
     }

@@ -4,7 +4,6 @@
 use std::{collections::BTreeSet, io, time::Duration};
 
 use exequatur_policy::residency::is_protocol_claim;
-use futures_util::future::try_join_all;
 use http::StatusCode;
 use serde_json::{Map, Value, json};
 
@@ -12,6 +11,7 @@ use super::{
     DemoError,
     configuration::{OTHER_REGION, REGION, SITES},
     federation::Regions,
+    files::FAILOVER_AFTER,
     journey::{Endpoints, JourneyContext, JourneyError, LEAVER},
     page::{Cell, Page, Tone, cut},
     program::Program,
@@ -20,10 +20,13 @@ use super::{
     requests::unverified_claims,
     story::{fact, text},
 };
-use crate::kit::{Node, REGION_FILE};
+use crate::kit::{Node, PATIENCE, REGION_FILE};
 
 /// Widths of a claim's name, and of its value in each of three tokens.
 const WIDTHS: [usize; 4] = [18, 23, 21, 21];
+
+/// The interval between two looks at the status.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 type Claims = Map<String, Value>;
 
@@ -65,8 +68,8 @@ impl JourneyContext<'_> {
         let logout = self.log_out(&endpoints).await?;
         let token = format!("{}/for/{REGION}/token", other.file.issuer);
         let there = Endpoints { token, ..endpoints };
-        let failover =
-            async { Ok(self.fail_over([other, third], &there, [&login, &ended]).await?) };
+        self.wait_until_protected(third).await;
+        let failover = async { Ok(self.fail_over(&there, [&login, &ended]).await?) };
         let (program, config) = (other.program.display(), other.path(REGION_FILE));
         Ok(Tour {
             claims: [border.global_claims, at_home, border.regional_claims],
@@ -81,16 +84,27 @@ impl JourneyContext<'_> {
         })
     }
 
+    /// Waits until a node's status says that the first region would fail over by itself. The regions have
+    /// only just approved that. If it never does, the loss of the region shows why.
+    async fn wait_until_protected(&self, node: &Node) {
+        let (program, started) = (Program(node.clone()), self.seams.clock.monotonic());
+        while self.seams.clock.monotonic().saturating_sub(started) < PATIENCE
+            && !program
+                .run(&["status"])
+                .await
+                .is_ok_and(|said| said.contains("automatically after"))
+        {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Waits until the stand-in serves the users of the region that has just been killed.
     async fn fail_over(
         &self,
-        survivors: [&Node; 2],
         at: &Endpoints,
         [login, ended]: [&str; 2],
     ) -> Result<StandIn, JourneyError> {
         let lost = self.seams.clock.monotonic();
-        let evacuate =
-            async |node: &Node| Program(node.clone()).run(&["region", "evacuate", REGION]).await;
-        try_join_all(survivors.map(evacuate)).await?;
         let ask = async || self.ask_for_token(at, login).await;
         ready_within(self.seams, ask, |it| it.status != StatusCode::SERVICE_UNAVAILABLE).await?;
         let token = self.exchange(at, login).await?.access_token;
@@ -116,7 +130,8 @@ impl Tour {
 
         let StandIn { took, claims, refusal } = &self.stand_in;
         page.heading(&format!("3  {REGION} is lost, and {OTHER_REGION} stands in"))?;
-        page.note(&format!("exequatur region evacuate {REGION}   (in both other regions)"))?;
+        let after = FAILOVER_AFTER.as_secs();
+        page.note(&format!("no command: its file has failover = {{ after = \"{after}s\" }}"))?;
         page.gap()?;
         let served = format!("gets a token {:.0} s after the loss", took.as_secs_f64());
         fact(page, "the first user", &served, Tone::Good)?;
