@@ -42,6 +42,7 @@ mod cluster {
         mod document;
         mod drills;
         mod evacuated;
+        mod failover;
         mod formed;
         mod gateways;
         mod growth;

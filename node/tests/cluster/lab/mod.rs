@@ -51,6 +51,8 @@ pub(crate) struct Plan {
     pub(crate) networks: bool,
     /// Whether nodes serve clients over TLS, with issuers that lead to them.
     pub(crate) tls: bool,
+    /// Whether the first region has its keys in SoftHSM.
+    pub(crate) hsm: bool,
     /// A node whose directory is a small file system of its own, and its size.
     pub(crate) small_disk: Option<(usize, &'static str)>,
 }
@@ -61,6 +63,7 @@ impl Plan {
         regions: FOUNDERS,
         networks: false,
         tls: false,
+        hsm: false,
         small_disk: None,
     };
     pub(crate) const PREVIOUS: Self = Self { program: Program::Previous, ..Self::PRODUCT };
@@ -225,7 +228,11 @@ impl Lab {
         if self.plan.tls {
             (file.tls, file.issuer) = (true, format!("https://{}", file.public));
         }
-        let mut site = Site::new(&self.directory.path().join(number.to_string()), file);
+        let directory = self.directory.path().join(number.to_string());
+        if self.plan.hsm && region == 0 {
+            file.slot = Some(require(kit::Slot::create(&directory, REGIONS[region].name)));
+        }
+        let mut site = Site::new(&directory, file);
         site.node.prefix = network.map(|network| network.prefix(number)).unwrap_or_default();
         if self.plan.program == Program::Previous {
             site.node.program = Self::previous_program();

@@ -19,7 +19,7 @@ fn evacuated_region_issues_nothing_until_two_regions_agree() {
     };
 
     let said = set(&world, OTHER, "evacuate").refused(4);
-    assert!(said.contains("another region asks for the same"), "{said}");
+    assert!(said.contains("a second region must ask for the same"), "{said}");
     assert_eq!(world.try_exchange(HOME, "ada", 60).status, 200, "one other region is not enough");
 
     let said = set(&world, HOME, "evacuate").done();
