@@ -14,7 +14,7 @@ use exequatur_cli::Cli;
 use exequatur_policy::config::{KeyDoc, keys};
 
 /// Guides to commands: the command, and the address of the guide from `node/docs`.
-const GUIDES: [(&str, &str); 21] = [
+const GUIDES: [(&str, &str); 22] = [
     ("exequatur apply", "changes.md#change-the-configuration"),
     ("exequatur plan", "changes.md#change-the-configuration"),
     ("exequatur config", "changes.md#change-the-configuration"),
@@ -32,7 +32,8 @@ const GUIDES: [(&str, &str); 21] = [
     ("exequatur config export resource", "resource-servers.md#how-clients-find-the-region"),
     ("exequatur revoke", "../../federation/docs/revocation.md#what-is-revoked-everywhere"),
     ("exequatur run", "one-region.md#one-region"),
-    ("exequatur region evacuate", "operations.md#a-region-that-stands-in-for-another"),
+    ("exequatur region evacuate", "failover.md#evacuate-a-region"),
+    ("exequatur region return", "failover.md#bring-a-region-back"),
     ("exequatur node copy-store", "one-region.md#grow"),
     ("exequatur-dev test-issuer", "test-issuer.md#a-test-issuer"),
     ("exequatur region transfers", "../../federation/docs/cross-border.md#across-borders"),
