@@ -17,7 +17,7 @@
 {{- if regexMatch `(?m)^[ \t]*keys[ \t]*[.=]` (regexSplit `(?m)^[ \t]*\[` .Values.rules 2 | first) }}
   {{- fail "`rules` sets `keys` before its first table: write a table [keys]" }}
 {{- end }}
-{{- if not (dig "region" "issuer" "" $rules | hasPrefix "https://") }}
+{{- if not (or (dig "region" "tiebreaker" false $rules) (dig "region" "issuer" "" $rules | hasPrefix "https://")) }}
   {{- fail "`region.issuer` in `rules` must be the https:// URL at which clients reach the Service" }}
 {{- end }}
 {{- if contains "PRIVATE KEY-----" (toJson .Values) }}
