@@ -63,6 +63,8 @@ pub(super) struct Tutorial {
     /// The commands in the background, by the directory in which they were started. They end before
     /// their files go.
     pub(super) jobs: BTreeMap<PathBuf, Process>,
+    /// The keys of `jobs` in the order of their start, by which a shell numbers them.
+    started: Vec<PathBuf>,
     pub(super) effort: Effort,
     pub(super) host: Ipv4Addr,
     page: String,
@@ -127,6 +129,7 @@ impl Tutorial {
         let (host, page) = (loopback_host(0), root().join("node/docs/tutorial.md"));
         let mut tutorial = Self {
             jobs: BTreeMap::new(),
+            started: Vec::new(),
             effort: Effort::default(),
             host,
             page: fs::read_to_string(page).unwrap().replace("127.0.0.1", &host.to_string()),
@@ -146,7 +149,7 @@ impl Tutorial {
         (tutorial, failures)
     }
 
-    /// Follows the rest of the page, and returns the report.
+    /// Follows the page through the drill, and returns the report.
     pub(super) fn run_drill(&mut self) -> Value {
         self.follow("Run a drill");
         for (directory, job) in &mut self.jobs {
@@ -216,8 +219,14 @@ impl Tutorial {
         let (line, is_counted) = (self.complete(line), line.starts_with("exequatur "));
         self.effort.commands += usize::from(is_counted);
         self.effort.copied_files += usize::from(line.starts_with("cp "));
+        if let Some(number) = line.strip_prefix("kill -KILL %") {
+            let directory = &self.started[number.parse::<usize>().unwrap() - 1];
+            drop(self.jobs.remove(directory).unwrap());
+            return;
+        }
         if let Some(line) = line.strip_suffix(" &") {
             let directory = PathBuf::from(self.run("pwd").out.trim());
+            self.started.push(directory.clone());
             let job = Process::start(
                 &mut self.shell(&format!("exec {line}")),
                 &directory.join("node.log"),
@@ -284,8 +293,21 @@ fn tutorial_leads_to_a_drill_in_few_steps() {
 
     let effort = &tutorial.effort;
     assert!(
-        effort.commands <= 16 && effort.edited_lines <= 14 && effort.requests > 0,
+        effort.commands <= 16 && effort.edited_lines <= 15 && effort.requests > 0,
         "{effort:?}"
     );
     assert_eq!((effort.copied_files, effort.restarts), (2, 0), "{effort:?}");
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn tutorial_loses_a_region_without_a_command_and_returns_it_with_one() {
+        let (mut tutorial, _) = Tutorial::set_up();
+        let before = tutorial.effort.commands;
+        tutorial.follow("Lose a region");
+        // These are `status`, `run` and the return.
+        assert_eq!(tutorial.effort.commands - before, 3);
+    }
 }
