@@ -36,6 +36,7 @@ mod cluster {
         mod alerts;
         pub(super) mod borders;
         mod certificates;
+        mod copies;
         mod database;
         mod disk_full;
         mod diverged;

@@ -108,9 +108,7 @@ fn a_stand_in_with_an_outdated_copy_serves_no_user() {
     let mut world = World::form_after(prepare);
     let home = REGIONS[HOME].name;
     world.lab.stop(OTHER);
-    world
-        .lab
-        .edit(HOME, |text| text.replace("\"orders:read\"", "\"orders:read\", \"orders:write\""));
+    world.lab.edit(HOME, |text| text.replace("claims = [\"email_domain\"]", ""));
     let said = world.lab.sites[HOME].exequatur(&["apply", "--yes"]).refused(4);
     assert!(said.contains("us-east has not confirmed its copy"), "{said}");
     wait_until("the announcement", || {
