@@ -403,7 +403,7 @@ catalogue! {
         "Send the request to the home region. This region grants it only while it stands in for the home region.";
     STAND_IN_OUTDATED = "stand_in_outdated", 503 TemporarilyUnavailable,
         "This region's copy of the home region's configuration is out of date.",
-        "The home region sends the next copy by itself, as soon as one of its nodes reaches this region.";
+        "The home region sends the next copy by itself, as soon as one of its nodes reaches this region. If it is lost, an operator here can run `exequatur region evacuate REGION --older-copy`.";
     CLOCK_APART = "clock_apart", 503 TemporarilyUnavailable,
         "The clock of this node disagrees with the region's database or with every other region, so the node issues nothing and cannot tell what has expired.",
         "Ask another node of the region. The operator sets the clock, and issuing resumes by itself.";
