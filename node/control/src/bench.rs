@@ -657,6 +657,11 @@ impl LedgerReader for Node {
     fn ledger(&self) -> Ledger {
         lock(&self.region.ledger).clone()
     }
+
+    /// The bench has no voters, and its ledger accepts entries from any region.
+    fn has_quorum_without(&self, _: RegionNumber) -> bool {
+        true
+    }
 }
 
 /// The federation document never changes here. The worlds of the simulator change it.

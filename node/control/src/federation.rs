@@ -26,6 +26,9 @@ pub trait LedgerReader: Send + Sync {
 
     /// Returns the committed state that this node has applied.
     fn ledger(&self) -> Ledger;
+
+    /// Returns whether the other regions' voters are a quorum without a region, if they all run.
+    fn has_quorum_without(&self, region: RegionNumber) -> bool;
 }
 
 /// The other nodes, and the changes of the ledger that agreements lead to.
@@ -112,6 +115,10 @@ impl LedgerReader for ClusterFederation {
 
     fn ledger(&self) -> Ledger {
         self.consensus.ledger()
+    }
+
+    fn has_quorum_without(&self, region: RegionNumber) -> bool {
+        self.consensus.has_quorum_without(region, |_| true)
     }
 }
 

@@ -147,7 +147,8 @@ pub(crate) fn check_on_node(sources: &Sources) -> Result<Vec<Diagnostic>, CliErr
     Ok(findings)
 }
 
-/// Checks the files that the configuration names. Returns those that this user cannot read, if
+/// Checks what depends on the machine and the date: the files that the configuration names, and the ends
+/// of transfers. Returns the files that this user cannot read, if
 /// this need not be the machine of the node. `on_node` also checks the key store and the database.
 fn check_named_files(
     sources: &Sources,
@@ -160,7 +161,8 @@ fn check_named_files(
     }
     let seams = system_seams();
     let runtime = runtime()?;
-    let mut faults = runtime.block_on(check_files(configured, seams.clock.now()));
+    let now = seams.clock.now();
+    let mut faults = runtime.block_on(check_files(configured, now));
     if on_node {
         let found = runtime.block_on(check_machine(configured, &faults, seams));
         faults.extend(found);
@@ -169,6 +171,11 @@ fn check_named_files(
     let (errors, missing): (Vec<_>, Vec<_>) = faults.into_iter().partition(is_error);
     let found = errors.iter().map(|fault| error(fault.key, &fault.value, fault.message.clone()));
     findings.extend(locate(&sources.region, found.collect()));
+    let expiring = configured.compiled.policy.transfers.values().filter_map(|rule| {
+        let message = rule.expiry_warning(now)?;
+        Some(ValueFinding { severity: Severity::Warning, ..error("id", &rule.id, message) })
+    });
+    findings.extend(locate(&sources.region, expiring.collect()));
     let absent = missing.into_iter().filter(|fault| fault.kind == FileFaultKind::Absent);
     Ok(absent.map(|fault| fault.value).collect())
 }

@@ -19,4 +19,6 @@ pub use rule::{
     ValueBounds, ValueKind,
 };
 pub use step::{ClaimOutcome, DropCause, RuleEffect, Step};
-pub use transfer::{Destination, LegalBasis, LegalBasisCode, TransferLimits, TransferRule};
+pub use transfer::{
+    Destination, LegalBasis, LegalBasisCode, TransferLimits, TransferRule, expiry_notice,
+};

@@ -127,6 +127,16 @@ impl fmt::Display for Destination {
 }
 
 impl TransferRule {
+    /// Returns a warning if the rule [expires soon](expiry_notice), or has just expired.
+    #[must_use]
+    pub fn expiry_warning(&self, now: UnixTime) -> Option<String> {
+        let notice = expiry_notice(self.limits.expires, now)?;
+        Some(format!(
+            "the transfer `{}` to {} {notice}: to keep the border open, set a later `limits.expires`",
+            self.id, self.to
+        ))
+    }
+
     /// Returns the number that identifies the rule when it is suspended in all regions, because
     /// replicated data contains no text.
     #[must_use]
@@ -135,14 +145,39 @@ impl TransferRule {
     }
 }
 
+/// The time before and after the end of a transfer in which operators are warned of it, in seconds. A
+/// renewal needs a second organisation, and often a lawyer. A rule that has been expired for longer is
+/// taken to be so on purpose.
+const EXPIRY_NOTICE_SECONDS: u64 = 30 * 86_400;
+
+/// Returns the predicate of a warning about a transfer that `expires` within 30 days of `now`, such as
+/// `expires within 7 days, after 2027-06-30`.
+#[must_use]
+pub fn expiry_notice(expires: UnixTime, now: UnixTime) -> Option<String> {
+    let (left, past) = (expires.since(now), now.since(expires));
+    if left.max(past) > EXPIRY_NOTICE_SECONDS {
+        return None;
+    }
+    let day = last_day(expires);
+    Some(match left.div_ceil(86_400) {
+        0 => format!("has expired after {day}"),
+        1 => format!("expires within a day, after {day}"),
+        days => format!("expires within {days} days, after {day}"),
+    })
+}
+
+fn last_day(expires: UnixTime) -> String {
+    let last = i64::try_from(expires.seconds()).unwrap_or(i64::MAX).saturating_sub(1);
+    // Configuration files cannot contain dates after the year 9999 either.
+    let last = Timestamp::from_second(last).unwrap_or(Timestamp::MAX);
+    TimeZone::UTC.to_datetime(last).date().to_string()
+}
+
 impl TransferLimits {
     /// Returns the last day on which the rule is valid (UTC), as `YYYY-MM-DD`.
     #[must_use]
     pub fn last_day(&self) -> String {
-        let last = i64::try_from(self.expires.seconds()).unwrap_or(i64::MAX).saturating_sub(1);
-        // Configuration files cannot contain dates after the year 9999 either.
-        let last = Timestamp::from_second(last).unwrap_or(Timestamp::MAX);
-        TimeZone::UTC.to_datetime(last).date().to_string()
+        last_day(self.expires)
     }
 }
 
@@ -167,6 +202,29 @@ impl LegalBasisCode {
             Self::Contract => "contract",
             Self::SameJurisdiction => "same-jurisdiction",
             Self::StandardClauses => "standard-clauses",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_expiry_is_announced_for_thirty_days_and_recalled_for_as_long() {
+        const DAY: u64 = 86_400;
+        // The end of 2027-06-30.
+        const END: u64 = 1_814_400_000;
+        for (now, expected) in [
+            (END - 30 * DAY - 1, None),
+            (END - 30 * DAY, Some("expires within 30 days, after 2027-06-30")),
+            (END - DAY - 1, Some("expires within 2 days, after 2027-06-30")),
+            (END - 1, Some("expires within a day, after 2027-06-30")),
+            (END, Some("has expired after 2027-06-30")),
+            (END + 30 * DAY + 1, None),
+        ] {
+            let notice = expiry_notice(UnixTime::from_seconds(END), UnixTime::from_seconds(now));
+            assert_eq!(notice.as_deref(), expected);
         }
     }
 }

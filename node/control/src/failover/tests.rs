@@ -58,6 +58,10 @@ impl LedgerReader for Node {
     fn ledger(&self) -> Ledger {
         self.federation().regions[HOME].ledger()
     }
+
+    fn has_quorum_without(&self, _: RegionNumber) -> bool {
+        true
+    }
 }
 
 impl FailoverNode for Node {

@@ -26,6 +26,7 @@ use exequatur_policy::{
         Credentials, Fingerprint, History, MachineSettings, RevisionContent, RevisionHeader,
         Succession, secret_fingerprint, without_queries,
     },
+    stand_in::StandInFault,
 };
 
 use super::{
@@ -251,6 +252,18 @@ impl Revisions {
         })
     }
 
+    /// Returns what will not work as the file says: borders that expire, and stand-ins that cannot take over.
+    fn outlook_warnings(&self, policy: &RegionPolicy) -> Vec<String> {
+        let now = self.parts.seams.clock.now();
+        let expiring = policy.transfers.values().filter_map(|rule| rule.expiry_warning(now));
+        let has_quorum = self.parts.ledger.has_quorum_without(policy.region_number);
+        let unready = policy.stand_ins.iter().filter(|_| !has_quorum).map(|stand_in| {
+            let why = StandInFault::NoQuorum.explain(policy.region.as_str(), stand_in.as_str());
+            format!("{stand_in} cannot take over if this region is lost, because {why}")
+        });
+        expiring.chain(unready).collect()
+    }
+
     /// Returns a warning if a withdrawal for this `cause` concerns a stand-in that serves now.
     fn outage_warning(&self, new: &CompiledConfig, cause: &str) -> Option<String> {
         let reader = &self.parts.ledger;
@@ -388,6 +401,7 @@ impl Revisions {
             plan.irreversible.push(IrreversibleChange::unknown());
         }
         plan.warnings.extend(gap.map(|gap| format!("the history is not complete, so a credential that comes back may not be recognised: {gap}")));
+        plan.warnings.extend(self.outlook_warnings(&new.policy));
         if digests_differ {
             let text = "only some machines set keys of `[limits]`, so they need a new revision to agree on";
             plan.warnings.push(text.to_owned());
@@ -425,7 +439,7 @@ impl Revisions {
         let last_withdrawal = self.last_withdrawal(latest.zip(in_force.as_deref()), &configured);
         let last_withdrawal = last_withdrawal
             .map_err(|cause| {
-                plan.warnings.extend(self.outage_warning(new, &cause).filter(|_| has_changes))
+                plan.warnings.extend(self.outage_warning(new, &cause).filter(|_| has_changes));
             })
             .ok();
         let old_policy = in_force.as_ref().map(|in_force| &in_force.compiled.policy);

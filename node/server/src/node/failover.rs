@@ -70,6 +70,10 @@ impl LedgerReader for ServingNode {
     fn ledger(&self) -> Ledger {
         self.consensus.ledger()
     }
+
+    fn has_quorum_without(&self, region: RegionNumber) -> bool {
+        self.consensus.has_quorum_without(region, |_| true)
+    }
 }
 
 impl FailoverNode for ServingNode {
