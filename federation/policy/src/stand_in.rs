@@ -97,9 +97,7 @@ impl StandInFault {
             Self::NoQuorum => "add a third vote with `exequatur region invite NAME --jurisdiction \
                                JURISDICTION --tiebreaker`"
                 .to_owned(),
-            Self::OutOfService => {
-                format!("end its drill, or run `exequatur region return {stand_in}`")
-            }
+            Self::OutOfService => "it is ready again when it is back".to_owned(),
             Self::Silent => format!("start the nodes of {stand_in}"),
             Self::NoCopy => "`exequatur status` in both regions says what waits".to_owned(),
             Self::OutdatedCopy => format!(
@@ -110,7 +108,9 @@ impl StandInFault {
                 format!("`exequatur status` in {stand_in} names the cause")
             }
             Self::VotersDown => "start the other voters, or repair their network".to_owned(),
-            Self::NoSecondRegion => "start, repair or return the other regions".to_owned(),
+            Self::NoSecondRegion => {
+                "two other regions must be in service, and able to issue tokens".to_owned()
+            }
         }
     }
 

@@ -207,11 +207,15 @@ impl IssuanceGate {
 
     /// Updates the condition in `/readyz` on every change.
     pub async fn report(self, condition: Condition) {
-        let Some(Member { shared, drills, policies, .. }) = &self.0 else {
+        let Some(Member { shared, region, clock, drills, policies, .. }) = &self.0 else {
             return condition.ready();
         };
         let (mut applied, mut drill) = (shared.applied(), drills.changes());
         let (mut has_started, mut policies) = (false, policies.subscribe());
+        let is_in_drill = || {
+            let ledger = &shared.load().ledger;
+            ledger.drill(*region).is_some() || ledger.is_moved_by_drill(*region, clock.now())
+        };
         loop {
             let checked = self.check_all();
             has_started |= checked.is_ok();
@@ -220,6 +224,10 @@ impl IssuanceGate {
                     Ok(()) => condition.ready(),
                     Err(error) => condition.degraded(error.to_string()),
                 },
+                // A region returns from a drill by itself, and `region return` would be refused.
+                Err(IssuanceBlock::OutOfService) if is_in_drill() => {
+                    condition.degraded(IssuanceBlock::Drill.to_string());
+                }
                 // The region still introspects and revokes the tokens that it has issued, so it
                 // must receive requests.
                 Err(error @ (IssuanceBlock::OutOfService | IssuanceBlock::Drill)) => {

@@ -8,6 +8,7 @@ use std::{
 };
 
 use exequatur_audit::SubjectPage;
+use exequatur_cluster::consensus::control::{ClusterStatus, NodeStatus};
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_exchange::comparison::Comparison;
 use exequatur_issuance::drills::DrillOutcome;
@@ -404,6 +405,9 @@ pub struct RegionOverview {
     pub region: String,
     /// True if the region is in service.
     pub serves: bool,
+    /// True if other regions have revoked it. It returns only with a new identity key.
+    #[serde(default)]
+    pub is_revoked: bool,
     /// True if the region only votes and witnesses. It has no users, and needs no stand-in.
     #[serde(default)]
     pub is_tiebreaker: bool,
@@ -607,6 +611,13 @@ impl NodeSummary {
 }
 
 impl RegionOverview {
+    /// Returns the time in seconds for which the region has been silent, or without its database or key
+    /// store. A node of 0.2.0 knows only of silence.
+    #[must_use]
+    pub fn lost_seconds(&self) -> Option<u64> {
+        self.loss.map(|loss| loss.seconds).or(self.silent_seconds)
+    }
+
     /// Returns whether a node is silent, and another machine has joined in its place.
     #[must_use]
     pub fn is_replaced(&self, node: &str) -> bool {
@@ -676,6 +687,26 @@ impl Overview {
     #[must_use]
     pub fn region(&self, name: &str) -> Option<&RegionOverview> {
         self.regions.iter().find(|region| region.region == name)
+    }
+
+    /// Returns the answer of a member, unless it is silent.
+    #[must_use]
+    pub fn answer(&self, member: &NodeStatus) -> Option<&NodeSummary> {
+        self.region(&member.region)?.nodes.get(&member.node.to_string())?.as_ref()
+    }
+
+    /// Returns whether most of the voters in `status` have answered.
+    #[must_use]
+    pub fn reaches_majority(&self, status: &ClusterStatus) -> bool {
+        let voters = || status.nodes.iter().filter(|node| node.voter);
+        voters().filter_map(|voter| self.answer(voter)).count() > voters().count() / 2
+    }
+
+    /// Returns the copy of the rules of `home` that a machine of a stand-in has in this state.
+    #[must_use]
+    pub fn copy(&self, stand_in: &str, home: &str, state: CopyState) -> Option<CopyOverview> {
+        let machines = self.region(stand_in)?.nodes.values().flatten();
+        machines.filter_map(|node| node.copies.get(home).copied()).find(|copy| copy.state == state)
     }
 
     /// Returns why a stand-in would not serve the users of `home` if that region were lost now, or does

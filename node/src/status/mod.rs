@@ -8,9 +8,10 @@ use clap::Args;
 use exequatur_cluster::consensus::control::{
     AuditLogStatus, ClusterStatus, NodeState, NodeStatus, Stage, TableStatus, ViewState, ViewStatus,
 };
+use exequatur_core::time::UnixTime;
 use exequatur_operator::{
     model::{Overview, Probe},
-    status::{Condition, Verdict},
+    status::{Condition, Outlook, Verdict, text::warnings},
 };
 use exequatur_platform::clock::{Clock as _, SystemClock};
 use exequatur_policy::machine::MachineNames;
@@ -28,8 +29,9 @@ The node asks every other node, and the leader checks the voters. The command re
 
 Exit code 4 if a region in service or a machine is silent, if a node fails a condition, if there is no
 leader, if the node's data is too old, if a voter is behind, drained or has a full disk, while the
-voters change, or if the federation survives less than it could at its size. With --ready or --live,
-4 if the probe fails. 2 if no node answers.
+voters change, if the ledger keeps its quorum through fewer losses than it could at its size, or if a
+stand-in should serve and does not. A stand-in that is not ready causes code 4 only in its own region,
+and only by a fault of its own. With --ready or --live, 4 if the probe fails. 2 if no node answers.
 
 Examples:
   exequatur status
@@ -65,7 +67,7 @@ impl Status {
         let now = SystemClock::start().now();
         let Verdict { degraded, next } = Verdict::new(&status, &overview, now);
         let names = overview.names();
-        let mut shown = status_json(&status, &overview, &degraded);
+        let mut shown = status_json(&status, &overview, &degraded, now);
         if let (Some(members), Value::Object(more)) = (shown.as_object_mut(), json!(overview)) {
             members.extend(more);
             members.insert("next".to_owned(), json!(next.as_ref().map(ToString::to_string)));
@@ -76,7 +78,7 @@ impl Status {
             if self.verbose {
                 table::write_ledger(out, &status, &names, now)?;
             }
-            table::write_verdict(out, &status, &names, &degraded)?;
+            table::write_verdict(out, &status, &overview, &degraded, now)?;
             next.iter().try_for_each(|next| writeln!(out, "next: {next}"))
         })?;
         if degraded.is_empty() {
@@ -102,7 +104,12 @@ impl Status {
     }
 }
 
-fn status_json(status: &ClusterStatus, overview: &Overview, degraded: &[Condition]) -> Value {
+fn status_json(
+    status: &ClusterStatus,
+    overview: &Overview,
+    degraded: &[Condition],
+    now: UnixTime,
+) -> Value {
     let names = overview.names();
     json!({
         "cluster": status.cluster,
@@ -126,13 +133,18 @@ fn status_json(status: &ClusterStatus, overview: &Overview, degraded: &[Conditio
         "audit_logs": status.audit_logs.iter().map(shown_log).collect::<Value>(),
         "nodes": status.nodes.iter().map(|node| shown_node(node, &names)).collect::<Value>(),
         "tables": status.tables.iter().map(shown_table).collect::<Value>(),
+        "quorum_without_any_region": status.survives_region(),
+        // The name of 0.2.0 for the same value, which programs may still read.
         "survives_any_region": status.survives_region(),
+        "failover": Outlook::of_all(overview)
+            .map(|(home, outlook)| (home.region.clone(), json!(outlook)))
+            .collect::<Value>(),
         // The size of the federation, which determines what it can survive. Null if its voters do
         // not achieve that.
         "stage": status.stage().map(stage_name),
         "view": status.view.map(shown_view),
         "drill": overview.region(&status.region).and_then(|region| region.drills.first()),
-        "warnings": status.warnings,
+        "warnings": ([status.warnings.clone(), warnings(overview, now)].concat()),
         "degraded": degraded,
     })
 }

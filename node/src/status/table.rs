@@ -1,4 +1,4 @@
-//! The ledger as text: the node that answered, the leader, all nodes, and what the federation survives.
+//! The ledger as text: the node that answered, the leader, all nodes, and what follows from a loss.
 
 use std::{
     io::{self, Write},
@@ -10,9 +10,10 @@ use exequatur_cluster::consensus::control::{
 };
 use exequatur_core::time::UnixTime;
 use exequatur_ledger::membership::NodeId;
+use exequatur_operator::model::Overview;
 use exequatur_operator::status::{
-    Condition,
-    text::{format_seconds, printable, role, survival},
+    Condition, Outlook,
+    text::{format_seconds, printable, quorum, role, warnings},
 };
 use exequatur_policy::{freshness::minutes_left, machine::MachineNames};
 
@@ -76,13 +77,15 @@ pub(super) fn write_ledger(
     writeln!(out)
 }
 
-/// Writes what the federation survives, and what is degraded.
+/// Writes what follows from the loss of each region, and what is degraded.
 pub(super) fn write_verdict(
     out: &mut dyn Write,
     status: &ClusterStatus,
-    names: &MachineNames,
+    overview: &Overview,
     degraded: &[Condition],
+    now: UnixTime,
 ) -> io::Result<()> {
+    let names = &overview.names();
     for NodeStatus { node, region, problem, .. } in &status.nodes {
         if let Some(problem) = problem {
             let (region, problem) = (printable(region), printable(problem));
@@ -92,17 +95,21 @@ pub(super) fn write_verdict(
             writeln!(out, "{machine}{region} {verb}: {problem}")?;
         }
     }
-    writeln!(out, "{}", survival(status, names))?;
+    writeln!(out, "{}", quorum(status, names))?;
+    for (home, outlook) in Outlook::of_all(overview) {
+        writeln!(out, "{}", outlook.describe(home, overview))?;
+    }
     for condition in degraded {
         writeln!(out, "degraded: {}", condition.as_str())?;
     }
-    if status.leader.is_none() {
+    // A recovery cannot be undone, and is wrong while most voters answer.
+    if status.leader.is_none() && !overview.reaches_majority(status) {
         writeln!(out, "Start the voters that do not run. {RECOVER_ADVICE}")?;
     }
     for warning in &status.warnings {
         writeln!(out, "warning: {}", names.annotate(&printable(warning)))?;
     }
-    Ok(())
+    warnings(overview, now).iter().try_for_each(|warning| writeln!(out, "warning: {warning}"))
 }
 
 fn leader(status: &ClusterStatus, names: &MachineNames) -> String {

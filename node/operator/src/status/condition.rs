@@ -1,12 +1,13 @@
 //! The degraded conditions of a federation, for which `exequatur status` exits with code 4.
 
 use exequatur_cluster::consensus::control::{
-    ClusterStatus, NodeState, Stage, StandInStatus, ViewState, VoterCheck,
+    ClusterStatus, NodeState, Stage, ViewState, VoterCheck,
 };
 use exequatur_core::time::UnixTime;
-use exequatur_policy::machine::Absence;
+use exequatur_policy::{machine::Absence, stand_in::StandInFault};
 use serde::Serialize;
 
+use super::Outlook;
 use crate::model::{Overview, RegionOverview};
 
 /// The maximum age in seconds of the newest time in the ledger. An idle region proposes the time
@@ -19,7 +20,7 @@ const BEHIND_SECONDS_MAX: u64 = 120;
 pub enum Condition {
     /// The node knows no leader.
     NoLeader,
-    /// The federation survives less than it could at its size.
+    /// The ledger keeps its quorum through fewer losses than it could at the federation's size.
     ReducedSurvival,
     /// One of two regions does not report its time, so replicated time stands still.
     SilentRegion,
@@ -33,9 +34,12 @@ pub enum Condition {
     Stale,
     /// The node's revocation data is too old.
     StaleView,
-    /// The region could not serve all users of a region that it stands in for.
+    /// The node's region could not serve all users of a region that it stands in for, by a fault of its
+    /// own.
     StandIn,
-    /// A region in service answers neither this node nor the leader.
+    /// A region is out of service, and the stand-in that should serve its users does not serve all.
+    StandInFails,
+    /// A region in service does not answer this node.
     RegionLost,
     /// A node of a region in service does not meet a condition of `/readyz`.
     NodeFails,
@@ -48,6 +52,7 @@ impl Condition {
     #[must_use]
     pub fn find_all(status: &ClusterStatus, overview: &Overview, now: UnixTime) -> Vec<Self> {
         let mut found = Self::find_in_ledger(status, now);
+        found.extend(Self::find_in_stand_ins(&status.region, overview));
         found.extend(Self::find_in_overview(overview));
         found
     }
@@ -61,8 +66,6 @@ impl Condition {
             && status.regions.iter().all(|region| region.serves);
         let cause =
             if of_two && !leaderless && !stale_view { Self::SilentRegion } else { Self::Stale };
-        let unready = [Some(StandInStatus::Outdated), Some(StandInStatus::Unready)];
-        let stand_in = status.regions.iter().any(|region| unready.contains(&region.stand_in));
         let check = (!leaderless).then_some(status.voter_check);
         let has_problem = status.nodes.iter().any(|node| node.voter && node.problem.is_some());
         let found = [
@@ -73,9 +76,33 @@ impl Condition {
             has_problem.then_some(Self::VoterProblem),
             stale.then_some(cause),
             stale_view.then_some(Self::StaleView),
-            stand_in.then_some(Self::StandIn),
         ];
         found.into_iter().flatten().collect()
+    }
+
+    /// Returns the degraded conditions of stand-ins, for a node of the region `own`.
+    ///
+    /// The exit code is the gate of a rolling update. So a stand-in that is merely not ready closes it
+    /// only in its own region, and only for a fault that this region can repair. Two regions without a
+    /// tiebreaker, for example, are as sound as their size permits.
+    fn find_in_stand_ins(own: &str, overview: &Overview) -> impl Iterator<Item = Self> {
+        let is_unready = |home: &RegionOverview| {
+            let faults = overview.stand_in_faults(own, &home.region);
+            let is_own = |fault: &StandInFault| {
+                // A copy is missing while its approval waits, which degrades nothing.
+                !fault.prevents_switch() && *fault != StandInFault::NoCopy
+            };
+            home.serves
+                && home.stand_ins.iter().any(|stand_in| stand_in == own)
+                && !faults.contains(&StandInFault::OutOfService)
+                && faults.iter().any(is_own)
+        };
+        let fails = |home: &RegionOverview| matches!(Outlook::of(home, overview), Outlook::NotServed { faults } if !faults.is_empty());
+        let found = [
+            overview.regions.iter().any(is_unready).then_some(Self::StandIn),
+            overview.regions.iter().any(fails).then_some(Self::StandInFails),
+        ];
+        found.into_iter().flatten()
     }
 
     /// Returns the degraded conditions of the regions in service, and of the node that was asked.
@@ -133,6 +160,9 @@ impl Condition {
             Self::StaleView => {
                 "the node's revocation data is too old: it neither issues nor accepts border grants"
             }
+            Self::StandInFails => {
+                "a region is out of service, and its stand-in does not serve all of its users"
+            }
             Self::StandIn => {
                 "this region could not serve every user of a region that it stands in for"
             }
@@ -141,14 +171,14 @@ impl Condition {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use exequatur_cluster::consensus::control::{NodeStatus, RegionStatus, ViewStatus};
     use exequatur_core::fixed::FixedBytes;
     use exequatur_ledger::membership::NodeId;
 
     use super::*;
 
-    fn healthy_status() -> ClusterStatus {
+    pub(in crate::status) fn healthy_status() -> ClusterStatus {
         let node = NodeId::new(1).unwrap();
         ClusterStatus {
             cluster: String::new(),
@@ -191,7 +221,7 @@ mod tests {
         NodeStatus { region: region.to_owned(), ..node }
     }
 
-    fn voter(number: u64, last_seen_ms: Option<u64>) -> NodeStatus {
+    pub(in crate::status) fn voter(number: u64, last_seen_ms: Option<u64>) -> NodeStatus {
         NodeStatus {
             node: NodeId::new(number).unwrap(),
             region: String::new(),
@@ -230,16 +260,6 @@ mod tests {
         ] {
             let view = ViewStatus { age_ms: Some(1), state, local_seconds_left: None };
             let status = ClusterStatus { view: Some(view), ..healthy_status() };
-            assert_eq!(Condition::find_in_ledger(&status, UnixTime::from_seconds(1_000)), expected);
-        }
-        for (state, expected) in [
-            (StandInStatus::Ready, &[][..]),
-            (StandInStatus::Serving, &[]),
-            (StandInStatus::Outdated, &[Condition::StandIn]),
-            (StandInStatus::Unready, &[Condition::StandIn]),
-        ] {
-            let mut status = healthy_status();
-            status.regions[0].stand_in = Some(state);
             assert_eq!(Condition::find_in_ledger(&status, UnixTime::from_seconds(1_000)), expected);
         }
         let all = of(|s| (s.leader, s.survives_any_region) = (None, false), 9_999);

@@ -3,13 +3,17 @@
 mod condition;
 mod drawing;
 mod next;
+mod outlook;
 mod page;
 mod step;
+#[cfg(test)]
+mod tests;
 pub mod text;
 mod verdict;
 
 pub use self::{
     condition::Condition,
+    outlook::{Outlook, due_evacuation},
     page::Observation,
     step::{Action, NextStep, Place},
     verdict::Verdict,

@@ -1,169 +1,490 @@
-//! Chooses the command that an operator should run next.
+//! Chooses the step that an operator should take next.
+//!
+//! An operator who takes only these steps must reach a healthy federation, so the advice has no circles.
+//! [`Action::Status`] leads either to a machine with a fault of its own, or to the home region of a copy.
+//! At both places an earlier rule applies, which names a command, a repair or a wait.
 
-use exequatur_cluster::consensus::control::ClusterStatus;
-use exequatur_policy::machine::{FigureGap, MachineNames};
+use exequatur_cluster::consensus::control::{ClusterStatus, NodeStatus, Stage};
+use exequatur_ledger::{Feature, LossCause, RegionState};
+use exequatur_policy::{
+    agreement::Awaited,
+    machine::{FigureGap, MachineNames},
+    stand_in::StandInFault,
+};
 
-use super::{Action, NextStep, Place};
-use crate::model::{OpenAgreement, Overview, RegionOverview, Subject, TrialOverview};
+use super::{
+    Action, Condition, NextStep, Outlook, Place,
+    outlook::{automatic_evacuation_in, due_evacuation, heard_by},
+};
+use crate::model::{
+    CopyState, NodeSummary, OpenAgreement, Overview, RegionOverview, Subject, TrialOverview,
+};
+
+/// The time without a leader after which neither an election nor the leader's own move around a broken
+/// link is still to be expected, in seconds.
+const LEADERLESS_SECONDS_MAX: u64 = 45;
+/// The age of a view of revocations which shows that its node has a leader, in milliseconds.
+const LED_VIEW_MS_MAX: u64 = 10_000;
 
 /// Returns the next step for the most urgent problem that has one.
-pub(super) fn next_step(status: &ClusterStatus, overview: &Overview) -> Option<NextStep> {
-    let (regions, own) = (&overview.regions, status.node.to_string());
-    if let Some(silent) = regions.iter().find(|it| it.serves && it.silent_seconds.is_some()) {
-        return Some(after_silence(status, overview, silent));
+pub(super) fn next_step(
+    status: &ClusterStatus,
+    overview: &Overview,
+    degraded: &[Condition],
+) -> Option<NextStep> {
+    let advisor =
+        Advisor { status, overview, own: status.node.to_string(), names: overview.names() };
+    let regions = || overview.regions.iter();
+    // Users without tokens come first, then repairs, and last what only lowers the protection.
+    advisor
+        .in_silent_drill()
+        .or_else(|| advisor.without_leader())
+        .or_else(|| regions().find_map(|home| advisor.for_lost_region(home)))
+        .or_else(|| regions().find_map(|home| advisor.for_failing_stand_in(home)))
+        .or_else(|| advisor.for_own_fault())
+        .or_else(|| advisor.for_own_approval())
+        .or_else(|| {
+            regions().filter(|home| home.serves).find_map(|home| advisor.for_machines(home))
+        })
+        .or_else(|| regions().find_map(|home| advisor.for_return(home)))
+        .or_else(|| advisor.for_voters())
+        .or_else(|| advisor.for_approval_elsewhere())
+        .or_else(|| regions().find_map(|home| advisor.for_stand_ins(home)))
+        .or_else(|| regions().find_map(|home| advisor.for_absent_region(home)))
+        .or_else(|| degraded.first().map(|condition| wait(until_over(*condition))))
+        .or_else(|| advisor.for_configuration())
+        .or_else(|| advisor.for_missing_quorum())
+}
+
+struct Advisor<'a> {
+    status: &'a ClusterStatus,
+    overview: &'a Overview,
+    /// The id of the node that was asked.
+    own: String,
+    names: MachineNames,
+}
+
+impl Advisor<'_> {
+    /// A region that is silent on purpose finds all others lost, and has no leader.
+    fn in_silent_drill(&self) -> Option<NextStep> {
+        let is_silent = self.overview.region(&self.status.region)?.is_silent_by_drill();
+        is_silent.then(|| wait("when the drill has ended, or end it: exequatur drill stop"))
     }
-    if overview.faults.iter().any(|fault| fault.name == "configuration" && !fault.is_met) {
-        return Some(NextStep::here(Action::Plan));
-    }
-    let waits = |open: &&OpenAgreement| open.unapproved().is_some_and(|it| !it.is_rejected);
-    if let Some(open) = overview.agreements.iter().find(waits) {
-        if open.subject == Subject::Document && open.fault.is_some() {
-            return Some(NextStep::here(Action::CheckConfig));
+
+    /// Without a leader, no region can be taken out of service or brought back.
+    fn without_leader(&self) -> Option<NextStep> {
+        if self.status.leader.is_some() {
+            return None;
         }
-        return Some(NextStep::here(Action::Approve { region: open.region.to_string() }));
-    }
-    if let Some(open) = overview.agreements.iter().find(|open| open.subject == Subject::Request) {
-        return Some(NextStep::here(Action::ApproveRequest { region: open.region.to_string() }));
-    }
-    let names = overview.names();
-    let mut serving = regions.iter().filter(|region| region.serves);
-    if let Some(step) = serving.find_map(|region| for_machine_amiss(region, &own, &names)) {
-        return Some(step);
-    }
-    let is_back = |region: &&RegionOverview| {
-        // A region returns from a drill by itself.
-        region.served_by.is_some()
-            && region.drills.is_empty()
-            && region.nodes.values().flatten().any(|node| node.failed.is_empty())
-    };
-    if let Some(back) = regions.iter().find(is_back) {
-        let region = back.region.clone();
-        return Some(NextStep::new(
-            Action::Return { region: region.clone() },
-            Place::AnyRegionBut { region },
-        ));
-    }
-    for home in regions {
-        if let Some(other) = home
-            .stand_ins
-            .iter()
-            .find(|it| overview.is_ready_to_stand_in(it, &home.region) == Some(false))
+        let silent = self.voters().find(|voter| self.answer(voter).is_none());
+        if let Some(voter) = silent.filter(|_| !self.overview.reaches_majority(self.status)) {
+            let place = self.machine(&voter.node.to_string(), &voter.region);
+            let step = NextStep::new(Action::StartNodes, place);
+            return Some(step.noting("or repair the network: this machine may be cut off"));
+        }
+        let mut faults = self.overview.faults.iter();
+        if !faults.any(|fault| fault.name == "consensus" && fault.seconds > LEADERLESS_SECONDS_MAX)
         {
-            return Some(NextStep::new(Action::Status, Place::Region { region: other.clone() }));
+            return Some(wait("when the voters have chosen a leader that this node reaches"));
+        }
+        // A voter with a fresh view follows a leader that this node does not reach, so it reaches both.
+        let is_led = |voter: &&NodeStatus| {
+            let age = self.answer(voter).and_then(|answer| answer.view_age_ms);
+            voter.node != self.status.node && age.is_some_and(|age| age < LED_VIEW_MS_MAX)
+        };
+        Some(match self.voters().find(is_led).filter(|_| silent.is_some()) {
+            Some(voter) => {
+                let to = voter.node.to_string();
+                let place = self.machine(&to, &voter.region);
+                NextStep::new(Action::TransferLeadership { to }, place)
+                    .noting("because this node does not reach the leader")
+            }
+            None => repair("consensus", Place::Here),
+        })
+    }
+
+    /// A region in service issues no tokens. If it answers and no stand-in can help, its machines are
+    /// repaired like any others.
+    fn for_lost_region(&self, home: &RegionOverview) -> Option<NextStep> {
+        home.lost_seconds().filter(|_| home.serves)?;
+        let name = &home.region;
+        if let Some(other) = heard_by(home, self.overview) {
+            let note = format!("which is the network to {name}: a machine of {other} hears it");
+            return Some(repair("regions", Place::Here).noting(note));
+        }
+        if let Some(stand_in) = due_evacuation(home, self.overview) {
+            return Some(self.evacuate(home, stand_in));
+        }
+        if let Outlook::WouldBeServed { by, .. } = Outlook::of(home, self.overview) {
+            let left = automatic_evacuation_in(home, self.overview)?;
+            return Some(wait(format!("in {left} s: {by} takes over from {name} by itself")));
+        }
+        if home.is_silent_by_drill() {
+            return Some(wait(format!("when the drill of {name} has ended")));
+        }
+        self.older_copy(home).or_else(|| {
+            home.silent_seconds?;
+            let note = format!("or, if they cannot be started: exequatur region evacuate {name}");
+            Some(start(home).noting(note))
+        })
+    }
+
+    /// Returns the evacuation of a lost region, at a place where one operator is enough.
+    fn evacuate(&self, home: &RegionOverview, stand_in: String) -> NextStep {
+        let (name, here) = (&home.region, self.overview.region(&self.status.region));
+        // The region's own command needs its identity key, but not its database.
+        let can_sign = home.loss.is_some_and(|loss| loss.cause == LossCause::Database)
+            && !home.nodes.values().flatten().any(|node| node.failed.contains_key("key_store"));
+        // A node of any other region must record the request.
+        let can_ask = here.is_some_and(|here| {
+            let own = here.nodes.get(&self.own).and_then(Option::as_ref);
+            here.serves && own.is_some_and(|own| own.abilities().issues)
+        });
+        let is_home = self.status.region == *name;
+        let place = match (is_home, can_sign, can_ask) {
+            (true, true, _) | (false, _, true) => Place::Here,
+            (true, false, _) | (false, _, false) => Place::Region { region: stand_in },
+        };
+        let who = if can_sign {
+            "one operator of any region in service is enough".to_owned()
+        } else {
+            format!("one operator of any region in service but {name} is enough")
+        };
+        NextStep::new(Action::Evacuate { region: name.clone() }, place).noting(who)
+    }
+
+    /// The home region cannot send the next copy, and nothing else keeps the stand-in from serving.
+    fn older_copy(&self, home: &RegionOverview) -> Option<NextStep> {
+        let name = &home.region;
+        let (Outlook::WouldNotBeServed { faults } | Outlook::NotServed { faults }) =
+            Outlook::of(home, self.overview)
+        else {
+            return None;
+        };
+        let (stand_in, _) = faults.into_iter().find(|(stand_in, found)| {
+            let is_of_copy = |fault: &StandInFault| {
+                matches!(fault, StandInFault::OutdatedCopy | StandInFault::SomeClientsFail)
+            };
+            // Only feature level 2 has labelled copies, and can accept one.
+            found.iter().all(is_of_copy)
+                && self.overview.copy(stand_in, name, CopyState::Outdated).is_some()
+        })?;
+        let step =
+            NextStep::new(Action::AcceptOlderCopy { region: name.clone() }, self.region(&stand_in));
+        Some(step.noting(format!(
+            "only if {name} cannot be repaired soon: {stand_in} then serves what {name} has withdrawn"
+        )))
+    }
+
+    /// The users of an evacuated region get no tokens from its stand-in.
+    fn for_failing_stand_in(&self, home: &RegionOverview) -> Option<NextStep> {
+        match Outlook::of(home, self.overview) {
+            Outlook::NotServed { faults } if !faults.is_empty() && can_issue(home) => {
+                self.for_return(home)
+            }
+            Outlook::NotServed { .. } => self.older_copy(home),
+            Outlook::WouldBeServed { .. }
+            | Outlook::WouldNotBeServed { .. }
+            | Outlook::Served { .. } => None,
         }
     }
-    if let Some(lost) = regions.iter().find(|it| !it.serves && it.silent_seconds.is_some()) {
-        return Some(NextStep::new(
-            Action::StartNodes,
-            Place::Region { region: lost.region.clone() },
-        ));
-    }
-    let configuration = overview.configuration.as_ref()?;
-    if let Some(trial) = configuration.trial.as_ref().filter(|trial| trial.withdrawn.is_none()) {
-        return Some(during_trial(trial, &status.region, &names));
-    }
-    if configuration.other_files.contains_key(&own) {
-        return Some(NextStep::here(Action::Plan));
-    }
-    let other = configuration.other_files.keys().next()?;
-    Some(NextStep::new(Action::Plan, machine(other, &status.region, &names)))
-}
 
-fn machine(node: &str, region: &str, names: &MachineNames) -> Place {
-    Place::Machine { node: node.to_owned(), region: region.to_owned(), label: names.label(node) }
-}
-
-/// Returns the step for another machine of a region that is silent, or fails a health check.
-fn for_machine_amiss(region: &RegionOverview, own: &str, names: &MachineNames) -> Option<NextStep> {
-    let (node, answer) = region.nodes.iter().find(|(node, answer)| {
-        let is_amiss = answer.as_ref().is_none_or(|summary| !summary.failed.is_empty());
-        is_amiss && *node != own && !region.is_stopped_by_drill(node) && !region.is_replaced(node)
-    })?;
-    let action = if answer.is_none() { Action::StartNodes } else { Action::Status };
-    Some(NextStep::new(action, machine(node, &region.region, names)))
-}
-
-/// Returns the step while a candidate is being tried. Only figures that exist support an apply.
-fn during_trial(trial: &TrialOverview, region: &str, names: &MachineNames) -> NextStep {
-    // Only these machines can show more than they have given.
-    let can_show = |gap| matches!(gap, FigureGap::OlderRelease | FigureGap::NotLoaded);
-    if let Some((node, _)) = trial.gaps().find(|(_, gap)| can_show(*gap)) {
-        return NextStep::new(Action::Status, machine(node, region, names))
-            .noting("whose figures of the candidate are missing");
-    }
-    if trial.comparison.compared == 0 {
-        return NextStep::here(Action::Wait).noting("when the candidate has decided requests");
-    }
-    NextStep::here(Action::Apply).noting("or, to withdraw the candidate: exequatur config rollback")
-}
-
-fn after_silence(status: &ClusterStatus, overview: &Overview, silent: &RegionOverview) -> NextStep {
-    let home = &silent.region;
-    // Without a leader, no region can be taken out of service.
-    if status.leader.is_none() {
-        return NextStep::new(Action::StartNodes, Place::Region { region: home.clone() })
-            .noting("or ask in another region: this one may be cut off");
-    }
-    let is_ready = |other: &String| overview.is_ready_to_stand_in(other, home) == Some(true);
-    let step = NextStep::here(Action::Evacuate { region: home.clone() });
-    if silent.stand_ins.iter().any(is_ready) {
-        step
-    } else {
-        step.noting("if its nodes cannot be started")
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use exequatur_exchange::comparison::Comparison;
-    use exequatur_policy::{drill::Drill, machine::MachineName, revision::Fingerprint};
-
-    use super::*;
-    use crate::model::{DrillOverview, NodeSummary, TrialPart};
-
-    fn names() -> MachineNames {
-        let mut names = MachineNames::default();
-        names.insert("b".to_owned(), "eu".to_owned(), MachineName::new("eu-2").unwrap());
-        names
+    /// This machine comes before all others. Otherwise machines with a common fault would name each other.
+    fn for_own_fault(&self) -> Option<NextStep> {
+        let unmet = || self.overview.faults.iter().filter(|fault| !fault.is_met);
+        // Without its database a node cannot load a revision, so that fault is the cause of the other.
+        let fault = unmet().find(|fault| fault.name == "audit_log").or_else(|| {
+            unmet().find(|fault| fault.name == "configuration").or_else(|| unmet().next())
+        })?;
+        Some(match fault.name.as_str() {
+            "configuration" => NextStep::here(Action::Plan),
+            "audit_log" if fault.reason.contains("`exequatur audit new-origin`") => {
+                NextStep::here(Action::NewAuditOrigin)
+                    .noting("when you know why the log has halted")
+            }
+            name => repair(name, Place::Here),
+        })
     }
 
-    #[test]
-    fn an_apply_is_advised_only_after_all_figures_were_shown() {
-        let step = |compared, gap| {
-            let trial = TrialOverview {
-                operator: String::new(),
-                share: 0,
-                withdrawn: None,
-                candidate: Fingerprint([0; 32]),
-                comparison: Comparison { compared, ..Comparison::default() },
-                machines: [("b".to_owned(), TrialPart { compared: 0, gap })].into(),
-            };
-            during_trial(&trial, "eu", &names()).to_string()
+    fn for_own_approval(&self) -> Option<NextStep> {
+        let agreements = || self.overview.agreements.iter();
+        let waits =
+            |open: &&OpenAgreement| open.unapproved().is_some_and(|found| !found.is_rejected);
+        let action = match agreements().find(waits) {
+            Some(open) if open.subject == Subject::Document && open.fault.is_some() => {
+                Action::CheckConfig
+            }
+            Some(open) => Action::Approve { region: open.region.to_string() },
+            None => {
+                let open = agreements().find(|open| open.subject == Subject::Request)?;
+                Action::ApproveRequest { region: open.region.to_string() }
+            }
         };
-        assert!(step(63, None).starts_with("exequatur apply"));
-        assert!(step(63, Some(FigureGap::Restarted)).starts_with("exequatur apply"));
-        assert!(step(0, None).starts_with("exequatur status  (again"));
-        assert!(
-            step(63, Some(FigureGap::OlderRelease))
-                .starts_with("exequatur status  (on eu-2 in eu,")
-        );
+        Some(NextStep::here(action))
     }
 
-    #[test]
-    fn a_silent_machine_is_named_unless_a_drill_has_stopped_it() {
-        let nodes = [("a".to_owned(), Some(NodeSummary::default())), ("b".to_owned(), None)];
-        let mut region =
-            RegionOverview { region: "eu".to_owned(), nodes: nodes.into(), ..Default::default() };
-        let step = for_machine_amiss(&region, "a", &names()).unwrap().to_string();
-        assert_eq!(step, "exequatur status  (on eu-2 in eu: start its node if it does not run)");
-        let unnamed =
-            for_machine_amiss(&region, "a", &MachineNames::default()).unwrap().to_string();
-        assert!(unnamed.contains("(on node b in eu:"), "{unnamed}");
-        region.drills = vec![DrillOverview {
-            drill: Drill::LeaderLoss.as_str().to_owned(),
-            nodes: vec!["b".to_owned()],
-            ..DrillOverview::default()
-        }];
-        assert_eq!(for_machine_amiss(&region, "a", &names()), None);
+    fn for_approval_elsewhere(&self) -> Option<NextStep> {
+        let mut awaited =
+            self.overview.agreements.iter().filter(|open| open.awaited == Some(Awaited::Approval));
+        awaited.find_map(|open| {
+            // A border has the name of the region at its other end.
+            let is_border = open.subject == Subject::Border;
+            let region =
+                if is_border { self.status.region.clone() } else { open.region.to_string() };
+            let answers = |other: &&str| {
+                self.overview
+                    .region(other)
+                    .is_some_and(|other| other.nodes.values().any(Option::is_some))
+            };
+            let there = open.waits_for.iter().map(|other| other.as_str()).find(answers)?;
+            Some(NextStep::new(Action::Approve { region }, self.region(there)))
+        })
+    }
+
+    /// Another machine of a region is silent, or fails a health check.
+    fn for_machines(&self, region: &RegionOverview) -> Option<NextStep> {
+        let (node, answer) = region.nodes.iter().find(|(node, answer)| {
+            let is_amiss = answer.as_ref().is_none_or(|summary| !summary.failed.is_empty());
+            let is_expected = region.is_stopped_by_drill(node) || region.is_silent_by_drill();
+            is_amiss && **node != self.own && !is_expected && !region.is_replaced(node)
+        })?;
+        let action = if answer.is_none() { Action::StartNodes } else { Action::Status };
+        Some(NextStep::new(action, self.machine(node, &region.region)))
+    }
+
+    /// A region that is out of service could issue again.
+    fn for_return(&self, home: &RegionOverview) -> Option<NextStep> {
+        // A region returns from a drill by itself, and the ledger refuses a revoked one.
+        if home.serves || home.is_revoked || !home.drills.is_empty() || !can_issue(home) {
+            return None;
+        }
+        let region = home.region.clone();
+        let mut requests = home.requests.iter();
+        let is_asked =
+            requests.any(|request| request.state == RegionState::Active && request.by != region);
+        let place = match is_asked {
+            false => Place::AnyRegionBut { region: region.clone() },
+            // At feature level 1, a region without a stand-in agrees only by its operator.
+            true if self.status.level < Feature::AutomaticFailover.level() => self.region(&region),
+            true => return Some(wait(format!("when {region} has agreed to its return"))),
+        };
+        Some(NextStep::new(Action::Return { region }, place))
+    }
+
+    /// A region that is out of service cannot return yet.
+    fn for_absent_region(&self, home: &RegionOverview) -> Option<NextStep> {
+        let name = &home.region;
+        if home.serves {
+            return None;
+        }
+        if home.is_revoked {
+            let place = Place::AnyRegionBut { region: name.clone() };
+            let step = NextStep::new(Action::InviteAgain { region: name.clone() }, place);
+            return Some(
+                step.noting(format!("because it is revoked, or: exequatur region remove {name}")),
+            );
+        }
+        if home.drills.iter().any(|drill| !drill.is_overdue) {
+            return Some(wait(format!("when the drill of {name} has ended")));
+        }
+        let Some((node, _)) = home.nodes.iter().find(|(_, answer)| answer.is_some()) else {
+            let is_ready = |other: &&String| self.overview.stand_in_faults(other, name).is_empty();
+            let unasked = home.stand_ins.iter().find(is_ready).filter(|_| home.served_by.is_none());
+            let note = unasked.map(|other| {
+                format!("or let {other} serve its users: exequatur region evacuate {name}")
+            });
+            return Some(NextStep { note, ..start(home) });
+        };
+        Some(if can_issue(home) {
+            wait(format!("when {name} has returned from its drill"))
+        } else if self.status.region == *name {
+            // This node's answer to itself is a moment older than its list of faults.
+            wait("when this node can issue tokens")
+        } else {
+            NextStep::new(Action::Status, self.machine(node, name))
+        })
+    }
+
+    /// A voter answers, but does not follow the leader.
+    fn for_voters(&self) -> Option<NextStep> {
+        let amiss = || {
+            self.voters().filter(|voter| voter.problem.is_some() && self.answer(voter).is_some())
+        };
+        if amiss().any(|voter| voter.node == self.status.node) {
+            return Some(repair("consensus", Place::Here));
+        }
+        let voter = amiss().next()?;
+        Some(NextStep::new(Action::Status, self.machine(&voter.node.to_string(), &voter.region)))
+    }
+
+    /// A stand-in has a fault that no earlier rule has explained.
+    fn for_stand_ins(&self, home: &RegionOverview) -> Option<NextStep> {
+        let name = &home.region;
+        let concerned = home.stand_ins.iter();
+        let mut concerned =
+            concerned.filter(|other| home.serves || home.served_by.as_ref() == Some(*other));
+        concerned.find_map(|other| {
+            let stand_in = self.overview.region(other)?;
+            let faults = self.overview.stand_in_faults(other, name);
+            let fault = *faults.iter().find(|fault| **fault != StandInFault::NoQuorum)?;
+            match fault {
+                StandInFault::NoCopy | StandInFault::OutdatedCopy => self.for_copy(home, other),
+                StandInFault::CannotIssue if !stand_in.drills.is_empty() => {
+                    Some(wait(format!("when the drill of {other} has ended")))
+                }
+                // The step for the absent region removes these too.
+                StandInFault::OutOfService | StandInFault::Silent => None,
+                StandInFault::VotersDown | StandInFault::NoSecondRegion
+                    if self
+                        .overview
+                        .regions
+                        .iter()
+                        .any(|region| !region.serves || !region.drills.is_empty()) =>
+                {
+                    None
+                }
+                StandInFault::NoQuorum
+                | StandInFault::CannotIssue
+                | StandInFault::SomeClientsFail
+                | StandInFault::VotersDown
+                | StandInFault::NoSecondRegion
+                | StandInFault::Unknown => {
+                    let reports = |answer: &Option<NodeSummary>| {
+                        answer
+                            .as_ref()
+                            .is_some_and(|node| node.as_stand_in(name).faults.contains(&fault))
+                    };
+                    let (node, _) = stand_in.nodes.iter().find(|(_, answer)| reports(answer))?;
+                    Some(repair("stand_ins", self.machine(node, other)))
+                }
+            }
+        })
+    }
+
+    /// Only the home region knows why its copy has not arrived, so all other regions refer to it.
+    fn for_copy(&self, home: &RegionOverview, stand_in: &str) -> Option<NextStep> {
+        if self.status.region != home.region {
+            // A region that cannot issue is repaired first, which another rule says.
+            return can_issue(home)
+                .then(|| NextStep::new(Action::Status, self.region(&home.region)));
+        }
+        let is_on_its_way = self.overview.agreements.iter().any(|open| {
+            open.region.as_str() == stand_in && open.awaited == Some(Awaited::Delivery)
+        });
+        Some(if is_on_its_way {
+            wait(format!("when {stand_in} has confirmed its copy"))
+        } else {
+            repair("stand_ins", self.region(stand_in))
+        })
+    }
+
+    fn for_configuration(&self) -> Option<NextStep> {
+        let configuration = self.overview.configuration.as_ref()?;
+        if let Some(trial) = configuration.trial.as_ref().filter(|trial| trial.withdrawn.is_none())
+        {
+            return Some(self.during_trial(trial));
+        }
+        let files = &configuration.other_files;
+        let node = if files.contains_key(&self.own) { &self.own } else { files.keys().next()? };
+        Some(NextStep::new(Action::Plan, self.machine(node, &self.status.region)))
+    }
+
+    /// Returns the step while a candidate is being tried. Only figures that exist support an apply.
+    fn during_trial(&self, trial: &TrialOverview) -> NextStep {
+        // Only these machines can show more than they have given.
+        let can_show = |gap| matches!(gap, FigureGap::OlderRelease | FigureGap::NotLoaded);
+        if let Some((node, _)) =
+            trial.gaps().find(|(node, gap)| can_show(*gap) && *node != self.own)
+        {
+            return NextStep::new(Action::Status, self.machine(node, &self.status.region))
+                .noting("whose figures of the candidate are missing");
+        }
+        if trial.comparison.compared == 0 {
+            return wait("when the candidate has decided requests");
+        }
+        NextStep::here(Action::Apply)
+            .noting("or, to withdraw the candidate: exequatur config rollback")
+    }
+
+    /// A stand-in could not take over from the region that decides.
+    fn for_missing_quorum(&self) -> Option<NextStep> {
+        let regions = &self.overview.regions;
+        let mut faults = regions.iter().flat_map(|home| home.stand_in_faults.values());
+        faults.find(|faults| faults.contains(&StandInFault::NoQuorum))?;
+        if let Some(invited) = regions.iter().find(|region| region.nodes.is_empty()) {
+            return Some(start(invited));
+        }
+        if !matches!(self.status.stage(), Some(Stage::TwoRegions(_))) {
+            return Some(wait("when the leader has given a vote to each region"));
+        }
+        let level = Feature::Tiebreakers.level();
+        Some(if self.status.level < level {
+            NextStep::here(Action::RaiseLevel { level })
+                .noting("when every node supports it: the stand-in needs a tiebreaker, which needs this level")
+        } else {
+            NextStep::here(Action::InviteTiebreaker).noting("so that the stand-in can take over")
+        })
+    }
+
+    fn voters(&self) -> impl Iterator<Item = &NodeStatus> {
+        self.status.nodes.iter().filter(|node| node.voter)
+    }
+
+    fn answer(&self, node: &NodeStatus) -> Option<&NodeSummary> {
+        self.overview.answer(node)
+    }
+
+    fn machine(&self, node: &str, region: &str) -> Place {
+        if node == self.own {
+            return Place::Here;
+        }
+        let label = self.names.label(node);
+        Place::Machine { node: node.to_owned(), region: region.to_owned(), label }
+    }
+
+    fn region(&self, region: &str) -> Place {
+        if region == self.status.region {
+            Place::Here
+        } else {
+            Place::Region { region: region.to_owned() }
+        }
+    }
+}
+
+fn can_issue(region: &RegionOverview) -> bool {
+    region.nodes.values().flatten().any(|node| node.abilities().issues)
+}
+
+fn wait(until: impl Into<String>) -> NextStep {
+    NextStep::here(Action::Wait).noting(until)
+}
+
+fn repair(condition: &str, place: Place) -> NextStep {
+    NextStep::new(Action::Repair { condition: condition.to_owned() }, place)
+}
+
+fn start(region: &RegionOverview) -> NextStep {
+    NextStep::new(Action::StartNodes, Place::Region { region: region.region.clone() })
+}
+
+/// Says what ends a condition for which no rule has a step.
+const fn until_over(condition: Condition) -> &'static str {
+    match condition {
+        Condition::ReducedSurvival | Condition::VotersChange | Condition::VoterProblem => {
+            "when the leader has chosen voters that run"
+        }
+        Condition::Stale | Condition::SilentRegion => {
+            "when this node has caught up: if that does not happen, compare the clocks of all machines"
+        }
+        Condition::NoLeader | Condition::Unchecked | Condition::StaleView => {
+            "when this node has heard from the leader"
+        }
+        Condition::StandIn
+        | Condition::StandInFails
+        | Condition::RegionLost
+        | Condition::NodeFails
+        | Condition::MachineSilent => {
+            "in a few seconds, when all nodes have noticed the last change"
+        }
     }
 }

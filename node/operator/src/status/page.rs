@@ -11,11 +11,11 @@ use minijinja::{Environment, UndefinedBehavior, value::Serde};
 use serde_json::{Value, json};
 
 use super::{
-    Condition, Verdict,
+    Condition, Outlook, Verdict,
     drawing::Drawing,
     text::{
         describe_compared, describe_drill, describe_node, describe_region, format_duration,
-        format_seconds, role, survival, write_open,
+        format_seconds, quorum, role, warnings, write_open,
     },
 };
 use crate::model::{OpenAgreement, Overview, RegionOverview};
@@ -71,7 +71,16 @@ impl Observation {
             "is_degraded": !conditions.is_empty(),
             "problems": self.problems(&conditions, &names),
             "next": next.map(|step| step.to_string()),
-            "survival": survival(status, &names),
+            "quorum": quorum(status, &names),
+            "outlooks": Outlook::of_all(overview).map(|(home, outlook)| {
+                let tone = match outlook {
+                    Outlook::WouldBeServed { .. } => "good",
+                    Outlook::WouldNotBeServed { ref faults } if faults.is_empty() => "",
+                    Outlook::WouldNotBeServed { .. } | Outlook::Served { .. } => "warn",
+                    Outlook::NotServed { .. } => "bad",
+                };
+                json!({ "tone": tone, "text": outlook.describe(home, overview) })
+            }).collect::<Value>(),
             "drawing": Drawing::new(overview),
             "regions": overview.regions.iter().map(|it| self.region(it)).collect::<Value>(),
             "borders": overview.borders,
@@ -93,7 +102,7 @@ impl Observation {
 
     /// Returns what is wrong: first with regions, then with the federation, then with this node.
     fn problems(&self, conditions: &[Condition], names: &MachineNames) -> Vec<String> {
-        let Self { status, overview, .. } = self;
+        let Self { at, status, overview } = self;
         let with_tone = |tone| overview.regions.iter().filter(move |it| self.state(it).0 == tone);
         let amiss = with_tone("bad").chain(with_tone("warn"));
         let regions = amiss.map(|it| format!("{}: {}", it.region, describe_region(it, overview)));
@@ -105,21 +114,29 @@ impl Observation {
         });
         let absences = overview.regions.iter().flat_map(|region| &region.absences);
         let silent = absences.filter(|(_, absence)| **absence == Absence::Missing);
-        let voters = status.leader.is_none().then(|| "start the voters that do not run".to_owned());
+        let lacks_voters = status.leader.is_none() && !overview.reaches_majority(status);
+        let unserved = Outlook::of_all(overview).filter(|(_, outlook)| match outlook {
+            Outlook::WouldBeServed { .. } => false,
+            Outlook::WouldNotBeServed { faults } => !faults.is_empty(),
+            Outlook::Served { .. } | Outlook::NotServed { .. } => true,
+        });
+        let voters = lacks_voters.then(|| "start the voters that do not run".to_owned());
         let waits = |open: &&OpenAgreement| open.unapproved().is_some_and(|it| !it.is_rejected);
         let approvals = overview.agreements.iter().filter(waits);
         // The lines of the regions say these with more detail.
         let faults = overview.faults.iter().filter(|fault| fault.name != "regions");
-        let warnings = status.warnings.iter().filter(|it| !it.ends_with(" stands in for it"));
+        let of_ledger = status.warnings.iter().filter(|it| !it.ends_with(" stands in for it"));
         let files = overview.configuration.iter().flat_map(|it| &it.other_files);
         drills
             .chain(voters)
             .chain(regions)
+            .chain(unserved.map(|(home, outlook)| outlook.describe(home, overview)))
             .chain(silent.map(|(node, _)| format!("{} does not answer", names.label(node))))
             .chain(conditions.iter().map(|condition| condition.as_str().to_owned()))
             .chain(approvals.map(|open| format!("a change of {} waits for approval", open.region)))
             .chain(faults.map(|fault| format!("this node, `{}`: {}", fault.name, fault.reason)))
-            .chain(warnings.map(|warning| names.annotate(warning)))
+            .chain(warnings(overview, *at))
+            .chain(of_ledger.map(|warning| names.annotate(warning)))
             .chain(files.map(|(node, how)| format!("the files of {} {how}", names.label(node))))
             .collect()
     }
@@ -131,7 +148,8 @@ impl Observation {
         let is_ready = |it: &String| self.overview.is_ready_to_stand_in(it, &region.region);
         match region.silent_seconds {
             _ if !region.serves => {
-                let is_served = region.served_by.as_ref().and_then(is_ready) == Some(true);
+                let is_served =
+                    matches!(Outlook::of(region, &self.overview), Outlook::Served { .. });
                 (if is_served { "warn" } else { "bad" }, "out of service".to_owned())
             }
             Some(seconds) => ("bad", format!("silent for {}", format_duration(seconds))),

@@ -52,7 +52,7 @@ pub enum Action {
     ApproveRequest { region: String },
     /// `exequatur region evacuate REGION`, which chooses a stand-in that is ready.
     Evacuate { region: String },
-    /// `exequatur region evacuate REGION --accept-older-copy`
+    /// `exequatur region evacuate REGION --older-copy`
     AcceptOlderCopy { region: String },
     /// `exequatur region return REGION`
     Return { region: String },
@@ -62,6 +62,9 @@ pub enum Action {
     RaiseLevel { level: u16 },
     /// `exequatur region invite NAME --jurisdiction JURISDICTION --tiebreaker`
     InviteTiebreaker,
+    /// `exequatur region invite REGION --jurisdiction JURISDICTION --issuer URL`, for a region that
+    /// returns with a new identity key.
+    InviteAgain { region: String },
 }
 
 /// The place at which an operator takes a step.
@@ -125,13 +128,22 @@ impl Action {
             }
             Self::Evacuate { region } => words(&["region", "evacuate", region]),
             Self::AcceptOlderCopy { region } => {
-                words(&["region", "evacuate", region, "--accept-older-copy"])
+                words(&["region", "evacuate", region, "--older-copy"])
             }
             Self::Return { region } => words(&["region", "return", region]),
             Self::TransferLeadership { to } => {
                 words(&["node", "drain", "--leadership-only", "--to", to])
             }
             Self::RaiseLevel { level } => words(&["node", "raise-level", &level.to_string()]),
+            Self::InviteAgain { region } => words(&[
+                "region",
+                "invite",
+                region,
+                "--jurisdiction",
+                "JURISDICTION",
+                "--issuer",
+                "URL",
+            ]),
             Self::InviteTiebreaker => words(&[
                 "region",
                 "invite",
@@ -169,10 +181,10 @@ impl fmt::Display for NextStep {
                 let place = place.phrase().unwrap_or_else(|| "here".to_owned());
                 Some(format!("{place}: start its node if it does not run"))
             }
-            (Action::Repair { condition }, place) => {
-                let place = place.phrase().unwrap_or_else(|| "here".to_owned());
-                Some(format!("after you have repaired {place} what `{condition}` names"))
-            }
+            (Action::Repair { condition }, place) => Some(match place.phrase() {
+                Some(place) => format!("{place}: repair what the condition {condition} says there"),
+                None => format!("after you have repaired what the condition {condition} says"),
+            }),
             (_, place) => place.phrase(),
         };
         let mut text = format!("exequatur {}", self.action.arguments().join(" "));

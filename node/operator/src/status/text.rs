@@ -6,17 +6,19 @@ use std::{
 };
 
 use exequatur_cluster::consensus::control::{ClusterStatus, NodeStatus, Stage, VoterCheck};
-use exequatur_core::region::RegionId;
-use exequatur_ledger::membership::NodeId;
+use exequatur_core::{region::RegionId, time::UnixTime};
+use exequatur_ledger::{LossCause, RegionState, membership::NodeId};
 use exequatur_policy::{
     agreement::{Awaited, Proposal},
     drill::Drill,
     machine::MachineNames,
+    residency::expiry_notice,
 };
 use jiff::Timestamp;
 
+use super::{Outlook, outlook::explain};
 use crate::model::{
-    DrillOverview, OpenAgreement, Overview, RegionOverview, Subject, TrialOverview,
+    DrillOverview, OpenAgreement, Overview, RegionOverview, Subject, TrialOverview, WaitingRequest,
 };
 
 /// Describes whether a region serves, which of its nodes answer, and its stand-ins.
@@ -25,13 +27,17 @@ pub fn describe_region(region: &RegionOverview, overview: &Overview) -> String {
     let answers = region.nodes.values().flatten();
     let (answered, sound) =
         (answers.clone().count(), answers.filter(|it| it.failed.is_empty()).count());
-    let state = match (&region.served_by, region.serves) {
-        (Some(other), _) => Some(format!("out of service, {other} stands in")),
-        (None, false) => Some("out of service".to_owned()),
-        (None, true) if region.nodes.is_empty() => Some("has no node yet".to_owned()),
-        (None, true) if sound > 0 => Some("serves".to_owned()),
-        (None, true) if answered > 0 => Some("FAILS".to_owned()),
-        (None, true) => None,
+    let state = match region.serves {
+        false => Some(match Outlook::of(region, overview) {
+            Outlook::Served { by, .. } => format!("out of service, {by} stands in"),
+            Outlook::NotServed { .. }
+            | Outlook::WouldBeServed { .. }
+            | Outlook::WouldNotBeServed { .. } => "out of service".to_owned(),
+        }),
+        true if region.nodes.is_empty() => Some("has no node yet".to_owned()),
+        true if sound > 0 => Some("serves".to_owned()),
+        true if answered > 0 => Some("FAILS".to_owned()),
+        true => None,
     };
     let mut parts: Vec<String> = state.into_iter().collect();
     match region.silent_seconds {
@@ -45,6 +51,9 @@ pub fn describe_region(region: &RegionOverview, overview: &Overview) -> String {
             parts.extend(region.revision.map(|number| format!("revision {number}")));
         }
     }
+    if let Some(loss) = region.loss.filter(|loss| loss.cause != LossCause::Silent) {
+        parts.push(format!("{} for {}", loss.cause.describe(), format_duration(loss.seconds)));
+    }
     for stand_in in &region.stand_ins {
         let is_serving = region.served_by.as_ref() == Some(stand_in);
         parts.extend(match overview.is_ready_to_stand_in(stand_in, &region.region) {
@@ -56,6 +65,52 @@ pub fn describe_region(region: &RegionOverview, overview: &Overview) -> String {
     }
     parts.extend(region.drills.iter().map(|drill| format!("in the drill {}", drill.drill)));
     printable(&parts.join("; "))
+}
+
+/// Returns what needs attention about failovers and borders although no line of a region shows it: requests
+/// that wait, further stand-ins that are not ready, and borders that expire.
+#[must_use]
+pub fn warnings(overview: &Overview, now: UnixTime) -> Vec<String> {
+    let mut found = Vec::new();
+    for home in &overview.regions {
+        let name = &home.region;
+        found.extend(home.requests.iter().map(|request| describe_request(name, request, now)));
+        // The outlook explains the faults only if no stand-in is ready.
+        if matches!(Outlook::of(home, overview), Outlook::WouldBeServed { .. }) {
+            found.extend(home.stand_ins.iter().filter_map(|other| {
+                let fault = overview.stand_in_faults(other, name).pop_first()?;
+                let why = explain(fault, name, other, overview);
+                Some(format!("{other} could not stand in for {name}, because {why}"))
+            }));
+        }
+    }
+    found.extend(overview.borders.iter().filter_map(|border| {
+        let notice = expiry_notice(border.expires, now)?;
+        Some(format!(
+            "the border `{}` from {from} to {} {notice}: to keep it open, apply a later `limits.expires` in \
+             {from}, which a region at its other end must approve",
+            border.rule, border.to, from = border.from
+        ))
+    }));
+    found.iter().map(|warning| printable(warning)).collect()
+}
+
+fn describe_request(home: &str, request: &WaitingRequest, now: UnixTime) -> String {
+    let WaitingRequest { by, state, stand_in, is_automatic, until } = request;
+    let who = if *is_automatic { "a node" } else { "an operator" };
+    let left = format_duration(until.since(now));
+    if *state == RegionState::Active {
+        return format!(
+            "{who} of {by} has asked for the return of {home}, which waits for up to {left}"
+        );
+    }
+    let to = stand_in
+        .as_ref()
+        .map_or_else(|| "without a stand-in".to_owned(), |other| format!("to {other}"));
+    format!(
+        "{who} of {by} has asked to evacuate {home} {to}: that happens if a second region agrees within \
+         {left}"
+    )
 }
 
 /// Describes until when a drill runs and on which machines, after its name.
@@ -153,9 +208,10 @@ pub fn describe_node(node: &str, region: &RegionOverview) -> Option<String> {
     (!parts.is_empty()).then(|| parts.join("; "))
 }
 
-/// Describes what the federation survives.
+/// Describes the losses through which the ledger keeps its quorum. That says nothing about the users of a
+/// lost region: see [`Outlook`].
 #[must_use]
-pub fn survival(status: &ClusterStatus, names: &MachineNames) -> String {
+pub fn quorum(status: &ClusterStatus, names: &MachineNames) -> String {
     match status.stage() {
         Some(Stage::OneMachine) => {
             return "one machine: keep a backup of its database and its keys".to_owned();
@@ -164,7 +220,7 @@ pub fn survival(status: &ClusterStatus, names: &MachineNames) -> String {
             if status.voter_check != VoterCheck::Done =>
         {
             return format!(
-                "survives the loss of a machine without a vote: {}",
+                "the ledger keeps its quorum without a machine that has no vote: {}",
                 claim(false, status)
             );
         }
@@ -180,23 +236,31 @@ pub fn survival(status: &ClusterStatus, names: &MachineNames) -> String {
         }
         Some(Stage::OneRegion) => {
             let survives = status.survives_machine();
-            return format!("survives the loss of any one machine: {}", claim(survives, status));
+            return format!(
+                "the ledger keeps its quorum without any one machine: {}",
+                claim(survives, status)
+            );
         }
         Some(Stage::TwoRegions(region)) => {
             let region = printable(region);
             let machines = if status.survives_machine() {
-                format!(", and any one machine of {region}")
+                format!(", or any one machine of {region}")
             } else {
                 String::new()
             };
-            return format!("{region} decides: the other region may be lost{machines}");
+            return format!(
+                "{region} decides: the ledger keeps its quorum only without the other region{machines}"
+            );
         }
         Some(Stage::Regions) | None => {}
     }
-    format!("survives the loss of any one region: {}", claim(status.survives_region(), status))
+    format!(
+        "the ledger keeps its quorum without any one region: {}",
+        claim(status.survives_region(), status)
+    )
 }
 
-/// Returns the answer to whether the federation survives a loss.
+/// Returns the answer to whether the ledger keeps its quorum through a loss.
 const fn claim(survives: bool, status: &ClusterStatus) -> &'static str {
     match (survives, status.leader, status.voter_check) {
         (true, ..) => "yes",

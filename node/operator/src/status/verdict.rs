@@ -21,6 +21,6 @@ impl Verdict {
     #[must_use]
     pub fn new(status: &ClusterStatus, overview: &Overview, now: UnixTime) -> Self {
         let degraded = Condition::find_all(status, overview, now);
-        Self { next: next_step(status, overview), degraded }
+        Self { next: next_step(status, overview, &degraded), degraded }
     }
 }

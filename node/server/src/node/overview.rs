@@ -264,6 +264,7 @@ impl FederationWatch {
             regions.push(RegionOverview {
                 region: name(region),
                 serves: row.serves(),
+                is_revoked: row.revoked,
                 is_tiebreaker: self.consensus.is_tiebreaker(region),
                 served_by: row.stand_in.filter(|_| !row.serves()).map(name),
                 stand_ins: ledger.stand_ins(region).map(name).collect(),

@@ -35,7 +35,7 @@ ledger time  ";
     assert!(text.contains(log) && text.contains(" s ago, 1190 witnessed\n"), "{text}");
     let tail = "\
 node 0000000000000004 (ap-south) does not follow: its disk is full
-survives the loss of any one region: yes
+the ledger keeps its quorum without any one region: yes
 warning: the clock of us-east is 31 s slow
 ";
     assert!(text.ends_with(tail), "{text}");
@@ -89,7 +89,9 @@ fn json_output_has_stable_names() {
             },
         ],
         "tables": [{ "table": "tokens", "region": "us-east", "rows": 3, "limit": 4 }],
+        "quorum_without_any_region": true,
         "survives_any_region": true,
+        "failover": {},
         "stage": "regions",
         "view": { "state": "fresh", "age_ms": 1250, "local_seconds_left": null },
         "warnings": ["the clock of us-east is 31 s slow"],
@@ -120,7 +122,7 @@ fn machine_loss_tolerance_is_shown_only_if_checked() {
                 (NodeState::Follower, leader, check);
         }
         let answer = service.run(&["status"]);
-        let line = format!("\nsurvives the loss of any one machine: {expected}\n");
+        let line = format!("\nthe ledger keeps its quorum without any one machine: {expected}\n");
         assert!(answer.out.contains(&line), "{}", answer.out);
         if expected == "yes" {
             answer.done();
@@ -154,7 +156,7 @@ fn degraded_federation_exits_with_code_4() {
     assert!(answer.out.contains("\nleader       none known\n"), "{}", answer.out);
     let view = "\nrevocations  known up to 61.0 s ago: local for 59 min more\n";
     assert!(answer.out.contains(view), "{}", answer.out);
-    assert!(answer.out.contains("survives the loss of any one region: NO\n"));
+    assert!(answer.out.contains("the ledger keeps its quorum without any one region: NO\n"));
     assert!(!answer.out.contains('\u{1b}'), "a text of another node does not steer the terminal");
     let answer = service.run(&["status", "--output", "json"]);
     answer.failed(4);

@@ -98,12 +98,15 @@ fn one_machine_becomes_a_federation_of_three_regions_while_clients_use_it() {
         world.lab.start(machine);
         clients.add(world.lab.sites[machine].public());
     }
-    status_says(&world, "survives the loss of any one machine: yes");
+    status_says(&world, "the ledger keeps its quorum without any one machine: yes");
     kept.holds_at(&world, &[0, 1, 2]);
 
     let second = world.lab.add_region(1, None);
     clients.are_served();
-    status_says(&world, "eu-central decides: the other region may be lost, and any one machine");
+    status_says(
+        &world,
+        "eu-central decides: the ledger keeps its quorum only without the other region, or any one machine",
+    );
     kept.holds_at(&world, &[0, 1, 2]);
     let abroad = world.exchange(second, "edsger");
     world.lab.kill(second);
@@ -115,7 +118,7 @@ fn one_machine_becomes_a_federation_of_three_regions_while_clients_use_it() {
 
     let third = world.lab.add_region(2, Some(second));
     clients.are_served();
-    status_says(&world, "survives the loss of any one region: yes");
+    status_says(&world, "the ledger keeps its quorum without any one region: yes");
     kept.holds_at(&world, &[0, 1, 2]);
     assert!(is_valid(&world, second, &abroad));
     world.exchange(third, "alan");

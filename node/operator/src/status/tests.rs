@@ -1,0 +1,647 @@
+//! The verdict and the lines of `exequatur status` in each state of a federation, on each of its machines.
+
+use std::collections::BTreeSet;
+
+use exequatur_cluster::consensus::control::{ClusterStatus, NodeStatus};
+use exequatur_core::{region::RegionId, time::UnixTime};
+use exequatur_exchange::comparison::Comparison;
+use exequatur_ledger::{LossCause, RegionState, membership::NodeId};
+use exequatur_platform::telemetry::health::Fault;
+use exequatur_policy::{
+    agreement::Awaited,
+    drill::Drill,
+    machine::{FigureGap, MachineName},
+    revision::Fingerprint,
+    stand_in::StandInFault,
+};
+
+use super::{
+    Action, Condition, NextStep, Observation, Outlook, Place, Verdict,
+    condition::tests::{healthy_status, voter},
+    text::warnings,
+};
+use crate::model::{
+    BorderOverview, ConfigurationOverview, CopyOverview, CopyState, DrillOverview, NodeSummary,
+    OpenAgreement, Overview, RegionLoss, RegionOverview, Subject, TrialOverview, TrialPart,
+    WaitingRequest,
+};
+
+const NOW: UnixTime = UnixTime::from_seconds(1_000);
+/// Each machine with its region. The first machine of a region votes, and `us` stands in for `eu`.
+const MACHINES: [(&str, &str); 5] =
+    [("eu-1", "eu"), ("eu-2", "eu"), ("eu-3", "eu"), ("us-1", "us"), ("ap-1", "ap")];
+
+fn number(machine: &str) -> u64 {
+    (1..).zip(MACHINES).find(|(_, (name, _))| *name == machine).unwrap().0
+}
+
+fn id(machine: &str) -> String {
+    NodeId::new(number(machine)).unwrap().to_string()
+}
+
+/// The replies of one machine.
+struct Scene {
+    status: ClusterStatus,
+    overview: Overview,
+}
+
+impl Scene {
+    /// Returns what a machine replies after a change of a healthy federation.
+    fn seen_by(machine: &str, change: fn(&mut Self)) -> Self {
+        let node = |(name, region): (&str, &str)| NodeStatus {
+            region: region.to_owned(),
+            voter: name.ends_with('1'),
+            ..voter(number(name), None)
+        };
+        let region = |region: &str| {
+            let machines = || MACHINES.into_iter().filter(move |(_, of)| *of == region);
+            RegionOverview {
+                region: region.to_owned(),
+                serves: true,
+                nodes: machines()
+                    .map(|(name, _)| (id(name), Some(NodeSummary::default())))
+                    .collect(),
+                names: machines()
+                    .map(|(name, _)| (id(name), MachineName::new(name).unwrap()))
+                    .collect(),
+                ..RegionOverview::default()
+            }
+        };
+        let own = node(MACHINES.into_iter().find(|(name, _)| *name == machine).unwrap());
+        let status = ClusterStatus {
+            node: own.node,
+            region: own.region,
+            level: 2,
+            nodes: MACHINES.map(node).into(),
+            ..healthy_status()
+        };
+        let overview =
+            Overview { regions: ["eu", "us", "ap"].map(region).into(), ..Overview::default() };
+        let mut scene = Self { status, overview };
+        scene.region("eu").stand_ins = vec!["us".to_owned()];
+        scene.stand_in_has(&[]);
+        change(&mut scene);
+        scene
+    }
+
+    fn region(&mut self, name: &str) -> &mut RegionOverview {
+        self.overview.regions.iter_mut().find(|region| region.region == name).unwrap()
+    }
+
+    fn answer(&mut self, machine: &str) -> &mut Option<NodeSummary> {
+        self.region(machine.split_once('-').unwrap().0).nodes.get_mut(&id(machine)).unwrap()
+    }
+
+    fn summary(&mut self, machine: &str) -> &mut NodeSummary {
+        self.answer(machine).as_mut().unwrap()
+    }
+
+    fn stand_in_has(&mut self, faults: &[StandInFault]) {
+        let faults: BTreeSet<_> = faults.iter().copied().collect();
+        self.summary("us-1").stand_in_faults.insert("eu".to_owned(), faults.clone());
+        self.region("eu").stand_in_faults.insert("us".to_owned(), faults);
+    }
+
+    fn fail(&mut self, machine: &str, condition: &str, reason: &str) {
+        self.summary(machine).failed.insert(condition.to_owned(), 60);
+        if self.status.node.to_string() == id(machine) {
+            let fault = Fault {
+                name: condition.to_owned(),
+                is_met: false,
+                reason: reason.to_owned(),
+                seconds: 60,
+            };
+            self.overview.faults.push(fault);
+        }
+    }
+
+    /// Lets `eu` be lost for a minute.
+    fn lose(&mut self, cause: LossCause) {
+        self.region("eu").loss = Some(RegionLoss { cause, seconds: 60 });
+        self.region("eu").silent_seconds = (cause == LossCause::Silent).then_some(60);
+        for machine in ["eu-1", "eu-2", "eu-3"] {
+            match cause {
+                LossCause::Silent => *self.answer(machine) = None,
+                LossCause::Database => self.fail(machine, "audit_log", ""),
+                LossCause::KeyStore => self.fail(machine, "key_store", ""),
+            }
+        }
+    }
+
+    fn automate(&mut self, after: u32) {
+        self.region("eu").failover_after_seconds = Some(after.into());
+        self.summary("us-1").failover_after.insert("eu".to_owned(), after);
+    }
+
+    fn evacuate(&mut self, stand_in: Option<&str>) {
+        self.region("eu").serves = false;
+        self.region("eu").served_by = stand_in.map(str::to_owned);
+    }
+
+    fn copy(&mut self, state: CopyState) {
+        let copy = CopyOverview {
+            revision: 4,
+            applied_at: NOW,
+            age_seconds: 7_200,
+            minimum_revision: 5,
+            state,
+        };
+        self.summary("us-1").copies.insert("eu".to_owned(), copy);
+        if state == CopyState::Outdated {
+            self.stand_in_has(&[StandInFault::OutdatedCopy]);
+        }
+    }
+
+    fn drill(&mut self, drill: Drill, is_silent: bool) {
+        let nodes = vec![id("eu-2")];
+        let drill = DrillOverview {
+            drill: drill.as_str().to_owned(),
+            nodes,
+            is_silent,
+            ..DrillOverview::default()
+        };
+        self.region("eu").drills.push(drill);
+    }
+
+    fn request(&mut self, state: RegionState) {
+        self.region("eu").requests.push(WaitingRequest {
+            by: "ap".to_owned(),
+            state,
+            stand_in: (state != RegionState::Active).then(|| "us".to_owned()),
+            is_automatic: false,
+            until: UnixTime::from_seconds(1_040),
+        });
+    }
+
+    fn lose_leader(&mut self, seconds: u64) {
+        self.status.leader = None;
+        let fault =
+            Fault { name: "consensus".to_owned(), is_met: true, reason: String::new(), seconds };
+        self.overview.faults.push(fault);
+    }
+
+    /// Leaves two regions, of which `eu` decides.
+    fn without_third_region(&mut self) {
+        self.overview.regions.pop();
+        self.status.nodes.pop();
+        self.status.nodes.iter_mut().for_each(|node| node.voter = node.region == "eu");
+        self.stand_in_has(&[StandInFault::NoQuorum]);
+    }
+
+    fn try_candidate(&mut self, compared: u64, gap: Option<FigureGap>) {
+        let trial = TrialOverview {
+            operator: String::new(),
+            share: 0,
+            withdrawn: None,
+            candidate: Fingerprint([0; 32]),
+            comparison: Comparison { compared, ..Comparison::default() },
+            machines: [(id("eu-2"), TrialPart { compared: 0, gap })].into(),
+        };
+        self.overview.configuration =
+            Some(ConfigurationOverview { trial: Some(trial), ..ConfigurationOverview::default() });
+    }
+
+    fn verdict(&self) -> Verdict {
+        Verdict::new(&self.status, &self.overview, NOW)
+    }
+}
+
+/// A state of the federation, and for some machines the beginning of the next step after `exequatur `.
+struct Case {
+    name: &'static str,
+    change: fn(&mut Scene),
+    steps: &'static [(&'static str, &'static str)],
+}
+
+const RETURN: &str = "region return eu  (in another region than eu)";
+
+const CASES: &[Case] = &[
+    Case {
+        name: "a region is silent",
+        change: |scene| scene.lose(LossCause::Silent),
+        steps: &[("ap-1", "region evacuate eu  (one operator of any region in service but eu is")],
+    },
+    Case {
+        name: "no machine of a region has its database",
+        change: |scene| scene.lose(LossCause::Database),
+        steps: &[
+            ("eu-2", "region evacuate eu  (one operator of any region in service is enough)"),
+            ("us-1", "region evacuate eu  (one operator of any region in service is enough)"),
+        ],
+    },
+    Case {
+        name: "no machine of a region can sign",
+        change: |scene| scene.lose(LossCause::KeyStore),
+        steps: &[
+            ("eu-2", "region evacuate eu  (in us, "),
+            ("ap-1", "region evacuate eu  (one operator"),
+        ],
+    },
+    Case {
+        name: "a region without a stand-in has no database",
+        change: |scene| {
+            scene.lose(LossCause::Database);
+            scene.region("eu").stand_ins.clear();
+        },
+        steps: &[
+            ("eu-1", "status  (after you have repaired what the condition audit_log says)"),
+            ("eu-2", "status  (after you have repaired what the condition audit_log says)"),
+            ("us-1", "status  (on eu-1 in eu)"),
+        ],
+    },
+    Case {
+        name: "a region without a stand-in is silent",
+        change: |scene| {
+            scene.lose(LossCause::Silent);
+            scene.region("eu").stand_ins.clear();
+        },
+        steps: &[("us-1", "status  (after you have started the nodes of eu, or, if they cannot")],
+    },
+    Case {
+        name: "the nodes are about to evacuate",
+        change: |scene| {
+            scene.lose(LossCause::Silent);
+            scene.automate(90);
+        },
+        steps: &[("ap-1", "status  (again, in 30 s: us takes over from eu by itself)")],
+    },
+    Case {
+        name: "the nodes should have evacuated",
+        change: |scene| {
+            scene.lose(LossCause::Silent);
+            scene.automate(15);
+        },
+        steps: &[("ap-1", "region evacuate eu")],
+    },
+    Case {
+        name: "only a link is broken",
+        change: |scene| {
+            scene.lose(LossCause::Silent);
+            scene.summary("ap-1").hears.insert("eu".to_owned());
+        },
+        steps: &[("us-1", "status  (after you have repaired what the condition regions says")],
+    },
+    Case {
+        name: "the link to the leader has just broken",
+        change: |scene| {
+            *scene.answer("us-1") = None;
+            scene.lose_leader(12);
+        },
+        steps: &[("eu-1", "status  (again, when the voters have chosen a leader")],
+    },
+    Case {
+        name: "the leader does not move around a broken link",
+        change: |scene| {
+            *scene.answer("us-1") = None;
+            scene.summary("ap-1").view_age_ms = Some(900);
+            scene.lose_leader(50);
+        },
+        steps: &[("eu-1", "node drain --leadership-only --to 0000000000000005  (on ap-1 in ap")],
+    },
+    Case {
+        name: "most voters are silent",
+        change: |scene| {
+            scene.lose(LossCause::Silent);
+            *scene.answer("ap-1") = None;
+            scene.lose_leader(50);
+        },
+        steps: &[("us-1", "status  (on eu-1 in eu: start its node if it does not run, or repair")],
+    },
+    Case {
+        name: "a lost region has left an outdated copy",
+        change: |scene| {
+            scene.lose(LossCause::Silent);
+            scene.copy(CopyState::Outdated);
+        },
+        steps: &[
+            ("us-1", "region evacuate eu --older-copy  (only if"),
+            ("ap-1", "region evacuate eu --older-copy  (in us, only if"),
+        ],
+    },
+    Case {
+        name: "it is evacuated all the same",
+        change: |scene| {
+            scene.lose(LossCause::Silent);
+            scene.copy(CopyState::Outdated);
+            scene.evacuate(Some("us"));
+        },
+        steps: &[("ap-1", "region evacuate eu --older-copy  (in us")],
+    },
+    Case {
+        name: "it is back, and its stand-in does not serve",
+        change: |scene| {
+            scene.copy(CopyState::Outdated);
+            scene.evacuate(Some("us"));
+        },
+        steps: &[("eu-1", RETURN), ("us-1", RETURN)],
+    },
+    Case {
+        name: "a region in service has not sent its copy",
+        change: |scene| scene.copy(CopyState::Outdated),
+        steps: &[
+            ("us-1", "status  (in eu)"),
+            ("eu-2", "status  (in us: repair what the condition stand_ins says there)"),
+        ],
+    },
+    Case {
+        name: "the stand-in has not approved the terms",
+        change: |scene| {
+            scene.stand_in_has(&[StandInFault::NoCopy]);
+            let us = RegionId::new("us").unwrap();
+            let open = OpenAgreement {
+                region: us.clone(),
+                subject: Subject::Border,
+                proposal: None,
+                awaited: Some(Awaited::Approval),
+                waits_for: [us].into(),
+                fault: None,
+            };
+            scene.overview.agreements.extend((scene.status.region == "eu").then_some(open));
+        },
+        steps: &[("ap-1", "status  (in eu)"), ("eu-1", "approve eu  (in us)")],
+    },
+    Case {
+        name: "the stand-in lacks a provider's keys",
+        change: |scene| scene.stand_in_has(&[StandInFault::SomeClientsFail]),
+        steps: &[
+            ("eu-1", "status  (on us-1 in us: repair what the condition stand_ins says there)"),
+            ("us-1", "status  (after you have repaired what the condition stand_ins says)"),
+        ],
+    },
+    Case {
+        name: "an evacuated region is still silent",
+        change: |scene| {
+            scene.lose(LossCause::Silent);
+            scene.evacuate(Some("us"));
+        },
+        steps: &[("us-1", "status  (after you have started the nodes of eu)")],
+    },
+    Case {
+        name: "an evacuated region still has no database",
+        change: |scene| {
+            scene.lose(LossCause::Database);
+            scene.evacuate(Some("us"));
+        },
+        steps: &[("us-1", "status  (on eu-1 in eu)"), ("eu-3", "status  (after you have repaired")],
+    },
+    Case {
+        name: "a region is evacuated without a stand-in",
+        change: |scene| scene.evacuate(None),
+        steps: &[("eu-1", RETURN), ("ap-1", RETURN)],
+    },
+    Case {
+        name: "its return waits",
+        change: |scene| {
+            scene.evacuate(None);
+            scene.request(RegionState::Active);
+        },
+        steps: &[("us-1", "status  (again, when eu has agreed to its return)")],
+    },
+    Case {
+        name: "its return waits for its operator at feature level 1",
+        change: |scene| {
+            scene.evacuate(None);
+            scene.request(RegionState::Active);
+            scene.status.level = 1;
+        },
+        steps: &[("us-1", "region return eu  (in eu)")],
+    },
+    Case {
+        name: "a region is revoked",
+        change: |scene| {
+            scene.evacuate(Some("us"));
+            scene.region("eu").is_revoked = true;
+        },
+        steps: &[("us-1", "region invite eu ")],
+    },
+    Case {
+        name: "a region is in a drill",
+        change: |scene| {
+            scene.evacuate(Some("us"));
+            scene.drill(Drill::RegionLoss, false);
+        },
+        steps: &[
+            ("eu-1", "status  (again, when the drill of eu has ended)"),
+            ("us-1", "status  (again, when the drill of eu has ended)"),
+        ],
+    },
+    Case {
+        name: "a silent drill waits for an operator",
+        change: |scene| {
+            scene.drill(Drill::RegionLoss, true);
+            if scene.status.region == "eu" {
+                scene.lose_leader(60);
+            } else {
+                scene.lose(LossCause::Silent);
+            }
+        },
+        steps: &[
+            ("eu-1", "status  (again, when the drill has ended"),
+            ("us-1", "region evacuate eu"),
+        ],
+    },
+    Case {
+        name: "a machine is silent",
+        change: |scene| *scene.answer("eu-2") = None,
+        steps: &[("eu-1", "status  (on eu-2 in eu: start its node if it does not run)")],
+    },
+    Case {
+        name: "an audit log is halted",
+        change: |scene| {
+            scene.fail(
+                "eu-3",
+                "audit_log",
+                "the audit log is halted: run `exequatur audit new-origin`",
+            );
+        },
+        steps: &[("us-1", "status  (on eu-3 in eu)"), ("eu-3", "audit new-origin")],
+    },
+    Case {
+        name: "two voters answer and do not follow",
+        change: |scene| {
+            for voter in [3, 4] {
+                scene.status.nodes[voter].problem = Some("its disk is full".to_owned());
+            }
+        },
+        steps: &[("eu-1", "status  (on us-1 in us)"), ("ap-1", "status  (after you have repaired")],
+    },
+    Case {
+        name: "the ledger's time is old",
+        change: |scene| scene.status.replicated_time = UnixTime::from_seconds(1),
+        steps: &[("eu-1", "status  (again, when this node has caught up")],
+    },
+];
+
+#[test]
+fn each_state_has_its_step() {
+    for Case { name, change, steps } in CASES {
+        for (machine, expected) in *steps {
+            let step = Scene::seen_by(machine, *change).verdict().next.map(|step| step.to_string());
+            let begins = |step: &String| step.starts_with(&format!("exequatur {expected}"));
+            assert!(step.as_ref().is_some_and(begins), "{name}, on {machine}: {step:?}");
+        }
+    }
+}
+
+#[test]
+fn a_status_elsewhere_never_leads_to_a_third_one() {
+    for Case { name, change, .. } in CASES {
+        let step_of = |machine: &str| {
+            let mut scene = Scene::seen_by(machine, *change);
+            scene.answer(machine).is_some().then(|| scene.verdict().next)
+        };
+        for (machine, _) in MACHINES {
+            let Some(step) = step_of(machine) else { continue };
+            let NextStep { action, place, .. } =
+                step.unwrap_or_else(|| panic!("{name}: {machine} has no step"));
+            let is_there = |(other, of): &(&str, &str)| match &place {
+                Place::Here => *other == machine,
+                Place::Machine { node, .. } => *node == id(other),
+                Place::Region { region } => region.as_str() == *of,
+                Place::AnyRegionBut { region } => region.as_str() != *of,
+            };
+            for (other, _) in
+                MACHINES.into_iter().filter(is_there).filter(|_| action == Action::Status)
+            {
+                let second = step_of(other).flatten().map(|step| step.action);
+                assert!(
+                    second.as_ref().is_some_and(|action| *action != Action::Status),
+                    "{name}: {machine}, then {other}: {second:?}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn no_step_is_advised_for_what_is_as_it_should_be() {
+    let healthy = Verdict { degraded: Vec::new(), next: None };
+    assert_eq!(Scene::seen_by("us-1", |_| {}).verdict(), healthy);
+    let stopped_by_drill = Scene::seen_by("eu-1", |scene| {
+        *scene.answer("eu-2") = None;
+        scene.drill(Drill::LeaderLoss, false);
+    });
+    assert_eq!(stopped_by_drill.verdict(), healthy);
+}
+
+#[test]
+fn an_apply_is_advised_only_after_all_figures_were_shown() {
+    let step = |compared, gap| {
+        let mut scene = Scene::seen_by("eu-1", |_| {});
+        scene.try_candidate(compared, gap);
+        scene.verdict().next.unwrap().to_string()
+    };
+    assert!(step(63, None).starts_with("exequatur apply"));
+    assert!(step(63, Some(FigureGap::Restarted)).starts_with("exequatur apply"));
+    assert!(step(0, None).starts_with("exequatur status  (again"));
+    assert!(
+        step(63, Some(FigureGap::OlderRelease)).starts_with("exequatur status  (on eu-2 in eu,")
+    );
+}
+
+#[test]
+fn two_regions_pass_the_gate_and_are_advised_a_tiebreaker() {
+    for machine in ["eu-1", "us-1"] {
+        let mut scene = Scene::seen_by(machine, Scene::without_third_region);
+        let Verdict { degraded, next } = scene.verdict();
+        assert_eq!((degraded, next.unwrap().action), (vec![], Action::InviteTiebreaker));
+        scene.status.level = 1;
+        assert_eq!(scene.verdict().next.unwrap().action, Action::RaiseLevel { level: 2 });
+    }
+}
+
+#[test]
+fn a_stand_in_degrades_all_regions_only_if_it_should_serve() {
+    for (machine, is_stand_in) in [("eu-1", false), ("us-1", true), ("ap-1", false)] {
+        let mut scene = Scene::seen_by(machine, |scene| scene.copy(CopyState::Outdated));
+        assert_eq!(
+            scene.verdict().degraded,
+            Vec::from_iter(is_stand_in.then_some(Condition::StandIn))
+        );
+        scene.evacuate(Some("us"));
+        for fault in [StandInFault::OutdatedCopy, StandInFault::NoCopy, StandInFault::OutOfService]
+        {
+            scene.stand_in_has(&[fault]);
+            assert_eq!(scene.verdict().degraded, [Condition::StandInFails], "{machine}: {fault:?}");
+        }
+        scene.stand_in_has(&[]);
+        assert_eq!(scene.verdict().degraded, []);
+    }
+}
+
+#[test]
+fn the_line_of_a_region_says_who_serves_its_users() {
+    type Line = (fn(&mut Scene), &'static str);
+    let lines: [Line; 8] = [
+        (|_| {}, "if eu is lost: us serves its users after `exequatur region evacuate eu`"),
+        (
+            |scene| scene.automate(15),
+            "if eu is lost: us serves its users, automatically after 15 s",
+        ),
+        (
+            |scene| scene.region("eu").stand_ins.clear(),
+            "if eu is lost: no region serves its users, because it has no stand-in",
+        ),
+        (
+            Scene::without_third_region,
+            "if eu is lost: NONE of its users are served, because the ledger has no quorum without eu: add \
+             a third vote with `exequatur region invite NAME --jurisdiction JURISDICTION --tiebreaker`",
+        ),
+        (
+            |scene| {
+                scene.evacuate(Some("us"));
+                scene.region("eu").is_evacuated_automatically = true;
+            },
+            "eu was evacuated automatically: us serves its users",
+        ),
+        (
+            |scene| {
+                scene.evacuate(Some("us"));
+                scene.copy(CopyState::OlderAccepted);
+            },
+            "eu is out of service: us serves its users by an OLDER COPY: the copy of revision 4, which was \
+             applied 2 h ago and has what revisions up to 5 have withdrawn",
+        ),
+        (|scene| scene.evacuate(None), "eu is out of service: no region serves its users"),
+        (
+            |scene| {
+                scene.evacuate(Some("us"));
+                scene.region("eu").stand_ins.clear();
+            },
+            "eu is out of service: no region serves its users",
+        ),
+    ];
+    for (change, expected) in lines {
+        let Scene { overview, .. } = Scene::seen_by("us-1", change);
+        let (home, outlook) = Outlook::of_all(&overview).next().unwrap();
+        assert_eq!(outlook.describe(home, &overview), expected);
+    }
+}
+
+#[test]
+fn a_waiting_request_and_an_expiring_border_are_warnings_in_text_and_page() {
+    let Scene { status, overview } = Scene::seen_by("eu-1", |scene| {
+        scene.request(RegionState::Evacuated);
+        for (rule, days) in [("soon", 7), ("later", 31)] {
+            scene.overview.borders.push(BorderOverview {
+                rule: rule.to_owned(),
+                from: "eu".to_owned(),
+                to: "us".to_owned(),
+                claims: Vec::new(),
+                purposes: Vec::new(),
+                expires: UnixTime::from_seconds(days * 86_400),
+                closed: None,
+            });
+        }
+    });
+    let request = "an operator of ap has asked to evacuate eu to us: that happens if a second region \
+                   agrees within 40 s";
+    let border = " from eu to us expires within 7 days, after 1970-01-07";
+    let found = warnings(&overview, NOW);
+    assert!(found.len() == 2 && found[0] == request && found[1].contains(border), "{found:?}");
+    let page = Observation { at: NOW, status, overview }.to_html(NOW, false).unwrap();
+    for text in ["Something needs attention", request, border, "if eu is lost: us serves its users"]
+    {
+        assert!(page.contains(text), "{text} is missing in {page}");
+    }
+}
