@@ -11,10 +11,13 @@ use axum::{
     routing::get,
 };
 use exequatur_cluster::consensus::control::{ClusterStatus, NodeState};
-use exequatur_operator::status::Observation;
+use exequatur_operator::{
+    model::{CopyState, Overview},
+    status::{Observation, due_evacuation},
+};
 use exequatur_platform::{
     clock::{Clock, every},
-    telemetry::metrics::Metrics,
+    telemetry::metrics::{FailoverMeters, Metrics},
 };
 use exequatur_policy::machine::MachineNames;
 use http::{HeaderValue, StatusCode, Uri, header};
@@ -43,7 +46,7 @@ impl StatusPage {
         Router::new().route("/", get(answer)).with_state(self)
     }
 
-    /// Renews the observation and the metric of followers. Never returns.
+    /// Renews the observation and the metrics that follow from it. Never returns.
     pub(super) async fn observe(
         self: Arc<Self>,
         view: Arc<NodeView>,
@@ -55,6 +58,7 @@ impl StatusPage {
             let at = self.clock.now();
             let (status, overview) = tokio::join!(view.checked_status(), overview());
             self.metrics.regions.set_follower_lags(follower_lags(&status, &overview.names()));
+            show_failovers(&self.metrics.failover, &overview);
             self.last.store(Some(Arc::new(Observation { at, status, overview })));
         }
     }
@@ -73,6 +77,31 @@ fn follower_lags(status: &ClusterStatus, names: &MachineNames) -> Vec<([String; 
         ([follower.region.clone(), node, name], lag)
     });
     lags.collect()
+}
+
+fn show_failovers(meters: &FailoverMeters, overview: &Overview) {
+    let (mut ready, mut needed, mut older) = (Vec::new(), Vec::new(), Vec::new());
+    for home in &overview.regions {
+        let due = due_evacuation(home, overview);
+        for stand_in in &home.stand_ins {
+            let series = |is_so: bool| ([home.region.clone(), stand_in.clone()], u64::from(is_so));
+            ready.push(series(overview.stand_in_faults(stand_in, &home.region).is_empty()));
+            needed.push(series(due.as_ref() == Some(stand_in)));
+            older.push(series(
+                overview.copy(stand_in, &home.region, CopyState::OlderAccepted).is_some(),
+            ));
+        }
+    }
+    meters.stand_in_ready.show(ready);
+    meters.evacuation_needed.show(needed);
+    meters.older_copy.show(older);
+    meters.out_of_service.show(overview.regions.iter().filter(|home| !home.serves).map(|home| {
+        let stand_in = home.served_by.clone().unwrap_or_default();
+        ([home.region.clone(), stand_in, home.is_evacuated_automatically.to_string()], 1)
+    }));
+    meters.border_not_after.show(overview.borders.iter().map(|border| {
+        ([border.rule.clone(), border.from.clone(), border.to.clone()], border.expires.seconds())
+    }));
 }
 
 async fn answer(State(page): State<Arc<StatusPage>>, uri: Uri) -> Response {

@@ -8,6 +8,7 @@ mod audit_streams;
 mod conditions;
 mod connections;
 mod drills;
+mod failover;
 mod regions;
 mod requests;
 mod status_lists;
@@ -29,6 +30,7 @@ pub use self::conditions::ConditionMeters;
 use self::connections::ConnectionFamilies;
 pub use self::connections::ConnectionMeters;
 pub use self::drills::DrillMeters;
+pub use self::failover::{FailoverMeters, GaugeSet};
 pub use self::regions::RegionMeters;
 pub use self::requests::{Endpoint, RequestMeters, Tally};
 pub use self::status_lists::StatusListMeters;
@@ -54,6 +56,8 @@ pub struct Metrics {
     pub conditions: ConditionMeters,
     /// The revision in force, and the silence of other regions.
     pub regions: RegionMeters,
+    /// Stand-ins, evacuations and borders.
+    pub failover: FailoverMeters,
     /// The drills of all regions.
     pub drills: DrillMeters,
     /// The metrics of signing.
@@ -142,6 +146,7 @@ impl Metrics {
             requests: RequestMeters::register(r),
             conditions: ConditionMeters::register(r),
             regions: RegionMeters::register(r),
+            failover: FailoverMeters::register(r),
             drills: DrillMeters::register(r),
             signer: SignerMeters::register(r),
             audit: AuditMeters::register(r),

@@ -1,0 +1,103 @@
+//! Metrics of stand-ins, evacuations and borders. Each node reports all regions as it sees them, because
+//! a lost region reports nothing.
+
+use std::{collections::BTreeMap, sync::Mutex};
+
+use prometheus_client::{
+    metrics::{family::Family, gauge::Gauge},
+    registry::Registry,
+};
+
+use super::add;
+use crate::sync::lock;
+
+/// The gauges of failovers. No label is `region`, which collectors give to the node's own region.
+#[derive(Debug)]
+pub struct FailoverMeters {
+    /// By home region and stand-in: 1 if the stand-in is ready or serves, else 0.
+    pub stand_in_ready: GaugeSet<2>,
+    /// By home region and stand-in: 1 if an operator should evacuate the region to it now, else 0.
+    pub evacuation_needed: GaugeSet<2>,
+    /// By home region and stand-in: 1 if it serves by a copy that is out of date, else 0.
+    pub older_copy: GaugeSet<2>,
+    /// By home region, stand-in or none, and `true` or `false` for an automatic evacuation: 1. A region
+    /// in service has no series.
+    pub out_of_service: GaugeSet<3>,
+    /// By rule, home region and destination: the end of a transfer, in seconds since 1970.
+    pub border_not_after: GaugeSet<3>,
+}
+
+/// Gauges with `N` labels, whose values are replaced together.
+#[derive(Debug)]
+pub struct GaugeSet<const N: usize> {
+    labels: [&'static str; N],
+    family: Family<Labels, Gauge>,
+    shown: Mutex<Vec<Labels>>,
+}
+
+type Labels = Vec<(&'static str, String)>;
+
+impl FailoverMeters {
+    pub(super) fn register(r: &mut Registry) -> Self {
+        let pair = ["home", "stand_in"];
+        Self {
+            stand_in_ready: GaugeSet::register(
+                r,
+                (
+                    "stand_in_ready",
+                    "1 if a stand-in would serve the users of a lost region, or serves them",
+                ),
+                pair,
+            ),
+            evacuation_needed: GaugeSet::register(
+                r,
+                (
+                    "evacuation_needed",
+                    "1 if a region cannot issue, and its ready stand-in waits for an operator",
+                ),
+                pair,
+            ),
+            older_copy: GaugeSet::register(
+                r,
+                ("stand_in_older_copy", "1 if a stand-in serves by a copy that is out of date"),
+                pair,
+            ),
+            out_of_service: GaugeSet::register(
+                r,
+                ("region_out_of_service", "1 for each region that is out of service"),
+                ["home", "stand_in", "automatic"],
+            ),
+            border_not_after: GaugeSet::register(
+                r,
+                (
+                    "border_not_after_seconds",
+                    "The time at which a transfer rule or its approval expires",
+                ),
+                ["rule", "home", "to"],
+            ),
+        }
+    }
+}
+
+impl<const N: usize> GaugeSet<N> {
+    fn register(r: &mut Registry, (name, help): (&str, &str), labels: [&'static str; N]) -> Self {
+        Self { labels, family: add(r, name, help), shown: Mutex::default() }
+    }
+
+    /// Replaces all series. Each has the values of its labels, and its own value.
+    pub fn show(&self, series: impl IntoIterator<Item = ([String; N], u64)>) {
+        let labelled = |(values, value): ([String; N], u64)| {
+            (self.labels.into_iter().zip(values).collect::<Labels>(), value)
+        };
+        let series: BTreeMap<_, _> = series.into_iter().map(labelled).collect();
+        // A series that stays is never removed: a collector that missed it would restart the alert's wait.
+        let mut shown = lock(&self.shown);
+        for ended in shown.iter().filter(|labels| !series.contains_key(*labels)) {
+            self.family.remove(ended);
+        }
+        for (labels, value) in &series {
+            self.family.get_or_create(labels).set((*value).try_into().unwrap_or(i64::MAX));
+        }
+        *shown = series.into_keys().collect();
+    }
+}
