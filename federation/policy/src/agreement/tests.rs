@@ -635,6 +635,58 @@ fn region_withdraws_a_stand_in_that_its_file_or_the_approvals_lack() {
 }
 
 #[test]
+fn automatic_failover_needs_the_stand_ins_approval_unless_its_time_grows() {
+    let mut world = World::new();
+    world.regions[EU].edit("[listen]", "stand_ins = { us-east = \"US\" }\n[listen]");
+    world.regions[US].text += STAND_IN;
+    world.approve(EU, US).unwrap();
+    world.approve(US, EU).unwrap();
+    let approved = |world: &mut World| {
+        world.talk();
+        let link = world.regions[US].agreements.link(&world.compiled(US), &world.name(EU));
+        link.unwrap().approved().receives.stand_in.unwrap().failover_after
+    };
+    world.regions[EU].edit("[listen]", "failover = { after = '15s' }\n[listen]");
+    assert_eq!(approved(&mut world), None, "operators can still evacuate the region");
+    let words = world.proposal(US, EU).unwrap().words.concat();
+    assert!(
+        words.contains("without an operator when the region has been lost for 15 s"),
+        "{words}"
+    );
+    world.approve(US, EU).unwrap();
+    assert_eq!(approved(&mut world), Some(15));
+    world.regions[EU].edit("'15s'", "'1m'");
+    assert_eq!((approved(&mut world), world.proposal(US, EU)), (Some(60), None));
+    world.regions[EU].edit("'1m'", "'30s'");
+    assert_eq!(approved(&mut world), Some(60));
+    assert!(world.proposal(US, EU).is_some());
+
+    // The id of terms without the setting is that of 0.2.0.
+    let terms = serde_json::to_string(&StandInTerms::default()).unwrap();
+    assert!(!terms.contains("failover"), "{terms}");
+}
+
+#[test]
+fn automatic_failover_warns_if_it_is_hasty_or_cannot_happen() {
+    let mut world = World::new();
+    let warnings = |world: &World| format!("{:?}", world.compiled(EU).warnings);
+    world.regions[EU].edit("[listen]", "failover = { after = '9s' }\n[listen]");
+    for part in ["with an `after` of 9 s", "the region has no stand-in"] {
+        assert!(warnings(&world).contains(part), "{}", warnings(&world));
+    }
+    world.regions[EU].edit("'9s' }", "'10s' }\nstand_ins = { us-east = 'US' }");
+    assert!(!warnings(&world).contains("after"), "{}", warnings(&world));
+    world.document.regions.remove(&world.name(AP));
+    assert!(warnings(&world).contains("no second region could confirm"), "{}", warnings(&world));
+    for wrong in ["'0s'", "'31m'"] {
+        let text = world.regions[EU].text.replace("'10s'", wrong);
+        let source = SourceFile { name: "region.toml".to_owned(), text };
+        let errors = compile(&source, None, &|_| Ok(JWKS.into())).unwrap_err();
+        assert!(format!("{errors:?}").contains("must be 1 s to 30 min"), "{errors:?}");
+    }
+}
+
+#[test]
 fn wider_document_gives_a_region_no_users_and_no_stand_in() {
     let mut world = World::new();
     world.activate(&world.users(EU, &["eu", "uk"]));
