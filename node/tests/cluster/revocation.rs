@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::lab::{
     Lab, Plan,
     global::FakeProvider,
-    http::{Answer, CLIENT, exchange_of, follow, get, post, wall_seconds},
+    http::{Answer, CLIENT, exchange_of, follow, get, wall_seconds},
     site::CommandOutput,
     wait_for, wait_until,
 };
@@ -62,6 +62,7 @@ impl World {
         let global = FakeProvider::start();
         let mut lab = Lab::prepare(plan, global.issuer(), database);
         done(&lab);
+        lab.hand_out_provider_keys();
         lab.start_all();
         Self { lab, global }
     }
@@ -75,6 +76,11 @@ impl World {
     pub(super) fn single_region_with(plan: Plan, url: &str) -> Self {
         let global = FakeProvider::start();
         Self { lab: Lab::prepare(Plan { regions: 1, ..plan }, global.issuer(), Some(url)), global }
+    }
+
+    /// Makes the provider unreachable. It still signs tokens.
+    pub(super) fn stop_provider(&self) {
+        self.global.stop();
     }
 
     /// The claims of a person's global token.
@@ -98,7 +104,7 @@ impl World {
         path: &str,
         form: &[(&str, &str)],
     ) -> std::io::Result<Answer> {
-        post(self.lab.sites[node].public(), path, form)
+        self.lab.post(node, path, form)
     }
 
     /// The same, until the answer is a final one: a node that has just started does not know yet how

@@ -17,6 +17,10 @@ impl FakeProvider {
         self.0.issuer()
     }
 
+    pub(crate) fn stop(&self) {
+        self.0.stop();
+    }
+
     /// A token of a person who is at home in a region and logged in `seconds` ago.
     pub(crate) fn token(&self, person: &str, region: &str, seconds: u64) -> String {
         self.sign(&self.claims(person, region, seconds))

@@ -1,8 +1,9 @@
 //! What clients of a region see: its public endpoints, and those for operators.
 
 use std::{
-    io,
+    fs, io,
     net::{SocketAddr, ToSocketAddrs},
+    process::Command,
     time::{SystemTime, UNIX_EPOCH},
 };
 
@@ -31,6 +32,54 @@ pub(crate) struct Addresses {
 }
 
 impl Lab {
+    /// Sends a form to a node as the client, from inside the node's network if it has one of its own.
+    pub(crate) fn post(
+        &self,
+        node: usize,
+        path: &str,
+        form: &[(&str, &str)],
+    ) -> io::Result<Answer> {
+        let address = self.sites[node].public();
+        let Some(network) = &self.network else { return post(address, path, form) };
+        let prefix = network.prefix(node);
+        let mut curl = Command::new(&prefix[0]);
+        curl.args(&prefix[1..]).args(["curl", "-sSi", "--noproxy", "*", "--max-time", "60"]);
+        curl.args(["-H", "Expect:", "-H", &format!("Authorization: {}", basic(CLIENT, SECRET))]);
+        for (name, value) in form {
+            curl.arg("--data-urlencode").arg(format!("{name}={value}"));
+        }
+        let output = curl.arg(format!("http://{address}{path}")).output()?;
+        Answer::read(&output.stdout)
+            .ok_or_else(|| io::Error::other(String::from_utf8_lossy(&output.stderr).into_owned()))
+    }
+
+    /// Gives regions in networks of their own, which do not reach the provider, its keys as a file.
+    pub(crate) fn hand_out_provider_keys(&self) {
+        if self.network.is_none() {
+            return;
+        }
+        let issuer = &self.issuer;
+        let (address, realm) = issuer.strip_prefix("http://").unwrap().split_once('/').unwrap();
+        let keys = get(address, &format!("/{realm}/jwks")).unwrap().body;
+        for (node, site) in self.sites.iter().enumerate() {
+            fs::write(site.path("provider.jwks"), &keys).unwrap();
+            let named = format!("stand_ins.{} ", site.region().name);
+            let homes = self.sites.iter().filter(|home| {
+                fs::read_to_string(home.path("region.toml")).unwrap().contains(&named)
+            });
+            let tables: Vec<String> = homes
+                .map(|home| {
+                    let home = home.region().name;
+                    format!("\n[[stand_in]]\nregion = \"{home}\"\njwks_files.{issuer:?} = \"provider.jwks\"\n")
+                })
+                .collect();
+            self.edit(node, |text| {
+                let own = "jwks_file = \"provider.jwks\"\nlogout_audience";
+                text.replacen("logout_audience", own, 1) + &tables.concat()
+            });
+        }
+    }
+
     /// Where a node listens in its present life.
     pub(crate) fn addresses(&mut self, node: usize) -> Addresses {
         let starts = self.starts[&node];
