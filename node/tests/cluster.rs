@@ -34,6 +34,7 @@ mod cluster {
     mod long {
         pub(super) mod abroad;
         mod alerts;
+        mod between_regions;
         pub(super) mod borders;
         mod certificates;
         mod copies;

@@ -66,12 +66,14 @@ fn each_claim_of_the_threat_model_names_a_test() {
 #[test]
 fn each_promise_for_production_names_a_test() {
     let page = file("node/docs/production.md").text;
-    let section = page.split("\n## ").find(|text| text.starts_with("What a region survives"));
-    let rows = section.unwrap().lines().filter(|line| line.starts_with("| "));
-    let rows: Vec<&str> = rows.filter(|row| !row.starts_with("| fault of")).collect();
-    assert!(!rows.is_empty());
-    for row in rows {
-        assert!(row.contains(TEST_LINK), "{row}");
+    for title in ["What a region survives", "What a federation survives"] {
+        let section = page.split("\n## ").find(|text| text.starts_with(title));
+        let rows = section.unwrap().lines().filter(|line| line.starts_with("| "));
+        let rows: Vec<&str> = rows.filter(|row| !row.starts_with("| fault ")).collect();
+        assert!(!rows.is_empty(), "{title}");
+        for row in rows {
+            assert!(row.contains(TEST_LINK), "{row}");
+        }
     }
 }
 

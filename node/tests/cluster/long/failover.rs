@@ -21,7 +21,7 @@ const NAME: &str = REGIONS[HOME].name;
 const PAGE: &str = include_str!("../../../docs/failover.md");
 
 /// Gives the first region the two lines of the page, with the shortest time that it advises.
-fn turn_on(lab: &Lab) {
+pub(super) fn turn_on(lab: &Lab) {
     let line = PAGE
         .lines()
         .map(str::trim)
@@ -33,13 +33,13 @@ fn turn_on(lab: &Lab) {
 }
 
 impl World {
-    fn region_command(&self, at: usize, verb: &str, options: &[&str]) -> CommandOutput {
+    pub(super) fn region_command(&self, at: usize, verb: &str, options: &[&str]) -> CommandOutput {
         self.lab.sites[at].exequatur(&[&["region", verb, NAME], options].concat())
     }
 
     /// Waits until the status of a node shows the first region in this way, and returns that part.
     #[track_caller]
-    fn home_when(&self, at: usize, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
+    pub(super) fn home_when(&self, at: usize, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
         retry(what, || {
             let said = self.lab.sites[at].exequatur(&["status", "--output", "json"]);
             let status: Value = serde_json::from_str(&said.out).unwrap_or_default();
@@ -48,7 +48,7 @@ impl World {
         })
     }
 
-    fn wait_until_ready_to_fail_over(&self, after: Option<u64>) {
+    pub(super) fn wait_until_ready_to_fail_over(&self, after: Option<u64>) {
         self.exchange(HOME, "ada");
         for at in [STAND_IN, THIRD] {
             self.home_when(at, "a stand-in that is ready", |home| {
@@ -60,7 +60,7 @@ impl World {
 
     /// Waits until the stand-in serves although no operator has asked, and returns the reasons in the audit
     /// logs of both other regions.
-    fn wait_for_automatic_evacuation(&self) -> [String; 2] {
+    pub(super) fn wait_for_automatic_evacuation(&self) -> [String; 2] {
         self.home_when(THIRD, "an evacuation", |home| home["is_evacuated_automatically"] == true);
         wait_until("a token of the stand-in", || self.ask_stand_in("ada", NAME).status == 200);
         [STAND_IN, THIRD].map(|at| {
@@ -73,7 +73,7 @@ impl World {
     }
 
     /// Returns the first records of the actions whose names end in this way.
-    fn acts(&self, at: usize, ending: &str) -> Vec<Value> {
+    pub(super) fn acts(&self, at: usize, ending: &str) -> Vec<Value> {
         let show = ["audit", "show", "--last", "1000", "--output", "json"];
         let shown: Value =
             serde_json::from_str(&self.lab.sites[at].exequatur(&show).done()).unwrap();
@@ -86,7 +86,7 @@ impl World {
     }
 
     /// Returns the first region with one command, and checks that its users are served at home again.
-    fn return_home(&self) {
+    pub(super) fn return_home(&self) {
         self.region_command(THIRD, "return", &[]).done();
         self.exchange(HOME, "barbara");
         wait_until("the end of the stand-in", || {
