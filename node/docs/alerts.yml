@@ -52,6 +52,78 @@ groups:
       # The node's own region is silent, so the node hears no other region and no leader.
       - record: exequatur:drill:silent_here
         expr: exequatur:drill:in_time{drill="silent_region_loss", other_region=""}
+      # The drills of other regions, with the label that the metrics of failovers give to a region.
+      - record: exequatur:drill:of_home
+        expr: label_replace(exequatur:drill:in_time{other_region!=""}, "home", "$1", "other_region", "(.+)")
+      # The nodes have moved a lost region's users to its stand-in, so the repair of that region can wait
+      # for the morning. This needs the label `region` of each target: see monitoring.md.
+      - record: exequatur:region:served_elsewhere
+        expr: >-
+          group by (namespace, region) (label_replace(
+            exequatur_region_out_of_service{automatic="true"} and on (instance, home, stand_in) exequatur_stand_in_ready == 1,
+            "region", "$1", "home", "(.+)"))
+
+      - alert: ExequaturEvacuationNeeded
+        expr: >-
+          max by (namespace, home, stand_in) (exequatur_evacuation_needed) == 1
+          unless on (namespace, home) exequatur:drill:of_home{drill=~"leader_loss|silent_region_loss"}
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.home }} issues no tokens, and {{ $labels.stand_in }} is ready to stand in"
+          description: >-
+            One operator of {{ $labels.stand_in }}, or of another region in service, runs:
+            exequatur region evacuate {{ $labels.home }}
+          runbook: operations.md#when-a-region-is-lost
+
+      - alert: ExequaturEvacuatedAutomatically
+        expr: >-
+          max by (namespace, home, stand_in) (exequatur_region_out_of_service{automatic="true"})
+          unless on (namespace, home) exequatur:drill:of_home{drill="silent_region_loss"}
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.home }} was lost, and is evacuated to {{ $labels.stand_in }}"
+          description: "Repair it, and run in another region: exequatur region return {{ $labels.home }}"
+          runbook: operations.md#a-region-was-evacuated-automatically
+
+      # A node that is cut off finds every stand-in unready, so the best report counts.
+      - alert: ExequaturStandInFails
+        expr: >-
+          max by (namespace, home, stand_in) (exequatur_stand_in_ready) == 0
+          and on (namespace, home, stand_in) exequatur_region_out_of_service
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.home }} is out of service, and {{ $labels.stand_in }} does not serve all of its users"
+          runbook: operations.md#a-stand-in-is-not-ready
+
+      # A drill takes a region away, which may be a stand-in, a voter or the second region of an evacuation.
+      - alert: ExequaturStandInNotReady
+        expr: >-
+          max by (namespace, home, stand_in) (exequatur_stand_in_ready) == 0
+          unless on (namespace, home) exequatur_region_out_of_service
+          unless on (namespace) exequatur:drill:in_time
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.stand_in }} would not serve the users of {{ $labels.home }} if that region were lost"
+          runbook: operations.md#a-stand-in-is-not-ready
+
+      - alert: ExequaturStandInServesOlderCopy
+        expr: max by (namespace, home, stand_in) (exequatur_stand_in_older_copy) == 1
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.stand_in }} serves what {{ $labels.home }} has withdrawn"
+          runbook: operations.md#a-stand-in-serves-an-older-copy
+
+      # A rule that has been expired for a month is taken to be so on purpose.
+      - alert: ExequaturBorderExpires
+        expr: abs(min by (namespace, rule, home, to) (exequatur_border_not_after_seconds) - time()) < 30 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: "the border {{ $labels.rule }} from {{ $labels.home }} to {{ $labels.to }} expires within 30 days, or has expired"
+          runbook: operations.md#a-border-expires
 
       - alert: ExequaturDrillOverdue
         expr: exequatur_drill_seconds_left <= -90
@@ -61,7 +133,7 @@ groups:
           runbook: drills.md#a-drill-is-overdue
 
       - alert: ExequaturDown
-        expr: up{job="exequatur"} == 0
+        expr: up{job="exequatur"} == 0 unless on (namespace, region) exequatur:region:served_elsewhere
         for: 2m
         labels: { severity: critical }
         annotations:
@@ -86,6 +158,7 @@ groups:
       - alert: ExequaturNotReady
         expr: >-
           exequatur_condition_ready == 0
+          unless on (namespace, region) exequatur:region:served_elsewhere
           unless (exequatur_condition_ready{condition="revocation_view"} and on (instance) exequatur:drill:silent_here)
         for: 2m
         labels: { severity: critical }
@@ -115,7 +188,8 @@ groups:
 
       - alert: ExequaturRequestsFail
         expr: >-
-          sum by (instance, outcome) (rate(exequatur_requests_total{outcome=~"audit_unavailable|internal_fault|overloaded|signing_unavailable"}[5m])) > 0
+          sum by (namespace, region, instance, outcome) (rate(exequatur_requests_total{outcome=~"audit_unavailable|internal_fault|overloaded|signing_unavailable"}[5m])) > 0
+          unless on (namespace, region) exequatur:region:served_elsewhere
         for: 5m
         labels: { severity: critical }
         annotations:
@@ -124,8 +198,9 @@ groups:
 
       - alert: ExequaturErrorBudgetBurn
         expr: >-
-          (exequatur:errors:ratio_rate1h > 14.4 * 0.001 and exequatur:errors:ratio_rate5m > 14.4 * 0.001)
-          or (exequatur:errors:ratio_rate6h > 6 * 0.001 and exequatur:errors:ratio_rate30m > 6 * 0.001)
+          ((exequatur:errors:ratio_rate1h > 14.4 * 0.001 and exequatur:errors:ratio_rate5m > 14.4 * 0.001)
+          or (exequatur:errors:ratio_rate6h > 6 * 0.001 and exequatur:errors:ratio_rate30m > 6 * 0.001))
+          unless on (namespace, region) exequatur:region:served_elsewhere
         for: 2m
         labels: { severity: critical }
         annotations:
@@ -210,7 +285,10 @@ groups:
           runbook: operations.md#a-certificate-expires
 
       - alert: ExequaturViewStale
-        expr: exequatur_view_state{state=~"local|stale"} == 1 unless on (instance) exequatur:drill:silent_here
+        expr: >-
+          exequatur_view_state{state=~"local|stale"} == 1
+          unless on (instance) exequatur:drill:silent_here
+          unless on (namespace, region) exequatur:region:served_elsewhere
         for: 1m
         labels: { severity: critical }
         annotations:

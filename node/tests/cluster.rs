@@ -33,6 +33,7 @@ mod cluster {
     /// What `make test-long` runs.
     mod long {
         pub(super) mod abroad;
+        mod advice;
         mod alerts;
         mod between_regions;
         pub(super) mod borders;

@@ -30,11 +30,23 @@ tests:
       - { series: 'exequatur_status_list_failures_total{instance="eu1"}', values: "0+1x30" }
       - { series: 'exequatur_ledger_logouts_used_ratio{instance="eu1"}', values: "0.8x30" }
       - { series: 'exequatur_audit_stream_lag_seconds{instance="eu1", stream="soc"}', values: "0+60x30" }
+      - { series: 'exequatur_evacuation_needed{instance="eu1", home="ap-southeast", stand_in="eu-central"}', values: "1x30" }
+      - { series: 'exequatur_stand_in_ready{instance="eu1", home="eu-central", stand_in="us-east"}', values: "0x30" }
+      - { series: 'exequatur_stand_in_ready{instance="eu1", home="us-west", stand_in="us-east"}', values: "0x30" }
+      - { series: 'exequatur_region_out_of_service{instance="eu1", home="us-west", stand_in="us-east", automatic="true"}', values: "1x30" }
+      - { series: 'exequatur_stand_in_older_copy{instance="eu1", home="us-west", stand_in="us-east"}', values: "1x30" }
+      - { series: 'exequatur_border_not_after_seconds{instance="eu1", rule="support", home="eu-central", to="us-east"}', values: "86400x30" }
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 30m
         exp_samples:
           - { labels: '{alertname="ExequaturDrillOverdue"}', value: 1 }
+          - { labels: '{alertname="ExequaturEvacuationNeeded"}', value: 1 }
+          - { labels: '{alertname="ExequaturEvacuatedAutomatically"}', value: 1 }
+          - { labels: '{alertname="ExequaturStandInFails"}', value: 1 }
+          - { labels: '{alertname="ExequaturStandInNotReady"}', value: 1 }
+          - { labels: '{alertname="ExequaturStandInServesOlderCopy"}', value: 1 }
+          - { labels: '{alertname="ExequaturBorderExpires"}', value: 1 }
           - { labels: '{alertname="ExequaturDown"}', value: 1 }
           - { labels: '{alertname="ExequaturRegionSilent"}', value: 1 }
           - { labels: '{alertname="ExequaturNotReady"}', value: 1 }
@@ -95,6 +107,10 @@ tests:
       - { series: 'exequatur_revocations_rejected_total{instance="eu1"}', values: "0x30" }
       - { series: 'exequatur_ledger_logouts_used_ratio{instance="eu1"}', values: "0.1x30" }
       - { series: 'exequatur_audit_stream_lag_seconds{instance="eu1", stream="soc"}', values: "0 1 0x28" }
+      - { series: 'exequatur_evacuation_needed{instance="eu1", home="eu-central", stand_in="us-east"}', values: "0x30" }
+      - { series: 'exequatur_stand_in_ready{instance="eu1", home="eu-central", stand_in="us-east"}', values: "1x30" }
+      - { series: 'exequatur_stand_in_older_copy{instance="eu1", home="eu-central", stand_in="us-east"}', values: "0x30" }
+      - { series: 'exequatur_border_not_after_seconds{instance="eu1", rule="support", home="eu-central", to="us-east"}', values: "7776000x30" }
     promql_expr_test:
       - expr: count by (alertname) (ALERTS)
         eval_time: 30m

@@ -17,7 +17,11 @@ const RULES: &str = "node/docs/alerts.yml";
 const TESTS: &str = "node/tests/alerts/alerts_test.yml";
 /// Shows that drills make none fire, and hide no other fault.
 const OF_DRILLS: &str = "node/tests/alerts/drills_test.yml";
-/// Makes each alert fire with running nodes.
+/// Shows who is paged in a failover.
+const OF_FAILOVERS: &str = "node/tests/alerts/failover_test.yml";
+/// Makes the alerts of failovers and borders fire with running nodes.
+const FAILOVER_DRILL: &str = "node/tests/cluster/long/advice.rs";
+/// Makes each other alert fire with running nodes.
 const DRILL: &str = "node/tests/cluster/long/alerts/mod.rs";
 /// The labels that Prometheus adds to each series.
 const OF_PROMETHEUS: [&str; 3] = ["instance", "job", "region"];
@@ -66,6 +70,12 @@ fn series() -> BTreeMap<String, BTreeSet<String>> {
     metrics.regions.set_silence("us-east", 0);
     metrics.regions.set_machine("eu-2", "178fa89a13ccd1a7");
     metrics.drills.show([("region_loss", Some("us-east".to_owned()), 60)]);
+    let failover = &metrics.failover;
+    for gauges in [&failover.stand_in_ready, &failover.evacuation_needed, &failover.older_copy] {
+        gauges.show([(["eu-central", "us-east"].map(str::to_owned), 1)]);
+    }
+    failover.out_of_service.show([(["eu-central", "us-east", "true"].map(str::to_owned), 1)]);
+    failover.border_not_after.show([(["support", "eu-central", "us-east"].map(str::to_owned), 1)]);
     let text = metrics.text().unwrap();
     let mut known = BTreeMap::<String, BTreeSet<String>>::new();
     for (name, labels) in text.lines().filter(|line| !line.starts_with('#')).map(named) {
@@ -111,6 +121,7 @@ fn each_alert_fires_when_it_should_and_none_for_a_healthy_node() {
     promtool(["check", "rules", RULES]);
     promtool(["test", "rules", TESTS]);
     promtool(["test", "rules", OF_DRILLS]);
+    promtool(["test", "rules", OF_FAILOVERS]);
     // The tests compare all alerts that fire with a list. It must contain each alert.
     let [rules, tests] = [RULES, TESTS].map(|file| fs::read_to_string(root().join(file)).unwrap());
     for Alert { name, .. } in alerts(&rules) {
@@ -121,8 +132,9 @@ fn each_alert_fires_when_it_should_and_none_for_a_healthy_node() {
 /// The tests of the alerts would pass with series that no node has.
 #[test]
 fn the_alerts_are_tested_with_series_of_a_node() {
-    let tests =
-        [TESTS, OF_DRILLS].map(|file| fs::read_to_string(root().join(file)).unwrap()).concat();
+    let tests = [TESTS, OF_DRILLS, OF_FAILOVERS]
+        .map(|file| fs::read_to_string(root().join(file)).unwrap())
+        .concat();
     let known = series();
     let tested = tests.split("series: '").skip(1).filter_map(|rest| rest.split('\'').next());
     let tested: Vec<_> = tested.map(named).collect();
@@ -137,7 +149,9 @@ fn the_alerts_are_tested_with_series_of_a_node() {
 
 #[test]
 fn each_alert_has_a_step_in_the_drill() {
-    let [rules, drill] = [RULES, DRILL].map(|file| fs::read_to_string(root().join(file)).unwrap());
+    let read = |file| fs::read_to_string(root().join(file)).unwrap();
+    let rules = read(RULES);
+    let drill = [DRILL, FAILOVER_DRILL].map(read).concat();
     for Alert { name, .. } in alerts(&rules) {
         assert!(drill.contains(&format!("\"{name}\"")), "no step makes {name} fire: see {DRILL}");
     }

@@ -199,7 +199,8 @@ fn the_page_of_thirty_regions_is_small_and_escapes_its_values() {
 
 #[test]
 fn every_query_of_the_dashboard_returns_numbers() {
-    let (mut world, directory) = (World::form_product(), tempfile::tempdir().unwrap());
+    let mut world = World::form_with(Plan::PRODUCT, stand_in::prepare);
+    let directory = tempfile::tempdir().unwrap();
     let read = |name: &str| fs::read_to_string(root().join("node/docs").join(name)).unwrap();
     let page = read("monitoring.md");
     let mut texts = blocks(&page).into_iter().map(|block| block.lines.join("\n"));
