@@ -30,7 +30,8 @@ pub struct AcceptOlderCopy {
 impl AdminRequest for AcceptOlderCopy {
     type Reply = CopyOverview;
     const ROUTE: Route = Route::post("/v1/regions/older-copy");
-    const PERMISSION: Permission = Permission::Respond;
+    // It gives access back that the other region has taken away.
+    const PERMISSION: Permission = Permission::Administer;
 
     fn lane(&self) -> Lane {
         Lane::Exclusive
