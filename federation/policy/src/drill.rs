@@ -195,6 +195,8 @@ pub enum Obstacle {
         "a revocation of this region waits, and cannot reach the other regions during the silence"
     )]
     RevocationWaits,
+    #[error("the region's database does not answer, so a revocation could wait unseen")]
+    NoDatabase,
     #[error(
         "the region's configuration has changed, and cannot reach the stand-in during the silence"
     )]
@@ -223,6 +225,7 @@ impl Obstacle {
             Self::WouldEvacuate { .. } => "would_evacuate",
             Self::NotEvacuated => "not_evacuated",
             Self::RevocationWaits => "revocation_waits",
+            Self::NoDatabase => "no_database",
             Self::Changed => "changed",
         }
     }

@@ -107,8 +107,10 @@ pub struct SilentScene {
     pub awaits_evacuation: Option<Duration>,
     /// The time after which the evacuation is automatic, if it is.
     pub failover_after: Option<Ttl>,
-    /// The time for which revocations have been waiting in the region.
+    /// The time for which revocations may have been waiting in the region.
     pub revocation_waits: Duration,
+    /// False if that is unknown, because the region's database does not answer.
+    pub has_database: bool,
     /// True if the region's configuration differs from that at the beginning.
     pub is_changed: bool,
 }
@@ -123,9 +125,11 @@ impl SilentScene {
             |after| whole(after) + EVACUATION_PATIENCE,
         );
         let is_late = self.awaits_evacuation.is_some_and(|waited| waited >= patience);
+        let waits =
+            if self.has_database { Obstacle::RevocationWaits } else { Obstacle::NoDatabase };
         let found = [
             (self.failed >= FAILED_MAX, Obstacle::Failures { failed: self.failed }),
-            (self.revocation_waits >= REVOCATION_WAIT_MAX, Obstacle::RevocationWaits),
+            (self.revocation_waits >= REVOCATION_WAIT_MAX, waits),
             (self.is_changed, Obstacle::Changed),
             (!self.is_fresh, Obstacle::StandIn(StandInState::Stale)),
             (self.unserved >= UNSERVED_MAX, Obstacle::StandIn(self.stand_in)),
@@ -182,6 +186,7 @@ mod tests {
             awaits_evacuation: Some(at(44)),
             failover_after: Some(Ttl::from_seconds(15)),
             revocation_waits: at(4),
+            has_database: true,
             is_changed: false,
         };
         let manual = SilentScene { failover_after: None, ..calm };
@@ -190,6 +195,10 @@ mod tests {
             (calm, None),
             (SilentScene { failed: 10, ..calm }, Some(Obstacle::Failures { failed: 10 })),
             (SilentScene { revocation_waits: at(5), ..calm }, Some(Obstacle::RevocationWaits)),
+            (
+                SilentScene { revocation_waits: at(5), has_database: false, ..calm },
+                Some(Obstacle::NoDatabase),
+            ),
             (SilentScene { is_changed: true, ..calm }, Some(Obstacle::Changed)),
             (SilentScene { is_fresh: false, ..calm }, stand_in(StandInState::Stale)),
             (SilentScene { unserved: at(10), ..calm }, stand_in(StandInState::Silent)),

@@ -550,6 +550,7 @@ fn ending(why: &str, seconds: f64, failures: &[FailureFigures]) -> String {
         "no_quorum_without" => "the ledger had no quorum without the region",
         "not_evacuated" => "the other regions did not evacuate the silent region in time",
         "revocation_waits" => "a revocation of the region had to reach the other regions",
+        "no_database" => "the region's database did not answer",
         "changed" => "a change of the region's configuration had to reach the stand-in",
         "failures" => "ten requests failed for other reasons than the drill",
         "replaced" => "the state of the region was changed by an operator or by another node",

@@ -22,13 +22,11 @@ impl DrillRunner {
         lost(began..=self.clock.now(), || self.undelivered(began)).await
     }
 
-    /// Returns whether the region's database has a revocation that the ledger lacks. A database that does
-    /// not answer has acknowledged none, and must not delay the other stop conditions.
-    pub(super) async fn has_pending_revocation(&self) -> bool {
-        let rows = timeout(LOOK_INTERVAL, self.undelivered(self.clock.now())).await;
-        rows.ok()
-            .flatten()
-            .is_some_and(|rows| rows.iter().any(|(_, state)| *state == OutboxState::Pending))
+    /// Returns whether the region's database has a revocation that the ledger lacks, or `None` if it does
+    /// not answer at once. It must not delay the other stop conditions.
+    pub(super) async fn has_pending_revocation(&self) -> Option<bool> {
+        let rows = timeout(LOOK_INTERVAL, self.undelivered(self.clock.now())).await.ok()??;
+        Some(rows.iter().any(|(_, state)| *state == OutboxState::Pending))
     }
 
     /// Reads the outbox, with the rows that have expired since `began`.

@@ -21,7 +21,7 @@ pub(super) struct SeenSilence {
     configuration: [u8; 32],
     /// The age of the stand-in's view of revocations at its last answer.
     view_age: Duration,
-    /// The time since which revocations have been waiting.
+    /// The time since which revocations may have been waiting.
     pending_since: Option<Duration>,
     noticed: Option<Duration>,
     evacuated: Option<Duration>,
@@ -70,7 +70,9 @@ impl DrillRunner {
         drill: &mut ActiveDrill,
         stand_in: StandInState,
     ) -> Option<Obstacle> {
-        let is_pending = self.has_pending_revocation().await;
+        let pending = self.has_pending_revocation().await;
+        // Without the database, an operator's revocation waits in the memory of any machine.
+        let is_pending = pending != Some(false);
         let at = self.passed(drill);
         let seen = drill.silence.as_mut()?;
         seen.pending_since = is_pending.then(|| seen.pending_since.unwrap_or(at));
@@ -87,6 +89,7 @@ impl DrillRunner {
             awaits_evacuation: seen.evacuated.is_none().then_some(at),
             failover_after: seen.failover_after,
             revocation_waits: at.saturating_sub(seen.pending_since.unwrap_or(at)),
+            has_database: pending.is_some(),
             is_changed: policy.digest != seen.configuration,
         };
         scene.obstacle()
