@@ -1,22 +1,16 @@
 //! `make bench-setup`: counts the tutorial, and measures how long a service behind the documented nginx
-//! is unavailable in its drill and after a real loss.
+//! is unavailable in its drill and after a real loss, in which no operator acts.
 
 use std::{env, fs, time::Duration};
 
 use exequatur_platform::clock::{Clock as _, SystemClock};
-use exequatur_testkit::{
-    http::HttpRequest,
-    wait::{pause, wait_until},
-};
+use exequatur_testkit::{http::HttpRequest, wait::wait_until};
 use serde_json::json;
 
 use super::{
     super::super::tutorial::{CREDENTIALS, HOME, Load, STAND_IN, Tutorial, exchange},
     Gateway, Page, start_service,
 };
-
-/// The time from the loss of the region until an operator evacuates it.
-const DECISION: Duration = Duration::from_secs(25);
 
 /// Returns the longest time in seconds, from `start` on, in which no call succeeded.
 fn outage(start: Duration, successes: &[Duration]) -> f64 {
@@ -56,14 +50,8 @@ fn service_is_served_in_the_drill_and_after_a_loss() {
 
     wait_until("the service", || call().is_some());
     drop(tutorial.jobs.remove(&tutorial.path("eu")).unwrap());
-    let killed = now();
-    while now() < killed + DECISION {
-        assert_eq!(call(), None, "the service is served without its region");
-        pause();
-    }
     let (client, start) = (Load::start(call.clone()), now());
-    let said = tutorial.run("cd ../us && exequatur region evacuate eu-central");
-    assert_eq!(said.code, Some(0), "{said:?}");
+    // The tutorial's region fails over by itself.
     wait_until("the service", || call().is_some());
     let successes: Vec<_> = client.stop().into_iter().flatten().chain([now()]).collect();
     let after_loss = outage(start, &successes);
@@ -72,7 +60,7 @@ fn service_is_served_in_the_drill_and_after_a_loss() {
     let mut figures = json!(tutorial.effort);
     figures["verdict"] = report["verdict"].clone();
     figures["drill_outage_s"] = json!(in_drill);
-    figures["evacuation_outage_s"] = json!(after_loss);
+    figures["loss_outage_s"] = json!(after_loss);
     figures["api_outage_s"] = json!(in_drill.max(after_loss));
     if let Some(file) = env::var_os("EXEQUATUR_FIGURES") {
         let failures: String = failures.iter().flat_map(|it| ["failed: ", it, "\n"]).collect();
