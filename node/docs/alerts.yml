@@ -56,11 +56,13 @@ groups:
       - record: exequatur:drill:of_home
         expr: label_replace(exequatur:drill:in_time{other_region!=""}, "home", "$1", "other_region", "(.+)")
       # The nodes have moved a lost region's users to its stand-in, so the repair of that region can wait
-      # for the morning. This needs the label `region` of each target: see monitoring.md.
+      # for the morning. This needs the label `region` of each target: see monitoring.md. A region in a
+      # drill is about to serve again, so its faults cannot wait.
       - record: exequatur:region:served_elsewhere
         expr: >-
           group by (namespace, region) (label_replace(
-            exequatur_region_out_of_service{automatic="true"} and on (instance, home, stand_in) exequatur_stand_in_ready == 1,
+            exequatur_region_out_of_service{automatic="true"} and on (instance, home, stand_in) exequatur_stand_in_ready == 1
+            unless on (instance, home) exequatur:drill:of_home,
             "region", "$1", "home", "(.+)"))
 
       - alert: ExequaturEvacuationNeeded

@@ -125,3 +125,37 @@ tests:
           - { labels: '{alertname="ExequaturDown", instance="eu1"}', value: 1 }
           - { labels: '{alertname="ExequaturRegionSilent", instance="us1"}', value: 1 }
           - { labels: '{alertname="ExequaturDrillOverdue", instance="us1"}', value: 1 }
+
+  - name: the evacuation in a silent drill is no alert, and hides no fault of the region
+    interval: 1m
+    input_series:
+      - { series: 'exequatur_drill_seconds_left{instance="us1", drill="silent_region_loss", other_region="eu-central"}', values: "1500-60x60" }
+      - { series: 'exequatur_evacuation_needed{instance="us1", home="eu-central", stand_in="us-east"}', values: "1x4 0x55" }
+      - { series: 'exequatur_region_out_of_service{instance="us1", home="eu-central", stand_in="us-east", automatic="true"}', values: "_x5 1x55" }
+      - { series: 'exequatur_stand_in_ready{instance="us1", home="eu-central", stand_in="us-east"}', values: "1x60" }
+      # Without eu-central, no second region could confirm the loss of ap-southeast.
+      - { series: 'exequatur_stand_in_ready{instance="us1", home="ap-southeast", stand_in="us-east"}', values: "0x60" }
+      - { series: 'exequatur_condition_ready{instance="eu1", region="eu-central", condition="key_store"}', values: "1x20 0x40" }
+    promql_expr_test:
+      - expr: group by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples: []
+      - expr: group by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples: []
+      - expr: group by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - { labels: '{alertname="ExequaturNotReady"}', value: 1 }
+
+  - name: a stand-in that fails during a drill pages
+    interval: 1m
+    input_series:
+      - { series: 'exequatur_drill_seconds_left{instance="us1", drill="region_loss", other_region="eu-central"}', values: "1500-60x10" }
+      - { series: 'exequatur_region_out_of_service{instance="us1", home="eu-central", stand_in="us-east", automatic="false"}', values: "1x10" }
+      - { series: 'exequatur_stand_in_ready{instance="us1", home="eu-central", stand_in="us-east"}', values: "0x10" }
+    promql_expr_test:
+      - expr: group by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="ExequaturStandInFails"}', value: 1 }
