@@ -695,11 +695,14 @@ impl Overview {
         self.region(&member.region)?.nodes.get(&member.node.to_string())?.as_ref()
     }
 
-    /// Returns whether most of the voters in `status` have answered.
+    /// Returns whether the node that was asked has no leader because most voters do not answer it. A
+    /// drill that keeps its region silent is no such lack.
     #[must_use]
-    pub fn reaches_majority(&self, status: &ClusterStatus) -> bool {
+    pub fn lacks_voters(&self, status: &ClusterStatus) -> bool {
         let voters = || status.nodes.iter().filter(|node| node.voter);
-        voters().filter_map(|voter| self.answer(voter)).count() > voters().count() / 2
+        status.leader.is_none()
+            && voters().filter_map(|voter| self.answer(voter)).count() <= voters().count() / 2
+            && !self.region(&status.region).is_some_and(RegionOverview::is_silent_by_drill)
     }
 
     /// Returns the copy of the rules of `home` that a machine of a stand-in has in this state.

@@ -102,8 +102,8 @@ pub(super) fn write_verdict(
     for condition in degraded {
         writeln!(out, "degraded: {}", condition.as_str())?;
     }
-    // A recovery cannot be undone, and is wrong while most voters answer.
-    if status.leader.is_none() && !overview.reaches_majority(status) {
+    // A recovery cannot be undone, and is wrong while most voters answer, or in a drill.
+    if overview.lacks_voters(status) {
         writeln!(out, "Start the voters that do not run. {RECOVER_ADVICE}")?;
     }
     for warning in &status.warnings {

@@ -263,6 +263,8 @@ impl ClusterPart {
                 let lacks = "this node has no ledger yet: it takes a few seconds to join, and its log names any fault";
                 let is_late = began.elapsed() >= JOINED_WITHIN;
                 Some(if is_late { format!("{lacks}. {RECOVER_ADVICE}") } else { lacks.to_owned() })
+            } else if consensus.is_silent_in_drill() {
+                Some("a drill keeps this region silent, so it hears no other one".to_owned())
             } else if consensus.present_leader().is_none() {
                 Some(format!("no leader is known: too few voters can be reached. {RECOVER_ADVICE}"))
             } else {

@@ -77,7 +77,7 @@ impl Advisor<'_> {
             return None;
         }
         let silent = self.voters().find(|voter| self.answer(voter).is_none());
-        if let Some(voter) = silent.filter(|_| !self.overview.reaches_majority(self.status)) {
+        if let Some(voter) = silent.filter(|_| self.overview.lacks_voters(self.status)) {
             let place = self.machine(&voter.node.to_string(), &voter.region);
             let step = NextStep::new(Action::StartNodes, place);
             return Some(step.noting("or repair the network: this machine may be cut off"));

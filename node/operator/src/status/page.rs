@@ -114,13 +114,13 @@ impl Observation {
         });
         let absences = overview.regions.iter().flat_map(|region| &region.absences);
         let silent = absences.filter(|(_, absence)| **absence == Absence::Missing);
-        let lacks_voters = status.leader.is_none() && !overview.reaches_majority(status);
         let unserved = Outlook::of_all(overview).filter(|(_, outlook)| match outlook {
             Outlook::WouldBeServed { .. } => false,
             Outlook::WouldNotBeServed { faults } => !faults.is_empty(),
             Outlook::Served { .. } | Outlook::NotServed { .. } => true,
         });
-        let voters = lacks_voters.then(|| "start the voters that do not run".to_owned());
+        let voters =
+            overview.lacks_voters(status).then(|| "start the voters that do not run".to_owned());
         let waits = |open: &&OpenAgreement| open.unapproved().is_some_and(|it| !it.is_rejected);
         let approvals = overview.agreements.iter().filter(waits);
         // The lines of the regions say these with more detail.
