@@ -47,6 +47,7 @@ pub(crate) fn connect_error(error: &ConnectError) -> CliError {
         | ConnectError::OtherUser { .. }
         | ConnectError::Socket { .. }
         | ConnectError::Unreachable { .. }
+        | ConnectError::Ended
         | ConnectError::Slow { .. }
         | ConnectError::Protocol(_) => CliError::remote(error),
     }

@@ -10,8 +10,8 @@ use hyper::client::conn::http2::SendRequest;
 use tokio::{task::JoinSet, time::timeout};
 
 use super::{
-    AdminError, AdminRequest, Cause, ConnectError, OperatorEndpoint, OperatorRequestId, Route,
-    connect,
+    AdminError, AdminRequest, Cause, ConnectError, MemoryConnector, OperatorEndpoint,
+    OperatorRequestId, Route, connect,
     dispatcher::REPLY_MAX,
     protocol::{ErrorBody, IDEMPOTENCY_KEY, JSON, OPERATOR_NAME, REPLAYED},
 };
@@ -80,9 +80,24 @@ impl AdminClient {
         target: &OperatorEndpoint,
         name: Option<&str>,
     ) -> Result<Self, ConnectError> {
-        let (sender, connection) = connect::open(target).await?;
+        Ok(Self::new(connect::open(target).await?, name))
+    }
+
+    /// Connects to a node in this process, as the operator `name`.
+    ///
+    /// # Errors
+    /// The node has ended.
+    pub async fn connect_in_memory(
+        connector: &MemoryConnector,
+        name: &str,
+    ) -> Result<Self, ConnectError> {
+        let stream = connector.connect().ok_or(ConnectError::Ended)?;
+        Ok(Self::new(connect::handshake(stream).await?, Some(name)))
+    }
+
+    fn new((sender, connection): connect::Connection, name: Option<&str>) -> Self {
         let name = name.and_then(|name| name.parse().ok());
-        Ok(Self { sender, name, _connection: Arc::new(connection) })
+        Self { sender, name, _connection: Arc::new(connection) }
     }
 
     /// Sends a request, and returns its reply.

@@ -85,6 +85,8 @@ pub enum ConnectError {
     Tls(#[source] rustls::Error),
     #[error("`{address}` cannot be reached")]
     Unreachable { address: String, source: io::Error },
+    #[error("the node in this process has ended")]
+    Ended,
     #[error("`{place}` did not answer within {} s", CONNECT_MAX.as_secs())]
     Slow { place: String },
     #[error("the server is not the admin API of an Exequatur node, or it rejects the certificate")]
@@ -92,7 +94,7 @@ pub enum ConnectError {
 }
 
 /// The sending half of a connection, and the task that drives it.
-type Connection = (SendRequest<Full<Bytes>>, JoinSet<()>);
+pub(super) type Connection = (SendRequest<Full<Bytes>>, JoinSet<()>);
 
 /// Connects within [`CONNECT_MAX`].
 pub(super) async fn open(target: &OperatorEndpoint) -> Result<Connection, ConnectError> {
@@ -166,7 +168,7 @@ fn client_config(files: &OperatorCredentials) -> Result<ClientConfig, ConnectErr
     Ok(config)
 }
 
-async fn handshake<Io>(io: Io) -> Result<Connection, ConnectError>
+pub(super) async fn handshake<Io>(io: Io) -> Result<Connection, ConnectError>
 where
     Io: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {

@@ -20,6 +20,7 @@ mod connect;
 mod dispatcher;
 mod error;
 mod listen;
+mod memory;
 pub mod model;
 mod openapi;
 mod protocol;
@@ -39,6 +40,7 @@ pub use connect::{ConnectError, OperatorCredentials, OperatorEndpoint};
 pub use dispatcher::AdminWorker;
 pub use error::{AdminError, Cause};
 pub use listen::{AdminEndpoint, AdminListenError, AdminListener};
+pub use memory::MemoryConnector;
 pub use protocol::REQUEST_BYTES_MAX;
 pub use recorder::{Durability, Intent, RecordedAction, Recorder};
 pub use request::{

@@ -21,6 +21,7 @@ use tokio::net::TcpListener;
 use super::{
     AdminService, SocketError,
     clients::{ClientsError, ClientsWatch},
+    memory::{self, MemoryConnector, MemorySocket},
     protocol::REQUEST_BYTES_MAX,
     socket::OperatorSocket,
 };
@@ -74,6 +75,7 @@ pub struct AdminListener {
 
 enum BoundListener {
     Unix(OperatorSocket),
+    Memory(MemorySocket),
     Tcp { listener: TcpListener, tls: Tls, watches: Box<(CertificateWatch, ClientsWatch)> },
 }
 
@@ -106,11 +108,19 @@ impl AdminListener {
         Ok(Self { bound, metrics: Arc::clone(metrics) })
     }
 
+    /// Creates a listener for operators in this process, and the means to
+    /// [connect](super::AdminClient::connect_in_memory) to it. They have the role of the node's own user.
+    #[must_use]
+    pub fn in_memory(metrics: &Arc<Metrics>) -> (Self, MemoryConnector) {
+        let (socket, connector) = memory::socket();
+        (Self { bound: BoundListener::Memory(socket), metrics: Arc::clone(metrics) }, connector)
+    }
+
     /// Returns the TCP address of the listener, or `None` for a Unix socket.
     #[must_use]
     pub fn address(&self) -> Option<SocketAddr> {
         match &self.bound {
-            BoundListener::Unix(_) => None,
+            BoundListener::Unix(_) | BoundListener::Memory(_) => None,
             BoundListener::Tcp { listener, .. } => listener.local_addr().ok(),
         }
     }
@@ -120,7 +130,7 @@ impl AdminListener {
     #[must_use]
     pub fn authorities_event(&self) -> Option<Event> {
         match &self.bound {
-            BoundListener::Unix(_) => None,
+            BoundListener::Unix(_) | BoundListener::Memory(_) => None,
             BoundListener::Tcp { watches, .. } => Some(watches.1.event()),
         }
     }
@@ -136,6 +146,10 @@ impl AdminListener {
         let limits = limits();
         match self.bound {
             BoundListener::Unix(socket) => {
+                let service = service.router(None);
+                Server { service, tls: Tls::Plain, limits, meters }.serve(socket, stop).await
+            }
+            BoundListener::Memory(socket) => {
                 let service = service.router(None);
                 Server { service, tls: Tls::Plain, limits, meters }.serve(socket, stop).await
             }
