@@ -12,7 +12,7 @@ use exequatur_core::{
     time::{Ttl, UnixTime},
 };
 use exequatur_dev::kit::key::{Es256Key, KeyError};
-use exequatur_platform::entropy::{SystemEntropy, draw};
+use exequatur_platform::entropy::{Entropy, SystemEntropy, draw};
 use exequatur_policy::client::SecretHash;
 use exequatur_verify::jose::base64url;
 use form_urlencoded::Serializer;
@@ -36,9 +36,13 @@ pub(crate) struct SecretClient {
 impl SecretClient {
     /// Creates a client with a random secret.
     pub(crate) fn generate(id: &'static str) -> Result<Self, KeyError> {
-        let entropy = SystemEntropy::default();
-        let secret = new_secret(&entropy).map_err(|_| KeyError)?;
-        let salt = draw(&entropy).map_err(|_| KeyError)?;
+        Self::draw(id, &SystemEntropy::default())
+    }
+
+    /// Creates a client with a secret from `entropy`.
+    pub(crate) fn draw(id: &'static str, entropy: &dyn Entropy) -> Result<Self, KeyError> {
+        let secret = new_secret(entropy).map_err(|_| KeyError)?;
+        let salt = draw(entropy).map_err(|_| KeyError)?;
         let authorization = basic(id, &secret);
         let hash = SecretHash::compute(salt, &secret);
         Ok(Self { id, secret: secret.as_str().to_owned(), authorization, hash })

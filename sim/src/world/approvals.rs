@@ -8,20 +8,21 @@ use std::{
     time::Duration,
 };
 
-use exequatur_control::AgreementKeeper;
 use exequatur_membership::saved_document;
-use exequatur_operator::{
-    AdminError, Intent, RecordedAction, Recorder,
-    model::{Decision, OpenAgreement, Subject},
-};
-use exequatur_policy::operator::Operator;
+use exequatur_operator::model::Subject;
+use exequatur_server::admin::agreements::ListAgreements;
 
-use super::{WorldState, invariants::approved, lock, region::Region, sites::SITES, time::elapsed};
+use super::{
+    WorldState, admin::files, invariants::approved, lock, region::Region, sites::SITES,
+    time::elapsed,
+};
 
 /// The interval at which an operator looks for proposals.
 pub(super) const APPROVES_EVERY: Duration = Duration::from_millis(500);
+/// The same in a world that no region joins. A proposal is rare there, and each look costs time.
+const SELDOM_APPROVES_EVERY: Duration = Duration::from_secs(3);
 /// The users that the first region claims in a world with a new region. The second one must approve that.
-pub(super) const CLAIMED_USERS: &str = "newcomers";
+const CLAIMED_USERS: &str = "newcomers";
 /// The time for which an operator in a world reads a proposal.
 const READS_FOR: Duration = Duration::from_secs(3);
 /// The time after which all requests have ended that began before a border opened.
@@ -63,39 +64,26 @@ impl WorldState {
     }
 }
 
-/// Acts on a node's agreements as its operator, with the records of an operator's request.
-pub(super) async fn act<T, F: Future<Output = Result<T, AdminError>>>(
-    recorder: &Recorder,
-    effect: impl FnOnce(RecordedAction) -> F,
-) -> Result<T, AdminError> {
-    Box::pin(recorder.act(&Operator::node("operator"), Intent::new("approve", None), effect)).await
-}
-
-/// Approves a proposal, if it waits for this region.
-pub(super) async fn approve(
-    agreements: &AgreementKeeper,
-    recorder: &Recorder,
-    open: &OpenAgreement,
-) {
-    if let Some(proposal) = open.unapproved() {
-        let decision = Decision { region: open.region.clone(), id: proposal.id, approves: true };
-        let _ = act(recorder, |action| async move { agreements.decide(&action, &decision).await })
-            .await;
+/// Applies files with which the region claims further users. An `apply` approves for its own region.
+async fn claim_users(shared: &WorldState, region: &Region) {
+    let text = region.file().replace("values = [", &format!("values = [\"{CLAIMED_USERS}\", "));
+    lock(&shared.approvals.changes).insert(region.home);
+    while region.apply(files(text.clone())).await.is_err() {
+        tokio::time::sleep(APPROVES_EVERY).await;
     }
 }
 
 /// Approves at one node of a world for as long as it runs.
-pub(super) async fn operate(
-    agreements: &AgreementKeeper,
-    recorder: &Recorder,
-    shared: &WorldState,
-    region: &Region,
-) -> Infallible {
+pub(super) async fn operate(shared: &WorldState, region: &Region) -> Infallible {
     let (here, approvals) = (region.home, &shared.approvals);
+    if shared.traits.claims_users && here == 0 {
+        claim_users(shared, region).await;
+    }
+    let pause = if shared.joins_at.is_empty() { SELDOM_APPROVES_EVERY } else { APPROVES_EVERY };
     let (mut seen, mut settled) = (BTreeMap::new(), BTreeMap::new());
     loop {
-        tokio::time::sleep(APPROVES_EVERY).await;
-        let open = agreements.open_agreements().await;
+        tokio::time::sleep(pause).await;
+        let Ok(open) = region.send(&ListAgreements {}).await else { continue };
         for (other, site) in SITES.iter().enumerate().take(shared.regions) {
             let about = || open.iter().filter(|open| open.region.as_str() == site.name);
             for (open, proposal) in about().filter_map(|open| Some((open, open.unapproved()?))) {
@@ -106,7 +94,8 @@ pub(super) async fn operate(
                     Subject::Border => lock(&approvals.borders).insert((here, other)),
                     Subject::Document | Subject::Request => lock(&approvals.changes).insert(here),
                 };
-                approve(agreements, recorder, open).await;
+                // After a failure, the next round finds the proposal again.
+                let _ = region.approve(&open.region, proposal).await;
             }
             if about().all(|open| open.subject != Subject::Border)
                 && elapsed() >= *settled.entry(other).or_insert_with(|| elapsed() + IN_FLIGHT)

@@ -1,13 +1,14 @@
 //! The faults, drawn from the seed. Each fault has a start, a duration and an end.
 
 mod failovers;
+mod losses;
 
 use std::time::Duration;
 
 use exequatur_platform::failpoints::STEPS;
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
-pub(crate) use self::failovers::failovers;
+pub(crate) use self::{failovers::failovers, losses::losses};
 
 /// Start of the first fault. By then, the regions have connected to each other.
 pub(crate) const CALM: Duration = Duration::from_secs(8);
@@ -23,13 +24,17 @@ const CLOCK_MS: i64 = 600_000;
 /// Failpoints that a former leader passes while it takes over the next leader's log.
 const DEPOSED: [&str; 4] = ["log-cut", "log-shortened", "log-synced", "append-take"];
 
-/// A fault. Regions are numbered from 0.
+/// A fault. Its numbers are those of machines. The first machine of a region has the number of the region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     /// A machine loses power, and with it all writes that were not synced.
     Crash { region: usize },
     /// All machines lose power.
     CrashAll,
+    /// All machines of a region lose power, and none starts before the end of the fault.
+    RegionLost { region: usize },
+    /// No messages pass between any machines of two regions.
+    Severed { a: usize, b: usize },
     /// No messages pass between two regions.
     Cut { a: usize, b: usize },
     /// No messages pass from one region to another. The other direction is open.
@@ -114,6 +119,8 @@ impl Fault {
         match self {
             Self::Crash { .. } => "crash",
             Self::CrashAll => "crash of all",
+            Self::RegionLost { .. } => "region lost",
+            Self::Severed { .. } => "regions severed",
             Self::Cut { .. } => "cut",
             Self::OneWay { .. } => "one-way cut",
             Self::Isolated { .. } => "isolation",
@@ -162,6 +169,7 @@ impl Fault {
         matches!(
             self,
             Self::Cut { .. }
+                | Self::Severed { .. }
                 | Self::OneWay { .. }
                 | Self::Isolated { .. }
                 | Self::Committed { .. }

@@ -15,24 +15,24 @@ use std::{
     time::Duration,
 };
 
-use exequatur_cluster::consensus::{
-    AgreeResponder as _, Consensus, SeededRuntime, control::NodeStatus,
-};
-use exequatur_control::AgreementKeeper;
+use exequatur_cluster::consensus::{Consensus, SeededRuntime, control::NodeStatus};
 use exequatur_core::region::{Jurisdiction, RegionId};
 use exequatur_ledger::membership::{
     JoinAnswer, RegionInvite,
     voters::{VOTER_REGIONS_MIN, all_voters},
 };
 use exequatur_membership::{FoundingGuard, InitialisedNode, Joining, MemberMachine};
-use exequatur_operator::{Recorder, model::Decision};
 use exequatur_policy::agreement::InvitedRegion;
-use exequatur_server::node::Node;
+use exequatur_server::{
+    admin::agreements::{GetJoinProposal, InviteRegion, ListAgreements},
+    node::Node,
+};
+use exequatur_verify::jose::from_base64url;
 use rand::{SeedableRng as _, rngs::SmallRng};
 
 use super::{
     LOOK_EVERY, WorldError,
-    approvals::{APPROVES_EVERY, act, approve},
+    approvals::APPROVES_EVERY,
     machine::SimulatedHost,
     network::Wire,
     provider::Provider,
@@ -159,7 +159,10 @@ impl Formation {
         if nodes.len() < count {
             return Some("a node does not run");
         }
-        let able = if joined >= VOTER_REGIONS_MIN { joined } else { count + 1 - joined };
+        let joined = joined + usize::from(self.layout.has_tiebreaker);
+        // Of three regions or more, each has one voter. Otherwise the machines of the first one vote.
+        let first = count + 2 - joined - self.layout.stand_in_machines;
+        let able = if joined >= VOTER_REGIONS_MIN { joined } else { first };
         let voters = (able.min(VOTERS_MAX) - 1) | 1;
         nodes.values().find_map(|Member { consensus, may_issue, is_settled }| {
             let (own, membership) = (consensus.own().node, &consensus.view().membership);
@@ -198,33 +201,39 @@ impl Formation {
         }
         let node =
             Box::pin(Node::start_on(region.configured()?, Arc::new(self.machine(region)))).await?;
-        let recorder = node.recorder();
-        let (agreements, is_settled) = (node.agreements(), Rc::<Cell<bool>>::default());
+        let is_settled = Rc::<Cell<bool>>::default();
         let member = Member {
             consensus: node.consensus(),
-            may_issue: Box::new(node.may_issue()),
+            may_issue: if region.is_tiebreaker {
+                Box::new(|| true)
+            } else {
+                Box::new(node.may_issue())
+            },
             is_settled: Rc::clone(&is_settled),
         };
         let late: Vec<&str> = self
             .regions
             .iter()
-            .filter(|it| it.home >= self.layout.joined)
+            .filter(|it| (self.layout.joined..self.layout.regions).contains(&it.home))
             .map(|it| it.site.name)
             .collect();
         let operator = async {
             if place == 0 {
-                Box::pin(self.admit_all(&agreements, &recorder)).await?;
+                Box::pin(self.admit_all(region, &member.consensus)).await?;
             }
             self.nodes.borrow_mut().insert(place, member);
             loop {
                 tokio::time::sleep(APPROVES_EVERY).await;
-                let open = agreements.open_agreements().await;
+                let open = region.send(&ListAgreements {}).await?;
                 is_settled.set(
                     open.iter()
                         .all(|it| late.contains(&it.region.as_str()) && it.unapproved().is_none()),
                 );
                 for open in &open {
-                    approve(&agreements, &recorder, open).await;
+                    if let Some(proposal) = open.unapproved() {
+                        // After a failure, the next round finds the proposal again.
+                        let _ = region.approve(&open.region, proposal).await;
+                    }
                 }
             }
         };
@@ -237,31 +246,28 @@ impl Formation {
     /// Admits the other regions one by one. No other region has to agree, because none has a node yet.
     async fn admit_all(
         &self,
-        host: &AgreementKeeper,
-        recorder: &Recorder,
+        host: &Region,
+        consensus: &Arc<Consensus>,
     ) -> Result<(), Box<dyn Error>> {
+        // An applicant needs TLS to reach the peer port, so its request begins behind that.
+        let ask =
+            |joining: &Joining| Arc::clone(consensus).answer_applicant(joining.request().clone());
         let mut applicants = Vec::new();
-        for next in self.regions.iter().take(self.layout.regions).skip(1) {
-            let joining = Box::pin(self.invite(host, recorder, next)).await?;
+        for next in self.regions.iter().take(self.layout.all_regions()).skip(1) {
+            let joining = Box::pin(self.invite(host, next)).await?;
             let region = RegionId::new(next.site.name)?;
-            while host.answer_applicant(joining.request().clone()).await != JoinAnswer::Pending {
+            while ask(&joining).await != JoinAnswer::Pending {
                 tokio::time::sleep(LOOK_EVERY).await;
             }
-            let id = host.request(&region, &joining.fingerprint()).await?.id;
-            let decision = Decision { region, id, approves: true };
-            act(recorder, |action| async move { host.decide(&action, &decision).await }).await?;
-            while !matches!(
-                host.answer_applicant(joining.request().clone()).await,
-                JoinAnswer::Admitted { .. }
-            ) {
+            let request = GetJoinProposal { region, fingerprint: joining.fingerprint() };
+            host.approve(&request.region, &host.send(&request).await?).await?;
+            while !matches!(ask(&joining).await, JoinAnswer::Admitted { .. }) {
                 tokio::time::sleep(LOOK_EVERY).await;
             }
             applicants.push((next, joining));
         }
         for (region, joining) in applicants {
-            let JoinAnswer::Admitted { document, nodes } =
-                host.answer_applicant(joining.request().clone()).await
-            else {
+            let JoinAnswer::Admitted { document, nodes } = ask(&joining).await else {
                 return Err("a region is no longer admitted".into());
             };
             Box::pin(joining.complete(&self.machine(region), &document, &nodes)).await?;
@@ -269,21 +275,17 @@ impl Formation {
         Ok(())
     }
 
-    async fn invite(
-        &self,
-        host: &AgreementKeeper,
-        recorder: &Recorder,
-        next: &Arc<Region>,
-    ) -> Result<Joining, Box<dyn Error>> {
+    async fn invite(&self, host: &Region, next: &Arc<Region>) -> Result<Joining, Box<dyn Error>> {
         let invited = InvitedRegion {
             name: RegionId::new(next.site.name)?,
             jurisdiction: Jurisdiction::new(next.site.jurisdiction)?,
-            issuer: next.site.issuer(),
-            users: next.site.name.to_owned(),
-            tiebreaker: false,
+            issuer: if next.is_tiebreaker { String::new() } else { next.site.issuer() },
+            users: if next.is_tiebreaker { "" } else { next.site.name }.to_owned(),
+            tiebreaker: next.is_tiebreaker,
         };
+        let frame = host.send(&InviteRegion(invited)).await?.frame;
         let invite =
-            act(recorder, |action| async move { host.invite(&action, &invited).await }).await?;
+            RegionInvite::open(&from_base64url(&frame).ok_or("the invite is not base64url")?)?;
         let made = initialise(next, &self.machine(next), Some(invite), false).await?;
         Ok(made.joining.ok_or("an invited region has no request")?)
     }

@@ -13,8 +13,9 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use turmoil::net::TcpStream;
 
+pub(super) use self::body::error_in;
 use self::{
-    body::{error_in, is_marked, member, place_in_list, token_in},
+    body::{is_marked, member, place_in_list, token_in},
     stand_in::to_issuer,
 };
 use super::{
@@ -58,11 +59,11 @@ pub(crate) struct Gateway {
     pub(crate) until: Duration,
 }
 
-struct Answer {
+pub(super) struct Answer {
     /// The machine that answered.
     machine: usize,
-    status: u16,
-    body: Vec<u8>,
+    pub(super) status: u16,
+    pub(super) body: Vec<u8>,
 }
 
 /// The last token that a service has received for a user.
@@ -79,8 +80,10 @@ impl Gateway {
         let mut draws = SmallRng::seed_from_u64(self.seed);
         let mut logins: BTreeMap<u64, Login> = BTreeMap::new();
         let mut received: BTreeMap<u64, ReceivedToken> = BTreeMap::new();
+        // A world with operators has further clients.
+        let slower = if self.shared.operations.is_some() { 3 } else { 1 };
         while elapsed() < self.until {
-            let pause = draws.random_range(PAUSE_MS.0..PAUSE_MS.1);
+            let pause = slower * draws.random_range(PAUSE_MS.0..PAUSE_MS.1);
             tokio::time::sleep(Duration::from_millis(pause)).await;
             let known = self.shared.tokens.count();
             match draws.random_range(0..100_u32) {
@@ -440,7 +443,8 @@ impl Gateway {
         let Ok(Answer { status: 200, machine, .. }) = answer else {
             return self.report_unserved("logout", &answer);
         };
-        let (answered, how) = (elapsed(), RevocationExtent::AtHome);
+        // In a federation of several regions, the answer waits for the ledger.
+        let (answered, how) = (elapsed(), RevocationExtent::Everywhere);
         trace.note(format_args!("{} ended {}", self.shared.host(machine), login.session));
         let session = Some(login.session.clone());
         tokens.logged_out(LogoutRecord { person, session, asked, answered, how, by: machine });
@@ -477,15 +481,19 @@ impl Gateway {
     }
 }
 
-fn name(region: usize) -> &'static str {
+pub(super) fn name(region: usize) -> &'static str {
     SITES.get(region).map_or("", |site| site.name)
 }
 
-fn host(region: usize) -> String {
+pub(super) fn host(region: usize) -> String {
     format!("{}.id.example", name(region))
 }
 
-async fn send(shared: &WorldState, machine: usize, request: &[u8]) -> io::Result<Answer> {
+pub(super) async fn send(
+    shared: &WorldState,
+    machine: usize,
+    request: &[u8],
+) -> io::Result<Answer> {
     let exchange = async {
         let mut stream = TcpStream::connect((shared.host(machine), PUBLIC_PORT)).await?;
         stream.write_all(request).await?;

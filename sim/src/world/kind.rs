@@ -7,6 +7,7 @@ use rand::{RngExt as _, rngs::SmallRng};
 
 use super::{
     faults::{self, Fault, PlannedFault},
+    operations::Incident,
     region::Layout,
     survivors,
 };
@@ -48,6 +49,18 @@ pub(crate) enum Kind {
     /// Three of five regions are lost permanently. The operators of both survivors try to recover
     /// the federation. There are no clients.
     MajorityLost,
+    /// Operators change, evacuate and drill two or three regions, under random faults and long losses.
+    Operators,
+    /// An operator applies changes in a region that is evacuated.
+    ApplyWhileEvacuated,
+    /// The first of two regions is lost, if `status` says that its stand-in is ready.
+    DeciderLost,
+    /// A user logs out after the loss of a region, and before its evacuation.
+    LogoutInGap,
+    /// The leader's region cuts its link to another region, and asks for that region's evacuation.
+    OneSidedEvacuation,
+    /// An evacuation is refused, and the region later stops for half a minute.
+    ForgottenRequest,
 }
 
 /// The properties of a kind of world.
@@ -81,11 +94,24 @@ impl Kind {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 
-    pub(super) const fn traits(self) -> Traits {
+    /// Returns the fixed sequence of faults and commands, if the kind has one.
+    pub(super) fn incident(self) -> Option<Incident> {
+        let all = [
+            (Self::ApplyWhileEvacuated, Incident::ApplyWhileEvacuated),
+            (Self::DeciderLost, Incident::DeciderLost),
+            (Self::LogoutInGap, Incident::LogoutInGap),
+            (Self::OneSidedEvacuation, Incident::OneSidedEvacuation),
+            (Self::ForgottenRequest, Incident::ForgottenRequest),
+        ];
+        all.into_iter().find(|(kind, _)| *kind == self).map(|(_, incident)| incident)
+    }
+
+    pub(super) fn traits(self) -> Traits {
         Traits {
-            logs_out: matches!(self, Self::Logouts),
+            logs_out: matches!(self, Self::Logouts | Self::Operators),
             evacuates: matches!(self, Self::Faults | Self::Logouts | Self::Drills),
-            has_stand_ins: matches!(self, Self::Drills),
+            has_stand_ins: matches!(self, Self::Drills | Self::Operators)
+                || self.incident().is_some(),
             is_quiet: matches!(self, Self::DeposedLeader | Self::MachineReplaced),
             has_majority: matches!(self, Self::HungHsms),
             has_witnesses: matches!(self, Self::LyingLeader),
@@ -132,6 +158,29 @@ impl Kind {
             Self::HungHsms => Layout { hsms: true, ..Layout::new(3, 3) },
             Self::LyingLeader | Self::DeposedLeader => Layout::new(3, 3),
             Self::MajorityLost => Layout::new(survivors::REGIONS, survivors::REGIONS),
+            Self::Operators => {
+                let (regions, has_tiebreaker) = match draws.random_range(0..10_u32) {
+                    0..6 => (3, false),
+                    6..9 => (2, true),
+                    _ => (2, false),
+                };
+                // A world costs in proportion to its machines.
+                let mut machines = || if draws.random_ratio(1, 4) { 3 } else { 1 };
+                let (machines, stand_in_machines) = (machines(), machines());
+                let fails_over = draws.random();
+                Layout {
+                    machines,
+                    stand_in_machines,
+                    has_tiebreaker,
+                    fails_over,
+                    ..with_operators(regions)
+                }
+            }
+            Self::DeciderLost => with_operators(2),
+            Self::ApplyWhileEvacuated
+            | Self::LogoutInGap
+            | Self::OneSidedEvacuation
+            | Self::ForgottenRequest => with_operators(3),
         }
     }
 
@@ -164,8 +213,19 @@ impl Kind {
             Self::LyingLeader => faults::lying_leader_faults(machines, until),
             Self::HungHsms => faults::hung_hsms(machines, until),
             Self::DeposedLeader => faults::deposed_leader(seed, machines, until),
-            // The survivors have faults of their own.
-            Self::MajorityLost => Vec::new(),
+            Self::Operators => faults::losses(seed, layout, until),
+            // The survivors and the incidents have faults of their own.
+            Self::MajorityLost
+            | Self::ApplyWhileEvacuated
+            | Self::DeciderLost
+            | Self::LogoutInGap
+            | Self::OneSidedEvacuation
+            | Self::ForgottenRequest => Vec::new(),
         }
     }
+}
+
+/// Returns regions that operators change, and that stand in for each other.
+const fn with_operators(regions: usize) -> Layout {
+    Layout { stand_ins: true, has_operators: true, ..Layout::new(regions, regions) }
 }

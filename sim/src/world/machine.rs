@@ -190,10 +190,11 @@ impl Machine for SimulatedHost {
     async fn listen_for_operators(
         &self,
         _: AdminEndpoint,
-        _: &Arc<Metrics>,
-    ) -> Result<Option<AdminListener>, AdminListenError> {
-        // The operators of a world call the node directly.
-        Ok(None)
+        metrics: &Arc<Metrics>,
+    ) -> Result<AdminListener, AdminListenError> {
+        let (listener, connector) = AdminListener::in_memory(metrics);
+        *lock(&self.region.admin) = Some(connector);
+        Ok(listener)
     }
 
     fn fetcher(&self, _: &Egress<'_>) -> Result<Arc<dyn DocumentFetcher>, EgressError> {

@@ -4,6 +4,7 @@
 //! A process runs only one world, because libraries keep state in the process that would change a
 //! second world.
 
+mod admin;
 mod approvals;
 mod database;
 mod disk;
@@ -17,6 +18,7 @@ mod keys;
 mod kind;
 mod machine;
 mod network;
+mod operations;
 mod operator;
 mod process;
 mod provider;
@@ -61,13 +63,14 @@ use self::{
     kind::Traits,
     machine::SimulatedHost,
     network::Wire,
+    operations::{Operations, Operators},
     provider::Provider,
     region::{OnStale, Region},
     replacement::Replacement,
     setup::{directory, put_nodes, simulation},
     steps::Steps,
     survivors::Survivors,
-    time::ClockOffsets,
+    time::{ClockOffsets, SeededEntropy},
     tokens::Tokens,
     trace::Trace,
     watch::Watch,
@@ -165,7 +168,11 @@ struct WorldState {
     client: SecretClient,
     provider: Arc<Provider>,
     wire: Arc<Wire>,
-    /// The number of regions.
+    /// The faults. The operators of a world add some, and end others early.
+    faults: Mutex<Vec<PlannedFault>>,
+    /// The state of a world with operators.
+    operations: Option<Arc<Operations>>,
+    /// The number of regions with users.
     regions: usize,
     /// The region of each machine.
     homes: Vec<usize>,
@@ -226,7 +233,13 @@ impl WorldState {
             client,
             provider: Arc::new(Provider::new().map_err(WorldError::prepared)?),
             wire: Arc::default(),
-            regions: regions.iter().enumerate().filter(|(place, r)| r.home == *place).count(),
+            regions: regions
+                .iter()
+                .enumerate()
+                .filter(|(place, r)| r.home == *place && !r.is_tiebreaker)
+                .count(),
+            faults: Mutex::default(),
+            operations: None,
             homes: regions.iter().map(|region| region.home).collect(),
             hosts: regions.iter().map(|region| region.host).collect(),
             balanced: AtomicUsize::new(0),
@@ -300,9 +313,13 @@ pub(crate) fn run(plan: &Plan) -> Result<Outcome, WorldError> {
     let snapshots_often: bool = draws.random();
     // With `local`, a node may continue to accept tokens that another node of its region has
     // revoked.
-    let on_stale =
-        if draws.random() && layout.machines == 1 { OnStale::Local } else { OnStale::Refuse };
-    let client = SecretClient::generate("gateway").map_err(WorldError::prepared)?;
+    let on_stale = if draws.random() && layout.homes().count() == layout.all_regions() {
+        OnStale::Local
+    } else {
+        OnStale::Refuse
+    };
+    let client = SecretClient::draw("gateway", &SeededEntropy::new(plan.seed));
+    let client = client.map_err(WorldError::prepared)?;
     let directory = directory()?;
     let regions = form(directory.path(), plan.seed, layout, &client, on_stale)?;
     steps::break_all(plan.mutant.as_deref())?;
@@ -316,15 +333,17 @@ pub(crate) fn run(plan: &Plan) -> Result<Outcome, WorldError> {
     let shared = WorldState::new(client, &regions, None, faults::lost(&faults))?;
     let (traits, failovers) = (plan.kind.traits(), Failovers::new(&regions, &faults));
     let tokens = Tokens::new(traits.fails_over);
-    if let Some(first) = regions.first().filter(|_| traits.claims_users) {
-        first.claim_users(approvals::CLAIMED_USERS)?;
-    }
     let late = layout.joined..layout.regions;
     let joins_at = late.map(|region| (region, plan.kind.joins_at(&mut draws))).collect();
-    let shared = Arc::new(WorldState { tokens, failovers, traits, joins_at, ..shared });
+    let operations = layout
+        .has_operators
+        .then(|| Arc::new(Operations::new(layout, on_stale, plan.kind.incident())));
+    let faults = faults.into();
+    let shared =
+        Arc::new(WorldState { tokens, failovers, traits, joins_at, faults, operations, ..shared });
     let mut world = World {
         simulation: simulation(plan.seed),
-        faults,
+        lost: Vec::new(),
         regions,
         shared,
         draws,
@@ -340,7 +359,8 @@ pub(crate) fn run(plan: &Plan) -> Result<Outcome, WorldError> {
 
 struct World {
     simulation: Sim<'static>,
-    faults: Vec<PlannedFault>,
+    /// The regions whose machines must not start, once for each fault that says so.
+    lost: Vec<usize>,
     regions: Vec<Arc<Region>>,
     shared: Arc<WorldState>,
     draws: SmallRng,
@@ -371,6 +391,12 @@ impl World {
                 Ok(())
             });
             return;
+        }
+        if let Some(state) = self.shared.operations.clone() {
+            let (shared, machines) = (Arc::clone(&self.shared), self.regions.clone());
+            let operators = Operators { state, shared, machines, until: self.until };
+            self.simulation
+                .client("operators", async move { Ok(Box::pin(operators.run(!seed)).await?) });
         }
         for place in 0..self.shared.regions {
             let gateway = Gateway {
@@ -409,6 +435,9 @@ impl World {
         let nodes = shared.running().nodes.clone();
         watch::audit(&self.regions, &nodes, shared, now);
         shared.tokens.examine(now, &shared.trace);
+        if let Some(operations) = &shared.operations {
+            operations.examine(shared);
+        }
         watch::residency(&self.regions, shared, now);
         self.watch.end(&self.regions, &nodes, shared, now);
         if let Some(seen) = shared.survivors.as_ref().and_then(|all| all.check(&nodes)) {
@@ -417,7 +446,7 @@ impl World {
         let trace = &shared.trace;
         Ok(Outcome {
             violations: trace.violations(),
-            regions: shared.regions,
+            regions: shared.homes.iter().max().map_or(0, |last| last + 1),
             operations: trace.operations(),
             faults: trace.faults(),
             trace: trace.text(),
@@ -440,12 +469,15 @@ impl World {
                 self.watch.check_disk(*region, start, machine, consensus, trace, now);
             }
         }
+        if let Some(operations) = &self.shared.operations {
+            operations.poll(&self.shared, now);
+        }
         if self.shared.traits.has_majority && now < self.until {
             self.watch.check_leader(led, &self.shared.trace, now);
         }
         let calm_from = self.until.saturating_sub(FINAL_WITHIN);
         if self.shared.traits.has_witnesses
-            && self.faults.iter().all(|planned| planned.until <= calm_from)
+            && lock(&self.shared.faults).iter().all(|planned| planned.until <= calm_from)
             && (calm_from..calm_from + LOOK_EVERY).contains(&now)
         {
             self.watch.expect_final_heads(&nodes);

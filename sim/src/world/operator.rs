@@ -3,33 +3,28 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use exequatur_cluster::consensus::{Consensus, StandInQuestion};
-use exequatur_core::{
-    region::{RegionId, RegionNumber},
-    time::Ttl,
+use exequatur_cluster::consensus::Consensus;
+use exequatur_core::time::Ttl;
+use exequatur_ledger::RegionState;
+use exequatur_operator::CallError;
+use exequatur_policy::drill::{Drill, DrillPlan};
+use exequatur_server::admin::{
+    drills::BeginDrill,
+    failover::{self, Evacuation, Return, StandInChoice},
+    nodes::{TransferLeader, WriteSnapshot},
+    revocations::{RevokeSession, RevokeSubject},
 };
-use exequatur_exchange::revocation::{RevocationTarget, RevokedParty};
-use exequatur_issuance::drills::Drills;
-use exequatur_ledger::{Command, KeyPurpose, KeyRow, KeyState, RegionState, SetRegionState};
-use exequatur_operator::{AdminError, Durability, Intent, Recorder};
-use exequatur_policy::{
-    drill::{Drill, DrillPlan, StandInState},
-    operator::Operator,
-};
-use exequatur_server::admin::revocations::{RequestedRevocation, RevocationReceipt, Revoker};
-use exequatur_server::node::Node;
-use exequatur_verify::jose::base64url;
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
 use super::{
     WorldError, WorldState,
+    admin::{personal, region_id},
     faults::Order,
     lock,
-    machine::SimulatedHost,
     provider::{PEOPLE, UPSTREAM, markers},
     region::Region,
     scale,
-    sites::{SITES, neighbour},
+    sites::neighbour,
     time::elapsed,
     tokens::{LogoutRecord, RevocationExtent, TokenIndex},
 };
@@ -38,12 +33,12 @@ use super::{
 const PAUSE_MS: (u64, u64) = (2_000, 9_000);
 /// Interval at which the operator looks for orders.
 const HEARS_WITHIN: Duration = Duration::from_millis(250);
+/// Time for which a command waits for a region to agree to its return.
+const RETURN_WAIT: Ttl = Ttl::from_seconds(5);
 /// Number of log entries that a leader without followers writes.
 const ENTRIES: u64 = 8;
 /// Time after which the next of these entries is written, without an answer for the last one.
 const ENTRY_EVERY: Duration = Duration::from_millis(10);
-/// Time within which a region must leave service for a drill.
-const DRILL_BEGINS_WITHIN: Duration = Duration::from_secs(30);
 
 /// The operator of one machine.
 pub(crate) struct MachineOperator {
@@ -53,10 +48,10 @@ pub(crate) struct MachineOperator {
     pub(crate) region: usize,
     pub(crate) regions: Vec<Arc<Region>>,
     pub(crate) shared: Arc<WorldState>,
+    /// The machine, whose admin API gets all commands.
+    machine: Arc<Region>,
+    /// Shows the right moment for a command, and takes the loads that no command can cause.
     pub(crate) consensus: Arc<Consensus>,
-    pub(crate) revoker: Revoker,
-    pub(crate) recorder: Recorder,
-    pub(crate) drills: Arc<Drills>,
     pub(crate) seed: u64,
     /// The time from which on the operator only returns regions to service.
     pub(crate) until: Duration,
@@ -64,27 +59,16 @@ pub(crate) struct MachineOperator {
 
 impl MachineOperator {
     pub(crate) fn new(
-        node: &Node<SimulatedHost>,
+        consensus: Arc<Consensus>,
         place: usize,
         regions: Vec<Arc<Region>>,
         shared: Arc<WorldState>,
         seed: u64,
         until: Duration,
-    ) -> Self {
-        let (consensus, revoker, drills) = (node.consensus(), node.revoker(), node.drills());
-        let region = regions.get(place).map_or(place, |machine| machine.home);
-        Self {
-            place,
-            region,
-            regions,
-            shared,
-            consensus,
-            revoker,
-            recorder: node.recorder(),
-            drills,
-            seed,
-            until,
-        }
+    ) -> Result<Self, WorldError> {
+        let machine = regions.get(place).cloned();
+        let machine = machine.ok_or_else(|| WorldError::prepared("an operator has no machine"))?;
+        Ok(Self { place, region: machine.home, regions, shared, machine, consensus, seed, until })
     }
 
     /// Works until the node ends.
@@ -93,14 +77,13 @@ impl MachineOperator {
             return load.run(&self).await;
         }
         let mut draws = SmallRng::seed_from_u64(self.seed);
-        let operator = Operator::local(0, 0).map_err(WorldError::prepared)?;
         loop {
             let pause = Duration::from_millis(draws.random_range(PAUSE_MS.0..PAUSE_MS.1));
             match self.rest(pause).await {
-                Some(Order::EndKey) => self.end_key(&operator).await,
-                Some(Order::Evacuate) => self.evacuate().await,
+                Some(Order::EndKey) => self.end_key().await?,
+                Some(Order::Evacuate) => self.evacuate().await?,
                 Some(Order::Write) => self.write_alone().await,
-                Some(Order::Snapshot) => self.note("snapshot", &self.consensus.snapshot().await),
+                Some(Order::Snapshot) => self.snapshot().await,
                 Some(Order::HandOver) => self.hand_over_from_here().await,
                 None => {}
             }
@@ -109,14 +92,14 @@ impl MachineOperator {
             }
             let act = if elapsed() < self.until { draws.random_range(0..100_u32) } else { 100 };
             match act {
-                0..36 => self.revoke(&mut draws, &operator).await,
-                36..55 => self.note("hand-over", &self.consensus.hand_over(None).await),
-                55..90 if self.shared.traits.has_stand_ins => self.drill(&mut draws).await,
-                55..74 => self.note("snapshot", &self.consensus.snapshot().await),
-                74..81 => self.evacuate().await,
-                81..86 => self.drill(&mut draws).await,
-                86..92 => self.end_key(&operator).await,
-                _ => self.propose_returns().await,
+                0..36 => self.revoke(&mut draws).await?,
+                36..55 => self.hand_over().await,
+                55..90 if self.shared.traits.has_stand_ins => self.drill(&mut draws).await?,
+                55..74 => self.snapshot().await,
+                74..81 => self.evacuate().await?,
+                81..86 => self.drill(&mut draws).await?,
+                86..92 => self.end_key().await?,
+                _ => self.propose_returns().await?,
             }
         }
     }
@@ -134,34 +117,32 @@ impl MachineOperator {
         None
     }
 
-    fn note<T, E: std::fmt::Display>(&self, what: &'static str, done: &Result<T, E>) {
-        let name = self.shared.host(self.place);
-        match done {
-            Ok(_) => {
-                self.shared.trace.note(format_args!("{name} operator: {what} done"));
-                self.shared.trace.count(what);
-            }
-            Err(error) => {
-                self.shared.trace.note(format_args!("{name} operator: {what} refused: {error}"));
-            }
-        }
+    fn note<T>(&self, what: &'static str, done: &Result<T, CallError>) {
+        self.machine.note(&self.shared.trace, what, done);
+    }
+
+    async fn snapshot(&self) {
+        self.note("snapshot", &self.machine.send(&WriteSnapshot {}).await);
+    }
+
+    async fn hand_over(&self) {
+        self.note("hand-over", &self.machine.send(&TransferLeader { to: None }).await);
     }
 
     /// Revokes all tokens of a user, or one of the user's sessions.
-    async fn revoke(&self, draws: &mut SmallRng, operator: &Operator) {
+    async fn revoke(&self, draws: &mut SmallRng) -> Result<(), WorldError> {
         let tokens = &self.shared.tokens;
-        let Some(site) = SITES.get(self.region) else { return };
         let number = draws.random_range(0..PEOPLE);
         let person = (self.region, number);
         tokens.sentence(person);
         let mut session = None;
         let (value, concerned): (String, Vec<TokenIndex>) = if draws.random() {
-            let [subject, ..] = markers(site, number);
+            let [subject, ..] = markers(&self.machine.site, number);
             (subject, tokens.for_person(person))
         } else {
             let all = tokens.for_person(person);
             let Some(token) = all.get(draws.random_range(0..all.len().max(1))) else {
-                return;
+                return Ok(());
             };
             let ended = tokens.session(*token).unwrap_or_default();
             session = Some(ended.clone());
@@ -170,38 +151,34 @@ impl MachineOperator {
         };
         let asked = elapsed();
         tokens.asked(&concerned, asked);
-        let party =
-            RevokedParty { upstream: UPSTREAM, tenant: None, value: &value, service: false };
-        let (kind, target) = if session.is_some() {
-            ("session revoked", RevocationTarget::Session(party))
+        let upstream = UPSTREAM.to_owned();
+        let value = personal(value)?;
+        let (kind, done) = if session.is_some() {
+            let request = RevokeSession { upstream, tenant: None, value, home: None };
+            ("session revoked", self.machine.send(&request).await)
         } else {
-            ("person revoked", RevocationTarget::Subject(party))
+            let request = RevokeSubject {
+                upstream,
+                tenant: None,
+                value,
+                service: false,
+                block: None,
+                home: None,
+            };
+            ("person revoked", self.machine.send(&request).await)
         };
-        let done = self.cut_off(operator, target).await;
         self.note(kind, &done);
         let how = match done {
             Ok(revoked) if revoked.agreed => RevocationExtent::Everywhere,
             Ok(_) => RevocationExtent::AtHome,
-            Err(_) => return,
+            Err(_) => return Ok(()),
         };
         let answered = elapsed();
         tokens.logged_out(LogoutRecord { person, session, asked, answered, how, by: self.place });
         for token in concerned {
             tokens.revoked(token, self.place, how, asked, answered);
         }
-    }
-
-    /// Revokes a target, with the records of an operator's request.
-    async fn cut_off(
-        &self,
-        operator: &Operator,
-        target: RevocationTarget<'_>,
-    ) -> Result<RevocationReceipt, AdminError> {
-        let intent = Intent { durability: Durability::Deferrable, ..Intent::new("revoke", None) };
-        let revoke = |action| async move {
-            self.revoker.revoke(&action, &RequestedRevocation::cutoff(target)).await
-        };
-        Box::pin(self.recorder.act(operator, intent, revoke)).await
+        Ok(())
     }
 
     /// Writes entries to the log if this node leads and has lost its followers. The next leader
@@ -221,105 +198,77 @@ impl MachineOperator {
     /// Transfers leadership if this node leads a majority.
     async fn hand_over_from_here(&self) {
         if self.consensus.present_leader() == Some(self.consensus.own().node) {
-            self.note("hand-over", &self.consensus.hand_over(None).await);
+            self.hand_over().await;
         }
     }
 
-    /// Revokes the key that signs the region's tokens, as if it had been stolen.
-    async fn end_key(&self, operator: &Operator) {
-        let (tokens, ledger) = (&self.shared.tokens, self.consensus.ledger());
-        let (Some(site), Some(region)) = (SITES.get(self.region), self.regions.get(self.region))
-        else {
-            return;
-        };
-        let signs =
-            |row: &KeyRow| row.purpose == KeyPurpose::AccessToken && row.state == KeyState::Active;
-        let key = ledger.keys().find(|(of, _, row)| *of == region.number && signs(row));
-        let Some((_, kid, _)) = key else { return };
-        let name = base64url(kid.bytes());
-        tokens.key_ends(&name);
-        let asked = elapsed();
-        tokens.asked(&tokens.signed_by(&name), asked);
-        let done = self.cut_off(operator, RevocationTarget::Key(site.name, kid)).await;
-        self.note("key ended", &done);
-        if done.is_ok_and(|ended| ended.agreed) {
-            for token in tokens.signed_by(&name) {
-                tokens.revoked(token, self.place, RevocationExtent::Everywhere, asked, elapsed());
-            }
-        }
+    async fn end_key(&self) -> Result<(), WorldError> {
+        let request =
+            self.machine.end_key(region_id(self.region)?, &self.shared.tokens, self.place);
+        self.note("key ended", &request.await);
+        Ok(())
     }
 
-    /// Returns the number of this region, if it may leave service. Operators agree that one region
-    /// stays in service and is never lost. Without it, only `node recover` could bring the
-    /// others back.
-    fn leaving(&self) -> Option<RegionNumber> {
-        let region = self.regions.get(self.region).filter(|_| self.shared.traits.evacuates)?.number;
+    /// Returns whether this region may leave service. Operators agree that one region stays in
+    /// service and is never lost. Without it, only `node recover` could bring the others back.
+    fn may_leave(&self) -> bool {
         let mut may_leave = lock(&self.shared.may_leave);
         let stays = |place: &usize| !self.shared.lost.contains(place) && !may_leave.contains(place);
         let mut others = (0..self.shared.regions).filter(|place| *place != self.region);
-        if !others.any(|place| stays(&place)) {
-            return None;
+        if !self.shared.traits.evacuates || !others.any(|place| stays(&place)) {
+            return false;
         }
         may_leave.insert(self.region);
-        Some(region)
+        true
     }
 
     /// Begins a drill in which the next region stands in for this one. Its node ends the drill.
-    async fn drill(&self, draws: &mut SmallRng) {
-        if self.leaving().is_none() {
-            return;
+    async fn drill(&self, draws: &mut SmallRng) -> Result<(), WorldError> {
+        if !self.may_leave() {
+            return Ok(());
         }
-        let other = self.regions.get(neighbour(self.region, self.shared.regions));
-        let Some(other) = other else { return };
-        let Ok(stand_in) = RegionId::new(other.site.name) else { return };
-        if self.shared.traits.has_stand_ins && !self.is_ready(other.number).await {
-            return;
-        }
+        let stand_in = region_id(neighbour(self.region, self.shared.regions))?;
         // Like the faults, a drill ends before the recovery begins.
         let left = self.until.saturating_sub(elapsed()).as_secs();
         let left = u32::try_from(left).unwrap_or(u32::MAX).max(1);
         let length = Ttl::from_seconds(draws.random_range(1..15).min(left));
         let plan =
             DrillPlan { drill: Drill::RegionLoss, length, stand_in: Some(stand_in), silent: false };
-        let Some(departure) = self.drills.begin(plan, "operator") else { return };
-        // Like a node's operator service, the operator stops waiting, which cancels the drill.
-        if let Ok(Ok(done)) = tokio::time::timeout(DRILL_BEGINS_WITHIN, departure).await {
-            self.note("drill", &done);
-        }
-    }
-
-    /// Returns whether a region would serve the users of this one, as a node checks before a drill.
-    async fn is_ready(&self, stand_in: RegionNumber) -> bool {
-        let question = StandInQuestion { begins: true, attest: None };
-        self.consensus.ask_region(stand_in, question).await.is_ok_and(|answer| {
-            let state =
-                StandInState::from_answer(answer.refusal.as_deref(), !answer.faults.is_empty());
-            state.obstacle().is_none()
-        })
+        self.note("drill", &self.machine.send(&BeginDrill(plan)).await);
+        Ok(())
     }
 
     /// Evacuates this region while its clients do not know it yet.
-    async fn evacuate(&self) {
-        let Some(region) = self.leaving() else { return };
-        let evacuated = SetRegionState { region, state: RegionState::Evacuated, stand_in: None };
-        let done = self.consensus.propose(Command::SetRegionState(evacuated)).await;
-        self.note("evacuation", &done);
+    async fn evacuate(&self) -> Result<(), WorldError> {
+        if self.may_leave() {
+            let region = region_id(self.region)?;
+            let command =
+                Evacuation { region, stand_in: StandInChoice::None, wait: None, id: None };
+            let evacuate =
+                async { failover::evacuate(&self.machine.connect().await?, &command).await };
+            self.note("evacuation", &evacuate.await);
+        }
+        Ok(())
     }
 
-    /// Proposes that regions return to service. This takes effect when the region itself and
-    /// another region have proposed it. A region returns from a drill by itself.
-    async fn propose_returns(&self) {
-        for region in self.regions.iter().map(|region| region.number) {
+    /// Asks that other regions return to service. Each agrees by itself if it can issue tokens. A
+    /// region returns from a drill without this.
+    async fn propose_returns(&self) -> Result<(), WorldError> {
+        for other in self.regions.iter().take(self.shared.regions) {
             let ledger = self.consensus.ledger();
-            let state = ledger.region(region).map(|row| row.state);
+            let state = ledger.region(other.number).map(|row| row.state);
             if state.is_none_or(|state| state == RegionState::Active)
-                || ledger.drill(region).is_some()
+                || ledger.drill(other.number).is_some()
+                || other.home == self.region
             {
                 continue;
             }
-            let back = SetRegionState { region, state: RegionState::Active, stand_in: None };
-            let done = self.consensus.propose(Command::SetRegionState(back)).await;
-            self.note("return", &done);
+            let command =
+                Return { region: region_id(other.home)?, wait: Some(RETURN_WAIT), id: None };
+            let bring_back =
+                async { failover::return_region(&self.machine.connect().await?, &command).await };
+            self.note("return", &bring_back.await);
         }
+        Ok(())
     }
 }

@@ -64,14 +64,14 @@ pub(super) async fn node(
                     }
                     shared.serves(place, &node);
                     let operator = MachineOperator::new(
-                        &node,
+                        node.consensus(),
                         place,
                         regions.clone(),
                         Arc::clone(&shared),
                         seed,
                         until,
                     );
-                    Box::pin(serve(node, &shared, (place, &region), operator)).await?
+                    Box::pin(serve(node, &shared, (place, &region), operator?)).await?
                 }
             }
         }
@@ -91,16 +91,15 @@ async fn serve(
     operator: MachineOperator,
 ) -> Result<String, WorldError> {
     let consensus = node.consensus();
-    let agreements = node.agreements();
-    let recorder = node.recorder();
     tokio::select! {
         ended = Box::pin(node.serve_on(std::future::pending())) => Ok(match ended {
             Ok(()) => "it was told to stop".to_owned(),
             Err(fault) => fault.to_string(),
         }),
-        Err(error) = operator.run() => Err(error),
+        // A world with operators has its own.
+        Err(error) = operator.run(), if shared.operations.is_none() => Err(error),
         never = observe(shared, place, &consensus) => match never {},
-        never = approvals::operate(&agreements, &recorder, shared, region) => match never {},
+        never = approvals::operate(shared, region), if shared.operations.is_none() => match never {},
     }
 }
 
@@ -126,7 +125,7 @@ async fn observe(shared: &WorldState, place: usize, consensus: &Consensus) -> In
 }
 
 /// Runs the clients of a region, including the checks at the end of the world.
-pub(super) async fn clients(gateway: Gateway, deadline: Duration) -> Result<(), WorldError> {
+pub(super) async fn clients(gateway: Gateway, mut deadline: Duration) -> Result<(), WorldError> {
     let (shared, region) = (Arc::clone(&gateway.shared), gateway.region);
     let reuse = async {
         if shared.traits.fails_over { gateway.reuse_values().await } else { Ok(Vec::new()) }
@@ -135,6 +134,11 @@ pub(super) async fn clients(gateway: Gateway, deadline: Duration) -> Result<(), 
     if shared.traits.fails_over {
         // The last failover may have ended just now.
         tokio::time::sleep(SAVED_AGAIN_WITHIN).await;
+    }
+    if let Some(operations) = &shared.operations {
+        // A region that was evacuated does not return by itself.
+        operations.repaired().await;
+        deadline = time::elapsed() + RECOVERY;
     }
     if shared.lost.contains(&region) {
         return Ok(());
@@ -164,6 +168,9 @@ pub(super) async fn clients(gateway: Gateway, deadline: Duration) -> Result<(), 
     let unmarked = gateway.check_status_lists(deadline + LISTED).await;
     if let Some(seen) = lists::check_rest(region, &unmarked) {
         shared.trace.violated(&lists::IS, time::elapsed(), seen);
+    }
+    if let Some(operations) = &shared.operations {
+        operations.note_checked();
     }
     Ok(())
 }

@@ -1,17 +1,19 @@
 //! The machines of a world: their files, and the state that survives a crash.
 
 use std::{
-    fs, io,
+    fs,
     path::{Path, PathBuf},
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, AtomicU64},
     },
+    time::Duration,
 };
 
 use exequatur_cli::Files;
 use exequatur_core::region::RegionNumber;
 use exequatur_membership::LoadedConfig;
+use exequatur_operator::MemoryConnector;
 use rand::rngs::SmallRng;
 
 use super::{
@@ -20,6 +22,7 @@ use super::{
     disk::{Image, OriginalImage, SimulatedDisk},
     keys::Keys,
     lock,
+    operations::Rules,
     provider::ISSUER,
     sites::{SITES, Site, may_judge, neighbour},
     time::ClockOffsets,
@@ -34,6 +37,8 @@ const MAX_RTT_MS: u32 = 350;
 /// The port of a node for clients. `PEER_PORT` is the port for other nodes.
 pub(crate) const PUBLIC_PORT: u16 = 8_443;
 const PEER_PORT: u16 = 8_445;
+/// The value of `failover.after`: the least one that is not warned of.
+pub(crate) const FAILOVER_AFTER: Duration = Duration::from_secs(10);
 
 /// The regions of a world, and their machines.
 #[derive(Clone, Copy, Debug)]
@@ -43,8 +48,16 @@ pub(crate) struct Layout {
     /// The number of regions that have joined before the world begins. The others are admitted, and
     /// join in the world.
     pub(crate) joined: usize,
-    /// The number of machines of the first region. Every other region has one.
+    /// The number of machines of the first region.
     pub(crate) machines: usize,
+    /// The same for the second region, which is its stand-in. Every other region has one.
+    pub(crate) stand_in_machines: usize,
+    /// `true` if a tiebreaker follows the regions.
+    pub(crate) has_tiebreaker: bool,
+    /// `true` if the regions have the setting `failover`.
+    pub(crate) fails_over: bool,
+    /// `true` if operators change the regions, whose files then have further clients.
+    pub(crate) has_operators: bool,
     /// `true` if each key store is an HSM, which also has the anchors of its nodes.
     pub(crate) hsms: bool,
     /// `true` if the nodes have been updated since they formed the federation.
@@ -69,6 +82,7 @@ pub(crate) struct Region {
     /// The name of the machine.
     pub(crate) host: &'static str,
     pub(crate) number: RegionNumber,
+    pub(crate) is_tiebreaker: bool,
     /// Configuration, identity and anchor: small files that are synced whenever they are written.
     pub(crate) directory: PathBuf,
     pub(crate) keys: Arc<Keys>,
@@ -85,6 +99,8 @@ pub(crate) struct Region {
     pub(crate) backup: Mutex<Option<(Image, u64)>>,
     /// The original contents of the disk, while the machine has other contents.
     pub(crate) aside: Mutex<Option<OriginalImage>>,
+    /// The socket for operators of the node that has started last.
+    pub(crate) admin: Mutex<Option<MemoryConnector>>,
 }
 
 /// The `on_stale` setting: a region serves its own users while it may lack revocations of other
@@ -102,6 +118,10 @@ impl Layout {
             regions,
             joined,
             machines: 1,
+            stand_in_machines: 1,
+            has_tiebreaker: false,
+            fails_over: false,
+            has_operators: false,
             hsms: false,
             updated: false,
             stand_ins: false,
@@ -113,13 +133,24 @@ impl Layout {
 
     /// Returns whether the database of a region is a server, which several machines can use.
     const fn has_server(self, region: usize) -> bool {
-        self.standbys || (region == 0 && self.machines > 1)
+        self.standbys
+            || (region == 0 && self.machines > 1)
+            || (region == 1 && self.stand_in_machines > 1)
+    }
+
+    /// Returns the number of regions, including a tiebreaker.
+    pub(crate) const fn all_regions(self) -> usize {
+        if self.has_tiebreaker { self.regions + 1 } else { self.regions }
     }
 
     /// Returns the index of each machine's region. The first machine of a region has the same index
     /// as the region.
     pub(crate) fn homes(self) -> impl Iterator<Item = usize> {
-        (0..self.regions).chain(std::iter::repeat_n(0, self.machines.saturating_sub(1)))
+        let further =
+            |region, machines: usize| std::iter::repeat_n(region, machines.saturating_sub(1));
+        (0..self.all_regions())
+            .chain(further(0, self.machines))
+            .chain(further(1, self.stand_in_machines))
     }
 }
 
@@ -127,10 +158,7 @@ impl Region {
     /// Reads the configuration from the region's files, as at a start.
     pub(crate) fn configured(&self) -> Result<LoadedConfig, WorldError> {
         let files = Files::new(self.directory.join("region.toml"));
-        let configured = files.load();
-        // No world applies a revision, and following the files would only cost time.
-        let configured = configured.map(|configured| LoadedConfig { source: None, ..configured });
-        configured.map_err(WorldError::prepared)
+        files.load().map_err(WorldError::prepared)
     }
 
     /// Returns the disk with a directory of the node. Each directory that succeeds another one has
@@ -151,13 +179,9 @@ impl Region {
         disk
     }
 
-    /// Lets the region file claim further users, from the next start on.
-    pub(crate) fn claim_users(&self, value: &str) -> io::Result<()> {
-        let path = self.directory.join("region.toml");
-        fs::write(
-            &path,
-            fs::read_to_string(&path)?.replace("values = [", &format!("values = [\"{value}\", ")),
-        )
+    /// Returns the text of the region file with which the machine was set up.
+    pub(crate) fn file(&self) -> String {
+        fs::read_to_string(self.directory.join("region.toml")).unwrap_or_default()
     }
 
     /// Cuts the power: the writes of the process that `end` stops are lost, and so are some of those
@@ -186,7 +210,7 @@ pub(crate) fn machines(
         let number = u16::try_from(place + 1).ok().and_then(RegionNumber::new);
         number.ok_or_else(|| WorldError::Prepared("a region has no number".to_owned()))
     };
-    let numbers = (0..layout.regions).map(number).collect::<Result<Vec<_>, _>>()?;
+    let numbers = (0..layout.all_regions()).map(number).collect::<Result<Vec<_>, _>>()?;
     let mut regions = Vec::<Region>::new();
     for home in layout.homes() {
         let (Some(site), Some(number)) = (SITES.get(home), numbers.get(home)) else { break };
@@ -200,16 +224,11 @@ pub(crate) fn machines(
             ),
         };
         let mut file = region_file(site, home, host, client, on_stale, layout);
-        let before = (home + layout.regions - 1) % layout.regions;
-        if let Some(other) = SITES.get(before).filter(|_| layout.stand_ins) {
-            file += &stand_in_table(other.name);
+        if home >= layout.regions {
+            file = tiebreaker_file(site);
+        } else if layout.has_operators {
+            file = Rules::default().apply_to(&file, home)?;
         }
-        // The region before this one has a table already.
-        let is_read = |other: &usize| {
-            ![home, before].contains(other) && may_judge(home, *other, layout.regions)
-        };
-        let others = (0..layout.regions).filter(is_read).filter_map(|other| SITES.get(other));
-        file.extend(others.map(|other| reader_table(other.name)));
         fs::create_dir_all(directory.join(host).join("anchor"))?;
         fs::write(directory.join(host).join("region.toml"), file)?;
         regions.push(Region {
@@ -217,6 +236,7 @@ pub(crate) fn machines(
             home,
             host,
             number: *number,
+            is_tiebreaker: home >= layout.regions,
             directory: directory.join(host),
             keys,
             database,
@@ -227,12 +247,41 @@ pub(crate) fn machines(
             disk_lag: AtomicU64::new(0),
             backup: Mutex::default(),
             aside: Mutex::default(),
+            admin: Mutex::default(),
         });
     }
     Ok(regions.into_iter().map(Arc::new).collect())
 }
 
-fn region_file(
+/// Returns the region file of a tiebreaker, whose machine has the name of the region.
+fn tiebreaker_file(Site { name, jurisdiction, .. }: &Site) -> String {
+    format!(
+        r#"[region]
+name         = "{name}"
+jurisdiction = "{jurisdiction}"
+max_rtt_ms   = {MAX_RTT_MS}
+tiebreaker   = true
+
+[listen]
+peer = "0.0.0.0:{PEER_PORT}"
+
+[cluster]
+directory = "cluster"
+anchor    = "anchor/node"
+address   = "{name}:{PEER_PORT}"
+
+[keys]
+provider = "software"
+software = {{ file = "none", passphrase_file = "none" }}
+
+[store]
+url = "sqlite:none"
+"#
+    )
+}
+
+/// Returns the region file of the machine `host`.
+pub(super) fn region_file(
     site: &Site,
     home: usize,
     host: &str,
@@ -253,6 +302,11 @@ fn region_file(
     let stand_in = stand_in
         .map(|it| format!("stand_ins    = {{ {} = \"{}\" }}\n", it.name, it.jurisdiction))
         .unwrap_or_default();
+    let failover = if layout.fails_over {
+        format!("failover     = {{ after = \"{}s\" }}\n", FAILOVER_AFTER.as_secs())
+    } else {
+        String::new()
+    };
     let on_stale = match on_stale {
         OnStale::Local => "local",
         OnStale::Refuse => "refuse",
@@ -265,13 +319,13 @@ fn region_file(
         (String::new(), String::new())
     };
     let url = if layout.has_server(home) { "postgres://localhost/none" } else { "sqlite:none" };
-    format!(
+    let mut file = format!(
         r#"[region]
 name         = "{name}"
 jurisdiction = "{jurisdiction}"
 issuer       = "{issuer}"
 max_rtt_ms   = {MAX_RTT_MS}
-{stand_in}
+{stand_in}{failover}
 [listen]
 public     = "127.0.0.1:{PUBLIC_PORT}"
 plain_http = true
@@ -295,5 +349,13 @@ software = {{ file = "none", passphrase_file = "none" }}
 [store]
 url = "{url}"
 "#
-    ) + &services(ISSUER, name, client, &others, borders)
+    ) + &services(ISSUER, name, client, &others, borders);
+    let before = (home + count - 1) % count;
+    if layout.stand_ins {
+        file += &stand_in_table(named(before));
+    }
+    // The region before this one has a table already.
+    let is_read = |other: &usize| ![home, before].contains(other) && may_judge(home, *other, count);
+    file.extend((0..count).filter(is_read).map(|other| reader_table(named(other))));
+    file
 }

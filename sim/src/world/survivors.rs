@@ -86,9 +86,13 @@ pub(super) fn run(plan: &Plan) -> Result<Outcome, WorldError> {
     let shared = WorldState::new(client, &regions, Some(LoadState::new(LOAD)), lost)?;
     let mut world = World {
         simulation: simulation(plan.seed),
-        faults,
+        lost: Vec::new(),
         regions,
-        shared: Arc::new(WorldState { survivors: Some(survivors), ..shared }),
+        shared: Arc::new(WorldState {
+            survivors: Some(survivors),
+            faults: faults.into(),
+            ..shared
+        }),
         draws,
         watch: Watch::default(),
         until: END,

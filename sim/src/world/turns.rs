@@ -28,7 +28,8 @@ const OLD_ENTRIES: u64 = 20;
 impl World {
     /// Begins and ends the faults that are due.
     pub(super) fn turn(&mut self, now: Duration) -> Result<(), WorldError> {
-        for planned in self.faults.clone() {
+        let faults = lock(&self.shared.faults).clone();
+        for planned in faults {
             if planned.from <= now && now < planned.from + TICK {
                 self.trace(format_args!("BEGINS {:?}", planned.fault));
                 self.shared.trace.count_fault(planned.fault.name());
@@ -57,6 +58,11 @@ impl World {
         match fault {
             Fault::Crash { region } => self.crash(region),
             Fault::CrashAll => (0..self.regions.len()).for_each(|region| self.crash(region)),
+            Fault::RegionLost { region } => {
+                self.lost.push(region);
+                self.machines(region).into_iter().for_each(|machine| self.crash(machine));
+            }
+            Fault::Severed { a, b } => self.between(a, b, Sim::partition),
             Fault::Cut { a, b } => self.simulation.partition(self.name(a), self.name(b)),
             Fault::OneWay { from, to } => {
                 self.simulation.partition_oneway(self.name(from), self.name(to));
@@ -128,6 +134,13 @@ impl World {
         match fault {
             Fault::Crash { region } => self.start(region),
             Fault::CrashAll => (0..self.regions.len()).for_each(|region| self.start(region)),
+            Fault::RegionLost { region } => {
+                if let Some(place) = self.lost.iter().position(|lost| *lost == region) {
+                    self.lost.remove(place);
+                }
+                self.machines(region).into_iter().for_each(|machine| self.start(machine));
+            }
+            Fault::Severed { a, b } => self.between(a, b, Sim::repair),
             Fault::Cut { a, b } => self.simulation.repair(self.name(a), self.name(b)),
             Fault::OneWay { from, to } => {
                 self.simulation.repair_oneway(self.name(from), self.name(to));
@@ -273,6 +286,20 @@ impl World {
         }
     }
 
+    fn machines(&self, region: usize) -> Vec<usize> {
+        let homes = self.shared.homes.iter().enumerate();
+        homes.filter(|(_, home)| **home == region).map(|(machine, _)| machine).collect()
+    }
+
+    /// Changes the links between all machines of two regions.
+    fn between(&self, a: usize, b: usize, change: fn(&Sim<'static>, &'static str, &'static str)) {
+        for one in self.machines(a) {
+            for other in self.machines(b) {
+                change(&self.simulation, self.name(one), self.name(other));
+            }
+        }
+    }
+
     fn crash(&mut self, region: usize) {
         let name = self.name(region);
         if !self.simulation.is_host_running(name) {
@@ -288,7 +315,8 @@ impl World {
 
     fn start(&mut self, region: usize) {
         let name = self.name(region);
-        if !self.simulation.is_host_running(name) {
+        let is_lost = self.shared.homes.get(region).is_some_and(|home| self.lost.contains(home));
+        if !is_lost && !self.simulation.is_host_running(name) {
             self.simulation.bounce(name);
         }
     }

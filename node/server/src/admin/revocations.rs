@@ -491,7 +491,7 @@ async fn revoke_region(
 
 /// Carries out revocations. It is cheap to clone.
 #[derive(Clone)]
-pub struct Revoker {
+pub(crate) struct Revoker {
     pub(crate) facade: ActiveFacade,
     pub(crate) consensus: Arc<Consensus>,
     pub(crate) key_rotator: Arc<KeyRotator>,
@@ -504,7 +504,7 @@ impl Revoker {
     /// # Errors
     /// The target does not exist or cannot be revoked in this way, or neither the database nor the ledger
     /// has confirmed the revocation.
-    pub async fn revoke(
+    async fn revoke(
         &self,
         action: &RecordedAction,
         revocation: &RequestedRevocation<'_>,

@@ -65,7 +65,12 @@ pub(super) fn connect(
         )),
         overview,
         pending_revocations: Arc::new(move || federation.summary().pending_revocations),
-        revoker: revoker(serving, Arc::clone(consensus)),
+        revoker: Revoker {
+            facade: active.facade.clone(),
+            consensus: Arc::clone(consensus),
+            key_rotator: Arc::clone(&serving.key_rotator),
+            store: Arc::clone(&serving.store),
+        },
         subjects: SubjectService::new(
             active.facade.clone(),
             Arc::clone(&custodian),
@@ -74,15 +79,6 @@ pub(super) fn connect(
         ),
         custodian,
         view: Arc::new(view),
-    }
-}
-
-pub(super) fn revoker(serving: &TaskParts, consensus: Arc<Consensus>) -> Revoker {
-    Revoker {
-        facade: serving.active.facade.clone(),
-        consensus,
-        key_rotator: Arc::clone(&serving.key_rotator),
-        store: Arc::clone(&serving.store),
     }
 }
 
@@ -119,9 +115,6 @@ pub(super) fn serve(
     roles: RoleSource,
     stopped: &watch::Receiver<bool>,
 ) {
-    if listeners.is_empty() {
-        return;
-    }
     let service_parts = ServiceParts {
         recorder: serving.recorder(),
         counted: Arc::clone(&serving.state.counted),

@@ -156,7 +156,7 @@ pub(super) async fn admin<M: Machine>(
     for endpoint in
         std::iter::once(AdminEndpoint::Unix(admin_socket(&configured.state))).chain(remote)
     {
-        listeners.extend(machine.listen_for_operators(endpoint, metrics).await?);
+        listeners.push(machine.listen_for_operators(endpoint, metrics).await?);
     }
     Ok(listeners)
 }

@@ -52,12 +52,12 @@ pub trait Machine: MemberMachine {
     /// Returns the name of the host, which is the default of the machine's name.
     fn host_name(&self) -> Option<String>;
 
-    /// Listens for operators. Returns `None` if they reach the node in another way.
+    /// Listens for operators.
     fn listen_for_operators(
         &self,
         endpoint: AdminEndpoint,
         metrics: &Arc<Metrics>,
-    ) -> impl Future<Output = Result<Option<AdminListener>, AdminListenError>>;
+    ) -> impl Future<Output = Result<AdminListener, AdminListenError>>;
 
     /// Returns the client that fetches from another server, such as the keys of a global issuer.
     fn fetcher(&self, egress: &Egress<'_>) -> Result<Arc<dyn DocumentFetcher>, EgressError>;
@@ -221,10 +221,9 @@ impl Machine for Host {
         &self,
         endpoint: AdminEndpoint,
         metrics: &Arc<Metrics>,
-    ) -> Result<Option<AdminListener>, AdminListenError> {
+    ) -> Result<AdminListener, AdminListenError> {
         let Seams { clock, entropy, .. } = &self.seams;
-        let bound = AdminListener::bind(endpoint, Arc::clone(clock), entropy.as_ref(), metrics);
-        bound.await.map(Some)
+        AdminListener::bind(endpoint, Arc::clone(clock), entropy.as_ref(), metrics).await
     }
 
     fn fetcher(&self, egress: &Egress<'_>) -> Result<Arc<dyn DocumentFetcher>, EgressError> {

@@ -37,7 +37,6 @@ use std::{net::SocketAddr, process::Command, sync::Arc, time::Duration};
 
 use axum::Router;
 use exequatur_cluster::consensus::Consensus;
-use exequatur_control::AgreementKeeper;
 use exequatur_issuance::{
     audit::{AuditWriter, RecordError, WriterError},
     drills::Drills,
@@ -49,7 +48,6 @@ use exequatur_membership::{
     ClusterFault, ClusterPart, LoadedConfig, ViewParts, database_lock, follow_epoch, location,
     with_own_identity,
 };
-use exequatur_operator::Recorder;
 use exequatur_platform::{clock::within, seams::Seams, telemetry::metrics::Metrics};
 use exequatur_policy::{config::NodeSettings, freshness::ViewFacts, machine::MachineName};
 use exequatur_revocation::{Cascade, FeedNotifier, Isolation, Publisher, ViewAge};
@@ -72,7 +70,6 @@ use self::{
     start_record::record_start,
     startup_state::{DatabaseParts, EarlyParts, open_region},
 };
-use crate::admin::revocations::Revoker;
 use crate::facade::{
     SharedState,
     stack::{Routes, fixed},
@@ -305,34 +302,10 @@ impl<M: Machine> Node<M> {
         Arc::clone(&self.cluster.consensus)
     }
 
-    /// Returns the region's agreements with others. The simulator's operators approve them.
-    #[must_use]
-    pub fn agreements(&self) -> Arc<AgreementKeeper> {
-        Arc::clone(self.tasks.control.agreements())
-    }
-
-    /// Returns the recorder with which the simulator's operators act.
-    #[must_use]
-    pub fn recorder(&self) -> Recorder {
-        self.serving.recorder()
-    }
-
-    /// Returns the drills of this node. The simulator begins them.
-    #[must_use]
-    pub fn drills(&self) -> Arc<Drills> {
-        Arc::clone(&self.serving.drills)
-    }
-
     /// Notes that a drill has stopped this node and restarted it after `length`. The node then
     /// records the figures of the drill.
     pub fn survived_drill(&self, length: Duration) {
         self.serving.drills.survive(length);
-    }
-
-    /// Returns the service that carries out operators' revocations.
-    #[must_use]
-    pub fn revoker(&self) -> Revoker {
-        admin_api::revoker(&self.serving, self.consensus())
     }
 
     /// Serves requests until `stop` resolves, then waits for running requests and closes the

@@ -18,7 +18,7 @@ pub(super) fn member(body: &[u8], name: &str) -> Option<String> {
 }
 
 /// Returns the `error_id` of a response.
-pub(super) fn error_in(body: &[u8]) -> String {
+pub(in crate::world) fn error_in(body: &[u8]) -> String {
     member(body, "error_id").unwrap_or_default()
 }
 

@@ -2,10 +2,13 @@
 //! the same ids in their logs and metrics.
 
 pub(super) mod advances;
+pub(super) mod advice;
 pub(super) mod anchored;
 pub(super) mod announced;
 pub(super) mod approved;
+pub(super) mod effective;
 pub(super) mod elected;
+pub(super) mod evacuated;
 pub(super) mod final_heads;
 pub(super) mod ids;
 pub(super) mod keys_known;
@@ -14,6 +17,7 @@ pub(super) mod later_epoch;
 pub(super) mod lists;
 pub(super) mod log_order;
 pub(super) mod logged_out;
+pub(super) mod logout_holds;
 pub(super) mod not_early;
 pub(super) mod not_revoked;
 pub(super) mod old_disk;
@@ -21,6 +25,7 @@ pub(super) mod one_federation;
 pub(super) mod one_record;
 pub(super) mod one_refresh;
 pub(super) mod one_token_a_grant;
+pub(super) mod ready;
 pub(super) mod recovery;
 pub(super) mod refusal_is_final;
 pub(super) mod remembered;
@@ -33,6 +38,7 @@ pub(super) mod revoked_everywhere;
 pub(super) mod same_ledger;
 pub(super) mod saved_again;
 pub(super) mod unrecorded_ends;
+pub(super) mod withdrawn;
 
 use std::time::Duration;
 
@@ -53,7 +59,7 @@ pub(crate) struct Invariant {
 /// one.
 type Check = fn(&TokenObservation<'_>) -> Option<String>;
 
-pub(crate) const ALL: [&Invariant; 32] = [
+pub(crate) const ALL: [&Invariant; 38] = [
     &revoked_at_home::IS,
     &refusal_is_final::IS,
     &revoked_everywhere::IS,
@@ -86,6 +92,12 @@ pub(crate) const ALL: [&Invariant; 32] = [
     &returned::IS,
     &replaced::IS,
     &later_epoch::IS,
+    &withdrawn::IS,
+    &effective::IS,
+    &ready::IS,
+    &logout_holds::IS,
+    &advice::IS,
+    &evacuated::IS,
 ];
 
 /// A region's answer about a token, with the known facts.

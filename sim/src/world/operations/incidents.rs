@@ -1,0 +1,90 @@
+//! Fixed sequences of faults and commands, each of which has once ended badly. The invariants are those of
+//! every world with operators.
+
+use std::time::Duration;
+
+use rand::rngs::SmallRng;
+use tokio::time::{sleep, timeout};
+
+use super::{Operators, commands::StandIn, journal::Exit, rules::Change};
+use crate::world::{
+    WorldError,
+    faults::{CALM, Fault},
+    time::elapsed,
+};
+
+/// The region to which things happen, its stand-in, and the third region. Each is also the index of the
+/// region's first machine.
+const HOME: usize = 0;
+const STAND_IN: usize = 1;
+const THIRD: usize = 2;
+/// The time in which clients try what a step has changed.
+const OBSERVED_FOR: Duration = Duration::from_secs(8);
+
+/// A sequence of faults and commands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::world) enum Incident {
+    ApplyWhileEvacuated,
+    DeciderLost,
+    LogoutInGap,
+    OneSidedEvacuation,
+    ForgottenRequest,
+}
+
+impl Operators {
+    pub(super) async fn play(
+        &self,
+        incident: Incident,
+        draws: &mut SmallRng,
+    ) -> Result<(), WorldError> {
+        sleep(CALM).await;
+        match incident {
+            Incident::ApplyWhileEvacuated => {
+                require(self.evacuate(HOME, HOME, StandIn::Preferred, None).await?)?;
+                for change in [Change::Rate, Change::RemoveClient, Change::ReplaceSecret] {
+                    sleep(OBSERVED_FOR).await;
+                    require(self.change(HOME, change).await?)?;
+                }
+            }
+            Incident::DeciderLost => self.lose_if_ready(HOME, draws).await?,
+            Incident::LogoutInGap => {
+                self.begin_fault(Fault::RegionLost { region: HOME });
+                sleep(Duration::from_secs(1)).await;
+                self.log_out(HOME).await?;
+                require(self.evacuate(HOME, STAND_IN, StandIn::Preferred, None).await?)?;
+            }
+            Incident::OneSidedEvacuation => {
+                require(self.take_leadership(THIRD).await?)?;
+                self.begin_fault(Fault::Severed { a: HOME, b: THIRD });
+                self.evacuate(HOME, THIRD, StandIn::Preferred, None).await?;
+            }
+            Incident::ForgottenRequest => {
+                self.evacuate(HOME, THIRD, StandIn::Preferred, Some(4)).await?;
+                let patient = self.evacuate(HOME, THIRD, StandIn::Preferred, Some(600));
+                if let Ok(ended) = timeout(Duration::from_secs(4), patient).await {
+                    let text = format!("a command that should wait has ended as {:?}", ended?);
+                    return Err(WorldError::Prepared(text));
+                }
+                if let Some(command) = self.journal().commands.last_mut() {
+                    command.ended = elapsed();
+                    command.exit = Exit::Interrupted;
+                }
+                sleep(OBSERVED_FOR).await;
+                self.begin_fault(Fault::RegionLost { region: HOME });
+                sleep(Duration::from_secs(30)).await;
+            }
+        }
+        sleep(OBSERVED_FOR).await;
+        Ok(())
+    }
+}
+
+/// Ends the world if a step has failed, because the later steps would then show nothing.
+fn require(exit: Exit) -> Result<(), WorldError> {
+    if exit == Exit::Done {
+        return Ok(());
+    }
+    Err(WorldError::Prepared(format!(
+        "a command of the incident has ended as {exit:?}, and not with 0"
+    )))
+}
