@@ -119,6 +119,73 @@ mod long {
             "majority-lost", "1..10", 60, "/operations/epoch founded";
     }
 
+    kinds! {
+        a_stand_in_serves_through_applies_in_its_evacuated_region:
+            "apply-while-evacuated", "1", 10, "/operations/I-O1: refused by a stand-in";
+        the_stand_in_of_the_deciding_region_is_not_called_ready:
+            "decider-lost", "1", 10, "/operations/I-O3: not ready";
+        a_logout_between_loss_and_evacuation_holds:
+            "logout-in-gap", "1", 10, "/operations/I-O4: refused at home, which had missed the logout";
+        one_region_cannot_evacuate_another:
+            "one-sided-evacuation", "1", 10, "/faults/regions severed";
+        a_request_for_an_evacuation_ends_with_its_command:
+            "forgotten-request", "1", 10, "/faults/region lost";
+    }
+
+    #[test]
+    fn operators_run_every_command_and_meet_the_premise_of_every_invariant() {
+        let summary = run("operators", "1..20", 60);
+        let occurring = [
+            "apply",
+            "rollback",
+            "approval",
+            "evacuation",
+            "return",
+            "drill",
+            "silent drill",
+            "key rotated",
+            "key ended",
+            "region removed",
+            "I-O1: refused at home",
+            "I-O1: refused by a stand-in",
+            "I-O2: command judged",
+            "I-O2: applied client served",
+            "I-O3: served",
+            "I-O3: served without a command",
+            "I-O3: not ready",
+            "I-O4: refused at home",
+            "I-O4: refused at home, which had missed the logout",
+            "I-O4: refused by a stand-in",
+            "I-O5: advised command run",
+            "I-O5: healthy",
+            "evacuated automatically",
+            "evacuated after a confirmed loss",
+            "evacuated by its own operator",
+            "evacuated by operators elsewhere",
+        ];
+        let missing: Vec<_> =
+            occurring.iter().filter(|what| summary["operations"][what].is_null()).collect();
+        assert!(missing.is_empty(), "{missing:?}: {summary}");
+    }
+
+    #[test]
+    fn each_invariant_about_operators_detects_its_mutant() {
+        for (mutant, invariant) in [
+            ("copy-not-awaited", "I-O1"),
+            ("minimum-before-copy", "I-O2"),
+            ("stand-in-always-ready", "I-O3"),
+            ("logout-left-to-home", "I-O4"),
+            ("return-not-advised", "I-O5"),
+            ("loss-confirmed-unseen", "I-O6"),
+            ("request-not-withdrawn", "I-O6"),
+        ] {
+            let limits = ["--worlds", "2", "--seconds", "10", "--output", "json"];
+            let output = simulator(&[&["mutants", "--only", mutant][..], &limits].concat());
+            let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+            assert_eq!(report["mutants"][0]["noticed"], invariant, "{report}");
+        }
+    }
+
     #[test]
     fn database_failover_loses_only_logged_records() {
         let summary = run("database-failovers", "1..20", 60);
@@ -133,8 +200,10 @@ mod long {
 
     #[test]
     fn each_seed_is_deterministic() {
-        let output = simulator(&["meta", "--seeds", "1..5", "--seconds", "20"]);
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        for (kind, seeds) in [("faults", "1..5"), ("operators", "1..2")] {
+            let output = simulator(&["meta", "--world", kind, "--seeds", seeds, "--seconds", "20"]);
+            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        }
     }
 
     /// In the hour after an incident, each region logs out 230 users a second.

@@ -125,6 +125,14 @@ fn kind_for(mutant: &str) -> Kind {
         "epoch-not-counted" | "place-not-checked" | "probe-without-place" => Kind::MachineReplaced,
         "heads-not-cosigned" | "past-by-common-time" => Kind::LyingLeader,
         "issuance-not-checked" => Kind::NewRegion,
+        "copy-not-awaited" | "minimum-before-copy" | "return-not-advised" => {
+            Kind::ApplyWhileEvacuated
+        }
+        "logout-answered-early" => Kind::Operators,
+        "logout-left-to-home" => Kind::LogoutInGap,
+        "loss-confirmed-unseen" => Kind::OneSidedEvacuation,
+        "request-not-withdrawn" => Kind::ForgottenRequest,
+        "stand-in-always-ready" => Kind::DeciderLost,
         "stand-in-unasked" => Kind::Drills,
         "vote-needs-slot" => Kind::HungHsms,
         _ => Kind::Faults,
@@ -164,7 +172,7 @@ mod tests {
     #[test]
     fn special_world_kinds_name_existing_mutants() {
         let own = MUTANTS.iter().filter(|(name, _)| kind_for(name) != Kind::Faults);
-        assert_eq!(own.count(), 22);
+        assert_eq!(own.count(), 30);
     }
 
     #[test]

@@ -18,6 +18,7 @@ use exequatur_operator::{
 };
 use exequatur_platform::{
     clock::{every, within},
+    failpoint,
     sync::lock,
 };
 use exequatur_policy::{
@@ -173,6 +174,7 @@ impl AgreementKeeper {
 
     /// Returns whether an announcement could stop a stand-in.
     fn raises_minimum(&self, announcement: &AnnounceConfig) -> bool {
+        failpoint!("minimum-before-copy", false);
         let ConfigScope::Failover(rules) = &announcement.scope else { return false };
         let known = self.federation.ledger().minimum_revision(self.federation.own().region);
         known.is_some_and(|known| known < rules.minimum_revision)
@@ -200,6 +202,7 @@ impl AgreementKeeper {
     /// Waits until the stand-ins have their copy and the ledger has the minimum revision, and adds the
     /// result to the outcome of an apply.
     pub(super) async fn confirm_copies(&self, outcome: &mut ApplyOutcome) {
+        failpoint!("copy-not-awaited", ());
         // The stand-in may have approved or repaired something since it has answered last.
         lock(&self.contacts).retain(|_, last| {
             !matches!(&last.outcome, Ok(Some(confirmed))

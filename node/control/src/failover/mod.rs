@@ -32,6 +32,7 @@ use exequatur_operator::{
 };
 use exequatur_platform::{
     clock::{Clock, every},
+    failpoint,
     sync::lock,
 };
 use exequatur_policy::operator::Operator;
@@ -124,6 +125,14 @@ impl Failover {
 
     fn steps(&self) -> Vec<FailoverStep> {
         let (ledger, own) = (self.node.ledger(), self.node.own());
+        failpoint!("loss-confirmed-unseen", {
+            let requests = ledger.regions().flat_map(|(region, _)| ledger.requests(region));
+            let part = RequestPart::Confirmation;
+            let foreign = requests.filter(|request| request.by != own.region);
+            foreign
+                .map(|request| FailoverStep { change: request.change, part, loss: None })
+                .collect()
+        });
         // The ledger is read first: a command is noted before its request can be there.
         let commands = lock(&self.commands).keys().copied().collect();
         let can_issue = ledger.serves(own.region) || self.node.issuance_obstacle().is_none();

@@ -16,7 +16,7 @@ use exequatur_operator::{
     AdminError, Cause, RecordedAction,
     model::{NodeSummary, RegionProgress},
 };
-use exequatur_platform::sync::lock;
+use exequatur_platform::{failpoint, sync::lock};
 
 use super::{Failover, waiting_requests};
 
@@ -144,6 +144,7 @@ impl Failover {
 
     /// Forgets the commands whose time is over, or that have gone. Their requests are then withdrawn.
     pub(super) fn end_commands(&self) {
+        failpoint!("request-not-withdrawn", ());
         let now = self.clock.now();
         lock(&self.commands).retain(|_, WaitingCommand { until, unattended, .. }| {
             *unattended = unattended.map(|looks| looks + 1);

@@ -6,6 +6,7 @@
 
 use exequatur_cluster::consensus::control::{ClusterStatus, NodeStatus, Stage};
 use exequatur_ledger::{Feature, LossCause, RegionState};
+use exequatur_platform::failpoint;
 use exequatur_policy::{
     agreement::Awaited,
     machine::{FigureGap, MachineNames},
@@ -254,6 +255,7 @@ impl Advisor<'_> {
 
     /// A region that is out of service could issue again.
     fn for_return(&self, home: &RegionOverview) -> Option<NextStep> {
+        failpoint!("return-not-advised", None);
         // A region returns from a drill by itself, and the ledger refuses a revoked one.
         if home.serves || home.is_revoked || !home.drills.is_empty() || !can_issue(home) {
             return None;

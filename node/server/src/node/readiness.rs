@@ -7,6 +7,7 @@ use exequatur_cluster::consensus::LedgerView;
 use exequatur_core::region::RegionNumber;
 use exequatur_ledger::membership::NodeId;
 use exequatur_operator::model::NodeSummary;
+use exequatur_platform::failpoint;
 use exequatur_policy::stand_in::{Abilities, StandInFacts, StandInFault, Survivors};
 
 use super::summary::Answer;
@@ -48,6 +49,7 @@ impl<'v> Readiness<'v> {
     ) -> BTreeMap<String, BTreeSet<StandInFault>> {
         let ledger = &self.view.ledger;
         let judge = |stand_in| {
+            failpoint!("stand-in-always-ready", (name(stand_in), BTreeSet::new()));
             let summaries = self.summaries.iter().filter(|(region, _)| *region == stand_in);
             let machines = summaries.map(|(_, summary)| summary.as_stand_in(&name(home))).collect();
             let facts =
