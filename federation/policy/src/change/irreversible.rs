@@ -141,6 +141,11 @@ impl IrreversibleChange {
 }
 
 fn region_issuer(old: &CompiledConfig, new: &CompiledConfig) -> Option<IrreversibleChange> {
+    if old.description.profile.tiebreaker && !new.description.profile.tiebreaker {
+        let effect =
+            "once all regions have approved it, the region can never be a tiebreaker again";
+        return Some(IrreversibleChange::new("region.tiebreaker", effect, AffectedData::Named));
+    }
     let before = &old.description.profile.issuer;
     let after = &new.description.profile.issuer;
     (before != after).then(|| {

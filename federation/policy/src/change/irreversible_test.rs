@@ -43,7 +43,6 @@ const REVERSIBLE: &str = "
     limits.rate.per_second proxy proxy.credentials_file proxy.no_proxy proxy.url region
     region.failover region.failover.after
     region.ca region.jurisdiction region.max_rtt_ms region.prefer_leader region.stand_ins
-    region.tiebreaker
     region.witness resource resource.acr resource.algorithm resource.audience
     resource.auth_age_max resource.authorization_details resource.calls resource.calls.scopes
     resource.calls.to resource.claims resource.exchange_as resource.id resource.introspect_as
@@ -308,7 +307,8 @@ fn examples() -> Vec<(String, String, &'static str)> {
 #[test]
 fn every_key_is_listed_as_reversible_or_not() {
     let examples = examples();
-    let irreversible = examples.iter().map(|(key, ..)| key.as_str());
+    // The example of a tiebreaker begins with another file, and has a test of its own.
+    let irreversible = examples.iter().map(|(key, ..)| key.as_str()).chain(["region.tiebreaker"]);
     let others = REVERSIBLE.split_whitespace().chain(NOT_IN_A_REVISION.split_whitespace());
     let mut listed = BTreeSet::new();
     for key in irreversible.chain(others) {
@@ -328,6 +328,17 @@ fn each_irreversible_key_is_found_and_named() {
         let found = changes(&text, &blocks());
         assert!(found.iter().any(|change| change.key.ends_with(named)), "{key}: {found:#?}");
     }
+}
+
+#[test]
+fn a_tiebreaker_that_gets_an_issuer_cannot_go_back() {
+    let text = include_str!("../../../../region-configs/tiebreaker.toml");
+    let ordinary = text
+        .replace("tiebreaker   = true", "issuer = \"https://third.id.example\"")
+        .replace("[listen]", "[listen]\nplain_http = true");
+    let found = IrreversibleChange::between(&compiled(text), &compiled(&ordinary), &blocks());
+    let keys: Vec<&str> = found.iter().map(|change| change.key.as_str()).collect();
+    assert_eq!(keys, ["region.tiebreaker"]);
 }
 
 #[test]
