@@ -193,7 +193,9 @@ impl Formation {
 
     /// Initialises a machine if it needs that, and runs its node.
     async fn operate(&self, place: usize, region: &Arc<Region>) -> turmoil::Result {
-        while place > 0 && !self.nodes.borrow().contains_key(&0) {
+        // A further machine joins the first of its region, and that one joins the first region.
+        let first = if place == region.home { 0 } else { region.home };
+        while place > 0 && !self.nodes.borrow().contains_key(&first) {
             tokio::time::sleep(LOOK_EVERY).await;
         }
         if !region.directory.join("cluster").exists() {

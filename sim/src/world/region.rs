@@ -38,7 +38,9 @@ const MAX_RTT_MS: u32 = 350;
 pub(crate) const PUBLIC_PORT: u16 = 8_443;
 const PEER_PORT: u16 = 8_445;
 /// The value of `failover.after`: the least one that is not warned of.
-pub(crate) const FAILOVER_AFTER: Duration = Duration::from_secs(10);
+const FAILOVER_AFTER: Duration = Duration::from_secs(10);
+/// The time after which regions confirm a loss if `failover` is not set.
+const LOST_AFTER: Duration = Duration::from_secs(20);
 
 /// The regions of a world, and their machines.
 #[derive(Clone, Copy, Debug)]
@@ -136,6 +138,11 @@ impl Layout {
         self.standbys
             || (region == 0 && self.machines > 1)
             || (region == 1 && self.stand_in_machines > 1)
+    }
+
+    /// Returns the time for which a region must be lost before another one confirms that.
+    pub(crate) const fn lost_after(self) -> Duration {
+        if self.fails_over { FAILOVER_AFTER } else { LOST_AFTER }
     }
 
     /// Returns the number of regions, including a tiebreaker.

@@ -160,8 +160,11 @@ impl Operators {
             69..76 => self.bring_back(region, elsewhere, wait).await.map(drop),
             76..86 => {
                 let is_silent = draws.random_ratio(1, 3);
-                let seconds = draws.random_range(4..15) + if is_silent { 15 } else { 0 };
-                self.drill(here, seconds.min(left + 1), is_silent).await
+                let seconds = draws.random_range(4..15);
+                // A node refuses a silence that is too short for the others to evacuate its region.
+                let least = self.state.layout.lost_after().as_secs() + 2;
+                let least = if is_silent { u32::try_from(least).unwrap_or_default() } else { 0 };
+                self.drill(here, least + seconds.min(left + 1), is_silent).await
             }
             86..91 => {
                 let purpose = ROTATED.get(draws.random_range(0..ROTATED.len())).copied();

@@ -58,13 +58,11 @@ use super::{
         ready,
     },
     lock,
-    region::{FAILOVER_AFTER, Layout, OnStale, Region},
+    region::{Layout, OnStale, Region},
     sites::neighbour,
     time::elapsed,
 };
 
-/// The time after which regions confirm a loss if `failover` is not set.
-const LOST_AFTER: Duration = Duration::from_secs(20);
 /// The time after which a federation whose leader has not been seen counts as having none.
 const LEADERLESS_AFTER: Duration = Duration::from_millis(300);
 /// The time for which clients try a stand-in that has taken over, before the home region comes back.
@@ -161,11 +159,8 @@ impl Operations {
         let rows = ledger.regions().filter(|(_, row)| row.state == RegionState::Evacuated);
         let evacuated: BTreeMap<_, _> =
             rows.map(|(region, row)| (usize::from(region.number()) - 1, row.stand_in)).collect();
-        let is_automatic = self.layout.fails_over;
-        let rules = LossRules {
-            after: if is_automatic { FAILOVER_AFTER } else { LOST_AFTER },
-            is_automatic,
-        };
+        let rules =
+            LossRules { after: self.layout.lost_after(), is_automatic: self.layout.fails_over };
         // The end of a stand-in's service sends no user abroad, and a withdrawal causes it too.
         let is_new = |region: &usize, stand_in: &Option<RegionNumber>| {
             known.1.get(region).is_none_or(|before| stand_in.is_some() && before != stand_in)
