@@ -130,6 +130,10 @@ mod long {
             "one-sided-evacuation", "1", 10, "/faults/regions severed";
         a_request_for_an_evacuation_ends_with_its_command:
             "forgotten-request", "1", 10, "/faults/region lost";
+        the_evacuation_of_a_stand_in_names_the_users_that_it_leaves:
+            "stand-in-evacuated", "1", 10, "/operations/evacuation";
+        two_regions_serve_after_the_third_was_removed:
+            "region-removed", "1", 10, "/operations/region removed";
     }
 
     #[test]
@@ -145,12 +149,11 @@ mod long {
             "silent drill",
             "key rotated",
             "key ended",
-            "region removed",
             "I-O1: refused at home",
             "I-O1: refused by a stand-in",
             "I-O2: command judged",
             "I-O2: applied client served",
-            "I-O3: served",
+            "I-O3: served after a command",
             "I-O3: served without a command",
             "I-O3: not ready",
             "I-O4: refused at home",

@@ -61,6 +61,10 @@ pub(crate) enum Kind {
     OneSidedEvacuation,
     /// An evacuation is refused, and the region later stops for half a minute.
     ForgottenRequest,
+    /// An operator evacuates a region that stands in for another one.
+    StandInEvacuated,
+    /// Operators remove one of three regions.
+    RegionRemoved,
 }
 
 /// The properties of a kind of world.
@@ -102,6 +106,8 @@ impl Kind {
             (Self::LogoutInGap, Incident::LogoutInGap),
             (Self::OneSidedEvacuation, Incident::OneSidedEvacuation),
             (Self::ForgottenRequest, Incident::ForgottenRequest),
+            (Self::StandInEvacuated, Incident::StandInEvacuated),
+            (Self::RegionRemoved, Incident::RegionRemoved),
         ];
         all.into_iter().find(|(kind, _)| *kind == self).map(|(_, incident)| incident)
     }
@@ -180,7 +186,9 @@ impl Kind {
             Self::ApplyWhileEvacuated
             | Self::LogoutInGap
             | Self::OneSidedEvacuation
-            | Self::ForgottenRequest => with_operators(3),
+            | Self::ForgottenRequest
+            | Self::StandInEvacuated
+            | Self::RegionRemoved => with_operators(3),
         }
     }
 
@@ -220,7 +228,9 @@ impl Kind {
             | Self::DeciderLost
             | Self::LogoutInGap
             | Self::OneSidedEvacuation
-            | Self::ForgottenRequest => Vec::new(),
+            | Self::ForgottenRequest
+            | Self::StandInEvacuated
+            | Self::RegionRemoved => Vec::new(),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Fixed sequences of faults and commands, each of which has once ended badly. The invariants are those of
+//! Fixed sequences of faults and commands, most of which have once ended badly. The invariants are those of
 //! every world with operators.
 
 use std::time::Duration;
@@ -29,6 +29,8 @@ pub(in crate::world) enum Incident {
     LogoutInGap,
     OneSidedEvacuation,
     ForgottenRequest,
+    StandInEvacuated,
+    RegionRemoved,
 }
 
 impl Operators {
@@ -73,6 +75,13 @@ impl Operators {
                 self.begin_fault(Fault::RegionLost { region: HOME });
                 sleep(Duration::from_secs(30)).await;
             }
+            Incident::StandInEvacuated => {
+                require(self.evacuate(HOME, HOME, StandIn::Preferred, None).await?)?;
+                sleep(OBSERVED_FOR).await;
+                self.evacuate(STAND_IN, STAND_IN, StandIn::Preferred, None).await?;
+            }
+            // The removal is the last stage of a world.
+            Incident::RegionRemoved => return Ok(()),
         }
         sleep(OBSERVED_FOR).await;
         Ok(())

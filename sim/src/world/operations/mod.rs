@@ -223,7 +223,11 @@ impl Operators {
         for region in 0..self.shared.regions {
             Box::pin(self.try_all(region)).await?;
         }
-        if self.shared.regions == 3 && self.state.incident.is_none() && draws.random_ratio(1, 4) {
+        let removes = match self.state.incident {
+            Some(incident) => incident == Incident::RegionRemoved,
+            None => self.shared.regions == 3 && draws.random_ratio(1, 4),
+        };
+        if removes {
             Box::pin(self.remove_region(draws)).await?;
         }
         Ok(())
@@ -277,6 +281,11 @@ impl Operators {
         });
         self.begin_fault(Fault::RegionLost { region: home });
         let is_automatic = overview.automatic_failover(name(home)).is_some();
+        let success = match (self.is_served_by_stand_in(home), is_automatic) {
+            (true, _) => "I-O3: served as before",
+            (false, true) => "I-O3: served without a command",
+            (false, false) => "I-O3: served after a command",
+        };
         let lost_at = elapsed();
         let deadline = lost_at + ready::SERVED_WITHIN;
         let is_served = || {
@@ -291,11 +300,7 @@ impl Operators {
             }
         }
         if is_served() {
-            trace.count(if is_automatic {
-                "I-O3: served without a command"
-            } else {
-                "I-O3: served"
-            });
+            trace.count(success);
             sleep(STANDS_IN_FOR).await;
         } else {
             trace.violated(
