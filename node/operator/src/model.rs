@@ -482,6 +482,9 @@ pub struct RegionProgress {
     pub stand_in: Option<String>,
     /// The reason why that stand-in does not serve all of its users, with the next step.
     pub unserved: Option<String>,
+    /// The regions out of service that have this one as their stand-in. It serves their users only while it
+    /// is in service itself.
+    pub stands_in_for: Vec<String>,
     /// True while an operator's request of the node's region waits for a second region.
     pub is_waiting: bool,
     /// The requests of all regions that wait.

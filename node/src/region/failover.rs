@@ -28,8 +28,8 @@ region was lost before it could send the next copy, run this command with --olde
 stand-in. `exequatur status` there shows the age of the copy.
 
 Exit codes: 0 the region is evacuated, and its stand-in serves if it has one, 1 error here, 2 the
-node cannot be reached, 3 refused by the rules, 4 no second region has agreed, or the stand-in does
-not serve.
+node cannot be reached, 3 refused by the rules, 4 no second region has agreed, the stand-in does not
+serve, or the region stood in for another one, whose users get no tokens now.
 
 Examples:
   exequatur region evacuate eu-central
@@ -89,7 +89,7 @@ impl Evacuate {
             None if self.no_stand_in => StandInChoice::None,
             None => StandInChoice::Preferred,
         };
-        let (Evacuated { stand_in, unserved, repeated }, copy) =
+        let (Evacuated { stand_in, unserved, abandoned, repeated }, copy) =
             self.change.run(async |node, id| {
                 let (region, stand_in) = (home.clone(), choice.clone());
                 let command = Evacuation { region, stand_in, wait: self.wait, id: Some(id) };
@@ -113,9 +113,14 @@ impl Evacuate {
             None => text,
         };
         outcome::done(output, "evacuate", None, Receipt { reply: Done {}, repeated }, &text)?;
-        let Some(why) = unserved else { return Ok(()) };
-        let text = format_args!("{serving} was not seen to serve all users of {home}: {why}");
-        Err(CliError::new(Exit::Degraded, text))
+        let unserved = unserved
+            .map(|why| format!("{serving} was not seen to serve all users of {home}: {why}"));
+        let outages: Vec<String> = unserved.into_iter().chain(abandoned).collect();
+        if outages.is_empty() {
+            Ok(())
+        } else {
+            Err(CliError::new(Exit::Degraded, outages.join("\n")))
+        }
     }
 }
 

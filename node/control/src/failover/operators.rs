@@ -132,10 +132,13 @@ impl Failover {
             None => None,
         };
         let name = |region| self.node.region_name(region);
+        let homes = ledger.regions().map(|(home, _)| home);
+        let homes = homes.filter(|home| ledger.serving_stand_in(*home) == Some(region));
         Ok(RegionProgress {
             state,
             stand_in: stand_in.map(name),
             unserved,
+            stands_in_for: homes.map(name).collect(),
             is_waiting,
             requests: waiting_requests(&ledger, region, now, name),
             advice: self.advice(&ledger, region),

@@ -56,6 +56,8 @@ pub struct Evacuated {
     /// The reason why the stand-in was not seen to serve all users, with the next step. The command has
     /// then failed in its purpose.
     pub unserved: Option<String>,
+    /// The outage that the evacuation has caused for regions that this one stood in for, with the next step.
+    pub abandoned: Option<String>,
     /// True if an earlier request with the same id had already done it.
     pub repeated: bool,
 }
@@ -96,7 +98,8 @@ pub async fn evacuate(node: &AdminClient, command: &Evacuation) -> Result<Evacua
     let request = attended(region, RegionState::Evacuated, stand_in.clone(), *wait);
     let repeated = change(node, *id, &request).await?;
     let unserved = if stand_in.is_some() { until_served(node, &request).await } else { None };
-    Ok(Evacuated { stand_in, unserved, repeated })
+    let abandoned = abandoned(node, region).await;
+    Ok(Evacuated { stand_in, unserved, abandoned, repeated })
 }
 
 /// Evacuates a region to the node's own region, which then serves by its copy even if that is out of date.
@@ -126,7 +129,8 @@ pub async fn evacuate_with_older_copy(
         AdminError::new(cause, format_args!("`{region}` is evacuated to `{here}`, but {error}"))
     })?;
     let unserved = until_served(node, &request).await;
-    Ok((Evacuated { stand_in: request.stand_in, unserved, repeated }, copy))
+    let abandoned = abandoned(node, region).await;
+    Ok((Evacuated { stand_in: request.stand_in, unserved, abandoned, repeated }, copy))
 }
 
 /// Brings a region back into service. If it is in service, withdraws the request of the node's region
@@ -199,6 +203,27 @@ async fn until_served(node: &AdminClient, request: &SetRegionState) -> Option<St
         sleep(ASK_EVERY).await;
     }
     unserved
+}
+
+/// Says which users an evacuated region has stopped serving as a stand-in. Its own stand-in has no copy of
+/// their rules, so it does not take them over.
+async fn abandoned(node: &AdminClient, region: &RegionId) -> Option<String> {
+    let homes = match progress(node, region).await {
+        Ok(progress) => progress.stands_in_for,
+        Err(error) => {
+            return Some(format!(
+                "cannot tell whether `{region}` stood in for another region, so run `exequatur status`: {error}"
+            ));
+        }
+    };
+    let homes = homes
+        .iter()
+        .map(|home| format!("`{home}`"))
+        .reduce(|all, next| format!("{all} and {next}"))?;
+    Some(format!(
+        "the users of {homes} get no tokens now, because `{region}` stood in for them: bring their region or \
+         `{region}` back with `exequatur region return`"
+    ))
 }
 
 /// Asks for the progress, and again while the rate limit refuses that.

@@ -127,6 +127,10 @@ fn evacuation_succeeds_only_when_the_stand_in_serves() {
     assert_eq!(said.out, "ap-south is evacuated, and us-east is its stand-in\n");
     assert!(said.failed(4).contains("users of ap-south: us-east issues no tokens"), "{}", said.err);
 
+    let stands_in_for = vec!["eu-central".to_owned()];
+    let said = evacuate(vec![waiting(), RegionProgress { stands_in_for, ..evacuated(None) }]);
+    assert!(said.failed(4).contains("the users of `eu-central` get no tokens now"), "{}", said.err);
+
     let said = evacuate(vec![waiting(), in_service()]);
     assert!(said.failed(4).contains("the request has ended. Ask a second"), "{}", said.err);
 }

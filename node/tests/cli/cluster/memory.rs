@@ -105,6 +105,7 @@ pub(super) fn in_service() -> RegionProgress {
         state: RegionState::Active,
         stand_in: None,
         unserved: None,
+        stands_in_for: Vec::new(),
         is_waiting: false,
         requests: Vec::new(),
         advice: "Ask a second operator".to_owned(),

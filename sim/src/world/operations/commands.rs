@@ -302,7 +302,7 @@ impl Operators {
             } else {
                 failover::evacuate(&node, &command).await?
             };
-            Ok(evacuated.unserved.into_iter().collect())
+            Ok(evacuated.unserved.into_iter().chain(evacuated.abandoned).collect())
         };
         self.command(Deed::Evacuate { has_stand_in }, region, place, evacuate).await
     }
