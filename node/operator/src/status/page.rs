@@ -160,6 +160,7 @@ impl Observation {
             None if region.stand_ins.iter().any(|it| is_ready(it) != Some(true)) => {
                 ("warn", "stand-in unready".to_owned())
             }
+            None if region.is_tiebreaker => ("good", "tiebreaker".to_owned()),
             None => ("good", "serves".to_owned()),
         }
     }

@@ -18,7 +18,7 @@ use exequatur_policy::{
 use super::{
     Action, Condition, NextStep, Observation, Outlook, Place, Verdict,
     condition::tests::{healthy_status, voter},
-    text::warnings,
+    text::{describe_region, warnings},
 };
 use crate::model::{
     BorderOverview, ConfigurationOverview, CopyOverview, CopyState, DrillOverview, NodeSummary,
@@ -644,4 +644,13 @@ fn a_waiting_request_and_an_expiring_border_are_warnings_in_text_and_page() {
     {
         assert!(page.contains(text), "{text} is missing in {page}");
     }
+}
+
+#[test]
+fn a_tiebreaker_is_not_said_to_serve_or_to_have_users() {
+    let Scene { overview, .. } =
+        Scene::seen_by("eu-1", |scene| scene.region("ap").is_tiebreaker = true);
+    let line = describe_region(overview.region("ap").unwrap(), &overview);
+    assert_eq!(line, "is a tiebreaker; answers from 1 of 1 node");
+    assert!(Outlook::of_all(&overview).all(|(home, _)| home.region != "ap"));
 }

@@ -35,6 +35,7 @@ pub fn describe_region(region: &RegionOverview, overview: &Overview) -> String {
             | Outlook::WouldNotBeServed { .. } => "out of service".to_owned(),
         }),
         true if region.nodes.is_empty() => Some("has no node yet".to_owned()),
+        true if sound > 0 && region.is_tiebreaker => Some("is a tiebreaker".to_owned()),
         true if sound > 0 => Some("serves".to_owned()),
         true if answered > 0 => Some("FAILS".to_owned()),
         true => None,
