@@ -132,6 +132,8 @@ mod long {
             "forgotten-request", "1", 10, "/faults/region lost";
         the_evacuation_of_a_stand_in_names_the_users_that_it_leaves:
             "stand-in-evacuated", "1", 10, "/operations/evacuation";
+        a_stand_in_without_the_next_copy_serves_only_by_its_operators_choice:
+            "copy-not-delivered", "1", 10, "/operations/older copy accepted";
         two_regions_serve_after_the_third_was_removed:
             "region-removed", "1", 10, "/operations/region removed";
     }
@@ -175,7 +177,7 @@ mod long {
     fn each_invariant_about_operators_detects_its_mutant() {
         for (mutant, invariant) in [
             ("copy-not-awaited", "I-O1"),
-            ("minimum-before-copy", "I-O2"),
+            ("outage-not-reported", "I-O2"),
             ("stand-in-always-ready", "I-O3"),
             ("logout-left-to-home", "I-O4"),
             ("return-not-advised", "I-O5"),

@@ -125,9 +125,9 @@ fn kind_for(mutant: &str) -> Kind {
         "epoch-not-counted" | "place-not-checked" | "probe-without-place" => Kind::MachineReplaced,
         "heads-not-cosigned" | "past-by-common-time" => Kind::LyingLeader,
         "issuance-not-checked" => Kind::NewRegion,
-        "copy-not-awaited" | "minimum-before-copy" | "return-not-advised" => {
-            Kind::ApplyWhileEvacuated
-        }
+        "copy-not-awaited" => Kind::CopyNotDelivered,
+        "outage-not-reported" => Kind::StandInEvacuated,
+        "return-not-advised" => Kind::ApplyWhileEvacuated,
         "logout-answered-early" => Kind::Operators,
         "logout-left-to-home" => Kind::LogoutInGap,
         "loss-confirmed-unseen" => Kind::OneSidedEvacuation,

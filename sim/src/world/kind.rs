@@ -63,6 +63,9 @@ pub(crate) enum Kind {
     ForgottenRequest,
     /// An operator evacuates a region that stands in for another one.
     StandInEvacuated,
+    /// An evacuated region removes a client while it does not reach its stand-in, whose operator then accepts
+    /// the older copy.
+    CopyNotDelivered,
     /// Operators remove one of three regions.
     RegionRemoved,
 }
@@ -107,6 +110,7 @@ impl Kind {
             (Self::OneSidedEvacuation, Incident::OneSidedEvacuation),
             (Self::ForgottenRequest, Incident::ForgottenRequest),
             (Self::StandInEvacuated, Incident::StandInEvacuated),
+            (Self::CopyNotDelivered, Incident::CopyNotDelivered),
             (Self::RegionRemoved, Incident::RegionRemoved),
         ];
         all.into_iter().find(|(kind, _)| *kind == self).map(|(_, incident)| incident)
@@ -188,6 +192,7 @@ impl Kind {
             | Self::OneSidedEvacuation
             | Self::ForgottenRequest
             | Self::StandInEvacuated
+            | Self::CopyNotDelivered
             | Self::RegionRemoved => with_operators(3),
         }
     }
@@ -230,6 +235,7 @@ impl Kind {
             | Self::OneSidedEvacuation
             | Self::ForgottenRequest
             | Self::StandInEvacuated
+            | Self::CopyNotDelivered
             | Self::RegionRemoved => Vec::new(),
         }
     }

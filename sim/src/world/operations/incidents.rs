@@ -30,6 +30,7 @@ pub(in crate::world) enum Incident {
     OneSidedEvacuation,
     ForgottenRequest,
     StandInEvacuated,
+    CopyNotDelivered,
     RegionRemoved,
 }
 
@@ -79,6 +80,15 @@ impl Operators {
                 require(self.evacuate(HOME, HOME, StandIn::Preferred, None).await?)?;
                 sleep(OBSERVED_FOR).await;
                 self.evacuate(STAND_IN, STAND_IN, StandIn::Preferred, None).await?;
+            }
+            Incident::CopyNotDelivered => {
+                require(self.take_leadership(THIRD).await?)?;
+                require(self.evacuate(HOME, HOME, StandIn::Preferred, None).await?)?;
+                self.begin_fault(Fault::Severed { a: HOME, b: STAND_IN });
+                sleep(OBSERVED_FOR).await;
+                self.change(HOME, Change::RemoveClient).await?;
+                sleep(OBSERVED_FOR).await;
+                require(self.evacuate(HOME, STAND_IN, StandIn::WithOlderCopy, None).await?)?;
             }
             // The removal is the last stage of a world.
             Incident::RegionRemoved => return Ok(()),
