@@ -123,7 +123,7 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("loss-not-recorded", "a node continues after a loss, and does not record it"),
     ("mark-dropped-early", "a node forgets its own revocation before its ledger has it"),
     ("mark-not-made", "a node does not enforce its own pending revocations"),
-    ("minimum-before-copy", "an apply stops the stand-in before it sends the next copy"),
+    ("outage-not-reported", "the evacuation of a stand-in does not name the users that it leaves"),
     ("outbox-not-saved", "a revocation that waits for the federation is not on disk"),
     ("outbox-not-sent", "a revocation that waits is never sent"),
     ("overlay-forgotten", "a start forgets revocations that are not known to be committed"),

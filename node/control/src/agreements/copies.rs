@@ -174,7 +174,6 @@ impl AgreementKeeper {
 
     /// Returns whether an announcement could stop a stand-in.
     fn raises_minimum(&self, announcement: &AnnounceConfig) -> bool {
-        failpoint!("minimum-before-copy", false);
         let ConfigScope::Failover(rules) = &announcement.scope else { return false };
         let known = self.federation.ledger().minimum_revision(self.federation.own().region);
         known.is_some_and(|known| known < rules.minimum_revision)

@@ -9,6 +9,7 @@ use exequatur_operator::{
     AdminClient, AdminError, CallError, Cause, OperatorRequestId,
     model::{CopyOverview, RegionProgress, WaitingRequest},
 };
+use exequatur_platform::failpoint;
 use tokio::time::sleep;
 
 use super::{
@@ -208,6 +209,7 @@ async fn until_served(node: &AdminClient, request: &SetRegionState) -> Option<St
 /// Says which users an evacuated region has stopped serving as a stand-in. Its own stand-in has no copy of
 /// their rules, so it does not take them over.
 async fn abandoned(node: &AdminClient, region: &RegionId) -> Option<String> {
+    failpoint!("outage-not-reported", None);
     let homes = match progress(node, region).await {
         Ok(progress) => progress.stands_in_for,
         Err(error) => {
