@@ -412,15 +412,8 @@ impl Gateway {
             answer = self.send(&request).await;
             trace.count("second try");
         }
-        let (how, machine) = match &answer {
-            Ok(Answer { status: 200, machine, .. }) => (RevocationExtent::Everywhere, *machine),
-            // In a region with several machines, the error is `revocation_pending`.
-            Ok(Answer { status: 503, body, machine })
-                if error_in(body).starts_with("revocation_pending") =>
-            {
-                (RevocationExtent::AtHome, *machine)
-            }
-            other => return self.report_unserved("revocation", other),
+        let Some((how, machine)) = acknowledgement(&answer) else {
+            return self.report_unserved("revocation", &answer);
         };
         let name = self.shared.host(machine);
         trace.note(format_args!("{name} revoked token {token}: {how:?}"));
@@ -440,11 +433,10 @@ impl Gateway {
         tokens.asked(&concerned, asked);
         let answer = self.send(&request::log_out(&self.host(), &logout)).await;
         trace.count("logout");
-        let Ok(Answer { status: 200, machine, .. }) = answer else {
+        let Some((how, machine)) = acknowledgement(&answer) else {
             return self.report_unserved("logout", &answer);
         };
-        // In a federation of several regions, the answer waits for the ledger.
-        let (answered, how) = (elapsed(), RevocationExtent::Everywhere);
+        let answered = elapsed();
         trace.note(format_args!("{} ended {}", self.shared.host(machine), login.session));
         let session = Some(login.session.clone());
         tokens.logged_out(LogoutRecord { person, session, asked, answered, how, by: machine });
@@ -478,6 +470,20 @@ impl Gateway {
 
     async fn send(&self, request: &[u8]) -> io::Result<Answer> {
         send(&self.shared, self.shared.machine_of(self.region), request).await
+    }
+}
+
+/// Returns what the answer to a revocation or a logout promises, and the machine that has given it.
+fn acknowledgement(answer: &io::Result<Answer>) -> Option<(RevocationExtent, usize)> {
+    match answer.as_ref().ok()? {
+        Answer { status: 200, machine, .. } => Some((RevocationExtent::Everywhere, *machine)),
+        // In a region with several machines, the error is `revocation_pending`.
+        Answer { status: 503, body, machine }
+            if error_in(body).starts_with("revocation_pending") =>
+        {
+            Some((RevocationExtent::AtHome, *machine))
+        }
+        Answer { .. } => None,
     }
 }
 

@@ -280,7 +280,9 @@ impl Operators {
             !planned.fault.is_steady() || began < planned.from + SETTLED_AFTER
         });
         self.begin_fault(Fault::RegionLost { region: home });
-        let is_automatic = overview.automatic_failover(name(home)).is_some();
+        // Nodes never change what an operator has chosen, such as an evacuation without a stand-in.
+        let is_automatic = overview.automatic_failover(name(home)).is_some()
+            && overview.region(name(home)).is_some_and(|home| home.serves);
         let success = match (self.is_served_by_stand_in(home), is_automatic) {
             (true, _) => "I-O3: served as before",
             (false, true) => "I-O3: served without a command",
