@@ -269,7 +269,11 @@ impl Report {
                 "The loss of a leader was detected within {noticed} s, and a new leader elected within {elected} s. "
             ),
         };
-        let recovered = most(&self.recovery_s);
+        let recovered = if self.recovery_s.is_empty() {
+            String::new()
+        } else {
+            format!("Clients were served again within {} s. ", most(&self.recovery_s))
+        };
         let visible = self.visible_ms.map_or_else(String::new, |times| {
             let Percentiles { p50, p99, p99_9, max } = times;
             format!(
@@ -278,8 +282,7 @@ impl Report {
             )
         });
         format!(
-            "{} requests in {:.0} s. {election}Clients were served again within {recovered} s. {visible}Acknowledged \
-             but lost: {} revocations, {} s.",
+            "{} requests in {:.0} s. {election}{recovered}{visible}Acknowledged but lost: {} revocations, {} s.",
             self.operations, self.seconds, self.lost.revocations, self.lost.seconds
         )
     }
