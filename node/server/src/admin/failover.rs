@@ -89,15 +89,25 @@ pub struct Returned {
 /// [`Cause::Pending`] if no second region has agreed, or the error of a request.
 pub async fn evacuate(node: &AdminClient, command: &Evacuation) -> Result<Evacuated, CallError> {
     let Evacuation { region, wait, id, .. } = command;
+    let preferred = async || {
+        node.send(&GetOverview {}).await.map(|found| found.preferred_stand_in(region.as_str()))
+    };
     let stand_in = match &command.stand_in {
-        StandInChoice::Preferred => {
-            node.send(&GetOverview {}).await?.preferred_stand_in(region.as_str())
-        }
+        StandInChoice::Preferred => preferred().await?,
         StandInChoice::Named(other) => Some(other.clone()),
         StandInChoice::None => None,
     };
-    let request = attended(region, RegionState::Evacuated, stand_in.clone(), *wait);
+    let mut request = attended(region, RegionState::Evacuated, stand_in, *wait);
     let repeated = change(node, *id, &request).await?;
+    if command.stand_in == StandInChoice::Preferred && request.stand_in.is_none() {
+        // A node that has just started may not have applied the entry that names the stand-in. After the
+        // change it has, and the users must not stay without tokens because of that moment.
+        request.stand_in = preferred().await?;
+        if request.stand_in.is_some() {
+            change(node, None, &request).await?;
+        }
+    }
+    let stand_in = request.stand_in.clone();
     let unserved = if stand_in.is_some() { until_served(node, &request).await } else { None };
     let abandoned = abandoned(node, region).await;
     Ok(Evacuated { stand_in, unserved, abandoned, repeated })

@@ -2,7 +2,7 @@
 
 use exequatur_cluster::consensus::control::ControlError;
 use exequatur_ledger::RegionState;
-use exequatur_operator::model::RegionProgress;
+use exequatur_operator::model::{Overview, RegionOverview, RegionProgress};
 use serde_json::json;
 
 use super::{
@@ -133,6 +133,26 @@ fn evacuation_succeeds_only_when_the_stand_in_serves() {
 
     let said = evacuate(vec![waiting(), in_service()]);
     assert!(said.failed(4).contains("the request has ended. Ask a second"), "{}", said.err);
+}
+
+#[test]
+fn evacuation_uses_a_stand_in_that_the_node_learns_of_meanwhile() {
+    let service = Service::local();
+    let region = RegionOverview {
+        region: "ap-south".to_owned(),
+        stand_ins: vec!["us-east".to_owned()],
+        ..RegionOverview::default()
+    };
+    let current = Overview { regions: vec![region], ..Overview::default() };
+    *service.cluster.overviews.lock().unwrap() = [Overview::default(), current].into();
+    let stand_in = Some("us-east".to_owned());
+    let served = RegionProgress { state: RegionState::Evacuated, stand_in, ..in_service() };
+    *service.cluster.progress.lock().unwrap() = [served].into();
+
+    let said = service.region.run(&["region", "evacuate", "ap-south"]).done();
+    assert_eq!(said, "ap-south is evacuated, and us-east stands in for it\n");
+    let asked = service.cluster.asked();
+    assert_eq!(asked.last().unwrap(), "set_region ap-south evacuated, stand-in us-east");
 }
 
 #[test]

@@ -35,6 +35,8 @@ pub(super) struct MemoryCluster {
     pub(super) status: Mutex<ClusterStatus>,
     /// The next answers to the question for the progress. The last one repeats.
     pub(super) progress: Mutex<VecDeque<RegionProgress>>,
+    /// The next overviews. Later ones are empty.
+    pub(super) overviews: Mutex<VecDeque<Overview>>,
     asked: Mutex<Vec<String>>,
     failures: Mutex<VecDeque<ControlError>>,
 }
@@ -45,6 +47,7 @@ impl MemoryCluster {
         Self {
             status: Mutex::new(status),
             progress,
+            overviews: Mutex::default(),
             asked: Mutex::default(),
             failures: Mutex::default(),
         }
@@ -69,7 +72,9 @@ pub(super) fn api() -> Api<Arc<MemoryCluster>> {
     let mut api = Api::default();
     api.with(Arc::<MemoryCluster>::clone)
         .read(|cluster, _: Authorized<GetStatus>| ready(Ok(cluster.status.lock().unwrap().clone())))
-        .read(|_, _: Authorized<GetOverview>| ready(Ok(Overview::default())))
+        .read(|cluster, _: Authorized<GetOverview>| {
+            ready(Ok(cluster.overviews.lock().unwrap().pop_front().unwrap_or_default()))
+        })
         .read(|cluster, request: Authorized<GetEntry>| {
             let frame = base64url(&revocation(request.index.unwrap_or(118)).seal());
             ready(cluster.outcome(Entry { frame }))
