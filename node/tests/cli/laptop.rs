@@ -49,7 +49,7 @@ impl Scene {
             file.issuer = format!("http://{}", file.public);
             file.tables = tables(*region);
             if region.name == REGIONS[0].name {
-                file.stand_ins = REGIONS[1..regions].to_vec();
+                file.stand_ins = REGIONS[1..regions.min(2)].to_vec();
             }
             Site::new(&place.path().join(region.name), file)
         };
@@ -422,7 +422,8 @@ mod long {
 
     #[test]
     fn a_responder_runs_a_drill_with_the_revision_in_force_and_gets_its_report() {
-        let scene = Scene::start(2);
+        // With two regions, the first one could not be lost.
+        let scene = Scene::start(3);
         let nodes: Vec<_> = scene.sites.iter().map(|site| site.node.clone()).collect();
         require(kit::approve_all(&nodes));
         // A pipeline adds a client, which the machine's file does not have.
