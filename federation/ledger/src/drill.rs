@@ -120,6 +120,14 @@ impl Ledger {
             .filter(move |drill| !drill.is_over || is_evacuated && drill.kind == DrillKind::Silence)
     }
 
+    /// Returns whether a region has announced a silence that lasts at `now`. It then serves no user, even
+    /// while the ledger has it in service.
+    #[must_use]
+    pub fn is_in_silent_drill(&self, region: RegionNumber, now: UnixTime) -> bool {
+        self.announced_drills(region)
+            .any(|drill| drill.kind == DrillKind::Silence && !drill.is_over && now <= drill.until)
+    }
+
     /// Returns whether a region has announced the end of a silence, and has yet to return from it.
     pub(crate) fn has_ended_silence(&self, region: RegionNumber) -> bool {
         self.announced_drills(region).any(|drill| drill.is_over && drill.kind == DrillKind::Silence)

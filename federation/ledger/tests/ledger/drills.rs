@@ -121,4 +121,6 @@ fn a_drill_explains_refusals_only_until_it_is_overdue() {
     assert!(world.ledger.is_moved_by_drill(region(1), at(last)));
     assert!(!world.ledger.is_moved_by_drill(region(1), at(last + 1)));
     assert!(!world.ledger.is_moved_by_drill(region(2), at(world.now)));
+    let is_silent = |seconds| world.ledger.is_in_silent_drill(region(1), at(world.now + seconds));
+    assert_eq!([300, 301].map(is_silent), [true, false]);
 }

@@ -178,6 +178,13 @@ impl Failover {
         if is_served && region != own && ledger.drill(region).is_some() {
             return Err(ControlError::InDrill(name.clone()).into());
         }
+        // Before the evacuation, the ledger would answer that the region is in service already.
+        if *state == RegionState::Active && ledger.is_in_silent_drill(region, self.clock.now()) {
+            return Err(AdminError::refused(format_args!(
+                "`{name}` is silent in a drill, and returns by itself afterwards: `exequatur drill \
+                 stop` in `{name}` ends the drill early"
+            )));
+        }
         if region != own && !ledger.serves(own) {
             return Err(AdminError::refused(format_args!(
                 "this region is out of service, so it decides nothing about `{name}`: run the command \

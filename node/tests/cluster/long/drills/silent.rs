@@ -175,6 +175,8 @@ fn without_automatic_failover_a_silent_drill_waits_for_the_command_that_it_names
         let command: Vec<&str> = command.split_once('`').unwrap().0.split(' ').collect();
         require_refusals(&world, HOME);
         assert_eq!(world.ask_stand_in("ada", "eu-central").error_id(), "stand_in_not_asked");
+        let early = world.lab.sites[HOME].exequatur(&["region", "return", "eu-central"]);
+        assert!(early.refused(3).contains("is silent in a drill"));
         world.lab.sites[STAND_IN].exequatur(&command).done();
         wait_for_stand_in(&world);
         let home = &world.lab.sites[HOME];
