@@ -31,8 +31,8 @@ pub enum ControlError {
     #[error("the federation has no region `{0}`: `exequatur status` lists them")]
     UnknownRegion(RegionId),
     #[error(
-        "`{stand_in}` is no approved stand-in of `{region}`: add it to `stand_ins` in the file of \
-         `{region}`, and see `exequatur approve`. Without a stand-in, `{region}` can be evacuated at once"
+        "`{stand_in}` is no approved stand-in of `{region}`: `exequatur status` shows which \
+         region would serve its users. Leave out --stand-in to choose that one"
     )]
     NoStandIn { region: RegionId, stand_in: RegionId },
     #[error(

@@ -312,7 +312,8 @@ impl Failover {
             return format!(
                 "{seen}. A second region confirms an evacuation to a stand-in only when it has itself \
                  found `{name}` lost for {} s. To evacuate it all the same, run the command in \
-                 `{name}`, or with `--wait 10m` in two other regions at the same time",
+                 `{name}`, or with `--wait 10m` in two other regions at the same time, and \
+                 with the same stand-in",
                 ledger.lost_after(region).seconds()
             );
         }
