@@ -120,7 +120,7 @@ impl Advisor<'_> {
             let left = automatic_evacuation_in(home, self.overview)?;
             return Some(wait(format!("in {left} s: {by} takes over from {name} by itself")));
         }
-        if home.is_silent_by_drill() {
+        if ends_drill_by_itself(home) {
             return Some(wait(format!("when the drill of {name} has ended")));
         }
         self.older_copy(home).or_else(|| {
@@ -286,7 +286,7 @@ impl Advisor<'_> {
                 step.noting(format!("because it is revoked, or: exequatur region remove {name}")),
             );
         }
-        if home.drills.iter().any(|drill| !drill.is_overdue) {
+        if ends_drill_by_itself(home) {
             return Some(wait(format!("when the drill of {name} has ended")));
         }
         let Some((node, _)) = home.nodes.iter().find(|(_, answer)| answer.is_some()) else {
@@ -455,6 +455,14 @@ impl Advisor<'_> {
 
 fn can_issue(region: &RegionOverview) -> bool {
     region.nodes.values().flatten().any(|node| node.abilities().issues)
+}
+
+/// Returns whether a region is in a drill whose end is worth waiting for. Only its own nodes can end the
+/// drill, so they must answer, unless they are silent on purpose and the planned end is still ahead.
+fn ends_drill_by_itself(region: &RegionOverview) -> bool {
+    let answers = region.nodes.values().any(Option::is_some);
+    let mut in_time = region.drills.iter().filter(|drill| !drill.is_overdue);
+    in_time.any(|drill| answers || drill.is_silent && drill.seconds_left.is_some())
 }
 
 fn wait(until: impl Into<String>) -> NextStep {

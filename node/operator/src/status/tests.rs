@@ -441,6 +441,25 @@ const CASES: &[Case] = &[
         ],
     },
     Case {
+        name: "a silent drill runs, and its region is evacuated",
+        change: |scene| {
+            scene.lose(LossCause::Silent);
+            scene.evacuate(Some("us"));
+            scene.drill(Drill::RegionLoss, true);
+            scene.region("eu").drills[0].seconds_left = Some(20);
+        },
+        steps: &[("us-1", "status  (again, when the drill of eu has ended)")],
+    },
+    Case {
+        name: "a region stays silent after the end of its drill",
+        change: |scene| {
+            scene.lose(LossCause::Silent);
+            scene.evacuate(Some("us"));
+            scene.drill(Drill::RegionLoss, true);
+        },
+        steps: &[("us-1", "status  (after you have started the nodes of eu)")],
+    },
+    Case {
         name: "a machine is silent",
         change: |scene| *scene.answer("eu-2") = None,
         steps: &[("eu-1", "status  (on eu-2 in eu: start its node if it does not run)")],
