@@ -65,6 +65,13 @@ impl Ledger {
         revision >= self.minimum_revision(home).unwrap_or(announced.version)
     }
 
+    /// Returns whether an operator's acceptance of an older copy of `home` still counts. `accepted_minimum`
+    /// is the minimum revision at the time of that decision, which cannot cover later withdrawals.
+    #[must_use]
+    pub fn acceptance_counts(&self, home: RegionNumber, accepted_minimum: u64) -> bool {
+        self.minimum_revision(home).is_none_or(|minimum| minimum <= accepted_minimum)
+    }
+
     /// Checks whether region `here` currently serves the users of region `home` by a copy.
     /// `accepts_older` is true if the copy counts although it is not current. That never makes a
     /// region ready for a later failover, because serving an older copy is a decision about one outage.

@@ -53,8 +53,8 @@ pub struct HomeCopy {
     pub version: CopyVersion,
     /// Its label, from feature level 2 on.
     pub label: Option<CopyLabel>,
-    /// True if an operator has accepted it although it is out of date.
-    pub is_accepted: bool,
+    /// The minimum revision up to which an operator has accepted it although it is out of date.
+    pub accepted_minimum: Option<u64>,
 }
 
 impl IssuanceGate {
@@ -114,8 +114,12 @@ impl IssuanceGate {
         failpoint!("stand-in-unasked", Ok(()));
         match &self.0 {
             Some(Member { shared, region, instead_of: Some((copy, is_replaced)), .. }) => {
-                let accepts_older = copy.is_accepted || is_replaced.load(Ordering::Relaxed);
-                shared.load().ledger.stands_in(*region, copy.home, copy.version, accepts_older)
+                let view = shared.load();
+                let is_accepted = copy
+                    .accepted_minimum
+                    .is_some_and(|minimum| view.ledger.acceptance_counts(copy.home, minimum));
+                let accepts_older = is_accepted || is_replaced.load(Ordering::Relaxed);
+                view.ledger.stands_in(*region, copy.home, copy.version, accepts_older)
             }
             _ => Ok(()),
         }

@@ -42,10 +42,19 @@ pub struct HeldCopy {
     pub label: CopyLabel,
     /// What this region has approved for it.
     pub terms: StandInTerms,
-    /// The replicated time at which an operator accepted it although it is out of date, if one has.
-    pub accepted_at: Option<UnixTime>,
+    /// The decision of an operator to serve it although it is out of date, if there is one.
+    pub acceptance: Option<Acceptance>,
     /// The digest of both regions' jurisdictions at the time of the approval.
     jurisdictions: Fingerprint,
+}
+
+/// An operator's decision to serve an older copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Acceptance {
+    /// Replicated time.
+    pub at: UnixTime,
+    /// The minimum revision that the operator was shown.
+    pub minimum_revision: u64,
 }
 
 /// What the ledger says about this region as a stand-in.
@@ -113,7 +122,7 @@ impl Agreements {
             };
             let Some(mut next) = next else { continue };
             // A machine whose ledger lacks the evacuation must not take that for the return.
-            next.accepted_at = next.accepted_at.filter(|at| is_serving || duties.time <= *at);
+            next.acceptance = next.acceptance.filter(|made| is_serving || duties.time <= made.at);
             self.copies.insert(home.clone(), next);
         }
     }
@@ -131,14 +140,14 @@ impl Agreements {
             package: link.package?,
             label,
             terms: link.approved().receives.stand_in?,
-            accepted_at: None,
+            acceptance: None,
             jurisdictions: jurisdictions(compiled, home),
         };
         Some((copy, needs))
     }
 
-    /// Lets the region serve the copy in `package` although it is out of date, until `home` returns or
-    /// another copy replaces it.
+    /// Lets the region serve the copy in `package` although it is below `minimum_revision`, until `home`
+    /// returns or withdraws more, or another copy replaces it.
     ///
     /// # Errors
     /// The region does not serve the users of `home` now, or holds another copy.
@@ -146,6 +155,7 @@ impl Agreements {
         &mut self,
         home: &RegionId,
         package: Fingerprint,
+        minimum_revision: u64,
         duties: &StandInDuties,
     ) -> Result<(), String> {
         if !duties.homes.contains(home) {
@@ -156,7 +166,7 @@ impl Agreements {
         }
         let held = self.copies.get_mut(home).filter(|held| held.package == package);
         let held = held.ok_or("another copy has just arrived: see `exequatur status`")?;
-        held.accepted_at.get_or_insert(duties.time);
+        held.acceptance = Some(Acceptance { at: duties.time, minimum_revision });
         Ok(())
     }
 }

@@ -64,12 +64,14 @@ struct Delivery {
     is_approved: bool,
     /// True if it serves the region's users now.
     is_serving: bool,
+    /// True if the ledger has that revision and its minimum. Otherwise nothing stops an earlier copy.
+    is_announced: bool,
 }
 
 impl Delivery {
     /// Adds the result to the outcome of the revision with this label, which is `None` at feature level 1.
     fn report(self, home: &RegionId, label: Option<CopyLabel>, outcome: &mut ApplyOutcome) {
-        let Self { stand_in, confirmation, is_approved, is_serving } = self;
+        let Self { stand_in, confirmation, is_approved, is_serving, is_announced } = self;
         let withdraws = label.is_none_or(|label| label.minimum_revision == label.revision);
         let Some(Confirmation { copy_revision, copy_fault, is_from_all_nodes }) = confirmation
         else {
@@ -77,6 +79,9 @@ impl Delivery {
                 (Some(CopyLabel { minimum_revision, .. }), _) if !withdraws => {
                     format!("It can stand in with a copy of revision {minimum_revision} or later")
                 }
+                _ if !is_announced => "Until the ledger has this revision, a failover serves the earlier \
+                                       one, with what this revision withdraws"
+                    .to_owned(),
                 (_, true) => "The earlier one may no longer be served, so this region's users get no \
                               tokens until it has"
                     .to_owned(),
@@ -90,7 +95,7 @@ impl Delivery {
             } else {
                 format!("It needs `exequatur approve` in {home} and in {stand_in}")
             };
-            let older = label.filter(|_| withdraws).map(|_| {
+            let older = label.filter(|_| withdraws && is_announced).map(|_| {
                 format!(
                     ". In an emergency, its operator can run `exequatur region evacuate {home} \
                      --older-copy`, which serves what this revision has withdrawn"
@@ -225,7 +230,11 @@ impl AgreementKeeper {
                 sleep(LOOK_INTERVAL).await;
             }
         };
-        if within(LEDGER_MAX, announced).await.is_err() {
+        let has_rules = within(LEDGER_MAX, announced).await.is_ok();
+        let known = self.federation.ledger().config(region).and_then(|row| row.own);
+        let has_number = known.is_some_and(|known| known.version >= outcome.revision);
+        // Without the number, the outcome says this already.
+        if !has_rules && (has_number || outcome.pending.is_empty()) {
             outcome.pending.push(
                 "the ledger does not have the failover rules of this revision yet, so a stand-in may \
                  still serve an earlier copy. The nodes keep trying"
@@ -233,14 +242,14 @@ impl AgreementKeeper {
             );
         }
         let configured = self.configured();
-        for delivery in self.deliveries(&configured.compiled) {
+        for delivery in self.deliveries(&configured.compiled, has_rules && has_number) {
             delivery.report(&configured.compiled.policy.region, label, outcome);
         }
     }
 
     /// Returns the state of each approved stand-in, and of one that serves without a present approval, as
     /// it does after this region has got a new identity key.
-    fn deliveries(&self, compiled: &CompiledConfig) -> Vec<Delivery> {
+    fn deliveries(&self, compiled: &CompiledConfig, is_announced: bool) -> Vec<Delivery> {
         let agreements = self.agreements();
         let serving = self.federation.ledger().serving_stand_in(self.federation.own().region);
         let delivery = |stand_in: &RegionId| {
@@ -256,6 +265,7 @@ impl AgreementKeeper {
                     .and_then(|link| self.confirmed_copy(stand_in, link)),
                 is_approved: approved.as_ref().is_some_and(|terms| terms.covers(&needs)),
                 is_serving,
+                is_announced,
             })
         };
         compiled.policy.stand_ins.iter().filter_map(delivery).collect()
@@ -305,7 +315,7 @@ impl AgreementKeeper {
         }
         let accept = |agreements: &mut Agreements, compiled: &CompiledConfig| {
             let duties = self.duties(compiled, &self.federation.ledger());
-            agreements.accept_older_copy(home, held.package, &duties)
+            agreements.accept_older_copy(home, held.package, copy.minimum_revision, &duties)
         };
         // The log must not describe a decision that is then refused.
         accept(&mut Agreements::clone(&self.agreements()), &self.configured().compiled)

@@ -103,7 +103,10 @@ impl Pair {
     fn verdict(&self, machine: &Machine) -> Option<Result<(), NoStandIn>> {
         let approvals = Arc::clone(&machine.node.approvals().borrow());
         let (package, is_accepted) = match approvals.copies.get(&self.eu.name) {
-            Some((held, package)) => (package, held.accepted_at.is_some()),
+            Some((held, package)) => {
+                let counts = |minimum| self.eu.ledger().acceptance_counts(self.eu.number, minimum);
+                (package, held.acceptance.is_some_and(|made| counts(made.minimum_revision)))
+            }
             None => (approvals.get(&self.eu.name)?.1.as_ref()?, false),
         };
         let copy = package.copy_version()?;
@@ -192,7 +195,7 @@ async fn an_operator_accepts_an_older_copy_for_one_outage() {
     assert_eq!(pair.set_state(&pair.eu, RegionState::Active).await, Outcome::Applied);
     let is_accepted = || {
         let approvals = pair.stand_in.node.approvals().borrow();
-        approvals.copies.values().any(|(held, _)| held.accepted_at.is_some())
+        approvals.copies.values().any(|(held, _)| held.acceptance.is_some())
     };
     // Regions report their time every few seconds.
     while is_accepted() {
@@ -205,9 +208,16 @@ async fn an_operator_accepts_an_older_copy_for_one_outage() {
     pair.evacuate().await;
     assert_eq!(pair.verdict(&pair.stand_in), Some(Err(NoStandIn::Outdated)));
 
+    // The decision does not cover what the region withdraws after it.
     pair.accept().await.unwrap();
+    assert_eq!(pair.verdict(&pair.stand_in), Some(Ok(())));
+    pair.apply("[limits]\naccess_token_ttl = '1m'\n").await;
+    assert_eq!(pair.verdict(&pair.stand_in), Some(Err(NoStandIn::Outdated)));
+    assert_eq!(pair.accept().await.unwrap().minimum_revision, 3);
+    assert_eq!(pair.verdict(&pair.stand_in), Some(Ok(())));
+
     pair.cut(false);
-    until("the current copy", || pair.held() == Some(2)).await;
+    until("the current copy", || pair.held() == Some(3)).await;
     assert!(!is_accepted());
     assert_eq!(pair.accept().await.unwrap().state, CopyState::Current);
 }

@@ -18,8 +18,8 @@ pub(super) fn routes(api: &mut Api<AdminParts>) {
 }
 
 /// Serves the users of an evacuated region by the copy that this region has, although the other region has
-/// withdrawn something since, such as a client. This ends when that region returns, or when a current copy
-/// arrives. A copy that is current is left as it is.
+/// withdrawn something since, such as a client. This ends when that region returns or withdraws more, or when
+/// a current copy arrives. A copy that is current is left as it is.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AcceptOlderCopy {

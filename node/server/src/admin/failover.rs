@@ -6,7 +6,7 @@ use std::time::Duration;
 use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_ledger::RegionState;
 use exequatur_operator::{
-    AdminClient, AdminError, CallError, Cause, OperatorRequestId,
+    AdminClient, AdminError, AdminRequest as _, CallError, Cause, OperatorRequestId,
     model::{CopyOverview, RegionProgress, WaitingRequest},
 };
 use exequatur_platform::failpoint;
@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use super::{
     copies::AcceptOlderCopy,
     regions::{GetRegionProgress, SetRegionState},
-    status::{GetOverview, GetStatus},
+    status::{GetOperator, GetOverview, GetStatus},
 };
 use crate::node::rfc3339;
 
@@ -124,6 +124,11 @@ pub async fn evacuate_with_older_copy(
     command: &Evacuation,
 ) -> Result<(Evacuated, CopyOverview), CallError> {
     let Evacuation { region, wait, id, .. } = command;
+    // A refusal after the evacuation would leave the region's users without tokens.
+    if !node.send(&GetOperator {}).await?.may(AcceptOlderCopy::PERMISSION) {
+        let text = "nothing was changed: accepting an older copy needs the role `admin`";
+        return Err(AdminError::refused(text).into());
+    }
     let here = node.send(&GetStatus::default()).await?.region;
     let stand_in = RegionId::new(&here).map_err(AdminError::local)?;
     if stand_in == *region {

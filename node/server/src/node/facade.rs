@@ -318,7 +318,8 @@ impl Preparation<'_> {
                     home: copy.policy.region_number,
                     version: package.version(),
                     label: package.label,
-                    is_accepted: held.is_some_and(|(held, _)| held.accepted_at.is_some()),
+                    accepted_minimum: held
+                        .and_then(|(held, _)| Some(held.acceptance?.minimum_revision)),
                 };
                 Ok::<_, String>((copy, (pairwise, SealKeys { digest, ..seal.clone() }), identity))
             };

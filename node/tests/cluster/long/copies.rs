@@ -132,9 +132,11 @@ fn an_older_copy_is_served_only_on_request_and_until_a_current_one_arrives() {
     world.lab.stop(US);
     set_claim(&world.lab, EU, false);
     let apply = || world.lab.sites[EU].exequatur(&["apply", "--yes"]).refused(4);
-    let said = apply();
+    let said = retry("the announcement", || {
+        let said = apply();
+        if said.contains("the ledger") { Err(said) } else { Ok(said) }
+    });
     assert!(said.contains("no failover is possible") && said.contains("--older-copy"), "{said}");
-    wait_until("the announcement", || !apply().contains("the ledger"));
     world.lab.sites[EU]
         .exequatur(&["region", "evacuate", "eu-central", "--stand-in", "us-east"])
         .refused(4);
