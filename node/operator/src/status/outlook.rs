@@ -120,9 +120,16 @@ impl Outlook {
                 let is_partial = |found: &BTreeSet<StandInFault>| {
                     found.iter().all(|fault| *fault == StandInFault::SomeClientsFail)
                 };
-                let who = if faults.values().any(is_partial) { "NOT ALL" } else { "NONE" };
+                let served = match (faults.values().any(is_partial), self) {
+                    (false, _) => "NONE of its users are served",
+                    // A stand-in that is not ready takes over no region by itself.
+                    (true, Self::WouldNotBeServed { .. }) => {
+                        "NOT ALL of its users are served, and none before an operator evacuates it"
+                    }
+                    (true, _) => "NOT ALL of its users are served",
+                };
                 let reasons = Vec::from_iter(reasons).join("; ");
-                format!("{who} of its users are served, because {reasons}")
+                format!("{served}, because {reasons}")
             }
         }
     }
