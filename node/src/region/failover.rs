@@ -3,7 +3,9 @@
 use clap::Args;
 use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_operator::{Done, Receipt, model::CopyState};
-use exequatur_server::admin::failover::{self, Evacuated, Evacuation, Returned, StandInChoice};
+use exequatur_server::admin::failover::{
+    self, Evacuated, Evacuation, ReturnEffect, Returned, StandInChoice,
+};
 
 use crate::{
     CliError, Exit, Output,
@@ -127,12 +129,17 @@ impl Evacuate {
 impl Return {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let home = &self.region;
-        let Returned { withdrew, repeated } = self.change.run(async |node, id| {
+        let Returned { effect, repeated } = self.change.run(async |node, id| {
             let command = failover::Return { region: home.clone(), wait: self.wait, id: Some(id) };
             failover::return_region(node, &command).await
         })?;
-        let note =
-            if withdrew { ", and no request for its evacuation waits any longer" } else { "" };
+        let note = match effect {
+            ReturnEffect::BroughtBack => "",
+            ReturnEffect::Withdrawn => ", and no request for its evacuation waits any longer",
+            ReturnEffect::Nothing => {
+                " already, so nothing has changed: `exequatur status` shows whether it answers"
+            }
+        };
         let text = format!("{home} is in service{note}");
         outcome::done(output, "return", None, Receipt { reply: Done {}, repeated }, &text)
     }

@@ -77,10 +77,21 @@ pub struct Return {
 /// A region that is in service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Returned {
-    /// True if it was in service before, and the command has withdrawn a request for its evacuation.
-    pub withdrew: bool,
+    /// What the command has changed.
+    pub effect: ReturnEffect,
     /// True if an earlier request with the same id had already done it.
     pub repeated: bool,
+}
+
+/// What the command to bring a region back has changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReturnEffect {
+    /// The region was out of service, and has agreed to its return.
+    BroughtBack,
+    /// It was in service before, and a request for its evacuation is withdrawn.
+    Withdrawn,
+    /// It was in service before. The region was not asked, and may be lost.
+    Nothing,
 }
 
 /// Evacuates a region, and waits until its stand-in serves.
@@ -159,11 +170,14 @@ pub async fn return_region(node: &AdminClient, command: &Return) -> Result<Retur
     let Return { region, wait, id } = command;
     let before = progress(node, region).await?;
     let repeated = change(node, *id, &attended(region, RegionState::Active, None, *wait)).await?;
-    if before.state != RegionState::Active || before.requests.is_empty() {
-        return Ok(Returned { withdrew: false, repeated });
+    if before.state != RegionState::Active {
+        return Ok(Returned { effect: ReturnEffect::BroughtBack, repeated });
+    }
+    if before.requests.is_empty() {
+        return Ok(Returned { effect: ReturnEffect::Nothing, repeated });
     }
     let Some(waiting) = describe(&progress(node, region).await?.requests) else {
-        return Ok(Returned { withdrew: true, repeated });
+        return Ok(Returned { effect: ReturnEffect::Withdrawn, repeated });
     };
     Err(pending(format_args!(
         "`{region}` is in service, but {waiting}. Only the region that asks can withdraw an operator's \

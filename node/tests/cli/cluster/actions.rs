@@ -41,7 +41,13 @@ fn each_command_runs_its_action_and_is_recorded() {
             "set_region eu-west evacuated",
             "eu-west is evacuated, and no region stands in for it\n",
         ),
-        (&["return", "eu-west"], "set_region eu-west active", "eu-west is in service\n"),
+        // The double reports every region as in service.
+        (
+            &["return", "eu-west"],
+            "set_region eu-west active",
+            "eu-west is in service already, so nothing has changed: `exequatur status` shows whether it \
+             answers\n",
+        ),
     ];
     for (arguments, asked, message) in cases {
         assert_eq!(service.run(arguments).done(), message);
