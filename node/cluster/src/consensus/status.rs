@@ -172,15 +172,18 @@ impl Consensus {
 
     /// Returns a sentence for each region that differs from the federation document, or has no node.
     fn describe_regions(&self, ledger: &Ledger, joined: &BTreeSet<RegionNumber>) -> Vec<String> {
-        let drift = ledger.drift().into_iter().map(|drift| self.describe_drift(drift));
+        let drift = ledger.drift().into_iter().map(|drift| self.describe_drift(ledger, drift));
         let absent = ledger.regions().map(|(region, _)| region).filter(|it| !joined.contains(it));
         let absent = absent.map(|it| format!("{} has no node yet", self.region_name(it)));
         drift.chain(absent).collect()
     }
 
-    fn describe_drift(&self, drift: Drift) -> String {
+    fn describe_drift(&self, ledger: &Ledger, drift: Drift) -> String {
         match drift {
             Drift::OutOfService { region, stand_in } => {
+                // The row keeps a stand-in that the region has withdrawn, which serves no user.
+                let stand_in =
+                    stand_in.filter(|other| ledger.stand_ins(region).any(|known| known == *other));
                 let region = self.region_name(region);
                 match stand_in {
                     None => format!("{region} is out of service"),
