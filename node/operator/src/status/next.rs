@@ -120,8 +120,16 @@ impl Advisor<'_> {
             let left = automatic_evacuation_in(home, self.overview)?;
             return Some(wait(format!("in {left} s: {by} takes over from {name} by itself")));
         }
-        if ends_drill_by_itself(home) {
+        if home.is_silent_by_drill() && ends_drill_by_itself(home) {
             return Some(wait(format!("when the drill of {name} has ended")));
+        }
+        // Without a stand-in that is ready, the command chooses the first one.
+        let serves_some = |other: &&String| {
+            self.overview.stand_in_faults(other, name).iter().eq(&[StandInFault::SomeClientsFail])
+        };
+        if let Some(other) = home.stand_ins.first().filter(serves_some) {
+            let step = self.evacuate(home, other.clone());
+            return Some(step.noting(format!("although {other} cannot serve all clients")));
         }
         self.older_copy(home).or_else(|| {
             home.silent_seconds?;

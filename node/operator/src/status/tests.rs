@@ -460,6 +460,15 @@ const CASES: &[Case] = &[
         steps: &[("us-1", "status  (after you have started the nodes of eu)")],
     },
     Case {
+        name: "a stand-in for some clients does not take over by itself",
+        change: |scene| {
+            scene.lose(LossCause::Database);
+            scene.automate(90);
+            scene.stand_in_has(&[StandInFault::SomeClientsFail]);
+        },
+        steps: &[("ap-1", "region evacuate eu  (although us cannot serve all clients)")],
+    },
+    Case {
         name: "a machine is silent",
         change: |scene| *scene.answer("eu-2") = None,
         steps: &[("eu-1", "status  (on eu-2 in eu: start its node if it does not run)")],
