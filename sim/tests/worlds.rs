@@ -140,8 +140,7 @@ mod long {
 
     #[test]
     fn operators_run_every_command_and_meet_the_premise_of_every_invariant() {
-        let summary = run("operators", "1..20", 60);
-        let occurring = [
+        let mut missing = vec![
             "apply",
             "rollback",
             "approval",
@@ -168,9 +167,15 @@ mod long {
             "evacuated by its own operator",
             "evacuated by operators elsewhere",
         ];
-        let missing: Vec<_> =
-            occurring.iter().filter(|what| summary["operations"][what].is_null()).collect();
-        assert!(missing.is_empty(), "{missing:?}: {summary}");
+        // Each change of the code draws other worlds, and some events occur in only one of ten.
+        for seed in 1..=80 {
+            let summary = run("operators", &seed.to_string(), 60);
+            missing.retain(|what| summary["operations"][what].is_null());
+            if missing.is_empty() {
+                return;
+            }
+        }
+        assert_eq!(missing, [""; 0], "these never occurred");
     }
 
     #[test]

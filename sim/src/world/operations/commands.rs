@@ -128,6 +128,8 @@ impl Operators {
             dice = match (self.is_served_by_stand_in(region), draws.random_range(0..3_u32)) {
                 (true, 0) => 70,
                 (true, _) | (false, 0) => dice % 40,
+                // Operators who are quick would leave nothing to an automatic failover.
+                (false, _) if self.state.layout.fails_over && dice < 75 => return Ok(()),
                 (false, _) => 50 + dice % 25,
             };
         }

@@ -53,7 +53,7 @@ impl Operators {
             Incident::LogoutInGap => {
                 self.begin_fault(Fault::RegionLost { region: HOME });
                 sleep(Duration::from_secs(1)).await;
-                self.log_out(HOME).await?;
+                self.log_out(HOME, &[HOME, STAND_IN]).await?;
                 require(self.evacuate(HOME, STAND_IN, StandIn::Preferred, None).await?)?;
             }
             Incident::OneSidedEvacuation => {

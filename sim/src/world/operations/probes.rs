@@ -4,7 +4,7 @@
 
 use std::{convert::Infallible, io, time::Duration};
 
-use futures_util::future::{join, join_all, try_join};
+use futures_util::future::{join_all, try_join};
 use rand::{RngExt as _, rngs::SmallRng};
 
 use super::{
@@ -307,13 +307,19 @@ impl Operators {
         loop {
             tokio::time::sleep(Duration::from_millis(draws.random_range(LOGOUT_MS.0..LOGOUT_MS.1)))
                 .await;
-            self.log_out(self.draw_region(&mut draws)).await?;
+            let region = self.draw_region(&mut draws);
+            // One answer must be enough, because the other request can get lost.
+            let told = match draws.random_range(0..4_u32) {
+                0 => vec![region],
+                1 => vec![self.stand_in(region)],
+                _ => vec![region, self.stand_in(region)],
+            };
+            self.log_out(region, &told).await?;
         }
     }
 
-    /// Ends a new login of a user of `region`. The provider knows the region and its stand-in, and tells each
-    /// of them once.
-    pub(super) async fn log_out(&self, region: usize) -> Result<(), WorldError> {
+    /// Ends a new login of a user of `region`. The provider tells each of the regions `told` once.
+    pub(super) async fn log_out(&self, region: usize, told: &[usize]) -> Result<(), WorldError> {
         let login = self.log_in(region)?;
         let token = self.shared.provider.log_out(&login).map_err(WorldError::prepared)?;
         let tell = async |place: usize| {
@@ -328,8 +334,8 @@ impl Operators {
             ));
             (status == Some(200)).then(|| Acknowledgement { machine, at: elapsed() })
         };
-        let (home, stand_in) = join(tell(region), tell(self.stand_in(region))).await;
-        let acknowledgements: Vec<_> = home.into_iter().chain(stand_in).collect();
+        let answers = join_all(told.iter().map(|place| tell(*place))).await;
+        let acknowledgements: Vec<_> = answers.into_iter().flatten().collect();
         if !acknowledgements.is_empty() {
             lock(&self.state.ended_logins).push(EndedLogin { region, login, acknowledgements });
         }
