@@ -74,7 +74,8 @@ fn the_page_leads_through_the_loss_of_a_region_and_names_nobody() {
     assert!(!page.contains(operator) && !page.contains("a-marked-user"), "{operator}");
 
     world.lab.kill(0);
-    wait_for_page(address, "<code>exequatur region evacuate eu-central</code>");
+    // A healthy page names the command too, but not as the next step.
+    wait_for_page(address, "Next: <code>exequatur region evacuate eu-central</code>");
     assert!(look_at("3-lost", &url).contains("eu-central: silent for"));
     world.lab.sites[1].exequatur(&["region", "evacuate", "eu-central"]).done();
     assert!(wait_for_page(address, "serves them now").contains("started the nodes of eu-central"));
