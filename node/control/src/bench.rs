@@ -182,6 +182,8 @@ pub(crate) struct Node {
     pub(crate) at_gate: AtomicUsize,
     /// While this is true, the node reaches no node of the other region.
     pub(crate) is_cut_off: AtomicBool,
+    /// If this is set, each other region has a second node, which answers while the value is true.
+    pub(crate) second_node_answers: Mutex<Option<bool>>,
     /// While this is true, the node has not caught up with the ledger.
     pub(crate) is_joining: AtomicBool,
     gate: watch::Sender<bool>,
@@ -322,6 +324,7 @@ impl Region {
             lacks: Mutex::default(),
             at_gate: AtomicUsize::new(0),
             is_cut_off: AtomicBool::new(false),
+            second_node_answers: Mutex::default(),
             is_joining: AtomicBool::new(false),
             gate: watch::Sender::new(false),
             id,
@@ -692,7 +695,8 @@ impl Federation for Node {
     }
 
     fn region_nodes(&self, region: RegionNumber) -> Vec<NodeId> {
-        vec![node_id(region, 0)]
+        let count = if lock(&self.second_node_answers).is_some() { 2 } else { 1 };
+        (0..count).map(|place| node_id(region, place)).collect()
     }
 
     fn wait_until<'a>(&'a self, is_done: &'a (dyn Fn() -> bool + Sync)) -> BoxFuture<'a, ()> {
@@ -709,7 +713,11 @@ impl Federation for Node {
         request: AgreeRequest,
     ) -> BoxFuture<'_, Result<AgreeResponse, ControlError>> {
         let network = lock(&self.region.network).clone();
-        let found = network.iter().find(|(region, _)| node_id(**region, 0) == node);
+        // The first machine also answers for the second one.
+        let count = if *lock(&self.second_node_answers) == Some(true) { 2 } else { 1 };
+        let found = network
+            .iter()
+            .find(|(region, _)| (0..count).any(|place| node_id(**region, place) == node));
         let keeper = found.and_then(|(_, keeper)| keeper.upgrade());
         let keeper = keeper.filter(|_| !self.is_cut_off.load(Ordering::SeqCst));
         Box::pin(async move {

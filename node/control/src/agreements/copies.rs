@@ -68,13 +68,25 @@ struct Delivery {
     is_announced: bool,
 }
 
+/// Returns whether the revision with this label devalues earlier copies. Without labels, each one does.
+fn is_withdrawal(label: Option<CopyLabel>) -> bool {
+    label.is_none_or(|label| label.minimum_revision == label.revision)
+}
+
 impl Delivery {
+    /// Returns whether a node that has not answered may serve what the revision with this label withdraws.
+    fn lacks_answer(&self, label: Option<CopyLabel>) -> bool {
+        self.is_serving
+            && is_withdrawal(label)
+            && self.confirmation.as_ref().is_some_and(|confirmed| !confirmed.is_from_all_nodes)
+    }
+
     /// Adds the result to the outcome of the revision with this label, which is `None` at feature level 1.
     fn report(self, home: &RegionId, label: Option<CopyLabel>, outcome: &mut ApplyOutcome) {
+        let lacks_answer = self.lacks_answer(label);
         let Self { stand_in, confirmation, is_approved, is_serving, is_announced } = self;
-        let withdraws = label.is_none_or(|label| label.minimum_revision == label.revision);
-        let Some(Confirmation { copy_revision, copy_fault, is_from_all_nodes }) = confirmation
-        else {
+        let withdraws = is_withdrawal(label);
+        let Some(Confirmation { copy_revision, copy_fault, .. }) = confirmation else {
             let consequence = match (label, is_serving) {
                 (Some(CopyLabel { minimum_revision, .. }), _) if !withdraws => {
                     format!("It can stand in with a copy of revision {minimum_revision} or later")
@@ -126,7 +138,7 @@ impl Delivery {
         } else {
             outcome.copied_to.push(stand_in.clone());
         }
-        if is_serving && withdraws && !is_from_all_nodes {
+        if lacks_answer {
             outcome.pending.push(format!(
                 "a node of {stand_in} does not answer. If it runs, it serves the earlier copy until it \
                  hears from the ledger, or its view is stale"
@@ -144,7 +156,7 @@ impl AgreementKeeper {
             let began = Instant::now();
             while let Some(announcement) = self.due_announcement() {
                 if self.raises_minimum(&announcement) && self.awaits_copies(began) {
-                    sleep(LOOK_INTERVAL).await;
+                    self.pause_for_copies().await;
                     continue;
                 }
                 let Err(error) = self.federation.announce(announcement).await else { break };
@@ -189,11 +201,37 @@ impl AgreementKeeper {
         let agreements = self.agreements();
         let mut stand_ins =
             agreements.links.iter().filter(|(_, link)| link.outgoing().stand_in.is_some());
-        stand_ins.any(|(region, link)| {
+        let lacks_copy = stand_ins.any(|(region, link)| {
             let fails = lock(&self.contacts).get(region).is_some_and(|last| last.outcome.is_err());
             let limit = if fails { UNREACHABLE_MAX } else { DELIVERY_MAX };
             began.elapsed() < limit && self.confirmed_copy(region, link).is_none()
-        })
+        });
+        // One lost or late answer does not show that a node is away. If the minimum rose now, that node
+        // would refuse requests until it has read the copy.
+        lacks_copy || (began.elapsed() < DELIVERY_MAX && self.partly_confirmed().is_some())
+    }
+
+    /// Returns the stand-in that serves, if only some of its nodes have confirmed a withdrawal.
+    fn partly_confirmed(&self) -> Option<RegionId> {
+        let label = self.own_label();
+        let deliveries = self.deliveries(&self.configured().compiled, false);
+        let found = deliveries.into_iter().find(|delivery| delivery.lacks_answer(label));
+        found.map(|delivery| delivery.stand_in)
+    }
+
+    /// Pauses between two looks at the copies. Nodes whose answer is missing are asked again meanwhile.
+    async fn pause_for_copies(&self) {
+        if let Some(stand_in) = self.partly_confirmed() {
+            self.tell_again(&stand_in);
+        }
+        sleep(LOOK_INTERVAL).await;
+    }
+
+    /// Returns the label of the revision that this machine serves, or `None` at feature level 1.
+    fn own_label(&self) -> Option<CopyLabel> {
+        let has_labels = self.federation.ledger().has_feature(Feature::MinimumRevision);
+        let label = self.served.announcement().borrow().and_then(|own| own.label);
+        label.filter(|_| has_labels)
     }
 
     /// Returns what a region has confirmed, if that includes the copy of the revision in force.
@@ -214,12 +252,10 @@ impl AgreementKeeper {
         });
         let began = Instant::now();
         while self.awaits_copies(began) {
-            sleep(LOOK_INTERVAL).await;
+            self.pause_for_copies().await;
         }
         let region = self.federation.own().region;
-        let has_labels = self.federation.ledger().has_feature(Feature::MinimumRevision);
-        let label = self.served.announcement().borrow().and_then(|own| own.label);
-        let label = label.filter(|_| has_labels);
+        let label = self.own_label();
         let is_announced = || {
             let known = self.federation.ledger().minimum_revision(region);
             self.due_announcement().is_none()

@@ -11,6 +11,7 @@ use exequatur_operator::{
     AdminError, Cause,
     model::{ApplyOutcome, ApplyRequest, CopyOverview, CopyState, Source},
 };
+use exequatur_platform::sync::lock;
 
 use super::{
     ServedRevision as _,
@@ -89,6 +90,20 @@ impl Pair {
         self.home.node.is_cut_off.store(is_cut_off, Ordering::SeqCst);
     }
 
+    /// Gives the stand-in a second node, and says whether that answers the home region.
+    fn set_second_node(&self, answers: bool) {
+        *lock(&self.home.node.second_node_answers) = Some(answers);
+    }
+
+    /// Returns whether some nodes of the stand-in have confirmed the latest statement, but not all.
+    fn is_partly_confirmed(&self) -> bool {
+        let keeper = self.home.control.agreements();
+        let agreements = keeper.agreements();
+        let link = agreements.links.get(&self.us.name);
+        let confirmation = link.and_then(|link| keeper.confirmation(&self.us.name, link));
+        confirmation.is_some_and(|confirmed| !confirmed.is_from_all_nodes)
+    }
+
     fn minimum(&self) -> Option<u64> {
         self.eu.ledger().minimum_revision(self.eu.number)
     }
@@ -146,6 +161,31 @@ async fn the_minimum_rises_with_withdrawals_only_and_after_the_copy() {
     let (late, ()) =
         pair.without_a_gap(Box::pin(async { tokio::join!(pair.apply(""), mended) })).await;
     assert_eq!((late.pending, pair.minimum()), (vec![], Some(4)));
+}
+
+#[tokio::test]
+async fn a_node_of_a_serving_stand_in_that_misses_a_withdrawal_is_asked_again() {
+    let pair = Box::pin(Pair::new(2)).await;
+    pair.evacuate().await;
+    pair.set_second_node(false);
+    let mended = async {
+        until("a missed question", || pair.held() == Some(2) && pair.is_partly_confirmed()).await;
+        assert_eq!(pair.minimum(), Some(1));
+        pair.set_second_node(true);
+    };
+    let (outcome, ()) = Box::pin(async { tokio::join!(pair.apply(""), mended) }).await;
+    assert_eq!(outcome.pending, Vec::<String>::new());
+    assert_eq!(pair.minimum(), Some(2));
+}
+
+#[tokio::test]
+async fn a_node_that_stays_silent_is_reported_and_does_not_stop_the_minimum() {
+    let pair = Box::pin(Pair::new(2)).await;
+    pair.evacuate().await;
+    pair.set_second_node(false);
+    let said = pair.apply("").await.pending.concat();
+    assert!(said.contains("a node of us-east does not answer"), "{said}");
+    until("the minimum", || pair.minimum() == Some(2)).await;
 }
 
 #[tokio::test]

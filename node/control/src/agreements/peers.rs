@@ -46,6 +46,8 @@ const TAKE_KEY: &str = "take_key";
 pub(super) struct Contact {
     pub(super) statement: Fingerprint,
     at: Instant,
+    /// True if a caller waits for a node that has not answered this attempt.
+    is_awaited: bool,
     /// The confirmation once every node that answers has the statement and its package, or the fault.
     pub(super) outcome: Result<Option<Confirmation>, String>,
 }
@@ -64,8 +66,8 @@ pub(super) struct Confirmation {
 impl Contact {
     fn is_due(&self, statement: &SignedStatement) -> bool {
         let pause = match self.outcome {
-            Ok(Some(_)) => REPEAT_EVERY,
-            Ok(None) => TELL_AGAIN,
+            Ok(Some(_)) if !self.is_awaited => REPEAT_EVERY,
+            Ok(_) => TELL_AGAIN,
             Err(_) => AFTER_FAULT,
         };
         self.statement != statement.id() || self.at.elapsed() >= pause
@@ -106,7 +108,11 @@ impl AgreementKeeper {
                     let (region, link) = (region.clone(), link.clone());
                     attempts.push(async move {
                         let outcome = Box::pin(self.tell(&region, &link, &statement)).await;
-                        (region, Contact { statement: statement.id(), at: Instant::now(), outcome })
+                        let at = Instant::now();
+                        (
+                            region,
+                            Contact { statement: statement.id(), at, is_awaited: false, outcome },
+                        )
                     });
                 }
             }
@@ -119,6 +125,16 @@ impl AgreementKeeper {
                 Ok(()) = changes.changed() => {}
                 _ = due.tick(), if !agreements.links.is_empty() => {}
             }
+        }
+    }
+
+    /// Repeats the last attempt to tell a region soon, although it has a confirmation.
+    ///
+    /// This happens only on request. A node may be silent for days, and each attempt that waits for it
+    /// delays the next statement.
+    pub(super) fn tell_again(&self, region: &RegionId) {
+        if let Some(last) = lock(&self.contacts).get_mut(region) {
+            last.is_awaited = true;
         }
     }
 

@@ -115,12 +115,7 @@ fn applies_in_an_evacuated_region_fail_no_request_on_any_machine_of_the_stand_in
         for round in 0..20 {
             let is_released = round % 2 == 1;
             set_claim(&world.lab, US, is_released);
-            // A machine that has just joined, or that pauses, may miss the question about its copy.
-            let said = retry("the answers of both machines", || {
-                let said = world.lab.sites[US].exequatur(&["apply", "--yes", "--overwrite"]);
-                let is_silent = said.err.contains("a node of eu-central does not answer");
-                if is_silent { Err(said) } else { Ok(said.done()) }
-            });
+            let said = world.lab.sites[US].exequatur(&["apply", "--yes", "--overwrite"]).done();
             assert!(said.contains("eu-central has its copy"), "{said}");
             for ask in &askers {
                 assert_eq!(has_claim(&ask()), is_released, "round {round}");
