@@ -205,6 +205,8 @@ impl Sealer {
                 self.reach(edge.size()).await;
                 Ok(())
             }
+            // The leader makes the same check before it writes, so that case usually ends here, with
+            // "the proof does not verify": after a restart, or after a proposal without an answer.
             Answer::Rejected(rejection) => Err(SealError::Rejected(rejection)),
         }
     }
