@@ -75,8 +75,10 @@ impl ApiStage {
         let period = from..self.now();
         let wall_period = wall_from..self.wall_time();
         self.observed.begin(from, format!("{} applies", self.changes));
-        let failed: usize = self.users.calls().failures(&period).values().sum();
-        self.observed.end_with(period.end, &format!("{failed} calls fail in this time"));
+        let failures = self.users.calls().failures(&period);
+        let failed: usize = failures.values().sum();
+        let result = format!("{failed} calls fail in this time, by reason: {failures:?}");
+        self.observed.end_with(period.end, &result);
 
         // Three witnesses, none of which can miss a short evacuation: the regions record it before
         // they act, it lasts until an operator ends it, and the users would follow it.
