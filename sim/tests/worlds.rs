@@ -134,6 +134,8 @@ mod long {
             "stand-in-evacuated", "1", 10, "/operations/evacuation";
         a_stand_in_without_the_next_copy_serves_only_by_its_operators_choice:
             "copy-not-delivered", "1", 10, "/operations/older copy accepted";
+        a_region_that_is_cut_off_acknowledges_no_logout:
+            "logout-cut-off", "1", 10, "/operations/logout not acknowledged";
         two_regions_serve_after_the_third_was_removed:
             "region-removed", "1", 10, "/operations/region removed";
     }
@@ -184,6 +186,7 @@ mod long {
             ("copy-not-awaited", "I-O1"),
             ("outage-not-reported", "I-O2"),
             ("stand-in-always-ready", "I-O3"),
+            ("logout-answered-early", "I-O4"),
             ("logout-left-to-home", "I-O4"),
             ("return-not-advised", "I-O5"),
             ("loss-confirmed-unseen", "I-O6"),

@@ -128,7 +128,7 @@ fn kind_for(mutant: &str) -> Kind {
         "copy-not-awaited" => Kind::CopyNotDelivered,
         "outage-not-reported" => Kind::StandInEvacuated,
         "return-not-advised" => Kind::ApplyWhileEvacuated,
-        "logout-answered-early" => Kind::Operators,
+        "logout-answered-early" => Kind::LogoutCutOff,
         "logout-left-to-home" => Kind::LogoutInGap,
         "loss-confirmed-unseen" => Kind::OneSidedEvacuation,
         "request-not-withdrawn" => Kind::ForgottenRequest,

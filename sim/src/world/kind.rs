@@ -66,6 +66,8 @@ pub(crate) enum Kind {
     /// An evacuated region removes a client while it does not reach its stand-in, whose operator then accepts
     /// the older copy.
     CopyNotDelivered,
+    /// A user logs out in a region that is cut off. That region is then lost, and evacuated.
+    LogoutCutOff,
     /// Operators remove one of three regions.
     RegionRemoved,
 }
@@ -111,6 +113,7 @@ impl Kind {
             (Self::ForgottenRequest, Incident::ForgottenRequest),
             (Self::StandInEvacuated, Incident::StandInEvacuated),
             (Self::CopyNotDelivered, Incident::CopyNotDelivered),
+            (Self::LogoutCutOff, Incident::LogoutCutOff),
             (Self::RegionRemoved, Incident::RegionRemoved),
         ];
         all.into_iter().find(|(kind, _)| *kind == self).map(|(_, incident)| incident)
@@ -193,6 +196,7 @@ impl Kind {
             | Self::ForgottenRequest
             | Self::StandInEvacuated
             | Self::CopyNotDelivered
+            | Self::LogoutCutOff
             | Self::RegionRemoved => with_operators(3),
         }
     }
@@ -236,6 +240,7 @@ impl Kind {
             | Self::ForgottenRequest
             | Self::StandInEvacuated
             | Self::CopyNotDelivered
+            | Self::LogoutCutOff
             | Self::RegionRemoved => Vec::new(),
         }
     }

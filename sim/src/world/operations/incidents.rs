@@ -10,6 +10,7 @@ use super::{Operators, commands::StandIn, journal::Exit, rules::Change};
 use crate::world::{
     WorldError,
     faults::{CALM, Fault},
+    lock,
     time::elapsed,
 };
 
@@ -31,6 +32,7 @@ pub(in crate::world) enum Incident {
     ForgottenRequest,
     StandInEvacuated,
     CopyNotDelivered,
+    LogoutCutOff,
     RegionRemoved,
 }
 
@@ -90,11 +92,32 @@ impl Operators {
                 sleep(OBSERVED_FOR).await;
                 require(self.evacuate(HOME, STAND_IN, StandIn::WithOlderCopy, None).await?)?;
             }
+            Incident::LogoutCutOff => {
+                require(self.take_leadership(THIRD).await?)?;
+                self.begin_fault(Fault::Isolated { region: HOME });
+                sleep(Duration::from_secs(1)).await;
+                // Only the home region learns of this logout, and it cannot tell the ledger. So the
+                // stand-in will serve the login, which breaks a promise if the answer was 200.
+                if !self.is_logout_acknowledged(HOME).await? {
+                    self.shared.trace.count("logout not acknowledged");
+                }
+                self.begin_fault(Fault::RegionLost { region: HOME });
+                require(self.evacuate(HOME, STAND_IN, StandIn::Preferred, None).await?)?;
+            }
             // The removal is the last stage of a world.
             Incident::RegionRemoved => return Ok(()),
         }
         sleep(OBSERVED_FOR).await;
         Ok(())
+    }
+
+    /// Reports a logout to the user's home region alone, and returns whether that answers 200.
+    async fn is_logout_acknowledged(&self, region: usize) -> Result<bool, WorldError> {
+        // No other user logs out during an incident.
+        let acknowledged = || lock(&self.state.ended_logins).len();
+        let before = acknowledged();
+        self.log_out(region, &[region]).await?;
+        Ok(acknowledged() > before)
     }
 }
 
