@@ -136,6 +136,8 @@ mod long {
             "copy-not-delivered", "1", 10, "/operations/older copy accepted";
         a_region_that_is_cut_off_acknowledges_no_logout:
             "logout-cut-off", "1", 10, "/operations/logout not acknowledged";
+        the_leadership_moves_around_a_broken_link:
+            "broken-link", "1", 10, "/operations/broken link bridged";
         two_regions_serve_after_the_third_was_removed:
             "region-removed", "1", 10, "/operations/region removed";
     }

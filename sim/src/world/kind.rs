@@ -68,6 +68,8 @@ pub(crate) enum Kind {
     CopyNotDelivered,
     /// A user logs out in a region that is cut off. That region is then lost, and evacuated.
     LogoutCutOff,
+    /// The link between the leader's region and another one breaks. The third region reaches both.
+    BrokenLink,
     /// Operators remove one of three regions.
     RegionRemoved,
 }
@@ -114,6 +116,7 @@ impl Kind {
             (Self::StandInEvacuated, Incident::StandInEvacuated),
             (Self::CopyNotDelivered, Incident::CopyNotDelivered),
             (Self::LogoutCutOff, Incident::LogoutCutOff),
+            (Self::BrokenLink, Incident::BrokenLink),
             (Self::RegionRemoved, Incident::RegionRemoved),
         ];
         all.into_iter().find(|(kind, _)| *kind == self).map(|(_, incident)| incident)
@@ -197,6 +200,7 @@ impl Kind {
             | Self::StandInEvacuated
             | Self::CopyNotDelivered
             | Self::LogoutCutOff
+            | Self::BrokenLink
             | Self::RegionRemoved => with_operators(3),
         }
     }
@@ -241,6 +245,7 @@ impl Kind {
             | Self::StandInEvacuated
             | Self::CopyNotDelivered
             | Self::LogoutCutOff
+            | Self::BrokenLink
             | Self::RegionRemoved => Vec::new(),
         }
     }

@@ -6,6 +6,7 @@ pub(super) mod advice;
 pub(super) mod anchored;
 pub(super) mod announced;
 pub(super) mod approved;
+pub(super) mod bridged;
 pub(super) mod effective;
 pub(super) mod elected;
 pub(super) mod evacuated;
@@ -59,7 +60,7 @@ pub(crate) struct Invariant {
 /// one.
 type Check = fn(&TokenObservation<'_>) -> Option<String>;
 
-pub(crate) const ALL: [&Invariant; 38] = [
+pub(crate) const ALL: [&Invariant; 39] = [
     &revoked_at_home::IS,
     &refusal_is_final::IS,
     &revoked_everywhere::IS,
@@ -92,6 +93,7 @@ pub(crate) const ALL: [&Invariant; 38] = [
     &returned::IS,
     &replaced::IS,
     &later_epoch::IS,
+    &bridged::IS,
     &withdrawn::IS,
     &effective::IS,
     &ready::IS,

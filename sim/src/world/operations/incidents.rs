@@ -8,8 +8,10 @@ use tokio::time::{sleep, timeout};
 
 use super::{Operators, commands::StandIn, journal::Exit, rules::Change};
 use crate::world::{
-    WorldError,
+    LOOK_EVERY, WorldError,
     faults::{CALM, Fault},
+    gateway::name,
+    invariants::bridged,
     lock,
     time::elapsed,
 };
@@ -21,6 +23,9 @@ const STAND_IN: usize = 1;
 const THIRD: usize = 2;
 /// The time in which clients try what a step has changed.
 const OBSERVED_FOR: Duration = Duration::from_secs(8);
+/// The time for which a leadership that has moved must stay. It is long enough for a move back, and for a view
+/// to become stale.
+const STAYS_FOR: Duration = Duration::from_secs(30);
 
 /// A sequence of faults and commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +38,7 @@ pub(in crate::world) enum Incident {
     StandInEvacuated,
     CopyNotDelivered,
     LogoutCutOff,
+    BrokenLink,
     RegionRemoved,
 }
 
@@ -104,11 +110,57 @@ impl Operators {
                 self.begin_fault(Fault::RegionLost { region: HOME });
                 require(self.evacuate(HOME, STAND_IN, StandIn::Preferred, None).await?)?;
             }
+            Incident::BrokenLink => {
+                require(self.take_leadership(STAND_IN).await?)?;
+                self.begin_fault(Fault::Severed { a: HOME, b: STAND_IN });
+                sleep(LOOK_EVERY).await;
+                match self.watch_broken_link().await? {
+                    Some(seen) => self.shared.trace.violated(&bridged::IS, elapsed(), seen),
+                    None => self.shared.trace.count("broken link bridged"),
+                }
+            }
             // The removal is the last stage of a world.
             Incident::RegionRemoved => return Ok(()),
         }
         sleep(OBSERVED_FOR).await;
         Ok(())
+    }
+
+    /// Watches the regions after the link between the first two has broken. Returns a violation, if there is
+    /// one.
+    async fn watch_broken_link(&self) -> Result<Option<String>, WorldError> {
+        let broke_at = elapsed();
+        while let Some(lack) = self.lack_since(broke_at) {
+            if elapsed() > broke_at + bridged::MOVED_WITHIN {
+                return Ok(Some(format!("{lack}, although the link broke at {broke_at:?}")));
+            }
+            sleep(LOOK_EVERY).await;
+        }
+        let moved_at = elapsed();
+        while elapsed() < moved_at + STAYS_FOR {
+            sleep(LOOK_EVERY).await;
+            if let Some(lack) = self.lack_since(broke_at) {
+                return Ok(Some(format!("{lack}, after the leadership had moved by {moved_at:?}")));
+            }
+        }
+        for region in [HOME, STAND_IN, THIRD] {
+            if !self.is_logout_acknowledged(region).await? {
+                return Ok(Some(format!("{} does not acknowledge a logout", name(region))));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns what is missing until the third region leads, and every region has a fresh view.
+    fn lack_since(&self, broke_at: Duration) -> Option<String> {
+        let leads = self.shared.running().nodes.get(&THIRD).is_some_and(|node| node.leads());
+        if !leads {
+            return Some(format!("{} does not lead", name(THIRD)));
+        }
+        [HOME, STAND_IN, THIRD]
+            .into_iter()
+            .find(|region| !bridged::is_fresh(self.known_until(*region), broke_at, elapsed()))
+            .map(|region| format!("{} has no fresh view", name(region)))
     }
 
     /// Reports a logout to the user's home region alone, and returns whether that answers 200.
