@@ -34,8 +34,8 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run simulated worlds with faults drawn from a seed. Exits with 0 only if every invariant
-    /// held.
+    /// Run simulated worlds with faults drawn from a seed. Exits with 0 only if every world
+    /// ran to its end, and every invariant held.
     Run(campaign::Run),
     /// Run one world again and show the events around its first violation.
     Replay(campaign::Replay),

@@ -246,6 +246,32 @@ fn same_seed_gives_the_same_history() {
     assert_eq!(first["trace_sha256"], second["trace_sha256"]);
 }
 
+/// A mutant that does not exist ends each world with an error before it begins.
+#[test]
+fn a_campaign_records_a_world_that_fails_and_continues() {
+    let folder = tempfile::tempdir().unwrap();
+    let journal = folder.path().join("campaign.jsonl");
+    let worlds = ["run", "--world", "one-machine", "--mutant", "unknown", "--seeds", "1..2"];
+    let options = ["--jobs", "1", "--output", "json", "--journal", journal.to_str().unwrap()];
+    // The second run finds both failures in the journal, and adds no line.
+    for _ in 0..2 {
+        let output = simulator(&[&worlds[..], &options].concat());
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{errors}");
+        assert!(errors.contains("0 violations, 2 failed worlds"), "{errors}");
+        assert!(errors.contains("exequatur-sim replay --seed 1 "), "{errors}");
+        let summary: Value = serde_json::from_slice(&output.stdout).unwrap();
+        assert_eq!(summary["seeds"], 2, "{summary}");
+        for (place, seed) in [1_u64, 2].into_iter().enumerate() {
+            let failure = &summary["failures"][place];
+            assert_eq!(failure["seed"], seed, "{summary}");
+            assert!(failure["error"].as_str().unwrap().contains("unknown mutant"), "{summary}");
+        }
+        // The first line is the journal's title.
+        assert_eq!(std::fs::read_to_string(&journal).unwrap().lines().count(), 3);
+    }
+}
+
 #[test]
 fn invalid_arguments_are_reported() {
     for (arguments, said) in [

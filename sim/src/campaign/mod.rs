@@ -123,6 +123,7 @@ struct Summary {
     /// Number of faults, by name.
     faults: BTreeMap<String, u64>,
     violations: Vec<ViolationReport>,
+    failures: Vec<FailureReport>,
     /// Seeds of the slowest worlds, with their real duration in seconds.
     slowest: Vec<(u64, f64)>,
     /// SHA-256 of the trace, for a single world.
@@ -137,6 +138,14 @@ struct ViolationReport {
     invariant: String,
     at: f64,
     seen: String,
+}
+
+/// A world that has ended without a result: by an error, a panic or its timeout.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct FailureReport {
+    seed: u64,
+    /// The exit status of its process, and what that wrote to standard error.
+    error: String,
 }
 
 fn seeds(text: &str) -> Result<RangeInclusive<u64>, String> {
@@ -204,8 +213,18 @@ fn side_by_side<T: Sync>(
 /// machine.
 const WORLD_SECONDS_MAX: &str = "300";
 
-/// Runs one world in a separate process.
+/// Runs one world in a separate process. Fails if the world ends without a result.
 fn one(seed: u64, pace: &Pace, changes: &Changes) -> Result<Summary, String> {
+    let summary = attempt(seed, pace, changes)?;
+    if let Some(FailureReport { error, .. }) = summary.failures.first() {
+        return Err(format!("the world of seed {seed} failed with {error}"));
+    }
+    Ok(summary)
+}
+
+/// Runs one world in a separate process. A world that ends without a result is a failure in the
+/// summary. An error means that the process could not be started, which says nothing about the seed.
+fn attempt(seed: u64, pace: &Pace, changes: &Changes) -> Result<Summary, String> {
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
     let started = Instant::now();
     // A broken node may prevent its world from ending.
@@ -216,10 +235,11 @@ fn one(seed: u64, pace: &Pace, changes: &Changes) -> Result<Summary, String> {
     let output = command.stderr(Stdio::piped()).output().map_err(|error| error.to_string())?;
     let line = String::from_utf8_lossy(&output.stdout);
     let summary: Result<Summary, _> = serde_json::from_str(line.lines().last().unwrap_or_default());
-    let mut summary = summary.map_err(|_| {
+    let mut summary = summary.unwrap_or_else(|_| {
         let said = String::from_utf8_lossy(&output.stderr);
-        format!("the world of seed {seed} failed with {}:\n{said}", output.status)
-    })?;
+        let error = format!("{}:\n{}", output.status, said.trim_end());
+        Summary { seeds: 1, failures: vec![FailureReport { seed, error }], ..Summary::default() }
+    });
     summary.slowest = vec![(seed, (started.elapsed().as_secs_f64() * 100.0).round() / 100.0)];
     Ok(summary)
 }
@@ -249,6 +269,7 @@ impl Summary {
             }
         }
         self.violations.extend(other.violations);
+        self.failures.extend(other.failures);
         self.slowest.extend(other.slowest);
         self.slowest.sort_unstable_by(|a, b| b.1.total_cmp(&a.1));
         self.slowest.truncate(SLOWEST);
@@ -265,6 +286,14 @@ impl Summary {
         for ViolationReport { seed, invariant, at, seen } in &self.violations {
             println!("seed {seed}, {at:.3} s: {invariant}: {seen}");
         }
+        for FailureReport { seed, error } in &self.failures {
+            println!("seed {seed} failed with {error}");
+        }
+    }
+
+    /// Returns the numbers of violations and of failures, as text.
+    fn findings(&self) -> String {
+        format!("{} violations, {} failed worlds", self.violations.len(), self.failures.len())
     }
 }
 
@@ -283,12 +312,14 @@ impl Run {
         } else {
             summary.print();
         }
-        let Some(found) = summary.violations.first() else { return Ok(()) };
-        let mut again = vec![format!("--seed {} --seconds {}", found.seed, self.pace.seconds)];
+        let violated = summary.violations.first().map(|violation| violation.seed);
+        let failed = summary.failures.first().map(|failure| failure.seed);
+        let Some(seed) = violated.or(failed) else { return Ok(()) };
+        let mut again = vec![format!("--seed {seed} --seconds {}", self.pace.seconds)];
         again.extend(self.changes.options());
         Err(format!(
-            "{} violations ({}); to see the first: exequatur-sim replay {}",
-            summary.violations.len(),
+            "{} ({}); to see the first: exequatur-sim replay {}",
+            summary.findings(),
             origin(),
             again.join(" ")
         ))
@@ -315,6 +346,7 @@ impl Run {
             operations: named(outcome.operations),
             faults: named(outcome.faults),
             violations: outcome.violations.into_iter().map(found).collect(),
+            failures: Vec::new(),
             slowest: Vec::new(),
             trace_sha256: Some(outcome.digest),
         })
@@ -335,7 +367,7 @@ impl Run {
         let (started, before) = (Instant::now(), summary.simulated_seconds);
         let summary = Mutex::new(summary);
         side_by_side(self.pace.jobs, &seeds, |seed| {
-            let one = one(*seed, &self.pace, &self.changes)?;
+            let one = attempt(*seed, &self.pace, &self.changes)?;
             if let Some(journal) = &journal {
                 journal.note(*seed, &one)?;
             }
@@ -355,7 +387,7 @@ fn progress(all: &Summary, total: u64) {
     let done = usize::try_from(all.seeds * BAR / total.max(1)).unwrap_or_default();
     let open = usize::try_from(BAR).unwrap_or_default().saturating_sub(done);
     let (bar, rest) = ("#".repeat(done), ".".repeat(open));
-    eprint!("\r[{bar}{rest}] {} of {total} worlds, {} violations", all.seeds, all.violations.len());
+    eprint!("\r[{bar}{rest}] {} of {total} worlds, {}", all.seeds, all.findings());
 }
 
 impl Meta {
