@@ -64,9 +64,9 @@ keep-release: ## keeps a region of this release, which later programs must open;
 fuzz: ## every fuzz target for one minute (needs a nightly toolchain)
 	.ci/fuzz.sh
 
-sim-campaign: ## simulated worlds under faults, SEEDS=1..10000; it continues where it was interrupted
-	cargo build -p exequatur-sim
-	target/debug/exequatur-sim run --seeds $(or $(SEEDS),1..10000) --seconds 120 --journal target/sim/campaign.jsonl $(ARGS)
+sim-campaign: ## simulated worlds under faults, SEEDS=1..10000 WORLD=faults DURATION=120; it continues where it was interrupted
+	cargo build --profile sim -p exequatur-sim
+	target/sim/exequatur-sim run --world $(or $(WORLD),faults) --seeds $(or $(SEEDS),1..10000) --seconds $(or $(DURATION),120) --journal target/sim/campaign-$(or $(WORLD),faults).jsonl $(ARGS)
 
 sim-mutants: ## injects known defects into nodes, and checks that a world detects each
 	cargo build -p exequatur-sim
