@@ -72,7 +72,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.home }} issues no tokens, and {{ $labels.stand_in }} is ready to stand in"
+          summary: "{{ $labels.home }} issues no tokens, and {{ $labels.stand_in }} would serve some or all of its users"
           description: >-
             One operator of {{ $labels.stand_in }}, or of another region in service, runs:
             exequatur region evacuate {{ $labels.home }}

@@ -33,7 +33,9 @@ pub enum StandInFault {
     OutdatedCopy,
     /// The stand-in issues no tokens.
     CannotIssue,
-    /// Some users or clients would get no token, for example because a provider's keys are missing.
+    /// The stand-in can use none of the home region's providers, so no user would get a token.
+    NoProvider,
+    /// Some users or clients would get no token, for example because one provider's keys are missing.
     SomeClientsFail,
     /// Too few of the voters in other regions run now.
     VotersDown,
@@ -55,6 +57,7 @@ impl StandInFault {
             Self::NoCopy => "no_copy",
             Self::OutdatedCopy => "outdated_copy",
             Self::CannotIssue => "cannot_issue",
+            Self::NoProvider => "no_provider",
             Self::SomeClientsFail => "some_clients_fail",
             Self::VotersDown => "voters_down",
             Self::NoSecondRegion => "no_second_region",
@@ -81,6 +84,7 @@ impl StandInFault {
                 format!("the copy that {stand_in} has of the rules of {home} is out of date")
             }
             Self::CannotIssue => format!("{stand_in} issues no tokens"),
+            Self::NoProvider => format!("{stand_in} can use no provider of {home}"),
             Self::SomeClientsFail => format!("some clients would get no token in {stand_in}"),
             Self::VotersDown => format!("too few voters outside {home} run"),
             Self::NoSecondRegion => {
@@ -104,7 +108,7 @@ impl StandInFault {
                 "the next copy needs a node of {home} that reaches {stand_in}, and the approval of any \
                  new terms"
             ),
-            Self::CannotIssue | Self::SomeClientsFail | Self::Unknown => {
+            Self::CannotIssue | Self::NoProvider | Self::SomeClientsFail | Self::Unknown => {
                 format!("`exequatur status` in {stand_in} names the cause")
             }
             Self::VotersDown => "start the other voters, or repair their network".to_owned(),
@@ -119,6 +123,15 @@ impl StandInFault {
     pub fn explain(self, home: &str, stand_in: &str) -> String {
         format!("{}: {}", self.reason(home, stand_in), self.remedy(home, stand_in))
     }
+}
+
+/// Returns whether an evacuation to a stand-in with these faults helps the users of a lost region.
+///
+/// That is less than being ready. The region itself serves no user, so those whom the stand-in cannot
+/// serve lose nothing while the loss lasts, and all others get tokens again.
+#[must_use]
+pub fn would_help(faults: &BTreeSet<StandInFault>) -> bool {
+    faults.iter().all(|fault| *fault == StandInFault::SomeClientsFail)
 }
 
 /// What a node that has answered can do.

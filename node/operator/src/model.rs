@@ -22,7 +22,7 @@ use exequatur_policy::{
     machine::{Absence, FigureGap, MachineName, MachineNames},
     revision::{Fingerprint, RevisionContent, RevisionHeader},
     rollout::StopLimits,
-    stand_in::{Abilities, StandInFault, StandInMachine},
+    stand_in::{Abilities, StandInFault, StandInMachine, would_help},
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -740,7 +740,7 @@ impl Overview {
 
     /// Returns the time in seconds after which a lost region is evacuated without an operator. It is
     /// `None` unless the region has turned that on, a stand-in that answers has approved it, and two
-    /// other regions are in service. The stand-in must also be [ready](Self::is_ready_to_stand_in).
+    /// other regions are in service. A stand-in must also be [of help](Self::helpful_stand_in).
     #[must_use]
     pub fn automatic_failover(&self, home: &str) -> Option<u64> {
         let region = self.region(home)?;
@@ -752,14 +752,25 @@ impl Overview {
         Some(region.failover_after_seconds?.max((*approved.min()?).into()))
     }
 
-    /// Returns the stand-in for a region's users: the one that serves them, or else the first that is
-    /// ready, or else the first. The choice does not depend on the region that is asked, because two
-    /// regions must request the same.
+    /// Returns the first stand-in of a region that is ready, or else the first that would serve some of
+    /// its users.
+    #[must_use]
+    pub fn helpful_stand_in(&self, home: &str) -> Option<&String> {
+        let stand_ins = &self.region(home)?.stand_ins;
+        let ready = stand_ins.iter().find(|other| self.stand_in_faults(other, home).is_empty());
+        ready.or_else(|| {
+            stand_ins.iter().find(|other| would_help(&self.stand_in_faults(other, home)))
+        })
+    }
+
+    /// Returns the stand-in for a region's users: the one that serves them, or else the one that
+    /// [would help](Self::helpful_stand_in), or else the first. The choice does not depend on the region
+    /// that is asked, because two regions must request the same.
     #[must_use]
     pub fn preferred_stand_in(&self, home: &str) -> Option<RegionId> {
         let RegionOverview { served_by, stand_ins, .. } = self.region(home)?;
-        let ready = stand_ins.iter().find(|it| self.is_ready_to_stand_in(it, home) == Some(true));
-        RegionId::new(served_by.as_ref().or(ready).or(stand_ins.first())?).ok()
+        let helpful = self.helpful_stand_in(home);
+        RegionId::new(served_by.as_ref().or(helpful).or(stand_ins.first())?).ok()
     }
 }
 

@@ -15,7 +15,7 @@ tests:
         exp_alerts:
           - exp_labels: { home: eu-central, stand_in: us-east, severity: critical }
             exp_annotations:
-              summary: eu-central issues no tokens, and us-east is ready to stand in
+              summary: eu-central issues no tokens, and us-east would serve some or all of its users
               description: "One operator of us-east, or of another region in service, runs: exequatur region evacuate eu-central"
               runbook: operations.md#when-a-region-is-lost
 

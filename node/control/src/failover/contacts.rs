@@ -17,7 +17,7 @@ use exequatur_platform::{
     clock::{Clock, next_tick, within},
     sync::lock,
 };
-use exequatur_policy::stand_in::{Quorum, StandInFacts, StandInFault, Survivors};
+use exequatur_policy::stand_in::{Quorum, StandInFacts, StandInFault, Survivors, would_help};
 use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use tokio::time::{sleep, sleep_until};
 
@@ -142,8 +142,9 @@ impl Failover {
         StandInFacts::gather((home, stand_in), ledger, survivors, machines).faults()
     }
 
-    /// Returns the stand-ins of lost regions that are ready, each with the `after` that it has approved.
-    pub(super) fn ready_stand_ins(
+    /// Returns the stand-ins that may take over from lost regions, each with the `after` that it has
+    /// approved. One that serves only some users counts if its home region has none that is ready.
+    pub(super) fn helpful_stand_ins(
         &self,
         ledger: &Ledger,
         found: &Found,
@@ -151,15 +152,22 @@ impl Failover {
         let regions = ledger.regions().map(|(region, _)| region);
         let lost = regions.filter(|region| found.contacts.loss(*region).is_some());
         let pairs = lost.flat_map(|home| ledger.stand_ins(home).map(move |other| (home, other)));
-        let ready = pairs.filter_map(|(home, stand_in)| {
+        let helpful = pairs.filter_map(|(home, stand_in)| {
             let summaries = found.summaries.get(&stand_in)?;
             let name = self.node.region_name(home);
             let approved = summaries.iter().filter_map(|summary| summary.failover_after.get(&name));
             let after = Ttl::from_seconds(*approved.max()?);
-            let is_ready = self.stand_in_faults(ledger, (home, stand_in), summaries).is_empty();
-            is_ready.then_some(((home, stand_in), after))
+            let faults = self.stand_in_faults(ledger, (home, stand_in), summaries);
+            would_help(&faults).then_some(((home, stand_in), after, faults.is_empty()))
         });
-        ready.collect()
+        let helpful: Vec<_> = helpful.collect();
+        let ready = helpful.iter().filter(|(_, _, is_ready)| *is_ready);
+        let fully_served: BTreeSet<_> = ready.map(|((home, _), _, _)| *home).collect();
+        helpful
+            .into_iter()
+            .filter(|((home, _), _, is_ready)| *is_ready || !fully_served.contains(home))
+            .map(|(pair, after, _)| (pair, after))
+            .collect()
     }
 
     /// Returns the regions that a machine of this region hears. This one is among the machines.

@@ -143,7 +143,7 @@ impl Failover {
                 boottime: self.contacts.boottime(),
                 contacts: &found.contacts,
                 heard_by_others: self.heard_in_region(found),
-                ready_stand_ins: self.ready_stand_ins(&ledger, found),
+                ready_stand_ins: self.helpful_stand_ins(&ledger, found),
                 commands,
                 can_issue,
             })

@@ -12,6 +12,7 @@ use exequatur_ledger::{
     AnnounceConfig, Bearer, ConfigScope, FailoverRules, Outage, Outcome, PolicyVersion,
 };
 use exequatur_platform::seams::Seams;
+use exequatur_policy::stand_in::StandInFault;
 use exequatur_store::StoreError;
 use serde_json::Value;
 use tokio::task::JoinSet;
@@ -31,7 +32,8 @@ struct Federation {
     reaches_home: [AtomicBool; 3],
     /// The number of each node's questions to the home region.
     questions: [AtomicUsize; 3],
-    is_stand_in_ready: AtomicBool,
+    /// The fault that the stand-in reports.
+    stand_in_fault: Mutex<Option<StandInFault>>,
 }
 
 /// The double of a region's node.
@@ -83,9 +85,9 @@ impl FailoverNode for Node {
             let summary = NodeSummary { outage: *lock(&federation.outage), ..Default::default() };
             federation.reaches_home[self.1].load(Ordering::SeqCst).then_some(summary)
         } else {
-            let is_ready = federation.is_stand_in_ready.load(Ordering::SeqCst);
+            let fault = *lock(&federation.stand_in_fault);
             Some(NodeSummary {
-                stands_in_for: [(home.name.to_string(), is_ready)].into(),
+                stand_in_faults: [(home.name.to_string(), fault.into_iter().collect())].into(),
                 failover_after: [(home.name.to_string(), 1)].into(),
                 ..NodeSummary::default()
             })
@@ -123,7 +125,7 @@ impl Bench {
             outage: Mutex::default(),
             reaches_home: [true; 3].map(AtomicBool::new),
             questions: Default::default(),
-            is_stand_in_ready: AtomicBool::new(true),
+            stand_in_fault: Mutex::default(),
         });
         let mut tasks = JoinSet::new();
         let nodes = [HOME, STAND_IN, THIRD].map(|place| {
@@ -179,12 +181,12 @@ impl Bench {
 #[tokio::test]
 async fn a_region_without_its_database_is_evacuated_and_returns_only_when_it_can_issue() {
     let bench = Bench::start().await;
-    bench.federation.is_stand_in_ready.store(false, Ordering::SeqCst);
+    *lock(&bench.federation.stand_in_fault) = Some(StandInFault::Unknown);
     *lock(&bench.federation.outage) = Some(Outage::Database);
     bench.pass_rounds().await;
     assert!(bench.home_serves() && bench.requests() == 0, "the stand-in is not ready");
 
-    bench.federation.is_stand_in_ready.store(true, Ordering::SeqCst);
+    *lock(&bench.federation.stand_in_fault) = None;
     until("the evacuation", || !bench.home_serves()).await;
     for at in [STAND_IN, THIRD] {
         let step = bench.steps(at).await.remove(0);
@@ -247,4 +249,19 @@ async fn an_operators_request_ends_when_its_command_goes_or_the_region_is_return
     evacuate(THIRD).await.unwrap_err();
     evacuate(STAND_IN).await.unwrap();
     assert!(!bench.home_serves());
+}
+
+#[tokio::test]
+async fn a_stand_in_takes_over_for_some_users_but_not_for_none() {
+    let bench = Bench::start().await;
+    *lock(&bench.federation.stand_in_fault) = Some(StandInFault::NoProvider);
+    *lock(&bench.federation.outage) = Some(Outage::Database);
+    bench.pass_rounds().await;
+    assert!(bench.home_serves() && bench.requests() == 0, "no user would be served");
+
+    *lock(&bench.federation.stand_in_fault) = Some(StandInFault::SomeClientsFail);
+    until("the evacuation", || !bench.home_serves()).await;
+    let progress = bench.nodes[THIRD].progress(&bench.federation.regions[HOME].name).await;
+    let unserved = progress.unwrap().unserved.unwrap();
+    assert!(unserved.starts_with("some clients would get no token"), "{unserved}");
 }

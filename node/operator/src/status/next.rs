@@ -116,20 +116,12 @@ impl Advisor<'_> {
         if let Some(stand_in) = due_evacuation(home, self.overview) {
             return Some(self.evacuate(home, stand_in));
         }
-        if let Outlook::WouldBeServed { by, .. } = Outlook::of(home, self.overview) {
+        if let Some(by) = self.overview.helpful_stand_in(name) {
             let left = automatic_evacuation_in(home, self.overview)?;
             return Some(wait(format!("in {left} s: {by} takes over from {name} by itself")));
         }
         if home.is_silent_by_drill() && ends_drill_by_itself(home) {
             return Some(wait(format!("when the drill of {name} has ended")));
-        }
-        // Without a stand-in that is ready, the command chooses the first one.
-        let serves_some = |other: &&String| {
-            self.overview.stand_in_faults(other, name).iter().eq(&[StandInFault::SomeClientsFail])
-        };
-        if let Some(other) = home.stand_ins.first().filter(serves_some) {
-            let step = self.evacuate(home, other.clone());
-            return Some(step.noting(format!("although {other} cannot serve all clients")));
         }
         self.older_copy(home).or_else(|| {
             home.silent_seconds?;
@@ -149,6 +141,11 @@ impl Advisor<'_> {
             let own = here.nodes.get(&self.own).and_then(Option::as_ref);
             here.serves && own.is_some_and(|own| own.abilities().issues)
         });
+        let limit = if self.overview.stand_in_faults(&stand_in, name).is_empty() {
+            String::new()
+        } else {
+            format!("; {stand_in} cannot serve all clients")
+        };
         let is_home = self.status.region == *name;
         let place = match (is_home, can_sign, can_ask) {
             (true, true, _) | (false, _, true) => Place::Here,
@@ -159,7 +156,8 @@ impl Advisor<'_> {
         } else {
             format!("one operator of any region in service but {name} is enough")
         };
-        NextStep::new(Action::Evacuate { region: name.clone() }, place).noting(who)
+        NextStep::new(Action::Evacuate { region: name.clone() }, place)
+            .noting(format!("{who}{limit}"))
     }
 
     /// The home region cannot send the next copy, and nothing else keeps the stand-in from serving.
@@ -355,6 +353,7 @@ impl Advisor<'_> {
                 }
                 StandInFault::NoQuorum
                 | StandInFault::CannotIssue
+                | StandInFault::NoProvider
                 | StandInFault::SomeClientsFail
                 | StandInFault::VotersDown
                 | StandInFault::NoSecondRegion

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use exequatur_policy::stand_in::StandInFault;
+use exequatur_policy::stand_in::{StandInFault, would_help};
 use serde::Serialize;
 
 use super::text::{format_duration, printable};
@@ -117,19 +117,18 @@ impl Outlook {
                 let reasons = faults.iter().filter_map(|(other, found)| {
                     Some(explain(*found.first()?, name, other, overview))
                 });
-                let is_partial = |found: &BTreeSet<StandInFault>| {
-                    found.iter().all(|fault| *fault == StandInFault::SomeClientsFail)
-                };
-                let served = match (faults.values().any(is_partial), self) {
-                    (false, _) => "NONE of its users are served",
-                    // A stand-in that is not ready takes over no region by itself.
-                    (true, Self::WouldNotBeServed { .. }) => {
-                        "NOT ALL of its users are served, and none before an operator evacuates it"
-                    }
-                    (true, _) => "NOT ALL of its users are served",
-                };
                 let reasons = Vec::from_iter(reasons).join("; ");
-                format!("{served}, because {reasons}")
+                if !faults.values().any(would_help) {
+                    return format!("NONE of its users are served, because {reasons}");
+                }
+                let when = match overview.automatic_failover(name) {
+                    _ if !home.serves => String::new(),
+                    Some(after) => {
+                        format!(" (some are, automatically after {})", format_duration(after))
+                    }
+                    None => format!(" (some are, after `exequatur region evacuate {name}`)"),
+                };
+                format!("NOT ALL of its users are served{when}, because {reasons}")
             }
         }
     }
@@ -150,14 +149,16 @@ pub(super) fn explain(
 }
 
 /// Returns the stand-in to which an operator should evacuate a region now: the region is lost and in
-/// service, the stand-in is ready, and the nodes are not about to do it by themselves.
+/// service, the stand-in would serve some or all of its users, and the nodes are not about to do it by
+/// themselves.
 #[must_use]
 pub fn due_evacuation(home: &RegionOverview, overview: &Overview) -> Option<String> {
-    let Outlook::WouldBeServed { by, .. } = Outlook::of(home, overview) else { return None };
-    let is_due = home.lost_seconds().is_some()
+    let by = overview.helpful_stand_in(&home.region)?;
+    let is_due = home.serves
+        && home.lost_seconds().is_some()
         && heard_by(home, overview).is_none()
         && automatic_evacuation_in(home, overview).is_none();
-    is_due.then_some(by)
+    is_due.then(|| by.clone())
 }
 
 /// The time after `region.failover.after` in which the nodes elect a leader, ask and confirm. An

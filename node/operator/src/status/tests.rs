@@ -18,6 +18,7 @@ use exequatur_policy::{
 use super::{
     Action, Condition, NextStep, Observation, Outlook, Place, Verdict,
     condition::tests::{healthy_status, voter},
+    due_evacuation,
     text::{describe_region, warnings},
 };
 use crate::model::{
@@ -460,13 +461,24 @@ const CASES: &[Case] = &[
         steps: &[("us-1", "status  (after you have started the nodes of eu)")],
     },
     Case {
-        name: "a stand-in for some clients does not take over by itself",
+        name: "a stand-in for some clients takes over by itself",
         change: |scene| {
             scene.lose(LossCause::Database);
             scene.automate(90);
             scene.stand_in_has(&[StandInFault::SomeClientsFail]);
         },
-        steps: &[("ap-1", "region evacuate eu  (although us cannot serve all clients)")],
+        steps: &[("ap-1", "status  (again, in 30 s: us takes over from eu by itself)")],
+    },
+    Case {
+        name: "a stand-in for some clients waits for an operator",
+        change: |scene| {
+            scene.lose(LossCause::Database);
+            scene.stand_in_has(&[StandInFault::SomeClientsFail]);
+        },
+        steps: &[(
+            "ap-1",
+            "region evacuate eu  (one operator of any region in service is enough; us cannot serve all",
+        )],
     },
     Case {
         name: "a machine is silent",
@@ -594,6 +606,43 @@ fn a_stand_in_degrades_all_regions_only_if_it_should_serve() {
         }
         scene.stand_in_has(&[]);
         assert_eq!(scene.verdict().degraded, []);
+    }
+}
+
+#[test]
+fn an_evacuation_is_due_if_it_helps_some_users_and_the_stand_in_is_still_not_ready() {
+    let mut scene = Scene::seen_by("ap-1", |scene| scene.lose(LossCause::Silent));
+    for (fault, due, line) in [
+        (
+            StandInFault::SomeClientsFail,
+            Some("us"),
+            "NOT ALL of its users are served (some are, after `exequatur region evacuate eu`)",
+        ),
+        (StandInFault::NoProvider, None, "NONE of its users are served, because us can use no"),
+    ] {
+        scene.stand_in_has(&[fault]);
+        let overview = &scene.overview;
+        let (home, outlook) = Outlook::of_all(overview).next().unwrap();
+        assert_eq!(due_evacuation(home, overview).as_deref(), due);
+        assert_eq!(overview.is_ready_to_stand_in("us", "eu"), Some(false));
+        let said = outlook.describe(home, overview);
+        assert!(said.contains(line), "{said}");
+    }
+}
+
+#[test]
+fn a_stand_in_for_some_users_is_preferred_only_to_one_for_none() {
+    let mut scene = Scene::seen_by("us-1", |scene| {
+        scene.region("eu").stand_ins.push("ap".to_owned());
+    });
+    for (of_us, of_ap, expected) in [
+        (StandInFault::SomeClientsFail, None, "ap"),
+        (StandInFault::NoProvider, Some(StandInFault::SomeClientsFail), "ap"),
+        (StandInFault::SomeClientsFail, Some(StandInFault::NoCopy), "us"),
+    ] {
+        scene.stand_in_has(&[of_us]);
+        scene.region("eu").stand_in_faults.insert("ap".to_owned(), of_ap.into_iter().collect());
+        assert_eq!(scene.overview.preferred_stand_in("eu").unwrap().as_str(), expected);
     }
 }
 

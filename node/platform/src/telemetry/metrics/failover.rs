@@ -53,7 +53,7 @@ impl FailoverMeters {
                 r,
                 (
                     "evacuation_needed",
-                    "1 if a region cannot issue, and its ready stand-in waits for an operator",
+                    "1 if a region cannot issue, and a stand-in that would help waits for an operator",
                 ),
                 pair,
             ),

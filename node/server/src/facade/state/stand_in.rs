@@ -57,6 +57,19 @@ fn faults(policy: &RegionPolicy, unusable: &BTreeSet<String>) -> Vec<String> {
     providers.chain(clients).collect()
 }
 
+/// Returns whether this region can verify the tokens of at least one provider. `unusable` are those for
+/// which it has no keys.
+fn has_usable_provider(
+    policy: &RegionPolicy,
+    unusable: &BTreeSet<String>,
+    can_introspect: bool,
+) -> bool {
+    policy.upstreams.iter().any(|(iss, upstream)| {
+        let has_keys = !unusable.contains(iss) && !unusable.contains(&upstream.issuer);
+        has_keys && (can_introspect || !upstream.introspected)
+    })
+}
+
 /// Returns what a refused request wanted, if the region's stand-in cannot do it either. `assertion`
 /// is the parameter of that name.
 fn interruption(asked: &RequestedGrant<'_>, assertion: Option<&str>) -> Option<Interruption> {
@@ -261,13 +274,39 @@ impl Facade {
         refusal.or_else(|| self.issuance_gate.refusal(KeyPurpose::AccessToken))
     }
 
+    /// Returns the providers and the addresses of clients' keys for which this node has no keys.
+    fn unusable_key_sets(&self) -> BTreeSet<String> {
+        let status = self.keys.status().into_iter().chain(self.client_keys.status());
+        status.filter(|status| !status.usable).map(|status| status.issuer).collect()
+    }
+
+    fn introspection_fault(&self) -> Option<String> {
+        self.introspector.as_ref().and_then(|introspector| introspector.fault())
+    }
+
     /// Returns why some users or clients of the other region would get no token here.
     fn client_faults(&self) -> Vec<String> {
-        let status = self.keys.status().into_iter().chain(self.client_keys.status());
-        let unusable = status.filter(|status| !status.usable).map(|status| status.issuer).collect();
-        let mut found = [self.faults.clone(), faults(&self.policy, &unusable)].concat();
-        found.extend(self.introspector.as_ref().and_then(|introspector| introspector.fault()));
+        let of_keys = faults(&self.policy, &self.unusable_key_sets());
+        let mut found = [self.faults.clone(), of_keys].concat();
+        found.extend(self.introspection_fault());
         found
+    }
+
+    /// Returns whether the [faults of clients](Self::client_faults) concern all users or only some.
+    fn extent_of_client_faults(&self) -> Option<StandInFault> {
+        if self.client_faults().is_empty() {
+            return None;
+        }
+        // A provider that is not served here is missing from the policy, and leaves a fault.
+        let needs_provider = !self.policy.upstreams.is_empty() || !self.faults.is_empty();
+        let can_introspect = self.introspection_fault().is_none();
+        let has_provider =
+            has_usable_provider(&self.policy, &self.unusable_key_sets(), can_introspect);
+        Some(if needs_provider && !has_provider {
+            StandInFault::NoProvider
+        } else {
+            StandInFault::SomeClientsFail
+        })
     }
 
     /// Returns why this machine would not serve the users of the other region if that were lost now, or
@@ -280,7 +319,7 @@ impl Facade {
         let found = [
             is_outdated.then_some(StandInFault::OutdatedCopy),
             self.blocked().map(|_| StandInFault::CannotIssue),
-            (!self.client_faults().is_empty()).then_some(StandInFault::SomeClientsFail),
+            self.extent_of_client_faults(),
         ];
         let machine =
             StandInMachine { issues: own.issues, faults: found.into_iter().flatten().collect() };
@@ -295,7 +334,7 @@ impl Facade {
     pub(crate) fn stand_in_faults(&self) -> Vec<String> {
         let home = self.policy.region.as_str();
         let describe = |fault| match (fault, self.blocked()) {
-            (StandInFault::SomeClientsFail, _) => self.client_faults(),
+            (StandInFault::NoProvider | StandInFault::SomeClientsFail, _) => self.client_faults(),
             (StandInFault::OutdatedCopy, _) => vec![format!(
                 "the copy of its files is out of date: {}",
                 fault.remedy(home, "the stand-in")
@@ -337,7 +376,10 @@ impl Facade {
     /// Returns whether this region can serve the users of the other one.
     pub(crate) fn stand_in_status(&self) -> StandInStatus {
         let faults = self.stand_in_readiness();
-        let serves_some = faults.iter().all(|fault| *fault == StandInFault::SomeClientsFail);
+        // Clients get tokens of their own without any provider.
+        let serves_some = faults
+            .iter()
+            .all(|fault| matches!(fault, StandInFault::NoProvider | StandInFault::SomeClientsFail));
         match self.issuance_gate.check_must_serve() {
             Ok(()) if serves_some => StandInStatus::Serving,
             Err(NoStandIn::Outdated) => StandInStatus::Outdated,
@@ -391,6 +433,21 @@ mod tests {
             ..ServedClient::default()
         };
         assert_eq!(served.figures(Duration::from_secs(6)), [expected]);
+    }
+
+    #[test]
+    fn one_usable_provider_is_enough_to_serve_some_users() {
+        let mut policy = RegionFiles::example("us-east").policy();
+        let unusable: BTreeSet<String> = policy.upstreams.keys().cloned().collect();
+        assert!(!has_usable_provider(&policy, &unusable, true));
+
+        let issuer = "https://login.example.org";
+        let mut other = policy.upstreams.values().next().unwrap().clone();
+        issuer.clone_into(&mut other.issuer);
+        other.introspected = true;
+        policy.upstreams.insert(issuer.to_owned(), other);
+        assert!(has_usable_provider(&policy, &unusable, true));
+        assert!(!has_usable_provider(&policy, &unusable, false));
     }
 
     #[test]
