@@ -176,7 +176,7 @@ impl Failover {
         }
         let is_served = *state == RegionState::Active || change.stand_in.is_some();
         if is_served && region != own && ledger.drill(region).is_some() {
-            return Err(ControlError::InDrill(name.clone()).into());
+            return Err(self.in_drill(name, region));
         }
         // Before the evacuation, the ledger would answer that the region is in service already.
         if *state == RegionState::Active && ledger.is_in_silent_drill(region, self.clock.now()) {
@@ -204,6 +204,23 @@ impl Failover {
             "`{name}` {why}, so no other region could serve its users or agree to its return. To issue \
              no tokens here, stop the nodes"
         )))
+    }
+
+    /// Returns the refusal of a change of another region that is in a drill. A lost region can run no
+    /// command, so the advice for it names only what the other regions can do.
+    fn in_drill(&self, name: &RegionId, region: RegionNumber) -> AdminError {
+        let Some(loss) = self.contacts.loss(region) else {
+            return ControlError::InDrill(name.clone()).into();
+        };
+        AdminError::refused(format_args!(
+            "`{name}` {} for {} s, but a drill has already handed its users to its stand-in: \
+             `exequatur status` shows whether they are served, and the next step. To keep `{name}` from \
+             returning by itself, run `exequatur region evacuate {name} --no-stand-in --wait 10m` in two \
+             other regions, or in the only other one. Its users then get no tokens until you evacuate it \
+             again with a stand-in",
+            loss.cause.describe(),
+            loss.length.as_secs()
+        ))
     }
 
     /// Takes this node's own region out of service, which needs no other region.

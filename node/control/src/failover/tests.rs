@@ -162,8 +162,17 @@ impl Bench {
 
     /// Sends an operator's request about the home region, which waits for an hour.
     async fn request(&self, at: usize, state: RegionState) -> Result<(), AdminError> {
+        self.request_with(at, state, state == RegionState::Evacuated).await
+    }
+
+    async fn request_with(
+        &self,
+        at: usize,
+        state: RegionState,
+        has_stand_in: bool,
+    ) -> Result<(), AdminError> {
         let [home, other, _] = &self.federation.regions;
-        let stand_in = (state == RegionState::Evacuated).then(|| other.name.clone());
+        let stand_in = has_stand_in.then(|| other.name.clone());
         let change = RegionChange { region: home.name.clone(), state, stand_in };
         let request =
             RegionRequest { change, wait: Some(Ttl::from_seconds(3_600)), is_attended: true };
@@ -264,4 +273,31 @@ async fn a_stand_in_takes_over_for_some_users_but_not_for_none() {
     let progress = bench.nodes[THIRD].progress(&bench.federation.regions[HOME].name).await;
     let unserved = progress.unwrap().unserved.unwrap();
     assert!(unserved.starts_with("some clients would get no token"), "{unserved}");
+}
+
+#[tokio::test]
+async fn the_advice_for_a_region_that_is_lost_in_a_drill_needs_only_the_others() {
+    let bench = Bench::start().await;
+    let [home, other, _] = &bench.federation.regions;
+    let evacuated = RegionState::Evacuated;
+    bench.request_with(HOME, RegionState::Draining, true).await.unwrap();
+    let refusal = bench.request(THIRD, evacuated).await.unwrap_err();
+    assert!(refusal.message.contains("run this command in `eu-central`"), "{refusal}");
+
+    bench.set_link(STAND_IN, false);
+    bench.set_link(THIRD, false);
+    until("the loss", || bench.nodes[THIRD].contacts.loss(home.number).is_some()).await;
+    let refusal = bench.request(THIRD, evacuated).await.unwrap_err();
+    assert_eq!(refusal.cause, Cause::Refused);
+    assert!(!refusal.message.contains("in `eu-central`"), "{refusal}");
+    assert!(refusal.message.contains("evacuate eu-central --no-stand-in --wait"), "{refusal}");
+
+    for has_stand_in in [false, true] {
+        let first = bench.request_with(THIRD, evacuated, has_stand_in).await;
+        assert_eq!(first.unwrap_err().cause, Cause::Pending);
+        bench.request_with(STAND_IN, evacuated, has_stand_in).await.unwrap();
+    }
+    let ledger = home.ledger();
+    assert_eq!(ledger.drill(home.number), None);
+    assert_eq!(ledger.serving_stand_in(home.number), Some(other.number));
 }
