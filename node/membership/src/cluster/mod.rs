@@ -52,6 +52,10 @@ pub use self::{
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// The time after which a node without a ledger suspects that its federation has no quorum.
 const JOINED_WITHIN: Duration = Duration::from_secs(20);
+/// The reason of the health check while no leader is present. One broken link looks the same here as a
+/// lost majority, and a recovery cannot be undone. So only `status`, which asks every voter, advises one.
+const NO_LEADER: &str = "no leader is known: this node reaches too few voters, or not the one that \
+                         leads. `exequatur status` names the next step";
 
 /// The time limit to transfer leadership, which takes three round trips between regions.
 pub const HAND_OVER_MAX: Duration = Duration::from_millis(1_500);
@@ -266,7 +270,7 @@ impl ClusterPart {
             } else if consensus.is_silent_in_drill() {
                 Some("a drill keeps this region silent, so it hears no other one".to_owned())
             } else if consensus.present_leader().is_none() {
-                Some(format!("no leader is known: too few voters can be reached. {RECOVER_ADVICE}"))
+                Some(NO_LEADER.to_owned())
             } else {
                 None
             };

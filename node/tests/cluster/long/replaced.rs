@@ -196,8 +196,24 @@ fn printed_advice_recovers_a_lost_quorum() {
     let mut advice = Vec::new();
     for machine in [lost[0], lost[1], survivor] {
         let (addresses, site) = (lab.addresses(machine), &lab.sites[machine]);
-        advice.push(wait_for("advice in /readyz", || advised_command(&addresses.readiness().body)));
-        advice.push(advised_command(&site.shell("exequatur status").out).unwrap());
+        if machine == survivor {
+            // Its health check cannot tell this from one broken link, where a recovery would be wrong.
+            let body = wait_for("a reason in /readyz", || {
+                let body = addresses.readiness().body;
+                body.contains("no leader is known: ").then_some(body)
+            });
+            assert!(
+                body.contains("`exequatur status`") && !body.contains("node recover"),
+                "{body}"
+            );
+        } else {
+            advice.push(wait_for("advice in /readyz", || {
+                advised_command(&addresses.readiness().body)
+            }));
+        }
+        advice.push(wait_for("advice in the status", || {
+            advised_command(&site.shell("exequatur status").out)
+        }));
         advice.push(advised_command(&site.shell(&remove).refused(2)).unwrap());
     }
     advice.dedup();
