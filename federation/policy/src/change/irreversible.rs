@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 
-use exequatur_core::time::Ttl;
+use exequatur_core::{region::RegionId, time::Ttl};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -120,6 +120,37 @@ impl IrreversibleChange {
         changes.extend(clients(&old.policy, &new.policy, blocked));
         changes.extend(audit(&old.settings.audit, &new.settings.audit));
         changes
+    }
+
+    /// Returns the entry for a change that ends the service of `stand_in`, which serves the users of `home`
+    /// now. The configurations belong to any region.
+    ///
+    /// A rollback does not end that outage: the stand-in needs an approval and a copy again, and the home
+    /// region, which must send the copy, may be lost.
+    #[must_use]
+    pub fn end_of_stand_in(
+        old: &CompiledConfig,
+        new: &CompiledConfig,
+        home: &RegionId,
+        stand_in: &RegionId,
+    ) -> Option<Self> {
+        let key = |config: &CompiledConfig| {
+            let own = &config.policy.region;
+            if own == home && config.policy.stand_ins.contains(stand_in) {
+                Some(format!("region.stand_ins.{stand_in}"))
+            } else if own == stand_in && config.homes.contains_key(home) {
+                Some(format!("stand_in[{:?}]", home.as_str()))
+            } else {
+                None
+            }
+        };
+        let removed = key(old).filter(|_| key(new).is_none())?;
+        let effect = format!(
+            "{stand_in} stands in for {home} now, and this ends that: no region serves the users of \
+             {home} until it is back in service"
+        );
+        let advice = format!("bring {home} back first: `exequatur status` names the next step");
+        Some(Self::new(removed, effect, AffectedData::Named).with_advice(advice))
     }
 
     /// Returns the entry for a configuration that replaces one which cannot be read. Any of the

@@ -284,6 +284,38 @@ async fn terms_that_await_approval_stop_no_stand_in() {
 }
 
 #[tokio::test]
+async fn neither_region_removes_a_stand_in_that_serves_without_consent() {
+    let pair = Box::pin(Pair::new(2)).await;
+    let Source::Files { mut content, path } = pair.eu.files(&service("old")) else { panic!() };
+    content.region = content.region.replace("stand_ins.us-east = 'US'\n", "");
+    let removals = [
+        (&pair.home, Source::Files { content, path }, "region.stand_ins.us-east"),
+        (&pair.stand_in, pair.us.files(""), "stand_in[\"eu-central\"]"),
+    ];
+    for (machine, source, _) in &removals {
+        let plan = machine.plan(source.clone()).await.unwrap();
+        assert!(plan.has_changes && plan.irreversible.is_empty(), "{plan:?}");
+    }
+
+    // The evacuation comes after those plans, so the apply must judge again.
+    pair.evacuate().await;
+    for (machine, source, key) in &removals {
+        let plan = machine.plan(source.clone()).await.unwrap();
+        assert_eq!(plan.irreversible[0].key, *key);
+        let refusal = machine.send(&socket(), ApplyRequest::new(source.clone())).await.unwrap_err();
+        assert_eq!(refusal.cause, Cause::Refused);
+        for words in ["no region serves the users of eu-central", "apply --allow-irreversible"] {
+            assert!(refusal.message.contains(words), "{refusal}");
+        }
+        assert_eq!(machine.serves(), Some(1));
+    }
+    assert_eq!(pair.verdict(&pair.stand_in), Some(Ok(())));
+
+    let request = ApplyRequest { allow_irreversible: true, ..ApplyRequest::new(pair.us.files("")) };
+    assert_eq!(pair.stand_in.send(&socket(), request).await.unwrap().revision, 2);
+}
+
+#[tokio::test]
 async fn a_machine_that_is_behind_or_still_joins_changes_no_agreement() {
     let pair = Box::pin(Pair::new(2)).await;
     let agreements = pair.home.control.agreements();

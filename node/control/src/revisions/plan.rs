@@ -211,7 +211,13 @@ impl Revisions {
                     .map(|(number, _)| *number)
                     .collect(),
             });
-        IrreversibleChange::between(old, new, &blocked.unwrap_or_default())
+        let mut changes = IrreversibleChange::between(old, new, &blocked.unwrap_or_default());
+        changes.extend(ledger.regions().filter_map(|(number, _)| {
+            let (stand_in, _) = new.federation.region(ledger.serving_stand_in(number)?)?;
+            let (home, _) = new.federation.region(number)?;
+            IrreversibleChange::end_of_stand_in(old, new, home, stand_in)
+        }));
+        changes
     }
 
     /// Returns the latest revision and the minimum revision, if `new` withdraws nothing of the former that a
@@ -269,14 +275,11 @@ impl Revisions {
         let reader = &self.parts.ledger;
         let (stand_in, _) =
             new.federation.region(reader.ledger().serving_stand_in(reader.own().region)?)?;
-        Some(if new.policy.stand_ins.contains(stand_in) {
+        // The removal of the stand-in itself is among the changes that need consent.
+        new.policy.stand_ins.contains(stand_in).then(|| {
             format!(
                 "{stand_in} serves this region's users now, and {cause}. It then serves only the new \
                  copy: nothing while it cannot be reached, and nothing that it has yet to approve"
-            )
-        } else {
-            format!(
-                "{stand_in} serves this region's users now, and this withdraws it as a stand-in"
             )
         })
     }
