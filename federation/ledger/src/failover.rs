@@ -63,7 +63,7 @@ pub struct FailoverFacts<'a> {
     pub contacts: &'a Contacts,
     /// The regions that another machine of its region hears.
     pub heard_by_others: BTreeSet<RegionNumber>,
-    /// The pairs of a region and a stand-in that is ready for it, each with the `after` that the
+    /// The pairs of a region and a stand-in that may take over from it, each with the `after` that the
     /// stand-in has approved. One that has approved none is left out.
     pub ready_stand_ins: BTreeMap<(RegionNumber, RegionNumber), Ttl>,
     /// The regions about which an operator's command waits on this node.
@@ -252,7 +252,7 @@ impl Ledger {
         })
     }
 
-    /// Returns the request for the evacuation of a lost region to its first stand-in that is ready.
+    /// Returns the request for the evacuation of a lost region to its first stand-in that may take over.
     fn automatic_request(
         &self,
         facts: &FailoverFacts<'_>,
