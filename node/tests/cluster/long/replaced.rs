@@ -133,7 +133,7 @@ fn voter_regains_its_vote_after_address_reuse() {
     lab.status_when(slow, "its vote", |status| status.voters.contains(&slow_id));
     // The gate stays shut, because no machine has joined in place of the dead one.
     wait_until("voters that survive a further loss", || {
-        lab.sites[slow].exequatur(&["status"]).out.contains("the loss of any one machine: yes")
+        lab.sites[slow].exequatur(&["status"]).out.contains("quorum without any one machine: yes")
     });
     lab.kill(2);
     revoked(&world, slow, "ada");
