@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use exequatur_core::{region::RegionId, time::Ttl};
-use exequatur_ledger::RegionState;
+use exequatur_ledger::{Feature, RegionState};
 use exequatur_operator::{
     AdminClient, AdminError, AdminRequest as _, CallError, Cause, OperatorRequestId,
     model::{CopyOverview, RegionProgress, WaitingRequest},
@@ -136,11 +136,21 @@ pub async fn evacuate_with_older_copy(
 ) -> Result<(Evacuated, CopyOverview), CallError> {
     let Evacuation { region, wait, id, .. } = command;
     // A refusal after the evacuation would leave the region's users without tokens.
+    let status = node.send(&GetStatus::default()).await?;
+    let needed = Feature::MinimumRevision.level();
+    if status.level < needed {
+        let text = format!(
+            "nothing was changed: accepting an older copy needs feature level {needed}, but level {} \
+             is in force. Without --older-copy, the stand-in serves if its copy is current",
+            status.level
+        );
+        return Err(AdminError::refused(text).into());
+    }
     if !node.send(&GetOperator {}).await?.may(AcceptOlderCopy::PERMISSION) {
         let text = "nothing was changed: accepting an older copy needs the role `admin`";
         return Err(AdminError::refused(text).into());
     }
-    let here = node.send(&GetStatus::default()).await?.region;
+    let here = status.region;
     let stand_in = RegionId::new(&here).map_err(AdminError::local)?;
     if stand_in == *region {
         let text = format!(

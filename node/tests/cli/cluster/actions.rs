@@ -162,6 +162,15 @@ fn evacuation_uses_a_stand_in_that_the_node_learns_of_meanwhile() {
 }
 
 #[test]
+fn an_older_copy_at_level_1_is_refused_before_the_evacuation() {
+    let service = Service::local();
+    service.cluster.status.lock().unwrap().level = 1;
+    let said = service.run(&["evacuate", "ap-south", "--older-copy"]);
+    assert!(said.failed(3).contains("needs feature level 2, but level 1"), "{}", said.err);
+    assert!(service.cluster.asked().is_empty());
+}
+
+#[test]
 fn removal_needs_the_id_as_confirmation() {
     let service = Service::local();
     assert!(service.run(&["remove", NODE]).failed(1).contains("--yes-permanently <NODE>"));
