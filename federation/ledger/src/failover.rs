@@ -218,7 +218,8 @@ impl Ledger {
         facts: &FailoverFacts<'_>,
         requests: &[WaitingChange],
     ) -> Option<FailoverStep> {
-        let (own, change) = (facts.own.region, back(facts.own.region));
+        let own = facts.own.region;
+        let change = back(own);
         let row = self.region(own).filter(|row| !row.revoked && self.drill(own).is_none())?;
         // At feature level 1 the agreement to the end of a drill looks like a request. It must not bring
         // back a region whose operator has ended the drill by an evacuation without a stand-in.
@@ -269,8 +270,11 @@ impl Ledger {
         }
         self.stand_ins(home).find_map(|stand_in| {
             let loss = Some(self.automatic_loss(facts, home, stand_in)?);
-            let (state, stand_in) = (RegionState::Evacuated, Some(stand_in));
-            let change = SetRegionState { region: home, state, stand_in };
+            let change = SetRegionState {
+                region: home,
+                state: RegionState::Evacuated,
+                stand_in: Some(stand_in),
+            };
             Some(FailoverStep { change, part: RequestPart::Automatic(AUTOMATIC_WAIT), loss })
         })
     }

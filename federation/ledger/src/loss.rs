@@ -118,7 +118,8 @@ impl Contact {
 impl Contacts {
     /// Adds a round of questions to a region.
     pub fn record(&mut self, ledger: &Ledger, region: RegionNumber, round: &Round) {
-        let (cause, state) = (round.cause(), service_state(ledger, region));
+        let cause = round.cause();
+        let state = service_state(ledger, region);
         let is_silent = round.answers.is_empty();
         let is_whole = round.ended_at.saturating_sub(round.asked_at) < PAUSE_MIN;
         let began = if is_silent && is_whole { round.asked_at } else { round.ended_at };

@@ -75,7 +75,8 @@ fn check_automatic(case: &Case<'_>, change: &SetRegionState) -> Result<(), Objec
 
 /// Returns whether the proposal is the second part of a request.
 fn completes(case: &Case<'_>, first: &RequestedChange, row: &PendingRow) -> bool {
-    let (by, region) = (case.header.region, first.change.region);
+    let by = case.header.region;
+    let region = first.change.region;
     let may_ask = if row.by == region {
         case.state.may_propose(region)
     } else {
@@ -93,7 +94,8 @@ fn is_over(case: &Case<'_>, request: &RequestedChange, row: &PendingRow) -> bool
 
 /// Lets a request wait in place of the region's last one.
 fn wait(case: &Case<'_>, change: &SetRegionState, is_automatic: bool, length: Ttl) -> Verdict {
-    let (by, until) = (case.header.region, case.header.proposed_at.plus(length));
+    let by = case.header.region;
+    let until = case.header.proposed_at.plus(length);
     let request = RequestedChange { change: *change, node: case.header.node, is_automatic, until };
     let earlier = case.state.requests(change.region).find(|(_, row)| row.by == by);
     let has_operator = |(earlier, row): (RequestedChange, PendingRow)| {
