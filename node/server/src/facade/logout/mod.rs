@@ -39,12 +39,17 @@ pub(super) async fn answer(
         homes.map(|home| Call::begin(home, call.endpoint, call.started, parts)).collect();
     let for_homes = join_all(calls.iter().map(|home| answer_for(home, &parts.headers, body)));
     let (own, for_homes) = join(answer_for(call, &parts.headers, body), for_homes).await;
-    let answer = for_homes.into_iter().fold(own, combine)?;
-    stand_in::check_copies(call.facade)?;
-    Ok(answer)
+    let tried: Vec<_> = calls.iter().map(|home| home.policy().region_number).collect();
+    conclude(own, for_homes, stand_in::check_copies(call.facade, &tried))
 }
 
 type Outcome = Result<Answer, RequestRefusal>;
+
+/// Returns the answer for all regions. A missing copy also outweighs a final refusal, because a token
+/// that is not meant for this region's users may be meant for those of the missing region.
+fn conclude(own: Outcome, for_homes: Vec<Outcome>, copies: Result<(), RequestRefusal>) -> Outcome {
+    for_homes.into_iter().chain(copies.err().map(Err)).fold(own, combine)
+}
 
 /// Adds the outcome for the users of another region. A token need not be meant for all regions, so one
 /// that is accepted for any of them is a success, unless the provider must send it again.
@@ -117,5 +122,19 @@ mod tests {
         assert_eq!([combined(None, unfit), combined(unfit, None)], [None; 2]);
         let left = Some(refusal::STAND_IN_NOT_ASKED);
         assert_eq!([combined(None, left), combined(unfit, left)], [None, unfit]);
+    }
+
+    #[test]
+    fn a_missing_copy_outweighs_a_success_and_a_final_refusal() {
+        let outcomes: [Outcome; 3] = [
+            Ok(Answer::Status(StatusCode::OK)),
+            Err(refusal::LOGOUT_TOKEN_UNACCEPTABLE.into()),
+            Err(refusal::NOT_FOUND.into()),
+        ];
+        for own in outcomes {
+            let answer = conclude(own, Vec::new(), Err(refusal::STAND_IN_OUTDATED.into()));
+            let id = answer.err().map(|refused| refused.refusal.id);
+            assert_eq!(id, Some(refusal::STAND_IN_OUTDATED));
+        }
     }
 }

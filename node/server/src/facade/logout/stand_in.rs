@@ -54,24 +54,60 @@ pub(super) async fn check_duty(call: &Call<'_>, outbox: &Outbox) -> Result<(), R
     }
 }
 
-/// Checks that this machine has a copy of each region for which it must apply a logout. Without one it
-/// has no digest key, while another machine or a later copy may serve that region's users.
-pub(super) fn check_copies(facade: &Facade) -> Result<(), RequestRefusal> {
-    // A region whose file has no `[[stand_in]]` any longer has no fault, and will serve no user.
-    if is_for_home(facade) || !facade.lacks_copy() {
+/// What a machine knows of another region after it has handled a token.
+#[derive(Clone, Copy)]
+struct HomeFacts {
+    /// The duty by the ledger of that moment. It may be newer than the ledger at the token's arrival.
+    duty: LogoutDuty,
+    /// True if the token was judged for that region's users.
+    was_tried: bool,
+    has_copy: bool,
+    /// True if the file names a region to stand in for whose copy this machine does not serve.
+    lacks_copy: bool,
+    /// True if this machine lacks the revision in force, which may have a new `[[stand_in]]`.
+    lacks_revision: bool,
+}
+
+impl HomeFacts {
+    /// Returns why the provider must send the token again, if it must.
+    fn omission(self) -> Option<&'static str> {
+        if self.duty != LogoutDuty::Apply || self.was_tried {
+            None
+        } else if self.has_copy {
+            Some("this machine has only just learned that it is the stand-in")
+        } else if self.lacks_revision {
+            Some("this machine lacks the revision in force: see `exequatur status`")
+        } else if self.lacks_copy {
+            Some("this machine has no usable copy: see the health check `stand_ins`")
+        } else {
+            // The file has no `[[stand_in]]` any longer, so the region will serve none of those users.
+            None
+        }
+    }
+}
+
+/// Checks that the regions for which a token was `tried` are all those for which this machine must apply
+/// it. Without a copy the machine has no digest key, while another machine or a later copy may serve
+/// that region's users.
+pub(super) fn check_copies(facade: &Facade, tried: &[RegionNumber]) -> Result<(), RequestRefusal> {
+    if is_for_home(facade) {
         return Ok(());
     }
-    let has_copy = |home| facade.stand_ins.iter().any(|copy| copy.policy.region_number == home);
-    let mut regions = facade.policy.region_numbers.iter();
-    let missing =
-        regions.find(|(_, home)| duty(facade, **home) == LogoutDuty::Apply && !has_copy(**home));
-    missing.map_or(Ok(()), |(name, _)| {
-        let cause = format!(
-            "this machine has no usable copy of `{name}`, so the token has ended no login of that \
-             region's users: see the health check `stand_ins`"
-        );
-        Err(refusal::STAND_IN_OUTDATED.because(cause).into())
-    })
+    for (name, home) in &facade.policy.region_numbers {
+        let facts = HomeFacts {
+            duty: duty(facade, *home),
+            was_tried: tried.contains(home),
+            has_copy: facade.stand_ins.iter().any(|copy| copy.policy.region_number == *home),
+            lacks_copy: facade.lacks_copy(),
+            lacks_revision: facade.check_revision().is_err(),
+        };
+        if let Some(reason) = facts.omission() {
+            let cause =
+                format!("the token has ended no login of the users of `{name}`, because {reason}");
+            return Err(refusal::STAND_IN_OUTDATED.because(cause).into());
+        }
+    }
+    Ok(())
 }
 
 /// Returns the health of the providers' channels, if a call counts for it. A stand-in that does not
@@ -79,4 +115,33 @@ pub(super) fn check_copies(facade: &Facade) -> Result<(), RequestRefusal> {
 pub(super) fn channels<'f>(call: &Call<'f>) -> Option<&'f LogoutChannels> {
     let is_serving = call.facade.issuance_gate.not_serving_refusal().is_none();
     is_serving.then_some(&*call.shared.logout_channels)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WITHOUT_TABLE: HomeFacts = HomeFacts {
+        duty: LogoutDuty::Apply,
+        was_tried: false,
+        has_copy: false,
+        lacks_copy: false,
+        lacks_revision: false,
+    };
+
+    #[test]
+    fn a_machine_that_is_behind_acknowledges_no_logout_that_it_has_not_applied() {
+        assert_eq!(WITHOUT_TABLE.omission(), None);
+        for behind in [
+            HomeFacts { lacks_copy: true, ..WITHOUT_TABLE },
+            HomeFacts { lacks_revision: true, ..WITHOUT_TABLE },
+            HomeFacts { has_copy: true, ..WITHOUT_TABLE },
+        ] {
+            assert!(behind.omission().is_some());
+            assert_eq!(HomeFacts { was_tried: true, ..behind }.omission(), None);
+            for duty in [LogoutDuty::None, LogoutDuty::LeaveToHome] {
+                assert_eq!(HomeFacts { duty, ..behind }.omission(), None);
+            }
+        }
+    }
 }
