@@ -21,6 +21,7 @@ use super::{
     borders::open_the_border,
     logins::keep,
 };
+use crate::harness::postgres::database;
 
 const HOME: usize = 0;
 const STAND_IN: usize = 1;
@@ -159,6 +160,72 @@ fn a_logout_between_the_loss_and_the_evacuation_holds_at_the_stand_in_and_after_
     assert!(log.contains(&format!("\"{NAME}\"")) && log.contains("\"home\""), "{log}");
     assert!(!log.contains("barbara"), "{log}");
     world.lab.finish();
+}
+
+#[test]
+fn a_logout_that_one_machine_of_a_stand_in_acknowledges_holds_at_all_of_them() {
+    const ENDED: [&str; 2] = ["ada", "grace"];
+    // Only the first region can have several machines, so the two regions change their roles.
+    const FIRST: usize = 0;
+    const LOST: usize = 1;
+    let name = REGIONS[LOST].name;
+    let url = database("logouts_machines");
+    let mut world = World::start(Plan::PRODUCT, Some(&url), |lab| {
+        lab.edit(LOST, |text| {
+            text.replacen("\n[listen]", "stand_ins.eu-central = \"EU\"\n\n[listen]", 1)
+        });
+    });
+    let second = world.lab.add_machine(&url);
+    world.lab.start(second);
+    let id = world.lab.sites[second].id().unwrap().to_owned();
+    world.lab.status_when(LOST, "a learner", |status| status.learners.contains(&id));
+    let path = format!("/for/{name}/token");
+    let ask = |world: &World, machine: usize, person: &str| {
+        let subject = world.sign(&world.claims(person, name, 3_000));
+        let is_final =
+            |answer: &Answer| answer.status != 503 || answer.error_id() == "stand_in_not_asked";
+        world.ask_until(machine, &path, &exchange_of(&subject), is_final)
+    };
+    wait_until("the copy", || ask(&world, FIRST, "edsger").error_id() == "stand_in_not_asked");
+    let issued = ENDED.map(|person| world.exchange(LOST, person));
+    let kept = world.exchange(LOST, "edsger");
+
+    // The second machine starts after the loss, so only the database can give it the copy.
+    world.lab.kill(second);
+    world.lab.kill(LOST);
+    world.lab.start(second);
+    let send = |machine: usize, token: &str| {
+        let form = [("logout_token", token)];
+        world.ask_until(machine, "/logout", &form, |answer| answer.status != 503).status
+    };
+    let tokens = ENDED.map(|person| {
+        let named = json!({"sub": person, "sid": format!("session-of-{person}"), "jti": person});
+        logout(&world, LOST, &named)
+    });
+    assert_eq!(send(second, &tokens[0]), 200);
+    assert_eq!(send(FIRST, &tokens[1]), 200);
+    assert_eq!(send(second, &tokens[1]), 200, "a repetition at another machine");
+
+    wait_until("the stand-in", || {
+        world.lab.sites[FIRST].exequatur(&["region", "evacuate", name]);
+        ask(&world, FIRST, "edsger").status == 200
+    });
+    for machine in [FIRST, second] {
+        wait_until("a token of the stand-in", || ask(&world, machine, "edsger").status == 200);
+        for person in ENDED {
+            assert_eq!(ask(&world, machine, person).error_id(), "login_revoked");
+        }
+    }
+
+    world.lab.start(LOST);
+    wait_until("the return", || {
+        world.lab.sites[THIRD].exequatur(&["region", "return", name]);
+        world.try_exchange(LOST, "edsger", 60).status == 200
+    });
+    for token in &issued {
+        assert!(!world.is_active(LOST, token));
+    }
+    assert!(world.is_active(LOST, &kept));
 }
 
 #[test]
