@@ -81,6 +81,15 @@ impl SecretVersions {
         Versions::new(keys.collect())
     }
 
+    /// Returns `other` if it has all of these versions, and else these. A region that was restored may
+    /// send fewer versions, and one that has lost its key store sends other values.
+    fn extended_by<'a>(&'a self, other: &'a Self) -> &'a Self {
+        let is_kept = |(version, secret): (&u16, &Secret)| {
+            other.0.get(version).is_some_and(|theirs| theirs.0 == secret.0)
+        };
+        if self.0.iter().all(is_kept) { other } else { self }
+    }
+
     fn names(&self, name: &'static str) -> impl Iterator<Item = String> {
         self.0.keys().map(move |version| format!("{name}{version}"))
     }
@@ -203,7 +212,33 @@ impl StandInPackage {
     }
 
     /// Returns the home region's keys for pseudonyms and for digests.
-    pub fn keys(&self) -> Option<(PairwiseKey, Versions<DigestKey>)> {
-        Some((PairwiseKey::new(&self.pairwise.0), self.digests.keys(DigestKey::new)?))
+    ///
+    /// `latest` is the package that has arrived last. Its new digest keys count even while its copy waits
+    /// for an approval: the home region uses them already, and a logout under the earlier keys does not
+    /// end the tokens that it issues with them.
+    pub fn keys(&self, latest: Option<&Self>) -> Option<(PairwiseKey, Versions<DigestKey>)> {
+        let digests = self.digests.extended_by(&latest.unwrap_or(self).digests);
+        Some((PairwiseKey::new(&self.pairwise.0), digests.keys(DigestKey::new)?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn versions(values: &[u8]) -> SecretVersions {
+        SecretVersions((1_u16..).zip(values.iter().map(|value| Secret([*value; 32]))).collect())
+    }
+
+    #[test]
+    fn a_held_copy_gains_new_digest_keys_and_loses_none() {
+        let held = versions(&[1, 2]);
+        let used = |latest: &[u8]| -> Vec<u8> {
+            let latest = versions(latest);
+            held.extended_by(&latest).0.values().map(|secret| secret.0[0]).collect()
+        };
+        assert_eq!(used(&[1, 2, 3]), [1, 2, 3], "after a rotation");
+        assert_eq!(used(&[1]), [1, 2], "after a restore");
+        assert_eq!(used(&[7, 8, 9]), [1, 2], "after the loss of the key store");
     }
 }

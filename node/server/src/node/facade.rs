@@ -308,8 +308,10 @@ impl Preparation<'_> {
                 let terms = terms
                     .ok_or("both regions must approve the stand-in: see `exequatur approve`")?;
                 let package = package.and_then(|package| package.stand_in.as_ref());
+                let latest = approved(compiled, approvals, home)
+                    .and_then(|(_, package)| package?.stand_in.as_ref());
                 let (package, (pairwise, digest)) = package
-                    .and_then(|it| Some((it, it.keys()?)))
+                    .and_then(|package| Some((package, package.keys(latest)?)))
                     .ok_or("its copy has not arrived")?;
                 let earlier: Vec<_> = copies.iter().map(|(copy, ..)| &copy.policy).collect();
                 let mut copy = compiled.serve_copy(home, &package.copy, terms, &earlier)?;

@@ -251,6 +251,26 @@ fn a_stand_in_with_an_outdated_copy_applies_logouts() {
 }
 
 #[test]
+fn a_stand_in_ends_tokens_of_a_new_digest_key_once_apply_has_confirmed_its_copy() {
+    let mut world = World::form_with(Plan::PRODUCT, prepare);
+    wait_for_copy(&world);
+    let earlier = world.exchange(HOME, "ada");
+    world.lab.sites[HOME].exequatur(&["keys", "rotate", "digest"]).done();
+    world.lab.stop(HOME);
+    world.lab.start(HOME);
+    wait_until("the new key at the stand-in", || {
+        world.lab.sites[HOME].exequatur(&["apply", "--yes"]).out.contains("us-east has its copy")
+    });
+    let later = world.exchange(HOME, "ada");
+    let kept = world.exchange(HOME, "edsger");
+    assert_eq!(log_out(&world, STAND_IN, "ada").status, 200);
+    wait_until_ended(&world, HOME, &earlier);
+    wait_until_ended(&world, HOME, &later);
+    assert!(world.is_active(HOME, &kept));
+    world.lab.finish();
+}
+
+#[test]
 fn a_logout_is_not_acknowledged_while_a_stand_in_could_miss_it() {
     let mut world = World::form_with(Plan::PRODUCT, prepare);
     wait_for_copy(&world);
