@@ -383,6 +383,9 @@ pub struct TransmitterOverview {
     pub upstream: String,
     /// Its `iss`.
     pub issuer: String,
+    /// The region for whose users it is heard, if the node's region hears it as a stand-in.
+    #[serde(default)]
+    pub home: Option<String>,
     /// The time at which it signed the latest token that a machine of the region has accepted.
     pub last_heard: Option<UnixTime>,
 }
@@ -394,6 +397,9 @@ pub struct LogoutClientOverview {
     pub upstream: String,
     /// The client's id at the provider.
     pub client: String,
+    /// The region for whose users it is heard, if the node's region hears it as a stand-in.
+    #[serde(default)]
+    pub home: Option<String>,
     /// The time of the latest logout token for it that a machine of the region has accepted.
     pub last_heard: Option<UnixTime>,
 }

@@ -49,11 +49,25 @@ pub(super) fn write(
     let heard = |at: Option<_>| {
         at.map_or_else(|| "not heard yet".to_owned(), |at| format!("last heard at {}", rfc3339(at)))
     };
-    for LogoutClientOverview { upstream, client, last_heard } in &overview.logout_clients {
-        writeln!(out, "logouts of `{upstream}` at the client `{client}`: {}", heard(*last_heard))?;
+    let role = |home: Option<&str>| {
+        home.map(|home| format!("as a stand-in for `{home}`: ")).unwrap_or_default()
+    };
+    for LogoutClientOverview { upstream, client, home, last_heard } in &overview.logout_clients {
+        let line = format!(
+            "{}logouts of `{upstream}` at the client `{client}`: {}",
+            role(home.as_deref()),
+            heard(*last_heard)
+        );
+        // The names may come from the file of another region.
+        writeln!(out, "{}", printable(&line))?;
     }
-    for TransmitterOverview { upstream, issuer, last_heard } in &overview.transmitters {
-        writeln!(out, "security events of `{upstream}` from {issuer}: {}", heard(*last_heard))?;
+    for TransmitterOverview { upstream, issuer, home, last_heard } in &overview.transmitters {
+        let line = format!(
+            "{}security events of `{upstream}` from {issuer}: {}",
+            role(home.as_deref()),
+            heard(*last_heard)
+        );
+        writeln!(out, "{}", printable(&line))?;
     }
     if let Some(region) = overview.region(&status.region) {
         for drill in &region.drills {

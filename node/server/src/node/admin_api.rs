@@ -98,8 +98,14 @@ async fn overview(
         faults: health.faults(),
         agreements: control.agreements().open_agreements().await,
         configuration,
-        transmitters: state.logout_channels.transmitters(&served.own.policy),
-        logout_clients: state.logout_channels.logout_clients(&served.own.policy),
+        transmitters: served
+            .served()
+            .flat_map(|region| state.logout_channels.transmitters(&region.policy))
+            .collect(),
+        logout_clients: served
+            .served()
+            .flat_map(|region| state.logout_channels.logout_clients(&region.policy))
+            .collect(),
         borders: borders(&served, &state.revocations.current(), state.clock.now()),
         signing_keys: signing_keys(&served, &state.revocations.ledger().load().ledger),
         last_drill: drills.last_outcome(),

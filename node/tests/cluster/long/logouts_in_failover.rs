@@ -229,6 +229,27 @@ fn a_logout_that_one_machine_of_a_stand_in_acknowledges_holds_at_all_of_them() {
 }
 
 #[test]
+fn the_status_of_a_stand_in_shows_what_it_has_heard_for_the_home_region() {
+    let world = World::form_with(Plan::PRODUCT, prepare);
+    wait_for_copy(&world);
+    let wait_for_line = |channel: &str, heard: &str| {
+        let start = format!("as a stand-in for `{NAME}`: {channel} of ");
+        wait_until(heard, || {
+            let status = world.lab.sites[STAND_IN].exequatur(&["status"]).out;
+            status.lines().any(|line| line.starts_with(&start) && line.contains(heard))
+        });
+    };
+    assert_eq!(log_out(&world, HOME, "ada").status, 200);
+    wait_for_line("logouts", "not heard yet");
+    assert_eq!(log_out(&world, STAND_IN, "grace").status, 200);
+    wait_for_line("logouts", "last heard at");
+    wait_for_line("security events", "not heard yet");
+    report_account(&world, STAND_IN, "disabled", "mary", 60);
+    wait_for_line("security events", "last heard at");
+    world.lab.finish();
+}
+
+#[test]
 fn a_stand_in_with_an_outdated_copy_applies_logouts() {
     let mut world = World::form_with(Plan::PRODUCT, prepare);
     wait_for_copy(&world);

@@ -81,9 +81,7 @@ async fn carry_out(
             channels.add_signal(upstream, protocol, fault, None, call.now);
         }
     };
-    if let Some(channels) = channels {
-        channels.contacts().note_signal(&signal, call.now);
-    }
+    call.shared.logout_channels.contacts().note_signal(&signal, call.now);
     if let Some((event, target)) = signal.main_target() {
         let replay = signal.replay(&call.facade.seal);
         let count = || call.facade.transmitter_rates.check(&upstream.issuer);

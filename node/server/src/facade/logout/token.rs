@@ -59,9 +59,9 @@ pub(super) async fn accept(
 
 /// Reports the faults of an accepted logout token in place of the provider's earlier ones.
 fn report_accepted(call: &Call<'_>, logout: &Logout<'_>) {
+    call.shared.logout_channels.contacts().note_logout(call.policy(), logout, call.now);
     let Some(reported) = channels(call) else { return };
     let facade = call.facade;
-    reported.contacts().note_logout(call.policy(), logout, call.now);
     reported.clear(logout.upstream());
     let is_in_step = facade.issuance_gate.is_in_step();
     let faults = logout.faults.iter().filter(|fault| is_in_step || !fault.depends_on_clock());

@@ -134,6 +134,7 @@ impl LogoutChannels {
             .map(|stream| TransmitterOverview {
                 upstream: stream.upstream.name.clone(),
                 issuer: stream.transmitter.issuer.clone(),
+                home: policy.home_elsewhere().map(ToString::to_string),
                 last_heard: contacts.last_event(stream),
             })
             .collect()
@@ -146,6 +147,7 @@ impl LogoutChannels {
             clients.extend(upstream.logout_audience.iter().map(|client| LogoutClientOverview {
                 upstream: name.to_owned(),
                 client: client.clone(),
+                home: policy.home_elsewhere().map(ToString::to_string),
                 last_heard: contacts.last_logout(policy, name, client),
             }));
         }
