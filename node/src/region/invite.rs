@@ -78,8 +78,9 @@ impl Invite {
         let own = document.regions.iter().find(|(_, it)| it.identity == Some(invitation.identity));
         let here = own.map(|(name, _)| name.as_str()).unwrap_or_default();
         let has_users = !self.tiebreaker
-            && own
-                .is_some_and(|(_, it)| it.profile.users.values().any(|users| *users != Users::All));
+            && own.is_some_and(|(_, region)| {
+                region.profile.users.values().any(|users| *users != Users::All)
+            });
         let (to, fingerprint) = (to.display().to_string(), fingerprint(&invitation.identity));
         let written = json!({
             "region": name,

@@ -242,7 +242,8 @@ impl Tutorial {
         let printed = retry(&line, || {
             let Output { code, out, err } = self.run(&line);
             let printed = out + &err;
-            let missing = shown.iter().find(|it| !printed.lines().any(|line| matches(it, line)));
+            let missing =
+                shown.iter().find(|expected| !printed.lines().any(|line| matches(expected, line)));
             runs += 1;
             if code == Some(0) && missing.is_none() {
                 return Ok(printed);

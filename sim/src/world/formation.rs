@@ -216,7 +216,7 @@ impl Formation {
         let late: Vec<&str> = self
             .regions
             .iter()
-            .filter(|it| (self.layout.joined..self.layout.regions).contains(&it.home))
+            .filter(|machine| (self.layout.joined..self.layout.regions).contains(&machine.home))
             .map(|it| it.site.name)
             .collect();
         let operator = async {

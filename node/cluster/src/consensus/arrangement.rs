@@ -44,7 +44,7 @@ impl Maintenance {
             let Some(check) = consensus.check_members_here().await else { continue };
             let seen = check.voters();
             tokio::select! {
-                arranged = consensus.members.arrange(&seen, check.nodes(|it| it.is_chosen)) => {
+                arranged = consensus.members.arrange(&seen, check.nodes(|node| node.is_chosen)) => {
                     if let Err(error) = arranged {
                         tracing::warn!(%error, "the voters were not changed");
                     }

@@ -168,7 +168,8 @@ impl AgreementKeeper {
             return Err("none of its nodes answers".to_owned());
         }
         let named = statement.statement().package;
-        let outgoing = self.outgoing(&in_force, region, link).filter(|it| Some(it.id) == named);
+        let outgoing =
+            self.outgoing(&in_force, region, link).filter(|outgoing| Some(outgoing.id) == named);
         let needs = answers.iter().find(|(_, answer)| answer.needs_package);
         if let Some(((node, _), Outgoing { package, .. })) = needs.zip(outgoing.as_ref()) {
             let key =
@@ -183,7 +184,7 @@ impl AgreementKeeper {
             return answer
                 .map_err(|it| it.to_string())?
                 .refusal
-                .map_or(Ok(None), |it| Err(sanitise(&it)));
+                .map_or(Ok(None), |refusal| Err(sanitise(&refusal)));
         }
         self.conclude(
             region,
@@ -217,7 +218,7 @@ impl AgreementKeeper {
             return answers
                 .iter()
                 .find_map(|it| it.refusal.as_deref())
-                .map_or(Ok(None), |it| Err(sanitise(it)));
+                .map_or(Ok(None), |refusal| Err(sanitise(refusal)));
         }
         let key = outgoing.and_then(|outgoing| outgoing.package.newest_key());
         if key > link.key {
@@ -262,8 +263,9 @@ impl AgreementKeeper {
         // The other region has yet to learn that this one has withdrawn its approval.
         let named = statement.statement().package;
         let is_wanted = named.is_some() && !link.approved().receives.is_empty();
-        let has =
-            |approvals: &Approvals| approvals.get(region).and_then(|(it, _)| it.package) == named;
+        let has = |approvals: &Approvals| {
+            approvals.get(region).and_then(|(approved, _)| approved.package) == named
+        };
         let mut needs_package = is_wanted && !has(&self.served.approvals().borrow());
         if let Some(sealed) = request.package.filter(|_| needs_package) {
             self.keep_package(region, &link, &sealed).await?;

@@ -125,7 +125,8 @@ impl Observation {
         let approvals = overview.agreements.iter().filter(waits);
         // The lines of the regions say these with more detail.
         let faults = overview.faults.iter().filter(|fault| fault.name != "regions");
-        let of_ledger = status.warnings.iter().filter(|it| !it.ends_with(" stands in for it"));
+        let of_ledger =
+            status.warnings.iter().filter(|warning| !warning.ends_with(" stands in for it"));
         let files = overview.configuration.iter().flat_map(|it| &it.other_files);
         drills
             .chain(voters)
