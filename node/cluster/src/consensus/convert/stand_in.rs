@@ -98,8 +98,6 @@ pub(crate) fn read_question(message: &proto::StandInRequest) -> Result<StandInQu
 
 /// Encodes an answer.
 pub(crate) fn wire_stand_in(answer: StandInAnswer) -> proto::StandInResponse {
-    let StandInAnswer { refusal, faults, clients, view_age_ms, statement, is_lost, is_out, .. } =
-        answer;
     let failed = |(error_id, requests): (&str, u64)| proto::FailedRequests {
         error_id: error_id.to_owned(),
         requests,
@@ -119,16 +117,15 @@ pub(crate) fn wire_stand_in(answer: StandInAnswer) -> proto::StandInResponse {
             undecided,
         }
     };
-    let clients = clients.into_iter().map(client).collect();
     proto::StandInResponse {
-        refusal,
-        faults,
-        clients,
-        view_age_ms,
-        statement,
+        refusal: answer.refusal,
+        faults: answer.faults,
+        clients: answer.clients.into_iter().map(client).collect(),
+        view_age_ms: answer.view_age_ms,
+        statement: answer.statement,
         failures,
-        is_lost,
-        is_out,
+        is_lost: answer.is_lost,
+        is_out: answer.is_out,
     }
 }
 
@@ -137,19 +134,9 @@ pub(crate) fn wire_stand_in(answer: StandInAnswer) -> proto::StandInResponse {
 /// # Errors
 /// The answer has too many clients.
 pub(crate) fn read_stand_in(message: proto::StandInResponse) -> Result<StandInAnswer, WireError> {
-    let proto::StandInResponse {
-        refusal,
-        faults,
-        clients,
-        view_age_ms,
-        statement,
-        is_lost,
-        is_out,
-        ..
-    } = message;
     let failures =
         message.failures.iter().map(|failed| (&failed.error_id, failed.requests)).collect();
-    if clients.len() > CLIENTS_MAX {
+    if message.clients.len() > CLIENTS_MAX {
         return Err(WireError::Field { what: "the clients of a region" });
     }
     let client = |of: proto::ServedClient| {
@@ -158,16 +145,15 @@ pub(crate) fn read_stand_in(message: proto::StandInResponse) -> Result<StandInAn
         let proto::ServedClient { client, first_ms_ago, failed_ms_ago, tokens, failed, .. } = of;
         ServedClient { client, first_ms_ago, failed_ms_ago, tokens, failed, verdicts }
     };
-    let clients = clients.into_iter().map(client).collect();
     Ok(StandInAnswer {
-        refusal,
-        faults,
-        clients,
-        view_age_ms,
-        statement,
+        refusal: message.refusal,
+        faults: message.faults,
+        clients: message.clients.into_iter().map(client).collect(),
+        view_age_ms: message.view_age_ms,
+        statement: message.statement,
         failures,
-        is_lost,
-        is_out,
+        is_lost: message.is_lost,
+        is_out: message.is_out,
     })
 }
 
