@@ -191,7 +191,8 @@ impl Survivors {
         } else {
             Quorum::Lost
         };
-        let (mut regions, mut able) = (BTreeSet::new(), BTreeSet::new());
+        let mut regions = BTreeSet::new();
+        let mut able = BTreeSet::new();
         for (node, member) in ledger.members().filter(|(_, member)| member.region != home) {
             let Some(row) = ledger.region(member.region).filter(|row| !row.revoked) else {
                 continue;

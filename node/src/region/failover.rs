@@ -93,7 +93,8 @@ impl Evacuate {
         };
         let (Evacuated { stand_in, unserved, abandoned, repeated }, copy) =
             self.change.run(async |node, id| {
-                let (region, stand_in) = (home.clone(), choice.clone());
+                let region = home.clone();
+                let stand_in = choice.clone();
                 let command = Evacuation { region, stand_in, wait: self.wait, id: Some(id) };
                 if self.older_copy {
                     let (evacuated, copy) =

@@ -181,8 +181,9 @@ impl Kind {
                     _ => (2, false),
                 };
                 // A world costs in proportion to its machines.
-                let mut machines = || if draws.random_ratio(1, 4) { 3 } else { 1 };
-                let (machines, stand_in_machines) = (machines(), machines());
+                let mut draw_machines = || if draws.random_ratio(1, 4) { 3 } else { 1 };
+                let machines = draw_machines();
+                let stand_in_machines = draw_machines();
                 let fails_over = draws.random();
                 Layout {
                     machines,

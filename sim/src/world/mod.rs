@@ -393,7 +393,8 @@ impl World {
             return;
         }
         if let Some(state) = self.shared.operations.clone() {
-            let (shared, machines) = (Arc::clone(&self.shared), self.regions.clone());
+            let shared = Arc::clone(&self.shared);
+            let machines = self.regions.clone();
             let operators = Operators { state, shared, machines, until: self.until };
             self.simulation
                 .client("operators", async move { Ok(Box::pin(operators.run(!seed)).await?) });

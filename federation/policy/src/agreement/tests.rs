@@ -899,7 +899,8 @@ impl World {
         world.regions[US].text += STAND_IN;
         world.approve(EU, US).unwrap();
         world.approve(US, EU).unwrap();
-        let (home, stand_in) = (world.name(EU), world.name(US));
+        let home = world.name(EU);
+        let stand_in = world.name(US);
         world.document.regions.get_mut(&home).unwrap().roles.stand_ins = [stand_in].into();
         let link = world.regions[US].agreements.links.get_mut(&home).unwrap();
         let needs = link.theirs().unwrap().offers.stand_in.clone().unwrap();
@@ -912,9 +913,11 @@ impl World {
 
     /// Lets the second region settle, and returns the copy that it then holds of the first one.
     fn held_copy(&mut self, is_serving: bool) -> Option<HeldCopy> {
-        let (compiled, home) = (self.compiled(US), self.name(EU));
+        let compiled = self.compiled(US);
+        let home = self.name(EU);
         let homes = is_serving.then(|| home.clone()).into_iter().collect();
-        let (facts, agreements) = (self.facts(&compiled), &mut self.regions[US].agreements);
+        let facts = self.facts(&compiled);
+        let agreements = &mut self.regions[US].agreements;
         agreements.settle(&facts);
         agreements.hold_copies(&compiled, &StandInDuties { homes, time: NOW });
         agreements.copies.get(&home).cloned()
@@ -922,7 +925,8 @@ impl World {
 
     /// Admits the first region with a new identity key. Returns the words of that change.
     fn replace_identity(&mut self, jurisdiction: &str) -> String {
-        let (name, until) = (self.name(EU), NOW.plus(INVITE_TTL));
+        let name = self.name(EU);
+        let until = NOW.plus(INVITE_TTL);
         let entry = NewRegion {
             name: name.to_string(),
             number: self.document.regions[&name].number,
@@ -931,7 +935,8 @@ impl World {
             users: "eu".to_owned(),
         };
         let request = Region::new("eu-central", jurisdiction, "eu").request(&entry, until);
-        let (compiled, agreements) = (self.compiled(US), &mut self.regions[US].agreements);
+        let compiled = self.compiled(US);
+        let agreements = &mut self.regions[US].agreements;
         agreements.invite(&name, entry, until);
         agreements.receive_request(&compiled, &request).unwrap();
         let change = agreements.requests().next().unwrap().clone();

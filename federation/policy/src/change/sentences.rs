@@ -128,7 +128,8 @@ pub(crate) fn permits(policy: &RegionPolicy) -> BTreeSet<Permit> {
         sentences.push((Topic::Border, text + ", and keeps records of them"));
     }
     if let Some(after) = policy.failover_after {
-        let (region, seconds) = (&policy.region, after.seconds());
+        let region = &policy.region;
+        let seconds = after.seconds();
         let text =
             format!("{region} is evacuated without an operator when it is lost for {seconds} s");
         sentences.push((Topic::Border, text));

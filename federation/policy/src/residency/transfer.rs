@@ -154,7 +154,8 @@ const EXPIRY_NOTICE_SECONDS: u64 = 30 * 86_400;
 /// `expires within 7 days, after 2027-06-30`.
 #[must_use]
 pub fn expiry_notice(expires: UnixTime, now: UnixTime) -> Option<String> {
-    let (left, past) = (expires.since(now), now.since(expires));
+    let left = expires.since(now);
+    let past = now.since(expires);
     if left.max(past) > EXPIRY_NOTICE_SECONDS {
         return None;
     }

@@ -150,7 +150,8 @@ impl Delivery {
 impl AgreementKeeper {
     /// Announces the failover rules of each revision that this machine loads. Never returns.
     pub(super) async fn announce_rules(&self) -> Infallible {
-        let (mut due, mut revisions) = (every(POLL_INTERVAL), self.served.announcement());
+        let mut due = every(POLL_INTERVAL);
+        let mut revisions = self.served.announcement();
         loop {
             // One limit for all revisions that follow each other, so that they cannot put the minimum off.
             let began = Instant::now();
@@ -174,7 +175,8 @@ impl AgreementKeeper {
     /// Returns the announcement of the revision that this machine serves, unless the ledger needs none.
     fn due_announcement(&self) -> Option<AnnounceConfig> {
         let own = (*self.served.announcement().borrow())?;
-        let (ledger, region) = (self.federation.ledger(), self.federation.own().region);
+        let ledger = self.federation.ledger();
+        let region = self.federation.own().region;
         let configured = self.configured();
         // Without revisions, each configuration counts as a withdrawal.
         let announced = ledger.config(region).and_then(|row| row.own);

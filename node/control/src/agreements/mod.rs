@@ -282,7 +282,8 @@ impl AgreementKeeper {
     /// Lets the node serve by these agreements.
     async fn publish(&self, agreements: Agreements) -> Result<(), SealedError> {
         let sender = self.served.approvals();
-        let (before, mut approvals) = (Arc::clone(&sender.borrow()), Approvals::default());
+        let before = Arc::clone(&sender.borrow());
+        let mut approvals = Approvals::default();
         for (region, link) in &agreements.links {
             let mut approved = link.approved();
             let package = match approved.package {
@@ -329,10 +330,12 @@ impl AgreementKeeper {
         // A machine that was restored starts with an empty ledger, which cannot tell it that its revision
         // is old. The entry that makes it a member follows all announcements from before the loss.
         let is_member = self.federation.is_member();
-        let (configured, ledger) = (self.configured(), self.federation.ledger());
+        let configured = self.configured();
+        let ledger = self.federation.ledger();
         let announced = ledger.config(self.federation.own().region).and_then(|row| row.own);
         let is_behind = own.revision.zip(announced).is_some_and(|(own, known)| own < known.version);
-        let (compiled, policy) = (&configured.compiled, ledger.policy());
+        let compiled = &configured.compiled;
+        let policy = ledger.policy();
         let is_in_force = is_member
             && !is_behind
             && compiled.has_digest(&own.digest.0)
@@ -455,7 +458,8 @@ impl AgreementKeeper {
         };
         if !packages.get(region).is_some_and(is_current) {
             let package = Arc::new(self.secrets.package(in_force, link.binding, &terms));
-            let (configured, id) = (Arc::clone(configured), Fingerprint::new(&package.encode()));
+            let configured = Arc::clone(configured);
+            let id = Fingerprint::new(&package.encode());
             packages.insert(region.clone(), Outgoing { configured, basis, id, package });
         }
         packages.get(region).cloned()

@@ -140,7 +140,8 @@ impl AgreementKeeper {
 
     /// Returns the answer of a region that has confirmed this one's latest statement.
     pub(super) fn confirmation(&self, region: &RegionId, link: &Link) -> Option<Confirmation> {
-        let (sent, contacts) = (link.sent.as_ref()?.id(), lock(&self.contacts));
+        let sent = link.sent.as_ref()?.id();
+        let contacts = lock(&self.contacts);
         contacts.get(region).filter(|last| last.statement == sent)?.outcome.clone().ok()?
     }
 

@@ -93,7 +93,8 @@ impl Failover {
 
     /// Asks a region once, and returns it when its next round is due.
     async fn round(&self, region: RegionNumber) -> RegionNumber {
-        let (soon, later) = (next_tick(ASK_EVERY_MIN), next_tick(ASK_EVERY_MAX));
+        let soon = next_tick(ASK_EVERY_MIN);
+        let later = next_tick(ASK_EVERY_MAX);
         let asked_at = self.contacts.boottime();
         let summaries = self.ask_region(region).await;
         let answers = summaries.iter().map(|summary| summary.outage).collect();

@@ -124,7 +124,8 @@ impl Failover {
     }
 
     fn steps(&self) -> Vec<FailoverStep> {
-        let (ledger, own) = (self.node.ledger(), self.node.own());
+        let ledger = self.node.ledger();
+        let own = self.node.own();
         failpoint!("loss-confirmed-unseen", {
             let requests = ledger.regions().flat_map(|(region, _)| ledger.requests(region));
             let part = RequestPart::Confirmation;
@@ -163,7 +164,8 @@ impl Failover {
                 ("request_evacuation", Durability::Required)
             }
         };
-        let (region, target) = (self.node.region_name(change.region), self.describe(change));
+        let region = self.node.region_name(change.region);
+        let target = self.describe(change);
         let reason = loss.map(|loss| {
             format!("{region} {} for {} s", loss.cause.describe(), loss.length.as_secs())
         });

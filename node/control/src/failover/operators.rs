@@ -65,7 +65,8 @@ impl Failover {
     ) -> Result<(), AdminError> {
         let ledger = self.node.ledger();
         let change = self.check(&ledger, &request.change)?;
-        let (region, is_own) = (change.region, change.region == self.node.own().region);
+        let region = change.region;
+        let is_own = change.region == self.node.own().region;
         if is_own && change.state != RegionState::Active {
             // The lost database may be the reason for the evacuation, so this waits for no record.
             return self.leave(&ledger, change).await;
@@ -116,9 +117,11 @@ impl Failover {
             command.unattended = command.unattended.map(|_| 0);
             command.change
         });
-        let (ledger, now) = (self.node.ledger(), self.clock.now());
+        let ledger = self.node.ledger();
+        let now = self.clock.now();
         let row = ledger.region(region).ok_or_else(|| ControlError::UnknownRegion(name.clone()))?;
-        let (state, stand_in) = (row.state, row.stand_in);
+        let state = row.state;
+        let stand_in = row.stand_in;
         let is_waiting = if ledger.has_feature(Feature::AutomaticFailover) {
             let own = self.own_request(&ledger, region).filter(|request| !request.is_automatic);
             own.is_some_and(|request| now <= request.until.plus(WITHDRAWAL_WAIT))
@@ -158,12 +161,14 @@ impl Failover {
     /// Returns the change for the ledger, or a better reason than the ledger gives why it is refused.
     fn check(&self, ledger: &Ledger, asked: &RegionChange) -> Result<SetRegionState, AdminError> {
         let RegionChange { region: name, state, .. } = asked;
-        let (region, own) = (self.node.region_number(name)?, self.node.own().region);
+        let region = self.node.region_number(name)?;
+        let own = self.node.own().region;
         let mut change = SetRegionState { region, state: *state, stand_in: None };
         if let Some(other) = &asked.stand_in {
             let stand_in = self.node.region_number(other)?;
             if !ledger.stand_ins(region).any(|declared| declared == stand_in) {
-                let (region, stand_in) = (name.clone(), other.clone());
+                let region = name.clone();
+                let stand_in = other.clone();
                 return Err(ControlError::NoStandIn { region, stand_in }.into());
             }
             if !ledger.is_active(stand_in) {
@@ -321,7 +326,8 @@ impl Failover {
         let seen = loss.map_or_else(
             || format!("`{name}` answers this node"),
             |loss| {
-                let (cause, seconds) = (loss.cause.describe(), loss.length.as_secs());
+                let cause = loss.cause.describe();
+                let seconds = loss.length.as_secs();
                 format!("`{name}` {cause} for {seconds} s, as this node sees it")
             },
         );

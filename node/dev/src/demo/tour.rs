@@ -87,7 +87,8 @@ impl JourneyContext<'_> {
     /// Waits until a node's status says that the first region would fail over by itself. The regions have
     /// only just approved that. If it never does, the loss of the region shows why.
     async fn wait_until_protected(&self, node: &Node) {
-        let (program, started) = (Program(node.clone()), self.seams.clock.monotonic());
+        let program = Program(node.clone());
+        let started = self.seams.clock.monotonic();
         while self.seams.clock.monotonic().saturating_sub(started) < PATIENCE
             && !program
                 .run(&["status"])

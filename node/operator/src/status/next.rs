@@ -132,7 +132,8 @@ impl Advisor<'_> {
 
     /// Returns the evacuation of a lost region, at a place where one operator is enough.
     fn evacuate(&self, home: &RegionOverview, stand_in: String) -> NextStep {
-        let (name, here) = (&home.region, self.overview.region(&self.status.region));
+        let name = &home.region;
+        let here = self.overview.region(&self.status.region);
         // The region's own command needs its identity key, but not its database.
         let can_sign = home.loss.is_some_and(|loss| loss.cause == LossCause::Database)
             && !home.nodes.values().flatten().any(|node| node.failed.contains_key("key_store"));

@@ -167,7 +167,8 @@ const AUTOMATIC_MARGIN_SECONDS: u64 = 30;
 
 /// Returns the seconds until the nodes evacuate a lost region by themselves, unless that is overdue.
 pub(super) fn automatic_evacuation_in(home: &RegionOverview, overview: &Overview) -> Option<u64> {
-    let (after, lost) = (overview.automatic_failover(&home.region)?, home.lost_seconds()?);
+    let after = overview.automatic_failover(&home.region)?;
+    let lost = home.lost_seconds()?;
     (lost < after.saturating_add(AUTOMATIC_MARGIN_SECONDS)).then_some(after.saturating_sub(lost))
 }
 

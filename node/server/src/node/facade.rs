@@ -292,8 +292,9 @@ impl Preparation<'_> {
         approvals: &Approvals,
         seal: &SealKeys,
     ) -> (Vec<(ServedCopy, ServedKeys, HomeCopy)>, Vec<String>) {
-        let (compiled, mut copies, mut faults) =
-            (&self.configured.compiled, Vec::<(ServedCopy, _, _)>::new(), Vec::new());
+        let compiled = &self.configured.compiled;
+        let mut copies = Vec::<(ServedCopy, _, _)>::new();
+        let mut faults = Vec::new();
         for home in compiled.homes.keys() {
             let serve = || {
                 let held = approvals.copies.get(home);

@@ -31,7 +31,8 @@ pub(super) fn connect(
         consensus: Arc::clone(consensus),
         federation: Arc::clone(federation),
     };
-    let (contacts, clock) = (Arc::clone(&federation.contacts), Arc::clone(&serving.state.clock));
+    let contacts = Arc::clone(&federation.contacts);
+    let clock = Arc::clone(&serving.state.clock);
     Failover::new(Arc::new(node), contacts, serving.recorder(), clock)
 }
 
@@ -104,7 +105,8 @@ impl FailoverNode for ServingNode {
             return Some(unmet.map(|fault| fault.reason).collect::<Vec<_>>().join("; "));
         }
         // The condition `issuance` of an evacuated region says only that, and hides a wrong clock.
-        let (shared, region) = (self.consensus.shared(), self.consensus.own().region);
+        let shared = self.consensus.shared();
+        let region = self.consensus.own().region;
         if !shared.agrees_with_database() {
             return Some(IssuanceBlock::DatabaseClock.to_string());
         }

@@ -112,7 +112,8 @@ impl FederationWatch {
         state.presence.record_own(own.node, own.region, summary.abilities());
         let serves_for = summary.serves_for.insert(BTreeSet::new());
         for other in facade.stand_ins() {
-            let (home, status) = (other.policy().region.to_string(), other.stand_in_status());
+            let home = other.policy().region.to_string();
+            let status = other.stand_in_status();
             serves_for.extend((status == StandInStatus::Serving).then(|| home.clone()));
             let after = other.policy().failover_after;
             summary.failover_after.extend(after.map(|after| (home.clone(), after.seconds())));
@@ -200,7 +201,8 @@ impl FederationWatch {
 
     /// Keeps the metrics and the condition of silent regions up to date. Never returns.
     pub(super) async fn run(self: Arc<Self>) -> Infallible {
-        let (mut due, own) = (every(REPORT_EVERY), self.consensus.own().region);
+        let mut due = every(REPORT_EVERY);
+        let own = self.consensus.own().region;
         let TaskParts { state, health, .. } = &self.serving;
         loop {
             due.tick().await;

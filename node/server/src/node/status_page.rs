@@ -80,7 +80,9 @@ fn follower_lags(status: &ClusterStatus, names: &MachineNames) -> Vec<([String; 
 }
 
 fn show_failovers(meters: &FailoverMeters, overview: &Overview) {
-    let (mut ready, mut needed, mut older) = (Vec::new(), Vec::new(), Vec::new());
+    let mut ready = Vec::new();
+    let mut needed = Vec::new();
+    let mut older = Vec::new();
     for home in &overview.regions {
         let due = due_evacuation(home, overview);
         for stand_in in &home.stand_ins {

@@ -38,7 +38,8 @@ fn status_when(world: &World, at: usize, what: &str, holds: impl Fn(&Value) -> b
 fn follow(world: &World, at: usize, kind: &str) {
     let status =
         status_when(world, at, kind, |status| status["next_step"]["action"]["kind"] == kind);
-    let (place, text) = (&status["next_step"]["place"], status["next"].as_str().unwrap());
+    let place = &status["next_step"]["place"];
+    let text = status["next"].as_str().unwrap();
     let is_named = |node: &usize| place["region"] == world.lab.sites[*node].region().name;
     let mut running = world.lab.running().into_iter();
     let there = match place["kind"].as_str().unwrap() {

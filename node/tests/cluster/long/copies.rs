@@ -29,14 +29,16 @@ const THIRD: usize = 2;
 /// Releases the claim that [`has_claim`] looks for, or the same under another name. Both changes withdraw
 /// a claim, and neither needs the stand-in's approval, because the class stays.
 fn set_claim(lab: &Lab, node: usize, is_released: bool) {
-    let (claim, other) = ("\"email_domain\"", "\"domain\"");
+    let claim = "\"email_domain\"";
+    let other = "\"domain\"";
     let (from, to) = if is_released { (other, claim) } else { (claim, other) };
     lab.edit(node, |text| text.replace(from, to));
 }
 
 /// Returns a function that asks the machine `at` for a token of a user of the region of `home`.
 fn asker(world: &World, at: usize, home: usize) -> impl Fn() -> Answer + Send + Sync + use<> {
-    let (address, home) = (world.lab.sites[at].public(), world.lab.sites[home].region().name);
+    let address = world.lab.sites[at].public();
+    let home = world.lab.sites[home].region().name;
     let subject = world.sign(&world.claims("ada", home, 900));
     move || {
         // A machine that pauses has a stale view, whatever its copy.
@@ -227,7 +229,8 @@ fn a_stand_in_serves_through_a_restore_a_revocation_and_a_new_identity_key() {
         // The key store is lost too.
         world.lab.kill(EU);
         revoke(&world, &[]);
-        let (new, host) = (world.lab.add_region_files(EU), world.lab.sites[US].node.clone());
+        let new = world.lab.add_region_files(EU);
+        let host = world.lab.sites[US].node.clone();
         let request = world.lab.sites[new].init_invited(&host);
         let identity = |node: usize| {
             world.lab.sites[node].document()["regions"]["eu-central"]["identity"].clone()

@@ -44,7 +44,9 @@ impl ApiStage {
 
         self.begins(format!("{home} is evacuated, and gets {APPLIES} applies"));
         let from = self.now();
-        let (mut unconfirmed, mut still_served, mut have_arrived) = (0, 0, true);
+        let mut unconfirmed = 0;
+        let mut still_served = 0;
+        let mut have_arrived = true;
         let mut visitor = None;
         for _ in 0..APPLIES {
             let (change, is_confirmed) = self.apply_next_change()?;

@@ -15,7 +15,8 @@ const LOSS_MS: (u64, u64) = (15_000, 50_000);
 pub(crate) fn losses(seed: u64, layout: Layout, until: Duration) -> Vec<PlannedFault> {
     let mut draws = SmallRng::seed_from_u64(seed);
     let mut table = Timetable::new(until);
-    let (regions, machines) = (layout.all_regions(), layout.homes().count());
+    let regions = layout.all_regions();
+    let machines = layout.homes().count();
     let dice = draws.random_range(0..10_u32);
     if dice >= 4 {
         table.planned = plan(draws.random(), machines, until, false);

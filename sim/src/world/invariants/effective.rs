@@ -87,7 +87,8 @@ pub(in super::super) fn check(
             Some((round.asked, missing_effect(command, round, is_faultless)?.to_owned()))
         }));
     }
-    let (name, region) = (command.deed.name(), command.region + 1);
+    let name = command.deed.name();
+    let region = command.region + 1;
     let cause = format!("the {name} for region {region} has exited with 0 at {:?}", command.ended);
     Some(seen.into_iter().map(|(at, seen)| (at, format!("{cause}, and {seen}"))).collect())
 }

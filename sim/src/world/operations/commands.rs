@@ -66,11 +66,13 @@ impl Operators {
         place: usize,
         work: impl Future<Output = Result<Remarks, CallError>>,
     ) -> Result<Exit, WorldError> {
-        let (machine, trace) = (self.machine(place)?, &self.shared.trace);
+        let machine = self.machine(place)?;
+        let trace = &self.shared.trace;
         trace.note(format_args!("{} operator: {deed:?} for {} begins", machine.host, name(region)));
         let index = {
             let commands = &mut self.journal().commands;
-            let (by, began) = (machine.home, elapsed());
+            let by = machine.home;
+            let began = elapsed();
             commands.push(Command {
                 deed,
                 region,
@@ -135,7 +137,8 @@ impl Operators {
         }
         let count = self.all_regions();
         let other = (region + draws.random_range(1..count)) % count;
-        let (here, elsewhere) = (self.draw_machine(region, draws), self.draw_machine(other, draws));
+        let here = self.draw_machine(region, draws);
+        let elsewhere = self.draw_machine(other, draws);
         let stand_in = if draws.random_ratio(5, 6) { StandIn::Preferred } else { StandIn::None };
         let left =
             u32::try_from(self.until.saturating_sub(elapsed()).as_secs()).unwrap_or(u32::MAX);
@@ -176,7 +179,8 @@ impl Operators {
                 self.command(Deed::RotateKey, region, here, rotate).await.map(drop)
             }
             91..95 => {
-                let (machine, id) = (self.machine(here)?, region_id(region)?);
+                let machine = self.machine(here)?;
+                let id = region_id(region)?;
                 let revoke = async { plain(machine.end_key(id, &self.shared.tokens, here).await) };
                 self.command(Deed::RevokeKey, region, here, revoke).await.map(drop)
             }

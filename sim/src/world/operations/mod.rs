@@ -127,7 +127,8 @@ impl Operations {
         shared: &WorldState,
         judge: impl FnOnce(&Circumstances<'_>) -> T,
     ) -> T {
-        let (faults, journal) = (lock(&shared.faults), lock(&self.journal));
+        let faults = lock(&shared.faults);
+        let journal = lock(&self.journal);
         judge(&Circumstances { faults: &faults, journal: &journal, homes: &shared.homes })
     }
 
@@ -260,7 +261,8 @@ impl Operators {
     /// Asks `status` on any machine whether the stand-in of `home` is ready. If it is, the region is lost at
     /// once, and the stand-in must take over.
     async fn lose_if_ready(&self, home: usize, draws: &mut SmallRng) -> Result<(), WorldError> {
-        let (trace, stand_in) = (&self.shared.trace, self.stand_in(home));
+        let trace = &self.shared.trace;
+        let stand_in = self.stand_in(home);
         let asked =
             self.machine(self.draw_machine(draws.random_range(0..self.all_regions()), draws))?;
         let began = elapsed();

@@ -195,7 +195,8 @@ impl Operators {
         access: Access,
         login: &Login,
     ) -> Result<(), WorldError> {
-        let (asked, known_until) = (elapsed(), self.known_until(machine));
+        let asked = elapsed();
+        let known_until = self.known_until(machine);
         let Ok(answer) = self.exchange(region, machine, access, login).await? else {
             return Ok(());
         };
@@ -241,7 +242,8 @@ impl Operators {
         if answer.status == 200 {
             self.shared.trace.count("I-O2: applied client served");
         } else if answer.status == 401 || error == "target_unknown" {
-            let (machine, client) = (self.shared.host(machine), access.client);
+            let machine = self.shared.host(machine);
+            let client = access.client;
             let seen = format!(
                 "the apply for {} has exited with 0 at {confirmed_at:?}, and {machine} refuses `{client}`: {error}",
                 name(region)
@@ -253,7 +255,8 @@ impl Operators {
 
     async fn try_ended(&self, machine: usize, ended: &EndedLogin) -> Result<(), WorldError> {
         let EndedLogin { region, login, acknowledgements } = ended;
-        let (asked, known_until) = (elapsed(), self.known_until(machine));
+        let asked = elapsed();
+        let known_until = self.known_until(machine);
         let Ok(answer) = self.exchange(*region, machine, Access::PLAIN, login).await? else {
             return Ok(());
         };
@@ -268,7 +271,8 @@ impl Operators {
             acknowledgements.iter().any(|answer| self.home(answer.machine) == *region);
         match answer.status {
             200 => {
-                let (machine, by) = (self.shared.host(machine), self.shared.host(by));
+                let machine = self.shared.host(machine);
+                let by = self.shared.host(by);
                 let session = &login.session;
                 let seen = format!(
                     "{machine} issued a token for {session}, whose logout {by} acknowledged at {at:?}"
@@ -287,7 +291,8 @@ impl Operators {
 
     /// Tries every removed access and every ended login of a region once more, at home.
     pub(super) async fn try_all(&self, region: usize) -> Result<(), WorldError> {
-        let (machine, login) = (self.shared.machine_of(region), self.log_in(region)?);
+        let machine = self.shared.machine_of(region);
+        let login = self.log_in(region)?;
         for access in self.with_promises(region, |promises| promises.withdrawn.clone()).into_keys()
         {
             self.try_withdrawn(region, machine, access, &login).await?;
@@ -323,11 +328,12 @@ impl Operators {
         let login = self.log_in(region)?;
         let token = self.shared.provider.log_out(&login).map_err(WorldError::prepared)?;
         let tell = async |place: usize| {
-            let (machine, request) =
-                (self.shared.machine_of(place), request::log_out(&host(place), &token));
+            let machine = self.shared.machine_of(place);
+            let request = request::log_out(&host(place), &token);
             let status =
                 send(&self.shared, machine, &request).await.map(|answer| answer.status).ok();
-            let (by, session) = (self.shared.host(machine), &login.session);
+            let by = self.shared.host(machine);
+            let session = &login.session;
             self.shared.trace.note(format_args!(
                 "{by} answers {status:?} to the end of {session} of {}",
                 name(region)

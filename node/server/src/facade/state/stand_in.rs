@@ -323,7 +323,8 @@ impl Facade {
         ];
         let machine =
             StandInMachine { issues: own.issues, faults: found.into_iter().flatten().collect() };
-        let (view, home) = (self.shared.revocations.ledger().load(), self.policy.region_number);
+        let view = self.shared.revocations.ledger().load();
+        let home = self.policy.region_number;
         let answered = self.shared.presence.answered();
         let survivors = Survivors::without(home, &view.ledger, &view.membership, &answered);
         StandInFacts::gather((home, here), &view.ledger, survivors, vec![machine]).faults()
@@ -352,8 +353,8 @@ impl Facade {
 
     /// Returns the copy by which this issuer serves another region's users, if it has a label.
     pub(crate) fn copy_overview(&self) -> Option<CopyOverview> {
-        let (copy, view) =
-            (self.issuance_gate.home_copy()?, self.shared.revocations.ledger().load());
+        let copy = self.issuance_gate.home_copy()?;
+        let view = self.shared.revocations.ledger().load();
         let state = if view.ledger.is_current_copy(copy.home, copy.version) {
             CopyState::Current
         } else if self.issuance_gate.check_must_serve().is_ok() {

@@ -161,7 +161,8 @@ fn only_real_failures_abort_a_drill_and_its_report_names_them() {
     world.lab.stop(HOME);
     world.lab.run_with(HOME, &[("FAILPOINTS", "revoke-answer=panic")]);
     world.lab.start(HOME);
-    let (token, site) = (world.exchange(HOME, "ada").token, &world.lab.sites[HOME]);
+    let token = world.exchange(HOME, "ada").token;
+    let site = &world.lab.sites[HOME];
     for drill in ["evacuation", "region-loss"] {
         start(site, &[drill, "--for", "20m"]);
         // The region cannot tell a token that it does not know from one of its stand-in.

@@ -181,7 +181,8 @@ fn a_drill_passes_only_if_the_gateway_follows() {
     let scene = Scene::with(silent::with_failover);
     scene.write_secret(SECRET);
     silent::wait_for_automatic_failover(&scene.world);
-    let (nginx, lab) = (scene.gateway("nginx", Some(STAND_IN)), &scene.world.lab);
+    let nginx = scene.gateway("nginx", Some(STAND_IN));
+    let lab = &scene.world.lab;
     // nginx asks the region first, so the region refuses each of these requests.
     let call_often = || {
         let token = scene.token(STAND_IN);
