@@ -91,7 +91,7 @@ impl Evacuate {
             None if self.no_stand_in => StandInChoice::None,
             None => StandInChoice::Preferred,
         };
-        let (Evacuated { stand_in, unserved, abandoned, repeated }, copy) =
+        let (Evacuated { stand_in, unserved, abandoned, is_in_drill, repeated }, copy) =
             self.change.run(async |node, id| {
                 let region = home.clone();
                 let stand_in = choice.clone();
@@ -104,9 +104,14 @@ impl Evacuate {
                 failover::evacuate(node, &command).await.map(|evacuated| (evacuated, None))
             })?;
         let serving = stand_in.as_ref().map_or("no region", RegionId::as_str);
+        let state = if is_in_drill {
+            "is in a drill, from which it returns by itself"
+        } else {
+            "is evacuated"
+        };
         let text = match unserved {
-            None => format!("{home} is evacuated, and {serving} stands in for it"),
-            Some(_) => format!("{home} is evacuated, and {serving} is its stand-in"),
+            None => format!("{home} {state}, and {serving} stands in for it"),
+            Some(_) => format!("{home} {state}, and {serving} is its stand-in"),
         };
         let text = match copy {
             Some(copy) if copy.state == CopyState::Current => {

@@ -59,6 +59,8 @@ pub struct Evacuated {
     pub unserved: Option<String>,
     /// The outage that the evacuation has caused for regions that this one stood in for, with the next step.
     pub abandoned: Option<String>,
+    /// True if a drill had already handed the users to the stand-in. The region then still returns by itself.
+    pub is_in_drill: bool,
     /// True if an earlier request with the same id had already done it.
     pub repeated: bool,
 }
@@ -121,12 +123,12 @@ pub async fn evacuate(node: &AdminClient, command: &Evacuation) -> Result<Evacua
     let stand_in = request.stand_in.clone();
     let unserved = if stand_in.is_some() { until_served(node, &request).await } else { None };
     let abandoned = abandoned(node, region).await;
-    Ok(Evacuated { stand_in, unserved, abandoned, repeated })
+    Ok(Evacuated { stand_in, unserved, abandoned, is_in_drill: false, repeated })
 }
 
 /// Evacuates a region to the node's own region, which then serves by its copy even if that is out of date.
 /// Returns that copy too. The command's choice of a stand-in has no effect, because only the stand-in's own
-/// operator may decide this.
+/// operator may decide this. A region whose drill has left its users unserved here stays in that drill.
 ///
 /// # Errors
 /// As for [`evacuate`]. If the copy cannot be accepted, the region stays evacuated, and the error says so.
@@ -158,16 +160,23 @@ pub async fn evacuate_with_older_copy(
         );
         return Err(AdminError::refused(text).into());
     }
-    let request = attended(region, RegionState::Evacuated, Some(stand_in), *wait);
-    let repeated = change(node, *id, &request).await?;
+    // No other region can evacuate a region in a drill to a stand-in, and the copy does not need that: the
+    // drill has handed the users over. If they are served, the request below is refused as any other.
+    let drill = attended(region, RegionState::Draining, Some(stand_in), *wait);
+    let before = progress(node, region).await?;
+    let is_in_drill = has_effect(&drill, &before) && before.unserved.is_some();
+    let request =
+        if is_in_drill { drill } else { SetRegionState { state: RegionState::Evacuated, ..drill } };
+    let repeated = if is_in_drill { false } else { change(node, *id, &request).await? };
     // The node refuses this before the evacuation, so that it never applies to a later, automatic one.
     let copy = node.send(&AcceptOlderCopy { region: region.clone() }).await.map_err(|error| {
         let cause = error.cause().unwrap_or(Cause::Deadline);
-        AdminError::new(cause, format_args!("`{region}` is evacuated to `{here}`, but {error}"))
+        let how = if is_in_drill { "has handed its users in a drill" } else { "is evacuated" };
+        AdminError::new(cause, format_args!("`{region}` {how} to `{here}`, but {error}"))
     })?;
     let unserved = until_served(node, &request).await;
     let abandoned = abandoned(node, region).await;
-    Ok((Evacuated { stand_in: request.stand_in, unserved, abandoned, repeated }, copy))
+    Ok((Evacuated { stand_in: request.stand_in, unserved, abandoned, is_in_drill, repeated }, copy))
 }
 
 /// Brings a region back into service. If it is in service, withdraws the request of the node's region

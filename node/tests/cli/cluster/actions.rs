@@ -171,6 +171,22 @@ fn an_older_copy_at_level_1_is_refused_before_the_evacuation() {
 }
 
 #[test]
+fn an_older_copy_needs_no_evacuation_after_a_drill_has_handed_the_users_over() {
+    let service = Service::local();
+    service.cluster.status.lock().unwrap().level = 2;
+    let stand_in = Some("eu-central".to_owned());
+    let served = RegionProgress { state: RegionState::Draining, stand_in, ..in_service() };
+    let unserved = Some("its copy is out of date".to_owned());
+    let outdated = RegionProgress { unserved, ..served.clone() };
+    *service.cluster.progress.lock().unwrap() = [outdated, served].into();
+
+    let said = service.run(&["evacuate", "ap-south", "--older-copy"]).done();
+    assert!(said.starts_with("ap-south is in a drill, from which it returns by itself"), "{said}");
+    assert!(said.contains("warning: it serves the copy of revision 1"), "{said}");
+    assert_eq!(service.cluster.asked(), ["accept_older_copy ap-south"]);
+}
+
+#[test]
 fn removal_needs_the_id_as_confirmation() {
     let service = Service::local();
     assert!(service.run(&["remove", NODE]).failed(1).contains("--yes-permanently <NODE>"));

@@ -18,16 +18,17 @@ use exequatur_ledger::{
 };
 use exequatur_operator::{
     AdminError, Api, Authorized, Done, Recorded, RecordedRequest,
-    model::{Overview, RegionProgress},
+    model::{CopyOverview, CopyState, Overview, RegionProgress},
 };
 use exequatur_policy::drill::Drill;
 use exequatur_server::admin::{
+    copies::AcceptOlderCopy,
     nodes::{
         AcknowledgeLoss, DrainNode, Entry, GetEntry, RaiseLevel, RemoveNode, TransferLeader,
         WriteSnapshot,
     },
     regions::{GetRegionProgress, SetRegionState},
-    status::{GetOverview, GetStatus},
+    status::{GetOperator, GetOverview, GetStatus, OperatorIdentity},
 };
 use exequatur_verify::{jose::base64url, status_list::ListId};
 
@@ -83,6 +84,23 @@ pub(super) fn api() -> Api<Arc<MemoryCluster>> {
             let mut next = cluster.progress.lock().unwrap();
             let progress = if next.len() > 1 { next.pop_front() } else { next.front().cloned() };
             ready(Ok(progress.unwrap()))
+        })
+        .read(|_, request: Authorized<GetOperator>| {
+            let operator = request.operator();
+            ready(Ok(OperatorIdentity {
+                name: operator.name().to_owned(),
+                roles: operator.roles().clone(),
+            }))
+        })
+        .record(|cluster, request: Recorded<AcceptOlderCopy>| {
+            cluster.asked.lock().unwrap().push(format!("accept_older_copy {}", request.region));
+            ready(cluster.outcome(CopyOverview {
+                revision: 1,
+                applied_at: UnixTime::from_seconds(1_800_000_000),
+                age_seconds: 60,
+                minimum_revision: 2,
+                state: CopyState::OlderAccepted,
+            }))
         })
         .record(note::<AcknowledgeLoss>)
         .record(note::<DrainNode>)

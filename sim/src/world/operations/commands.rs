@@ -308,7 +308,11 @@ impl Operators {
             } else {
                 failover::evacuate(&node, &command).await?
             };
-            Ok(evacuated.unserved.into_iter().chain(evacuated.abandoned).collect())
+            // The command says so, and then does not promise that the region stays out of service.
+            let drill = evacuated
+                .is_in_drill
+                .then(|| "the region returns from its drill by itself".to_owned());
+            Ok(evacuated.unserved.into_iter().chain(evacuated.abandoned).chain(drill).collect())
         };
         self.command(Deed::Evacuate { has_stand_in }, region, place, evacuate).await
     }
