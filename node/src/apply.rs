@@ -27,7 +27,7 @@ nothing changes. Machine settings are not part of a revision, but a new `listen.
 The command proposes to other regions what needs their `exequatur approve`.
 
 A change that a rollback would not undo needs --allow-irreversible: another issuer of a provider,
-other pseudonyms, a shorter audit period, or the removal of a stand-in while it serves. The plan
+other pseudonyms, a shorter audit period, or a change that ends a stand-in while it serves. The plan
 names each one, and counts what it affects.
 
 With --shadow or --share, the files become a candidate, and `exequatur status` shows what it decides

@@ -316,6 +316,35 @@ async fn neither_region_removes_a_stand_in_that_serves_without_consent() {
 }
 
 #[tokio::test]
+async fn neither_region_changes_its_jurisdiction_without_consent_while_the_stand_in_serves() {
+    let pair = Box::pin(Pair::new(2)).await;
+    let moved = |source: Source, from: &str| {
+        let Source::Files { mut content, path } = source else { panic!() };
+        let line = format!("jurisdiction = \"{from}\"");
+        content.region = content.region.replace(&line, "jurisdiction = \"CH\"");
+        Source::Files { content, path }
+    };
+    let moves = [
+        (&pair.home, moved(pair.eu.files(&service("old")), "EU")),
+        (&pair.stand_in, moved(pair.us.files(CONSENT), "US")),
+    ];
+    for (machine, source) in &moves {
+        let plan = machine.plan(source.clone()).await.unwrap();
+        assert!(plan.has_changes && plan.irreversible.is_empty(), "{plan:?}");
+    }
+
+    pair.evacuate().await;
+    for (machine, source) in &moves {
+        let refusal = machine.send(&socket(), ApplyRequest::new(source.clone())).await.unwrap_err();
+        assert_eq!(refusal.cause, Cause::Refused);
+        for words in ["region.jurisdiction: us-east stands in", "apply --allow-irreversible"] {
+            assert!(refusal.message.contains(words), "{refusal}");
+        }
+        assert_eq!(machine.serves(), Some(1));
+    }
+}
+
+#[tokio::test]
 async fn a_machine_that_is_behind_or_still_joins_changes_no_agreement() {
     let pair = Box::pin(Pair::new(2)).await;
     let agreements = pair.home.control.agreements();

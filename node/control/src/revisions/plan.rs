@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use exequatur_core::region::RegionId;
 use exequatur_ledger::{CutRow, Feature};
 use exequatur_membership::LoadedConfig;
 use exequatur_operator::{
@@ -15,7 +16,7 @@ use exequatur_operator::{
 use exequatur_platform::error_chain::with_causes;
 use exequatur_policy::{
     agreement::Terms,
-    change::{ActiveBlocks, IrreversibleChange, Summary},
+    change::{ActiveBlocks, AffectedData, IrreversibleChange, Summary},
     client::{ClientAuth, ClientId},
     config::{
         CompiledConfig, ConfigPart, ConfigValues, StandInCopy, keep_longer_periods, keep_roles,
@@ -216,6 +217,7 @@ impl Revisions {
             let (stand_in, _) = new.federation.region(ledger.serving_stand_in(number)?)?;
             let (home, _) = new.federation.region(number)?;
             IrreversibleChange::end_of_stand_in(old, new, home, stand_in)
+                .or_else(|| move_during_service(old, new, home, stand_in))
         }));
         changes
     }
@@ -461,6 +463,31 @@ impl Revisions {
             with_port,
         })
     }
+}
+
+/// Returns the entry for a move of `home` or of `stand_in`, which serves its users now, to another
+/// jurisdiction. No approval outlasts a move, and moving back does not restore it.
+fn move_during_service(
+    old: &CompiledConfig,
+    new: &CompiledConfig,
+    home: &RegionId,
+    stand_in: &RegionId,
+) -> Option<IrreversibleChange> {
+    let named = &new.description.profile.jurisdiction;
+    // The policy has the approved jurisdiction. A return to that one only withdraws a proposal.
+    let is_move =
+        *named != old.description.profile.jurisdiction && *named != new.policy.jurisdiction;
+    let is_party = [home, stand_in].contains(&&new.policy.region);
+    (is_move && is_party).then(|| IrreversibleChange {
+        key: "region.jurisdiction".to_owned(),
+        effect: format!(
+            "{stand_in} stands in for {home} now, and this ends that once the other regions have approved \
+             it: no region serves the users of {home} until it is back in service"
+        ),
+        advice: Some(format!("bring {home} back first: `exequatur status` names the next step")),
+        data: AffectedData::Named,
+        counts: Vec::new(),
+    })
 }
 
 /// Returns a line for each file that a check opens, and for each server that it may call.
