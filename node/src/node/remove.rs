@@ -26,7 +26,9 @@ first start machines of its region until three of them vote.
 
 Without the last node of a third region, two regions remain, and one of them gets all votes. No
 stand-in can take over from that one. The command then says what each choice means, and needs
---deciding. `exequatur region move-votes` changes the choice later.
+--deciding. Each command moves the leadership to the region that it names, even if it exits with
+code 4, and the region that leads after the removal gets the votes. So both operators must name the
+same region. `exequatur region move-votes` changes the choice later.
 
 Example:
   exequatur node remove eu-2 --yes-permanently eu-2")]
@@ -65,7 +67,7 @@ impl Remove {
         let done = self.change.send(&RemoveNode { node, deciding: self.deciding.clone() })?;
         let text = match &self.deciding {
             Some(region) => format!(
-                "{label} is permanently removed, and {region} gets all votes: `exequatur status` shows when it has them"
+                "{label} is permanently removed, and {region} gets all votes if it keeps the leadership: check with `exequatur status`"
             ),
             None => format!("{label} is permanently removed"),
         };

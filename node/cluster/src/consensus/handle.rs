@@ -249,7 +249,9 @@ impl Consensus {
             )));
         }
         self.prepare_last_two(node, deciding).await.map_err(explained)?;
-        self.decide(Command::Leave(Leave { node })).await
+        self.decide(Command::Leave(Leave { node })).await?;
+        // A repeated request of the same region still waits for another region.
+        if self.ledger().member(node).is_some() { Err(ControlError::Pending) } else { Ok(()) }
     }
 
     /// Revokes everything that a region has issued. For another region, this takes effect once two

@@ -253,6 +253,15 @@ fn operators_choose_which_of_the_last_two_regions_decides() {
     ] {
         assert!(said.contains(choice), "{said}");
     }
+    // One region cannot remove the node by asking twice, and the command that removes it chooses.
+    let first = ["node", "remove", &id, "--yes-permanently", &id, "--deciding", "us-east"];
+    for _ in 0..2 {
+        retry("a request that waits", || {
+            let said = lab.sites[EU].exequatur(&first);
+            assert_ne!(said.code, Some(0), "{said:?}");
+            if said.err.contains("an operator of another region") { Ok(()) } else { Err(said) }
+        });
+    }
     remove_last_node(lab, &id);
     wait_until_it_decides(lab, EU);
     let said = wait_for("the proposal", || {
