@@ -5,8 +5,11 @@ use std::sync::Mutex;
 use exequatur_platform::failpoints::MUTANTS;
 use serde::Serialize;
 
-use super::{Changes, Output, Pace, one, side_by_side};
-use crate::{lock, print_json, world::Kind};
+use super::{Changes, FailureReport, Output, Pace, Summary, attempt, side_by_side};
+use crate::{
+    lock, print_json,
+    world::{Kind, MUTANT_IS_ACTIVE},
+};
 
 /// Arguments of `mutants`.
 #[derive(Debug, clap::Args)]
@@ -69,7 +72,7 @@ impl Mutants {
         let outcomes = Mutex::new(Vec::new());
         side_by_side(self.pace.jobs, &mutants, |(place, (name, breaks))| {
             let kind = kind_for(name);
-            let (seeds, noticed) = self.run_until_detected(name, kind);
+            let (seeds, noticed) = self.run_until_detected(name, kind)?;
             eprintln!(
                 "{name:<24} {}",
                 seeds.map_or("missed".to_owned(), |n| format!("{n} worlds"))
@@ -89,22 +92,28 @@ impl Mutants {
         if report.missed.is_empty() { Ok(()) } else { Err(format!("missed: {:?}", report.missed)) }
     }
 
-    /// Returns the number of worlds until one detects the mutant, and the violated invariant. A
-    /// world that fails counts as detection, because operators notice a node that panics.
-    fn run_until_detected(&self, name: &str, kind: Kind) -> (Option<u64>, String) {
+    /// Returns the number of worlds until one detects the mutant, and what has detected it.
+    fn run_until_detected(&self, name: &str, kind: Kind) -> Result<(Option<u64>, String), String> {
         let changes = Changes { mutant: Some(name.to_owned()), kind, ..Changes::default() };
         for seed in 1..=self.worlds {
-            match one(seed, &self.pace, &changes) {
-                Ok(summary) => {
-                    if let Some(found) = summary.violations.first() {
-                        return (Some(seed), found.invariant.clone());
-                    }
-                }
-                Err(_) => return (Some(seed), "the world fails".to_owned()),
+            let summary = attempt(seed, &self.pace, &changes)?;
+            if let Some(noticed) = detection(&summary) {
+                return Ok((Some(seed), noticed.to_owned()));
+            }
+            if let Some(FailureReport { error, .. }) = summary.failures.first() {
+                eprintln!("warning: seed {seed} failed before `{name}` was active, with {error}");
             }
         }
-        (None, String::new())
+        Ok((None, String::new()))
     }
+}
+
+/// Returns the invariant by which a world has detected its mutant. A failure counts too, because operators
+/// notice a node that panics, but only once the mutant is active: the federation is formed without it.
+fn detection(summary: &Summary) -> Option<&str> {
+    let is_active = |failure: &FailureReport| failure.error.contains(MUTANT_IS_ACTIVE);
+    let failed = summary.failures.iter().any(is_active).then_some("the world fails");
+    summary.violations.first().map(|found| found.invariant.as_str()).or(failed)
 }
 
 /// Returns the kind of worlds that can detect a mutant. Most mutants need only random faults.
@@ -173,6 +182,18 @@ mod tests {
     fn special_world_kinds_name_existing_mutants() {
         let own = MUTANTS.iter().filter(|(name, _)| kind_for(name) != Kind::Faults);
         assert_eq!(own.count(), 30);
+    }
+
+    #[test]
+    fn a_failure_counts_only_once_the_mutant_is_active() {
+        let failed = |said: &str| Summary {
+            failures: vec![FailureReport { seed: 1, error: format!("exit status: 1:\n{said}") }],
+            ..Summary::default()
+        };
+        assert_eq!(detection(&Summary::default()), None);
+        assert_eq!(detection(&failed("the regions did not form")), None);
+        let later = failed(&format!("{MUTANT_IS_ACTIVE}\na node panicked"));
+        assert_eq!(detection(&later), Some("the world fails"));
     }
 
     #[test]

@@ -14,6 +14,10 @@ use tokio::runtime::{Handle, Id};
 
 use super::{WorldError, lock, region::Region};
 
+/// The line on standard error from which on a world runs with its mutant. It is written at once, because a
+/// world that panics or hangs has no summary.
+pub(crate) const MUTANT_IS_ACTIVE: &str = "the mutant is active";
+
 /// The action at a point.
 const INSTEAD: &str = "return";
 
@@ -84,7 +88,9 @@ pub(crate) fn break_all(mutant: Option<&str>) -> Result<(), WorldError> {
             "unknown mutant `{mutant}`: see `exequatur-sim mutants --list`"
         )));
     }
-    fail::cfg(mutant, INSTEAD).map_err(WorldError::Prepared)
+    fail::cfg(mutant, INSTEAD).map_err(WorldError::Prepared)?;
+    eprintln!("{MUTANT_IS_ACTIVE}");
+    Ok(())
 }
 
 /// Makes every leader claim wrong times, or right ones again.
