@@ -8,8 +8,8 @@ use super::super::lab::{Lab, Plan, files::NO_ISSUER, load::Answer, status::Statu
 
 /// Several elections long.
 const LONG: Duration = Duration::from_secs(5);
-/// Most terms that a fault which lasts [`LONG`] may cost: one for the leader that is lost, and one
-/// for an election that was in progress.
+/// Most terms that a fault which lasts [`LONG`] may cost: one for the leader that is lost or hands over,
+/// and one for an election that was in progress.
 const TERMS_MAX: u64 = 2;
 
 /// Lets time pass in which the load must continue, and few terms begin.
@@ -51,8 +51,10 @@ fn a_leader_that_is_cut_off_is_replaced_and_acknowledges_nothing() {
     lab.finish();
 }
 
+/// The load continues, and each of the two faults costs at most [`TERMS_MAX`] terms. The leader need not stay:
+/// it may hand over to the node that reaches both ends of the broken link, which begins a term.
 #[test]
-fn follower_cut_from_its_leader_causes_no_election() {
+fn follower_cut_from_its_leader_causes_no_election_storm() {
     let mut lab = Lab::form(Plan::NETWORKS);
     let leader = lab.leader();
     let followers = lab.others(leader);
