@@ -260,7 +260,11 @@ mod long {
         world.lab.start(HOME);
         world.lab.settle();
         let active = ["region", "return", home];
-        world.lab.sites[HOME].exequatur(&active).refused(4);
+        // The region refuses to ask, with 3, until a leader has confirmed its view.
+        let asked = wait_for("a region that can issue tokens", || {
+            Some(world.lab.sites[HOME].exequatur(&active)).filter(|asked| asked.code != Some(3))
+        });
+        asked.refused(4);
         world.lab.sites[THIRD].exequatur(&active).done();
         let back = payload_of(&world.exchange(HOME, "barbara").token);
         assert_eq!(back.get("exq_home"), None);
