@@ -174,6 +174,6 @@ impl Ledger {
     }
 }
 
-const fn is_in_drill(row: &RegionRow) -> bool {
+pub(crate) const fn is_in_drill(row: &RegionRow) -> bool {
     matches!(row.state, RegionState::Draining) && row.stand_in.is_some() && !row.revoked
 }

@@ -8,7 +8,10 @@ use super::{
     effect::Effect,
     together::{RequiredRegions, both},
 };
-use crate::{Objection, RegionState, RevokeRegion, SetRegionState, state::PendingAction};
+use crate::{
+    Feature, Objection, RegionState, RevokeRegion, SetRegionState, drill::is_in_drill,
+    state::PendingAction,
+};
 
 /// Judges a change of a region's state. A region can take itself out of service, or two others can, or
 /// the only other one. Its return needs the region itself and one other.
@@ -16,12 +19,26 @@ pub(super) fn set_state(case: &Case<'_>, command: &SetRegionState) -> Judgement 
     let Some(effect) = change_effect(case, command)? else { return Ok(Verdict::duplicate()) };
     let action = PendingAction::SetRegionState(*command);
     if command.state == RegionState::Active {
+        check_ends_drill(case, command.region)?;
         return both(case, action, RequiredRegions::AndOne(command.region), effect);
     }
     if case.header.region == command.region {
         return Ok(Verdict::take(effect));
     }
     both(case, action, RequiredRegions::Others(command.region), effect)
+}
+
+/// Checks that a return by `SetRegionState` ends a drill. Nodes propose it without an operator, and
+/// their ledger may be behind, as after a restart. With the agreement that the drill has left, it
+/// would undo an evacuation that has replaced the drill.
+///
+/// At feature level 1 operators ask for a return with the same command, so it cannot be refused.
+fn check_ends_drill(case: &Case<'_>, region: RegionNumber) -> Result<(), Objection> {
+    let has_requests = case.federation.level >= Feature::AutomaticFailover.level();
+    if has_requests && !case.state.regions.get(&region).is_some_and(is_in_drill) {
+        return Err(Objection::WrongState);
+    }
+    Ok(())
 }
 
 /// Checks that the proposing region may take part in a change. Returns the effect that it has once the

@@ -1,8 +1,9 @@
 //! Tests the drills that regions announce, and above all the return from a silence.
 
+use exequatur_core::time::Ttl;
 use exequatur_ledger::{
     AnnounceDrill, Command, DRILL_MAX, DRILL_RETURN_MAX, DrillKind, Objection, Outcome,
-    RegionState, RevokeRegion,
+    RegionState, RequestPart, RevokeRegion, SetRegionState,
 };
 
 use super::{
@@ -87,6 +88,35 @@ fn operators_can_keep_a_region_out_of_service_despite_its_drill() {
         way(&mut world);
         assert_eq!(world.ledger.announced_drills(region(1)).count(), 0);
         assert_eq!(speak(&mut world), RegionState::Evacuated);
+    }
+}
+
+#[test]
+fn the_late_end_of_a_drill_does_not_undo_an_evacuation() {
+    let ask = |world: &mut World, number, state, stand_in: Option<u16>| {
+        let change = SetRegionState { region: region(1), state, stand_in: stand_in.map(region) };
+        let part = RequestPart::Operator(Ttl::from_seconds(600));
+        let command = world.ledger.part_command(change, part);
+        propose(world, number, command)
+    };
+    let end = || set(1, RegionState::Active, None);
+    for stand_ins in [&[None][..], &[None, Some(2)]] {
+        let world = &mut World::at_level(3, 2);
+        assert_eq!(propose(world, 1, set(1, RegionState::Draining, Some(2))), Outcome::Applied);
+        assert_eq!(propose(world, 2, end()), Outcome::Pending);
+        for stand_in in stand_ins {
+            assert_eq!(ask(world, 2, RegionState::Evacuated, *stand_in), Outcome::Pending);
+            assert_eq!(ask(world, 3, RegionState::Evacuated, *stand_in), Outcome::Applied);
+        }
+        // These nodes have not applied the evacuation yet.
+        for number in [1, 3] {
+            assert_eq!(propose(world, number, end()), Outcome::Refused(Objection::WrongState));
+        }
+        assert!(!world.ledger.serves(region(1)));
+
+        assert_eq!(ask(world, 2, RegionState::Active, None), Outcome::Pending);
+        assert_eq!(ask(world, 1, RegionState::Active, None), Outcome::Applied);
+        assert!(world.ledger.serves(region(1)));
     }
 }
 

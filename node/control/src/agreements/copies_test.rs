@@ -4,8 +4,8 @@ use std::{
 };
 
 use exequatur_ledger::{
-    AnnounceConfig, Command, ConfigScope, NoStandIn, Outcome, PolicyVersion, RegionState,
-    SetRegionState, Tick,
+    AnnounceConfig, Command, ConfigScope, NoStandIn, Outcome, PENDING_WAIT, PolicyVersion,
+    RegionState, RequestPart, SetRegionState, Tick,
 };
 use exequatur_operator::{
     AdminError, Cause,
@@ -61,12 +61,13 @@ impl Pair {
 
     async fn set_state(&self, by: &Region, state: RegionState) -> Outcome {
         let stand_in = (state == RegionState::Evacuated).then_some(self.us.number);
-        by.propose(Command::SetRegionState(SetRegionState {
-            region: self.eu.number,
-            state,
-            stand_in,
-        }))
-        .await
+        let change = SetRegionState { region: self.eu.number, state, stand_in };
+        let command = if state == RegionState::Active {
+            by.ledger().part_command(change, RequestPart::Operator(PENDING_WAIT))
+        } else {
+            Command::SetRegionState(change)
+        };
+        by.propose(command).await
     }
 
     async fn evacuate(&self) {

@@ -181,7 +181,7 @@ impl Failover {
         }
         let is_served = *state == RegionState::Active || change.stand_in.is_some();
         if is_served && region != own && ledger.drill(region).is_some() {
-            return Err(self.in_drill(name, region));
+            return Err(self.in_drill(ledger, name, region));
         }
         // Before the evacuation, the ledger would answer that the region is in service already.
         if *state == RegionState::Active && ledger.is_in_silent_drill(region, self.clock.now()) {
@@ -213,16 +213,22 @@ impl Failover {
 
     /// Returns the refusal of a change of another region that is in a drill. A lost region can run no
     /// command, so the advice for it names only what the other regions can do.
-    fn in_drill(&self, name: &RegionId, region: RegionNumber) -> AdminError {
+    fn in_drill(&self, ledger: &Ledger, name: &RegionId, region: RegionNumber) -> AdminError {
         let Some(loss) = self.contacts.loss(region) else {
             return ControlError::InDrill(name.clone()).into();
+        };
+        let caveat = if ledger.has_feature(Feature::AutomaticFailover) {
+            ""
+        } else {
+            ". At feature level 1, also keep its nodes stopped for an hour: a node that starts earlier \
+             may still end the drill, and so bring the region back"
         };
         AdminError::refused(format_args!(
             "`{name}` {} for {} s, but a drill has already handed its users to its stand-in: \
              `exequatur status` shows whether they are served, and the next step. To keep `{name}` from \
              returning by itself, run `exequatur region evacuate {name} --no-stand-in --wait 10m` in two \
              other regions, or in the only other one. Its users then get no tokens until you evacuate it \
-             again with a stand-in",
+             again with a stand-in{caveat}",
             loss.cause.describe(),
             loss.length.as_secs()
         ))
