@@ -496,6 +496,9 @@ pub struct ServedClient {
     pub denied: u64,
     #[prost(uint64, tag = "8")]
     pub undecided: u64,
+    /// Token requests that got a status 4xx. 0.2.0 counts none.
+    #[prost(uint64, tag = "9")]
+    pub rejected: u64,
 }
 /// What one region tells a node of another one.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

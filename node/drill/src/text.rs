@@ -75,17 +75,18 @@ impl LiveReport {
                 [refused_at_home, allowed, denied, undecided, lost].map(ToString::to_string);
             [format!("`{gateway}`")].into_iter().chain(counts).collect()
         });
-        let clients = self.clients.iter().filter(|client| client.waited_s.is_some()).map(|it| {
-            let ClientFigures { client, waited_s, observed_s, tokens, failed } = it;
-            let seconds = |time: &Option<f64>| {
-                time.map_or_else(|| "no log".to_owned(), |it| format!("{it:.1} s"))
+        let clients = self.clients.iter().filter(|client| client.has_asked()).map(|figures| {
+            let ClientFigures { client, waited_s, observed_s, tokens, failed, rejected } = figures;
+            let seconds = |time: &Option<f64>, absent: &str| {
+                time.map_or_else(|| absent.to_owned(), |time| format!("{time:.1} s"))
             };
             vec![
                 format!("`{client}`"),
-                seconds(waited_s),
-                seconds(observed_s),
+                seconds(waited_s, "not measured"),
+                seconds(observed_s, "no log"),
                 tokens.to_string(),
                 failed.to_string(),
+                rejected.to_string(),
             ]
         });
         let interrupted =
@@ -124,6 +125,7 @@ impl LiveReport {
             "Waited, by its own log",
             "Tokens of the stand-in",
             "Failures there",
+            "Rejected there",
         ];
         let sections = [
             section(

@@ -160,6 +160,7 @@ fn merge_clients(one: &ServedClient, other: &ServedClient) -> ServedClient {
         failed_ms_ago: one.failed_ms_ago.max(other.failed_ms_ago),
         tokens: one.tokens.saturating_add(other.tokens),
         failed: one.failed.saturating_add(other.failed),
+        rejected: one.rejected.saturating_add(other.rejected),
         verdicts: one.verdicts.combine(other.verdicts, u64::saturating_add),
     }
 }
@@ -176,6 +177,7 @@ mod tests {
             failed_ms_ago: Some(1_000),
             tokens,
             failed: 1,
+            rejected: 3,
             verdicts: GatewayVerdicts { allowed: 1, denied: 2, undecided: 3 },
         };
         let stale = StandInAnswer {
@@ -192,7 +194,7 @@ mod tests {
         };
         let all = both(stale, serving);
         let verdicts = GatewayVerdicts { allowed: 2, denied: 4, undecided: 6 };
-        let expected = ServedClient { failed: 2, verdicts, ..client(Some(900), 4) };
+        let expected = ServedClient { failed: 2, rejected: 6, verdicts, ..client(Some(900), 4) };
         assert_eq!((all.refusal, all.view_age_ms), (None, Some(40)));
         assert_eq!((all.faults.len(), all.clients), (2, vec![expected]));
     }

@@ -6,7 +6,7 @@ use exequatur_policy::drill::OPERATOR_EVACUATES_WITHIN;
 
 use super::{
     BACK_WITHIN, EVACUATION, Figures, NODE_LOST, ProbeFigures, SWITCH_WITHIN, SilenceFigures,
-    ending,
+    ending, limits::name_clients,
 };
 use crate::{Class, Criterion};
 
@@ -126,11 +126,13 @@ fn stand_in(figures: &Figures) -> [Criterion; 3] {
     let waited = figures.served_after();
     let has_served = figures.clients.iter().any(|client| client.tokens > 0);
     // The time of a client without a token ends with the drill, which may be shorter than the limit.
-    let is_left_out = figures.clients.iter().any(|it| it.waited_s.is_some() && it.tokens == 0);
+    let left_out = name_clients(figures.clients.iter().filter(|client| client.is_left_out()));
     let event = "Every client that asks for a token gets one from the stand-in";
-    let mut clients = within("served_again_s", event, waited, served).tested_if(waited.is_some());
-    if is_left_out {
-        (clients.ok, clients.finding) = (false, "a client was refused, and got none".to_owned());
+    let is_tested = waited.is_some() || left_out.is_some();
+    let mut clients = within("served_again_s", event, waited, served).tested_if(is_tested);
+    if let Some(left_out) = left_out {
+        clients.ok = false;
+        clients.finding = format!("{left_out} asked, and got none");
     }
     let age = (Some(figures.view_age_s), figures.view_age_max_s.into());
     [

@@ -1,9 +1,18 @@
 //! What a drill with real clients does not show.
 
-use super::{Figures, MachineFigures, NODE_LOST, SWITCH_WITHIN};
+use super::{ClientFigures, Figures, MachineFigures, NODE_LOST, SWITCH_WITHIN};
 
 /// The maximum number of clients that a sentence names.
 const NAMED_MAX: usize = 10;
+
+/// Returns the ids of some clients for a sentence, or `None` if there are none.
+pub(super) fn name_clients<'f>(clients: impl Iterator<Item = &'f ClientFigures>) -> Option<String> {
+    let ids: Vec<String> = clients.map(|client| format!("`{}`", client.client)).collect();
+    let named = ids.chunks(NAMED_MAX).next()?.join(", ");
+    let more = ids.len().checked_sub(NAMED_MAX).filter(|more| *more > 0);
+    let more = more.map(|more| format!(", and {more} others")).unwrap_or_default();
+    Some(format!("{named}{more}"))
+}
 
 /// Returns a sentence for each thing that the drill did not test.
 pub(super) fn not_tested(figures: &Figures) -> Vec<String> {
@@ -21,13 +30,9 @@ pub(super) fn not_tested(figures: &Figures) -> Vec<String> {
     if has_stand_in && figures.gateways.is_empty() {
         found.push("Gateways: none asked about a token of the stand-in.".to_owned());
     }
-    let idle = figures.clients.iter().filter(|client| client.waited_s.is_none());
-    let idle: Vec<String> = idle.map(|client| format!("`{}`", client.client)).collect();
-    if has_stand_in && !idle.is_empty() {
-        let more = idle.len().checked_sub(NAMED_MAX).filter(|more| *more > 0);
-        let more = more.map(|more| format!(", and {more} others")).unwrap_or_default();
-        let named = idle.chunks(NAMED_MAX).next().unwrap_or_default().join(", ");
-        found.push(format!("Clients that asked for no token: {named}{more}."));
+    let idle = name_clients(figures.clients.iter().filter(|client| !client.has_asked()));
+    if let Some(idle) = idle.filter(|_| has_stand_in) {
+        found.push(format!("Clients that asked for no token: {idle}."));
     }
     for unused in figures.requests.iter().filter(|requests| requests.answered == 0) {
         found.push(format!(

@@ -236,7 +236,7 @@ pub struct ClientFigures {
     /// The client's id.
     pub client: String,
     /// The time from the client's first refused request until its first token from the stand-in, or
-    /// until the drill ended. `None` if the client sent no request.
+    /// until the drill ended. `None` if the client got neither a token nor a server error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waited_s: Option<f64>,
     /// The longest time without a token that the client itself observed.
@@ -246,6 +246,21 @@ pub struct ClientFigures {
     pub tokens: u64,
     /// The number of requests that failed because of the stand-in.
     pub failed: u64,
+    /// The number of token requests that the stand-in answered with a status 4xx. 0.2.0 counts none.
+    #[serde(default)]
+    pub rejected: u64,
+}
+
+impl ClientFigures {
+    /// Returns true if the client is known to have asked for a token.
+    pub(crate) const fn has_asked(&self) -> bool {
+        self.waited_s.is_some() || self.rejected > 0
+    }
+
+    /// Returns true if the client has asked for a token, and got none from the stand-in.
+    pub(crate) const fn is_left_out(&self) -> bool {
+        self.has_asked() && self.tokens == 0
+    }
 }
 
 /// The requests of a class to a region.

@@ -88,6 +88,23 @@ fn each_promise_has_its_criterion() {
 }
 
 #[test]
+fn a_client_that_was_only_rejected_fails_the_drill_and_is_named() {
+    assert_eq!(failing(|figures| figures.clients[0].rejected = 3), (Verdict::Pass, vec![]));
+
+    let mut figures = figures();
+    figures.clients[1].rejected = 16;
+    let report = figures.report("acme", None);
+    assert_eq!(report.verdict, Verdict::Fail);
+    let text = report.markdown();
+    for part in
+        ["`nightly` asked, and got none", "| `nightly` | not measured | no log | 0 | 0 | 16 |"]
+    {
+        assert!(text.contains(part), "{part} is missing in\n{text}");
+    }
+    assert!(!text.contains("asked for no token"), "{text}");
+}
+
+#[test]
 fn an_abort_names_the_error_ids_that_it_counted() {
     let failed = FailedRequests::from_iter([("audit_unavailable", 7), ("overloaded", 3)]);
     let failures = FailureFigures::list(&RegionId::new("eu-central").unwrap(), &failed);

@@ -83,6 +83,7 @@ struct SeenClient {
     first_failed: Option<Duration>,
     tokens: u64,
     failed: u64,
+    rejected: u64,
 }
 
 impl SeenClient {
@@ -96,7 +97,8 @@ impl SeenClient {
     }
 
     /// Returns how long the client waited for a token in a drill that ended at `end`, or `None` if
-    /// it sent no request.
+    /// it got neither a token nor a server error. A rejection begins no wait, because the client's
+    /// next user may come much later.
     fn waited(&self, end: Duration) -> Option<Duration> {
         match (self.first_failed, self.first_token) {
             (None, None) => None,
@@ -159,6 +161,7 @@ impl DrillObservations {
             known.note_times(client, at);
             known.tokens = known.tokens.max(client.tokens);
             known.failed = known.failed.max(client.failed);
+            known.rejected = known.rejected.max(client.rejected);
         }
         self.gateways.note_stand_in(&answer.clients, at);
         let now = self.stand_in_tally();
@@ -282,8 +285,8 @@ pub(super) fn period_at<const N: usize>(
     periods.get_mut(place)
 }
 
-/// Returns the figures of a region's clients. Those that waited longest come first, so that the
-/// limit removes none of them. Those without requests come last.
+/// Returns the figures of a region's clients. Those that got no token or waited longest come first, so
+/// that the limit removes none of them. Those without requests come last.
 fn clients(
     mut seen: BTreeMap<String, SeenClient>,
     policy: &RegionPolicy,
@@ -298,10 +301,11 @@ fn clients(
         observed_s: None,
         tokens: seen.tokens,
         failed: seen.failed,
+        rejected: seen.rejected,
     });
     let mut all: Vec<_> = figures.collect();
     let waited = |client: &ClientFigures| client.waited_s.unwrap_or(-1.0);
-    all.sort_by(|a, b| waited(b).total_cmp(&waited(a)));
+    all.sort_by(|a, b| b.is_left_out().cmp(&a.is_left_out()).then(waited(b).total_cmp(&waited(a))));
     all.truncate(CLIENTS_MAX);
     all
 }
@@ -385,6 +389,26 @@ mod tests {
     }
 
     #[test]
+    fn a_client_that_was_only_rejected_stays_in_the_figures_and_aborts_nothing() {
+        let served = (0..CLIENTS_MAX).map(|place| ServedClient {
+            client: format!("{place:03}"),
+            first_ms_ago: Some(0),
+            tokens: 1,
+            ..ServedClient::default()
+        });
+        let mut seen = DrillObservations::new(Ttl::from_seconds(60));
+        for rejected in [1, 16] {
+            let client =
+                ServedClient { client: "c3".to_owned(), rejected, ..ServedClient::default() };
+            let clients = served.clone().chain([client]).collect();
+            seen.note(&StandInAnswer { clients, ..StandInAnswer::default() }, at(1));
+        }
+        assert_eq!(seen.stand_in_failures(), 0);
+        let found = clients(seen.clients, &policy(), at(60));
+        assert_eq!((found[0].client.as_str(), found[0].rejected), ("c3", 16));
+    }
+
+    #[test]
     fn the_largest_figures_fit_into_an_audit_record() {
         let id = "c".repeat(128);
         let client = ClientFigures {
@@ -393,6 +417,7 @@ mod tests {
             observed_s: None,
             tokens: 1_000_000,
             failed: 1_000_000,
+            rejected: 1_000_000,
         };
         let many = 1_000_000;
         let gateway = GatewayFigures {

@@ -155,7 +155,7 @@ impl<'f> Call<'f> {
     ) -> RequestRefusal {
         let id = refused.refusal.id;
         self.log(Some(&client.client().id), &refused.refusal);
-        self.facade.count_refused(&client.client().id, id);
+        self.facade.count_refused(&client.client().id, self.endpoint, id);
         // The audit log is unavailable, so the refusal cannot be recorded.
         if id == refusal::AUDIT_UNAVAILABLE {
             return refused;

@@ -52,6 +52,8 @@ pub struct ServedClient {
     pub tokens: u64,
     /// The number of its requests that failed because of the region.
     pub failed: u64,
+    /// The number of its token requests that got a status 4xx. 0.2.0 counts none.
+    pub rejected: u64,
     /// The answers to its questions at `/verify`, if it is a gateway.
     pub verdicts: GatewayVerdicts,
 }
@@ -104,7 +106,15 @@ pub(crate) fn wire_stand_in(answer: StandInAnswer) -> proto::StandInResponse {
     };
     let failures = answer.failures.iter().map(failed).collect();
     let client = |of: ServedClient| {
-        let ServedClient { client, first_ms_ago, failed_ms_ago, tokens, failed, verdicts } = of;
+        let ServedClient {
+            client,
+            first_ms_ago,
+            failed_ms_ago,
+            tokens,
+            failed,
+            rejected,
+            verdicts,
+        } = of;
         let GatewayVerdicts { allowed, denied, undecided } = verdicts;
         proto::ServedClient {
             client,
@@ -115,6 +125,7 @@ pub(crate) fn wire_stand_in(answer: StandInAnswer) -> proto::StandInResponse {
             allowed,
             denied,
             undecided,
+            rejected,
         }
     };
     proto::StandInResponse {
@@ -142,8 +153,16 @@ pub(crate) fn read_stand_in(message: proto::StandInResponse) -> Result<StandInAn
     let client = |of: proto::ServedClient| {
         let verdicts =
             GatewayVerdicts { allowed: of.allowed, denied: of.denied, undecided: of.undecided };
-        let proto::ServedClient { client, first_ms_ago, failed_ms_ago, tokens, failed, .. } = of;
-        ServedClient { client, first_ms_ago, failed_ms_ago, tokens, failed, verdicts }
+        let proto::ServedClient {
+            client,
+            first_ms_ago,
+            failed_ms_ago,
+            tokens,
+            failed,
+            rejected,
+            ..
+        } = of;
+        ServedClient { client, first_ms_ago, failed_ms_ago, tokens, failed, rejected, verdicts }
     };
     Ok(StandInAnswer {
         refusal: message.refusal,
@@ -173,6 +192,7 @@ mod tests {
             failed_ms_ago: Some(1_200),
             tokens: 3,
             failed: 1,
+            rejected: 2,
             verdicts: GatewayVerdicts { allowed: 5, denied: 6, undecided: 7 },
         };
         let answer = StandInAnswer {

@@ -21,7 +21,11 @@ use exequatur_exchange::{
 };
 use exequatur_ledger::{KeyPurpose, NoStandIn};
 use exequatur_operator::model::{CopyOverview, CopyState};
-use exequatur_platform::{clock::every, sync::lock, telemetry::health::Condition};
+use exequatur_platform::{
+    clock::every,
+    sync::lock,
+    telemetry::{health::Condition, metrics::Endpoint},
+};
 use exequatur_policy::{
     client::{ClientAuth, ClientId},
     drill::{FailedRequests, Interruption},
@@ -110,6 +114,8 @@ struct ClientOutcome {
     first_failed: Option<Duration>,
     tokens: u64,
     failed: u64,
+    /// The number of its token requests that got a status 4xx.
+    rejected: u64,
     verdicts: GatewayVerdicts,
 }
 
@@ -138,6 +144,7 @@ impl ServedClients {
                 failed_ms_ago: ago(served.first_failed),
                 tokens: served.tokens,
                 failed: served.failed,
+                rejected: served.rejected,
                 verdicts: served.verdicts,
             }
         };
@@ -162,11 +169,19 @@ impl Facade {
         }
     }
 
-    /// Counts a refused request of a client of another region, if this region was the cause.
-    pub(crate) fn count_refused(&self, client: &ClientId, refusal: RefusalId) {
-        if self.is_stand_in() && refusal.status() >= 500 {
+    /// Counts a refused request of a client of another region.
+    ///
+    /// A status 4xx is counted apart, because its cause is unknown here: a forged token and a wrong key
+    /// in this region's file for the provider get the same answer.
+    pub(crate) fn count_refused(&self, client: &ClientId, endpoint: Endpoint, refusal: RefusalId) {
+        if !self.is_stand_in() {
+            return;
+        }
+        if refusal.status() >= 500 {
             lock(&self.memory.served.failures).add(refusal.as_str(), 1);
             self.memory.served.failed(client, self.shared.clock.monotonic());
+        } else if endpoint == Endpoint::Token {
+            lock(&self.memory.served.clients).entry(client.clone()).or_default().rejected += 1;
         }
     }
 

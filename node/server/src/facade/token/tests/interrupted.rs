@@ -183,3 +183,22 @@ async fn drill_ignores_clients_of_another_region() {
     assert_eq!(said.status, 503, "{:?}", said.error());
     assert_eq!(counted(&drills), BTreeMap::new());
 }
+
+#[tokio::test]
+async fn a_stand_in_counts_rejected_token_requests_apart_from_its_failures() {
+    let here = RegionPolicy { issuer: US_EAST.to_owned(), ..region() };
+    let mut lab = Lab::start().await;
+    lab.install(region().served_by(&here), None);
+    lab.confirm();
+    let global = lab.provider_token("drill");
+    let (signed, _) = global.rsplit_once('.').unwrap();
+    let untrusted = format!("{signed}.{}", base64url(&[1; 64]));
+    assert_eq!(lab.exchange_token(&untrusted, ORDERS).await.status, 400);
+    // This request asks for no token.
+    assert_eq!(lab.post(Endpoint::Revoke, &[("token_type_hint", "any")], "*/*").await.status, 400);
+
+    let answer = lab.facade.answer_home(false);
+    let client = &answer.clients[0];
+    assert_eq!((client.tokens, client.failed, client.rejected), (0, 0, 1));
+    assert_eq!(answer.failures.total(), 0, "bad tokens must not abort a drill");
+}
