@@ -891,6 +891,24 @@ fn stand_in_serves_nothing_beyond_the_approved_terms() {
     assert!(served.policy.clients.is_empty(), "{:?}", served.faults);
 }
 
+#[test]
+fn missing_key_file_is_named_with_the_entries_that_match_no_provider() {
+    let mut world = World::new();
+    world.regions[EU].edit("[listen]", "stand_ins = { us-east = \"US\" }\n[listen]");
+    world.regions[US].text += STAND_IN;
+    world.regions[US].text += "jwks_files = { partner = '/etc/exequatur/pin' }\n";
+    let terms = Terms::from_config(&world.compiled(EU), &world.name(US)).stand_in.unwrap();
+    let preset = "preset      = \"keycloak\"";
+    let pinned = format!("{preset}\njwks_file = '/etc/exequatur/pin'");
+    let copy = copy(&world.regions[EU].text.replace(preset, &pinned));
+
+    let served = world.compiled(US).serve_copy(&world.name(EU), &copy, &terms, &[]).unwrap();
+    let faults = served.faults.concat();
+    let issuer = terms.providers.iter().find(|issuer| faults.contains(issuer.as_str())).unwrap();
+    assert!(faults.contains(&format!("write `jwks_files.{issuer:?} = ")), "{faults}");
+    assert!(faults.contains("match no provider: \"partner\""), "{faults}");
+}
+
 impl World {
     /// The second region holds the copy of revision 5 of the first one, and is its declared stand-in.
     fn with_copy() -> Self {

@@ -87,11 +87,12 @@ impl ServedCopy {
 
     fn restrict_providers(&mut self, rule: &StandInRule, terms: &StandInTerms) {
         let unapproved = self.unapproved();
+        let issuers = self.upstreams.keys().cloned().collect();
         self.upstreams.retain(|issuer, fetch| {
             let is_approved = terms.providers.contains(issuer)
                 && StandInTerms::provider_hosts(fetch).all(|host| terms.hosts.contains(&host));
             let fault = if is_approved {
-                rule.localise(issuer, fetch).err()
+                rule.localise(issuer, &issuers, fetch).err()
             } else {
                 Some(unapproved.clone())
             };

@@ -131,12 +131,36 @@ pub(super) fn warn_of_secrets(
 }
 
 impl StandInRule {
-    /// Gives a provider of the copy this region's files and credentials.
-    pub(super) fn localise(&self, issuer: &str, fetch: &mut UpstreamFetch) -> Result<(), String> {
+    /// Returns a remark about the entries of `jwks_files` that are none of `issuers`, or an empty text.
+    /// The check of the file cannot refuse them, because only the copy has the providers.
+    fn describe_unmatched_key_files(&self, issuers: &BTreeSet<String>) -> String {
+        let unmatched = self.jwks_files.keys().filter(|entry| !issuers.contains(*entry));
+        let unmatched: Vec<String> = unmatched.map(|entry| format!("{entry:?}")).collect();
+        if unmatched.is_empty() {
+            return String::new();
+        }
+        format!(
+            ". `jwks_files` takes a provider's issuer, not its name, and these entries match no \
+             provider: {}",
+            unmatched.join(", ")
+        )
+    }
+
+    /// Gives a provider of the copy this region's files and credentials. `issuers` are those of all
+    /// providers of the copy.
+    pub(super) fn localise(
+        &self,
+        issuer: &str,
+        issuers: &BTreeSet<String>,
+        fetch: &mut UpstreamFetch,
+    ) -> Result<(), String> {
         let lacks = |line: String| format!("write `{line}` in the `[[stand_in]]`");
         if let KeyLocation::File(path) = &mut fetch.keys {
             let own = self.jwks_files.get(issuer).cloned();
-            *path = own.ok_or_else(|| lacks(format!("jwks_files.{issuer:?} = \"PATH\"")))?;
+            *path = own.ok_or_else(|| {
+                let remedy = lacks(format!("jwks_files.{issuer:?} = \"PATH\""));
+                format!("{remedy}{}", self.describe_unmatched_key_files(issuers))
+            })?;
         }
         if let Some(url) = fetch.bearer_token_file.take().and(fetch.keys.url()) {
             let own = self.bearer_token_files.get(url).cloned();
