@@ -17,13 +17,14 @@ use exequatur_operator::{
 use exequatur_policy::{
     agreement::{Awaited, Proposal, Terms},
     client::ClientId,
+    federation::DocumentChange,
     operator::Permission,
     revision::Fingerprint,
 };
 use exequatur_server::admin::agreements::{
     DecideProposal, GetJoinProposal, ListAgreements, WithdrawInvite,
 };
-use exequatur_server::admin::status::GetOperator;
+use exequatur_server::admin::{revisions::GetFederationDocument, status::GetOperator};
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -237,12 +238,15 @@ impl Deciding<'_> {
             output.text(|out| write!(out, "\n{remark}:\n{lines}\n"))?;
         }
         let lines = added.map(|(lines, _)| lines);
+        let document = connection.send(&GetFederationDocument {})?;
+        let removes =
+            approves && DocumentChange::Remove(region.clone()).id(&document) == proposal.id;
         connection.send(&DecideProposal(Decision {
             region: region.clone(),
             id: proposal.id,
             approves,
         }))?;
-        let open = self.wait_for_delivery()?;
+        let open = self.wait_for_delivery(removes.then_some(proposal.id))?;
         let shown = json!({ "region": region, "approved": approves, "words": proposal.words, "lines": lines, "open": open });
         let has_keys = proposal.incoming.is_some() || proposal.outgoing.is_some();
         output.result(&shown, |out| match open.as_slice() {
@@ -292,14 +296,32 @@ impl Deciding<'_> {
     }
 
     /// Waits while keys, statements or a document are on their way. Returns what is open then.
-    fn wait_for_delivery(&self) -> Result<Vec<OpenAgreement>, CliError> {
-        let (runtime, mut open) = (runtime()?, Vec::new());
+    ///
+    /// `removal` is the id of the proposal, if the region is to leave. A proposal also disappears when it
+    /// is withdrawn, so only the document shows that the region has left.
+    fn wait_for_delivery(
+        &self,
+        removal: Option<Fingerprint>,
+    ) -> Result<Vec<OpenAgreement>, CliError> {
+        let Self { connection, region, .. } = *self;
+        let runtime = runtime()?;
+        let mut open = Vec::new();
+        let mut has_vanished = false;
         for _ in 0..ASKS_MAX {
             runtime.block_on(async { sleep(ASK_EVERY).await });
-            open = open_with(self.connection, self.region)?;
-            if !open.iter().any(is_on_its_way) {
+            open = open_with(connection, region)?;
+            has_vanished = removal.is_some_and(|id| !has_proposal(&open, id))
+                && connection.send(&GetFederationDocument {})?.regions.contains_key(region);
+            if !has_vanished && !open.iter().any(is_on_its_way) {
                 break;
             }
+        }
+        if has_vanished {
+            return Err(CliError::pending(format_args!(
+                "this node still has {region} in the federation document, and no longer sees a proposal \
+                 to remove it. If `exequatur status` goes on listing the region, run `exequatur region \
+                 remove {region}`"
+            )));
         }
         Ok(open)
     }
@@ -317,6 +339,10 @@ fn consent_edit(
         warn(&format!("this region has no client {client:?}: add it with the grant `jwt-bearer`"));
     }
     Ok(consent::edit(&configured.content.region, region, terms)?)
+}
+
+fn has_proposal(open: &[OpenAgreement], id: Fingerprint) -> bool {
+    open.iter().filter_map(|open| open.proposal.as_ref()).any(|proposal| proposal.id == id)
 }
 
 fn is_on_its_way(open: &OpenAgreement) -> bool {

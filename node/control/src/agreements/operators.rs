@@ -126,13 +126,25 @@ impl AgreementKeeper {
             self.check_revision(&next).await.map_err(AdminError::refused)?;
         }
         let Proposal { id, words, .. } = self.agreements().open_change(&facts, change).proposal;
-        let proposes = matches!(change, DocumentChange::Remove(_))
-            && !facts.staged.values().any(|it| it == change);
+        let is_removal = matches!(change, DocumentChange::Remove(_));
+        // What this region has staged follows from its decision, so it cannot keep the proposal alive.
+        let here = &facts.compiled.policy.region;
+        let is_staged_elsewhere =
+            facts.staged.iter().any(|(by, staged)| by != here && staged == change);
+        let proposes = is_removal && approves && !is_staged_elsewhere;
         let decided = self.change(|agreements, facts| {
             if change.id(&facts.compiled.federation) != id {
                 return Err(
                     "the federation has changed meanwhile: run `exequatur approve`".to_owned()
                 );
+            }
+            // The others may only follow this region, which must then remain the one that proposes.
+            let is_repeated = is_removal
+                && approves
+                && is_staged_elsewhere
+                && agreements.open_change(&view.facts(), change).proposal.is_approved;
+            if is_repeated {
+                return Ok(());
             }
             agreements.decide_change(facts, change, proposes, approves)
         });

@@ -104,6 +104,12 @@ fn a_region_leaves_when_the_others_approve_and_its_number_is_not_used_again() {
     wait_until("the proposal", || {
         lab.sites[0].exequatur(&remove).out.contains("waits for us-east")
     });
+    // A repetition neither ends the proposal nor completes it.
+    for _ in 0..2 {
+        world.wait_for_list(1, "leaves the federation permanently");
+        let said = lab.sites[0].exequatur(&remove);
+        assert!(said.out.contains("waits for us-east"), "{said:?}");
+    }
     assert!(decide(lab, 1, &[gone]).contains("leaves the federation permanently"));
     wait_until("the end of its users' home", || world.refusal_of(0, gone) == "home_region_unknown");
     let invite =
