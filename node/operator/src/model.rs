@@ -54,6 +54,9 @@ pub struct Decision {
     pub id: Fingerprint,
     /// False if the operator rejects it.
     pub approves: bool,
+    /// True if the approval may [end a stand-in that serves](OpenAgreement::ends_service_of).
+    #[serde(default)]
+    pub allow_irreversible: bool,
 }
 
 /// Something that is not in force, because an approval is missing or on its way.
@@ -71,6 +74,9 @@ pub struct OpenAgreement {
     pub waits_for: BTreeSet<RegionId>,
     /// The reason why it does not go on.
     pub fault: Option<String>,
+    /// The regions whose users would get no more tokens, because it ends the stand-in that serves them.
+    #[serde(default)]
+    pub ends_service_of: BTreeSet<RegionId>,
 }
 
 /// The subject of an agreement.

@@ -80,6 +80,9 @@ pub(super) struct Approve {
     /// Do not ask. This approves whatever the other region proposes now.
     #[arg(long, requires = "region", conflicts_with_all = ["print", "proposal"])]
     yes: bool,
+    /// Approve even if that ends a stand-in that serves, whose users then get no tokens.
+    #[arg(long, requires = "region", conflicts_with_all = ["print", "reject"])]
+    allow_irreversible: bool,
     #[command(flatten)]
     edit: EditArguments,
 }
@@ -92,6 +95,8 @@ pub(super) struct Deciding<'a> {
     pub(super) approves: bool,
     /// True if the operator must confirm the words.
     pub(super) asks: bool,
+    /// True if the approval may end a stand-in that serves.
+    pub(super) allow_irreversible: bool,
 }
 
 impl Approve {
@@ -130,7 +135,14 @@ impl Approve {
             return self.print(region, &proposal, output);
         }
         let asks = !self.yes && self.proposal.is_none();
-        Deciding { connection, region, approves: !self.reject, asks }.run(&proposal, output)
+        Deciding {
+            connection,
+            region,
+            approves: !self.reject,
+            asks,
+            allow_irreversible: self.allow_irreversible,
+        }
+        .run(&proposal, output)
     }
 
     fn print(
@@ -216,8 +228,8 @@ fn open_with(connection: &Connection, region: &RegionId) -> Result<Vec<OpenAgree
 impl Deciding<'_> {
     /// Shows the proposal, sends the decision, and reports what is still open.
     pub(super) fn run(&self, proposal: &Proposal, output: &mut Output<'_>) -> Result<(), CliError> {
-        let (Self { connection, region, approves, asks }, is_text) =
-            (*self, output.format() == Format::Text);
+        let Self { connection, region, approves, asks, allow_irreversible } = *self;
+        let is_text = output.format() == Format::Text;
         // The consent below is a revision, which a deployer could put in force before the refusal.
         if !connection.send(&GetOperator {})?.may(Permission::Administer) {
             let text = format_args!(
@@ -245,6 +257,7 @@ impl Deciding<'_> {
             region: region.clone(),
             id: proposal.id,
             approves,
+            allow_irreversible,
         }))?;
         let open = self.wait_for_delivery(removes.then_some(proposal.id))?;
         let shown = json!({ "region": region, "approved": approves, "words": proposal.words, "lines": lines, "open": open });

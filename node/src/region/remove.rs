@@ -14,7 +14,8 @@ use crate::{CliError, Output, approve::Deciding, connection::Connection, operato
 #[command(after_help = "\
 Evacuate the region, stop its nodes and remove each with `exequatur node remove` first. Every other
 active region must then run `exequatur approve`. The region's keys leave the ledger, and its users have
-no home until another region takes them. This cannot be undone.
+no home until another region takes them. This cannot be undone. While a stand-in serves them, this command
+and each approval need --allow-irreversible.
 
 If two regions remain, the command says which one decides. `node remove --deciding` has chosen it, and
 `exequatur region move-votes` changes it.
@@ -28,6 +29,9 @@ pub(crate) struct Remove {
     /// Do not ask.
     #[arg(long)]
     yes: bool,
+    /// Remove the region even if a stand-in serves its users, who then get no tokens.
+    #[arg(long)]
+    allow_irreversible: bool,
     #[command(flatten)]
     connection: Connection,
 }
@@ -46,6 +50,7 @@ impl Remove {
             region: &self.region,
             approves: true,
             asks: !self.yes,
+            allow_irreversible: self.allow_irreversible,
         }
         .run(&proposal, output)
     }

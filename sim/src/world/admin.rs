@@ -75,7 +75,12 @@ impl Region {
         region: &RegionId,
         proposal: &Proposal,
     ) -> Result<Done, CallError> {
-        let decision = Decision { region: region.clone(), id: proposal.id, approves: true };
+        let decision = Decision {
+            region: region.clone(),
+            id: proposal.id,
+            approves: true,
+            allow_irreversible: false,
+        };
         self.send(&DecideProposal(decision)).await
     }
 

@@ -207,6 +207,35 @@ impl AgreementKeeper {
         })
     }
 
+    /// Returns the regions whose users a stand-in serves now, and would no longer serve after a move or a
+    /// removal. Other changes do not count: a region needs its admission in order to return, and its
+    /// roles need no approval.
+    pub(super) fn ends_service_of(
+        &self,
+        document: &FederationDocument,
+        change: &DocumentChange,
+    ) -> BTreeSet<RegionId> {
+        let counts = matches!(change, DocumentChange::Profile(..) | DocumentChange::Remove(_));
+        let Some(next) = change.apply(document).ok().flatten().filter(|_| counts) else {
+            return BTreeSet::new();
+        };
+        let ledger = self.federation.ledger();
+        let mut homes = BTreeSet::new();
+        for (name, home) in &document.regions {
+            let serving =
+                ledger.serving_stand_in(home.number).filter(|number| ledger.is_active(*number));
+            let Some((stand_in, _)) = serving.and_then(|number| document.region(number)) else {
+                continue;
+            };
+            let goes_on =
+                next.regions.get(name).is_some_and(|home| home.roles.stand_ins.contains(stand_in));
+            if !goes_on {
+                homes.insert(name.clone());
+            }
+        }
+        homes
+    }
+
     /// Returns the proposal that a region leaves the federation.
     ///
     /// # Errors
@@ -224,6 +253,15 @@ impl AgreementKeeper {
             )));
         }
         let change = DocumentChange::Remove(region.clone());
-        Ok(self.agreements().open_change(&self.federation_view().facts(), &change).proposal)
+        let view = self.federation_view();
+        let mut proposal = self.agreements().open_change(&view.facts(), &change).proposal;
+        let homes = self.ends_service_of(&view.configured.compiled.federation, &change);
+        proposal.words.extend(homes.iter().map(describe_outage));
+        Ok(proposal)
     }
+}
+
+/// Says what a change costs that ends the stand-in which serves the users of `home`.
+pub(super) fn describe_outage(home: &RegionId) -> String {
+    format!("the users of {home} LOSE SERVICE: this ends the stand-in that issues their tokens now")
 }

@@ -9,7 +9,7 @@ use exequatur_ledger::{
 };
 use exequatur_operator::{
     AdminError, Cause,
-    model::{ApplyOutcome, ApplyRequest, CopyOverview, CopyState, Source},
+    model::{ApplyOutcome, ApplyRequest, CopyOverview, CopyState, Decision, Source, Subject},
 };
 use exequatur_platform::sync::lock;
 
@@ -342,6 +342,45 @@ async fn neither_region_changes_its_jurisdiction_without_consent_while_the_stand
             assert!(refusal.message.contains(words), "{refusal}");
         }
         assert_eq!(machine.serves(), Some(1));
+    }
+}
+
+#[tokio::test]
+async fn an_approval_that_ends_a_serving_stand_in_needs_consent() {
+    let pair = Box::pin(Pair::new(2)).await;
+    let Source::Files { mut content, path } = pair.us.files(CONSENT) else { panic!() };
+    content.region = content.region.replace("jurisdiction = \"US\"", "jurisdiction = \"CH\"");
+    let request = ApplyRequest::new(Source::Files { content, path });
+    pair.stand_in.send(&socket(), request).await.unwrap();
+    let agreements = pair.stand_in.control.agreements();
+    let waiting_move = || async move {
+        let mut open = agreements.open_agreements().await.into_iter();
+        open.find(|open| open.subject == Subject::Document).unwrap()
+    };
+    assert!(waiting_move().await.ends_service_of.is_empty());
+
+    pair.evacuate().await;
+    let open = waiting_move().await;
+    assert!(open.ends_service_of.contains(&pair.eu.name), "{open:?}");
+    let proposal = open.proposal.unwrap();
+    assert!(proposal.words.concat().contains("eu-central LOSE SERVICE"), "{proposal:?}");
+    for (approves, allow_irreversible) in [(false, false), (true, false), (true, true)] {
+        let decision = Decision {
+            region: pair.us.name.clone(),
+            id: proposal.id,
+            approves,
+            allow_irreversible,
+        };
+        let decide = |action| async move { agreements.decide(&action, &decision).await };
+        let decided = pair.us.act(&socket(), "approve", decide).await;
+        if approves && !allow_irreversible {
+            let refusal = decided.unwrap_err();
+            assert_eq!(refusal.cause, Cause::Refused);
+            assert!(refusal.message.contains("--allow-irreversible"), "{refusal}");
+        } else {
+            decided.unwrap();
+        }
+        assert_eq!(waiting_move().await.unapproved().is_none(), allow_irreversible);
     }
 }
 

@@ -13,7 +13,7 @@ use exequatur_policy::{
     federation::DocumentChange,
 };
 
-use super::{AgreementKeeper, Approvals};
+use super::{AgreementKeeper, Approvals, changes::describe_outage};
 
 /// The time for which an apply waits until the ledger has the withdrawal of a stand-in.
 const WITHDRAWAL_MAX: Duration = Duration::from_secs(5);
@@ -32,10 +32,24 @@ impl AgreementKeeper {
         }
         let (agreements, view) = (self.agreements(), self.federation_view());
         let request = |region| {
-            let (proposal, awaited, waits_for, fault) = Default::default();
-            OpenAgreement { region, subject: Subject::Request, proposal, awaited, waits_for, fault }
+            let (proposal, awaited, waits_for, fault, ends_service_of) = Default::default();
+            OpenAgreement {
+                region,
+                subject: Subject::Request,
+                proposal,
+                awaited,
+                waits_for,
+                fault,
+                ends_service_of,
+            }
         };
-        let change = |OpenChange { region, proposal, waits_for, rejected_by, fault }| {
+        let document = &view.configured.compiled.federation;
+        let change = |OpenChange { region, mut proposal, waits_for, rejected_by, fault }| {
+            let ends_service_of = agreements
+                .find_change(&view.facts(), proposal.id)
+                .map(|change| self.ends_service_of(document, &change))
+                .unwrap_or_default();
+            proposal.words.extend(ends_service_of.iter().map(describe_outage));
             let (awaited, waits_for) = match (rejected_by.is_empty(), waits_for.is_empty()) {
                 (false, _) => (Some(Awaited::Rejected), rejected_by),
                 (true, false) => (Some(Awaited::Approval), waits_for),
@@ -50,6 +64,7 @@ impl AgreementKeeper {
                 awaited,
                 waits_for,
                 fault,
+                ends_service_of,
             }
         };
         let requests = agreements.applicants(&view.facts()).into_iter().map(request);
@@ -78,6 +93,7 @@ impl AgreementKeeper {
                 awaited,
                 waits_for: BTreeSet::from_iter(awaited.map(|_| region.clone())),
                 fault,
+                ends_service_of: BTreeSet::new(),
             })
         };
         compiled.federation.regions.keys().filter_map(open).collect()
@@ -86,14 +102,15 @@ impl AgreementKeeper {
     /// Records and carries out an operator's decision.
     ///
     /// # Errors
-    /// The proposal has changed, the region's file does not consent to it, or the node cannot record or
-    /// save the decision.
+    /// The proposal has changed, the region's file does not consent to it, it would end a stand-in that
+    /// serves although the operator has not allowed that, or the node cannot record or save the decision.
     pub async fn decide(
         &self,
         action: &RecordedAction,
         decision: &Decision,
     ) -> Result<(), AdminError> {
-        let (Decision { region, id, approves }, view) = (decision, self.federation_view());
+        let Decision { region, id, approves, allow_irreversible } = decision;
+        let view = self.federation_view();
         let removal = DocumentChange::Remove(region.clone());
         let proposes =
             removal.id(&view.configured.compiled.federation) == *id && self.removal(region).is_ok();
@@ -101,6 +118,14 @@ impl AgreementKeeper {
         if let Some(change) =
             change.or(proposes.then_some(removal)).filter(|it| it.region() == region)
         {
+            let homes = self.ends_service_of(&view.configured.compiled.federation, &change);
+            if let Some(home) = homes.first().filter(|_| *approves && !*allow_irreversible) {
+                return Err(AdminError::refused(format!(
+                    "nothing was changed, because {}. Bring {home} back first. To do it all the same, \
+                     repeat the command with --allow-irreversible",
+                    describe_outage(home)
+                )));
+            }
             return self.decide_change(action, &change, *approves).await;
         }
         let checked =
@@ -125,7 +150,8 @@ impl AgreementKeeper {
         if approves && let Ok(Some(next)) = change.apply(document) {
             self.check_revision(&next).await.map_err(AdminError::refused)?;
         }
-        let Proposal { id, words, .. } = self.agreements().open_change(&facts, change).proposal;
+        let Proposal { id, mut words, .. } = self.agreements().open_change(&facts, change).proposal;
+        words.extend(self.ends_service_of(document, change).iter().map(describe_outage));
         let is_removal = matches!(change, DocumentChange::Remove(_));
         // What this region has staged follows from its decision, so it cannot keep the proposal alive.
         let here = &facts.compiled.policy.region;

@@ -85,7 +85,8 @@ pub(super) async fn decide(
     about: &Region,
     id: Fingerprint,
 ) -> Result<(), AdminError> {
-    let decision = Decision { region: about.name.clone(), id, approves: true };
+    let decision =
+        Decision { region: about.name.clone(), id, approves: true, allow_irreversible: false };
     let agreements = machine.control.agreements();
     let decide = |action| async move { agreements.decide(&action, &decision).await };
     region.act(&socket(), "approve", decide).await

@@ -214,8 +214,13 @@ impl Advisor<'_> {
         })
     }
 
+    /// An approval that ends a stand-in which serves is no step. It becomes one when the region is back.
+    fn harmless_agreements(&self) -> impl Iterator<Item = &OpenAgreement> {
+        self.overview.agreements.iter().filter(|open| open.ends_service_of.is_empty())
+    }
+
     fn for_own_approval(&self) -> Option<NextStep> {
-        let agreements = || self.overview.agreements.iter();
+        let agreements = || self.harmless_agreements();
         let waits =
             |open: &&OpenAgreement| open.unapproved().is_some_and(|found| !found.is_rejected);
         let action = match agreements().find(waits) {
@@ -233,7 +238,7 @@ impl Advisor<'_> {
 
     fn for_approval_elsewhere(&self) -> Option<NextStep> {
         let mut awaited =
-            self.overview.agreements.iter().filter(|open| open.awaited == Some(Awaited::Approval));
+            self.harmless_agreements().filter(|open| open.awaited == Some(Awaited::Approval));
         awaited.find_map(|open| {
             // A border has the name of the region at its other end.
             let is_border = open.subject == Subject::Border;
@@ -289,9 +294,12 @@ impl Advisor<'_> {
         if home.is_revoked {
             let place = Place::AnyRegionBut { region: name.clone() };
             let step = NextStep::new(Action::InviteAgain { region: name.clone() }, place);
-            return Some(
-                step.noting(format!("because it is revoked, or: exequatur region remove {name}")),
-            );
+            // A removal would end the stand-in.
+            return Some(if home.served_by.is_some() {
+                step.noting("because it is revoked")
+            } else {
+                step.noting(format!("because it is revoked, or: exequatur region remove {name}"))
+            });
         }
         if ends_drill_by_itself(home) {
             return Some(wait(format!("when the drill of {name} has ended")));

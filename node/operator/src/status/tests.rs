@@ -8,7 +8,7 @@ use exequatur_exchange::comparison::Comparison;
 use exequatur_ledger::{LossCause, RegionState, membership::NodeId};
 use exequatur_platform::telemetry::health::Fault;
 use exequatur_policy::{
-    agreement::Awaited,
+    agreement::{Awaited, Proposal},
     drill::Drill,
     machine::{FigureGap, MachineName},
     revision::Fingerprint,
@@ -19,7 +19,7 @@ use super::{
     Action, Condition, NextStep, Observation, Outlook, Place, Verdict,
     condition::tests::{healthy_status, voter},
     due_evacuation,
-    text::{describe_region, warnings},
+    text::{describe_region, warnings, write_open},
 };
 use crate::model::{
     BorderOverview, ConfigurationOverview, CopyOverview, CopyState, DrillOverview, NodeSummary,
@@ -356,6 +356,7 @@ const CASES: &[Case] = &[
                 awaited: Some(Awaited::Approval),
                 waits_for: [us].into(),
                 fault: None,
+                ends_service_of: BTreeSet::new(),
             };
             scene.overview.agreements.extend((scene.status.region == "eu").then_some(open));
         },
@@ -550,6 +551,43 @@ fn a_status_elsewhere_never_leads_to_a_third_one() {
                 );
             }
         }
+    }
+}
+
+#[test]
+fn no_approval_is_advised_that_ends_a_serving_stand_in() {
+    let eu = RegionId::new("eu").unwrap();
+    for (is_approved, ends_service) in [(false, false), (false, true), (true, false), (true, true)]
+    {
+        let mut scene = Scene::seen_by("us-1", |scene| {
+            scene.lose(LossCause::Silent);
+            scene.evacuate(Some("us"));
+        });
+        let proposal = Proposal {
+            id: Fingerprint([0; 32]),
+            outgoing: None,
+            incoming: None,
+            is_approved,
+            is_rejected: false,
+            words: Vec::new(),
+        };
+        let open = OpenAgreement {
+            region: eu.clone(),
+            subject: Subject::Document,
+            proposal: Some(proposal),
+            awaited: Some(Awaited::Approval),
+            waits_for: [RegionId::new("ap").unwrap()].into(),
+            fault: None,
+            ends_service_of: ends_service.then(|| eu.clone()).into_iter().collect(),
+        };
+        let mut line = Vec::new();
+        write_open(&open, &mut line).unwrap();
+        let line = String::from_utf8(line).unwrap();
+        assert_eq!(line.contains("exequatur approve"), !ends_service, "{line}");
+        scene.overview.agreements.push(open);
+        let approval = Action::Approve { region: "eu".to_owned() };
+        let expected = if ends_service { Action::StartNodes } else { approval };
+        assert_eq!(scene.verdict().next.unwrap().action, expected);
     }
 }
 

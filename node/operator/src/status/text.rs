@@ -293,6 +293,22 @@ pub fn write_open(open: &OpenAgreement, out: &mut dyn Write) -> io::Result<()> {
         );
     }
     let fault = fault.as_ref().map(|fault| format!(" ({fault})")).unwrap_or_default();
+    let waits_here = open.unapproved().is_some_and(|proposal| !proposal.is_rejected);
+    let waits_elsewhere = open.unapproved().is_none() && *awaited == Some(Awaited::Approval);
+    if !open.ends_service_of.is_empty() && (waits_here || waits_elsewhere) {
+        let join = |regions: Vec<&str>| regions.join(", ");
+        let homes = join(open.ends_service_of.iter().map(RegionId::as_str).collect());
+        let who = if waits_here {
+            "this region".to_owned()
+        } else {
+            join(waits_for.iter().map(RegionId::as_str).collect())
+        };
+        return writeln!(
+            out,
+            "{what} waits for {who}, but ends the stand-in that serves the users of {homes}: do not \
+             approve it while they need tokens from there{fault}"
+        );
+    }
     match open.unapproved() {
         Some(Proposal { is_rejected: true, .. }) => {
             writeln!(out, "this region has rejected {what}")?;

@@ -62,7 +62,7 @@ impl RecordedRequest for DecideProposal {
     const EXAMPLE: &'static str = r#"{"region": "us-east", "id": "0000000000000000000000000000000000000000000000000000000000000000", "approves": true}"#;
 
     fn audit_target(&self) -> Option<String> {
-        let Decision { region, id, approves } = &self.0;
+        let Decision { region, id, approves, .. } = &self.0;
         Some(format!("{} of {id} with {region}", if *approves { "approval" } else { "rejection" }))
     }
 }
