@@ -164,6 +164,40 @@ fn a_client_is_added_and_its_secret_is_rotated_without_a_restart() {
 }
 
 #[test]
+fn a_removed_client_returns_with_its_own_secret_only_on_request() {
+    let lab = Running::start();
+    let without_client = lab.text();
+    let secret = lab.add_client("billing");
+    lab.write(&without_client);
+    lab.run(&["apply", "--yes", "--overwrite", "--allow-irreversible"]).done();
+
+    let back = lab.run(&["config", "rollback"]);
+    assert!(
+        back.failed(3).contains("restores a secret of `billing` that revision 3 removed"),
+        "{}",
+        back.err
+    );
+    assert_eq!(lab.token("billing", &secret).status, 401);
+    lab.run(&["config", "rollback", "--restore-credentials"]).done();
+    assert_eq!(lab.token("billing", &secret).status, 200);
+}
+
+#[test]
+fn a_removed_client_whose_secret_has_stayed_valid_returns_without_a_flag() {
+    let lab = Running::start();
+    let secret = lab.add_client("billing");
+    let without_twin = lab.text();
+    let twin = without_twin.rsplit_once("[[client]]").unwrap().1.replace("billing", "twin");
+    for text in [format!("{without_twin}\n[[client]]{twin}"), without_twin] {
+        lab.write(&text);
+        lab.run(&["apply", "--yes", "--overwrite", "--allow-irreversible"]).done();
+    }
+    assert_eq!(["billing", "twin"].map(|id| lab.token(id, &secret).status), [200, 401]);
+    lab.run(&["config", "rollback"]).done();
+    assert_eq!(lab.token("twin", &secret).status, 200);
+}
+
+#[test]
 fn a_broken_rule_is_rolled_back_and_then_repaired() {
     let lab = Running::start();
     let secret = lab.add_client("billing");
