@@ -877,6 +877,8 @@ fn stand_in_serves_nothing_beyond_the_approved_terms() {
     ] {
         let served = serve(from, to);
         assert!(served.upstreams.is_empty() && served.policy.upstreams.is_empty(), "{to}");
+        let is_approved = fault != "exequatur approve";
+        assert_eq!(served.keyless_providers.len(), usize::from(is_approved), "{to}");
         assert!(served.faults.concat().contains(fault), "{:?}", served.faults);
     }
     for (from, to, fault) in [

@@ -20,6 +20,7 @@ use crate::{
     client::{Client, ClientAuth},
     region_policy::{RegionPolicy, Resource},
     terms::StandInTerms,
+    trust::Upstream,
 };
 
 /// The copy of another region's files, as this region serves it.
@@ -33,6 +34,9 @@ pub struct ServedCopy {
     pub files: BTreeMap<String, String>,
     /// What is left out and why, each with the next step.
     pub faults: Vec<String>,
+    /// The approved providers that are left out because `[[stand_in]]` lacks a file or credentials for
+    /// them. Their users are served after the repair, so their logouts must not get a final answer.
+    pub keyless_providers: Vec<Upstream>,
 }
 
 impl CompiledConfig {
@@ -70,6 +74,7 @@ impl CompiledConfig {
             upstreams: theirs.settings.upstreams,
             files: content.files,
             faults: Vec::new(),
+            keyless_providers: Vec::new(),
         };
         served.policy.failover_after = terms.failover_after.map(Ttl::from_seconds);
         let others: Vec<_> = earlier.iter().copied().chain([&self.policy]).collect();
@@ -96,6 +101,9 @@ impl ServedCopy {
             } else {
                 Some(unapproved.clone())
             };
+            if is_approved && fault.is_some() {
+                self.keyless_providers.extend(self.policy.upstreams.get(issuer).cloned());
+            }
             let fault = fault.map(|why| format!("the provider {issuer:?} is not served: {why}"));
             self.faults.extend(fault.clone());
             fault.is_none()

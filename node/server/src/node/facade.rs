@@ -192,13 +192,20 @@ impl RevisionBuilder {
         )?;
         let (mut providers, mut stand_ins) =
             (BTreeMap::from([(own.policy.region.clone(), own_providers)]), Vec::new());
-        for (ServedCopy { policy, upstreams: fetches, files, faults: left_out }, secrets, _) in
-            copies
-        {
+        for (copy, secrets, _) in copies {
+            let ServedCopy {
+                policy,
+                upstreams: fetches,
+                files,
+                faults: left_out,
+                keyless_providers,
+            } = copy;
             let (home, theirs) = (policy.region.clone(), Providers { fetches, files });
             // What another region has sent must not prevent a revision of this one.
             match preparation.served_region(policy, &theirs, secrets, &client_keys) {
-                Ok(served) => stand_ins.push(ServedRegion { faults: left_out, ..served }),
+                Ok(served) => {
+                    stand_ins.push(ServedRegion { faults: left_out, keyless_providers, ..served });
+                }
                 Err(error) => {
                     faults.push(format!("`{home}`: {}", with_causes(&error).escape_debug()));
                 }
@@ -362,6 +369,7 @@ impl Preparation<'_> {
             neighbours: forwards.then(|| self.fetcher(None)).transpose()?,
             policy: Arc::clone(&shared),
             faults: Vec::new(),
+            keyless_providers: Vec::new(),
             pairwise,
             seal,
         })

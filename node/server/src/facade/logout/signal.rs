@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 
 use super::{
     notice::{Notice, present},
-    stand_in::channels,
+    stand_in::{channels, check_transmitter_keys},
 };
 use crate::facade::{call::Call, issuer_keys::transmitter_keys, message::refused::RequestRefusal};
 
@@ -18,8 +18,20 @@ pub(super) const TOKEN: &str = "transmitter_token";
 /// The parameter with the body of a forwarded request for Global Token Revocation.
 pub(super) const BODY: &str = "revocation";
 
-/// Carries out a token for each upstream that it is for, or for none.
+/// Carries out a token as far as this region has keys for it. Several upstreams can share a transmitter,
+/// and missing keys for one of them must not keep the token from the others.
 pub(super) async fn accept(
+    call: &Call<'_>,
+    protocol: Protocol<'_>,
+    token: &str,
+    is_forwarded: bool,
+) -> Result<(), RequestRefusal> {
+    let outcome = accept_for_streams(call, protocol, token, is_forwarded).await;
+    check_transmitter_keys(call.facade, token).and(outcome)
+}
+
+/// Carries out a token for each upstream of the policy that it is for, or for none.
+async fn accept_for_streams(
     call: &Call<'_>,
     protocol: Protocol<'_>,
     token: &str,

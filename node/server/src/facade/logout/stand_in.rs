@@ -5,7 +5,9 @@ use std::sync::Arc;
 use exequatur_core::{refusal, region::RegionNumber};
 use exequatur_ledger::LogoutDuty;
 use exequatur_platform::failpoint;
+use exequatur_policy::trust::Upstream;
 use exequatur_revocation::Outbox;
+use exequatur_verify::jose::UnverifiedJws;
 
 use crate::facade::{
     call::Call,
@@ -108,6 +110,44 @@ pub(super) fn check_copies(facade: &Facade, tried: &[RegionNumber]) -> Result<()
         }
     }
     Ok(())
+}
+
+/// Checks that a logout token does not name a provider for which the stand-in has no keys.
+pub(super) fn check_logout_keys(facade: &Facade, token: &str) -> Result<(), RequestRefusal> {
+    check_keys(facade, token, |upstream, issuer| {
+        upstream.iss == issuer && !upstream.logout_audience.is_empty()
+    })
+}
+
+/// Checks the same for the token of a transmitter. An alias has no stream of its own.
+pub(super) fn check_transmitter_keys(facade: &Facade, token: &str) -> Result<(), RequestRefusal> {
+    check_keys(facade, token, |upstream, issuer| {
+        upstream.iss == upstream.issuer
+            && upstream.transmitter.as_ref().is_some_and(|transmitter| transmitter.issuer == issuer)
+    })
+}
+
+/// The policy lacks such a provider, so its token would get a final refusal, or a success that speaks
+/// only of this region's users. The provider would not repeat it, and the user would be served after
+/// the repair.
+fn check_keys(
+    facade: &Facade,
+    token: &str,
+    is_sender: impl Fn(&Upstream, &str) -> bool,
+) -> Result<(), RequestRefusal> {
+    if facade.keyless_providers.is_empty() {
+        return Ok(());
+    }
+    let jws = UnverifiedJws::parse(token).ok();
+    let Some(issuer) = jws.as_ref().and_then(UnverifiedJws::issuer) else { return Ok(()) };
+    let sender = facade.keyless_providers.iter().find(|upstream| is_sender(upstream, issuer));
+    let Some(upstream) = sender else { return Ok(()) };
+    let cause = format!(
+        "the `[[stand_in]]` for `{}` lacks a file or credentials for the provider `{}`: see the health \
+         check `stand_ins`",
+        facade.policy.region, upstream.name
+    );
+    Err(refusal::ISSUER_KEYS_UNAVAILABLE.because(cause).into())
 }
 
 /// Returns the health of the providers' channels, if a call counts for it. A stand-in that does not

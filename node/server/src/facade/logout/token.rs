@@ -8,7 +8,7 @@ use exequatur_verify::jose::UnverifiedJws;
 
 use super::{
     notice::{Notice, present},
-    stand_in::channels,
+    stand_in::{channels, check_logout_keys},
 };
 use crate::facade::{
     call::Call,
@@ -24,6 +24,9 @@ pub(super) async fn accept(
     form: &Form,
     is_forwarded: bool,
 ) -> Result<(), RequestRefusal> {
+    if let Ok(token) = form.required("logout_token") {
+        check_logout_keys(call.facade, token)?;
+    }
     if !takes_logouts(call.policy()) {
         return Err(refusal::NOT_FOUND.because("no `[[upstream]]` has a `logout_audience`").into());
     }

@@ -47,7 +47,9 @@ use exequatur_platform::{
     rate::{ClientRate, ClientRateLimiter},
     telemetry::metrics::Metrics,
 };
-use exequatur_policy::{client::Rate, region_policy::RegionPolicy, subject::PairwiseKey};
+use exequatur_policy::{
+    client::Rate, region_policy::RegionPolicy, subject::PairwiseKey, trust::Upstream,
+};
 use exequatur_providers::{DocumentFetcher, Introspector, KeySets, UserApiClient};
 use exequatur_revocation::{
     Feed, IssuedAt, Outbox, PublishedLists, SharedView, StatusIndexes, ViewAge,
@@ -70,6 +72,8 @@ pub struct Facade {
     pub(super) seal: SealKeys,
     /// See [`ServedRegion::faults`].
     faults: Vec<String>,
+    /// See [`ServedRegion::keyless_providers`].
+    pub(super) keyless_providers: Vec<Upstream>,
     pub(super) documents: Documents,
     pub(super) authorities: Arc<ClientAuthorities>,
     pub(super) introspector: Option<Arc<Introspector>>,
@@ -135,6 +139,9 @@ pub(crate) struct ServedRegion {
     /// For another region, the parts of its copy that are not served. For this one, the regions that
     /// it should stand in for, and cannot.
     pub(crate) faults: Vec<String>,
+    /// For another region, its approved providers for which this region has no keys, because
+    /// `[[stand_in]]` is incomplete. The policy lacks them.
+    pub(crate) keyless_providers: Vec<Upstream>,
     pub(crate) documents: Documents,
     /// The certificate authorities of clients.
     pub(crate) authorities: Arc<ClientAuthorities>,
@@ -216,6 +223,7 @@ impl Facade {
             pairwise: served.pairwise,
             seal: served.seal,
             faults: served.faults,
+            keyless_providers: served.keyless_providers,
             documents: served.documents,
             authorities: served.authorities,
             introspector: served.introspector,

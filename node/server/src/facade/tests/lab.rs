@@ -270,6 +270,7 @@ impl Lab {
             pairwise: PairwiseKey::new(&[7; 32]),
             seal: seal_keys(),
             faults: Vec::new(),
+            keyless_providers: Vec::new(),
             authorities: Arc::default(),
             introspector: None,
             user_apis: [].into(),

@@ -4,5 +4,6 @@ mod blocked;
 mod faults;
 mod freshness;
 mod junk;
+mod keyless;
 pub(super) mod lab;
 mod room;
