@@ -83,7 +83,13 @@ impl FileWatch {
 impl Revisions {
     /// Reads the machine's files if that is due.
     pub(super) async fn read_files(&mut self) {
-        if self.watch.read_at.is_none_or(|at| at.elapsed() >= READ_INTERVAL) {
+        // The last reading may be older than an edit, its apply and its rollback. It would then equal the
+        // rollback, and the next apply of the edited files would undo that without a refusal.
+        let is_new_match = self.loaded.as_ref().is_some_and(|loaded| {
+            self.state.files == Some(Ok(loaded.header.values))
+                && self.matched != Some(loaded.head.revision)
+        });
+        if is_new_match || self.watch.read_at.is_none_or(|at| at.elapsed() >= READ_INTERVAL) {
             let (path, started) = (self.source.path.clone(), Arc::clone(&self.started));
             let known = self.watch.valid.as_ref().map(|(files, _)| Arc::clone(files));
             let read = self.run_blocking(move || files::read(&path, &started, known)).await;
