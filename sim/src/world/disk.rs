@@ -41,11 +41,20 @@ pub(crate) enum OriginalImage {
     /// The machine has an old copy, from which no node may start.
     Newer(Image),
     /// The machine has a copy with a flipped bit. A node may start from it if the bit makes no
-    /// difference.
-    Undamaged(Image),
+    /// difference. `anchor` is the content of the anchor's file at the time of the image.
+    Undamaged { image: Image, anchor: Option<Vec<u8>> },
 }
 
 impl OriginalImage {
+    /// Returns the image, unless it is too old for `anchor_now`. A start that still waits, for example for
+    /// its database, may have accepted the log with the flipped bit, and advanced the anchor already.
+    pub(crate) fn into_image(self, anchor_now: Option<&[u8]>) -> Option<Image> {
+        match self {
+            Self::Newer(image) => Some(image),
+            Self::Undamaged { image, anchor } => (anchor.as_deref() == anchor_now).then_some(image),
+        }
+    }
+
     /// Returns whether a start that has failed with `error` has made this image too old to be put back.
     ///
     /// That is so if the node has accepted the log with the flipped bit, and written to it: its anchor is
@@ -55,7 +64,7 @@ impl OriginalImage {
         // The attempt to repair a log changes it too.
         let refusals = ["is damaged", "rolled back", "cannot be reached"];
         let is_refused = refusals.iter().any(|refusal| error.contains(refusal));
-        matches!(self, Self::Undamaged(_)) && has_log_changed && !is_refused
+        matches!(self, Self::Undamaged { .. }) && has_log_changed && !is_refused
     }
 }
 
@@ -135,9 +144,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_undamaged_image_is_not_put_back_behind_its_anchor() {
+        let undamaged = || OriginalImage::Undamaged {
+            image: Image { log: Vec::new(), snapshots: Vec::new() },
+            anchor: Some(vec![2]),
+        };
+        assert!(undamaged().into_image(Some(&[2])).is_some());
+        assert!(undamaged().into_image(Some(&[3])).is_none());
+    }
+
+    #[test]
     fn a_start_that_fails_before_it_opens_the_log_keeps_the_undamaged_image() {
         let image = Image { log: Vec::new(), snapshots: Vec::new() };
-        let undamaged = OriginalImage::Undamaged(image.clone());
+        let undamaged = OriginalImage::Undamaged { image: image.clone(), anchor: None };
         let no_hsm = "the region's identity key cannot sign the node's ticket";
         assert!(!undamaged.is_outdated_by(no_hsm, false));
         assert!(undamaged.is_outdated_by(no_hsm, true));

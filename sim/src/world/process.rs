@@ -55,7 +55,7 @@ pub(super) async fn node(
                 Ok(node) => {
                     shared.trace.note(format_args!("{name} serves"));
                     let aside = lock(&region.aside).take();
-                    if matches!(aside, Some(OriginalImage::Undamaged(_))) {
+                    if matches!(aside, Some(OriginalImage::Undamaged { .. })) {
                         shared.trace.note(format_args!("{name}: the flipped bit is harmless"));
                     }
                     let from_old = matches!(aside, Some(OriginalImage::Newer(_)));

@@ -162,6 +162,11 @@ impl Layout {
 }
 
 impl Region {
+    /// Returns the content of the anchor's file, or `None` if the machine has none.
+    pub(crate) fn anchor_bytes(&self) -> Option<Vec<u8>> {
+        fs::read(self.directory.join("anchor/node")).ok()
+    }
+
     /// Reads the configuration from the region's files, as at a start.
     pub(crate) fn configured(&self) -> Result<LoadedConfig, WorldError> {
         let files = Files::new(self.directory.join("region.toml"));

@@ -245,7 +245,8 @@ impl World {
         let whole = Image::from_disk(&region.disk)?;
         if let Some(flipped) = whole.clone().with_flipped_bit(&since, at) {
             flipped.restore_to(&region.disk)?;
-            *lock(&region.aside) = Some(OriginalImage::Undamaged(whole));
+            let anchor = region.anchor_bytes();
+            *lock(&region.aside) = Some(OriginalImage::Undamaged { image: whole, anchor });
         }
         self.start(place);
         Ok(())
@@ -253,9 +254,8 @@ impl World {
 
     fn put_disk_back(&mut self, place: usize) -> io::Result<()> {
         let Some(region) = self.regions.get(place).map(Arc::clone) else { return Ok(()) };
-        let Some(OriginalImage::Newer(image) | OriginalImage::Undamaged(image)) =
-            lock(&region.aside).take()
-        else {
+        let Some(original) = lock(&region.aside).take() else { return Ok(()) };
+        let Some(image) = original.into_image(region.anchor_bytes().as_deref()) else {
             return Ok(());
         };
         self.crash(place);
