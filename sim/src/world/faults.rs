@@ -406,6 +406,26 @@ pub(crate) fn new_region(seed: u64, machines: usize, until: Duration) -> Vec<Pla
     table.sorted()
 }
 
+/// Returns the machines whose clock is behind together with another one, and by nearly as much. Two such
+/// clocks confirm each other, so these machines can issue tokens that have expired already.
+pub(crate) fn behind_together(planned: &[PlannedFault], now: Duration) -> Vec<usize> {
+    /// The difference up to which the ledger lets one clock confirm another.
+    const ALIKE_MS: u64 = 30_000;
+    let behind = || {
+        planned.iter().filter_map(move |planned| {
+            let Fault::Clock { region, ahead_ms } = planned.fault else { return None };
+            (ahead_ms < 0 && planned.from <= now).then_some((region, ahead_ms, planned))
+        })
+    };
+    let confirmed = behind().filter(|(machine, ahead_ms, own)| {
+        behind().any(|(other, other_ms, theirs)| {
+            let overlaps = own.from < theirs.until && theirs.from < own.until;
+            other != *machine && overlaps && ahead_ms.abs_diff(other_ms) <= ALIKE_MS
+        })
+    });
+    confirmed.map(|(machine, ..)| machine).collect()
+}
+
 /// Returns the regions that need not recover, because their fault never ends. If one of two regions
 /// cannot receive from the other, either may be leader.
 pub(crate) fn lost(planned: &[PlannedFault]) -> Vec<usize> {
@@ -427,6 +447,21 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+
+    #[test]
+    fn only_clocks_that_are_alike_at_the_same_time_are_behind_together() {
+        let at = Duration::from_secs;
+        let clock = |region, ahead_ms, from| PlannedFault {
+            fault: Fault::Clock { region, ahead_ms },
+            from: at(from),
+            until: at(from + 5),
+        };
+        let with = |other, now| behind_together(&[clock(0, -471_000, 8), other], at(now));
+        assert_eq!(with(clock(2, -444_000, 9), 20), [0, 2]);
+        assert!(with(clock(2, -444_000, 9), 8).is_empty(), "the second has not begun");
+        assert!(with(clock(2, -400_000, 9), 20).is_empty());
+        assert!(with(clock(2, -444_000, 15), 20).is_empty());
+    }
 
     #[test]
     fn seed_determines_faults_that_end_in_time() {

@@ -336,7 +336,8 @@ impl Gateway {
         let clock = self.shared.clocks.get(machine);
         // With a wrong clock, a token can seem expired or not yet valid, and become active again
         // later.
-        if active || is_sealed && clock.is_some_and(|clock| clock.is_correct_since(asked)) {
+        let is_timely = clock.is_some_and(|clock| clock.is_correct_since(asked));
+        if active || is_sealed && is_timely && !self.shared.may_issue_expired(home) {
             tokens.judged(token, machine, active, asked, elapsed(), trace);
         }
         Some(active)

@@ -268,6 +268,12 @@ impl WorldState {
         self.hosts.get(machine).copied().unwrap_or_default()
     }
 
+    /// Returns whether a region may have issued tokens that had expired already.
+    fn may_issue_expired(&self, region: usize) -> bool {
+        let machines = faults::behind_together(&lock(&self.faults), time::elapsed());
+        machines.iter().any(|machine| self.homes.get(*machine) == Some(&region))
+    }
+
     /// Returns the machine that gets the next request to a region. Like a load balancer, it chooses
     /// among the machines whose node runs.
     fn machine_of(&self, region: usize) -> usize {
