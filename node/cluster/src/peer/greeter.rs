@@ -90,6 +90,8 @@ impl Greeter {
     where
         Io: AsyncRead + AsyncWrite + Unpin,
     {
+        // The other node makes its greeting only after it has read this one.
+        let witnessed = self.observations.progress(secured.certified.node);
         let hello = self.hello(End::Initiator, secured, node)?;
         write(&mut secured.io, &hello.seal()).await?;
         let frame = read(&mut secured.io).await?;
@@ -102,13 +104,17 @@ impl Greeter {
             return Err(GreetError::LaterEpoch { epoch, founder });
         }
         let theirs = Hello::open(&frame).map_err(GreetError::Frame)?;
-        self.judge(&theirs, End::Responder, secured, &hello).map_err(GreetError::Refused)
+        self.judge(&theirs, End::Responder, secured, &hello, witnessed).map_err(GreetError::Refused)
     }
 
     /// Performs the handshake as the node that accepted the connection.
+    ///
+    /// `witnessed` is the other node's progress as it was known before the connection was secured.
+    /// That node may make its greeting before this end has finished the TLS handshake.
     pub(super) async fn respond<Io>(
         &self,
         secured: &mut SecuredConnection<Io>,
+        witnessed: WitnessedProgress,
     ) -> Result<(), GreetError>
     where
         Io: AsyncRead + AsyncWrite + Unpin,
@@ -116,7 +122,7 @@ impl Greeter {
         let frame = read(&mut secured.io).await?;
         let theirs = Hello::open(&frame).map_err(GreetError::Frame)?;
         let hello = self.hello(End::Responder, secured, secured.certified.node)?;
-        let judged = self.judge(&theirs, End::Initiator, secured, &hello);
+        let judged = self.judge(&theirs, End::Initiator, secured, &hello, witnessed);
         let answer = match judged {
             Ok(()) => hello.seal(),
             Err(refused) => {
@@ -140,12 +146,16 @@ impl Greeter {
         Ok(Hello { greeting, key: self.key.identity(), signature })
     }
 
+    /// INVARIANT: `witnessed` was read before the other node made its greeting. While a greeting is on
+    /// its way, its sender acknowledges more entries on other connections. Compared with those, a
+    /// healthy node would seem to have lost data.
     fn judge<Io>(
         &self,
         theirs: &Hello,
         end: End,
         at: &SecuredConnection<Io>,
         own: &Hello,
+        witnessed: WitnessedProgress,
     ) -> Result<(), HelloRefusal> {
         let node = at.certified.node;
         let judgement = Judgement {
@@ -153,7 +163,7 @@ impl Greeter {
             level: self.local_peer_state.level(),
             certified: at.certified,
             peer_status: self.local_peer_state.peer_status(node),
-            witnessed: self.observations.progress(node),
+            witnessed,
         };
         let Greeting { starts, flushed, .. } = theirs.greeting;
         let judged = judgement.check(theirs, end, &at.channel);

@@ -249,6 +249,7 @@ impl<A, S: PeerHandler> ListenerState<A, S> {
     where
         A: PeerAcceptor<Raw>,
     {
+        let progress = self.server.greeter.observations.progress_of_all();
         let mut secured = match self.server.acceptor.secure(raw).await? {
             Accepted::Node(secured) => secured,
             Accepted::Applicant(io) => {
@@ -259,7 +260,8 @@ impl<A, S: PeerHandler> ListenerState<A, S> {
         if silence.as_ref().is_some_and(Silence::is_kept) {
             return Ok(None);
         }
-        self.server.greeter.respond(&mut secured).await?;
+        let witnessed = progress.get(&secured.certified.node).copied().unwrap_or_default();
+        self.server.greeter.respond(&mut secured, witnessed).await?;
         Ok(Some((SilencedIo::new(secured.io, silence), secured.certified)))
     }
 

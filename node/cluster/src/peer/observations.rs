@@ -54,6 +54,11 @@ impl Observations {
         lock(&self.0).nodes.get(&node).copied().unwrap_or_default()
     }
 
+    /// Returns the progress of all nodes, for a connection whose other end is not known yet.
+    pub fn progress_of_all(&self) -> BTreeMap<NodeId, WitnessedProgress> {
+        lock(&self.0).nodes.clone()
+    }
+
     /// Records that a node proved its identity, but shows less than it had.
     pub fn lost(&self, node: NodeId, has: WitnessedProgress) {
         let mut all = lock(&self.0);

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::{
     LogId,
-    membership::{EpochNotice, EpochStart, HELLO_BYTES_MAX, HelloRefusal},
+    membership::{
+        CertifiedNode, EpochNotice, EpochStart, HELLO_BYTES_MAX, HelloRefusal, WitnessedProgress,
+    },
 };
 use tokio::io::AsyncWriteExt as _;
 
@@ -13,6 +15,7 @@ use super::wire::{Calls, Stranger, channel, greet, hello, two, verdict};
 use crate::peer::{
     DialError, GreetError, LocalPeerState as _, Observations,
     testing::{TestNode, TestPeerFacts, World, node_id, until},
+    transport::SecuredConnection,
 };
 
 /// Returns the refusal by the server after a change of the client's state.
@@ -126,6 +129,42 @@ async fn rolled_back_or_cloned_node_is_refused() {
     client.local_peer_state.change(|known| known.own.starts = 5);
     client.dialer().dial(node_id(2)).await.unwrap();
     assert!(server.greeter.observations.losses().nodes.is_empty());
+}
+
+#[tokio::test]
+async fn progress_while_a_greeting_is_on_its_way_is_no_loss() {
+    let (world, client, server, serving) = two().await;
+    client.local_peer_state.change(|known| known.own.flushed = 10);
+    let stranger = Stranger::with(world.authority(1).sign(&World::uri(1, 1)));
+    let mut io = stranger.connect(&serving).await.unwrap();
+    let greeting = hello(&client, &server, &channel(&io)).seal();
+    server.greeter.observations.held(node_id(1), 11);
+    assert_eq!(verdict(&greet(&mut io, &greeting).await.unwrap()), Ok(()));
+    assert!(server.greeter.observations.losses().nodes.is_empty());
+    // The next greeting must show that entry.
+    assert_eq!(refused(&client).await, HelloRefusal::RolledBack);
+}
+
+#[tokio::test]
+async fn progress_while_the_answer_to_a_greeting_is_on_its_way_is_no_loss() {
+    let (_world, client, server, _serving) = two().await;
+    server.local_peer_state.change(|known| known.own.flushed = 10);
+    let towards = |other: &TestNode, io: tokio::io::DuplexStream| {
+        let region = other.local_peer_state.greeting(other.id).region;
+        let certified = CertifiedNode { region, node: other.id };
+        SecuredConnection { io, certified, channel: FixedBytes([5; 32]) }
+    };
+    let (near, far) = tokio::io::duplex(2 * HELLO_BYTES_MAX);
+    let mut at_client = towards(&server, near);
+    let mut at_server = towards(&client, far);
+    let answer = async {
+        server.greeter.respond(&mut at_server, WitnessedProgress::default()).await.unwrap();
+        // Both ends run in one task, so the client has not read the answer yet.
+        client.greeter.observations.held(server.id, 11);
+    };
+    let (greeted, ()) = tokio::join!(client.greeter.initiate(&mut at_client, server.id), answer);
+    greeted.unwrap();
+    assert!(client.greeter.observations.losses().nodes.is_empty());
 }
 
 #[tokio::test]
