@@ -24,6 +24,8 @@ pub struct ViewReport {
     pub age: Arc<ViewAge>,
     /// The region's own bounds.
     pub bounds: Bounds,
+    /// True if the region's database is a server, and false if it is a file of this machine.
+    pub has_database_server: bool,
     /// The condition in `/readyz`.
     pub condition: Condition,
     /// The values in `/metrics`.
@@ -58,9 +60,9 @@ impl ViewReport {
             Freshness::Stale => {
                 if facts.as_of == ViewCompleteness::Never {
                     // The start is not complete.
-                    self.condition.not_ready(stale_text(&facts));
+                    self.condition.not_ready(stale_text(&facts, self.has_database_server));
                 } else {
-                    self.condition.cannot_introspect(stale_text(&facts));
+                    self.condition.cannot_introspect(stale_text(&facts, self.has_database_server));
                 }
                 (ViewStateLabel::Stale, Duration::ZERO)
             }
@@ -80,8 +82,13 @@ fn local_text(left: Duration) -> String {
     )
 }
 
-const fn stale_text(facts: &ViewFacts) -> &'static str {
+const fn stale_text(facts: &ViewFacts, has_database_server: bool) -> &'static str {
     match facts.as_of {
+        ViewCompleteness::Unheld if !has_database_server => {
+            "the node has neither heard a leader nor read the region's database file for some seconds, \
+             so tokens are neither issued nor introspected: after a pause of the machine this ends by \
+             itself; if it lasts, check the disk and the network"
+        }
         ViewCompleteness::Unheld => {
             "the node cannot reach the region's database, and the region may have continued without \
              it, so tokens are neither issued nor introspected: check that PostgreSQL answers"
@@ -109,6 +116,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_a_node_with_a_database_server_is_told_to_check_it() {
+        let clock = Arc::new(HandClock::default());
+        let age = Arc::new(ViewAge::for_member(Arc::<HandClock>::clone(&clock)));
+        age.confirmed(clock.moment());
+        age.placed(clock.moment());
+        clock.pass(Duration::from_secs(60));
+        assert_eq!(age.facts().as_of, ViewCompleteness::Unheld);
+        for has_database_server in [false, true] {
+            let reason = stale_text(&age.facts(), has_database_server);
+            assert_eq!(reason.contains("PostgreSQL"), has_database_server, "{reason}");
+        }
+    }
+
+    #[test]
     fn readiness_and_metrics_follow_the_view() {
         let clock = Arc::new(HandClock::default());
         let age = Arc::new(ViewAge::for_member(Arc::<HandClock>::clone(&clock)));
@@ -120,6 +141,7 @@ mod tests {
                 max_staleness: Ttl::from_seconds(10),
                 on_stale: OnStale::Local { stale_ttl, local_max },
             },
+            has_database_server: false,
             condition: health.condition("revocation_view"),
             meters: metrics.view.clone(),
         };

@@ -130,6 +130,7 @@ fn revision_tasks(serving: &TaskParts, view: &Condition) -> Tasks {
     let view_report = ViewReport {
         age: Arc::clone(&state.view_age),
         bounds: facade.policy().freshness,
+        has_database_server: store.is_shared(),
         condition: view.clone(),
         meters: state.metrics.view.clone(),
     };
