@@ -6,12 +6,14 @@
 //! wrong. A federation of two regions therefore uses the clock of the region that leads, and the other
 //! one must agree with it.
 
+use std::time::Duration;
+
 use exequatur_core::{
     region::RegionNumber,
-    time::{Ttl, UnixTime},
+    time::{Moment, Ttl, UnixTime},
 };
 
-use super::Ledger;
+use super::{IssuanceBlock, Ledger};
 
 /// The maximum difference between two clocks that agree. Clocks synchronised by NTP differ by far
 /// less than a second, but an idle region reports its time only every 10 s.
@@ -20,6 +22,65 @@ const APART_MAX: Ttl = Ttl::from_seconds(30);
 /// allows each region to miss one report. A region whose clock goes wrong stops issuing tokens
 /// within 30 s.
 const REPORTED_WITHIN: Ttl = Ttl::from_seconds(20);
+/// The time in which a node that was absent applies the reports that it has missed, and in which the
+/// other regions report again after all were silent.
+const CATCH_UP_MAX: Duration = Duration::from_secs(10);
+
+/// What a node remembers of the comparisons of its clock with the other regions.
+///
+/// A ledger whose reports are all older than the clock looks the same whether the clock is ahead or the
+/// reports are late, as they are after a partition or a pause. The node tells the two apart by its
+/// boot clock: a clock that was confirmed, and has not been set since, is still right.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ClockHistory {
+    /// The last moment at which another region's report was close to the clock.
+    confirmed: Option<Moment>,
+    /// The boot time since which the ledger does not confirm the clock.
+    doubted_since: Option<Duration>,
+}
+
+impl ClockHistory {
+    /// Checks the clock of a node of `region`, which shows `now`, and remembers the result. The node
+    /// calls it whenever its ledger has changed.
+    ///
+    /// # Errors
+    /// Returns [`IssuanceBlock::ClockUnconfirmed`] while a node that has just started waits for
+    /// reports, and [`IssuanceBlock::ClockApart`] for any other clock that it cannot rely on.
+    pub fn check(
+        &mut self,
+        ledger: &Ledger,
+        region: RegionNumber,
+        now: Moment,
+    ) -> Result<(), IssuanceBlock> {
+        let clock = now.unix_time();
+        if ledger.has_report_near(region, clock) {
+            self.confirmed = Some(now);
+        }
+        if ledger.is_in_step(region, clock) {
+            self.doubted_since = None;
+            return Ok(());
+        }
+        let doubted_for =
+            now.boottime.saturating_sub(*self.doubted_since.get_or_insert(now.boottime));
+        // Lateness does not explain a report that is later than the clock.
+        let may_be_late = ledger.others(region).all(|other| other < clock);
+        if !may_be_late || doubted_for >= CATCH_UP_MAX {
+            return Err(IssuanceBlock::ClockApart);
+        }
+        match self.confirmed {
+            Some(confirmed) if confirmed.is_in_step_with(&now) => Ok(()),
+            Some(_) => Err(IssuanceBlock::ClockApart),
+            None => Err(IssuanceBlock::ClockUnconfirmed),
+        }
+    }
+
+    /// Returns whether the ledger did not confirm the clock at the last check. The result of the next
+    /// check may then change without a change of the ledger.
+    #[must_use]
+    pub const fn is_in_doubt(&self) -> bool {
+        self.doubted_since.is_some()
+    }
+}
 
 impl Ledger {
     /// Returns whether the other regions confirm the clock of a region's node. Either another
@@ -29,7 +90,7 @@ impl Ledger {
     #[must_use]
     pub fn is_in_step(&self, region: RegionNumber, clock: UnixTime) -> bool {
         let latest = clock.plus(APART_MAX);
-        let heard = self.others(region).any(|other| clock_distance(other, clock) <= APART_MAX);
+        let heard = self.has_report_near(region, clock);
         let mut others = self.others(region).peekable();
         let behind = others.peek().is_some() && others.all(|other| other > latest);
         heard || (self.is_time_confirmed(region) && !behind)
@@ -66,6 +127,11 @@ impl Ledger {
     #[must_use]
     pub fn has_one_clock(&self) -> bool {
         self.state.active().nth(1).is_none()
+    }
+
+    /// Returns whether another region has last reported a time close to `clock`.
+    fn has_report_near(&self, region: RegionNumber, clock: UnixTime) -> bool {
+        self.others(region).any(|other| clock_distance(other, clock) <= APART_MAX)
     }
 
     /// Returns whether the federation has nodes in exactly one other region.

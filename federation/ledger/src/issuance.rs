@@ -5,7 +5,6 @@ use exequatur_core::{
     fixed::Digest,
     refusal::{self, RefusalId},
     region::RegionNumber,
-    time::UnixTime,
 };
 
 use super::{KeyPurpose, KeyThumbprint, Ledger, state::KeyState};
@@ -16,10 +15,13 @@ pub enum IssuanceBlock {
     /// The node's clock is wrong. It would accept expired logins or issue tokens that live too
     /// long.
     #[error(
-        "this node's clock disagrees with every other region: set the clock, and remove regions that no \
-         longer exist"
+        "this node's clock disagrees with every other region: synchronise it with NTP. If it is right, \
+         the other regions do not report their time, and `exequatur status` shows why"
     )]
     ClockApart,
+    /// The node has just started, and the other regions' reports of the time are older than its clock.
+    #[error("no other region has confirmed this node's clock since its start: wait some seconds")]
+    ClockUnconfirmed,
     /// The clock of the node's machine, or that of the database, is wrong. All machines of a region
     /// must use the same time.
     #[error(
@@ -53,7 +55,7 @@ impl IssuanceBlock {
     pub const fn refusal(self) -> RefusalId {
         match self {
             Self::KeyWaits | Self::KeyEnded => refusal::SIGNING_KEY_WAITS,
-            Self::ClockApart | Self::DatabaseClock => refusal::CLOCK_APART,
+            Self::ClockApart | Self::ClockUnconfirmed | Self::DatabaseClock => refusal::CLOCK_APART,
             Self::OtherPolicy { .. } => refusal::POLICY_CHANGING,
             // In a drill, clients must behave as if the region were out of service.
             Self::OutOfService | Self::Drill => refusal::REGION_OUT_OF_SERVICE,
@@ -62,9 +64,9 @@ impl IssuanceBlock {
 }
 
 impl Ledger {
-    /// Checks whether a node of a region may sign with a key under a policy, when the node's clock
-    /// shows `now`. A region that is out of service may still sign introspection responses for the
-    /// tokens that it has issued.
+    /// Checks whether a node of a region may sign with a key under a policy. `clock` is the result of
+    /// [checking the node's clock](crate::ClockHistory::check). A region that is out of service may
+    /// still sign introspection responses for the tokens that it has issued.
     ///
     /// # Errors
     /// Returns the first reason that prevents this.
@@ -73,15 +75,15 @@ impl Ledger {
         region: RegionNumber,
         kid: KeyThumbprint,
         policy: &Digest,
-        now: UnixTime,
+        clock: Result<(), IssuanceBlock>,
     ) -> Result<(), IssuanceBlock> {
         let key = self.key(region, kid);
         let answers = key.is_some_and(|row| row.purpose == KeyPurpose::Response);
         if !answers && self.region(region).is_some_and(|row| !row.serves()) {
             return Err(IssuanceBlock::OutOfService);
         }
-        if !answers && !self.is_in_step(region, now) {
-            return Err(IssuanceBlock::ClockApart);
+        if !answers {
+            clock?;
         }
         match key.map(|row| row.state) {
             None | Some(KeyState::Published) => return Err(IssuanceBlock::KeyWaits),

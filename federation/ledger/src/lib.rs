@@ -40,7 +40,7 @@ mod usage;
 pub use admission::{Bearer, CLOCK_SECONDS_APART_MAX, admit};
 pub use agreement::{Agreement, DigestVerdict, StateDigest};
 pub use batch::{BATCH_BYTES_MAX, Batch, BatchBuilder};
-pub use clocks::clocks_agree;
+pub use clocks::{ClockHistory, clocks_agree};
 pub use command::{
     AcknowledgeKey, ActivateConfig, ActivateKey, AnchorCheckpoint, AnnounceConfig, AnnounceDrill,
     BlockId, COSIGNATURES_MAX, Command, ConfigScope, Cosign, Cosignature, DrillKind, FOUNDERS_MAX,

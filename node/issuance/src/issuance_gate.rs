@@ -2,9 +2,12 @@
 //! for every request. [`Ledger::check_issuance`](exequatur_ledger::Ledger::check_issuance) defines
 //! the rule.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
 };
 
 use exequatur_cluster::consensus::SharedLedger;
@@ -13,10 +16,10 @@ use exequatur_core::{
     refusal::{self, RefusalId},
     region::RegionNumber,
 };
-use exequatur_ledger::{CopyVersion, IssuanceBlock, KeyPurpose, NoStandIn};
-use exequatur_platform::{clock::Clock, failpoint, telemetry::health::Condition};
+use exequatur_ledger::{ClockHistory, CopyVersion, IssuanceBlock, KeyPurpose, Ledger, NoStandIn};
+use exequatur_platform::{clock::Clock, failpoint, sync::lock, telemetry::health::Condition};
 use exequatur_policy::{agreement::CopyLabel, drill::Interruption};
-use tokio::sync::watch;
+use tokio::{sync::watch, time::sleep};
 
 use crate::{drills::Drills, keyring::KeyRing};
 
@@ -25,6 +28,8 @@ const ISSUED_UNDER: [KeyPurpose; 3] =
     [KeyPurpose::AccessToken, KeyPurpose::BorderGrant, KeyPurpose::Response];
 /// The purposes of keys that only some regions use.
 const ISSUED_BESIDE: [KeyPurpose; 2] = [KeyPurpose::AccessTokenPs256, KeyPurpose::AccessTokenRs256];
+/// The interval at which a clock that the ledger does not confirm is checked again.
+const DOUBT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The federation's conditions for issuing tokens. Tests of other conditions use an empty one.
 #[derive(Clone, Default)]
@@ -38,10 +43,30 @@ struct Member {
     /// The policy that the node applies, and the next one if it has prepared for that.
     policies: watch::Sender<(Digest, Option<Digest>)>,
     clock: Arc<dyn Clock>,
+    /// [`IssuanceGate::report`] keeps it current.
+    clock_history: Arc<Mutex<ClockHistory>>,
     drills: Arc<Drills>,
     /// The copy by which this region stands in for another one, and whether the next one has replaced it
     /// while it was served.
     instead_of: Option<(HomeCopy, Arc<AtomicBool>)>,
+}
+
+impl Member {
+    /// Checks this node's clock against the other regions. Only a clock in doubt costs a lock.
+    fn check_clock(&self, ledger: &Ledger) -> Result<(), IssuanceBlock> {
+        if ledger.is_in_step(self.region, self.clock.now()) {
+            return Ok(());
+        }
+        lock(&self.clock_history).check(ledger, self.region, self.clock.moment())
+    }
+
+    /// Adds the present state of the ledger to the clock's history. Returns whether the clock is in doubt.
+    fn observe_clock(&self) -> bool {
+        let mut history = lock(&self.clock_history);
+        // The gate's checks report the result.
+        let _ = history.check(&self.shared.load().ledger, self.region, self.clock.moment());
+        history.is_in_doubt()
+    }
 }
 
 /// The copy of another region's configuration, by which this region serves its users.
@@ -69,7 +94,17 @@ impl IssuanceGate {
         drills: Arc<Drills>,
     ) -> Self {
         let (policies, instead_of) = (watch::Sender::new((policy, None)), None);
-        Self(Some(Member { shared, region, keys, policies, clock, drills, instead_of }))
+        let clock_history = Arc::default();
+        Self(Some(Member {
+            shared,
+            region,
+            keys,
+            policies,
+            clock,
+            clock_history,
+            drills,
+            instead_of,
+        }))
     }
 
     /// Sets the policy that the node applies, for all clones. With `next`, requests that begin after
@@ -140,7 +175,7 @@ impl IssuanceGate {
     /// The reason why the region may not sign.
     pub fn check(&self, purpose: KeyPurpose) -> Result<(), IssuanceBlock> {
         failpoint!("issuance-not-checked", Ok(()));
-        let Some(Member { shared, region, keys, policies, clock, drills, .. }) = &self.0 else {
+        let Some(member @ Member { shared, region, keys, policies, drills, .. }) = &self.0 else {
             return Ok(());
         };
         if purpose != KeyPurpose::Response && drills.is_evacuated() {
@@ -149,7 +184,8 @@ impl IssuanceGate {
         let kid = keys.signing_thumbprint(purpose).ok_or(IssuanceBlock::KeyEnded)?;
         let (view, (applied, next)) = (shared.load(), *policies.borrow());
         let policy = next.filter(|next| *next == view.ledger.policy().digest).unwrap_or(applied);
-        let checked = view.ledger.check_issuance(*region, kid, &policy, clock.now());
+        let clock = member.check_clock(&view.ledger);
+        let checked = view.ledger.check_issuance(*region, kid, &policy, clock);
         let is_apart = purpose != KeyPurpose::Response && !shared.agrees_with_database();
         if is_apart && checked != Err(IssuanceBlock::OutOfService) {
             return Err(IssuanceBlock::DatabaseClock);
@@ -160,8 +196,9 @@ impl IssuanceGate {
     /// Returns true if this node's clock agrees with the region's database and the other regions.
     #[must_use]
     pub fn is_in_step(&self) -> bool {
-        self.0.as_ref().is_none_or(|Member { shared, region, clock, .. }| {
-            shared.is_in_step(*region, clock.now())
+        self.0.as_ref().is_none_or(|member| {
+            member.shared.agrees_with_database()
+                && member.check_clock(&member.shared.load().ledger).is_ok()
         })
     }
 
@@ -211,7 +248,7 @@ impl IssuanceGate {
 
     /// Updates the condition in `/readyz` on every change.
     pub async fn report(self, condition: Condition) {
-        let Some(Member { shared, region, clock, drills, policies, .. }) = &self.0 else {
+        let Some(member @ Member { shared, region, clock, drills, policies, .. }) = &self.0 else {
             return condition.ready();
         };
         let (mut applied, mut drill) = (shared.applied(), drills.changes());
@@ -221,6 +258,7 @@ impl IssuanceGate {
             ledger.drill(*region).is_some() || ledger.is_moved_by_drill(*region, clock.now())
         };
         loop {
+            let is_in_doubt = member.observe_clock();
             let checked = self.check_all();
             has_started |= checked.is_ok();
             match checked {
@@ -243,6 +281,7 @@ impl IssuanceGate {
             }
             tokio::select! {
                 () = SharedLedger::follow(&mut applied) => {}
+                () = sleep(DOUBT_INTERVAL), if is_in_doubt => {}
                 // The senders live as long as `self`.
                 _ = policies.changed() => {}
                 _ = drill.changed() => {}

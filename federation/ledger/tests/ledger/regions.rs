@@ -1,10 +1,12 @@
 //! Tests how regions leave service, return, and are revoked by others.
 
-use exequatur_core::fixed::FixedBytes;
+use std::time::Duration;
+
+use exequatur_core::{fixed::FixedBytes, time::Moment};
 use exequatur_ledger::{
-    AcknowledgeKey, ActivateKey, Command, CopyVersion, IssuanceBlock, KeyPurpose, Leave, NoStandIn,
-    Objection, Outcome, PENDING_PER_REGION_MAX, PENDING_WAIT, PendingAction, PolicyVersion,
-    RegionState, RevokeKey, RevokeRegion, SetRegionState, Tick, clocks_agree,
+    AcknowledgeKey, ActivateKey, ClockHistory, Command, CopyVersion, IssuanceBlock, KeyPurpose,
+    Leave, NoStandIn, Objection, Outcome, PENDING_PER_REGION_MAX, PENDING_WAIT, PendingAction,
+    PolicyVersion, RegionState, RevokeKey, RevokeRegion, SetRegionState, Tick, clocks_agree,
 };
 
 use super::{
@@ -75,7 +77,7 @@ fn evacuated_region_introspects_but_does_not_issue() {
     world.activate(1, "answer", KeyPurpose::Response);
     let check = |world: &World, name| {
         let policy = world.ledger.policy().digest;
-        world.ledger.check_issuance(region(1), kid(&ledger_key(name)), &policy, at(world.now))
+        world.ledger.check_issuance(region(1), kid(&ledger_key(name)), &policy, Ok(()))
     };
     assert_eq!(check(&world, "token"), Ok(()));
     for state in [RegionState::Draining, RegionState::Evacuated] {
@@ -91,7 +93,7 @@ fn a_node_that_applies_another_policy_issues_nothing() {
     world.activate(1, "token", KeyPurpose::AccessToken);
     let check = |version| {
         let key = kid(&ledger_key("token"));
-        world.ledger.check_issuance(region(1), key, &policy(version).digest, at(world.now))
+        world.ledger.check_issuance(region(1), key, &policy(version).digest, Ok(()))
     };
     assert_eq!(check(1), Ok(()));
     let refused = check(2).unwrap_err();
@@ -104,9 +106,12 @@ fn a_region_whose_clock_the_others_do_not_confirm_issues_nothing() {
     let mut world = World::new(3, 1);
     world.activate(1, "token", KeyPurpose::AccessToken);
     world.pass(30, 3);
-    let check = |world: &World, now| {
+    // The boot clock stands still, so each other `now` is a clock that was set.
+    let mut history = ClockHistory::default();
+    let mut check = |world: &World, now| {
         let policy = world.ledger.policy().digest;
-        world.ledger.check_issuance(region(1), kid(&ledger_key("token")), &policy, at(now))
+        let clock = history.check(&world.ledger, region(1), moment(0, now));
+        world.ledger.check_issuance(region(1), kid(&ledger_key("token")), &policy, clock)
     };
     let now = world.now;
     assert_eq!(check(&world, now - 30), Ok(()));
@@ -127,6 +132,53 @@ fn a_region_whose_clock_the_others_do_not_confirm_issues_nothing() {
         [2, 3].iter().all(|other| world.ledger.is_time_confirmed(region(*other))),
         "the others continue"
     );
+}
+
+/// Returns the moment at which the true time is `truth`, and the machine's clock shows `clock`.
+fn moment(truth: u64, clock: u64) -> Moment {
+    Moment { boottime: Duration::from_secs(truth), wall: Duration::from_secs(at(clock).seconds()) }
+}
+
+/// Returns the ledger of a node of region 3 that was absent for 300 s and has applied the first 100 s
+/// of what it missed, the node's history, and the true time.
+fn catching_up() -> (World, ClockHistory, u64) {
+    let mut world = World::new(3, 1);
+    world.pass(30, 3);
+    let mut history = ClockHistory::default();
+    assert_eq!(history.check(&world.ledger, region(3), moment(world.now, world.now)), Ok(()));
+    let now = world.now + 300;
+    world.now += 100;
+    world.propose(1, Command::Tick(Tick {}));
+    world.propose(2, Command::Tick(Tick {}));
+    assert!(!world.ledger.is_in_step(region(3), at(now)));
+    (world, history, now)
+}
+
+#[test]
+fn a_clock_that_was_not_set_counts_while_its_node_catches_up() {
+    let (mut world, mut history, now) = catching_up();
+    let mut check = |world: &World, now| history.check(&world.ledger, region(3), moment(now, now));
+    assert_eq!(check(&world, now), Ok(()));
+    assert_eq!(check(&world, now + 9), Ok(()));
+    assert_eq!(check(&world, now + 10), Err(IssuanceBlock::ClockApart), "the reports stay old");
+    world.now = now + 11;
+    world.propose(1, Command::Tick(Tick {}));
+    assert_eq!(check(&world, now + 11), Ok(()));
+    assert!(!history.is_in_doubt());
+}
+
+#[test]
+fn a_clock_that_was_set_or_never_confirmed_does_not_count_while_its_node_catches_up() {
+    let (world, history, now) = catching_up();
+    for clock in [now + 60, now - 60, now - 290] {
+        let mut history = history;
+        let checked = history.check(&world.ledger, region(3), moment(now, clock));
+        assert_eq!(checked, Err(IssuanceBlock::ClockApart), "{clock}");
+    }
+    let mut restarted = ClockHistory::default();
+    let mut check = |now| restarted.check(&world.ledger, region(3), moment(now, now));
+    assert_eq!(check(now), Err(IssuanceBlock::ClockUnconfirmed));
+    assert_eq!(check(now + 10), Err(IssuanceBlock::ClockApart));
 }
 
 #[test]
@@ -180,7 +232,9 @@ fn with_two_regions_the_leader_sets_the_time() {
     assert_eq!(world.ledger.upper_time(), at(world.now));
     let policy = world.ledger.policy().digest;
     let token = kid(&ledger_key("token"));
-    let check = world.ledger.check_issuance(region(1), token, &policy, at(world.now));
+    let now = moment(world.now, world.now);
+    let clock = ClockHistory::default().check(&world.ledger, region(1), now);
+    let check = world.ledger.check_issuance(region(1), token, &policy, clock);
     assert_eq!(check, Ok(()));
     // The leader rejects the reports of region 2, whose clock is an hour slow.
     assert!(!world.ledger.is_in_step(region(2), at(world.now - 3_600)));
