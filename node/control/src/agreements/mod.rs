@@ -273,7 +273,7 @@ impl AgreementKeeper {
                 *known = revision;
                 self.publish(read).await?;
             } else {
-                self.sealed.store.report_row("note");
+                self.sealed.store.report_row("region_note");
             }
         }
         Ok(stored)

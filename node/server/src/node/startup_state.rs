@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use exequatur_audit::Continuity;
 use exequatur_cluster::consensus::Consensus;
 use exequatur_control::SealingKeys;
 use exequatur_issuance::{
@@ -140,9 +141,11 @@ pub(super) async fn open_region<M: Machine>(
     let (file, key) = (file.map_err(StartError::NoteFiles)?, early.row_key.clone());
     let database = machine.open_database(&place, &binding).await?;
     let health = Health::metered(metrics.conditions.clone());
-    let store = AuthenticatedStore::new(database, key, file, health.condition("database_rows"));
-    let checked = store.check_log(binding.log).await;
-    let store: Arc<dyn Store> = Arc::new(store);
+    let condition = health.condition("database_rows");
+    let authenticated = Arc::new(AuthenticatedStore::new(database, key, file, condition));
+    authenticated.begin_start();
+    let checked = authenticated.check_log(binding.log).await;
+    let store: Arc<dyn Store> = Arc::<AuthenticatedStore>::clone(&authenticated);
     let opened = async {
         checked?;
         if compiled.settings.listen.peer.is_none() {
@@ -163,7 +166,10 @@ pub(super) async fn open_region<M: Machine>(
         .await
     };
     match opened.await {
-        Ok(opened) => Ok((store, health, opened)),
+        Ok((opened, is_restored)) => {
+            authenticated.end_start(is_restored).await;
+            Ok((store, health, opened))
+        }
         Err(error) => {
             store.close().await;
             Err(error)
@@ -193,7 +199,9 @@ pub(super) struct DatabaseParts {
 }
 
 impl DatabaseParts {
-    pub(super) async fn read(
+    /// Also returns whether the database may be a restored one: it lacks what this node has written,
+    /// which the audit writer reports as a loss, or the node has written nothing yet.
+    async fn read(
         store: &Arc<dyn Store>,
         keys: PersonalKeys,
         consensus: &Arc<Consensus>,
@@ -201,7 +209,7 @@ impl DatabaseParts {
         metrics: &Metrics,
         seams: &Seams,
         (settings, health): (&RevisionSettings, &Health),
-    ) -> Result<Self, StartError> {
+    ) -> Result<(Self, bool), StartError> {
         let configured = Arc::clone(&settings.configured.borrow());
         let LoadedConfig { compiled, directory, .. } = &*configured;
         let (audit, writer) = open_log(Arc::clone(store), Arc::clone(&seams.entropy), keys).await?;
@@ -229,9 +237,10 @@ impl DatabaseParts {
         let files = resolve(directory, &compiled.settings.cluster.directory);
         let earlier = EarlierLists::read(&files).map_err(StartError::ListsFile)?;
         let lacks_start = earlier.restore(store.as_ref(), seams.clock.now()).await?;
+        let is_restored = lacks_start || continuity != Continuity::Whole || audit.head().size == 0;
         let parts = loss_parts(settings.configured.subscribe(), consensus, &outbox, health, seams);
         writer.begin(parts, continuity, lacks_start).await?;
         let list = draw_list(store.as_ref(), files, seams).await?;
-        Ok(Self { audit, writer, revocations, outbox, sender, anchoring, list })
+        Ok((Self { audit, writer, revocations, outbox, sender, anchoring, list }, is_restored))
     }
 }

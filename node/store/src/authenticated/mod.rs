@@ -64,7 +64,7 @@ pub struct AuthenticatedStore {
 }
 
 impl AuthenticatedStore {
-    /// Wraps a database. `condition` names the tables with false rows until the node is restarted.
+    /// Wraps a database. `condition` names the tables that had false rows in the last 20 minutes.
     #[must_use]
     pub fn new(
         database: Arc<dyn Store>,

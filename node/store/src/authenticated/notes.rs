@@ -1,16 +1,15 @@
 //! Authenticates notes, and keeps them from going back. The node remembers the latest revision of
 //! each note, and writes it again if the database has a false, an older or no one. After a failover,
-//! an older or a missing one raises no alarm.
+//! and at a start with a restored database, an older or a missing one raises no alarm.
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
 use exequatur_platform::sync::lock;
 use futures_util::future::BoxFuture;
+use tokio::time::Instant;
 
-use super::AuthenticatedStore;
+use super::{AuthenticatedStore, alarm::NOTES};
 use crate::{HEAD_NOTE, Note, NoteStore, StoreError};
-
-const TABLE: &str = "region_note";
 
 /// The timelines of the database server, as far as the node knows them.
 #[derive(Default)]
@@ -35,6 +34,22 @@ enum Finding {
 }
 
 impl AuthenticatedStore {
+    /// Postpones the alarm for older and missing notes until [`Self::end_start`]. A restored database
+    /// has such notes, and only the audit log shows whether it was restored.
+    pub fn begin_start(&self) {
+        self.alarm.begin_start();
+    }
+
+    /// Repairs the notes, and raises the postponed alarm unless `is_restored`. That must be true only
+    /// if the audit log reports its own loss, or if this node has never used the database.
+    pub async fn end_start(&self, is_restored: bool) {
+        if let Err(error) = self.notes().await {
+            // The node starts without its notes, and the parts that need them report it.
+            tracing::debug!(%error, "cannot read the notes of the database");
+        }
+        self.alarm.end_start(is_restored);
+    }
+
     fn examine(&self, name: &[u8], row: Option<&Note>, known: Option<&Note>) -> Finding {
         let absent = || Note { name: name.to_vec(), revision: 0, value: Vec::new() };
         let read = row.map_or_else(|| Some(absent()), |row| self.codes.open_note(row));
@@ -53,9 +68,9 @@ impl AuthenticatedStore {
     }
 
     /// Returns whether a failover explains that a row is older than the note that the node knows.
-    async fn is_lost(&self, row: Option<&Note>) -> Result<bool, StoreError> {
+    async fn has_failed_over(&self) -> Result<bool, StoreError> {
         let before = lock(&self.timelines).of_notes;
-        if before.is_none() || row.is_some_and(|row| self.codes.open_note(row).is_none()) {
+        if before.is_none() {
             return Ok(false);
         }
         Ok(self.database.log_state().await?.server.timeline != before)
@@ -87,6 +102,8 @@ impl NoteStore for AuthenticatedStore {
 
     fn notes(&self) -> BoxFuture<'_, Result<Vec<Note>, StoreError>> {
         Box::pin(async move {
+            // Every node reads the notes periodically, so the alarm needs no task of its own.
+            self.alarm.expire(Instant::now());
             // INVARIANT: copy what is known before the rows are read. The rows may lack a note that
             // this node saves meanwhile.
             let known = lock(&self.known).clone();
@@ -98,17 +115,19 @@ impl NoteStore for AuthenticatedStore {
             for (name, row) in all {
                 match self.examine(name, row, known.get(name)) {
                     Finding::Current(note) => self.remember(note).await,
-                    Finding::Forked => self.alarm.raise(TABLE),
+                    Finding::Forked => self.alarm.raise(NOTES),
                     Finding::Wrong(note) => {
-                        if !self.is_lost(row).await? {
-                            self.alarm.raise(TABLE);
+                        if row.is_some_and(|row| self.codes.open_note(row).is_none()) {
+                            self.alarm.raise(NOTES);
+                        } else if !self.has_failed_over().await? {
+                            self.alarm.raise_for_older_note();
                         }
                         let found = row.map_or(0, |row| row.revision);
                         // If the row has changed again, the next read examines it.
                         self.database.replace_note(self.codes.seal_note(note), found).await?;
                     }
                     Finding::Unknown => {
-                        self.alarm.raise(TABLE);
+                        self.alarm.raise(NOTES);
                         self.alarm.set_lacks_head(true);
                         return Err(StoreError::damaged("the note `head` is not authentic"));
                     }

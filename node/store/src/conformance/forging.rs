@@ -279,6 +279,25 @@ pub(super) async fn a_restart_does_not_forget_the_revision_in_force(fixture: &Fi
     }
 }
 
+pub(super) async fn a_restored_database_excuses_older_notes_but_no_forged_ones(fixture: &Fixture) {
+    let (database, mut node) = reverted(fixture).await;
+    let [forged, _, _, older, _, deleted] = CHANGES;
+    for (change, is_restored, is_reported) in
+        [(older, false, true), (forged, true, true), (older, true, false), (deleted, true, false)]
+    {
+        assert_eq!(fixture.execute(change).await, 1);
+        node = node.restart(&database);
+        node.store.begin_start();
+        node.store.end_start(is_restored).await;
+        assert_eq!(node.store.notes().await.unwrap(), [head(2, "reverted")], "{change}");
+        assert_eq!(node.reports("region_note"), is_reported, "{change} {is_restored}");
+    }
+    // The excuse ends with the start.
+    assert_eq!(fixture.execute(older).await, 1);
+    node.store.notes().await.unwrap();
+    assert!(node.reports("region_note"));
+}
+
 pub(super) async fn forged_rollout_note_is_not_treated_as_absent(fixture: &Fixture) {
     let database = fixture.created().await;
     let earlier = Node::new(&database);
