@@ -42,20 +42,15 @@ impl KnownRegions {
         stored.document.is_empty() || Registration::open(&stored.document).is_ok_and(is_signed)
     }
 
-    /// Reads the registrations without the forged ones, which are reported. The rows in `checked`
-    /// are known to be authentic.
+    /// Reads the registrations. Returns those that can be true, and then all others. The rows in
+    /// `checked` are known to be authentic.
     pub(crate) async fn read(
         &self,
         store: &dyn Store,
         checked: &[StoredRegistration],
-    ) -> Result<Vec<StoredRegistration>, StoreError> {
-        let mut stored = store.registrations().await?;
-        let all = stored.len();
-        stored.retain(|row| checked.contains(row) || self.is_authentic(row));
-        if stored.len() < all {
-            store.report_row("registration");
-        }
-        Ok(stored)
+    ) -> Result<(Vec<StoredRegistration>, Vec<StoredRegistration>), StoreError> {
+        let stored = store.registrations().await?.into_iter();
+        Ok(stored.partition(|row| checked.contains(row) || self.is_authentic(row)))
     }
 
     pub(crate) fn verify(&self, known: &Registration) -> bool {

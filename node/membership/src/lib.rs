@@ -12,6 +12,7 @@ mod document_follower;
 mod founding;
 mod health_exchange;
 mod identity;
+mod identity_history;
 mod key_store;
 mod known_regions;
 mod losses;

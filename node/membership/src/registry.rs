@@ -37,6 +37,7 @@ use tokio::sync::watch;
 use crate::{
     configured::{LoadedConfig, address_in_environment, location},
     identity::OpenIdentity,
+    identity_history::IdentityHistory,
     known_regions::KnownRegions,
     machine::MemberMachine,
 };
@@ -74,6 +75,7 @@ pub struct Registry {
     own: RegisteredNode,
     /// The digest of the document that the node applies, its regions and its text.
     policy: Mutex<(Digest, Arc<KnownRegions>, Arc<str>)>,
+    identities: IdentityHistory,
     /// True if the node accepts connections from others.
     pub(crate) has_peers: watch::Sender<bool>,
     signer: Arc<dyn Signer>,
@@ -107,6 +109,7 @@ impl Registry {
         Self {
             own,
             policy: Mutex::new(applied(federation)),
+            identities: IdentityHistory::default(),
             has_peers: watch::Sender::new(settings.listen.peer.is_some()),
             signer: Arc::clone(&open.region),
             clock: Arc::clone(clock),
@@ -176,7 +179,11 @@ impl Registry {
         let (policy, _, text) = lock(&self.policy).clone();
         let node = RegisteredNode { address: address.to_owned(), policy, ..self.own.clone() };
         let id = node.id().bits();
-        let stored = self.regions().read(store, &[]).await?;
+        let (stored, unsigned) = self.regions().read(store, &[]).await?;
+        // `read` judges the other rows. This one is replaced before it could.
+        if unsigned.iter().any(|row| row.node == id) {
+            store.report_row("registration");
+        }
         if !self.belongs(&stored, self.successor(&stored)) {
             return Err(RegisterError::Removed);
         }
@@ -278,7 +285,7 @@ impl Registry {
         seen: &mut Vec<StoredRegistration>,
     ) -> Result<bool, RegisterError> {
         let (asked, moment) = (self.clock.monotonic(), age.map(ViewAge::now));
-        let mut stored = self.regions().read(store, seen).await?;
+        let (mut stored, unsigned) = self.regions().read(store, seen).await?;
         let successor = self.successor(&stored);
         if !self.belongs(&stored, successor) {
             return Ok(false);
@@ -302,7 +309,9 @@ impl Registry {
         }
         let view = consensus.view();
         let left = |node| NodeId::new(node).is_some_and(|node| view.ledger.is_tombstone(node));
-        for known in stored.iter().filter(|stored| !stored.document.is_empty()) {
+        self.identities.keep(store, &self.regions()).await;
+        self.identities.report_forged(store, &unsigned, |node| left(node.bits())).await;
+        for known in stored.iter().chain(&unsigned).filter(|stored| !stored.document.is_empty()) {
             if left(known.node) {
                 let document = Vec::new();
                 store.register(StoredRegistration { node: known.node, document }).await?;
@@ -313,6 +322,8 @@ impl Registry {
             if self.is_new_registration(&received, &stored, region_of) {
                 let (node, document) = (received.node.id().bits(), received.seal());
                 let news = StoredRegistration { node, document };
+                // The node may have begun to apply another document since the call above.
+                self.identities.keep(store, &self.regions()).await;
                 store.register(news.clone()).await?;
                 stored.retain(|known| known.node != node);
                 stored.push(news);
@@ -459,12 +470,17 @@ pub fn addresses(
 
 #[cfg(test)]
 mod tests {
+    use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
     use exequatur_cluster::identity::build;
     use exequatur_core::fixed::FixedBytes;
     use exequatur_core::region::RegionId;
     use exequatur_ledger::{
         IdentityKey,
         membership::{LEVELS, NodeDescription, NodeTicket},
+    };
+    use exequatur_platform::{blocking::BlockingPool, telemetry::health::Health};
+    use exequatur_store::{
+        AuthenticatedStore, Binding, Location, LogId, NoteFiles, OpenMode, RowKey, create, open,
     };
 
     use super::*;
@@ -522,6 +538,53 @@ mod tests {
         ] {
             assert!(!regions.is_authentic(&forged), "{forged:?}");
         }
+    }
+
+    /// Returns region 1 with the identity key of a seed, and a registration that this key has signed.
+    fn region_with_key(seed: u8) -> (KnownRegions, StoredRegistration) {
+        let pair = Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).unwrap();
+        let identity =
+            IdentityKey::Ed25519(FixedBytes(pair.public_key().as_ref().try_into().unwrap()));
+        let regions =
+            KnownRegions([(number(1), (RegionId::new("eu-central").unwrap(), identity))].into());
+        let node = registered(seed.into(), 1, 7);
+        let signature = FixedBytes(pair.sign(&node.signing_bytes()).as_ref().try_into().unwrap());
+        let document = Registration { node, signature }.seal();
+        (regions, StoredRegistration { node: seed.into(), document })
+    }
+
+    #[tokio::test]
+    async fn a_registration_under_a_replaced_identity_key_is_unused_and_raises_no_alarm() {
+        let directory = tempfile::tempdir().unwrap();
+        let location = Location::Sqlite { path: directory.path().join("region.db") };
+        let binding = Binding::for_node(RegionId::new("us-east").unwrap(), LogId(9));
+        create(&location, &binding).await.unwrap();
+        let database = open(&location, &binding, OpenMode::Write).await.unwrap();
+        let files = NoteFiles::open(directory.path(), &(Arc::new(BlockingPool) as _)).unwrap();
+        let health = Health::new();
+        let condition = health.condition("rows");
+        let store = AuthenticatedStore::new(database, RowKey::new(&[1; 32]), files, condition);
+        let [(before, old), (after, new), (_, foreign)] = [1, 2, 3].map(region_with_key);
+        for (regions, row) in [(&before, &old), (&after, &new)] {
+            IdentityHistory::default().keep(&store, regions).await;
+            store.register(row.clone()).await.unwrap();
+        }
+
+        // One machine has the next document, and another one does not have it yet.
+        for (regions, used, unused) in [(&after, &new, &old), (&before, &old, &new)] {
+            let (stored, unsigned) = regions.read(&store, &[]).await.unwrap();
+            assert_eq!(stored, std::slice::from_ref(used));
+            assert_eq!(unsigned, std::slice::from_ref(unused));
+            IdentityHistory::default().report_forged(&store, &unsigned, |_| false).await;
+            assert!(health.faults().is_empty());
+        }
+
+        // No node has applied the third key. Only the ledger can excuse its row.
+        let foreign = [foreign];
+        IdentityHistory::default().report_forged(&store, &foreign, |_| true).await;
+        assert!(health.faults().is_empty());
+        IdentityHistory::default().report_forged(&store, &foreign, |_| false).await;
+        assert!(health.faults()[0].reason.contains("`registration`"));
     }
 
     #[test]
