@@ -170,7 +170,7 @@ groups:
 
       - alert: ExequaturDegraded
         expr: >-
-          exequatur_condition_degraded == 1
+          exequatur_condition_degraded{condition!="audit_loss"} == 1
           unless (exequatur_condition_degraded{condition="stand_ins"} and on (instance) exequatur:drill:in_time{drill!="leader_loss"})
           unless (exequatur_condition_degraded{condition="issuance"} and on (instance) exequatur:drill:in_time{drill!="leader_loss", other_region=""})
           unless (exequatur_condition_degraded{condition=~"consensus|regions"} and on (instance) exequatur:drill:in_time{drill="silent_region_loss"})
@@ -181,11 +181,13 @@ groups:
           summary: "{{ $labels.instance }} has a problem: {{ $labels.condition }}"
           runbook: operations.md#a-condition-is-not-met
 
+      # Every machine of the region reports the loss, until an operator acknowledges it.
       - alert: ExequaturAuditRecordsLost
-        expr: exequatur_condition_degraded{condition="audit_loss"} == 1
+        expr: max by (namespace, region) (exequatur_condition_degraded{condition="audit_loss"}) == 1
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} has recorded a loss of audit records"
+          summary: "{{ $labels.region }} has recorded a loss of audit records"
+          description: "When you know the cause, run `exequatur audit acknowledge-lost-records`."
           runbook: operations.md#audit-records-are-lost
 
       - alert: ExequaturRequestsFail

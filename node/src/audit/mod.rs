@@ -1,6 +1,8 @@
 //! `exequatur audit`: reads the region's audit logs, from its database or through a node. Each verb has
-//! its own file. Only `hold` and `new-origin` change something. They ask the node to do it.
+//! its own file. Only `acknowledge-lost-records`, `hold` and `new-origin` change something. They ask the
+//! node to do it.
 
+mod acknowledge_lost_records;
 mod bundle;
 mod chain;
 mod checkpoint;
@@ -65,6 +67,8 @@ Examples:
     Incident(incident::Incident),
     /// Record a loss of audit records for which the node has halted, and issue tokens again.
     NewOrigin(new_origin::NewOrigin),
+    /// End the warning that the region has lost audit records, on all of its machines.
+    AcknowledgeLostRecords(acknowledge_lost_records::AcknowledgeLostRecords),
 }
 
 #[derive(Debug, Args)]
@@ -95,6 +99,7 @@ enum Part {
 impl Audit {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         match self {
+            Self::AcknowledgeLostRecords(acknowledge) => acknowledge.run(output),
             Self::Evidence(evidence) => evidence.run(output),
             Self::Export(Export { part, bundle }) => match part {
                 Some(Part::Checkpoint(checkpoint)) => checkpoint.run(output),

@@ -13,6 +13,8 @@ report it. This command ends the report at the node that answers. That node stil
 other one: let it join as a new node, and remove the old id with `exequatur node remove`, which
 ends the report at every node.
 
+For lost audit records, see `exequatur audit acknowledge-lost-records`.
+
 Example:
   exequatur node acknowledge-loss eu-2")]
 pub(crate) struct AcknowledgeLoss {

@@ -12,6 +12,7 @@ tests:
       - { series: 'exequatur_drill_seconds_left{instance="eu1", drill="region_loss"}', values: "60-60x30" }
       - { series: 'exequatur_condition_ready{instance="eu1", condition="key_store"}', values: "0x30" }
       - { series: 'exequatur_condition_degraded{instance="eu1", condition="audit_loss"}', values: "1x30" }
+      - { series: 'exequatur_condition_degraded{instance="eu1", condition="database_rows"}', values: "1x30" }
       - { series: 'exequatur_requests_total{instance="eu1", endpoint="token", outcome="signing_unavailable"}', values: "0+7x30" }
       - { series: 'exequatur_request_seconds_bucket{instance="eu1", endpoint="token", le="0.2048"}', values: "0x30" }
       - { series: 'exequatur_request_failures_total{instance="eu1", endpoint="token"}', values: "0+7x30" }
@@ -83,6 +84,24 @@ tests:
               summary: eu2 does not answer
               description: "It was eu-2, node 178fa89a13ccd1a7."
               runbook: operations.md#a-node-does-not-answer
+
+  - name: lost audit records are one alert of the region, which ends when they are acknowledged
+    interval: 1m
+    input_series:
+      - { series: 'exequatur_condition_degraded{instance="eu1", region="eu-central", condition="audit_loss"}', values: "1x20 0x4 1x4" }
+      - { series: 'exequatur_condition_degraded{instance="eu2", region="eu-central", condition="audit_loss"}', values: "1x20 0x4 1x4" }
+    promql_expr_test:
+      - expr: count by (alertname, region) (ALERTS)
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="ExequaturAuditRecordsLost", region="eu-central"}', value: 1 }
+      - expr: count by (alertname, region) (ALERTS)
+        eval_time: 23m
+        exp_samples: []
+      - expr: count by (alertname, region) (ALERTS)
+        eval_time: 28m
+        exp_samples:
+          - { labels: '{alertname="ExequaturAuditRecordsLost", region="eu-central"}', value: 1 }
 
   - name: a healthy node
     interval: 1m

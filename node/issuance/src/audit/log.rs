@@ -18,7 +18,7 @@ use exequatur_store::{AppendItem, Head, LogId, RowMac, StoreError, StreamPositio
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::{IssuedToken, OutboxRow, QUEUE_MAX, ReplayEntry, StoredToken};
+use super::{IssuedToken, OutboxRow, QUEUE_MAX, RecordedLoss, ReplayEntry, StoredToken};
 use crate::keyring::thumbprint;
 
 /// The maximum size in bytes of a record with its personal part. It is many times larger than the
@@ -239,6 +239,8 @@ pub(super) enum Command {
     Contradiction(LogHistory),
     /// An operator accepts the losses. The answer is false if the node is not halted.
     AcceptLosses(oneshot::Sender<Result<bool, AuditFault>>),
+    /// An operator acknowledges the recorded losses. The answer has those that were still reported.
+    AcknowledgeLosses(oneshot::Sender<Result<Vec<RecordedLoss>, AuditFault>>),
 }
 
 /// The state that the writer shares with the handles.
@@ -391,6 +393,21 @@ impl AuditLog {
         }
         let (answer, answered) = oneshot::channel();
         self.commands.send(Command::AcceptLosses(answer)).await.map_err(|_| AuditFault::Stopped)?;
+        answered.await.map_err(|_| AuditFault::Stopped)?
+    }
+
+    /// Ends the report of the region's recorded losses on all of its machines, and returns the losses
+    /// that were reported. Other machines follow within some seconds.
+    ///
+    /// # Errors
+    /// The database fails. The losses may be acknowledged nevertheless.
+    pub async fn acknowledge_losses(&self) -> Result<Vec<RecordedLoss>, AuditFault> {
+        if let Some(trouble) = self.fault() {
+            return Err(trouble);
+        }
+        let (answer, answered) = oneshot::channel();
+        let command = Command::AcknowledgeLosses(answer);
+        self.commands.send(command).await.map_err(|_| AuditFault::Stopped)?;
         answered.await.map_err(|_| AuditFault::Stopped)?
     }
 

@@ -44,5 +44,5 @@ pub use stream::{StreamCopier, StreamParts, StreamReport, audit_streams};
 pub use witness::Witness;
 pub use writer::{
     AuditWriter, BATCH_MAX, Federation, LossParts, LossSettings, PersonalKeys, QUEUE_MAX,
-    RevocationCallback, WriterError, open_log,
+    RecordedLoss, RevocationCallback, WriterError, open_log,
 };

@@ -10,6 +10,7 @@ pub mod drills;
 pub mod failover;
 pub mod holds;
 pub mod keys;
+pub mod lost_records;
 mod node_view;
 pub mod nodes;
 mod parts;
@@ -43,6 +44,7 @@ pub(crate) fn api() -> Api<AdminParts> {
     drills::routes(&mut api);
     holds::routes(&mut api);
     keys::routes(&mut api);
+    lost_records::routes(&mut api);
     nodes::routes(&mut api);
     regions::routes(&mut api);
     revisions::routes(&mut api);

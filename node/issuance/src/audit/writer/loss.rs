@@ -33,14 +33,12 @@ use super::{
         other_logs::{Grace, LogSurvey},
     },
     AuditWriter,
+    loss_alarm::{LossAlarm, RecordedLoss},
     repair::timed,
 };
 
 /// The interval at which the logs of the region's other nodes are read.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
-
-/// The time for which the node reports a loss that it has recorded.
-const REPORTED_FOR: Duration = Duration::from_secs(3_600);
 
 /// By how much the recorded last use of a status list may be too early.
 const LIST_USE_SLACK: Ttl = Ttl::from_seconds(300);
@@ -62,7 +60,7 @@ pub struct LossParts {
     pub clock: Arc<dyn Clock>,
     /// The settings of the revision in force.
     pub settings: Box<dyn Fn() -> LossSettings + Send + Sync>,
-    /// Shows a recorded loss for an hour.
+    /// Shows the region's recorded losses until an operator acknowledges them.
     pub condition: Condition,
 }
 
@@ -105,7 +103,8 @@ impl AuditWriter {
         continuity: Continuity,
         lacks_start: bool,
     ) -> Result<(), AuditFault> {
-        parts.condition.show(None);
+        self.loss_alarm = Some(LossAlarm::new(Arc::clone(&self.store), parts.condition.clone()));
+        self.report_losses().await;
         let AuditLogState { server, stored, .. } = timed(self.store.log_state()).await?;
         self.at_start = Some((stored.clone(), parts.clock.now()));
         self.losses = Some(Arc::new(parts));
@@ -147,7 +146,7 @@ impl AuditWriter {
         };
         if let Some(gap) = evidence.gap(look.now) {
             let first = self.loss_item(stored, gap, continued).await?;
-            self.add_loss(first, log, gap);
+            self.add(first);
         }
         Ok(())
     }
@@ -245,7 +244,7 @@ impl AuditWriter {
                 (Some(gap), OnLoss::Continue) => {
                     let item = self.loss_item(&stored, gap, lost).await?;
                     record = Some(RecordId { log: self.log, seq: self.kept.edge().size() });
-                    self.add_loss(item, stored.log, gap);
+                    self.add(item);
                     self.repair().await?;
                 }
             }
@@ -282,7 +281,7 @@ impl AuditWriter {
         let next = LogId(u64::from_be_bytes(draw(self.entropy.as_ref())?));
         (self.predecessor, self.log, self.halt) = (Some(stored.log), next, None);
         self.restart_at(Frontier::empty());
-        self.add_loss(first, stored.log, gap);
+        self.add(first);
         self.kept.extend(displaced);
         Ok(())
     }
@@ -330,25 +329,26 @@ impl AuditWriter {
             intact_records: intact.as_ref().map_or(0, Frontier::size),
             intact_root: intact.map(|edge| base64url(&edge.root())).unwrap_or_default(),
         };
+        // The alarm comes before the record, so that a crash between the two hides no loss.
+        if let Some(alarm) = &mut self.loss_alarm {
+            alarm.raise(stored.log, gap.lost_records, stored.loss.is_some(), now).await?;
+        }
+        tracing::warn!(log = %stored.log, "the audit log {gap}");
         self.item(now, event(stored.log.to_string(), loss), rows)
     }
 
-    fn add_loss(&mut self, item: Vec<KeptItem>, log: LogId, gap: Gap) {
-        self.add(item);
-        let Some(losses) = &self.losses else { return };
-        losses.condition.degraded(format!(
-            "the audit log {log} {gap}. The region ends its stored logins, and the tokens of that \
-             log's machine. See `exequatur audit verify --anchored --log {log}`"
-        ));
-        self.loss_reported_at = Some(Instant::now());
+    /// Shows the losses that the region has recorded, also on other machines.
+    pub(super) async fn report_losses(&mut self) {
+        if let Some(alarm) = &mut self.loss_alarm {
+            alarm.refresh().await;
+        }
     }
 
-    /// Ends the report of a loss after a while.
-    pub(super) fn report_loss(&mut self) {
-        if self.loss_reported_at.take_if(|at| at.elapsed() >= REPORTED_FOR).is_some()
-            && let Some(losses) = &self.losses
-        {
-            losses.condition.ready();
+    /// Ends the report of the region's recorded losses, and returns them.
+    pub(super) async fn acknowledge_losses(&mut self) -> Result<Vec<RecordedLoss>, AuditFault> {
+        match (&self.losses, &mut self.loss_alarm) {
+            (Some(losses), Some(alarm)) => alarm.acknowledge(losses.clock.now()).await,
+            (None, _) | (_, None) => Ok(Vec::new()),
         }
     }
 

@@ -10,6 +10,7 @@
 
 mod last_loss;
 mod loss;
+mod loss_alarm;
 mod repair;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -33,11 +34,15 @@ use tokio::{
 };
 use zeroize::Zeroizing;
 
-pub use self::loss::{Federation, LossParts, LossSettings};
 use self::{
     last_loss::LastLoss,
     loss::HaltedLog,
+    loss_alarm::LossAlarm,
     repair::{CHECK_INTERVAL, timed},
+};
+pub use self::{
+    loss::{Federation, LossParts, LossSettings},
+    loss_alarm::RecordedLoss,
 };
 use super::{
     OutboxRow,
@@ -103,7 +108,7 @@ pub struct AuditWriter {
     halt: Option<HaltedLog>,
     /// The gap of another node's log for which this node has halted.
     suspension: Option<Halt>,
-    loss_reported_at: Option<Instant>,
+    loss_alarm: Option<LossAlarm>,
     last_loss: LastLoss,
     others: OtherLogs,
     looked_at: Instant,
@@ -156,7 +161,7 @@ pub async fn open_log(
         at_start: None,
         halt: None,
         suspension: None,
-        loss_reported_at: None,
+        loss_alarm: None,
         last_loss: LastLoss::default(),
         others: OtherLogs::default(),
         looked_at: Instant::now(),
@@ -235,6 +240,11 @@ impl AuditWriter {
                 let accepted = self.accept_losses().await;
                 drop(answer.send(accepted.clone()));
                 accepted.map(drop)
+            }
+            Command::AcknowledgeLosses(answer) if answer.is_closed() => Ok(()),
+            Command::AcknowledgeLosses(answer) => {
+                drop(answer.send(self.acknowledge_losses().await));
+                Ok(())
             }
         }
     }

@@ -38,7 +38,7 @@ const RESTORED_MAX: usize = 2 * BATCH_MAX;
 impl AuditWriter {
     /// Does the periodic work: compares the log, ages the kept batches, and looks at other logs.
     pub(super) async fn check(&mut self) -> Result<(), AuditFault> {
-        self.report_loss();
+        self.report_losses().await;
         if !self.store.is_shared() {
             return Ok(());
         }

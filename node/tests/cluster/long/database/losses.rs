@@ -107,6 +107,20 @@ fn the_other_machines_record_the_loss_of_one_that_stays_away() {
     assert_eq!(region.try_refresh(1, &spent).error_id(), "refresh_token_unacceptable");
     region.verify(0, &log, 4);
 
+    // Both machines report the loss, whichever has recorded it, until one acknowledges it.
+    for machine in [0, 1] {
+        wait_until("the warning", || {
+            region.problem(machine, "audit_loss").is_some_and(|why| why.contains(log.as_str()))
+        });
+    }
+    let command = "audit acknowledge-lost-records";
+    assert!(region.problem(0, "audit_loss").unwrap().contains(&format!("`exequatur {command}`")));
+    let said = region.world.lab.sites[1].shell(&format!("exequatur {command}")).done();
+    assert!(said.contains(&format!("acknowledged: log {log} has lost")), "{said}");
+    for machine in [0, 1] {
+        wait_until("the end of the warning", || region.problem(machine, "audit_loss").is_none());
+    }
+
     // When it returns, the logins of the time since then continue.
     let (_, login) = region.world.exchange_and_keep(0, "grace");
     region.world.lab.start(2);
