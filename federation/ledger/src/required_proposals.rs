@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{
     membership::{Build, LevelRange, NodeDescription, NodeId},
-    rotation::{PUBLISHED_AFTER_REVOCATION, PUBLISHED_BEFORE, signs_until},
+    rotation::{PUBLISHED_AFTER_REVOCATION, PUBLISHED_BEFORE, Periods, signs_until},
 };
 
 /// The time for which the old key may still sign after the new one has started. Nodes of the region
@@ -182,6 +182,12 @@ impl Ledger {
         known && !(row.purpose.has_spare() && is_newest)
     }
 
+    /// Returns the periods of a region's keys, given its settings.
+    #[must_use]
+    pub fn key_periods(&self, region: RegionNumber, rotate_every: Ttl, overlap: Ttl) -> Periods {
+        Periods { rotate_every, overlap, nodes: self.state.nodes(region).count() }
+    }
+
     /// Returns whether a published key may sign, because all required verifiers have acknowledged
     /// it.
     #[must_use]
@@ -208,8 +214,9 @@ impl Ledger {
             let mut newer = held().skip(position.saturating_add(1));
             row.is_current() && newer.any(|(_, by)| by.purpose == row.purpose && settled(by))
         });
+        let periods = self.key_periods(region, own.rotate_every, own.overlap);
         let others = self.state.keys.iter().filter(move |((of, kid), row)| {
-            let ends = signs_until(row.purpose, row.published_at, own.rotate_every);
+            let ends = signs_until(row.purpose, row.published_at, &periods);
             // A delegated key exists only in memory and ends with its process.
             let delegated = row.purpose == KeyPurpose::AccessTokenDelegated;
             let ends = ends.plus(if delegated { LEFT_IN_MEMORY } else { LEFT_BEHIND });

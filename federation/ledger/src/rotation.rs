@@ -12,7 +12,7 @@ use std::cmp::Ordering;
 
 use exequatur_core::time::{Ttl, UnixTime};
 
-use crate::{KeyPurpose, KeyState};
+use crate::{KeyPurpose, KeyState, PURGE_MARGIN, rules::DELEGATED_PER_REGION_MAX};
 
 /// The time for which a key is published before it replaces another signing key. Services that
 /// verify offline refresh their copy of the JWK set more often. Most of them also refresh it when
@@ -24,8 +24,8 @@ pub const PUBLISHED_BEFORE: Ttl = Ttl::from_seconds(15 * 60);
 /// do not fetch the set again before, and would refuse its tokens.
 pub const PUBLISHED_AFTER_REVOCATION: Ttl = Ttl::from_seconds(300 + 10);
 
-/// The age at which a delegated key is replaced. Such a key exists only in memory, and signs
-/// instead of the key store's key.
+/// The age at which a delegated key is replaced in a region of up to three nodes. Such a key exists
+/// only in memory, and signs instead of the key store's key.
 pub const DELEGATED_FOR: Ttl = Ttl::from_seconds(4 * 3_600);
 
 /// The time for which a delegated key verifies, even if its region does not retire it.
@@ -35,21 +35,72 @@ pub const DELEGATED_LIFETIME: Ttl = Ttl::from_seconds(24 * 3_600);
 /// hour at most.
 pub const DELEGATED_SIGNS: Ttl = Ttl::from_seconds(22 * 3_600);
 
-/// Returns the age at which a key of this purpose is replaced, if most keys are replaced at the age
-/// of `rotate_every`. A key that was a spare counts from the time at which it began to sign.
+/// The shortest time for which a key signs heads of audit logs. The ledger keeps such a key for 400
+/// days after its end, so a shorter time would fill the table of keys. Little is lost: a head needs
+/// the cosignatures of other regions too, and a key that may be stolen is revoked.
+pub const EVIDENCE_SIGNS_MIN: Ttl = Ttl::from_seconds(30 * 86_400);
+
+/// The maximum number of times that a key is replaced within `overlap`. Each replaced key stays in
+/// the JWK set for that time, and verifiers refuse a set of more than 100 keys.
+pub const ROTATIONS_PER_OVERLAP_MAX: u32 = 7;
+
+/// The time for which a delegated key takes a row of the ledger, rounded up to hours.
+const DELEGATED_KEPT: Ttl = Ttl::from_seconds(26 * 3_600);
+/// The number of rows for delegated keys that rotation may take. The others are for restarts, each
+/// of which creates a key.
+const DELEGATED_ROTATED_MAX: u32 = 26;
+
+const _: () = {
+    assert!(DELEGATED_LIFETIME.seconds() + PURGE_MARGIN.seconds() < DELEGATED_KEPT.seconds());
+    assert!((DELEGATED_ROTATED_MAX as usize) < DELEGATED_PER_REGION_MAX);
+    // Even the longest period ends while the key may still sign.
+    assert!(DELEGATED_KEPT.seconds() / 2 + PUBLISHED_BEFORE.seconds() < DELEGATED_SIGNS.seconds());
+};
+
+/// Everything that decides how often a region replaces its keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Periods {
+    /// The age at which the region wants a key to be replaced.
+    pub rotate_every: Ttl,
+    /// The time for which a replaced key verifies.
+    pub overlap: Ttl,
+    /// The number of the region's nodes. Each has delegated keys of its own.
+    pub nodes: usize,
+}
+
+impl Periods {
+    /// Returns the age at which a key of this purpose is replaced: `rotate_every`, or the shortest
+    /// period at which the keys fit into the ledger and the JWK set. A key that was a spare counts from
+    /// the time at which it began to sign.
+    #[must_use]
+    pub fn replaced_after(&self, purpose: KeyPurpose) -> Ttl {
+        if purpose == KeyPurpose::AccessTokenDelegated {
+            let nodes = u32::try_from(self.nodes).unwrap_or(u32::MAX).max(1);
+            // A node needs a second row while its next key waits.
+            let rows = (DELEGATED_ROTATED_MAX / nodes).max(2);
+            let shortest = Ttl::from_seconds(DELEGATED_KEPT.seconds().div_ceil(rows));
+            return self.rotate_every.min(DELEGATED_FOR).max(shortest);
+        }
+        let shortest =
+            if purpose.signs_heads() { EVIDENCE_SIGNS_MIN } else { shortest_period(self.overlap) };
+        self.rotate_every.max(shortest)
+    }
+}
+
+/// Returns the shortest period of rotation for the key store's keys in the JWK set, if each verifies
+/// for `overlap` after its end.
 #[must_use]
-pub fn replaced_after(purpose: KeyPurpose, rotate_every: Ttl) -> Ttl {
-    let delegated = purpose == KeyPurpose::AccessTokenDelegated;
-    if delegated { rotate_every.min(DELEGATED_FOR) } else { rotate_every }
+pub const fn shortest_period(overlap: Ttl) -> Ttl {
+    Ttl::from_seconds(overlap.seconds().div_ceil(ROTATIONS_PER_OVERLAP_MAX))
 }
 
 /// Returns the time until which a key of this purpose signs if it was published at `since`. A key
 /// that is published as a spare first waits for as long as it signs afterwards.
 #[must_use]
-pub fn signs_until(purpose: KeyPurpose, since: UnixTime, rotate_every: Ttl) -> UnixTime {
-    let rotate_every = replaced_after(purpose, rotate_every);
-    let waits = if purpose.has_spare() { rotate_every } else { Ttl::default() };
-    since.plus(waits).plus(rotate_every)
+pub fn signs_until(purpose: KeyPurpose, since: UnixTime, periods: &Periods) -> UnixTime {
+    let period = periods.replaced_after(purpose);
+    let waits = if purpose.has_spare() { period } else { Ttl::default() };
+    since.plus(waits).plus(period)
 }
 
 /// Returns the time at which age makes another key due. `signing` and `newest` are the times at which
@@ -59,13 +110,9 @@ pub fn due_at(
     purpose: KeyPurpose,
     signing: UnixTime,
     newest: UnixTime,
-    rotate_every: Ttl,
+    periods: &Periods,
 ) -> UnixTime {
-    newest.plus(replaced_after(purpose, rotate_every)).min(signs_until(
-        purpose,
-        signing,
-        rotate_every,
-    ))
+    newest.plus(periods.replaced_after(purpose)).min(signs_until(purpose, signing, periods))
 }
 
 /// The time that nodes with a shared key store need to find a key that one of them created.
@@ -116,10 +163,8 @@ pub struct KeyFacts {
 /// The schedule of key rotation, and the current time.
 #[derive(Clone, Copy, Debug)]
 pub struct Schedule {
-    /// Age at which a key is replaced.
-    pub rotate_every: Ttl,
-    /// The time for which a replaced key verifies.
-    pub overlap: Ttl,
+    /// How often keys are replaced.
+    pub periods: Periods,
     /// The time of the node's clock.
     pub now: UnixTime,
     /// Replicated time.
@@ -138,7 +183,7 @@ pub fn next_steps(
     elsewhere: &[UnixTime],
     schedule: &Schedule,
 ) -> RotationSteps {
-    let Schedule { overlap, now, common, .. } = *schedule;
+    let Schedule { periods, now, common, .. } = *schedule;
     let newest = keys.iter().rfind(|key| is_current(key.state));
     let due = match newest {
         // All keys have ended, so a new one is due. If there never was a key, this is a fault, and
@@ -156,7 +201,10 @@ pub fn next_steps(
         // key is over when everything that it signed has expired.
         None => next.is_some_and(|next| {
             let replaced = next.made_at.max(next.since).plus(PUBLISHED_BEFORE);
-            next.state.is_some() && replaced.plus(overlap) < past
+            // The ledger removes delegated keys by age, so it may have forgotten the next one too.
+            let has_expired = purpose == KeyPurpose::AccessTokenDelegated
+                && key.made_at.plus(DELEGATED_LIFETIME) < past;
+            has_expired || (next.state.is_some() && replaced.plus(periods.overlap) < past)
         }),
     });
     let over = over.enumerate().filter_map(|(position, over)| over.then_some(position)).collect();
@@ -172,7 +220,7 @@ fn is_due(
     elsewhere: &[UnixTime],
     schedule: &Schedule,
 ) -> bool {
-    let Schedule { rotate_every, overlap, common, .. } = *schedule;
+    let Schedule { periods, common, .. } = *schedule;
     let Some(signs) = keys.iter().rfind(|key| key.state == Some(KeyState::Active)) else {
         return false;
     };
@@ -192,17 +240,20 @@ fn is_due(
     }
     let older_than = |age: Ttl| newest.since.plus(age) <= common;
     // Another node with its own key store has replaced the key, and will soon retire this one.
-    let left_behind = elsewhere.iter().any(|next| {
-        newest.since.plus(PUBLISHED_BEFORE) < *next && next.plus(SHARED_WITHIN) <= common
-    });
+    // Delegated keys are retired by their age alone. If they followed each other, every restart would
+    // cost a row for each node.
+    let left_behind = purpose != KeyPurpose::AccessTokenDelegated
+        && elsewhere.iter().any(|next| {
+            newest.since.plus(PUBLISHED_BEFORE) < *next && next.plus(SHARED_WITHIN) <= common
+        });
     // Nodes that require different algorithms must not replace each other's keys at once. A spare
     // with the required algorithm only needs a successor to sign.
     let outdated = if newest.outdated {
-        older_than(overlap)
+        older_than(periods.overlap)
     } else {
         signs.outdated && older_than(PUBLISHED_BEFORE)
     };
-    due_at(purpose, signs.since, newest.since, rotate_every) <= common || outdated || left_behind
+    due_at(purpose, signs.since, newest.since, &periods) <= common || outdated || left_behind
 }
 
 /// Returns whether a key signs now or may sign later.

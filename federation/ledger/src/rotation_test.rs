@@ -4,6 +4,8 @@ use super::*;
 
 const HOUR: Ttl = Ttl::from_seconds(3_600);
 const DAY: u64 = 86_400;
+const DAILY: Periods =
+    Periods { rotate_every: Ttl::from_seconds(24 * 3_600), overlap: HOUR, nodes: 1 };
 
 /// A purpose without a spare key, and one with it.
 const PLAIN: KeyPurpose = KeyPurpose::Response;
@@ -54,9 +56,7 @@ fn daily_rotation_steps(
     elsewhere: &[UnixTime],
     now: u64,
 ) -> RotationSteps {
-    let rotate_every = Ttl::from_seconds(24 * 3_600);
-    let schedule =
-        Schedule { rotate_every, overlap: HOUR, now: at(now), common: at(now), revoked_at: None };
+    let schedule = Schedule { periods: DAILY, now: at(now), common: at(now), revoked_at: None };
     next_steps(purpose, keys, elsewhere, &schedule)
 }
 
@@ -139,8 +139,8 @@ fn ended_keys_are_destroyed_and_unknown_ones_wait() {
 #[test]
 fn a_key_is_destroyed_once_both_clocks_have_passed_its_end() {
     let over = |state, now, common| {
-        let (rotate_every, now, common) = (Ttl::from_seconds(24 * 3_600), at(now), at(common));
-        let schedule = Schedule { rotate_every, overlap: HOUR, now, common, revoked_at: None };
+        let schedule =
+            Schedule { periods: DAILY, now: at(now), common: at(common), revoked_at: None };
         next_steps(PLAIN, &[kept(state, 0), signs(1_000)], &[], &schedule).over
     };
     for state in [Some(KeyState::Retired(at(9_000))), None] {
@@ -153,9 +153,8 @@ fn a_key_is_destroyed_once_both_clocks_have_passed_its_end() {
 #[test]
 fn after_a_revocation_tokens_need_a_key_that_no_service_has_cached() {
     let is_due = |purpose, keys: &[KeyFacts]| {
-        let (rotate_every, now) = (Ttl::from_seconds(24 * 3_600), at(200));
-        let schedule =
-            Schedule { rotate_every, overlap: HOUR, now, common: now, revoked_at: Some(at(100)) };
+        let now = at(200);
+        let schedule = Schedule { periods: DAILY, now, common: now, revoked_at: Some(at(100)) };
         next_steps(purpose, keys, &[], &schedule).due
     };
     assert!(is_due(SPARED, &[signs(0), waits(99)]));
@@ -163,4 +162,82 @@ fn after_a_revocation_tokens_need_a_key_that_no_service_has_cached() {
     assert!(!is_due(SPARED, &[signs(0), waits(100)]));
     assert!(!is_due(SPARED, &[signs(0), waits(99), kept(None, 99)]), "it is being published");
     assert!(!is_due(PLAIN, &[signs(0)]));
+}
+
+#[test]
+fn evidence_keys_have_a_slower_schedule() {
+    for purpose in [KeyPurpose::Audit, KeyPurpose::Witness] {
+        assert!(!is_due_at(purpose, &[signs(0)], 30 * DAY - 1), "{purpose:?}");
+        assert!(is_due_at(purpose, &[signs(0)], 30 * DAY), "{purpose:?}");
+    }
+}
+
+#[test]
+fn restart_of_another_node_replaces_no_delegated_key() {
+    let purpose = KeyPurpose::AccessTokenDelegated;
+    assert!(!daily_rotation_steps(purpose, &[signs(0)], &[at(901)], 2_000).due);
+}
+
+#[test]
+fn delegated_keys_that_the_ledger_has_forgotten_end() {
+    let keys = [kept(None, 0), kept(None, 4 * 3_600), signs(2 * DAY)];
+    let periods = Periods { overlap: Ttl::from_seconds(30 * 86_400), ..DAILY };
+    let now = at(2 * DAY);
+    let schedule = Schedule { periods, now, common: now, revoked_at: None };
+    assert_eq!(next_steps(KeyPurpose::AccessTokenDelegated, &keys, &[], &schedule).over, [0, 1]);
+}
+
+/// Returns the number of keys of a purpose that exist at a time, if each stays for `kept` seconds
+/// after it was retired.
+fn keys_at_a_time(purpose: KeyPurpose, periods: &Periods, kept: u64) -> u64 {
+    // A key is retired 17 minutes after the next one was published.
+    let life = signs_until(purpose, at(0), periods).seconds() + 17 * 60 + kept;
+    life.div_ceil(periods.replaced_after(purpose).seconds().into())
+}
+
+/// The figures are those of `node/docs/limits.md`.
+#[test]
+fn no_setting_fills_the_table_of_keys_or_the_jwk_set() {
+    let margin = u64::from(PURGE_MARGIN.seconds());
+    let evidence_kept = u64::from(crate::rules::EVIDENCE_KEPT.seconds());
+    let stored =
+        || KeyPurpose::ALL.into_iter().filter(|of| *of != KeyPurpose::AccessTokenDelegated);
+    let hours = |last: u32| (1..=last).map(|hours| Ttl::from_seconds(hours * 3_600));
+    let mut most_rows = 0_u64;
+    let mut most_published = 0_u64;
+    for rotate_every in hours(31 * 24).step_by(5).chain([Ttl::from_seconds(365 * 86_400)]) {
+        for overlap in hours(30 * 24) {
+            let periods = Periods { rotate_every, overlap, nodes: 1 };
+            let overlap = u64::from(overlap.seconds());
+            let rows = stored().map(|purpose| {
+                let longer = if purpose.signs_heads() { evidence_kept } else { 0 };
+                keys_at_a_time(purpose, &periods, overlap + longer + margin)
+            });
+            most_rows = most_rows.max(rows.sum::<u64>());
+            let published = stored().filter(|purpose| !purpose.signs_heads());
+            let published = published.map(|purpose| keys_at_a_time(purpose, &periods, overlap));
+            most_published = most_published.max(published.sum::<u64>());
+        }
+    }
+    assert_eq!((most_rows, most_published), (93, 57));
+    assert!(most_rows * 2 < crate::KEYS_PER_REGION_MAX as u64);
+    let in_jwk_set = most_published + DELEGATED_PER_REGION_MAX as u64;
+    assert!(in_jwk_set < exequatur_verify::jose::JWK_SET_KEYS_MAX as u64);
+}
+
+#[test]
+fn delegated_keys_of_sixteen_nodes_fit_their_table() {
+    let kept = DELEGATED_LIFETIME.seconds() + PURGE_MARGIN.seconds();
+    let period = |rotate_every, nodes| {
+        let periods = Periods { rotate_every, overlap: HOUR, nodes };
+        periods.replaced_after(KeyPurpose::AccessTokenDelegated)
+    };
+    for nodes in 1..=16 {
+        for rotate_every in [HOUR, DAILY.rotate_every] {
+            let rows = nodes * kept.div_ceil(period(rotate_every, nodes).seconds()) as usize;
+            assert!(rows <= DELEGATED_PER_REGION_MAX, "{rows} rows for {nodes} nodes");
+        }
+    }
+    assert_eq!(period(HOUR, 1), HOUR);
+    assert_eq!(period(DAILY.rotate_every, 3), DELEGATED_FOR);
 }

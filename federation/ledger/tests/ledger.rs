@@ -21,6 +21,7 @@ mod ledger {
     mod golden;
     mod required_proposals;
 
+    mod key_room;
     mod keys;
     mod loss;
     mod members;

@@ -360,10 +360,11 @@ impl KeyRing {
         let (held, missing, now) = (self.held.load(), self.missing(), self.clock.now());
         let common = self.ledger.load().ledger.time();
         let revoked_at = self.ledger.load().ledger.key_revoked_at(self.region);
+        let periods = self.ledger.load().ledger.key_periods(self.region, rotate_every, overlap);
         let mut rotation_plan = RotationPlan::default();
         for (wanted, algorithm) in plan {
             let Some(purpose) = wanted.in_ledger() else { continue };
-            let schedule = Schedule { rotate_every, overlap, now, common, revoked_at };
+            let schedule = Schedule { periods, now, common, revoked_at };
             let elsewhere = missing.values().filter(|(of, _)| *of == purpose);
             let elsewhere: Vec<_> = elsewhere.map(|(_, since)| *since).collect();
             let kept = self.kept(&held, purpose).map(|(kept, key)| {

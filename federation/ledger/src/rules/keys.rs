@@ -27,7 +27,7 @@ pub const KEYS_PER_REGION_MAX: usize = 256;
 /// The maximum number of delegated keys of a region. They exist only in memory, and the ledger
 /// removes them after a day. With a separate limit, a node that restarts again and again takes no
 /// room from other keys.
-const DELEGATED_PER_REGION_MAX: usize = 32;
+pub(crate) const DELEGATED_PER_REGION_MAX: usize = 32;
 /// The time after which acknowledgements from a majority of regions are enough to activate a key,
 /// in replicated time. Otherwise, a region that is down for long would prevent the others from
 /// rotating keys.

@@ -31,9 +31,11 @@ pub(super) use admission::{Admission, BatchTime, note};
 pub use checkpoints::{LOGS_PER_REGION_MAX, checkpoint_body, cosignature_message};
 pub use config::REGIONS_GONE_MAX;
 pub(super) use genesis::begin_next_epoch;
-pub(super) use keys::may_sign;
 pub use keys::{ACTIVATION_WAIT, KEY_LIFETIME_MAX, KEYS_PER_REGION_MAX};
+pub(super) use keys::{DELEGATED_PER_REGION_MAX, may_sign};
 pub use members::TOMBSTONES_PER_REGION_MAX;
+#[cfg(test)]
+pub(super) use purge::EVIDENCE_KEPT;
 pub use purge::PURGE_MARGIN;
 pub(super) use purge::purge;
 pub use revocations::{

@@ -26,7 +26,7 @@ pub const PURGE_MARGIN: Ttl = Ttl::from_seconds(60 + 3_600);
 
 /// The time for which a retired key that signed heads of audit logs is kept to verify old
 /// signatures. It lasts until the audit of that year is complete.
-const EVIDENCE_KEPT: Ttl = Ttl::from_seconds(400 * 86_400);
+pub(crate) const EVIDENCE_KEPT: Ttl = Ttl::from_seconds(400 * 86_400);
 
 /// The number of minutes in which every row is checked once.
 const ROUND: u64 = 60;

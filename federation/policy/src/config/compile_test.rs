@@ -1147,6 +1147,16 @@ fn replaced_key_outlives_the_tokens_it_signed() {
 }
 
 #[test]
+fn overlap_that_slows_rotation_is_a_warning() {
+    let table =
+        |overlap| format!("[keys.access_token]\nrotate_every = \"1h\"\noverlap = \"{overlap}\"");
+    assert!(complaints(&table("7h")).is_empty());
+    let warnings = compiled(&table("14h")).warnings;
+    assert_eq!(warnings.len(), 1, "{}", rendered(&warnings));
+    assert!(warnings[0].message.starts_with("keys are replaced every 7200s, and not every 3600s"));
+}
+
+#[test]
 fn provider_needs_keys_or_introspection() {
     let asked = |name: &str, rest: &str| {
         format!(

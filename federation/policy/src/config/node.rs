@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use exequatur_audit::EventKind;
 use exequatur_core::{slot::SlotName, time::Ttl};
+use exequatur_ledger::rotation::{ROTATIONS_PER_OVERLAP_MAX, shortest_period};
 use exequatur_verify::jose::Algorithm;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -103,11 +104,13 @@ pub(super) struct AccessTokenTable {
     #[schemars(extend("default" = "ES256"))]
     pub(super) algorithm: Key<OneOf<Algorithm>>,
     /// What signs access tokens. "delegated" is for a slow HSM: a key in the node's memory signs.
-    /// It is replaced every 4h, and the HSM's identity key certifies it in the ledger.
+    /// It is replaced every 4h, or less often with more than three machines, and the HSM's identity
+    /// key certifies it in the ledger.
     #[schemars(extend("default" = "key-store"))]
     #[schemars(transform = Mark::Machine)]
     pub(super) signing: Key<Signer>,
-    /// How long a key signs before it is replaced. Applies to keys of every purpose.
+    /// How long a key signs before it is replaced. Keys for audit logs sign for at least 30d, and
+    /// the others for at least a seventh of `overlap`.
     #[schemars(extend("default" = "30d"))]
     pub(super) rotate_every: Key<Period>,
     /// How long a replaced key stays published: at least the longest token lifetime.
@@ -244,6 +247,20 @@ pub(super) fn keys(key: &Required<KeysTable>, report: &mut Report<'_>) -> Option
     if !(OVERLAP_SECONDS_MIN..=OVERLAP_SECONDS_MAX).contains(&overlap.value.seconds()) {
         let message = "`overlap` must be 70m to 30d, because tokens can be valid for 1h";
         report.error(&overlap.location, message, None);
+    } else if (ROTATE_EVERY_SECONDS_MIN..shortest_period(overlap.value).seconds())
+        .contains(&rotate_every.value.seconds())
+    {
+        // This is no error, because a region that already has these settings must still start.
+        let message = format!(
+            "keys are replaced every {}, and not every {}: with an `overlap` of {}, the JWK set \
+             would have more keys than verifiers accept",
+            shortest_period(overlap.value),
+            rotate_every.value,
+            overlap.value
+        );
+        let hint =
+            format!("set `overlap` to at most {ROTATIONS_PER_OVERLAP_MAX} times `rotate_every`");
+        report.warning(&overlap.location, message, Some(hint));
     }
     Some(Keys {
         provider: provider?,

@@ -61,9 +61,10 @@ pub(super) fn borders(
 
 /// Returns the newest active key of each purpose.
 pub(super) fn signing_keys(served: &PreparedRevision, ledger: &Ledger) -> Vec<KeyOverview> {
-    let every = served.configured.compiled.settings.keys.rotate_every;
+    let settings = &served.configured.compiled.settings.keys;
+    let own = served.own.policy.region_number;
+    let periods = ledger.key_periods(own, settings.rotate_every, settings.overlap);
     let describe = |purpose: KeyPurpose| {
-        let own = served.own.policy.region_number;
         let keys = || ledger.keys().filter(|(of, _, row)| *of == own && row.purpose == purpose);
         let active = keys().filter(|(.., row)| row.state == KeyState::Active);
         let (_, kid, signing) = active.max_by_key(|(.., row)| row.published_at)?;
@@ -75,7 +76,7 @@ pub(super) fn signing_keys(served: &PreparedRevision, ledger: &Ledger) -> Vec<Ke
             purpose: purpose.as_str().to_owned(),
             kid: base64url(&kid.0),
             rotation_due: (!has_begun)
-                .then(|| rotation::due_at(purpose, signing.published_at, newest, every)),
+                .then(|| rotation::due_at(purpose, signing.published_at, newest, &periods)),
         })
     };
     KeyPurpose::ALL.into_iter().filter_map(describe).collect()
