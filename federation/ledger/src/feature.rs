@@ -35,6 +35,8 @@ pub enum Feature {
     /// A request to evacuate or return another region has an end, can be withdrawn, and can come from a
     /// node instead of an operator. A revision can have `region.failover`.
     AutomaticFailover,
+    /// The table of keys has 1,024 rows for a region, instead of 256.
+    LargerKeyTable,
 }
 
 impl Feature {
@@ -51,6 +53,7 @@ impl Feature {
             | Self::StandInLogouts
             | Self::StandInWithdrawal
             | Self::Tiebreakers
+            | Self::LargerKeyTable
             | Self::MinimumRevision
             | Self::DrillNotices
             | Self::RolesInRevision => 2,

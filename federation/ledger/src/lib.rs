@@ -21,6 +21,7 @@ mod feature;
 pub mod identity_text;
 mod issuance;
 mod key;
+mod key_room;
 mod ledger;
 mod logout_duty;
 mod loss;
@@ -64,6 +65,7 @@ pub use issuance::IssuanceBlock;
 pub use key::{
     IdentityKey, IdentityKeyError, KeyPurpose, KeyThumbprint, LedgerKey, Signature, with_low_s,
 };
+pub use key_room::{KeyRoom, NoRoomForKey};
 pub use ledger::{Checks, Ledger};
 pub use logout_duty::LogoutDuty;
 pub use loss::{ANSWER_MAX, ASK_EVERY_MAX, Contacts, Loss, LossCause, Outage, Round};

@@ -143,6 +143,8 @@ pub fn signing_position(
 pub struct RotationSteps {
     /// `true` if a new key must be created.
     pub due: bool,
+    /// `true` if that key makes up for a revoked or missing one, and so must not wait.
+    pub is_urgent: bool,
     /// The positions of the keys to be destroyed. Nothing that they signed can still be valid.
     pub over: Vec<usize>,
 }
@@ -185,11 +187,11 @@ pub fn next_steps(
 ) -> RotationSteps {
     let Schedule { periods, now, common, .. } = *schedule;
     let newest = keys.iter().rfind(|key| is_current(key.state));
-    let due = match newest {
+    let need = match newest {
         // All keys have ended, so a new one is due. If there never was a key, this is a fault, and
         // no key is created.
-        None => !keys.is_empty(),
-        Some(newest) => is_due(purpose, keys, newest, elsewhere, schedule),
+        None => (!keys.is_empty()).then_some(Need::Urgent),
+        Some(newest) => need_for_key(purpose, keys, newest, elsewhere, schedule),
     };
     let next = keys.iter().skip(1).map(Some).chain([None]);
     // A destroyed key cannot be restored, and either clock may be wrong. Both must have passed the
@@ -208,35 +210,42 @@ pub fn next_steps(
         }),
     });
     let over = over.enumerate().filter_map(|(position, over)| over.then_some(position)).collect();
-    RotationSteps { due, over }
+    RotationSteps { due: need.is_some(), is_urgent: need == Some(Need::Urgent), over }
 }
 
-/// Returns whether another key must be created. `newest` is the newest key that signs or may sign
+/// How soon another key is needed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Need {
+    /// The present keys work until then.
+    Routine,
+    /// A key was revoked, or is missing.
+    Urgent,
+}
+
+/// Returns `None` if no other key must be created. `newest` is the newest key that signs or may sign
 /// later.
-fn is_due(
+fn need_for_key(
     purpose: KeyPurpose,
     keys: &[KeyFacts],
     newest: &KeyFacts,
     elsewhere: &[UnixTime],
     schedule: &Schedule,
-) -> bool {
+) -> Option<Need> {
     let Schedule { periods, common, .. } = *schedule;
-    let Some(signs) = keys.iter().rfind(|key| key.state == Some(KeyState::Active)) else {
-        return false;
-    };
+    let signs = keys.iter().rfind(|key| key.state == Some(KeyState::Active))?;
     // Services may have fetched all keys of this purpose together with the revoked one.
     let is_cached = schedule.revoked_at.is_some_and(|revoked_at| newest.since < revoked_at);
     if is_cached && newest.state.is_some() && KeyPurpose::OF_TOKENS.contains(&purpose) {
-        return true;
+        return Some(Need::Urgent);
     }
     let current = keys.iter().rev().filter(|key| is_current(key.state));
     let waiting = current.take_while(|key| key.state != Some(KeyState::Active)).count();
     match waiting.cmp(&usize::from(purpose.has_spare())) {
         // The spare is missing.
-        Ordering::Less => return true,
+        Ordering::Less => return Some(Need::Urgent),
         Ordering::Equal => {}
         // No further key is created while one waits to become active, however long this takes.
-        Ordering::Greater => return false,
+        Ordering::Greater => return None,
     }
     let older_than = |age: Ttl| newest.since.plus(age) <= common;
     // Another node with its own key store has replaced the key, and will soon retire this one.
@@ -253,7 +262,8 @@ fn is_due(
     } else {
         signs.outdated && older_than(PUBLISHED_BEFORE)
     };
-    due_at(purpose, signs.since, newest.since, &periods) <= common || outdated || left_behind
+    let is_old = due_at(purpose, signs.since, newest.since, &periods) <= common;
+    (is_old || outdated || left_behind).then_some(Need::Routine)
 }
 
 /// Returns whether a key signs now or may sign later.

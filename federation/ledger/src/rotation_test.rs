@@ -93,7 +93,7 @@ fn ended_keys_are_replaced_but_absent_ones_are_not() {
         let ended = [kept(Some(KeyState::Revoked(at(1))), 0)];
         let found = daily_rotation_steps(purpose, &ended, &[], 2);
         // The last key is kept until there is a new one.
-        assert_eq!(found, RotationSteps { due: true, over: Vec::new() });
+        assert_eq!(found, RotationSteps { due: true, is_urgent: true, over: Vec::new() });
         assert_eq!(daily_rotation_steps(purpose, &[], &[], 99 * DAY), RotationSteps::default());
     }
 }
@@ -162,6 +162,16 @@ fn after_a_revocation_tokens_need_a_key_that_no_service_has_cached() {
     assert!(!is_due(SPARED, &[signs(0), waits(100)]));
     assert!(!is_due(SPARED, &[signs(0), waits(99), kept(None, 99)]), "it is being published");
     assert!(!is_due(PLAIN, &[signs(0)]));
+}
+
+#[test]
+fn only_a_missing_key_is_urgent() {
+    let steps = |keys: &[KeyFacts]| {
+        let steps = daily_rotation_steps(SPARED, keys, &[], 2 * DAY);
+        (steps.due, steps.is_urgent)
+    };
+    assert_eq!(steps(&[signs(0), waits(0)]), (true, false));
+    assert_eq!(steps(&[signs(0), kept(Some(KeyState::Revoked(at(1))), 0)]), (true, true));
 }
 
 #[test]

@@ -9,6 +9,10 @@ use super::{Ledger, NODES_MAX, ROWS_PER_SHARD_MAX, SHARDS, rules, state::Owner};
 /// first rows somewhat before they are full.
 const PERCENT_WARNED: u64 = 70;
 
+/// The remedy for tables of revocations.
+const EXPIRES: &str = "a row is removed an hour after its revocation ends. Find out in \
+                       `exequatur audit show` who revokes so much";
+
 /// The number of rows in a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TableUsage {
@@ -20,11 +24,19 @@ pub struct TableUsage {
     pub rows: u64,
     /// The maximum number of rows.
     pub limit: u64,
+    /// What an operator can do for more room.
+    pub remedy: &'static str,
 }
 
 impl TableUsage {
     const fn new(table: &'static str, region: RegionNumber, rows: usize, limit: usize) -> Self {
-        Self { table, region: Some(region), rows: rows as u64, limit: limit as u64 }
+        Self {
+            table,
+            region: Some(region),
+            rows: rows as u64,
+            limit: limit as u64,
+            remedy: EXPIRES,
+        }
     }
 
     /// Returns the share of the table that is full, in percent.
@@ -54,10 +66,11 @@ impl Ledger {
             region: None,
             rows: self.members().count() as u64,
             limit: NODES_MAX as u64,
+            remedy: "remove machines that are gone with `exequatur node remove`",
         }];
         for (region, _) in self.regions() {
             let owner = self.revocations(region).map_or(&none, |owner| &**owner);
-            let keys = self.keys().filter(|(of, ..)| *of == region).count();
+            let keys = self.key_room(region);
             let logs = self.logs().filter(|(log, _)| log.region == region).count();
             let of = |table, rows, limit| TableUsage::new(table, region, rows, limit);
             tables.extend([
@@ -66,6 +79,7 @@ impl Ledger {
                     region: Some(region),
                     rows: owner.indexes,
                     limit: rules::INDEXES_PER_REGION_MAX,
+                    remedy: EXPIRES,
                 },
                 of("lists", owner.lists.len(), parts),
                 TableUsage {
@@ -73,14 +87,19 @@ impl Ledger {
                     region: Some(region),
                     rows: owner.ended_logins,
                     limit: rules::LOGOUTS_PER_REGION_MAX,
+                    remedy: "with a shorter `lifetime_max` of the upstream, new rows expire sooner",
                 },
                 of("sessions", owner.sessions.len(), parts),
                 of("persons", owner.subjects.len(), parts),
                 of("accounts", owner.accounts.len(), parts),
                 of("clients", owner.clients.len(), rules::CLIENTS_PER_REGION_MAX),
                 of("transfer rules", owner.rules.len(), rules::RULES_PER_REGION_MAX),
-                of("keys", keys, rules::KEYS_PER_REGION_MAX),
-                of("audit logs", logs, rules::LOGS_PER_REGION_MAX),
+                TableUsage { remedy: keys.remedy, ..of("keys", keys.rows, keys.limit) },
+                TableUsage {
+                    remedy: "no log is ever removed. Keep the state directory when a machine is \
+                             replaced, because a node without it begins another log",
+                    ..of("audit logs", logs, rules::LOGS_PER_REGION_MAX)
+                },
             ]);
         }
         tables

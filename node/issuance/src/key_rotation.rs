@@ -274,8 +274,8 @@ impl KeyRotator {
         for kid in over {
             outcome = outcome.and(self.destroy(kid).await);
         }
-        for purpose in due {
-            outcome = outcome.and(self.make(purpose).await);
+        for key in due {
+            outcome = outcome.and(self.make(key.purpose).await);
         }
         outcome.and(self.read().await)
     }

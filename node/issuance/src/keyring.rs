@@ -59,10 +59,19 @@ pub enum KeyChange {
 /// The key rotation steps that are due.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RotationPlan {
-    /// The purposes whose key must be replaced.
-    pub due: Vec<KeyPurpose>,
+    /// The keys that must be created, urgent ones first.
+    pub due: Vec<DueKey>,
     /// The keys that no valid token depends on.
     pub over: Vec<KeyId>,
+}
+
+/// A key that must be created.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DueKey {
+    /// What the key signs.
+    pub purpose: KeyPurpose,
+    /// `true` if the key makes up for a revoked or missing one.
+    pub is_urgent: bool,
 }
 
 impl HeldKeys {
@@ -350,6 +359,7 @@ impl KeyRing {
     }
 
     /// Returns the rotation steps that are due if keys are replaced at the age of `rotate_every`.
+    /// If the ledger has only its reserve of rows left, only urgent keys are due.
     #[must_use]
     pub fn rotation_plan(
         &self,
@@ -361,6 +371,7 @@ impl KeyRing {
         let common = self.ledger.load().ledger.time();
         let revoked_at = self.ledger.load().ledger.key_revoked_at(self.region);
         let periods = self.ledger.load().ledger.key_periods(self.region, rotate_every, overlap);
+        let has_room = self.ledger.load().ledger.key_room(self.region).allows_rotation();
         let mut rotation_plan = RotationPlan::default();
         for (wanted, algorithm) in plan {
             let Some(purpose) = wanted.in_ledger() else { continue };
@@ -372,13 +383,15 @@ impl KeyRing {
                 KeyFacts { outdated, ..kept }
             });
             let kept: Vec<_> = kept.collect();
-            let RotationSteps { due, over } =
+            let RotationSteps { due, is_urgent, over } =
                 rotation::next_steps(purpose, &kept, &elsewhere, &schedule);
-            rotation_plan.due.extend(due.then_some(purpose));
+            let fits = has_room || is_urgent || purpose == KeyPurpose::AccessTokenDelegated;
+            rotation_plan.due.extend((due && fits).then_some(DueKey { purpose, is_urgent }));
             let over =
                 over.into_iter().filter_map(|position| held.for_purpose(purpose).nth(position));
             rotation_plan.over.extend(over.map(RingKey::id));
         }
+        rotation_plan.due.sort_by_key(|key| !key.is_urgent);
         let wanted =
             |of: &KeyPurpose| plan.iter().any(|(purpose, _)| purpose.in_ledger() == Some(*of));
         for purpose in held.0.keys().filter(|purpose| !wanted(purpose)) {

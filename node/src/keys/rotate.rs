@@ -23,6 +23,7 @@ use crate::{
 The node creates a key, records the operator's action, and publishes the key within five seconds. The
 command exits with code 4 if the node does not publish it: restart that node. With --address, this
 needs the role `admin`. If the node of this machine is stopped, the command creates the key itself.
+A running node refuses the command if the ledger or the JWK set has no room for the key.
 
 A key signs only after it was published for 15 minutes, when every cached JWK set contains it, and
 all other nodes have acknowledged it. For access tokens there is always a spare key that was
@@ -110,7 +111,8 @@ impl Rotate {
                 }
                 Some(Effect::NotRunning) => {
                     let absent = published.describe_absence();
-                    writeln!(out, "{absent}: the next one to start publishes it; {next}")
+                    let later = "the next one to start publishes it, if the ledger has room";
+                    writeln!(out, "{absent}: {later}; {next}")
                 }
                 Some(Effect::Outdated | Effect::Unknown { .. }) => Ok(()),
                 None => {

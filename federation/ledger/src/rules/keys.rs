@@ -15,15 +15,18 @@ use super::{
     together::{RequiredRegions, both},
 };
 use crate::{
-    AcknowledgeKey, ActivateKey, KeyPurpose, KeyThumbprint, LedgerKey, Objection, PublishKey,
-    RetireKey, RevokeKey,
+    AcknowledgeKey, ActivateKey, Feature, KeyPurpose, KeyThumbprint, LedgerKey, Objection,
+    PublishKey, RetireKey, RevokeKey,
     membership::NodeId,
     state::{KeyRow, KeyState, PendingAction, State},
 };
 
-/// The maximum number of keys of a region, including revoked keys, which are never removed. Eight
-/// purposes with two or three keys each need about twenty; the rest is room for revoked keys.
+/// The maximum number of keys of a region at feature level 1, including revoked keys, which are never
+/// removed. Rotation needs up to 93 rows; the rest is room for revoked keys.
 pub const KEYS_PER_REGION_MAX: usize = 256;
+/// The same from [`Feature::LargerKeyTable`] on. Release 0.2.0 could fill the table with keys for audit
+/// logs. They must stay for 400 days, so only more rows help such a region.
+const KEYS_PER_REGION_LARGER_MAX: usize = 1_024;
 /// The maximum number of delegated keys of a region. They exist only in memory, and the ledger
 /// removes them after a day. With a separate limit, a node that restarts again and again takes no
 /// room from other keys.
@@ -34,6 +37,15 @@ pub(crate) const DELEGATED_PER_REGION_MAX: usize = 32;
 pub const ACTIVATION_WAIT: Ttl = Ttl::from_seconds(15 * 60);
 /// The maximum time until the end of a retired key. Nothing that it signed is valid for longer.
 pub const KEY_LIFETIME_MAX: Ttl = Ttl::from_seconds(400 * 24 * 3_600);
+
+/// Returns the maximum number of a region's keys at a feature level, without delegated keys.
+pub(crate) const fn keys_max(level: u16) -> usize {
+    if level < Feature::LargerKeyTable.level() {
+        KEYS_PER_REGION_MAX
+    } else {
+        KEYS_PER_REGION_LARGER_MAX
+    }
+}
 
 /// Judges the publication of a region's own key.
 pub(super) fn publish(case: &Case<'_>, command: &PublishKey) -> Judgement {
@@ -61,7 +73,7 @@ pub(super) fn publish(case: &Case<'_>, command: &PublishKey) -> Judgement {
     }
     let delegated = command.purpose == KeyPurpose::AccessTokenDelegated;
     let alike = |row: &&KeyRow| (row.purpose == KeyPurpose::AccessTokenDelegated) == delegated;
-    let max = if delegated { DELEGATED_PER_REGION_MAX } else { KEYS_PER_REGION_MAX };
+    let max = if delegated { DELEGATED_PER_REGION_MAX } else { keys_max(case.federation.level) };
     if region_keys(case.state, region).filter(alike).count() >= max {
         return Err(Objection::TableFull);
     }

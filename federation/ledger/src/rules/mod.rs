@@ -32,7 +32,7 @@ pub use checkpoints::{LOGS_PER_REGION_MAX, checkpoint_body, cosignature_message}
 pub use config::REGIONS_GONE_MAX;
 pub(super) use genesis::begin_next_epoch;
 pub use keys::{ACTIVATION_WAIT, KEY_LIFETIME_MAX, KEYS_PER_REGION_MAX};
-pub(super) use keys::{DELEGATED_PER_REGION_MAX, may_sign};
+pub(super) use keys::{DELEGATED_PER_REGION_MAX, keys_max, may_sign};
 pub use members::TOMBSTONES_PER_REGION_MAX;
 #[cfg(test)]
 pub(super) use purge::EVIDENCE_KEPT;

@@ -2,11 +2,80 @@
 
 use exequatur_core::time::Ttl;
 use exequatur_ledger::{
-    Bearer, KeyPurpose, Outcome, OwnKey, OwnState,
+    Bearer, Command, Join, KEYS_PER_REGION_MAX, KeyPurpose, NoRoomForKey, Objection, Outcome,
+    OwnKey, OwnState, RaiseLevel,
+    membership::{LevelRange, NodeDescription},
     rotation::{KeyFacts, Schedule, next_steps},
 };
 
-use super::world::{World, kid, ledger_key, node, region};
+use super::world::{
+    World, description, kid, ledger_key, node, publish, refused, region, signed_ticket,
+};
+
+/// Publishes keys of the first region until the ledger has this number.
+fn fill(world: &mut World, purpose: KeyPurpose, rows: usize) {
+    for number in world.ledger.keys().count()..rows {
+        let command = Command::PublishKey(publish(&format!("key {number}"), purpose));
+        assert_eq!(world.propose(1, command), Outcome::Applied);
+    }
+}
+
+#[test]
+fn last_rows_are_for_purposes_without_a_key() {
+    let mut world = World::new(2, 1);
+    let fits = |world: &World, purpose| world.ledger.check_room_for_key(region(1), purpose).is_ok();
+    fill(&mut world, KeyPurpose::Audit, KEYS_PER_REGION_MAX - 17);
+    assert!(fits(&world, KeyPurpose::Audit));
+    fill(&mut world, KeyPurpose::Audit, KEYS_PER_REGION_MAX - 16);
+    assert!(!world.ledger.key_room(region(1)).allows_rotation());
+    assert!(world.ledger.key_room(region(2)).allows_rotation());
+    assert!(!fits(&world, KeyPurpose::Audit) && fits(&world, KeyPurpose::AccessToken));
+    fill(&mut world, KeyPurpose::Audit, KEYS_PER_REGION_MAX);
+    assert!(!fits(&world, KeyPurpose::AccessToken));
+}
+
+#[test]
+fn remedy_for_a_full_table_works() {
+    let mut world = World::new(1, 1);
+    fill(&mut world, KeyPurpose::Audit, KEYS_PER_REGION_MAX);
+    let next = || Command::PublishKey(publish("next", KeyPurpose::AccessToken));
+    assert_eq!(world.propose(1, next()), refused(Objection::TableFull));
+    let usage = |world: &World| {
+        world.ledger.table_usage().into_iter().find(|usage| usage.table == "keys").unwrap()
+    };
+    let advice = "`exequatur node raise-level 2`";
+    assert!(usage(&world).is_high() && usage(&world).remedy.contains(advice));
+    let error = world.ledger.check_room_for_key(region(1), KeyPurpose::Audit).unwrap_err();
+    assert!(error.to_string().contains(advice), "{error}");
+
+    let levels = LevelRange { lowest: 1, highest: 2 };
+    let ticket = signed_ticket(NodeDescription { levels, ..description(1, 0) });
+    world.propose(1, Command::Join(Join { ticket }));
+    assert_eq!(world.propose(1, Command::RaiseLevel(RaiseLevel { level: 2 })), Outcome::Applied);
+
+    assert!(!usage(&world).is_high());
+    assert_eq!(world.ledger.check_room_for_key(region(1), KeyPurpose::Audit), Ok(()));
+    let proposal = world.make_at_level(1, 2, next());
+    assert_eq!(world.apply(&proposal), Outcome::Applied);
+    assert_eq!(world.ledger.keys().count(), KEYS_PER_REGION_MAX + 1, "no key was forgotten");
+}
+
+#[test]
+fn delegated_keys_take_no_room_of_the_others() {
+    let mut world = World::new(1, 1);
+    fill(&mut world, KeyPurpose::AccessTokenDelegated, 3);
+    assert_eq!(world.ledger.key_room(region(1)).rows, 0);
+}
+
+#[test]
+fn operators_cannot_overfill_the_jwk_set() {
+    let mut world = World::new(1, 1);
+    let check = |world: &World| world.ledger.check_room_for_key(region(1), KeyPurpose::Response);
+    fill(&mut world, KeyPurpose::Response, 89);
+    assert_eq!(check(&world), Ok(()));
+    fill(&mut world, KeyPurpose::Response, 90);
+    assert_eq!(check(&world), Err(NoRoomForKey::JwkSet(90)));
+}
 
 /// A region of one node that replaces its keys every hour.
 struct HourlyRegion {

@@ -46,11 +46,11 @@ impl Consensus {
     }
 
     fn filling(&self, usage: &TableUsage) -> String {
-        let TableUsage { table, region, rows, limit } = usage;
+        let TableUsage { table, region, rows, limit, remedy } = usage;
         let of = region.map(|region| format!(" of {}", self.region_name(region)));
         format!(
-            "the table of {table}{} is {} % full ({rows} of {limit}): the ledger will refuse more \
-             rows",
+            "the table of {table}{} is {} % full ({rows} of {limit}), and the ledger refuses \
+             rows beyond that: {remedy}",
             of.unwrap_or_default(),
             usage.percent()
         )

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use exequatur_cluster::consensus::Consensus;
 use exequatur_core::time::UnixTime;
 use exequatur_issuance::{
     key_plan::key_plan,
@@ -38,9 +39,11 @@ use crate::{facade::ActiveFacade, node::rfc3339};
 pub(super) fn routes(api: &mut Api<AdminParts>) {
     api.with(|parts| parts.facade.clone()).read(get_published_keys);
     api.with(|parts| parts.key_store.for_readers()).read(describe_key);
-    api.with(|parts| (parts.key_store.clone(), parts.configured.clone()))
-        .record(rotate_key)
-        .record(rotate_secret);
+    api.with(|parts| {
+        (parts.key_store.clone(), parts.configured.clone(), Arc::clone(&parts.consensus))
+    })
+    .record(rotate_key);
+    api.with(|parts| (parts.key_store.clone(), parts.configured.clone())).record(rotate_secret);
 }
 
 /// The key store of a node. Its calls block, so they run on another thread, one at a time: a device that
@@ -189,7 +192,7 @@ pub fn find_key(store: &dyn KeyStore, kid: &KeyThumbprint) -> Result<KeyDetails,
 }
 
 /// Creates a signing key in this node's key store. The node publishes it within seconds, and it signs once
-/// every cached JWK set contains it.
+/// every cached JWK set contains it. The request is refused if the ledger or the JWK set has no room for it.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RotateKey {
@@ -222,10 +225,12 @@ pub struct NewKey {
 }
 
 async fn rotate_key(
-    (key_store, configured): (KeyStoreAccess, Configured),
+    (key_store, configured, consensus): (KeyStoreAccess, Configured, Arc<Consensus>),
     request: Recorded<RotateKey>,
 ) -> Result<NewKey, AdminError> {
     let (RotateKey { purpose }, action) = request.into_parts();
+    let region = consensus.own().region;
+    consensus.ledger().check_room_for_key(region, purpose).map_err(AdminError::refused)?;
     let configured = Arc::clone(&configured.borrow());
     let now = key_store.seams.clock.now();
     let make =
