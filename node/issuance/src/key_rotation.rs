@@ -24,7 +24,7 @@ use exequatur_platform::{
     seams::Seams,
 };
 use exequatur_policy::config::{Keys, NodeSettings};
-use exequatur_store::Store;
+use exequatur_store::{Store, StoreError};
 use exequatur_verify::jose::{Algorithm, KeyId};
 use tokio::{
     sync::{Mutex, mpsc, oneshot, watch},
@@ -33,8 +33,9 @@ use tokio::{
 
 use crate::{
     audit::AuditLog,
+    key_lease::KeyLease,
     key_plan::running_plan,
-    keyring::{HeldKeys, KeyChange, KeyRing, RotationPlan, thumbprint},
+    keyring::{DueKey, HeldKeys, KeyChange, KeyRing, RotationPlan, thumbprint},
     revoked_keys::RevokedKeys,
 };
 
@@ -48,6 +49,12 @@ const GLANCES: u32 = 5;
 const ANSWER_MAX: Duration = Duration::from_secs(30);
 /// The maximum time to create a key. Some HSMs need minutes for an RSA key.
 pub const MAKE_MAX: Duration = Duration::from_secs(300);
+/// The time after which a node that holds the lease counts as gone: by then it has read the key store and
+/// created its key, or given up.
+const ROUTINE_PATIENCE: Duration = ANSWER_MAX.saturating_add(MAKE_MAX);
+/// The same for a key that makes up for a revoked one. A key store that needs longer may get a key too
+/// many.
+const URGENT_PATIENCE: Duration = Duration::from_secs(3);
 /// The maximum number of unanswered calls, each of which blocks a thread. Above it, the key store
 /// is not called.
 const UNANSWERED_MAX: usize = 8;
@@ -66,6 +73,7 @@ pub struct KeyRotator {
     /// Those that must never sign again.
     pub revoked: RevokedKeys,
     audit: AuditLog,
+    lease: KeyLease,
     /// The key store that has them.
     pub store: Arc<dyn KeyStore>,
     settings: watch::Receiver<Arc<NodeSettings>>,
@@ -85,6 +93,14 @@ struct Replacement {
     granted: oneshot::Sender<Result<KeyThumbprint, KeyRotationError>>,
 }
 
+/// The result of a look at the key store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Progress {
+    Done,
+    /// A key is due, and another node holds the lease.
+    Waiting,
+}
+
 /// The reason why a rotation step failed.
 #[derive(Debug, thiserror::Error)]
 enum KeyRotationError {
@@ -94,6 +110,8 @@ enum KeyRotationError {
     BrokeOff(#[from] JobError),
     #[error("the key store does not answer")]
     Silent,
+    #[error("cannot agree in the database which node creates the next key")]
+    Lease(#[source] StoreError),
 }
 
 impl KeyRotator {
@@ -108,6 +126,7 @@ impl KeyRotator {
     ) -> Self {
         let (sender, receiver) = mpsc::channel(REPLACEMENTS_MAX);
         Self {
+            lease: KeyLease::new(Arc::clone(&database), Arc::clone(&seams.clock)),
             revoked: RevokedKeys::new(Arc::clone(&keys), database),
             keys,
             audit,
@@ -134,7 +153,7 @@ impl KeyRotator {
 
     /// Rotates keys periodically, and notes revoked ones in the database. Never returns.
     pub async fn run(&self) -> Infallible {
-        // A database that is away must not delay a rotation.
+        // A database that is away must not delay the replacement of a revoked key.
         let noting = async {
             let mut ticks = every(GLANCE_INTERVAL);
             loop {
@@ -176,7 +195,9 @@ impl KeyRotator {
             }
             (glances, looked_for) = (0, missing);
             match self.poll().await {
-                Ok(()) => logged = false,
+                Ok(Progress::Done) => logged = false,
+                // The lease is usually free again at the next glance.
+                Ok(Progress::Waiting) => glances = GLANCES,
                 // Log each fault only once. Signing continues with the known keys.
                 Err(error) if !logged => {
                     tracing::warn!(
@@ -261,23 +282,67 @@ impl KeyRotator {
         }
     }
 
-    async fn poll(&self) -> Result<(), KeyRotationError> {
+    /// Reads the key store, and takes the steps that are due.
+    async fn poll(&self) -> Result<Progress, KeyRotationError> {
         self.read().await?;
-        let keys = &self.keys;
-        let (rotate_every, overlap) = self.periods();
-        let RotationPlan { due, over } = keys.rotation_plan(&self.plan(), rotate_every, overlap);
+        let RotationPlan { due, over } = self.rotation_plan();
         if due.is_empty() && over.is_empty() {
-            return Ok(());
+            return Ok(Progress::Done);
         }
         // Expired keys go first, and one error does not stop the remaining steps.
         let mut outcome = Ok(());
         for kid in over {
             outcome = outcome.and(self.destroy(kid).await);
         }
-        for key in due {
-            outcome = outcome.and(self.make(key.purpose).await);
+        let made = self.make_due(due).await;
+        outcome.and(self.read().await).and(made)
+    }
+
+    fn rotation_plan(&self) -> RotationPlan {
+        let (rotate_every, overlap) = self.periods();
+        self.keys.rotation_plan(&self.plan(), rotate_every, overlap)
+    }
+
+    /// Creates those of the keys that no other node creates in the same key store.
+    async fn make_due(&self, due: Vec<DueKey>) -> Result<Progress, KeyRotationError> {
+        let mut outcome = Ok(());
+        let mut progress = Progress::Done;
+        let mut has_database = true;
+        for DueKey { purpose, is_urgent } in due {
+            // No other node can create a key in this node's memory.
+            if purpose == KeyPurpose::AccessTokenDelegated || self.keys.is_only_node() {
+                outcome = outcome.and(self.make(purpose).await);
+                continue;
+            }
+            if has_database {
+                let patience = if is_urgent { URGENT_PATIENCE } else { ROUTINE_PATIENCE };
+                match self.lease.acquire(patience).await {
+                    Ok(Some(held)) => {
+                        outcome = outcome.and(self.make_if_still_due(purpose).await);
+                        self.lease.release(held).await;
+                    }
+                    Ok(None) => progress = Progress::Waiting,
+                    Err(error) => {
+                        // Each further attempt could take as long as the time limit.
+                        has_database = false;
+                        outcome = outcome.and(Err(KeyRotationError::Lease(error)));
+                    }
+                }
+            }
+            // One key too many is better than none. Other keys can wait for the database.
+            if !has_database && is_urgent {
+                outcome = outcome.and(self.make_if_still_due(purpose).await);
+            }
         }
-        outcome.and(self.read().await)
+        outcome.map(|()| progress)
+    }
+
+    async fn make_if_still_due(&self, purpose: KeyPurpose) -> Result<(), KeyRotationError> {
+        self.read().await?;
+        if self.rotation_plan().due.iter().any(|key| key.purpose == purpose) {
+            self.make(purpose).await?;
+        }
+        Ok(())
     }
 
     async fn destroy(&self, kid: KeyId) -> Result<(), KeyRotationError> {
@@ -362,3 +427,7 @@ fn key_absent_error(purpose: KeyPurpose) -> KeyStoreError {
     let (key, place) = (purpose.as_str().to_owned(), "the key store".to_owned());
     KeyStoreError::KeyAbsent { key, place }
 }
+
+#[cfg(test)]
+#[path = "key_rotation_test.rs"]
+mod tests;

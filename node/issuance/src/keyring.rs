@@ -358,6 +358,12 @@ impl KeyRing {
         missing.map(|(_, kid, row)| (kid, (row.purpose, row.published_at))).collect()
     }
 
+    /// Returns whether the ledger knows this node as the only one of its region.
+    pub(crate) fn is_only_node(&self) -> bool {
+        let view = self.ledger.load();
+        view.ledger.members().filter(|(_, row)| row.region == self.region).count() == 1
+    }
+
     /// Returns the rotation steps that are due if keys are replaced at the age of `rotate_every`.
     /// If the ledger has only its reserve of rows left, only urgent keys are due.
     #[must_use]

@@ -5,6 +5,7 @@ pub mod audit;
 pub mod drills;
 pub mod issuance_gate;
 pub mod issuer;
+mod key_lease;
 pub mod key_plan;
 pub mod key_rotation;
 pub mod keyring;

@@ -15,6 +15,8 @@ pub const HEAD_NOTE: &[u8] = b"head";
 pub const AGREEMENTS_NOTE: &[u8] = b"agreements";
 /// The name of the note with the thumbprints of the region's revoked keys, one after the other.
 pub const REVOKED_KEYS_NOTE: &[u8] = b"revoked keys";
+/// The name of the note whose revision is odd while a node creates a signing key. It has no value.
+pub const KEY_LEASE_NOTE: &[u8] = b"key lease";
 
 /// A value that the nodes of a region share.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,0 +1,85 @@
+//! Lets one node of a region at a time create a key.
+//!
+//! All nodes find a key due at the same time, and key stores have no lock. So a node first takes a lease
+//! in the region's database, and then reads the key store again. Nodes that share a key store find the key
+//! of the first one there. A node with a key store of its own still lacks the key, and creates one.
+//!
+//! The lease is the revision of a note: odd while it is held, even while it is free. The note has no
+//! value, so that two nodes never know different notes of one revision after a failover of the database,
+//! which would look like tampering. It has no time either: a node that waits measures with its own
+//! monotonic clock for how long the revision has not changed.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use exequatur_platform::{
+    clock::{Clock, within},
+    sync::lock,
+};
+use exequatur_store::{KEY_LEASE_NOTE, Note, Store, StoreError};
+
+/// The time limit for the database. The replacement of a revoked key may wait for it.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+
+/// A node's access to the lease.
+pub(crate) struct KeyLease {
+    database: Arc<dyn Store>,
+    clock: Arc<dyn Clock>,
+    /// The last revision at which the lease was found held, and the monotonic time of the first sight.
+    seen: Mutex<Option<(u64, Duration)>>,
+}
+
+/// The revision with which this node holds the lease.
+#[must_use]
+pub(crate) struct HeldLease(u64);
+
+impl KeyLease {
+    pub(crate) fn new(database: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Self {
+        Self { database, clock, seen: Mutex::default() }
+    }
+
+    /// Takes the lease if it is free, or if this node has seen the same holder for `patience`. Returns
+    /// `None` if another node has it.
+    pub(crate) async fn acquire(
+        &self,
+        patience: Duration,
+    ) -> Result<Option<HeldLease>, StoreError> {
+        let attempt = async {
+            let notes = self.database.notes().await?;
+            let note = notes.iter().find(|note| note.name == KEY_LEASE_NOTE);
+            let found = note.map_or(0, |note| note.revision);
+            let is_held = found & 1 == 1;
+            if is_held && self.unchanged_for(found) < patience {
+                return Ok(None);
+            }
+            let next = found.saturating_add(if is_held { 2 } else { 1 });
+            let is_taken = self.database.replace_note(lease_note(next), found).await?;
+            Ok::<_, StoreError>(is_taken.then_some(HeldLease(next)))
+        };
+        let late = |_| StoreError::Unavailable { code: "no answer in time".to_owned() };
+        within(ANSWER_MAX, attempt).await.map_err(late)?
+    }
+
+    /// Frees the lease, unless another node has taken it over. If the database fails, the next node takes
+    /// it over.
+    pub(crate) async fn release(&self, held: HeldLease) {
+        let freeing = self.database.replace_note(lease_note(held.0.saturating_add(1)), held.0);
+        if !matches!(within(ANSWER_MAX, freeing).await, Ok(Ok(_))) {
+            tracing::debug!("cannot free the lease for creating keys: it expires");
+        }
+    }
+
+    fn unchanged_for(&self, revision: u64) -> Duration {
+        let now = self.clock.monotonic();
+        let mut seen = lock(&self.seen);
+        let since = seen.filter(|(known, _)| *known == revision).map_or(now, |(_, since)| since);
+        *seen = Some((revision, since));
+        now.saturating_sub(since)
+    }
+}
+
+fn lease_note(revision: u64) -> Note {
+    Note { name: KEY_LEASE_NOTE.to_vec(), revision, value: Vec::new() }
+}
