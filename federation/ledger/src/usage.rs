@@ -110,6 +110,19 @@ impl Ledger {
 mod tests {
     use super::*;
 
+    /// The figures are those of `node/docs/limits.md`.
+    #[test]
+    fn tables_of_revocations_hold_the_documented_rates() {
+        let per_second = |rows: u64, hours: u64| {
+            rows / (hours * 3_600 + u64::from(rules::PURGE_MARGIN.seconds()))
+        };
+        assert_eq!(per_second(rules::INDEXES_PER_REGION_MAX, 1), 577);
+        // Providers leave a million rows to operators.
+        let logouts = rules::LOGOUTS_PER_REGION_MAX - (1 << 20);
+        assert_eq!(per_second(logouts, 25), 167);
+        assert_eq!(per_second(logouts, rules::LOGOUT_HOURS_MAX.into()), 89);
+    }
+
     #[test]
     fn table_usage_is_high_at_seventy_percent_of_the_limit() {
         let region = RegionNumber::new(1).unwrap();

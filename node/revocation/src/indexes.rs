@@ -16,7 +16,7 @@ use crate::decoys::DecoySeed;
 
 /// The number of used indexes at which a list gets no more tokens. Beyond it, finding a free index
 /// at random would take more than two attempts on average.
-const USED_MAX: u32 = LIST_SIZE / 2;
+pub(crate) const USED_MAX: u32 = LIST_SIZE / 2;
 
 /// The age at which a list gets no new tokens. Its decoys last for a day. An unused list is soon no
 /// longer published, while a list in permanent use would only grow.

@@ -40,6 +40,13 @@ use crate::decoys::DecoySeed;
 /// ten minutes for delayed updates of the last use and for clock differences.
 const ALIVE: Ttl = Ttl::from_seconds(3_600 + 600);
 
+// The lists of a region that issues 100,000 tokens a second must all be published.
+const _: () = {
+    let tokens = 100_000 * ALIVE.seconds() as u64;
+    let lists = tokens.div_ceil(crate::indexes::USED_MAX as u64);
+    assert!(lists + exequatur_ledger::NODES_MAX as u64 <= exequatur_store::STATUS_LISTS_MAX as u64);
+};
+
 /// The age up to which decoys count as marked after a restart. A node that restarts restores only
 /// the marks of tokens that have not expired. If it restored all decoys, observers could tell them
 /// from real marks.
