@@ -102,6 +102,10 @@ impl KeyStore for DelegatingKeyStore {
         self.inner.failure()
     }
 
+    fn retry_login(&self) {
+        self.inner.retry_login();
+    }
+
     fn custody(&self) -> Custody {
         self.inner.custody()
     }

@@ -4,14 +4,16 @@ use std::path::PathBuf;
 
 use exequatur_platform::{entropy::EntropyError, private_file::PrivateFileError};
 
-use super::{Defect, transit::TransitError};
+use super::{pkcs11::PinRefusal, transit::TransitError};
 
 /// The reason why a key or secret was not found or created. `key` is the label that an operator
 /// sees.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
 pub enum KeyStoreError {
-    #[error("{count} objects have the label `{key}`: delete or relabel all but the right one")]
+    #[error(
+        "{count} objects have the label `{key}`: give all but the right one another label and id"
+    )]
     Ambiguous { key: String, count: usize },
     #[error(transparent)]
     Entropy(#[from] EntropyError),
@@ -26,7 +28,8 @@ pub enum KeyStoreError {
     #[error("`{key}` is not in {place}")]
     KeyAbsent { key: String, place: String },
     #[error(
-        "`{}` does not exist: restore it from the backup, or run `exequatur init` in a new region",
+        "`{}` does not exist: check the path, and that its volume is mounted. If it is lost, restore \
+         it from the backup. In a new region, run `exequatur init`",
         path.display()
     )]
     Missing { path: PathBuf },
@@ -56,27 +59,22 @@ pub enum KeyStoreError {
         path.display()
     )]
     Sealed { path: PathBuf },
-    #[error("nothing was created: slot `{slot}` {reason}")]
-    SlotClosed { slot: String, reason: &'static str },
-    /// The slot is locked after wrong PINs, or after power failures of a TPM.
-    #[error(
-        "slot `{slot}` is locked for its user (CKR_PIN_LOCKED), and the PIN may be right: a TPM \
-         unlocks by itself, other HSMs with their vendor's tool"
-    )]
-    SlotLocked { slot: String },
+    #[error("slot `{slot}` refused the PIN (C_Login: {}): {reason}", reason.code())]
+    PinRefused { slot: String, reason: PinRefusal },
+    /// `detail` is the call and its return code.
+    #[error("nothing was created: slot `{slot}` {reason} ({detail})")]
+    SlotClosed { slot: String, reason: &'static str, detail: String },
     #[error(transparent)]
     Transit(#[from] TransitError),
-    /// An operator must solve a problem first.
-    #[error(transparent)]
-    Unusable(#[from] Defect),
     /// The device or its library failed. A later attempt may succeed.
     #[error("the key store failed: {detail}")]
     Unavailable { detail: String },
     #[error("the key store does not support {algorithm} keys: {detail}")]
     Unsupported { algorithm: &'static str, detail: String },
     #[error(
-        "the key store can no longer decrypt the region's secrets, so no node can start: restore its \
-         wrapping key, or run `exequatur keys restore`"
+        "the key store can no longer decrypt the region's secrets, so no node can start: it \
+         answers, but its wrapping key is missing or is another one. Check that the slot, mount or \
+         file is still the region's. Only if the key is lost for good, run `exequatur keys restore`"
     )]
     WrappingKeyLost,
 }

@@ -232,8 +232,8 @@ pub enum Defect {
     /// The device or its library refuses the key's mechanism.
     #[error("the key store does not support this signature algorithm")]
     MechanismRefused,
-    /// The PIN was refused. The node does not try it again, because the slot could lock.
-    #[error("the PIN was refused; correct it and restart the node")]
+    /// The PIN was refused. The node does not repeat it, because the slot could lock.
+    #[error("the PIN was refused; correct it in its file")]
     PinRefused,
 }
 
@@ -355,6 +355,10 @@ pub trait KeyStore: Send + Sync {
     fn failure(&self) -> Option<String> {
         None
     }
+
+    /// Makes the next call try a credential that was refused, and that the store would not repeat yet
+    /// for fear of a lockout. Each call of this method allows one attempt. It does not block.
+    fn retry_login(&self) {}
 
     /// Returns the location and protection of the keys.
     fn custody(&self) -> Custody;

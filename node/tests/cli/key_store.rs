@@ -51,8 +51,8 @@ fn run_does_not_create_missing_state() {
     let message = region.run(&["run", "--log-level", "off"]);
     assert_eq!(
         region.without_directory(message.failed(1)),
-        "error: `DIR/passphrase` does not exist: restore it from the backup, or run \
-         `exequatur init` in a new region\n"
+        "error: `DIR/passphrase` does not exist: check the path, and that its volume is mounted. If it \
+         is lost, restore it from the backup. In a new region, run `exequatur init`\n"
     );
     region.run(&["init"]).done();
     std::fs::remove_file(region.path("region.db")).unwrap();

@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 use super::{
     conformance::{MADE_AT, SECRET, signs},
     pkcs11::{outcome, refusal},
-    softhsm::{Lab, softhsm_test},
+    softhsm::{Lab, PIN, softhsm_test},
 };
 
 /// How often each fault comes, unless the matrix asks for less.
@@ -75,7 +75,7 @@ impl<'a> Device<'a> {
             assert!(matches!(outcome, Err(SignError::Unavailable(_))), "{faults}: {outcome:?}");
         }
         assert_eq!(self.outcome(), Err(SignError::Unavailable(Outage::BreakerOpen)), "{faults}");
-        assert!(!self.store.health().available);
+        assert!(!self.store.health().available && self.store.failure().is_some());
         self.lab.break_calls("");
         // Once for the breaker, and once for a library that must be restarted.
         let back = (0..3).any(|_| {
@@ -139,15 +139,27 @@ softhsm_test!(f32_lost_session_handle_or_login_is_replaced, |lab| {
 });
 
 /// Devices that no longer sign, although the slot answers, until the library is initialized again.
-const UNTIL_RESTARTED: [&str; 4] = [
+const UNTIL_RESTARTED: [&str; 12] = [
     "C_Sign return=CKR_DEVICE_ERROR until=C_Initialize",
     "C_Sign return=CKR_DEVICE_REMOVED until=C_Initialize",
     "C_Sign return=CKR_GENERAL_ERROR until=C_Initialize",
     "C_SignInit return=0x6 until=C_Initialize",
+    "C_Sign return=CKR_DEVICE_ERROR until=C_Initialize
+     C_FindObjectsInit return=CKR_DEVICE_ERROR until=C_Initialize",
+    "C_Sign return=CKR_SESSION_CLOSED until=C_Initialize
+     C_FindObjectsInit return=CKR_SESSION_CLOSED until=C_Initialize",
+    "C_Sign return=CKR_SESSION_HANDLE_INVALID until=C_Initialize",
+    "C_Sign return=CKR_USER_NOT_LOGGED_IN until=C_Initialize",
+    "C_Sign return=CKR_DEVICE_MEMORY until=C_Initialize",
+    "C_Sign return=0x80000001 until=C_Initialize",
+    "C_SignInit return=CKR_MECHANISM_INVALID until=C_Initialize",
+    "C_Sign return=CKR_SESSION_CLOSED until=C_Initialize
+     C_OpenSession return=CKR_SESSION_COUNT until=C_Initialize",
 ];
 
 softhsm_test!(a_library_that_no_longer_signs_is_restarted, |lab| {
-    let device = Device::new(lab, lab.faulty());
+    // With one worker, the number of attempts does not depend on which sessions are new.
+    let device = Device::new(lab, Pkcs11Config { sessions: NonZeroU8::MIN, ..lab.faulty() });
     for fault in UNTIL_RESTARTED {
         lab.break_calls(fault);
         let outcomes = [(); 4].map(|()| device.outcome());
@@ -156,6 +168,83 @@ softhsm_test!(a_library_that_no_longer_signs_is_restarted, |lab| {
         device.clock.1.fetch_add(3_600, Relaxed);
     }
 });
+
+softhsm_test!(a_library_in_which_only_old_sessions_sign_is_restarted, |lab| {
+    let device = Device::new(lab, Pkcs11Config { sessions: NonZeroU8::MIN, ..lab.faulty() });
+    lab.break_calls("C_FindObjectsInit return=CKR_SESSION_CLOSED until=C_Initialize");
+    for _ in 0..2 {
+        let error = device.store.check().unwrap_err().to_string();
+        assert!(error.contains("C_FindObjectsInit: CKR_SESSION_CLOSED"), "{error}");
+        assert_eq!(device.outcome(), Ok(()));
+    }
+    device.store.check().unwrap();
+    assert_eq!(device.outcome(), Ok(()));
+});
+
+softhsm_test!(the_call_and_its_code_are_reported_while_signing_fails, |lab| {
+    let device = Device::new(lab, lab.faulty());
+    for code in ["CKR_SESSION_CLOSED", "CKR_DEVICE_MEMORY"] {
+        lab.break_calls(&format!("C_Sign return={code}"));
+        device.outcome().unwrap_err();
+        let failure = device.store.failure().unwrap();
+        assert!(failure.contains(&format!("C_Sign: {code}")), "{failure}");
+        lab.break_calls("");
+        assert_eq!((device.outcome(), device.store.failure()), (Ok(()), None));
+    }
+});
+
+softhsm_test!(an_object_that_vanishes_during_a_read_fails_no_check, |lab| {
+    let device = Device::new(lab, lab.faulty());
+    // Another machine destroys an object after the search, before each of the first calls in turn.
+    for call in 1..=6 {
+        let fault =
+            format!("C_GetAttributeValue return=CKR_OBJECT_HANDLE_INVALID every={call} times=1");
+        lab.break_calls(&fault);
+        device.store.check().unwrap();
+        lab.break_calls(&format!("# again\n{fault}"));
+        assert_eq!(device.store.held(Purpose::AccessToken).unwrap().len(), 1);
+    }
+});
+
+softhsm_test!(a_device_that_fails_to_decrypt_has_not_lost_the_secrets, |lab| {
+    let store = lab.try_open(lab.faulty()).unwrap();
+    let wrapped = store.wrapper().wrap_secret(&SECRET).unwrap();
+    lab.break_calls("C_DecryptInit return=CKR_DEVICE_ERROR");
+    let error = store.wrapper().unwrap_secret(&wrapped).unwrap_err().to_string();
+    assert!(error.contains("C_DecryptInit: CKR_DEVICE_ERROR"), "{error}");
+    lab.break_calls("C_DecryptInit return=CKR_DEVICE_ERROR times=1");
+    assert!(store.wrapper().unwrap_secret(&wrapped).unwrap().is_some());
+});
+
+/// Ends the login of a running store, and returns once the slot has refused the next one.
+fn lose_login(device: &Device<'_>, faults: &str) {
+    device.lab.break_calls(&format!("C_Sign return=CKR_DEVICE_ERROR until=C_Initialize\n{faults}"));
+    for _ in 0..4 {
+        device.outcome().unwrap_err();
+    }
+    let failure = device.store.failure().unwrap();
+    assert!(failure.contains("C_Login: CKR_PIN_INCORRECT"), "{failure}");
+    assert_eq!(device.store.failing().len(), 1);
+}
+
+softhsm_test!(
+    a_running_store_signs_again_after_a_refused_pin,
+    |lab| {
+        let device = Device::new(lab, Pkcs11Config { sessions: NonZeroU8::MIN, ..lab.faulty() });
+        lab.write_pin("wrong-pin");
+        lose_login(&device, "");
+        lab.write_pin(PIN);
+        assert_eq!(device.outcome(), Ok(()));
+    },
+    |lab| {
+        let device = Device::new(lab, Pkcs11Config { sessions: NonZeroU8::MIN, ..lab.faulty() });
+        lose_login(&device, "C_Login return=CKR_PIN_INCORRECT times=1");
+        device.clock.1.fetch_add(3_600, Relaxed);
+        device.outcome().unwrap_err();
+        device.store.retry_login();
+        assert_eq!(device.outcome(), Ok(()));
+    },
+);
 
 softhsm_test!(a_session_whose_key_is_gone_does_not_restart_the_library, |lab| {
     let device = Device::new(lab, lab.faulty());
@@ -289,6 +378,7 @@ softhsm_test!(failed_key_creation_reports_why_and_keeps_keys, |lab| {
     let objects = lab.objects();
     let refusals = [
         ("C_GenerateKeyPair return=CKR_DEVICE_MEMORY", "slot `eu-central` is full"),
+        ("C_GenerateKeyPair return=CKR_DEVICE_MEMORY", "C_GenerateKeyPair: CKR_DEVICE_MEMORY"),
         ("C_GenerateKeyPair return=CKR_TOKEN_WRITE_PROTECTED", "`eu-central` is write-protected"),
         ("C_OpenSession return=CKR_TOKEN_WRITE_PROTECTED", "`eu-central` is write-protected"),
         (

@@ -122,15 +122,15 @@ softhsm_test!(a_library_that_does_not_load_is_named, |lab| {
 });
 
 softhsm_test!(
-    a_wrong_pin_is_tried_once_and_never_again_in_the_process,
+    a_wrong_pin_is_refused_until_its_file_changes,
     |lab| {
         lab.write_pin("wrong-pin");
         let error = refusal(lab, lab.config());
         assert!(matches!(error, Pkcs11OpenError::PinRefused { .. }), "{error}");
         assert!(!error.to_string().contains("wrong-pin"), "{error}");
-        // Were the PIN tried again, the right one would now be accepted.
-        lab.write_pin(PIN);
         assert!(matches!(refusal(lab, lab.config()), Pkcs11OpenError::PinRefused { .. }));
+        lab.write_pin(PIN);
+        drop(lab.open());
     },
     |lab| drop(lab.open()),
 );
@@ -224,4 +224,23 @@ softhsm_test!(a_lost_wrapping_key_is_reported_and_not_replaced, |lab| {
     lab.delete_objects();
     assert!(matches!(secrets.check(store.wrapper()), Err(KeyStoreError::WrappingKeyLost)));
     assert!(open().is_none() && lab.objects().is_empty());
+});
+
+softhsm_test!(a_key_that_another_machine_has_destroyed_is_no_fault, |lab| {
+    let store = lab.open();
+    let [retired, _] =
+        [(); 2].map(|()| store.create(Purpose::AccessToken, Algorithm::Es256, MADE_AT).unwrap());
+    let last = store.create(Purpose::AccessTokenRs256, Algorithm::Rs256, MADE_AT).unwrap();
+    let other = lab.open();
+    for key in [&retired, &last] {
+        other.destroy(key.key_id()).unwrap();
+    }
+    while outcome(&*retired).unwrap_err() != SignError::Unavailable(Outage::BreakerOpen) {}
+    assert!(store.health().available && store.failing().is_empty());
+    assert_eq!(store.failure(), None);
+    store.check().unwrap();
+    // A purpose that every region needs is missed.
+    let only = store.create(Purpose::Response, Algorithm::Es256, MADE_AT).unwrap();
+    other.destroy(only.key_id()).unwrap();
+    assert!(matches!(store.check(), Err(KeyStoreError::KeyAbsent { .. })));
 });

@@ -18,7 +18,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc, Mutex, PoisonError, RwLock, RwLockReadGuard,
-        atomic::{AtomicU32, Ordering},
+        atomic::{AtomicBool, AtomicU32, Ordering},
     },
 };
 
@@ -36,7 +36,8 @@ use exequatur_platform::sync::lock;
 use super::{Pkcs11OpenError, device::DeviceError, libraries, login::Login, return_code};
 
 /// The number of new sessions in a row that fail to sign before the library counts as broken. One
-/// failure can have another cause, and a session that signed before may have lost its key.
+/// failure can have another cause, and a session that signed before may have lost its key. The call
+/// and its return code do not matter, because each library reports a lost device in its own way.
 const SESSIONS_FAILED_MAX: u32 = 2;
 
 /// The libraries that this process has loaded, by their canonical path.
@@ -51,8 +52,10 @@ pub(super) struct Module {
     calls: Library,
     /// The library's requirements, if it is known.
     requirements: Option<&'static str>,
-    /// The number of sessions whose first signature failed since the last signature.
+    /// The number of new sessions that did not sign, since the last one that did.
     sessions_failed: AtomicU32,
+    /// True if a session has signed in the library's current life.
+    has_signed: AtomicBool,
     /// The number of the library's current life, from 0. Callers hold the lock while they use the
     /// library.
     life: RwLock<u64>,
@@ -118,6 +121,7 @@ impl Module {
             pkcs11,
             requirements,
             sessions_failed: AtomicU32::new(0),
+            has_signed: AtomicBool::new(false),
             life: RwLock::new(0),
             logins: Mutex::default(),
         });
@@ -144,7 +148,17 @@ impl Module {
         Pkcs11OpenError::Device { detail: self.explained(error.into().to_string()) }
     }
 
-    /// Returns whether new sessions fail to sign, although they can be opened.
+    /// Records that a new session could not be opened, or did not make its first signature.
+    pub(super) fn count_failed_session(&self) {
+        self.sessions_failed.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns whether a session has signed since the library was last initialized.
+    pub(super) fn has_signed(&self) -> bool {
+        self.has_signed.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether new sessions fail to sign.
     pub(super) fn fails_to_sign(&self) -> bool {
         self.sessions_failed.load(Ordering::Relaxed) >= SESSIONS_FAILED_MAX
     }
@@ -165,6 +179,7 @@ impl Module {
         }
         tracing::warn!(%reason, "the PKCS#11 library is reinitialized");
         self.sessions_failed.store(0, Ordering::Relaxed);
+        self.has_signed.store(false, Ordering::Relaxed);
         // The library may have ended by itself, or may fail to initialize. In both cases the next
         // attempt starts here again.
         if let Err(error) = self.pkcs11.clone().finalize() {
@@ -233,6 +248,11 @@ impl LiveSession {
         }
     }
 
+    /// Returns whether the session has made a signature.
+    pub(super) fn has_signed(&self) -> bool {
+        self.has_signed.get()
+    }
+
     /// Returns whether the session belongs to the library's life `life`.
     pub(super) const fn is_from_generation(&self, life: u64) -> bool {
         self.life == life
@@ -262,14 +282,13 @@ impl EnteredSession<'_> {
         bytes: usize,
     ) -> Result<Vec<u8>, DeviceError> {
         let LiveSession { module, has_signed, .. } = self.live;
-        let signed = module.calls.sign(self.session, mechanism, key, data, bytes);
-        if signed.is_ok() {
-            has_signed.set(true);
+        let signature = module.calls.sign(self.session, mechanism, key, data, bytes)?;
+        // An old session may still sign in a library that can no longer search or log in.
+        if !has_signed.replace(true) {
             module.sessions_failed.store(0, Ordering::Relaxed);
-        } else if signed.as_ref().is_err_and(is_general) && !has_signed.get() {
-            module.sessions_failed.fetch_add(1, Ordering::Relaxed);
+            module.has_signed.store(true, Ordering::Relaxed);
         }
-        Ok(signed?)
+        Ok(signature)
     }
 }
 
@@ -285,13 +304,13 @@ impl From<Error> for DeviceError {
     /// Converts an error of the library into an error that determines the reaction.
     fn from(error: Error) -> Self {
         if matches!(error, Error::Pkcs11(RvError::DeviceMemory, _)) {
-            return Self::Full;
+            return Self::Full(return_code::describe_error(&error));
         }
         if matches!(
             error,
             Error::Pkcs11(RvError::TokenWriteProtected | RvError::SessionReadOnly, _)
         ) {
-            return Self::WriteProtected;
+            return Self::WriteProtected(return_code::describe_error(&error));
         }
         let refused = matches!(
             error,
@@ -311,20 +330,6 @@ impl From<Error> for DeviceError {
         }
         Self::Failed(return_code::describe_error(&error))
     }
-}
-
-/// Returns whether the error can mean that the library has lost its device.
-const fn is_general(error: &Error) -> bool {
-    matches!(
-        error,
-        Error::Pkcs11(
-            RvError::DeviceError
-                | RvError::DeviceRemoved
-                | RvError::FunctionFailed
-                | RvError::GeneralError,
-            _
-        )
-    )
 }
 
 fn initialize(pkcs11: &Pkcs11) -> Result<(), Error> {

@@ -160,6 +160,20 @@ pub(super) fn find_again(
     Ok(handle)
 }
 
+/// Returns whether the key is gone while another key of its family is in the slot. A library that has
+/// lost its device or its login finds neither.
+pub(super) fn is_superseded(session: &Session, key: &KeyReference) -> Result<bool, DeviceError> {
+    let mut has_other = false;
+    for object in session.find_objects(&[Attribute::Class(ObjectClass::PRIVATE_KEY)])? {
+        if bytes(session, object, AttributeType::Id)? == key.id {
+            return Ok(false);
+        }
+        let label = bytes(session, object, AttributeType::Label)?;
+        has_other |= label_family(&String::from_utf8_lossy(&label)) == label_family(&key.label);
+    }
+    Ok(has_other)
+}
+
 /// Creates a key pair with this label and returns its id. The session must have write access.
 pub(super) fn create(
     session: &Session,

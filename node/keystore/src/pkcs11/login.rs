@@ -1,8 +1,11 @@
-//! Logs in to a slot. If the slot refuses the PIN, this process never tries it again, because the
-//! slot could lock. Only a slot that is locked already is tried again later, because a TPM unlocks
-//! by itself.
+//! Logs in to a slot. A slot locks after a few wrong PINs, so this process tries a wrong PIN only
+//! once, unless an operator asks for another attempt. A changed PIN is tried at once. A refusal that
+//! the slot does not count is tried again after a pause, because its cause can end in the slot.
 
-use std::{path::Path, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use cryptoki::{
     error::{Error, RvError},
@@ -11,23 +14,41 @@ use cryptoki::{
 };
 use exequatur_pkcs11_calls::Token;
 use exequatur_platform::private_file::{self, PrivateFileError};
+use exequatur_verify::jose::sha256;
 
 use super::{PinRefusal, Pkcs11OpenError, context::LiveSession, device::DeviceError};
 
 /// The minimum and maximum length of a PIN in bytes. Devices accept PINs of 4 to about 255 bytes.
 const PIN_BYTES_MIN: usize = 4;
 const PIN_BYTES_MAX: usize = 256;
-/// The time after which the PIN of a locked slot is tried again. A TPM unlocks by itself, usually
-/// within half an hour, and does not count attempts before that.
-const LOCKED_PAUSE: Duration = Duration::from_secs(300);
+/// The time after which a PIN is tried again that the slot has refused without calling it wrong. A
+/// TPM unlocks by itself, usually within half an hour, and does not count attempts before that.
+const REFUSED_PAUSE: Duration = Duration::from_secs(300);
+
+/// The file with the PIN, and the PIN that was last read from it.
+pub(super) struct PinFile {
+    path: PathBuf,
+    pin: AuthPin,
+    /// The SHA-256 of the PIN.
+    digest: [u8; 32],
+}
 
 /// The login state of a token in this process.
 #[derive(Default)]
 pub(super) struct Login {
-    /// The reason for which the slot refused the PIN, and the time.
-    refusal: Option<(PinRefusal, Duration)>,
+    /// The last login, if it was refused.
+    refusal: Option<Refusal>,
+    /// The SHA-256 of the PIN that the slot has accepted, unless it has called a PIN wrong since.
+    accepted: Option<[u8; 32]>,
     /// An unused session that keeps the login while workers close and open their sessions.
     pub(super) anchor: Option<LiveSession>,
+}
+
+struct Refusal {
+    reason: PinRefusal,
+    /// The SHA-256 of the PIN.
+    pin: [u8; 32],
+    at: Duration,
 }
 
 impl Login {
@@ -36,31 +57,53 @@ impl Login {
         &mut self,
         session: &Session,
         token: &Token,
-        pin: &AuthPin,
+        file: &mut PinFile,
         now: Duration,
     ) -> Result<(), DeviceError> {
-        if let Some((refusal, at)) = self.refusal
-            && (refusal != PinRefusal::Locked || now.saturating_sub(at) < LOCKED_PAUSE)
-        {
-            return Err(refusal.into());
-        }
         let state = session.get_session_info()?.session_state();
         if matches!(state, SessionState::RoUser | SessionState::RwUser) {
             return Ok(());
         }
+        file.reread();
+        if let Some(last) = &self.refusal
+            && last.pin == file.digest
+            && (is_wrong(last.reason) || now.saturating_sub(last.at) < REFUSED_PAUSE)
+        {
+            return Err(DeviceError::PinRefused { reason: last.reason });
+        }
+        if token.is_at_final_try && self.accepted != Some(file.digest) {
+            return Err(DeviceError::PinAtRisk);
+        }
         self.refusal = None;
-        let error = match session.login(UserType::User, Some(pin)) {
-            Ok(()) | Err(Error::Pkcs11(RvError::UserAlreadyLoggedIn, _)) => return Ok(()),
+        let error = match session.login(UserType::User, Some(&file.pin)) {
+            Ok(()) | Err(Error::Pkcs11(RvError::UserAlreadyLoggedIn, _)) => {
+                self.accepted = Some(file.digest);
+                return Ok(());
+            }
             Err(error) => error,
         };
-        let Some(refusal) = refusal(&error, token) else { return Err(error.into()) };
-        self.refusal = Some((refusal, now));
-        Err(refusal.into())
+        let Some(reason) = refusal(&error, token) else { return Err(error.into()) };
+        self.refusal = Some(Refusal { reason, pin: file.digest, at: now });
+        if is_wrong(reason) {
+            self.accepted = None;
+        }
+        Err(DeviceError::PinRefused { reason })
     }
 
-    /// Returns the reason for which the slot refused the PIN.
-    pub(super) fn refusal(&self) -> Option<PinRefusal> {
-        self.refusal.map(|(refusal, _)| refusal)
+    /// Lets the next login try a refused PIN once more.
+    pub(super) const fn forget_refusal(&mut self) {
+        self.refusal = None;
+    }
+}
+
+/// Returns whether the slot may count the refusal as a wrong PIN.
+const fn is_wrong(reason: PinRefusal) -> bool {
+    match reason {
+        PinRefusal::Expired
+        | PinRefusal::Incorrect
+        | PinRefusal::Invalid
+        | PinRefusal::Length { .. } => true,
+        PinRefusal::Locked | PinRefusal::Unset => false,
     }
 }
 
@@ -81,22 +124,34 @@ fn refusal(error: &Error, token: &Token) -> Option<PinRefusal> {
     reasons.into_iter().find(|(known, _)| known == code).map(|(_, reason)| reason)
 }
 
-impl From<PinRefusal> for DeviceError {
-    fn from(refusal: PinRefusal) -> Self {
-        if refusal == PinRefusal::Locked { Self::PinLocked } else { Self::PinRefused }
+impl PinFile {
+    /// Reads the PIN. An obviously malformed PIN is not tried, because a slot locks after a few
+    /// failures.
+    pub(super) fn read(path: &Path) -> Result<Self, Pkcs11OpenError> {
+        let bytes = private_file::read(path, PIN_BYTES_MIN, PIN_BYTES_MAX);
+        if let Err(PrivateFileError::Missing { path }) = bytes {
+            return Err(Pkcs11OpenError::PinMissing { path });
+        }
+        let bytes = bytes?;
+        let text = std::str::from_utf8(bytes.trim_ascii_end()).ok();
+        let text = text.filter(|text| !text.contains(['\r', '\n']));
+        let text = text.ok_or_else(|| Pkcs11OpenError::PinMalformed { path: path.to_owned() })?;
+        Ok(Self {
+            path: path.to_owned(),
+            pin: AuthPin::from(text),
+            digest: sha256(text.as_bytes()),
+        })
     }
-}
 
-/// Reads the PIN. An obviously malformed PIN is not tried, because a slot locks after a few
-/// failures.
-pub(super) fn read_pin(path: &Path) -> Result<AuthPin, Pkcs11OpenError> {
-    let bytes = private_file::read(path, PIN_BYTES_MIN, PIN_BYTES_MAX);
-    if let Err(PrivateFileError::Missing { path }) = bytes {
-        return Err(Pkcs11OpenError::PinMissing { path });
+    /// Takes the PIN that the file has now. The last PIN stays if the file is gone or unusable, or is
+    /// a pipe, which gives its content only once.
+    fn reread(&mut self) {
+        if !self.path.is_file() {
+            return;
+        }
+        match Self::read(&self.path) {
+            Ok(file) => *self = file,
+            Err(error) => tracing::debug!(%error, "the PIN that was read before stays in use"),
+        }
     }
-    let bytes = bytes?;
-    let text = std::str::from_utf8(bytes.trim_ascii_end()).ok();
-    let text = text.filter(|text| !text.contains(['\r', '\n']));
-    let text = text.ok_or_else(|| Pkcs11OpenError::PinMalformed { path: path.to_owned() })?;
-    Ok(AuthPin::from(text))
 }

@@ -42,7 +42,7 @@ use exequatur_verify::jose::{Algorithm, KeyId, PublicKey, from_base64url};
 
 use self::{
     context::{Access, EnteredSession, Module},
-    device::DeviceError,
+    device::{DeviceError, Failures},
     keys::FoundKey,
     records::SlotRecords,
     signer::SlotDevice,
@@ -62,6 +62,10 @@ pub(super) use trial::{Trial, TrialKey};
 /// The default number of sessions. A fast device needs four to be busy with one node. With SoftHSM,
 /// more threads than cores are not faster.
 pub const SESSIONS_DEFAULT: NonZeroU8 = NonZeroU8::MIN.saturating_add(3);
+
+/// The number of attempts to read keys. A read takes many calls, and fails if another machine destroys
+/// a key between two of them. A fault of the device or of a key fails every attempt.
+const READ_ATTEMPTS: usize = 3;
 
 /// The location and settings of the HSM.
 #[derive(Clone, Debug)]
@@ -91,6 +95,7 @@ pub struct Pkcs11KeyStore {
     machinery: Arc<SignerState>,
     /// The signer of every key that was returned to a caller.
     signers: Mutex<Vec<Arc<RemoteSigner>>>,
+    failures: Failures,
     keys_in_making: AtomicUsize,
 }
 
@@ -114,11 +119,13 @@ impl Pkcs11KeyStore {
         };
         let device =
             Arc::new(SlotDevice { slot: Arc::clone(&slot), copies: config.session_copies });
-        let machinery = SignerState::start(device::sessions(device), clock, settings)
-            .map_err(Pkcs11OpenError::Thread)?;
+        let failures = Failures::default();
+        let sessions = device::sessions(device, Arc::clone(&failures));
+        let machinery =
+            SignerState::start(sessions, clock, settings).map_err(Pkcs11OpenError::Thread)?;
         let (region, library) = (config.region, config.module);
         let (signers, keys_in_making) = (Mutex::default(), AtomicUsize::new(0));
-        Ok(Self { slot, library, region, entropy, machinery, signers, keys_in_making })
+        Ok(Self { slot, library, region, entropy, machinery, signers, failures, keys_in_making })
     }
 
     fn family(&self, purpose: Purpose) -> String {
@@ -142,6 +149,59 @@ impl Pkcs11KeyStore {
         }
     }
 
+    /// Runs `read` like [`Self::in_session`], and repeats it in a new session after a failure.
+    fn read<T>(
+        &self,
+        label: &str,
+        read: impl Fn(&EnteredSession<'_>) -> Result<T, KeyStoreError>,
+    ) -> Result<T, KeyStoreError> {
+        let attempt = || self.in_session(label, Access::Read, &read);
+        (1..READ_ATTEMPTS).fold(attempt(), |outcome, _| outcome.or_else(|_| attempt()))
+    }
+
+    /// Checks a key that was returned to a caller.
+    fn check_key(
+        &self,
+        session: &EnteredSession<'_>,
+        key: &KeyReference,
+    ) -> Result<(), KeyStoreError> {
+        if let Some(public) = keys::reread(session, self.slot.label(), key)? {
+            return self.prove(session, key, &public);
+        }
+        // The signer is removed if another node has destroyed the key, and stays if the slot is lost.
+        self.held_in(session, keys::label_family(&key.label))?;
+        if self.known(&key.id).is_none() {
+            return Ok(());
+        }
+        Err(DeviceError::KeyAbsent.into_key_store_error(&key.label, self.slot.label()))
+    }
+
+    /// Returns whether the last key of a family was destroyed on purpose. Nodes do that only when no
+    /// service requires its algorithm, and the slot then still shows the region's other keys.
+    fn has_ended(&self, session: &EnteredSession<'_>, family: &str) -> Result<bool, KeyStoreError> {
+        let prefix = format!("{family} ");
+        let is_optional =
+            Purpose::OF_SERVICES.iter().any(|purpose| self.family(*purpose) == family);
+        if !is_optional
+            || !lock(&self.signers).iter().any(|known| known.key().label.starts_with(&prefix))
+        {
+            return Ok(false);
+        }
+        Ok(!keys::find(session, self.slot.label(), &self.family(Purpose::AccessToken))?.is_empty())
+    }
+
+    /// Returns each signer with the error of its last signature. A destroyed key is left out: it is no
+    /// fault of the key store, and the next read of its family removes the signer.
+    fn last_outcomes(&self) -> Vec<(Arc<RemoteSigner>, Option<DeviceError>)> {
+        let signers = lock(&self.signers).clone();
+        let failures = lock(&self.failures);
+        let outcomes = signers.into_iter().map(|signer| {
+            let failure = failures.get(&signer.key().id).cloned();
+            (signer, failure)
+        });
+        outcomes.filter(|(_, failure)| *failure != Some(DeviceError::KeyDestroyed)).collect()
+    }
+
     /// Checks with a signature that the private and the public key match.
     fn prove(
         &self,
@@ -163,14 +223,14 @@ impl Pkcs11KeyStore {
 
     /// Returns the keys of a family in the slot. Removes the signers of missing keys, because these
     /// keys were destroyed. If no key of the family is found, the slot may be unavailable for a
-    /// moment, so all signers are kept.
+    /// moment, so all signers are kept, unless the family [has ended](Self::has_ended).
     fn held_in(
         &self,
         session: &EnteredSession<'_>,
         family: &str,
     ) -> Result<Vec<HeldKey>, KeyStoreError> {
         let found = keys::find(session, self.slot.label(), family)?;
-        if !found.is_empty() {
+        if !found.is_empty() || self.has_ended(session, family)? {
             lock(&self.signers).retain(|known| {
                 let of_family = known.key().label.starts_with(&format!("{family} "));
                 !of_family || found.iter().any(|found| found.key.id == known.key().id)
@@ -266,12 +326,12 @@ impl Pkcs11KeyStore {
 impl KeyStore for Pkcs11KeyStore {
     fn held(&self, purpose: Purpose) -> Result<Vec<HeldKey>, KeyStoreError> {
         let family = self.family(purpose);
-        self.in_session(&family, Access::Read, |session| self.held_in(session, &family))
+        self.read(&family, |session| self.held_in(session, &family))
     }
 
     fn revision(&self) -> Result<Option<Revision>, KeyStoreError> {
         let region = self.region.as_str();
-        self.in_session(region, Access::Read, |session| {
+        self.read(region, |session| {
             let names = revision::names(session);
             names.map_err(|error| error.into_key_store_error(region, self.slot.label()))
         })
@@ -318,25 +378,36 @@ impl KeyStore for Pkcs11KeyStore {
         let signers: Vec<_> = lock(&self.signers).clone();
         for signer in signers {
             let key = signer.key();
-            self.in_session(&key.label, Access::Read, |session| {
-                let public = keys::reread(session, self.slot.label(), key)?;
-                let Some(public) = public else {
-                    // Another node has replaced and destroyed the key, or the whole slot is lost.
-                    let next = self.held_in(session, keys::label_family(&key.label))?;
-                    let absent =
-                        DeviceError::KeyAbsent.into_key_store_error(&key.label, self.slot.label());
-                    return if next.is_empty() { Err(absent) } else { Ok(()) };
-                };
-                self.prove(session, key, &public)
-            })?;
+            let checked = self.read(&key.label, |session| self.check_key(session, key));
+            // A node that fails this check gets no requests, so no worker would notice the fault.
+            if matches!(
+                checked,
+                Err(KeyStoreError::Unavailable { .. } | KeyStoreError::SlotClosed { .. })
+            ) {
+                self.slot.count_failed_session();
+            }
+            checked?;
         }
         Ok(())
     }
 
     fn failing(&self) -> Vec<Arc<dyn Signer>> {
-        let signers = lock(&self.signers);
-        let failing = signers.iter().filter(|signer| !signer.is_available());
-        failing.map(|signer| Arc::clone(signer) as Arc<dyn Signer>).collect()
+        let outcomes = self.last_outcomes().into_iter();
+        // A defect, such as a refused PIN, does not open the breaker.
+        let failing = outcomes.filter(|(signer, failure)| {
+            !signer.is_available() || failure.as_ref().is_some_and(|error| !error.may_pass())
+        });
+        failing.map(|(signer, _)| signer as Arc<dyn Signer>).collect()
+    }
+
+    fn failure(&self) -> Option<String> {
+        self.last_outcomes()
+            .into_iter()
+            .find_map(|(signer, failure)| Some(format!("`{}`: {}", signer.key().label, failure?)))
+    }
+
+    fn retry_login(&self) {
+        self.slot.retry_login();
     }
 
     fn custody(&self) -> Custody {
@@ -349,7 +420,7 @@ impl KeyStore for Pkcs11KeyStore {
     }
 
     fn health(&self) -> KeyStoreHealth {
-        let available = lock(&self.signers).iter().all(|signer| signer.is_available());
+        let available = self.last_outcomes().iter().all(|(signer, _)| signer.is_available());
         let keys_in_making = self.keys_in_making.load(Ordering::Relaxed);
         KeyStoreHealth { keys_in_making, ..self.machinery.health(available) }
     }

@@ -65,8 +65,8 @@ pub enum PinRefusal {
     #[error("the PIN has expired. Set another one in the slot, and write it into the file")]
     Expired,
     #[error(
-        "correct the file before you start the node again, because each start tries the PIN once \
-         and the slot may lock"
+        "correct the file. A running node tries again when the file changes, or after SIGHUP. Each \
+         start and command is an attempt too, and the slot may lock"
     )]
     Incorrect,
     #[error(
@@ -81,10 +81,14 @@ pub enum PinRefusal {
     Length { min: usize, max: usize },
     #[error(
         "the slot is locked, and the PIN may be right. A TPM unlocks by itself, by default within \
-         half an hour. Unlock another HSM with its vendor's tool"
+         half an hour. Unlock another HSM with its vendor's tool. A running node tries again every \
+         five minutes, and after SIGHUP"
     )]
     Locked,
-    #[error("the slot's user has no PIN yet. Set the PIN with the vendor's tool")]
+    #[error(
+        "the slot's user has no PIN yet. Set the PIN with the vendor's tool. A running node \
+         tries again every five minutes, and after SIGHUP"
+    )]
     Unset,
 }
 

@@ -8,7 +8,7 @@ use cryptoki::{
 };
 
 use super::{
-    context::{Access, LiveSession},
+    context::{Access, EnteredSession, LiveSession},
     device::{Connection, Device, DeviceError},
     keys, mechanisms,
     slot::OpenSlot,
@@ -28,9 +28,9 @@ pub(super) struct SlotDevice {
 impl Device for SlotDevice {
     fn connect(&self) -> Result<Box<dyn Connection>, DeviceError> {
         let Self { slot, copies } = self;
-        let session = slot.session(Access::Read)?;
-        let (slot, checked) = (Arc::clone(slot), slot.monotonic());
-        Ok(Box::new(SlotConnection { session, slot, copies: *copies, checked, keys: Vec::new() }))
+        let session = slot.session(Access::Read).inspect_err(|error| count(slot, error))?;
+        let keys = SessionKeys { copies: *copies, checked: slot.monotonic(), known: Vec::new() };
+        Ok(Box::new(SlotConnection { session, slot: Arc::clone(slot), keys }))
     }
 }
 
@@ -38,11 +38,16 @@ impl Device for SlotDevice {
 struct SlotConnection {
     session: LiveSession,
     slot: Arc<OpenSlot>,
+    keys: SessionKeys,
+}
+
+/// The keys that a session has signed with.
+struct SessionKeys {
     copies: bool,
     /// The time at which the session last checked that the keys of its copies exist.
     checked: Duration,
     /// The keys. A region has few, so a list is faster to search than a map.
-    keys: Vec<SessionKey>,
+    known: Vec<SessionKey>,
 }
 
 /// A key with its handle in a session.
@@ -54,26 +59,57 @@ struct SessionKey {
 
 impl Connection for SlotConnection {
     fn sign(&mut self, key: &KeyReference, input: &Input) -> Result<Vec<u8>, DeviceError> {
+        // A session that a restart has ended says nothing about the library's new life.
         let session = self.session.enter()?;
-        let now = self.slot.monotonic();
+        let signed = self
+            .keys
+            .handle(&self.slot, &session, key)
+            // The sessions of the pool sign only here.
+            .and_then(|handle| mechanisms::sign(&session, handle, key.algorithm, input));
+        let error = match signed {
+            Ok(signature) => return Ok(signature),
+            Err(DeviceError::KeyAbsent) if keys::is_superseded(&session, key) == Ok(true) => {
+                DeviceError::KeyDestroyed
+            }
+            Err(error) => error,
+        };
+        if !self.session.has_signed() {
+            count(&self.slot, &error);
+        }
+        Err(error)
+    }
+}
+
+impl SessionKeys {
+    /// Returns the handle with which the session signs for `key`.
+    fn handle(
+        &mut self,
+        slot: &OpenSlot,
+        session: &EnteredSession<'_>,
+        key: &KeyReference,
+    ) -> Result<ObjectHandle, DeviceError> {
+        let now = slot.monotonic();
         if self.copies && now.saturating_sub(self.checked) >= COPY_CHECKED_EVERY {
             self.checked = now;
-            let _turn = self.slot.turn_to_copy();
-            end_orphans(&session, &mut self.keys)?;
+            let _turn = slot.turn_to_copy();
+            end_orphans(session, &mut self.known)?;
         }
-        let known = self.keys.iter().find(|known| known.key.id == key.id);
-        let handle = if let Some(handle) = known.map(|known| known.handle) {
-            handle
-        } else {
-            let _turn = self.copies.then(|| self.slot.turn_to_copy());
-            let found = keys::find_again(&session, key)?;
-            let copy = if self.copies { copy_key_to_session(&session, found, key) } else { None };
-            let handle = copy.unwrap_or(found);
-            self.keys.push(SessionKey { key: key.clone(), handle, is_copy: copy.is_some() });
-            handle
-        };
-        // The sessions of the pool sign only here.
-        mechanisms::sign(&session, handle, key.algorithm, input)
+        if let Some(known) = self.known.iter().find(|known| known.key.id == key.id) {
+            return Ok(known.handle);
+        }
+        let _turn = self.copies.then(|| slot.turn_to_copy());
+        let found = keys::find_again(session, key)?;
+        let copy = if self.copies { copy_key_to_session(session, found, key) } else { None };
+        let handle = copy.unwrap_or(found);
+        self.known.push(SessionKey { key: key.clone(), handle, is_copy: copy.is_some() });
+        Ok(handle)
+    }
+}
+
+/// Counts the failure of a new session towards a restart of the library.
+fn count(slot: &OpenSlot, error: &DeviceError) {
+    if !error.survives_restart() {
+        slot.count_failed_session();
     }
 }
 

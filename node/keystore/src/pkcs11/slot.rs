@@ -6,11 +6,14 @@
 
 use std::{
     path::Path,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{
+        Arc, Mutex, MutexGuard,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
-use cryptoki::{mechanism::MechanismType, slot::Slot, types::AuthPin};
+use cryptoki::{mechanism::MechanismType, slot::Slot};
 use exequatur_core::slot::{SlotAttribute, SlotName};
 use exequatur_pkcs11_calls::Token;
 use exequatur_platform::{clock::Clock, sync::lock};
@@ -19,14 +22,17 @@ use super::{
     Pkcs11OpenError,
     context::{Access, LibraryGuard, LiveSession, Module},
     device::DeviceError,
-    login::{Login, read_pin},
+    login::{Login, PinFile},
 };
 
 /// The minimum time between two restarts of the library for a slot. It is much longer than a
 /// restart takes, but shorter than the five seconds within which issuance must resume after the
 /// device has recovered.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
-/// The maximum time between two restarts because no new session signs. A restart interrupts every
+/// The maximum time between two restarts while nothing signs. Such a restart interrupts nothing, and
+/// the pause delays the end of an outage.
+const OUTAGE_PAUSE_MAX: Duration = Duration::from_secs(10);
+/// The maximum time between two restarts while some sessions sign. A restart interrupts every
 /// session, and does not repair a damaged key.
 const RESTART_PAUSE_MAX: Duration = Duration::from_secs(300);
 /// The number of attempts to restart a library that leaks memory, and the pause between them.
@@ -38,7 +44,9 @@ pub(super) struct OpenSlot {
     module: Arc<Module>,
     name: SlotName,
     clock: Arc<dyn Clock>,
-    pin: AuthPin,
+    pin: Mutex<PinFile>,
+    /// True if an operator has asked for another attempt with a refused PIN.
+    is_retry_asked: AtomicBool,
     login: Arc<Mutex<Login>>,
     /// The slot's number, with the life of the library in which it is valid.
     found: Mutex<(u64, Slot)>,
@@ -51,8 +59,10 @@ pub(super) struct OpenSlot {
 enum Cause {
     /// The library does not answer for the slot.
     SlotLost,
-    /// The slot answers, but new sessions do not sign.
+    /// The slot answers, but no session has signed since the last restart.
     NothingSigned,
+    /// Sessions have signed since the last restart, but new ones do not.
+    SigningEnded,
     /// The library creates no key, and is known to leak the memory of the device.
     NothingCreated,
 }
@@ -79,12 +89,13 @@ impl OpenSlot {
         drop(entered);
         let login =
             Arc::clone(lock(&module.logins).entry((token.label, token.serial)).or_default());
-        let pin = read_pin(pin_file)?;
+        let pin = Mutex::new(PinFile::read(pin_file)?);
         Ok(Self {
             module,
             name: name.clone(),
             clock,
             pin,
+            is_retry_asked: AtomicBool::new(false),
             login,
             found: Mutex::new(found),
             restarts: Mutex::default(),
@@ -101,6 +112,17 @@ impl OpenSlot {
     /// search can fail or miss a key while another session copies that key.
     pub(super) fn turn_to_copy(&self) -> MutexGuard<'_, ()> {
         lock(&self.copying)
+    }
+
+    /// Lets the next session try a refused PIN. This does not wait for the lock of the login, which a
+    /// call that hangs may hold.
+    pub(super) fn retry_login(&self) {
+        self.is_retry_asked.store(true, Ordering::Relaxed);
+    }
+
+    /// Records that a new session did not sign. If that repeats, the library is restarted.
+    pub(super) fn count_failed_session(&self) {
+        self.module.count_failed_session();
     }
 
     pub(super) fn monotonic(&self) -> Duration {
@@ -131,14 +153,13 @@ impl OpenSlot {
         if token.is_locked || token.is_at_final_try {
             return Err(Pkcs11OpenError::PinAtRisk { slot: slot() });
         }
-        let Err(error) = self.session(Access::Read) else { return Ok(()) };
-        let refusal = lock(&self.login).refusal();
-        Err(match (error, refusal) {
-            (DeviceError::PinLocked | DeviceError::PinRefused, Some(reason)) => {
-                Pkcs11OpenError::PinRefused { slot: slot(), path: pin_file.to_owned(), reason }
+        match self.session(Access::Read) {
+            Ok(_) => Ok(()),
+            Err(DeviceError::PinRefused { reason }) => {
+                Err(Pkcs11OpenError::PinRefused { slot: slot(), path: pin_file.to_owned(), reason })
             }
-            (error, _) => self.module.failed(error),
-        })
+            Err(error) => Err(self.module.failed(error)),
+        }
     }
 
     /// Opens a logged-in session. Restarts the library if it no longer finds the slot, or if new
@@ -151,7 +172,13 @@ impl OpenSlot {
         let token = self.token(&entered);
         let cause = match &token {
             Err(_) => Cause::SlotLost,
-            Ok(_) if self.module.fails_to_sign() => Cause::NothingSigned,
+            Ok(_) if self.module.fails_to_sign() => {
+                if self.module.has_signed() {
+                    Cause::SigningEnded
+                } else {
+                    Cause::NothingSigned
+                }
+            }
             Ok(token) => return self.logged_in(&entered, token, access),
         };
         drop(entered);
@@ -196,7 +223,10 @@ impl OpenSlot {
         let slot = self.number(entered)?;
         let live = entered.open(&self.module, slot, access)?;
         let mut login = lock(&self.login);
-        login.log_in(&*live.enter()?, token, &self.pin, self.clock.monotonic())?;
+        if self.is_retry_asked.swap(false, Ordering::Relaxed) {
+            login.forget_refusal();
+        }
+        login.log_in(&*live.enter()?, token, &mut lock(&self.pin), self.clock.monotonic())?;
         if !login
             .anchor
             .as_ref()
@@ -237,7 +267,7 @@ impl Cause {
     const fn as_str(self) -> &'static str {
         match self {
             Self::SlotLost => "it has lost its slot",
-            Self::NothingSigned => "new sessions do not sign",
+            Self::NothingSigned | Self::SigningEnded => "new sessions do not sign",
             Self::NothingCreated => "it creates no key",
         }
     }
@@ -248,7 +278,8 @@ impl Restarts {
     fn are_due(&self, now: Duration, cause: Cause) -> bool {
         let pause = match cause {
             Cause::SlotLost | Cause::NothingCreated => RESTART_PAUSE,
-            Cause::NothingSigned => self.pause,
+            Cause::NothingSigned => self.pause.min(OUTAGE_PAUSE_MAX),
+            Cause::SigningEnded => self.pause,
         };
         self.last.is_none_or(|last| now.saturating_sub(last) >= pause)
     }
@@ -258,7 +289,7 @@ impl Restarts {
     fn record(&mut self, now: Duration, cause: Cause) {
         let recent = RESTART_PAUSE_MAX.saturating_mul(2);
         let is_recent = self.last.is_some_and(|last| now.saturating_sub(last) < recent);
-        if cause == Cause::NothingSigned {
+        if matches!(cause, Cause::NothingSigned | Cause::SigningEnded) {
             let pause = if is_recent { self.pause.saturating_mul(2) } else { RESTART_PAUSE };
             self.pause = pause.clamp(RESTART_PAUSE, RESTART_PAUSE_MAX);
         }
@@ -322,22 +353,34 @@ fn uris(slots: &[(Slot, Token)]) -> Vec<String> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn library_restarts_back_off() {
-        let mut restarts = Restarts::default();
+    /// Returns the seconds before `end` at which a lasting cause restarts the library.
+    fn restart_times(restarts: &mut Restarts, cause: Cause, end: u64) -> Vec<u64> {
         let mut at = Vec::new();
-        for second in 0..2_000 {
+        for second in 0..end {
             let now = Duration::from_secs(second);
-            if restarts.are_due(now, Cause::NothingSigned) {
-                restarts.record(now, Cause::NothingSigned);
+            if restarts.are_due(now, cause) {
+                restarts.record(now, cause);
                 at.push(second);
             }
         }
+        at
+    }
+
+    #[test]
+    fn library_restarts_back_off() {
+        let mut restarts = Restarts::default();
+        let at = restart_times(&mut restarts, Cause::SigningEnded, 2_000);
         assert_eq!(at, [0, 1, 3, 7, 15, 31, 63, 127, 255, 511, 811, 1_111, 1_411, 1_711]);
         // A lost slot does not wait for this pause, and neither does a failure after a quiet time.
         assert!(restarts.are_due(Duration::from_secs(1_712), Cause::SlotLost));
         let later = Duration::from_secs(2_400);
-        restarts.record(later, Cause::NothingSigned);
-        assert!(restarts.are_due(later + RESTART_PAUSE, Cause::NothingSigned));
+        restarts.record(later, Cause::SigningEnded);
+        assert!(restarts.are_due(later + RESTART_PAUSE, Cause::SigningEnded));
+    }
+
+    #[test]
+    fn a_long_outage_does_not_delay_its_end() {
+        let at = restart_times(&mut Restarts::default(), Cause::NothingSigned, 60);
+        assert_eq!(at, [0, 1, 3, 7, 15, 25, 35, 45, 55]);
     }
 }

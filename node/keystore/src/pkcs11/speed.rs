@@ -76,8 +76,9 @@ pub(super) fn measure_pool(
     let settings = PoolSettings { workers: usize::from(sessions), batch: None, deadline: PATIENCE };
     let no_thread =
         |error: io::Error| format!("cannot start the threads of the session pool: {error}");
-    let pool = SessionPool::start(device::sessions(device), Arc::clone(clock), settings)
-        .map_err(no_thread)?;
+    let pool =
+        SessionPool::start(device::sessions(device, Arc::default()), Arc::clone(clock), settings)
+            .map_err(no_thread)?;
     let key = Arc::new(key.clone());
     let sign = || pool.sign(Arc::clone(&key), Input::new(key.algorithm, PROOF));
     measure(sign, settings.workers, settings.workers.saturating_mul(WAITING), &**clock)

@@ -19,7 +19,7 @@ use exequatur_verify::jose::{Algorithm, PublicKey};
 use zeroize::Zeroizing;
 
 use super::{
-    super::{KeyStoreError, Secret32},
+    super::{KeyStoreError, PROOF, Secret32},
     context::EnteredSession,
     device::DeviceError,
     keys, mechanisms,
@@ -144,7 +144,7 @@ impl StoreKey {
                     Ok(opened) => Ok(Some(Zeroizing::new(opened))),
                     Err(error @ DeviceError::MechanismRefused(_)) => Err(error),
                     // Libraries report an invalid tag with different errors, so every other error
-                    // counts as one.
+                    // counts as one. `Self::try_out` tells it from a fault of the device.
                     Err(_) => Ok(None),
                 }
             }
@@ -155,6 +155,20 @@ impl StoreKey {
                 Ok(opened.ok().map(|opened| Zeroizing::new(opened.to_vec())))
             }
         }
+    }
+
+    /// Checks that the device decrypts what it has just encrypted. `iv` must be random.
+    pub(super) fn try_out(
+        &self,
+        session: &EnteredSession<'_>,
+        mut iv: [u8; NONCE_LEN],
+    ) -> Result<(), DeviceError> {
+        // With the other kind of key, `unseal` returns every error of the device.
+        let Self::Sealing(key) = self else { return Ok(()) };
+        let sealed = self.seal(session, PROOF, iv, &Secret32::from_bytes([0; 32]))?;
+        let gcm = GcmParams::new(&mut iv, PROOF, TAG_BITS.into())?;
+        session.decrypt(&Mechanism::AesGcm(gcm), *key, &sealed)?;
+        Ok(())
     }
 
     /// Derives the key for the secret with this name.

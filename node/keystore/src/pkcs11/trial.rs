@@ -85,6 +85,8 @@ impl Trial {
                     step("make a key that seals secrets", made)?
                 }
             };
+            let iv = step("get randomness", draw(&*self.entropy))?;
+            step("seal and open a secret", key.try_out(session, iv))?;
             let secret = Secret32::from_bytes(step("get randomness", draw(&*self.entropy))?);
             let (name, iv) = (label.as_bytes(), step("get randomness", draw(&*self.entropy))?);
             let sealed = step("seal a secret", key.seal(session, name, iv, &secret))?;

@@ -26,11 +26,23 @@ impl SecretWrapper for Pkcs11KeyStore {
     fn unwrap_secret(&self, wrapped: &[u8]) -> Result<Option<Secret32>, KeyStoreError> {
         let Some((iv, body)) = wrapped.split_first_chunk::<NONCE_LEN>() else { return Ok(None) };
         let label = keys::store_label(&self.region);
-        self.in_session(&label, Access::Read, |session| {
+        let open = |session: &EnteredSession<'_>| -> Result<Option<Secret32>, KeyStoreError> {
             let Some(key) = self.store_key(session)? else { return Ok(None) };
             let opened = key.unseal(session, label.as_bytes(), *iv, body);
             let opened = opened.map_err(|error| self.store_key_error(error))?;
             Ok(opened.and_then(|bytes| Secret32::from_slice(&bytes)))
+        };
+        if let Some(secret) = self.read(&label, open)? {
+            return Ok(Some(secret));
+        }
+        // `None` makes callers treat the secrets as lost. So it is returned only if the decryption
+        // fails again in a session in which the device decrypts something else.
+        self.read(&label, |session| {
+            if let Some(key) = self.store_key(session)? {
+                let tried = key.try_out(session, draw(&*self.entropy)?);
+                tried.map_err(|error| self.store_key_error(error))?;
+            }
+            open(session)
         })
     }
 }

@@ -18,7 +18,10 @@ use futures_util::future::join_all;
 use super::*;
 use crate::{
     Defect, Signer as _,
-    pkcs11::device::{Connection, Device, DeviceError, sessions},
+    pkcs11::{
+        PinRefusal,
+        device::{Connection, Device, DeviceError, sessions},
+    },
     remote::{RemoteSigner, SignerState},
 };
 
@@ -100,7 +103,8 @@ fn key(algorithm: Algorithm) -> KeyReference {
 fn pool(double: &Arc<FakeDevice>, clock: &Arc<HandClock>, deadline: Duration) -> SessionPool {
     let settings = PoolSettings { workers: 1, batch: None, deadline };
     let clock: Arc<dyn Clock> = Arc::<HandClock>::clone(clock);
-    SessionPool::start(sessions(Arc::new(Arc::clone(double))), clock, settings).unwrap()
+    SessionPool::start(sessions(Arc::new(Arc::clone(double)), Arc::default()), clock, settings)
+        .unwrap()
 }
 
 async fn sign(pool: &SessionPool, message: &[u8]) -> Result<Vec<u8>, SignError> {
@@ -159,7 +163,7 @@ async fn permanent_error_is_not_retried() {
     let (double, clock) = (Arc::<FakeDevice>::default(), Arc::default());
     let pool = pool(&double, &clock, NO_DEADLINE);
     for (error, defect) in [
-        (DeviceError::PinRefused, Defect::PinRefused),
+        (DeviceError::PinRefused { reason: PinRefusal::Incorrect }, Defect::PinRefused),
         (DeviceError::KeyExposed("it is extractable"), Defect::KeyExposed),
         (DeviceError::MechanismRefused("no".to_owned()), Defect::MechanismRefused),
     ] {
@@ -195,8 +199,12 @@ async fn machine_pause_does_not_count_as_device_time() {
     let all: Arc<dyn Clock> = Arc::<HandClock>::clone(&clock);
     let running = Arc::new(RunningClock::new(all, DEADLINE / 4));
     let settings = PoolSettings { workers: 1, batch: None, deadline: DEADLINE };
-    let pool =
-        SessionPool::start(sessions(Arc::new(Arc::clone(&double))), running, settings).unwrap();
+    let pool = SessionPool::start(
+        sessions(Arc::new(Arc::clone(&double)), Arc::default()),
+        running,
+        settings,
+    )
+    .unwrap();
     let (is_inside, let_go) = double.then_hangs();
     let mut call = pin!(sign(&pool, b"message"));
     started(&mut call).await;
