@@ -2,11 +2,11 @@
 //! thread, also inside a runtime: the requests run on a thread of their own.
 
 use std::{
-    sync::{Arc, mpsc},
+    sync::{Arc, Mutex, mpsc},
     time::Duration,
 };
 
-use exequatur_platform::clock::Clock;
+use exequatur_platform::{clock::Clock, sync::lock};
 use exequatur_verify::jose::{Algorithm, base64_padded, from_base64_padded, from_base64url};
 use reqwest::StatusCode;
 use serde::Deserialize;
@@ -17,6 +17,7 @@ use zeroize::Zeroizing;
 use super::{
     TransitConfig, TransitError,
     key::KeyInfo,
+    lag::{self, NewKeys},
     login::Login,
     servers::{Call, Operation, Response, Servers},
 };
@@ -27,11 +28,17 @@ use crate::{
 
 /// The time in which a server must generate a key. An RSA key can take seconds.
 const CREATE_MAX: Duration = Duration::from_secs(30);
+/// Parts of the messages with which Transit says that a ciphertext is not one of this key. It has the
+/// same status for faults that can be mended, such as a `min_decryption_version` that is too high.
+const FOREIGN_CIPHERTEXT: [&str; 3] =
+    ["invalid ciphertext", "missing ciphertext", "message authentication failed"];
 
 /// A client for one mount.
 pub(super) struct Engine {
     pub(super) mount: String,
     login: Arc<Login>,
+    clock: Arc<dyn Clock>,
+    new_keys: Mutex<NewKeys>,
     runtime: Handle,
     /// Ends the thread when it is dropped.
     _running: oneshot::Sender<()>,
@@ -47,7 +54,8 @@ impl Engine {
         clock: Arc<dyn Clock>,
     ) -> Result<Self, TransitError> {
         let setup = |error: std::io::Error| TransitError::Setup(error.to_string());
-        let login = Arc::new(Login::new(Servers::new(config)?, config.auth.clone(), clock));
+        let login =
+            Arc::new(Login::new(Servers::new(config)?, config.auth.clone(), Arc::clone(&clock)));
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(setup)?;
         let (handle, renewer) = (runtime.handle().clone(), Arc::clone(&login));
@@ -57,7 +65,14 @@ impl Engine {
             .name("vault".to_owned())
             .spawn(move || runtime.block_on(dropped))
             .map_err(setup)?;
-        Ok(Self { mount: config.mount.clone(), login, runtime: handle, _running: running })
+        Ok(Self {
+            mount: config.mount.clone(),
+            login,
+            clock,
+            new_keys: Mutex::default(),
+            runtime: handle,
+            _running: running,
+        })
     }
 
     /// See [`Login::examine`].
@@ -66,8 +81,19 @@ impl Engine {
         self.wait(async move { login.examine().await })
     }
 
-    /// Returns the names of all keys, in order.
+    /// See [`Login::retry`].
+    pub(super) fn retry_login(&self) {
+        self.login.retry();
+    }
+
+    /// Returns the names of all keys, in order. A key that has just appeared is among them even if
+    /// this server lacks it.
     pub(super) fn list(&self) -> Result<Vec<String>, TransitError> {
+        let listed = self.list_once()?;
+        Ok(lock(&self.new_keys).complete(&listed, self.clock.monotonic()))
+    }
+
+    fn list_once(&self) -> Result<Vec<String>, TransitError> {
         #[derive(Deserialize)]
         struct Data {
             keys: Vec<String>,
@@ -79,9 +105,7 @@ impl Engine {
         if response.status == StatusCode::NOT_FOUND {
             return Err(TransitError::NoMount { mount: self.mount.clone() });
         }
-        let Data { mut keys } = response.data()?;
-        keys.sort();
-        Ok(keys)
+        response.data().map(|Data { keys }| keys)
     }
 
     pub(super) fn read(&self, name: &str) -> Result<Option<KeyInfo>, TransitError> {
@@ -89,13 +113,21 @@ impl Engine {
         if response.is_absent() { Ok(None) } else { response.data().map(Some) }
     }
 
+    /// Reads a key that should exist. Returns `None` only after a server has had time to see it.
+    pub(super) fn read_expected(&self, name: &str) -> Result<Option<KeyInfo>, TransitError> {
+        lag::repeat(|| self.read(name), |read| matches!(read, Ok(None)))
+    }
+
     /// Creates a key. Vault also reports success if the name exists, even with another type.
     pub(super) fn create(&self, name: &str, key_type: &str) -> Result<(), TransitError> {
         let call = Operation::Update(json!({ "type": key_type })).at(format!("keys/{name}"));
-        self.send(Call { deadline: Some(CREATE_MAX), ..call })?.check()
+        self.send(Call { deadline: Some(CREATE_MAX), ..call })?.check()?;
+        lock(&self.new_keys).add(name, self.clock.monotonic());
+        Ok(())
     }
 
     pub(super) fn delete(&self, name: &str) -> Result<(), TransitError> {
+        lock(&self.new_keys).remove(name);
         let allow = Operation::Update(json!({ "deletion_allowed": true }));
         let calls =
             [allow.at(format!("keys/{name}/config")), Operation::Delete.at(format!("keys/{name}"))];
@@ -123,8 +155,12 @@ impl Engine {
             error: Option<String>,
         }
         let call =
-            Operation::Update(batch(key.algorithm, inputs)).at(format!("sign/{}", key.label));
-        let response = self.send(call)?;
+            || Operation::Update(batch(key.algorithm, inputs)).at(format!("sign/{}", key.label));
+        // A key that is not new was deleted, and requests must not wait for it.
+        let response = lag::repeat(
+            || self.send(call()),
+            |answer| lacks_key(answer) && self.is_new(&key.label),
+        )?;
         let Data { batch_results } = response.data()?;
         if batch_results.len() != inputs.len() {
             return Err(response.malformed());
@@ -144,10 +180,16 @@ impl Engine {
         struct Data {
             ciphertext: String,
         }
-        let encrypt = Operation::Update(json!({ "plaintext": base64_padded(secret.expose()) }));
-        self.send(encrypt.at(format!("encrypt/{name}")))?
-            .data()
-            .map(|Data { ciphertext }| ciphertext)
+        let body = || json!({ "plaintext": base64_padded(secret.expose()) });
+        // A server that lacks the key would create it, which the policy denies.
+        let response = lag::repeat(
+            || self.send(Operation::Update(body()).at(format!("encrypt/{name}"))),
+            |answer| {
+                (lacks_key(answer) || matches!(answer, Err(TransitError::Denied { .. })))
+                    && self.is_new(name)
+            },
+        )?;
+        response.data().map(|Data { ciphertext }| ciphertext)
     }
 
     /// Returns `None` if the key does not decrypt the ciphertext.
@@ -160,14 +202,21 @@ impl Engine {
         struct Data {
             plaintext: String,
         }
-        let decrypt = Operation::Update(json!({ "ciphertext": ciphertext }));
-        let response = self.send(decrypt.at(format!("decrypt/{name}")))?;
-        if response.status == StatusCode::BAD_REQUEST {
+        let call =
+            || Operation::Update(json!({ "ciphertext": ciphertext })).at(format!("decrypt/{name}"));
+        let response = lag::repeat(|| self.send(call()), lacks_key)?;
+        if response.status == StatusCode::BAD_REQUEST
+            && FOREIGN_CIPHERTEXT.into_iter().any(|words| response.message().contains(words))
+        {
             return Ok(None);
         }
         let plaintext = Zeroizing::new(response.data::<Data>()?.plaintext);
         Ok(from_base64_padded(&plaintext)
             .and_then(|bytes| Secret32::from_slice(&Zeroizing::new(bytes))))
+    }
+
+    fn is_new(&self, name: &str) -> bool {
+        lock(&self.new_keys).contains(name, self.clock.monotonic())
     }
 
     /// Sends a request whose path is relative to the mount.
@@ -185,6 +234,13 @@ impl Engine {
         self.runtime.spawn(async move { done.send(work.await).is_ok() });
         outcome.recv().unwrap_or_else(|_| Err(TransitError::Setup("its task has ended".to_owned())))
     }
+}
+
+/// Returns whether the server says that it does not know the key of a request.
+fn lacks_key(answer: &Result<Response, TransitError>) -> bool {
+    answer
+        .as_ref()
+        .is_ok_and(|response| response.check().is_err_and(|error| error.is_unknown_key()))
 }
 
 /// Returns the body of a request for signatures in the JOSE format.

@@ -13,10 +13,10 @@ pub enum TransitError {
     #[error("`{}` must contain one credential for Vault, without spaces or further lines", .0.display())]
     CredentialMalformed(PathBuf),
     #[error(
-        "Vault denies `{capability}` on `{path}`: add this capability to the node's policy, or correct \
-         `keys.transit.mount`"
+        "Vault denies `{capability}` on `{path}` ({said}): add this capability to the node's policy, or \
+         correct `keys.transit.mount`"
     )]
-    Denied { capability: &'static str, path: String },
+    Denied { capability: &'static str, path: String, said: String },
     #[error(
         "`{key}` is refused because it has `{attribute}`, so it may exist outside Vault: {remedy}"
     )]
@@ -28,12 +28,15 @@ pub enum TransitError {
          a mount of its own in `keys.transit.mount`"
     )]
     ForeignKeys { mount: String, expected: String, found: String },
+    #[error("{cause}. The new key `{key}` may remain, because it cannot be deleted: {deletion}")]
+    KeyRemains { key: String, cause: String, deletion: String },
     #[error("Vault refuses the login at `{path}` ({said}): {remedy}")]
     LoginRefused { path: String, said: String, remedy: String },
     #[error(
-        "the answer at `{path}` is not what Vault sends: check `keys.transit.addresses` and the mount"
+        "the answer at `{path}` (status {status}) is not what Vault sends: check \
+         `keys.transit.addresses` and the mount"
     )]
-    Malformed { path: String },
+    Malformed { path: String, status: u16 },
     #[error(
         "Vault has no Transit engine at `{mount}`: correct `keys.transit.mount`, or run `vault secrets \
          enable -path={mount} transit`"
@@ -48,4 +51,11 @@ pub enum TransitError {
     /// The text has the fault of each address.
     #[error("no server in `keys.transit.addresses` is available: {0}")]
     Unavailable(String),
+}
+
+impl TransitError {
+    /// Returns whether the server does not know the key with which it should sign, encrypt or decrypt.
+    pub(super) fn is_unknown_key(&self) -> bool {
+        matches!(self, Self::Failed { status: 400, said, .. } if said.contains("key not found"))
+    }
 }

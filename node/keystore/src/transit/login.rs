@@ -7,7 +7,10 @@
 use std::{
     convert::Infallible,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -20,7 +23,7 @@ use zeroize::Zeroizing;
 
 use super::{
     TransitError,
-    servers::{Call, Operation, Response, Servers},
+    servers::{Call, Operation, Response, Servers, one_line},
 };
 
 const LOOKUP: &str = "auth/token/lookup-self";
@@ -29,9 +32,9 @@ const RENEW: &str = "auth/token/renew-self";
 const CREDENTIAL_BYTES_MAX: usize = 16 * 1_024;
 /// The interval at which the token's age is read, and the pause after most refused logins.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The pause after a refused secret ID, unless its file changes. By default, Vault locks a role for all
-/// machines after five failed logins, and forgets them after 15 minutes without another one.
-const APPROLE_PAUSE: Duration = Duration::from_secs(16 * 60);
+/// The pause after a wrong secret ID, unless its file changes. By default, Vault locks a role for all
+/// machines after five such logins, and forgets them after 15 minutes without another one.
+const LOCKOUT_PAUSE: Duration = Duration::from_secs(16 * 60);
 /// The age from which a token is replaced if it lacks a capability. Only a new token has the policies
 /// that its role has got since.
 const DENIED_AGE: Duration = Duration::from_secs(30);
@@ -69,6 +72,8 @@ pub(super) struct Login {
     token: Mutex<Option<Arc<Token>>>,
     /// The last login, if it was refused. It is locked during a login.
     refusal: tokio::sync::Mutex<Option<Refusal>>,
+    /// True if an operator has asked for a login before the pause ends.
+    is_retry_asked: AtomicBool,
 }
 
 /// A token. Its times are readings of the monotonic clock.
@@ -85,6 +90,18 @@ struct Refusal {
     credential: [u8; 32],
     until: Duration,
     said: String,
+    /// The next step, and the time of the next attempt.
+    remedy: String,
+}
+
+impl Refusal {
+    fn error(&self, call: &Call) -> TransitError {
+        TransitError::LoginRefused {
+            path: call.path.clone(),
+            said: self.said.clone(),
+            remedy: self.remedy.clone(),
+        }
+    }
 }
 
 #[derive(Deserialize)]
@@ -129,13 +146,27 @@ impl AuthMethod {
         Operation::Update(body).at(format!("auth/{mount}/login"))
     }
 
-    fn remedy(&self) -> String {
+    /// Returns whether Vault counts this refusal towards a lockout. It does so only for a wrong role
+    /// ID or secret ID. The same status also refuses a right one, for example from another network.
+    fn may_lock(&self, status: StatusCode, said: &str) -> bool {
+        let said = said.to_ascii_lowercase();
+        matches!(self, Self::AppRole { .. })
+            && status == StatusCode::BAD_REQUEST
+            && ["invalid role", "invalid secret", "invalid credentials"]
+                .into_iter()
+                .any(|words| said.contains(words))
+    }
+
+    fn remedy(&self, may_lock: bool) -> String {
         let file = self.file().display();
         match self {
-            Self::AppRole { .. } => format!(
-                "write a valid secret ID to `{file}`, and check `role_id`, `namespace`, and that `vault \
-                 read sys/locked-users` does not list the role"
-            ),
+            Self::AppRole { .. } if may_lock => {
+                format!("check `role_id` and `namespace`, or write a valid secret ID to `{file}`")
+            }
+            Self::AppRole { .. } => "correct in Vault what its answer names. If it only denies \
+                 permission, check `namespace`, and that `vault read sys/locked-users` does not list \
+                 the role"
+                .to_owned(),
             Self::Kubernetes { role, .. } => format!(
                 "check `namespace`, and that the role `{role}` accepts the service account and the \
                  audience of the token in `{file}`"
@@ -149,7 +180,19 @@ impl AuthMethod {
 
 impl Login {
     pub(super) fn new(servers: Servers, method: AuthMethod, clock: Arc<dyn Clock>) -> Self {
-        Self { servers, method, clock, token: Mutex::default(), refusal: None.into() }
+        Self {
+            servers,
+            method,
+            clock,
+            token: Mutex::default(),
+            refusal: None.into(),
+            is_retry_asked: AtomicBool::new(false),
+        }
+    }
+
+    /// Ends the pause after a refused login.
+    pub(super) fn retry(&self) {
+        self.is_retry_asked.store(true, Ordering::Relaxed);
     }
 
     /// Sends a request, with a new token if the present one has ended.
@@ -215,6 +258,7 @@ impl Login {
             return Err(TransitError::Denied {
                 capability: call.operation.capability(),
                 path: call.path.clone(),
+                said: response.message(),
             });
         }
         Ok(response)
@@ -243,32 +287,51 @@ impl Login {
         }
         let credential = read_credential(self.method.file())?;
         let (call, digest) = (self.method.call(&credential), sha256(credential.as_bytes()));
-        let refused = |said| TransitError::LoginRefused {
-            path: call.path.clone(),
-            said,
-            remedy: self.method.remedy(),
-        };
+        if self.is_retry_asked.swap(false, Ordering::Relaxed) {
+            *refusal = None;
+        }
         if let Some(last) = refusal.as_ref()
             && last.credential == digest
             && self.clock.monotonic() < last.until
         {
-            return Err(refused(last.said.clone()));
+            return Err(last.error(&call));
         }
         let given = header(&credential).filter(|_| matches!(self.method, AuthMethod::TokenFile(_)));
         let response = self.servers.send(&call, given.as_ref()).await?;
         if !response.status.is_success() {
-            response.errors().ok_or_else(|| response.malformed())?;
-            let may_lock = matches!(self.method, AuthMethod::AppRole { .. })
-                && response.status == StatusCode::BAD_REQUEST;
-            let until =
-                self.clock.monotonic().saturating_add(if may_lock { APPROLE_PAUSE } else { PAUSE });
-            let said = response.message().replace(credential.as_str(), "…");
-            *refusal = Some(Refusal { credential: digest, until, said: said.clone() });
-            return Err(refused(said));
+            let errors = response.errors().ok_or_else(|| response.malformed())?;
+            // The credential is removed first, because a part of it would survive the shortening.
+            let said = one_line(&errors.join("; ").replace(credential.as_str(), "[redacted]"));
+            let may_lock = self.method.may_lock(response.status, &response.message());
+            return Err(refusal.insert(self.refusal(digest, said, may_lock)).error(&call));
         }
+        *refusal = None;
         let Some(given) = given else { return self.accept(&response) };
         let Lookup { ttl, renewable } = response.data()?;
         Ok(self.set(given, ttl, renewable))
+    }
+
+    /// Describes a refusal that has just happened, and sets the time of the next attempt.
+    fn refusal(&self, credential: [u8; 32], said: String, may_lock: bool) -> Refusal {
+        let pause = if may_lock { LOCKOUT_PAUSE } else { PAUSE };
+        let next = if may_lock {
+            // A time of day keeps the text the same during the pause, so it is logged only once.
+            let second = self.clock.now().seconds().saturating_add(pause.as_secs());
+            let time = jiff::Timestamp::from_second(i64::try_from(second).unwrap_or(i64::MAX));
+            format!(
+                "Vault locks the role after five such logins, so a running node tries again only at \
+                 {}, when the file changes, or after SIGHUP",
+                time.unwrap_or(jiff::Timestamp::MAX)
+            )
+        } else {
+            "A running node tries again every second".to_owned()
+        };
+        Refusal {
+            credential,
+            until: self.clock.monotonic().saturating_add(pause),
+            said,
+            remedy: format!("{}. {next}", self.method.remedy(may_lock)),
+        }
     }
 
     /// Takes the token from the answer to a login or a renewal.
@@ -305,4 +368,29 @@ fn header(token: &str) -> Option<HeaderValue> {
     let mut header = HeaderValue::from_str(token).ok()?;
     header.set_sensitive(true);
     Some(header)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_wrong_credential_causes_the_long_pause() {
+        let approle = AuthMethod::AppRole {
+            mount: "approle".to_owned(),
+            role_id: "role".to_owned(),
+            secret_id_file: "secret-id".into(),
+        };
+        let network = "source address \"10.0.0.1\" unauthorized by CIDR restrictions on the role";
+        for (status, said, expected) in [
+            (StatusCode::BAD_REQUEST, "invalid role or secret ID", true),
+            (StatusCode::BAD_REQUEST, "invalid secret id", true),
+            (StatusCode::BAD_REQUEST, network, false),
+            (StatusCode::FORBIDDEN, "permission denied", false),
+        ] {
+            let may_lock = approle.may_lock(status, said);
+            assert_eq!(may_lock, expected, "{said}");
+            assert_eq!(approle.remedy(may_lock).contains("secret ID"), expected, "{said}");
+        }
+    }
 }

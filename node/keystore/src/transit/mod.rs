@@ -7,6 +7,7 @@
 mod engine;
 mod error;
 mod key;
+mod lag;
 mod login;
 mod servers;
 mod session;
@@ -16,7 +17,10 @@ use std::{
     collections::BTreeMap,
     num::NonZeroU8,
     path::PathBuf,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -24,6 +28,7 @@ use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_platform::{
     clock::Clock,
     entropy::{Entropy, draw},
+    error_chain::with_causes,
     sync::lock,
 };
 use exequatur_verify::jose::{Algorithm, KeyId, from_base64url};
@@ -87,6 +92,9 @@ pub struct TransitKeyStore {
     known: Mutex<BTreeMap<String, (Purpose, Arc<RemoteSigner>)>>,
     /// Locked from a listing until `known` matches it, so that no key gets two signers.
     reading: Mutex<()>,
+    /// The number of times that a listed key was not found. It is part of the revision, so that callers
+    /// look again for a key that a server lacked for too long.
+    misses: AtomicU64,
 }
 
 /// The keys of a purpose.
@@ -132,6 +140,7 @@ impl TransitKeyStore {
             signing,
             known: Mutex::default(),
             reading: Mutex::default(),
+            misses: AtomicU64::new(0),
         })
     }
 
@@ -142,7 +151,10 @@ impl TransitKeyStore {
         for name in
             names.filter(|it| it.purpose == purpose && it.region == self.config.region.as_str())
         {
-            let Some(info) = self.engine.read(&name.text)? else { continue };
+            let Some(info) = self.engine.read_expected(&name.text)? else {
+                self.misses.fetch_add(1, Ordering::Relaxed);
+                continue;
+            };
             let known = lock(&self.known).get(&name.text).map(|(_, signer)| Arc::clone(signer));
             let signer =
                 match known.map_or_else(|| self.prove(&name.text, name.algorithm, &info), Ok) {
@@ -152,6 +164,13 @@ impl TransitKeyStore {
                         | KeyStoreError::Transit(TransitError::Exposed { .. })),
                     ) if purpose != Purpose::Identity => {
                         reading.fault.get_or_insert(refusal);
+                        continue;
+                    }
+                    // Another node has destroyed the key since it was read.
+                    Err(KeyStoreError::Transit(error))
+                        if error.is_unknown_key() && purpose != Purpose::Identity =>
+                    {
+                        self.misses.fetch_add(1, Ordering::Relaxed);
                         continue;
                     }
                     signer => signer?,
@@ -197,7 +216,12 @@ impl TransitKeyStore {
         let id = from_base64url(kid.as_str()).and_then(|id| id.try_into().ok());
         let key =
             KeyReference { label: name.to_owned(), id: id.ok_or_else(unreadable)?, algorithm };
-        let proof = self.engine.sign(&key, &[&Input::new(algorithm, PROOF)])?.pop().transpose()?;
+        let input = Input::new(algorithm, PROOF);
+        let mut signed = lag::repeat(
+            || self.engine.sign(&key, &[&input]),
+            |signed| signed.as_ref().is_err_and(TransitError::is_unknown_key),
+        )?;
+        let proof = signed.pop().transpose()?;
         if !proof.is_some_and(|proof| public.verify(algorithm, PROOF, &proof)) {
             return Err(invalid("its public key does not verify its signature"));
         }
@@ -211,12 +235,25 @@ impl TransitKeyStore {
         algorithm: Algorithm,
     ) -> Result<Arc<RemoteSigner>, KeyStoreError> {
         self.engine.create(name, key_type(algorithm))?;
-        self.prove(name, algorithm, &self.engine.read(name)?.ok_or_else(|| self.absent(name))?)
+        let info = self.engine.read_expected(name)?.ok_or_else(|| self.absent(name))?;
+        self.prove(name, algorithm, &info)
     }
 
-    /// Returns whether the mount has a wrapping key. One that could leave Vault is an error.
+    /// Deletes a key whose creation has failed, and returns the error to report. Nodes would otherwise
+    /// publish a key of which the operator was told that it was not made.
+    fn take_back(&self, name: &str, cause: KeyStoreError) -> KeyStoreError {
+        let Err(deletion) = self.engine.delete(name) else { return cause };
+        KeyStoreError::Transit(TransitError::KeyRemains {
+            key: self.path(name),
+            cause: with_causes(&cause),
+            deletion: with_causes(&deletion),
+        })
+    }
+
+    /// Returns whether the mount has the wrapping key, which should exist. One that could leave Vault
+    /// is an error.
     fn has_wrapping_key(&self) -> Result<bool, KeyStoreError> {
-        let Some(info) = self.engine.read(WRAPPING_KEY)? else { return Ok(false) };
+        let Some(info) = self.engine.read_expected(WRAPPING_KEY)? else { return Ok(false) };
         let key = self.path(WRAPPING_KEY);
         if let Some(attribute) = info.exposure() {
             let remedy = "if you have a backup of the secrets, delete the key and run `exequatur keys \
@@ -268,7 +305,9 @@ impl KeyStore for TransitKeyStore {
     }
 
     fn revision(&self) -> Result<Option<Revision>, KeyStoreError> {
-        Ok(Some(Revision(self.engine.list()?.into_iter().map(String::into_bytes).collect())))
+        let mut parts: Vec<_> = self.engine.list()?.into_iter().map(String::into_bytes).collect();
+        parts.push(self.misses.load(Ordering::Relaxed).to_be_bytes().to_vec());
+        Ok(Some(Revision(parts)))
     }
 
     fn create(
@@ -281,7 +320,9 @@ impl KeyStore for TransitKeyStore {
         let random = u32::from_be_bytes(draw(&*self.entropy)?);
         let name = KeyName::new(self.config.region.as_str(), purpose, algorithm, made_at, random);
         let _reading = lock(&self.reading);
-        let signer = self.generate(&name.text, algorithm)?;
+        let signer = self
+            .generate(&name.text, algorithm)
+            .map_err(|cause| self.take_back(&name.text, cause))?;
         lock(&self.known).insert(name.text, (purpose, Arc::clone(&signer)));
         Ok(signer)
     }
@@ -335,6 +376,10 @@ impl KeyStore for TransitKeyStore {
         failures.get(name).cloned().or_else(fault)
     }
 
+    fn retry_login(&self) {
+        self.engine.retry_login();
+    }
+
     fn custody(&self) -> Custody {
         let TransitConfig { addresses, mount, namespace, .. } = &self.config;
         let namespace = namespace.as_ref().map(|it| format!("{it}/")).unwrap_or_default();
@@ -349,8 +394,12 @@ impl KeyStore for TransitKeyStore {
 
 impl SecretWrapper for TransitKeyStore {
     fn wrap_secret(&self, secret: &Secret32) -> Result<Vec<u8>, KeyStoreError> {
-        if !self.has_wrapping_key()? {
+        if self.engine.read(WRAPPING_KEY)?.is_none() {
             self.engine.create(WRAPPING_KEY, WRAPPING_TYPE)?;
+        }
+        // If the first answer came from a server that lags, the key is not new and needs the check.
+        if !self.has_wrapping_key()? {
+            return Err(self.absent(WRAPPING_KEY));
         }
         Ok(self.engine.encrypt(WRAPPING_KEY, secret)?.into_bytes())
     }

@@ -212,7 +212,7 @@ impl Response {
     }
 
     pub(super) fn malformed(&self) -> TransitError {
-        TransitError::Malformed { path: self.path.clone() }
+        TransitError::Malformed { path: self.path.clone(), status: self.status.as_u16() }
     }
 
     /// Returns the server's errors as one line.
@@ -230,7 +230,7 @@ impl Response {
     }
 }
 
-fn one_line(text: &str) -> String {
+pub(super) fn one_line(text: &str) -> String {
     let words = text.split(|c: char| !c.is_ascii_graphic()).filter(|word| !word.is_empty());
     words.collect::<Vec<_>>().join(" ").chars().take(MESSAGE_CHARS_MAX).collect()
 }

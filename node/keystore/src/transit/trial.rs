@@ -44,8 +44,9 @@ impl TransitKeyStore {
     fn try_secret(&self) -> Result<(), String> {
         let text = |error: KeyStoreError| error.to_string();
         if !self.has_wrapping_key().map_err(text)? {
-            return Err("the mount has no wrapping key: run `exequatur init` in a new region, \
-                        and otherwise `exequatur keys restore`"
+            return Err("the mount has no wrapping key: check `keys.transit.mount` and `namespace`. \
+                        In a new region, run `exequatur init`. Only if the key is lost for good, run \
+                        `exequatur keys restore`"
                 .to_owned());
         }
         Secrets::default()

@@ -6,6 +6,7 @@ use std::{
     process::Command,
     sync::Arc,
     task::{Context, Waker},
+    thread,
 };
 
 use exequatur_core::region::RegionId;
@@ -226,6 +227,112 @@ fn a_wrong_secret_id_does_not_lock_the_role() {
     assert_eq!(requests(&vault, "/login") - requests(&vault, "revoke-prefix"), 2);
     fs::write(&file, right).unwrap();
     retry("a signature", || outcome(&*key));
+}
+
+#[test]
+fn a_login_that_is_refused_for_its_network_succeeds_after_the_repair() {
+    let vault = Vault::start(1);
+    let (store, key) = with_key(config(&vault));
+    let bind = |networks: Value| {
+        let settings = json!({ "secret_id_bound_cidrs": networks });
+        vault.write(&format!("auth/approle/role/{MOUNT}"), &settings).unwrap();
+    };
+    bind(json!(["10.0.0.0/8"]));
+    vault.run("vault lease revoke -sync -prefix auth/approle/login");
+    let said = failure(&store, &*key);
+    assert!(said.contains("CIDR") && said.contains("every second"), "{said}");
+    assert!(!said.contains("secret ID"), "{said}");
+    bind(json!([]));
+    retry("a signature", || outcome(&*key));
+}
+
+#[test]
+fn a_refused_secret_id_is_tried_again_on_request() {
+    let vault = Vault::start(1);
+    let (store, key) = with_key(config(&vault));
+    fs::write(vault.secret_id_file("eu-central"), "valid-later").unwrap();
+    vault.run("vault lease revoke -sync -prefix auth/approle/login");
+    let said = failure(&store, &*key);
+    assert!(said.contains("tries again only at 2") && !said.contains("valid-later"), "{said}");
+    let path = format!("auth/approle/role/{MOUNT}/custom-secret-id");
+    vault.write(&path, &json!({ "secret_id": "valid-later" })).unwrap();
+    store.check().unwrap_err();
+    store.retry_login();
+    store.check().unwrap();
+    retry("a signature", || outcome(&*key));
+}
+
+/// Starts a proxy that answers like a standby without the keys. It does so for reads while the file
+/// `lag-GET` exists, and for signatures while `lag-sign` exists.
+fn lagging(vault: &Vault) -> (Process, TransitConfig) {
+    let address = &vault.addresses[0];
+    let location = |path: &str, file: &str, answer: &str| {
+        format!(
+            "location ~ {path} {{ access_log lag.log; if (-f {}) {{ return {answer}; }} \
+             proxy_pass {address}; }}",
+            vault.path(file).display()
+        )
+    };
+    let locations = format!(
+        "/ {{ proxy_pass {address}; }} {} {}",
+        location("/keys/[^/]+$", "lag-$request_method", r#"404 '{"errors":[]}'"#),
+        location("/sign/", "lag-sign", r#"400 '{"errors":["signing key not found"]}'"#),
+    );
+    let (nginx, address) = proxy(vault, &locations);
+    (nginx, TransitConfig { addresses: vec![address], ..config(vault) })
+}
+
+/// Runs `act` behind the proxy of [`lagging`], which lags until it has refused two requests.
+fn with_lag<T: Send>(vault: &Vault, file: &str, act: impl FnOnce() -> T + Send) -> T {
+    let refused = || {
+        let log = fs::read_to_string(vault.path("lag.log")).unwrap();
+        log.matches("\" 404 ").count() + log.matches("\" 400 ").count()
+    };
+    let before = refused();
+    fs::write(vault.path(file), "").unwrap();
+    thread::scope(|scope| {
+        let acting = scope.spawn(act);
+        wait_until("two refusals", || refused() >= before + 2);
+        fs::remove_file(vault.path(file)).unwrap();
+        acting.join().unwrap()
+    })
+}
+
+#[test]
+fn a_new_key_is_awaited_on_a_standby_that_lags() {
+    let vault = Vault::start(1);
+    let (_nginx, config) = lagging(&vault);
+    let [store, other] = [(); 2].map(|()| open(config.clone()).unwrap());
+    for (file, purpose) in [("lag-GET", Purpose::Response), ("lag-sign", Purpose::StatusList)] {
+        let key = with_lag(&vault, file, || store.create(purpose, Algorithm::Es256, MADE_AT));
+        let found = with_lag(&vault, file, || other.find(purpose, Algorithm::Es256));
+        assert_eq!(found.unwrap().unwrap().key_id(), key.unwrap().key_id());
+    }
+    let wrapped = with_lag(&vault, "lag-GET", || store.wrapper().wrap_secret(&SECRET)).unwrap();
+    let opened = with_lag(&vault, "lag-GET", || other.wrapper().unwrap_secret(&wrapped));
+    assert!(opened.unwrap().is_some());
+}
+
+#[test]
+fn a_key_that_cannot_be_read_back_is_not_left_behind() {
+    let vault = Vault::start(1);
+    let (_nginx, config) = lagging(&vault);
+    let (store, _) = with_key(config);
+    fs::write(vault.path("lag-GET"), "").unwrap();
+    assert!(store.create(Purpose::StatusList, Algorithm::Es256, MADE_AT).is_err());
+    assert_eq!(vault.key_paths("status_list"), [""; 0]);
+}
+
+#[test]
+fn a_refused_decryption_is_not_reported_as_lost_secrets() {
+    let vault = Vault::start(1);
+    let store = open(config(&vault)).unwrap();
+    let wrapped = store.wrapper().wrap_secret(&SECRET).unwrap();
+    let path = &vault.key_paths("wrapping")[0];
+    vault.write(&format!("{path}/rotate"), &json!({})).unwrap();
+    vault.write(&format!("{path}/config"), &json!({ "min_decryption_version": 2 })).unwrap();
+    let said = store.wrapper().unwrap_secret(&wrapped).unwrap_err().to_string();
+    assert!(said.contains("disallowed by policy"), "{said}");
 }
 
 #[test]
