@@ -13,7 +13,7 @@ use exequatur_store::OpenError;
 use tokio::{
     runtime::Handle,
     signal::unix::{SignalKind, signal},
-    sync::{Notify, oneshot},
+    sync::{Notify, oneshot, watch},
     task::spawn_blocking,
 };
 use tracing_subscriber::filter::LevelFilter;
@@ -37,7 +37,8 @@ invited region waits until the other regions have approved it, and serves nothin
 
 The first start of a region makes the files revision 1. A later start applies nothing: the node
 serves the revision in force, with the machine settings of its file, or with the last ones that
-worked if the file is broken. SIGHUP applies changed files once, as --watch does.")]
+worked if the file is broken. SIGHUP applies changed files once, as --watch does, and tries a
+refused PIN or credential of the key store again.")]
 pub(super) struct Run {
     #[command(flatten)]
     files: Files,
@@ -73,9 +74,10 @@ impl Run {
         install(format, self.log_level)?;
         let runtime = runtime()?;
         let reload = Arc::new(Notify::new());
+        let (retry, retries) = watch::channel(());
         // Reading a large configuration takes time, and SIGHUP must not end the process meanwhile.
         let mut stop =
-            runtime.block_on(async { stop_signal(Arc::clone(&reload)).map(Box::pin) })?;
+            runtime.block_on(async { stop_signal(Arc::clone(&reload), retry).map(Box::pin) })?;
         let (mut configured, fault) = self.files.or_copy(compile_own)?;
         if let Some(fault) = fault {
             tracing::warn!("the node starts with its last working configuration, because {fault}");
@@ -117,7 +119,7 @@ impl Run {
                 operations = %node.operations_address(),
                 "serving"
             );
-            self.serve(node, stop).await
+            self.serve(node, stop, retries).await
         });
         // A call that hangs in an HSM's library must not prevent the exit.
         runtime.0.shutdown_timeout(STUCK_MAX);
@@ -132,14 +134,18 @@ impl Run {
         &self,
         node: Node,
         signal: impl Future<Output = ()> + Send,
+        retries: watch::Receiver<()>,
     ) -> Result<NextStep, CliError> {
-        let library_stuck = node.watch_library(probe_command(&self.files));
+        let library_stuck = node.watch_library(probe_command(&self.files), retries.clone());
+        let retrying = node.retry_logins(retries);
         let mut is_stuck = false;
         let stop = Box::pin(async {
             tokio::select! {
                 biased;
                 () = signal => {}
                 () = library_stuck => is_stuck = true,
+                // It ends only after `signal`, which owns the sender.
+                () = retrying => {}
             }
         });
         match node.serve(stop).await {
@@ -242,8 +248,11 @@ pub(super) fn runtime() -> Result<Runtime, CliError> {
     })
 }
 
-/// Resolves at the first SIGTERM or SIGINT. Each SIGHUP before it signals `reload`.
-fn stop_signal(reload: Arc<Notify>) -> Result<impl Future<Output = ()> + Send, CliError> {
+/// Resolves at the first SIGTERM or SIGINT. Each SIGHUP before it signals `reload` and `retry`.
+fn stop_signal(
+    reload: Arc<Notify>,
+    retry: watch::Sender<()>,
+) -> Result<impl Future<Output = ()> + Send, CliError> {
     let listen = |kind| {
         signal(kind).map_err(|e| {
             CliError::new(Exit::Local, format_args!("signal handlers cannot be installed: {e}"))
@@ -257,7 +266,10 @@ fn stop_signal(reload: Arc<Notify>) -> Result<impl Future<Output = ()> + Send, C
             tokio::select! {
                 _ = terminate.recv() => return,
                 _ = interrupt.recv() => return,
-                Some(()) = hangup.recv() => reload.notify_one(),
+                Some(()) = hangup.recv() => {
+                    reload.notify_one();
+                    retry.send_replace(());
+                }
             }
         }
     })

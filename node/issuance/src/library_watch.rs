@@ -18,6 +18,7 @@ use futures_util::future::BoxFuture;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader},
     process::Child,
+    sync::watch,
     time::{sleep, timeout},
 };
 
@@ -44,6 +45,7 @@ struct LibraryWatch {
     keys: Arc<dyn KeyStore>,
     health: Arc<Health>,
     probe: tokio::process::Command,
+    retries: watch::Receiver<()>,
 }
 
 /// The result of a probe.
@@ -58,14 +60,16 @@ enum ProbeOutcome {
 
 /// Returns a future that watches the PKCS#11 library, fails `/livez` while only a restart repairs it, and
 /// resolves if that lasts. `probe` tries the key store in a new process, and writes each [`ProbeStep`] as
-/// a line to standard output.
+/// a line to standard output. After a probe could not log in, the next one waits for a change of
+/// `retries`.
 #[must_use]
 pub fn watch_library(
     keys: Arc<dyn KeyStore>,
     health: Arc<Health>,
     probe: Command,
+    retries: watch::Receiver<()>,
 ) -> BoxFuture<'static, ()> {
-    Box::pin(LibraryWatch { keys, health, probe: probe.into() }.run())
+    Box::pin(LibraryWatch { keys, health, probe: probe.into(), retries }.run())
 }
 
 impl LibraryWatch {
@@ -103,13 +107,18 @@ impl LibraryWatch {
                     (signed, logged) = (0, Some(cause));
                 }
                 ProbeOutcome::PinUnconfirmed(cause) => {
+                    self.retries.mark_unchanged();
                     tracing::error!(
                         cause,
                         "the PKCS#11 library does not answer, and a new process cannot log in. \
-                         This node starts no other, because the slot could lock: restart it once \
+                         This node starts no other, because the slot could lock: send it SIGHUP once \
                          `exequatur keys doctor` passes"
                     );
-                    return std::future::pending().await;
+                    if self.retries.changed().await.is_err() {
+                        return std::future::pending().await;
+                    }
+                    signed = 0;
+                    logged = None;
                 }
             }
         }

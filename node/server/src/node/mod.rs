@@ -164,9 +164,28 @@ impl Node {
     /// Returns a future that resolves if only a restart repairs the PKCS#11 library: see
     /// [`watch_library`]. `probe` runs [`probe_key_store`] in a new process.
     #[must_use]
-    pub fn watch_library(&self, probe: Command) -> BoxFuture<'static, ()> {
+    pub fn watch_library(
+        &self,
+        probe: Command,
+        retries: tokio::sync::watch::Receiver<()>,
+    ) -> BoxFuture<'static, ()> {
         let keys = Arc::clone(&self.serving.key_rotator.store);
-        watch_library(keys, Arc::clone(&self.serving.health), probe)
+        watch_library(keys, Arc::clone(&self.serving.health), probe, retries)
+    }
+
+    /// Returns a future that lets the key store try a refused credential at each change of `retries`.
+    /// It resolves when their sender is gone.
+    #[must_use]
+    pub fn retry_logins(
+        &self,
+        mut retries: tokio::sync::watch::Receiver<()>,
+    ) -> BoxFuture<'static, ()> {
+        let keys = Arc::clone(&self.serving.key_rotator.store);
+        Box::pin(async move {
+            while retries.changed().await.is_ok() {
+                keys.retry_login();
+            }
+        })
     }
 }
 
