@@ -82,7 +82,8 @@ pub enum IdentityError {
     Entropy(#[from] EntropyError),
     #[error(
         "the federation has the identity {pinned} for `{region}`, but the key store has {ours}: \
-         restore the key store. If it is lost, let another region run `exequatur region invite \
+         check that `[keys]` names the region's key store. Only if it is lost for good, \
+         let another region run `exequatur region invite \
          {region}`, and run `exequatur init --invite FILE --others-lost` here. Without \
          other regions, run `exequatur init`"
     )]
@@ -104,8 +105,8 @@ pub enum IdentityError {
     #[error("the region's identity key cannot sign the node's ticket")]
     Sign(#[from] LedgerSignError),
     #[error(
-        "the node in `cluster.directory` was made for another region or federation: restore the \
-         node's own directory, or configure another one"
+        "the node in `cluster.directory` was made for another region or federation: configure \
+         the node's own directory, or an empty one for a new node"
     )]
     OtherMembership,
 }

@@ -49,20 +49,20 @@ pub enum SecretsError {
     #[error(
         "the region has begun, but the database in `store.url` lacks its secrets: name the region's \
          database, or restore it. Machines cannot share an SQLite database: move it to PostgreSQL with \
-         `exequatur node copy-store`. If it is lost, {RECOVERY}"
+         `exequatur node copy-store`. Only if it is lost for good, {RECOVERY}"
     )]
     Missing,
     #[error(
         "the key store cannot decrypt the region's secrets: configure the key store of the region's \
          other machines, or copy or restore the key file and its passphrase. If generation {generation} \
-         in the table `sealed_secrets` is forged or a mistake, delete its row. If the key store is \
-         lost, {RECOVERY}"
+         in the table `sealed_secrets` is forged or a mistake, delete its row. Only if the key \
+         store is lost for good, {RECOVERY}"
     )]
     Undecryptable { generation: u64 },
 }
 
-const RECOVERY: &str = "run `exequatur keys restore`. Without a backup, `exequatur init \
-     --renames-every-subject` creates new secrets, which changes the `sub` of every user";
+/// A wrong setting causes the same errors as a loss, so they do not offer to create new secrets.
+const RECOVERY: &str = "run `exequatur keys restore`";
 
 impl<'c> StoredSecrets<'c> {
     /// Reads the database and the node's directory, and changes nothing.
