@@ -6,7 +6,7 @@ use clap::{Args, ValueEnum};
 use exequatur_membership::{LoadedConfig, RegionSource};
 use exequatur_platform::{
     seams::Seams,
-    telemetry::logs::{LogFormat, install},
+    telemetry::logs::{LogFormat, flush, install},
 };
 use exequatur_server::node::{Node, NodeFault, StartError};
 use exequatur_store::OpenError;
@@ -214,6 +214,8 @@ fn restart(after: Duration) -> CliError {
     if !after.is_zero() {
         command.arg(format!("{WAIT}{}", after.as_secs()));
     }
+    // No destructor runs before `exec`.
+    flush();
     let error = command.exec();
     CliError::new(Exit::Local, format_args!("the node cannot be restarted: {error}"))
 }

@@ -2,6 +2,9 @@
 
 use std::process::ExitCode;
 
+use exequatur_platform::telemetry::logs::{FlushGuard, StandardError};
+
 fn main() -> ExitCode {
-    exequatur_dev::main(&mut std::io::stdout(), &mut std::io::stderr())
+    let _last_lines = FlushGuard;
+    exequatur_dev::main(&mut std::io::stdout(), &mut StandardError)
 }

@@ -23,7 +23,7 @@ use exequatur_cluster::consensus::Consensus;
 use exequatur_platform::{
     error_chain::with_causes,
     seams::Seams,
-    telemetry::logs::{LogFormat, install},
+    telemetry::logs::{FlushGuard, LogFormat, flush, install},
 };
 use exequatur_server::node::Node;
 use tokio::{
@@ -44,12 +44,14 @@ struct Arguments {
 }
 
 fn main() -> ExitCode {
+    let _last_lines = FlushGuard;
     let _points = exequatur_platform::failpoints::from_environment();
     exequatur_platform::memory::use_small_pages();
     exequatur_platform::clock::align_timers();
     match run(&Arguments::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
+            flush();
             eprintln!("error: {error}");
             ExitCode::FAILURE
         }

@@ -55,6 +55,9 @@ pub const USED_LONG_AGO: &str = "used-long-ago";
 /// When set to `return`, a silent learner is removed after seconds, and not after a day.
 pub const ABSENCE_IS_SHORT: &str = "absence-is-short";
 
+/// When set to `return`, a log that nobody reads drops lines after the first few.
+pub const LOG_QUEUE_IS_SHORT: &str = "log-queue-is-short";
+
 /// When set to `return`, a key in memory signs at once, even if other regions do not know it yet.
 pub const DELEGATED_AT_ONCE: &str = "delegated-at-once";
 
@@ -181,6 +184,7 @@ mod tests {
         let listed = STEPS.iter().copied().chain(MUTANTS.iter().map(|(name, _)| *name));
         let settings = [
             ABSENCE_IS_SHORT,
+            LOG_QUEUE_IS_SHORT,
             DELEGATED_AT_ONCE,
             EARLIER_BUILD,
             LEADER_LIES,

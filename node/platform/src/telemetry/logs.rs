@@ -2,9 +2,24 @@
 //!
 //! The configured level applies to the crates of this project. Libraries log at `warn` at most,
 //! because their debug output contains headers and frames, and thus credentials.
+//!
+//! No thread waits for standard error, except in a flush of limited length. If nobody reads the
+//! output, lines are dropped and counted.
 
-use std::io;
+use std::{
+    backtrace::{Backtrace, BacktraceStatus},
+    fmt::Arguments,
+    io::{self, Write},
+    panic::{self, PanicHookInfo},
+    sync::{
+        LazyLock,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread,
+    time::Duration,
+};
 
+use prometheus_client::metrics::counter::Counter;
 use tracing_subscriber::{
     filter::{LevelFilter, Targets},
     fmt,
@@ -12,6 +27,18 @@ use tracing_subscriber::{
     registry,
     util::SubscriberInitExt as _,
 };
+
+use super::log_queue::LogQueue;
+
+/// The time for which a process that ends waits for its last lines. With the stop of a node, it
+/// stays below the ten seconds that container runtimes grant.
+const FLUSH_MAX: Duration = Duration::from_millis(700);
+/// The time for which a thread that panics waits for its message. The process may abort next.
+const PANIC_FLUSH_MAX: Duration = Duration::from_millis(100);
+
+static QUEUE: LazyLock<LogQueue> = LazyLock::new(|| LogQueue::new(queue_bytes_max()));
+/// True once a thread writes the lines of [`QUEUE`].
+static IS_INSTALLED: AtomicBool = AtomicBool::new(false);
 
 /// The format of a log line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -24,25 +51,113 @@ pub enum LogFormat {
 }
 
 /// Installs the process's log output at `level`. Call this function once, before anything is
-/// logged.
+/// logged. The messages of panics then take the same way. `main` must hold a [`FlushGuard`].
 ///
 /// # Errors
-/// Log output is already installed.
+/// See [`LogsError`].
 pub fn install(format: LogFormat, level: LevelFilter) -> Result<(), LogsError> {
-    let lines = fmt::layer().with_writer(io::stderr);
+    let lines = fmt::layer().with_writer(|| StandardError);
     let installed = match format {
         LogFormat::Text => registry().with(filter(level)).with(lines).try_init(),
         LogFormat::Json => {
             registry().with(filter(level)).with(lines.json().flatten_event(true)).try_init()
         }
     };
-    installed.map_err(|_| LogsError)
+    installed.map_err(|_| LogsError::Installed)?;
+    let writer = thread::Builder::new().name("log".to_owned());
+    writer.spawn(write_lines).map_err(LogsError::Thread)?;
+    IS_INSTALLED.store(true, Ordering::Release);
+    panic::set_hook(Box::new(report_panic));
+    Ok(())
 }
 
-/// The error for log output that is already installed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("log output is already configured: configure it once, at the start of the program")]
-pub struct LogsError;
+/// Waits until the lines that were logged are written, but for less than a second.
+pub fn flush() {
+    if IS_INSTALLED.load(Ordering::Acquire) {
+        QUEUE.flush(FLUSH_MAX);
+    }
+}
+
+/// Calls [`flush`] when it is dropped, which a panic of its thread also causes.
+#[derive(Debug)]
+#[must_use]
+pub struct FlushGuard;
+
+impl Drop for FlushGuard {
+    fn drop(&mut self) {
+        flush();
+    }
+}
+
+/// Standard error. After [`install`], each write is a line of the log: it keeps its place among the
+/// others, and never blocks.
+#[derive(Clone, Copy, Debug)]
+pub struct StandardError;
+
+impl Write for StandardError {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        if !IS_INSTALLED.load(Ordering::Acquire) {
+            return io::stderr().write(line);
+        }
+        QUEUE.push(line);
+        Ok(line.len())
+    }
+
+    /// Writes the whole text at once, so that no part of it is dropped alone.
+    fn write_fmt(&mut self, text: Arguments<'_>) -> io::Result<()> {
+        self.write_all(text.to_string().as_bytes())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// The reason why log output cannot be installed.
+#[derive(Debug, thiserror::Error)]
+pub enum LogsError {
+    /// The process has log output already.
+    #[error("log output is already configured: configure it once, at the start of the program")]
+    Installed,
+    /// The operating system refuses another thread.
+    #[error("cannot start the thread that writes the log")]
+    Thread(#[source] io::Error),
+}
+
+/// Returns the counter of the lines that this process has dropped.
+pub(super) fn dropped_lines() -> Counter {
+    QUEUE.dropped.clone()
+}
+
+/// Returns the size from which the queue drops lines: that of about 5,000 lines.
+fn queue_bytes_max() -> usize {
+    crate::failpoint!("log-queue-is-short", 256);
+    1024 * 1024
+}
+
+fn write_lines() {
+    QUEUE.write_to(io::stderr(), |lines| {
+        tracing::error!(
+            lines,
+            "dropped lines of the log, because standard error did not take them"
+        );
+    });
+}
+
+/// Writes what the standard hook writes. That one would block the thread of a request on a full
+/// pipe.
+fn report_panic(panic: &PanicHookInfo<'_>) {
+    let current = thread::current();
+    let mut text = format!("thread '{}' {panic}\n", current.name().unwrap_or("<unnamed>"));
+    let backtrace = Backtrace::capture();
+    if backtrace.status() == BacktraceStatus::Captured {
+        text = format!("{text}{backtrace}\n");
+    }
+    QUEUE.push(text.as_bytes());
+    if !QUEUE.is_stalled() {
+        QUEUE.flush(PANIC_FLUSH_MAX);
+    }
+}
 
 /// Enables the crates of this project, whose names all start with `exequatur`, at `level`, and all
 /// others at `warn` at most.

@@ -6,6 +6,7 @@
 
 pub mod address;
 pub mod health;
+mod log_queue;
 pub mod logs;
 pub mod metrics;
 pub mod operations;

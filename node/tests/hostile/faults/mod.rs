@@ -18,6 +18,7 @@ mod silent_library;
 mod softhsm;
 mod storage_full;
 mod store_stopped;
+mod unread_log;
 mod upstream;
 
 use exequatur_testkit::{

@@ -50,7 +50,10 @@ impl Destination {
             }
             Self::StandardOutput => {
                 let mut output = io::stdout().lock();
-                output.write_all(lines)?;
+                // The log may share the pipe, which keeps only short writes in one piece.
+                for line in lines.split_inclusive(|byte| *byte == b'\n') {
+                    output.write_all(line)?;
+                }
                 output.flush()
             }
         }

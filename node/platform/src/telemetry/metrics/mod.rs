@@ -141,6 +141,8 @@ impl Metrics {
         let mut registry = Registry::with_prefix("exequatur");
         let version = vec![("version", env!("CARGO_PKG_VERSION"))];
         registry.register("build", "Version of the program", Info::new(version));
+        let help = "Lines of the log that were dropped, because standard error did not take them";
+        registry.register("log_lines_dropped", help, super::logs::dropped_lines());
         let r = &mut registry;
         Self {
             requests: RequestMeters::register(r),
