@@ -1,6 +1,6 @@
 //! Nodes that end without warning.
 
-use std::time::Instant;
+use exequatur_testkit::wait::wait_for;
 
 use super::lab::{Lab, Plan};
 
@@ -31,6 +31,8 @@ fn killed_leader_loses_no_acknowledged_revocation() {
 mod long {
     use super::*;
 
+    const SILENT: &str = "a node does not answer";
+
     #[test]
     fn a_follower_that_is_killed_does_not_stop_the_others() {
         let mut lab = Lab::form(Plan::DRIVEN);
@@ -38,16 +40,39 @@ mod long {
         let leader = lab.leader();
         let term = lab.status(leader).unwrap().term;
         let follower = lab.others(leader)[0];
-        let failures = |lab: &mut Lab| lab.node(leader).log().matches("Unreachable").count();
-        let (before, began) = (failures(&mut lab), Instant::now());
+        let id = lab.sites[follower].id().unwrap().to_owned();
+        let before = lab.node(leader).log().len();
+        let logged = |lab: &mut Lab| lab.node(leader).log().split_off(before);
+        // Returns the first complete line with this message since the follower became silent.
+        let wait_for_message = |lab: &mut Lab, message: &str| {
+            wait_for(message, || {
+                let log = logged(lab);
+                let since = log.get(log.find(&format!("{SILENT} node={id}"))?..)?;
+                let wanted = format!("{message} node={id}");
+                let mut lines = since.split_inclusive('\n');
+                lines.find(|line| line.contains(&wanted) && line.ends_with('\n')).map(str::to_owned)
+            })
+        };
         lab.kill(follower);
         lab.acknowledged.wait_for_more(10 * SOME);
-        let seconds = usize::try_from(began.elapsed().as_secs()).unwrap() + 2;
-        let calls = failures(&mut lab) - before;
-        assert!(calls < CALLS_A_SECOND_MAX * seconds, "{calls} calls in {seconds} s");
+        wait_for_message(&mut lab, SILENT);
         let status = lab.status(leader).unwrap();
         assert!(status.leads() && status.term == term, "{status:?}");
         lab.start(follower);
+
+        let back = wait_for_message(&mut lab, "a node answers again");
+        let field = |name: &str| -> usize {
+            back.split_whitespace()
+                .find_map(|word| word.strip_prefix(name))
+                .unwrap()
+                .parse()
+                .unwrap()
+        };
+        let seconds = field("seconds=") + 2;
+        assert!(field("failed_calls=") < CALLS_A_SECOND_MAX * seconds, "{back}");
+        let log = logged(&mut lab);
+        let warnings = log.matches(&format!("does not answer node={id}")).count();
+        assert!(warnings <= 2 + seconds / 20 && !log.contains("WARN openraft"), "{log}");
         lab.settle();
         load.stop();
         lab.finish();

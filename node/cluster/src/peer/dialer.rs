@@ -51,6 +51,14 @@ impl<C: PeerConnector> Dialer<C> {
         let dial = async {
             let mut secured = self.connector.connect(node).await?;
             let greeted = self.greeter.initiate(&mut secured, node).await;
+            if let Err(
+                refusal @ (GreetError::Refused(_)
+                | GreetError::RefusedByPeer(_)
+                | GreetError::LaterEpoch { .. }),
+            ) = &greeted
+            {
+                self.greeter.observations.outages.refused(node, &refusal.to_string());
+            }
             greeted.map_err(|source| DialError::Greet { node, source })?;
             Ok(secured.io)
         };

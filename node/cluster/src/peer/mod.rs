@@ -16,6 +16,7 @@ mod listener;
 mod local_peer_state;
 mod name;
 mod observations;
+mod outage_log;
 mod silence;
 #[cfg(test)]
 pub(crate) mod testing;

@@ -7,13 +7,19 @@ use std::{collections::BTreeMap, sync::Mutex};
 use exequatur_ledger::membership::{EpochNotice, Loss, Losses, NodeId, WitnessedProgress};
 use exequatur_platform::sync::lock;
 
+use super::outage_log::OutageLog;
+
 /// The maximum number of different notices. A federation has one, and two if survivors broke the
 /// rules.
 const NOTICES_MAX: usize = 8;
 
 /// The observations. Only members are recorded, so the tables cannot grow beyond the membership.
 #[derive(Debug, Default)]
-pub struct Observations(Mutex<ObservationState>);
+pub struct Observations {
+    state: Mutex<ObservationState>,
+    /// Logs which nodes do not answer.
+    pub(crate) outages: OutageLog,
+}
 
 #[derive(Debug, Default)]
 struct ObservationState {
@@ -30,13 +36,15 @@ impl Observations {
     pub fn remembering(losses: Losses) -> Self {
         let had = |(node, loss): (&NodeId, &Loss)| (*node, loss.had);
         let nodes = losses.nodes.iter().map(had).collect();
-        Self(Mutex::new(ObservationState { nodes, losses, ..ObservationState::default() }))
+        let state = ObservationState { nodes, losses, ..ObservationState::default() };
+        Self { state: Mutex::new(state), outages: OutageLog::default() }
     }
 
     /// Records the number of starts in the valid greeting of a node. The node has everything that
     /// it had before.
     pub fn started(&self, node: NodeId, starts: u64) {
-        let mut all = lock(&self.0);
+        self.outages.greeted(node);
+        let mut all = lock(&self.state);
         let known = all.nodes.entry(node).or_default();
         known.starts = known.starts.max(starts);
         all.losses.nodes.remove(&node);
@@ -44,14 +52,14 @@ impl Observations {
 
     /// Records that a node has acknowledged the committed entry at `index` as durable.
     pub fn held(&self, node: NodeId, index: u64) {
-        let mut all = lock(&self.0);
+        let mut all = lock(&self.state);
         let known = all.nodes.entry(node).or_default();
         known.held = known.held.max(index);
     }
 
     /// Returns the progress of a node.
     pub fn progress(&self, node: NodeId) -> WitnessedProgress {
-        lock(&self.0).nodes.get(&node).copied().unwrap_or_default()
+        lock(&self.state).nodes.get(&node).copied().unwrap_or_default()
     }
 
     /// Returns the progress of all nodes, for a connection whose other end is not known yet.
@@ -61,24 +69,25 @@ impl Observations {
 
     /// Records that a node proved its identity, but shows less than it had.
     pub fn lost(&self, node: NodeId, has: WitnessedProgress) {
-        let mut all = lock(&self.0);
+        let mut all = lock(&self.state);
         let had = all.nodes.get(&node).copied().unwrap_or_default();
         all.losses.note(node, had, has);
     }
 
     /// Returns the nodes that lost data.
     pub fn losses(&self) -> Losses {
-        lock(&self.0).losses.clone()
+        lock(&self.state).losses.clone()
     }
 
     /// Stops the reports about a node that lost data. Returns false if the node lost nothing.
     pub fn acknowledge_loss(&self, node: NodeId) -> bool {
-        lock(&self.0).losses.acknowledge(node)
+        lock(&self.state).losses.acknowledge(node)
     }
 
     /// Forgets nodes that have left the federation.
     pub fn forget(&self, has_left: impl Fn(NodeId) -> bool) {
-        let mut all = lock(&self.0);
+        self.outages.forget(&has_left);
+        let mut all = lock(&self.state);
         all.nodes.retain(|node, _| !has_left(*node));
         all.losses.nodes.retain(|node, _| !has_left(*node));
         all.failures.retain(|node, _| !has_left(*node));
@@ -86,22 +95,23 @@ impl Observations {
 
     /// Records the reason why a call to a node failed.
     pub fn failed(&self, node: NodeId, reason: String) {
-        lock(&self.0).failures.insert(node, reason);
+        lock(&self.state).failures.insert(node, reason);
     }
 
     /// Records that a node has accepted entries, a snapshot or a request for its vote.
     pub fn accepted(&self, node: NodeId) {
-        lock(&self.0).failures.remove(&node);
+        self.outages.answered(node);
+        lock(&self.state).failures.remove(&node);
     }
 
     /// Returns the reason why the last call to a node failed, or `None` if it succeeded.
     pub fn failure(&self, node: NodeId) -> Option<String> {
-        lock(&self.0).failures.get(&node).cloned()
+        lock(&self.state).failures.get(&node).cloned()
     }
 
     /// Records the notice of a later epoch, which is not verified yet.
     pub fn noticed(&self, notice: EpochNotice) {
-        let mut all = lock(&self.0);
+        let mut all = lock(&self.state);
         if all.notices.len() < NOTICES_MAX && !all.notices.contains(&notice) {
             all.notices.push(notice);
         }
@@ -109,6 +119,6 @@ impl Observations {
 
     /// Returns the notices of later epochs.
     pub fn notices(&self) -> Vec<EpochNotice> {
-        lock(&self.0).notices.clone()
+        lock(&self.state).notices.clone()
     }
 }

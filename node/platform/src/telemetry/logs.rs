@@ -161,8 +161,15 @@ fn report_panic(panic: &PanicHookInfo<'_>) {
 
 /// Enables the crates of this project, whose names all start with `exequatur`, at `level`, and all
 /// others at `warn` at most.
+///
+/// The library for Raft warns of every call that fails, several times a second for a silent node.
+/// The node reports silent nodes itself, so those warnings need `debug`.
 fn filter(level: LevelFilter) -> Targets {
-    Targets::new().with_default(level.min(LevelFilter::WARN)).with_target("exequatur", level)
+    let of_raft = if level >= LevelFilter::DEBUG { LevelFilter::WARN } else { LevelFilter::ERROR };
+    Targets::new()
+        .with_default(level.min(LevelFilter::WARN))
+        .with_target("exequatur", level)
+        .with_target("openraft", level.min(of_raft))
 }
 
 #[cfg(any(test, feature = "testing"))]
@@ -245,6 +252,15 @@ mod tests {
     use tracing::Level;
 
     use super::*;
+
+    #[test]
+    fn warnings_of_raft_need_the_level_debug() {
+        let heartbeats = "openraft::core::heartbeat::worker";
+        assert!(!filter(LevelFilter::INFO).would_enable(heartbeats, &Level::WARN));
+        assert!(filter(LevelFilter::INFO).would_enable(heartbeats, &Level::ERROR));
+        assert!(filter(LevelFilter::DEBUG).would_enable(heartbeats, &Level::WARN));
+        assert!(!filter(LevelFilter::OFF).would_enable(heartbeats, &Level::ERROR));
+    }
 
     #[test]
     fn libraries_never_log_below_warn() {

@@ -150,6 +150,10 @@ impl<C> Connection<C> {
             + From<NetworkError<TypeConfig>>,
     {
         let reason = error.refusal().map_or_else(|| error.to_string(), str::to_owned);
+        let is_transport = matches!(error, CallError::TimedOut(_) | CallError::Refused(_));
+        if is_transport && error.refusal().is_none() {
+            self.observations.outages.unanswered(self.node, &reason);
+        }
         self.observations.failed(self.node, reason);
         match error {
             CallError::TimedOut(timeout) => E::from(Timeout {
@@ -194,6 +198,7 @@ impl<C> Connection<C> {
                 self.followers.caught_up(self.node);
             }
         }
+        self.observations.outages.answered(self.node);
         // A node that accepts heartbeats may still refuse entries.
         if self.purpose != Purpose::Heartbeat {
             self.observations.accepted(self.node);
