@@ -1,6 +1,6 @@
 //! The folder or bucket of an archive. Only this module uses `object_store`.
 
-use std::{path::PathBuf, time::Duration};
+use std::{error::Error as StdError, iter::successors, path::PathBuf, time::Duration};
 
 use exequatur_archive::FILE_BYTES_MAX;
 use exequatur_platform::{
@@ -13,7 +13,7 @@ use exequatur_policy::{
 };
 use exequatur_providers::{Egress, EgressError, FetchLimits, TrustRoots};
 use object_store::{
-    ClientOptions, Error, ObjectStore, ObjectStoreExt as _, PutMode, RetryConfig,
+    ClientOptions, Error, ObjectStore, ObjectStoreExt as _, PutMode, RetryConfig, RetryError,
     aws::{AmazonS3Builder, Checksum},
     client::{HttpClient, HttpConnector},
     local::LocalFileSystem,
@@ -22,6 +22,8 @@ use object_store::{
 
 /// The time limit for one file.
 const DEADLINE: Duration = Duration::from_secs(60);
+/// The maximum length of an error code. The longest ones of S3 have about 50 characters.
+const CODE_CHARS_MAX: usize = 64;
 
 pub(crate) struct Destination(Box<dyn ObjectStore>);
 
@@ -39,10 +41,11 @@ pub(crate) enum DestinationError {
     #[error("`{}` is no folder: create it, or mount it", .0.display())]
     NoFolder(PathBuf),
     #[error(
-        "the server refuses access to `{0}`: check the bucket, `credentials_file`, `s3.region` and the clock, and \
-         grant `s3:GetObject`, `s3:PutObject` and `s3:ListBucket`"
+        "the server refuses access to `{path}` with status {status} and {}: {}",
+        describe_code(code.as_deref()),
+        next_step(*status, code.as_deref())
     )]
-    Denied(String),
+    Refused { path: String, status: u16, code: Option<String> },
     #[error("cannot use `{path}`: {reason}")]
     Failed { path: String, reason: String },
 }
@@ -128,16 +131,134 @@ impl Destination {
     }
 }
 
-/// The body of a refusal may quote the credentials, so its text is not kept.
+/// The body of a refusal may quote the credentials, so only its error code is kept.
 fn failed(path: &str, error: &Error) -> DestinationError {
-    if matches!(error, Error::PermissionDenied { .. } | Error::Unauthenticated { .. }) {
-        return DestinationError::Denied(path.to_owned());
+    let path = path.to_owned();
+    let causes = || successors(Some::<&(dyn StdError + 'static)>(error), |&cause| cause.source());
+    let response = causes().find_map(|cause| cause.downcast_ref::<RetryError>());
+    if let Some(response) = response
+        && let Some(status) = response.status()
+    {
+        let code = response.body().and_then(error_code).map(str::to_owned);
+        return DestinationError::Refused { path, status: status.as_u16(), code };
     }
-    let causes = std::iter::successors(Some::<&dyn std::error::Error>(error), |it| it.source());
-    let text = causes.last().map_or_else(|| with_causes(error), ToString::to_string);
-    // Of a response, only the status and the code of the error are kept.
-    let (start, body) = text.split_once('<').unwrap_or((&text, ""));
-    let code = body.split_once("Code>").and_then(|(_, rest)| rest.split('<').next());
-    let reason = sanitise(&format!("{start}{}", code.unwrap_or_default()));
-    DestinationError::Failed { path: path.to_owned(), reason }
+    // The outer errors repeat the URL, and the time that the request took.
+    let text = causes().last().map_or_else(|| with_causes(error), ToString::to_string);
+    DestinationError::Failed { path, reason: sanitise(&text) }
+}
+
+/// Returns the element `Code` of an S3 error response, if it has the form of a code.
+fn error_code(body: &str) -> Option<&str> {
+    let (code, _) = body.split_once("<Code>")?.1.split_once("</Code>")?;
+    let is_word = code.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+    (is_word && (1..=CODE_CHARS_MAX).contains(&code.len())).then_some(code)
+}
+
+fn describe_code(code: Option<&str>) -> String {
+    code.map_or_else(|| "no error code".to_owned(), |code| format!("the code `{code}`"))
+}
+
+/// Returns what an operator can do about an error response. The codes are those of the Amazon S3 API
+/// reference, "Error responses".
+fn next_step(status: u16, code: Option<&str>) -> &'static str {
+    match (code, status) {
+        (Some("InvalidObjectState"), _) => {
+            "the object is in cold storage. Restore it, and let lifecycle rules move objects only to \
+             storage classes that can be read at once"
+        }
+        (Some("InvalidAccessKeyId"), _) => {
+            "the server does not know the access key. Write a valid one into `credentials_file`, or \
+             correct `s3.endpoint`"
+        }
+        (Some("SignatureDoesNotMatch"), _) => {
+            "compare the secret in `credentials_file` with that of the access key"
+        }
+        (Some("AccessDenied"), _) => {
+            "grant `s3:GetObject`, `s3:PutObject` and `s3:ListBucket`, and check that no policy of \
+             the bucket denies them"
+        }
+        (Some("RequestTimeTooSkewed"), _) => "correct the clock of this machine or of the server",
+        (Some("AuthorizationHeaderMalformed" | "InvalidRegion" | "PermanentRedirect"), _) => {
+            "compare `s3.region` and `s3.endpoint` with those of the bucket"
+        }
+        (Some("NoSuchBucket"), _) => "create the bucket, or correct its name",
+        (_, 429 | 500..) => "the node tries again. If this lasts, check the server",
+        (Some(_), _) => "look the code up in the server's documentation",
+        (None, _) => "check `s3.endpoint`, and the log of the server or of a proxy before it",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        io::{BufRead as _, BufReader, Write as _},
+        net::TcpListener,
+        thread,
+    };
+
+    use super::*;
+
+    const SECRET: &str = "the-secret";
+
+    /// Returns the message for a file that a server refuses with status 403 and this body.
+    async fn refusal(body: &str) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let endpoint = format!("http://{}", listener.local_addr().unwrap());
+        let response =
+            format!("HTTP/1.1 403 Forbidden\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+        let server = thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            let end =
+                BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
+            assert!(end.is_some(), "the request is incomplete");
+            stream.write_all(response.as_bytes()).unwrap();
+        });
+        let directory = tempfile::tempdir().unwrap();
+        let credentials = private_file::Replacement::begin(&directory.path().join("credentials"));
+        credentials.unwrap().commit(format!("id:{SECRET}").as_bytes()).unwrap();
+        let bucket = Bucket {
+            name: "logs".to_owned(),
+            prefix: String::new(),
+            endpoint,
+            region: "eu".to_owned(),
+            credentials_file: "credentials".to_owned(),
+            ca_file: None,
+        };
+        let egress = Egress {
+            directory: directory.path(),
+            proxy: None,
+            ca_file: None,
+            ca_pem: None,
+            bearer_token: None,
+        };
+        let destination = Destination::open_bucket(&bucket, egress).unwrap();
+        let said = with_causes(&destination.read("checkpoint").await.unwrap_err());
+        server.join().unwrap();
+        assert!(said.contains("status 403") && !said.contains(SECRET), "{said}");
+        said
+    }
+
+    #[tokio::test]
+    async fn a_refusal_shows_the_servers_code_and_a_step_for_it() {
+        for (code, step) in [
+            ("InvalidObjectState", "cold storage"),
+            ("InvalidAccessKeyId", "`credentials_file`"),
+            ("AccessDenied", "grant `s3:GetObject`"),
+            ("XMinioSomethingNew", "the server's documentation"),
+        ] {
+            let body = format!("<Error><Code>{code}</Code><Message>{SECRET}</Message></Error>");
+            let said = refusal(&body).await;
+            assert!(said.contains(&format!("`{code}`")) && said.contains(step), "{said}");
+            assert_eq!(said.contains("grant"), code == "AccessDenied", "{said}");
+        }
+    }
+
+    #[tokio::test]
+    async fn other_text_of_a_refusal_is_not_shown() {
+        let long = format!("<Code>{}</Code>", "a".repeat(CODE_CHARS_MAX + 1));
+        for body in [SECRET, "<Code>one\nline more</Code>", long.as_str()] {
+            let said = refusal(body).await;
+            assert!(said.contains("no error code"), "{said}");
+        }
+    }
 }

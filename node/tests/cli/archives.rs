@@ -139,7 +139,7 @@ mod interop {
         ));
         audited.run("init").done();
         let _node = audited.region.serve();
-        audited.wait_for_fault("the server refuses access");
+        audited.wait_for_fault("with status 403 and the code `SignatureDoesNotMatch`");
         audited.shell("echo region:the-true-secret >c");
         let copy = format!("{mc}; rm -rf copy; mkdir copy; mc mirror s/logs/a copy || :");
         audited.wait_for_archive("copy", audited.record(300), &copy);
