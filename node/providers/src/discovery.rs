@@ -64,7 +64,7 @@ pub enum DiscoveryError {
 
 /// Returns the next step if a server asks for credentials, and otherwise nothing.
 pub(super) const fn token_advice(cause: &FetchError) -> &'static str {
-    if matches!(cause, FetchError::Status { status: 401 | 403 }) {
+    if matches!(cause, FetchError::Status { status: 401 | 403, .. }) {
         ". If the server needs a token, as Kubernetes does, set `bearer_token_file` of the \
          `[[upstream]]` (--bearer-token-file of `exequatur config new`)"
     } else {
@@ -139,7 +139,7 @@ pub async fn fetch_metadata(
 /// Returns true if another URL is worth trying after this error. An unreachable or failing host
 /// would fail for the other URL too. Some sites return an HTML page instead of status 404.
 const fn is_not_found(cause: &FetchError) -> bool {
-    matches!(cause, FetchError::Status { status: 400..=499 } | FetchError::NotJson { .. })
+    matches!(cause, FetchError::Status { status: 400..=499, .. } | FetchError::NotJson { .. })
 }
 
 fn openid_address(issuer: &RemoteUrl) -> Result<RemoteUrl, DiscoveryError> {

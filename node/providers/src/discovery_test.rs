@@ -49,8 +49,8 @@ async fn openid_document_is_fetched_first() {
 #[tokio::test]
 async fn oauth_metadata_is_fetched_after_not_found() {
     for not_here in [
-        FetchError::Status { status: 404 },
-        FetchError::Status { status: 403 },
+        FetchError::status(404),
+        FetchError::status(403),
         FetchError::NotJson { found: "an HTML page", media: "text/html".to_owned() },
     ] {
         let pages = Pages::open();
@@ -64,7 +64,7 @@ async fn oauth_metadata_is_fetched_after_not_found() {
 #[tokio::test]
 async fn a_host_that_fails_is_not_asked_twice() {
     for failing in [
-        FetchError::Status { status: 503 },
+        FetchError::status(503),
         FetchError::Connect { reason: "refused".to_owned() },
         FetchError::Redirect { to: "https://elsewhere.example".to_owned() },
         FetchError::BodyTooLarge { limit: 1 },

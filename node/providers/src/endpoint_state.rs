@@ -28,18 +28,20 @@ pub(super) enum EndpointState {
     RefusesRegion {
         /// The time from which it may be asked again.
         ask_from: Duration,
+        /// The status and the reason of the refusal.
+        answer: String,
     },
 }
 
 impl EndpointState {
-    /// Returns true if a request may be sent now.
-    pub(super) fn may_ask(&mut self, now: Duration) -> bool {
-        let Self::RefusesRegion { ask_from } = self else { return true };
-        let may = *ask_from <= now;
-        if may {
-            *ask_from = now.saturating_add(REFUSED_PAUSE);
+    /// Records that a request is sent now. Returns the last refusal instead if none may be sent yet.
+    pub(super) fn begin_request(&mut self, now: Duration) -> Result<(), IntrospectionError> {
+        let Self::RefusesRegion { ask_from, answer } = self else { return Ok(()) };
+        if now < *ask_from {
+            return Err(IntrospectionError::RegionRefused(answer.clone()));
         }
-        may
+        *ask_from = now.saturating_add(REFUSED_PAUSE);
+        Ok(())
     }
 
     /// Records a correct response.
@@ -53,9 +55,10 @@ impl EndpointState {
     /// Records that there was no correct response.
     pub(super) fn failed(&mut self, error: &IntrospectionError, now: Duration) {
         *self = match error {
-            IntrospectionError::RegionRefused => {
-                Self::RefusesRegion { ask_from: now.saturating_add(REFUSED_PAUSE) }
-            }
+            IntrospectionError::RegionRefused(answer) => Self::RefusesRegion {
+                ask_from: now.saturating_add(REFUSED_PAUSE),
+                answer: answer.clone(),
+            },
             IntrospectionError::Busy
             | IntrospectionError::Fetch(_)
             | IntrospectionError::NoAnswer(_) => Self::Fails { error: error.to_string(), at: now },
@@ -75,7 +78,7 @@ mod tests {
     #[test]
     fn an_outage_ends_after_ten_seconds_without_a_failure() {
         let mut endpoint_state = EndpointState::default();
-        let silent = IntrospectionError::from(FetchError::Status { status: 503 });
+        let silent = IntrospectionError::from(FetchError::status(503));
         for second in 0..100 {
             endpoint_state.failed(&silent, at(second));
             endpoint_state.answered(at(second));
@@ -83,7 +86,7 @@ mod tests {
                 matches!(endpoint_state, EndpointState::Fails { .. }),
                 "every second request fails"
             );
-            assert!(endpoint_state.may_ask(at(second)), "the next may succeed");
+            assert!(endpoint_state.begin_request(at(second)).is_ok(), "the next may succeed");
         }
         endpoint_state.answered(at(108));
         assert!(matches!(endpoint_state, EndpointState::Fails { .. }));
@@ -94,9 +97,9 @@ mod tests {
     #[test]
     fn refused_credentials_are_tried_again_once_in_ten_seconds() {
         let mut endpoint_state = EndpointState::default();
-        endpoint_state.failed(&IntrospectionError::RegionRefused, at(0));
+        endpoint_state.failed(&IntrospectionError::RegionRefused("status 401".to_owned()), at(0));
         let asked: Vec<u64> =
-            (0..30).filter(|second| endpoint_state.may_ask(at(*second))).collect();
+            (0..30).filter(|second| endpoint_state.begin_request(at(*second)).is_ok()).collect();
         assert_eq!(asked, [10, 20]);
         endpoint_state.answered(at(21));
         assert_eq!(endpoint_state, EndpointState::Answers);

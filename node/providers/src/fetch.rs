@@ -11,14 +11,13 @@ use exequatur_platform::{
     telemetry::trace::{TRACEPARENT, TraceParent},
 };
 use exequatur_policy::url::sanitise;
-use exequatur_verify::jose::parse_object;
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use reqwest::{Client, RequestBuilder, Response, redirect, retry};
 use rustls::CertificateError;
 
 use super::{
-    Proxy, RemoteUrl, RootsError, TrustRoots,
+    Proxy, RemoteUrl, RootsError, ServerReason, TrustRoots,
     egress::{BearerToken, read_bearer_token},
 };
 
@@ -91,8 +90,8 @@ impl FetchLimits {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
 pub enum FetchError {
-    #[error("refused the client's credentials with status {status}")]
-    BadCredentials { status: u16 },
+    #[error("refused the client's credentials with status {status}{said}")]
+    BadCredentials { status: u16, said: ServerReason },
     #[error("the response has more than {limit} bytes")]
     BodyTooLarge { limit: usize },
     #[error("no connection: {reason}")]
@@ -133,25 +132,33 @@ pub enum FetchError {
          scheme, host and port, {REDIRECTS_MAX} times at most, and if it keeps the method"
     )]
     Redirect { to: String },
-    #[error("answered with status {status}")]
-    Status { status: u16 },
+    #[error("answered with status {status}{said}")]
+    Status { status: u16, said: ServerReason },
     #[error(
-        "refused the bearer token with status {status}: it must be valid, have that server as its \
-         audience, and permit reading this address"
+        "refused the bearer token with status {status}{said}: it must be valid, have that server as \
+         its audience, and permit reading this address"
     )]
-    TokenRefused { status: u16 },
+    TokenRefused { status: u16, said: ServerReason },
     #[error(
-        "answered with status {status} and got no bearer token, because the token is only for \
-         `{server}`: write an address of the keys that may get it as `jwks_uri` (--jwks-uri of \
+        "answered with status {status}{said} and got no bearer token, because the token is only \
+         for `{server}`: write an address of the keys that may get it as `jwks_uri` (--jwks-uri of \
          `exequatur config new`)"
     )]
-    TokenWithheld { status: u16, server: String },
+    TokenWithheld { status: u16, said: ServerReason, server: String },
     #[error(
         "the server's certificate is from an unknown authority: add the authority to those of the \
          system. For a provider, `ca_file` of its `[[upstream]]` can name the authority or the \
-         certificate itself (--ca-file of `exequatur config new`)"
+         certificate itself (--ca-file of `exequatur config new`). TLS reports `{said}`"
     )]
-    UnknownAuthority,
+    UnknownAuthority { said: &'static str },
+}
+
+impl FetchError {
+    /// Returns the error for a response with this status that gives no reason.
+    #[must_use]
+    pub fn status(status: u16) -> Self {
+        Self::Status { status, said: ServerReason::default() }
+    }
 }
 
 /// Fetches over HTTP/1.1, with a new connection for each request. Requests are minutes apart, so a
@@ -255,13 +262,13 @@ impl HttpFetcher {
             request = request.header(header::AUTHORIZATION, read_bearer_token(&token.file).await?);
         }
         let response = self.send_to(url, request).await?;
-        match (check_status(&response), &self.token) {
-            (Ok(()), _) => self.read_document(response).await,
-            (Err(FetchError::Status { status: status @ (401 | 403) }), Some(token)) => {
+        match (self.require_success(response).await, &self.token) {
+            (Ok(response), _) => self.read_document(response).await,
+            (Err(FetchError::Status { status: status @ (401 | 403), said }), Some(token)) => {
                 let server = token.server.authority().to_owned();
                 Err(match token.server.has_origin_of(url) {
-                    true => FetchError::TokenRefused { status },
-                    false => FetchError::TokenWithheld { status, server },
+                    true => FetchError::TokenRefused { status, said },
+                    false => FetchError::TokenWithheld { status, said, server },
                 })
             }
             (Err(error), _) => Err(error),
@@ -282,7 +289,7 @@ impl HttpFetcher {
                 to: sanitise(&response.url().origin().ascii_serialization()),
             });
         }
-        check_status(&response)?;
+        let response = self.require_success(response).await?;
         self.read_document(response).await
     }
 
@@ -300,16 +307,15 @@ impl HttpFetcher {
     async fn post_form(&self, url: &RemoteUrl, form: PostForm) -> Result<Bytes, FetchError> {
         let is_question = form.is_question;
         let response = self.send_form(url, form).await?;
-        if let Err(error) = check_status(&response) {
-            let status = response.status().as_u16();
-            return match is_question && self.refuses_credentials(response).await? {
-                true => Err(FetchError::BadCredentials { status }),
-                false => Err(error),
-            };
-        }
-        match is_question {
-            true => self.read_document(response).await,
-            false => Ok(Bytes::new()),
+        match self.require_success(response).await {
+            Ok(response) if is_question => self.read_document(response).await,
+            Ok(_) => Ok(Bytes::new()),
+            Err(FetchError::Status { status, said })
+                if is_question && refuses_credentials(status, &said) =>
+            {
+                Err(FetchError::BadCredentials { status, said })
+            }
+            Err(error) => Err(error),
         }
     }
 
@@ -366,23 +372,23 @@ impl HttpFetcher {
         }
     }
 
-    /// Returns true if an error response is about the client's credentials (RFC 6749 section 5.2).
-    /// Some servers use status 403 for it.
-    async fn refuses_credentials(&self, response: Response) -> Result<bool, FetchError> {
-        match response.status() {
-            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Ok(true),
-            StatusCode::BAD_REQUEST => {
-                let body = match self.read(response, ERROR_BYTES_MAX).await {
-                    // Status 400 alone would mean that the token is not active.
-                    Err(late @ FetchError::Deadline { .. }) => return Err(late),
-                    body => body.ok(),
-                };
-                let members = body.and_then(|body| parse_object(&body).ok());
-                let error = members.as_ref().and_then(|members| members.get("error")?.as_str());
-                Ok(matches!(error, Some("invalid_client" | "unauthorized_client")))
-            }
-            _ => Ok(false),
+    /// Returns a response with status 200. Any other one becomes an error with the server's reason.
+    async fn require_success(&self, response: Response) -> Result<Response, FetchError> {
+        check_redirect(&response)?;
+        let status = response.status();
+        if status == StatusCode::OK {
+            return Ok(response);
         }
+        let challenge = text(response.headers(), header::WWW_AUTHENTICATE).to_owned();
+        let body = match self.read(response, ERROR_BYTES_MAX).await {
+            // For introspection, status 400 alone would mean that the token is not active.
+            Err(late @ FetchError::Deadline { .. }) if status == StatusCode::BAD_REQUEST => {
+                return Err(late);
+            }
+            body => body.unwrap_or_default(),
+        };
+        let said = ServerReason::read(&body, &challenge);
+        Err(FetchError::Status { status: status.as_u16(), said })
     }
 
     /// Converts an error of the library. The result has no URL, whose query may contain a secret.
@@ -396,8 +402,8 @@ impl HttpFetcher {
             let reason = sanitise(&with_causes(cause.unwrap_or(&error)));
             return FetchError::Interrupted { reason };
         }
-        if causes(&error).any(is_unknown_authority) {
-            return FetchError::UnknownAuthority;
+        if let Some(said) = causes(&error).find_map(unknown_authority) {
+            return FetchError::UnknownAuthority { said };
         }
         // The library does not export the type of these errors.
         match causes(&error).last().map(ToString::to_string).as_deref() {
@@ -485,16 +491,19 @@ fn text(headers: &HeaderMap, name: HeaderName) -> &str {
     headers.get(name).map_or("", |value| value.to_str().unwrap_or("?"))
 }
 
-fn check_status(response: &Response) -> Result<(), FetchError> {
+/// Returns true if an error response is about the client's credentials (RFC 6749 section 5.2). Some
+/// servers use status 403 for it.
+fn refuses_credentials(status: u16, said: &ServerReason) -> bool {
+    matches!(status, 401 | 403) || (status == 400 && said.blames_client())
+}
+
+fn check_redirect(response: &Response) -> Result<(), FetchError> {
     let (status, location) = (response.status(), text(response.headers(), header::LOCATION));
     if status.is_redirection()
         && !location.is_empty()
         && let Ok(target) = response.url().join(location)
     {
         return Err(FetchError::Redirect { to: sanitise(&target.origin().ascii_serialization()) });
-    }
-    if status != StatusCode::OK {
-        return Err(FetchError::Status { status: status.as_u16() });
     }
     Ok(())
 }
@@ -509,10 +518,17 @@ fn causes(error: &reqwest::Error) -> impl Iterator<Item = &(dyn StdError + 'stat
     })
 }
 
-fn is_unknown_authority(error: &(dyn StdError + 'static)) -> bool {
-    let Some(rustls::Error::InvalidCertificate(fault)) = error.downcast_ref() else { return false };
-    // An authority that got a new key has the name of a trusted one, but its signature is invalid.
-    // A self-signed certificate usually says that it is an authority.
-    matches!(fault, CertificateError::UnknownIssuer | CertificateError::BadSignature)
-        || format!("{fault:?}").contains("CaUsedAsEndEntity")
+/// Returns the TLS library's name for the fault of a certificate, if it points to an authority that
+/// is not trusted.
+fn unknown_authority(error: &(dyn StdError + 'static)) -> Option<&'static str> {
+    let Some(rustls::Error::InvalidCertificate(fault)) = error.downcast_ref() else { return None };
+    if matches!(fault, CertificateError::UnknownIssuer) {
+        Some("UnknownIssuer")
+    } else if matches!(fault, CertificateError::BadSignature) {
+        // An authority that got a new key has the name of a trusted one.
+        Some("BadSignature")
+    } else {
+        // A self-signed certificate usually says that it is an authority.
+        format!("{fault:?}").contains("CaUsedAsEndEntity").then_some("CaUsedAsEndEntity")
+    }
 }

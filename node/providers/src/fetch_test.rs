@@ -10,7 +10,7 @@ use tokio::net::{TcpListener, TcpSocket};
 
 use super::{
     DocumentFetcher as _, Egress, FetchError, FetchLimits, FetchRequest, HttpFetcher, PostForm,
-    Proxy, RemoteUrl, TrustRoots,
+    Proxy, RemoteUrl, ServerReason, TrustRoots,
     testing::{Answer, Server, trace},
 };
 
@@ -131,9 +131,10 @@ async fn refused_credentials_differ_from_server_failure() {
         for is_question in [true, false] {
             let form = PostForm { authorization: None, body: "token=x".into(), is_question };
             let found = fetcher.fetch(&server.url("/doc"), FetchRequest::Post(form)).await;
+            let said = ServerReason::read(body.as_bytes(), "");
             let expected = match refuses && is_question {
-                true => FetchError::BadCredentials { status },
-                false => FetchError::Status { status },
+                true => FetchError::BadCredentials { status, said },
+                false => FetchError::Status { status, said },
             };
             assert_eq!(found, Err(expected), "{status} {body}");
         }
@@ -141,11 +142,21 @@ async fn refused_credentials_differ_from_server_failure() {
 }
 
 #[tokio::test]
+async fn an_error_shows_the_code_of_the_server() {
+    let body = r#"{"error":"temporarily_unavailable","error_description":"secret"}"#;
+    let error = fetched(Answer::Whole(503, Vec::new(), body.to_owned())).await.unwrap_err();
+    assert_eq!(error.to_string(), "answered with status 503 (temporarily_unavailable)");
+    let challenge = vec![("www-authenticate", r#"Bearer error="insufficient_scope""#.to_owned())];
+    let error = fetched(Answer::Whole(403, challenge, String::new())).await.unwrap_err();
+    assert_eq!(error.to_string(), "answered with status 403 (insufficient_scope)");
+}
+
+#[tokio::test]
 async fn every_other_status_than_200_is_an_error() {
     for status in [201, 204, 206, 400, 401, 403, 404, 410, 429, 500, 502, 503, 504] {
         let headers = vec![("content-type", "application/json".to_owned())];
         let found = fetched(Answer::Whole(status, headers, String::new())).await;
-        assert_eq!(found, Err(FetchError::Status { status }));
+        assert_eq!(found, Err(FetchError::status(status)));
     }
 }
 
@@ -173,7 +184,7 @@ async fn a_missing_page_after_a_redirect_is_no_missing_resource() {
     let fetcher = HttpFetcher::new(&TrustRoots::none(), None, PATIENT).unwrap();
     let request = FetchRequest::AuthorizedGet("Bearer a".try_into().unwrap());
     let direct = fetcher.fetch(&server.url("/missing"), request.clone()).await;
-    assert_eq!(direct, Err(FetchError::Status { status: 404 }));
+    assert_eq!(direct, Err(FetchError::status(404)));
     let redirected = fetcher.fetch(&server.url("/moved"), request).await;
     assert!(matches!(redirected, Err(FetchError::Redirect { .. })), "{redirected:?}");
 }
@@ -231,7 +242,7 @@ async fn a_bearer_token_is_read_for_each_fetch_and_sent_only_to_its_server() {
     }
     assert_eq!(
         fetcher.fetch(&url, FetchRequest::Get).await,
-        Err(FetchError::TokenRefused { status: 403 })
+        Err(FetchError::TokenRefused { status: 403, said: ServerReason::default() })
     );
     let elsewhere = fetcher.fetch(&other.url("/keys"), FetchRequest::Get).await;
     assert!(matches!(elsewhere, Err(FetchError::TokenWithheld { .. })), "{elsewhere:?}");
@@ -424,7 +435,9 @@ async fn a_server_under_a_private_authority_is_trusted_only_where_that_is_config
     let (other, _) = authority("localhost");
     for roots in [TrustRoots::none(), TrustRoots::system(), trusting(&other, directory.path())] {
         let error = fetch_trusting(&roots, &url, PATIENT).await.unwrap_err();
-        assert_eq!(error, FetchError::UnknownAuthority);
+        assert!(matches!(error, FetchError::UnknownAuthority { .. }), "{error}");
+        let causes = ["`UnknownIssuer`", "`BadSignature`"];
+        assert!(causes.iter().any(|cause| error.to_string().ends_with(cause)), "{error}");
     }
     assert_eq!(server.requests().len(), 1);
 }

@@ -96,17 +96,18 @@ pub enum IntrospectionError {
     /// The response is invalid.
     #[error(transparent)]
     NoAnswer(#[from] NoAnswer),
-    /// The provider does not accept the region's credentials.
-    #[error("the provider refuses the region's credentials")]
-    RegionRefused,
+    /// The provider does not accept the region's credentials. The text has the status of its response,
+    /// and its reason.
+    #[error("the provider refuses the region's credentials with {0}")]
+    RegionRefused(String),
 }
 
 impl From<FetchError> for IntrospectionError {
     fn from(error: FetchError) -> Self {
-        match matches!(error, FetchError::BadCredentials { .. }) {
-            true => Self::RegionRefused,
-            false => Self::Fetch(error),
+        if let FetchError::BadCredentials { status, said } = &error {
+            return Self::RegionRefused(format!("status {status}{said}"));
         }
+        Self::Fetch(error)
     }
 }
 
@@ -174,15 +175,13 @@ impl Introspector {
         let questions = if is_proven { &self.proven } else { &self.unproven };
         let _permit = questions.begin(client).ok_or(IntrospectionError::Busy)?;
         let (asked_at, now) = (self.clock.monotonic(), self.clock.now());
-        if !lock(&self.endpoint_state).may_ask(asked_at) {
-            return Err(IntrospectionError::RegionRefused);
-        }
+        lock(&self.endpoint_state).begin_request(asked_at)?;
         let verified = self.send(token).await.and_then(|response| {
             let Some(response) = response else { return Ok(None) };
             Ok(VerifiedToken::from_introspection(digest, upstream, &response, now)?.map(Arc::new))
         });
         let is_refused = matches!(*lock(&self.endpoint_state), EndpointState::RefusesRegion { .. });
-        if !is_refused && matches!(verified, Err(IntrospectionError::RegionRefused)) {
+        if !is_refused && matches!(verified, Err(IntrospectionError::RegionRefused(_))) {
             // A firewall may have refused this text alone, and a stranger may have chosen it.
             self.check().await;
         } else {
@@ -221,8 +220,8 @@ impl Introspector {
             EndpointState::Fails { error, .. } => {
                 Some(format!("`{upstream}` does not introspect tokens: {error}"))
             }
-            EndpointState::RefusesRegion { .. } => Some(format!(
-                "`{upstream}` refuses the region's credentials for introspection: {}",
+            EndpointState::RefusesRegion { answer, .. } => Some(format!(
+                "`{upstream}` refuses the region's credentials for introspection with {answer}: {}",
                 remedy(&self.credentials)
             )),
         }
@@ -241,7 +240,7 @@ impl Introspector {
     async fn send(&self, token: &str) -> Result<Option<Bytes>, IntrospectionError> {
         match self.fetch.fetch(&self.endpoint, FetchRequest::Post(self.form(token))).await {
             Ok(response) => Ok(Some(response)),
-            Err(FetchError::Status { status: 400 }) => Ok(None),
+            Err(FetchError::Status { status: 400, .. }) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }

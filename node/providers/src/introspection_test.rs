@@ -148,16 +148,18 @@ async fn unknown_tokens_do_not_evict_cached_ones() {
 async fn wrong_credentials_are_noticed_before_the_first_request() {
     for (post, remedy) in [(false, "set `post = true`"), (true, "remove `post`")] {
         let bench = Bench::new(Pages::open(), post);
-        bench.pages.fail(ENDPOINT, FetchError::BadCredentials { status: 401 });
+        let said = crate::ServerReason::read(br#"{"error":"invalid_client"}"#, "");
+        bench.pages.fail(ENDPOINT, FetchError::BadCredentials { status: 401, said });
         assert_eq!(bench.introspector.fault(), None);
         bench.check();
         let fault = bench.introspector.fault().unwrap();
         assert!(fault.contains("`legacy` refuses the region's credentials"), "{fault}");
+        assert!(fault.contains("with status 401 (invalid_client): "), "{fault}");
         assert!(fault.contains(remedy) && !fault.contains(SECRET), "{fault}");
         // The provider is not asked for each request, because it could lock the region's client.
         for second in 0..20 {
             let refused = bench.ask("web", "a").await;
-            assert!(matches!(refused, Err(IntrospectionError::RegionRefused)), "{refused:?}");
+            assert!(matches!(refused, Err(IntrospectionError::RegionRefused(_))), "{refused:?}");
             assert_eq!(bench.pages.fetches(), 1 + second / 10);
             bench.clock.pass(Duration::from_secs(1));
         }
@@ -170,13 +172,14 @@ async fn wrong_credentials_are_noticed_before_the_first_request() {
 #[tokio::test]
 async fn firewall_refusal_does_not_stop_other_introspections() {
     let bench = Bench::new(Pages::closed(), false);
-    bench.pages.fail(ENDPOINT, FetchError::BadCredentials { status: 403 });
+    let said = crate::ServerReason::default();
+    bench.pages.fail(ENDPOINT, FetchError::BadCredentials { status: 403, said });
     bench.pages.allow_fetches(1);
     let mut refused = Box::pin(bench.ask("web", "/../"));
     assert!((&mut refused).now_or_never().is_none(), "it checks the credentials");
     bench.answer(true);
     bench.pages.allow_fetches(2);
-    assert!(matches!(refused.await, Err(IntrospectionError::RegionRefused)));
+    assert!(matches!(refused.await, Err(IntrospectionError::RegionRefused(_))));
     assert_eq!(bench.introspector.fault(), None);
     assert!(bench.ask("web", "good").await.unwrap().is_some());
 }
@@ -184,7 +187,7 @@ async fn firewall_refusal_does_not_stop_other_introspections() {
 #[tokio::test]
 async fn a_silent_provider_is_one_fault_until_it_answers_again() {
     let bench = Bench::new(Pages::open(), false);
-    bench.pages.fail(ENDPOINT, FetchError::Status { status: 503 });
+    bench.pages.fail(ENDPOINT, FetchError::status(503));
     bench.check();
     let fault = bench.introspector.fault();
     assert_eq!(
@@ -205,7 +208,7 @@ async fn a_silent_provider_is_one_fault_until_it_answers_again() {
 #[tokio::test]
 async fn rejected_probe_token_still_confirms_the_credentials() {
     let bench = Bench::new(Pages::open(), false);
-    bench.pages.fail(ENDPOINT, FetchError::Status { status: 400 });
+    bench.pages.fail(ENDPOINT, FetchError::status(400));
     bench.check();
     assert_eq!(bench.introspector.fault(), None);
     assert!(bench.ask("web", "junk").await.unwrap().is_none(), "it is no active token");

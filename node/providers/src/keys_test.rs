@@ -279,7 +279,7 @@ async fn a_new_key_under_a_known_id_is_found_after_a_failed_signature() {
     assert!(Arc::ptr_eq(&bench.ask_again(&new, Sender::Client).await.unwrap(), &new));
     assert_eq!(bench.pages.fetches(), 2);
     // While the issuer fails, it is not.
-    bench.pages.fail(JWKS, FetchError::Status { status: 500 });
+    bench.pages.fail(JWKS, FetchError::status(500));
     bench.clock.pass(Duration::from_secs(1));
     for _ in 0..2 {
         assert_eq!(retry_after(&bench.ask_again(&new, Sender::Client).await), Some(31));
@@ -292,7 +292,7 @@ async fn an_outage_is_logged_when_it_begins_and_when_it_ends() {
     let bench = Bench::holding(&["a"]).await;
     let lines = LogLines::default();
     let _listening = lines.listen();
-    bench.pages.fail(JWKS, FetchError::Status { status: 503 });
+    bench.pages.fail(JWKS, FetchError::status(503));
     for _ in 0..100 {
         bench.clock.pass(Duration::from_secs(600));
         bench.keys.refresh_due().await;
@@ -323,7 +323,7 @@ async fn first_fetch_counts_towards_the_flood_limit() {
 #[tokio::test]
 async fn whether_a_key_exists_is_unknown_while_the_issuer_fails() {
     let bench = Bench::holding(&["a"]).await;
-    bench.pages.fail(JWKS, FetchError::Status { status: 500 });
+    bench.pages.fail(JWKS, FetchError::status(500));
     let found = bench.ask("new").await;
     assert_eq!(retry_after(&found), Some(31), "not `invalid`: the key may exist");
     assert_eq!(retry_after(&bench.ask("new").await), Some(31));
@@ -423,7 +423,7 @@ async fn a_withdrawn_key_is_gone_after_the_next_refresh() {
 #[tokio::test]
 async fn stale_keys_are_served_for_exactly_a_day() {
     let bench = Bench::holding(&["a"]).await;
-    bench.pages.fail(JWKS, FetchError::Status { status: 503 });
+    bench.pages.fail(JWKS, FetchError::status(503));
     bench.clock.pass(Duration::from_secs(DAY));
     bench.keys.refresh_due().await;
     assert!(has(&bench.ask("a").await, "a"));
@@ -501,7 +501,7 @@ async fn jwks_uri_is_cached_and_rediscovered_on_failure() {
     let moved = "https://login.example.com/keys/v2";
     pages.put(METADATA, metadata(moved));
     pages.put(moved, jwks(&["b"]));
-    pages.fail(JWKS, FetchError::Status { status: 404 });
+    pages.fail(JWKS, FetchError::status(404));
     clock.pass(Duration::from_secs(600));
     keys.refresh_due().await;
     assert!(has(&keys.keys_for(ISSUER, &by_client(Some("a"))).await, "a"));
@@ -530,7 +530,7 @@ async fn readiness_names_the_failing_issuer_and_cause() {
     let bench = Bench::new(Pages::open());
     let text = |bench: &Bench| bench.status().to_string();
     assert_eq!(text(&bench), format!("issuer `{ISSUER}`: no keys yet: no fetch has completed yet"));
-    bench.pages.fail(JWKS, FetchError::Status { status: 502 });
+    bench.pages.fail(JWKS, FetchError::status(502));
     bench.keys.refresh_due().await;
     assert_eq!(
         text(&bench),

@@ -17,6 +17,7 @@ mod keys;
 mod proxy;
 mod questions;
 mod schedule;
+mod server_reason;
 mod source;
 mod user_api;
 
@@ -30,6 +31,7 @@ pub use introspection::{IntrospectionError, Introspector, IntrospectorError};
 pub use issuer::KeyAges;
 pub use keys::{DuplicateIssuer, IssuerStatus, KeyRequest, KeySets, KeysError, Sender};
 pub use proxy::{Proxy, ProxyError};
+pub use server_reason::ServerReason;
 pub use source::{IssuerSource, KeyFileRecorder, RefreshError, read_key_file};
 pub use user_api::UserApiClient;
 

@@ -112,7 +112,7 @@ impl DocumentFetcher for Pages {
             self.asked.lock().unwrap().push((url.to_string(), request));
             self.gate.acquire().await.unwrap().forget();
             let found = self.pages.lock().unwrap().get(url.as_str()).cloned();
-            found.unwrap_or(Err(FetchError::Status { status: 404 })).map(Bytes::from)
+            found.unwrap_or(Err(FetchError::status(404))).map(Bytes::from)
         })
     }
 }

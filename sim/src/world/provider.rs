@@ -145,7 +145,7 @@ impl DocumentFetcher for Provider {
             if self.down.load(Ordering::Relaxed) {
                 return Err(FetchError::Connect { reason: "the provider is down".to_owned() });
             }
-            let document = self.document(url.as_str()).ok_or(FetchError::Status { status: 404 })?;
+            let document = self.document(url.as_str()).ok_or(FetchError::status(404))?;
             Ok(Bytes::from(document.to_string()))
         })
     }

@@ -208,7 +208,7 @@ impl UserApiClient {
             matches!(
                 fault,
                 ApiFault::Fetch(_)
-                    | ApiFault::Forbidden(401, _)
+                    | ApiFault::Forbidden(401, ..)
                     | ApiFault::Secret(_)
                     | ApiFault::TokenEndpoint(_)
             )

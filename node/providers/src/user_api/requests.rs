@@ -12,7 +12,7 @@ use tokio::sync::Mutex;
 use zeroize::Zeroizing;
 
 use crate::{
-    DocumentFetcher, FetchError, FetchRequest, RemoteUrl,
+    DocumentFetcher, FetchError, FetchRequest, RemoteUrl, ServerReason,
     credentials::Credentials,
     egress::{TOKEN_BYTES_MAX, read_file},
 };
@@ -37,8 +37,8 @@ pub(super) enum ApiFault {
     ControlUnknown,
     #[error("{0}: check `url` and the provider")]
     Fetch(FetchError),
-    #[error("it refuses the credential with status {0}: the credential needs {1}")]
-    Forbidden(u16, &'static str),
+    #[error("it refuses the credential with status {0}{1}: the credential needs {2}")]
+    Forbidden(u16, ServerReason, &'static str),
     #[error("the id of a user is only dots, or too long for `url`: give that user another id")]
     Url,
     #[error("the credential cannot be used: {0}")]
@@ -92,7 +92,7 @@ impl Requests {
     async fn is_enabled(&self, id: &str) -> Result<Option<bool>, ApiFault> {
         match self.request(id).await {
             // The provider may have ended the access token early, as with a new key.
-            Err(ApiFault::Forbidden(401, _)) => self.request(id).await,
+            Err(ApiFault::Forbidden(401, ..)) => self.request(id).await,
             outcome => outcome,
         }
     }
@@ -102,11 +102,11 @@ impl Requests {
         let authorization = self.access().await?.authorization;
         match self.fetch.fetch(&url, FetchRequest::AuthorizedGet(authorization.clone())).await {
             Ok(document) => Ok(Some(self.api.format.is_enabled(id, &document)?)),
-            Err(FetchError::Status { status: 404 }) => Ok(None),
-            Err(FetchError::Status { status: status @ (401 | 403) }) => {
+            Err(FetchError::Status { status: 404, .. }) => Ok(None),
+            Err(FetchError::Status { status: status @ (401 | 403), said }) => {
                 // A right that an operator adds is only in the next token.
                 self.access.lock().await.take_if(|access| access.authorization == authorization);
-                Err(ApiFault::Forbidden(status, self.api.format.least_right()))
+                Err(ApiFault::Forbidden(status, said, self.api.format.least_right()))
             }
             Err(error) => Err(ApiFault::Fetch(error)),
         }

@@ -91,7 +91,7 @@ async fn a_user_is_deleted_only_if_the_control_account_is_found_at_the_same_time
     let bench = Bench::keycloak(ISSUER);
     assert_eq!(bench.state("gone").await, Some(Deleted));
     for status in [404, 403, 500] {
-        bench.pages.fail(&url("own"), FetchError::Status { status });
+        bench.pages.fail(&url("own"), FetchError::status(status));
         assert_eq!(bench.state(&format!("gone-{status}")).await, None);
     }
     bench.pages.put(&url("own"), "{}");
@@ -114,7 +114,7 @@ async fn an_outage_is_dated_and_gets_only_control_requests() {
     let bench = Bench::keycloak(ISSUER);
     let began = bench.clock.now();
     for id in ["own", "ada"] {
-        bench.pages.fail(&url(id), FetchError::Status { status: 503 });
+        bench.pages.fail(&url(id), FetchError::status(503));
     }
     for _ in 0..3 {
         assert_eq!(bench.facts("ada").await, AccountFacts::Unanswered(began));
@@ -133,7 +133,7 @@ async fn an_outage_is_dated_and_gets_only_control_requests() {
 #[tokio::test(start_paused = true)]
 async fn a_refused_token_is_replaced_and_the_fault_names_the_right() {
     let bench = Bench::keycloak(ISSUER);
-    bench.pages.fail(&url("ada"), FetchError::Status { status: 401 });
+    bench.pages.fail(&url("ada"), FetchError::status(401));
     assert_eq!(bench.state("ada").await, None);
     assert_eq!(bench.asked(TOKENS), 2);
     assert!(bench.client.fault().unwrap().contains("`view-users`"));

@@ -153,8 +153,7 @@ mod tests {
             let url = url.as_str().to_owned();
             let is_down = self.down.lock().unwrap().iter().any(|down| *down == url);
             self.received.lock().unwrap().push(url);
-            let answer =
-                if is_down { Err(FetchError::Status { status: 503 }) } else { Ok(Bytes::new()) };
+            let answer = if is_down { Err(FetchError::status(503)) } else { Ok(Bytes::new()) };
             Box::pin(async { answer })
         }
     }

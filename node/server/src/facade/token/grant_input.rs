@@ -248,7 +248,7 @@ fn introspection_refusal(error: &IntrospectionError) -> RequestRefusal {
         IntrospectionError::Fetch(_) | IntrospectionError::NoAnswer(_) => {
             refusal::ISSUER_SILENT.into()
         }
-        IntrospectionError::RegionRefused => {
+        IntrospectionError::RegionRefused(_) => {
             RequestRefusal::until(refusal::ISSUER_REFUSES_REGION, REFUSED_RETRY_SECONDS)
         }
     }
