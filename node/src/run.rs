@@ -5,6 +5,7 @@ use std::{os::unix::process::CommandExt as _, pin::Pin, sync::Arc, time::Duratio
 use clap::{Args, ValueEnum};
 use exequatur_membership::{LoadedConfig, RegionSource};
 use exequatur_platform::{
+    error_chain::with_causes,
     seams::Seams,
     telemetry::logs::{LogFormat, flush, install},
 };
@@ -34,6 +35,7 @@ Run `exequatur init` first. If another node uses the region's PostgreSQL databas
 until that one has stopped, unless both have `listen.peer`. On SIGTERM or Ctrl-C the node completes
 open requests and exits. Health and metrics are at `listen.operations`. The first node of an
 invited region waits until the other regions have approved it, and serves nothing before.
+A node also waits while its database or key store is away. Wrong settings or credentials end it.
 
 The first start of a region makes the files revision 1. A later start applies nothing: the node
 serves the revision in force, with the machine settings of its file, or with the last ones that
@@ -107,6 +109,11 @@ impl Run {
                         tracing::info!(database = location, "the other node has stopped: restarting");
                         return Ok(NextStep::Restart(Duration::ZERO));
                     }
+                    Ok(Some(Err(error))) if error.is_transient() => {
+                        let error = with_causes(&error);
+                        tracing::warn!(error, "the node still cannot start: restarting");
+                        return Ok(NextStep::Restart(Duration::ZERO));
+                    }
                     Ok(Some(Err(error))) => return Err(CliError::local(&error)),
                     Ok(None) => return Ok(NextStep::End),
                     Err(panicked) => return Err(CliError::local(&panicked)),
@@ -161,6 +168,10 @@ impl Run {
                 tracing::info!("{reason}: restarting");
                 Ok(NextStep::Restart(Duration::ZERO))
             }
+            Err(NodeFault::Issued(error)) if error.is_transient() => {
+                tracing::warn!(%error, "the database has failed during the start: restarting");
+                Ok(NextStep::Restart(Duration::ZERO))
+            }
             Err(NodeFault::Gone(time)) => {
                 tracing::warn!(seconds = time.as_secs(), "a drill stops this node");
                 Ok(NextStep::Restart(time))
@@ -182,7 +193,7 @@ fn start(
     Handle::current().block_on(async {
         let start = async {
             tokio::time::sleep(after).await;
-            let started = Node::start(configured, seams).await;
+            let started = Node::start_patiently(configured, seams).await;
             started.inspect(|node| {
                 if !after.is_zero() {
                     node.survived_drill(after);

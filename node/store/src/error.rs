@@ -211,6 +211,17 @@ impl OpenError {
         matches!(self, Self::OtherSchema { found, .. } if *found == OLDER_TABLES)
     }
 
+    /// Returns whether the database is away, so that a later attempt may succeed with the same settings
+    /// and credentials.
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
+        matches!(
+            self,
+            Self::NotListening { .. } | Self::Unreachable { .. } | Self::NoPrimary { .. }
+        ) || matches!(self, Self::Unavailable { code, .. } if is_transient_code(code))
+            || matches!(self, Self::Store { source, .. } if source.is_transient())
+    }
+
     /// Returns the error for a database that could not be opened because of `source`.
     pub(super) fn from_store_error(location: &str, source: StoreError) -> Self {
         let location = location.to_owned();
@@ -223,6 +234,13 @@ impl OpenError {
 }
 
 impl StoreError {
+    /// Returns whether a later attempt may succeed with the same settings and credentials.
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
+        matches!(self, Self::Full)
+            || matches!(self, Self::Unavailable { code } if is_transient_code(code))
+    }
+
     pub(super) fn unavailable(code: impl Into<String>) -> Self {
         Self::Unavailable { code: code.into() }
     }
@@ -244,6 +262,23 @@ pub(super) fn name_records(records: &Range<u64>) -> String {
 /// PostgreSQL (class 28), or by PgBouncer, which uses 08P01 for all its errors.
 pub(super) fn is_login_refused(code: &str) -> bool {
     code.starts_with("28") || code.starts_with("08P01") && code.contains("authentication failed")
+}
+
+/// Returns false if the code of [`StoreError::Unavailable`] points to settings or credentials.
+fn is_transient_code(code: &str) -> bool {
+    // SQLite's codes are shorter than a SQLSTATE. A file becomes usable by itself only if it is busy
+    // or locked.
+    if let Ok(extended) = code.parse::<u32>()
+        && code.len() < 5
+    {
+        return matches!(extended & 0xff, 5 | 6);
+    }
+    // PgBouncer has one SQLSTATE for all its errors, so its words must decide.
+    let wrong = [POOL_MODE, "unsupported startup parameter", "no such database", "no such user"];
+    !(is_login_refused(code)
+        || code.starts_with("TLS")
+        || code.starts_with("3D")
+        || wrong.iter().any(|words| code.contains(words)))
 }
 
 /// Returns the message of [`StoreError::Unavailable`]: the cause that the code stands for, and the
@@ -283,5 +318,31 @@ pub(super) fn without_code(error: &sqlx::Error) -> StoreError {
         }
         sqlx::Error::RowNotFound => StoreError::damaged("a row is missing"),
         _ => StoreError::unavailable("driver"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn faults_of_settings_and_credentials_are_not_transient() {
+        for (code, is_transient) in [
+            ("57P03: the database system is starting up", true),
+            ("53300: too many clients", true),
+            ("40001", true),
+            ("Connection reset by peer", true),
+            ("5", true),
+            ("14", false),
+            ("28P01: password authentication failed", false),
+            ("3D000: no database", false),
+            ("08P01: unsupported startup parameter: options", false),
+            ("TLS: invalid peer certificate", false),
+            (POOL_MODE, false),
+        ] {
+            let error = StoreError::unavailable(code);
+            assert_eq!(error.is_transient(), is_transient, "{code}");
+            assert_eq!(OpenError::from_store_error("db", error).is_transient(), is_transient);
+        }
     }
 }

@@ -106,10 +106,12 @@ fn a_region_begins_only_while_its_database_answers() {
     region.run(&["init"]).done();
 
     relay.close();
-    let said = region.run(&["run", "--log-level", "off"]).failed(1).to_owned();
-    assert!(said.starts_with(AWAY), "{said}");
+    let mut node = region.start();
+    node.wait_for_line(
+        "the node cannot start yet, and tries again: nothing listens at `127.0.0.1:",
+    );
     relay.open().unwrap();
-    region.serve();
+    answers(&mut node);
 }
 
 #[test]

@@ -41,11 +41,6 @@ const MACHINES: [&str; 3] = ["eu-central-1", "eu-central-2", "eu-central-3"];
 /// Interval between two checks whether a process is ready, or has ended.
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 
-/// The error of a node whose database is too slow at its start.
-const SLOW_START: &str = "cannot record the start of the node in the audit log";
-/// Maximum number of further starts after that error.
-const RESTARTS_MAX: usize = 3;
-
 /// The reason why a benchmark or a drill could not be run. It is only printed.
 pub(crate) type LabError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -225,7 +220,7 @@ impl Lab {
             kit::add_machine(first, &node)?;
             self.machines.push(Machine::new(node, Network::default(), None));
             self.start(self.len() - 1)?;
-            self.ready_after_restarts(self.len() - 1).await?;
+            self.ready(self.len() - 1).await?;
         }
         self.wait_for_votes()
     }
@@ -320,21 +315,6 @@ impl Lab {
         let place = Place { network: network.clone(), address: files.file.operations };
         wait_until_ready(process, &place).await?;
         Ok(started.elapsed())
-    }
-
-    /// Waits until a node is ready, and starts it again, as its systemd unit would, if it gives up
-    /// its first audit record. That takes a machine so busy that a write lasts for seconds.
-    pub(crate) async fn ready_after_restarts(&mut self, node: usize) -> Result<(), LabError> {
-        for _ in 0..RESTARTS_MAX {
-            match self.ready(node).await {
-                Err(error) if error.to_string().contains(SLOW_START) => {
-                    eprintln!("node {node} {SLOW_START} in time, and starts again");
-                    self.start(node)?;
-                }
-                result => return result.map(drop),
-            }
-        }
-        self.ready(node).await.map(drop)
     }
 
     /// Stops a node like an operator, and waits until it has ended.

@@ -14,17 +14,20 @@ use exequatur_platform::{
     net::{
         certificate::{CertificateWatch, POLL_INTERVAL, PairError, PairFiles},
         limits::Limits,
-        listener::Listener,
+        listener::{self, Listener},
         serve::Server,
         target::authority,
         tls::{Tls, any_client_certificate, no_client_certificates},
     },
-    telemetry::metrics::Metrics,
+    telemetry::{health::Health, metrics::Metrics, operations::operations_router},
 };
 use exequatur_policy::config::{NodeSettings, OperationsHosts, Transport};
 use futures_util::FutureExt as _;
 use http::{StatusCode, header, request::Parts};
-use tokio::sync::watch;
+use tokio::{
+    sync::{Mutex, watch},
+    task::JoinSet,
+};
 
 use super::{Machine, shutdown::OPERATIONS_MAX};
 use crate::facade::{
@@ -72,6 +75,43 @@ struct MutualTlsListener<L> {
     listener: L,
     address: SocketAddr,
     tls: Tls,
+}
+
+/// Serves health and metrics while the node waits for its database or its key store. Dropping the
+/// value closes the listener.
+#[derive(Default)]
+pub(super) struct WaitingListener(Mutex<JoinSet<()>>);
+
+impl WaitingListener {
+    /// Listens at `listen.operations`, unless it does already.
+    pub(super) async fn open(
+        &self,
+        settings: &NodeSettings,
+        health: &Arc<Health>,
+        metrics: &Arc<Metrics>,
+    ) {
+        let mut task = self.0.lock().await;
+        if !task.is_empty() {
+            return;
+        }
+        // The node that this one replaces may still have the address. If the address stays taken, the
+        // start reports that when it opens the node's own listener.
+        let Ok(socket) = listener::bind(settings.listen.operations) else { return };
+        let hosts = Arc::new(settings.listen.operations_hosts.clone());
+        let routes = operations_router(Arc::clone(health), Arc::clone(metrics));
+        let server = Server {
+            service: routes.layer(middleware::from_fn_with_state(hosts, check_host)),
+            tls: Tls::Plain,
+            limits: Limits::public(),
+            meters: metrics.connections("operations"),
+        };
+        task.spawn(server.serve(socket, std::future::pending()).map(drop));
+    }
+
+    /// Closes the listener, and waits until its address is free.
+    pub(super) async fn close(&self) {
+        self.0.lock().await.shutdown().await;
+    }
 }
 
 /// Opens the listeners in the settings.
@@ -204,13 +244,14 @@ impl<L: Listener> Listeners<L> {
 
     /// Serves requests until `stop` resolves and running requests have ended. `endpoints` are the
     /// routes of the public listeners. Once `draining` is true, clients are asked to close their
-    /// connections.
+    /// connections. Only health and metrics are served until `may_serve` is true.
     pub(super) async fn serve(
         self,
         endpoints: Routes,
         facade: &ActiveFacade,
         operations: axum::Router,
         draining: watch::Receiver<bool>,
+        mut may_serve: watch::Receiver<bool>,
         stop: impl Future<Output = ()>,
     ) {
         let (renderer, metrics) = (facade.clone(), self.metrics);
@@ -255,7 +296,14 @@ impl<L: Listener> Listeners<L> {
             }
         };
         let public = async {
-            tokio::join!(public, certified);
+            let serves = tokio::select! {
+                biased;
+                allowed = may_serve.wait_for(|may| *may) => allowed.is_ok(),
+                () = stop.clone() => false,
+            };
+            if serves {
+                tokio::join!(public, certified);
+            }
             // Health is served until the last request has ended.
             stopping.send_replace(true);
         };

@@ -39,7 +39,7 @@ use tokio::{
     runtime::{Builder, Runtime},
 };
 
-use super::keystore::open_running_key_store;
+use super::{keystore::open_running_key_store, listen::WaitingListener};
 
 /// The number of threads for consensus. They are separate from those for requests, so that a flood
 /// of requests cannot delay heartbeats. Consensus mostly waits, and slow operations (disk,
@@ -68,13 +68,20 @@ pub struct Host {
     seams: Seams,
     /// The CA certificates of the operating system, which are read once.
     roots: OnceLock<TrustRoots>,
+    /// Has the address of `listen.operations` until the node opens its own listeners.
+    waiting: Option<Arc<WaitingListener>>,
 }
 
 impl Host {
     /// Creates an interface to this machine.
     #[must_use]
     pub const fn new(seams: Seams) -> Self {
-        Self { seams, roots: OnceLock::new() }
+        Self { seams, roots: OnceLock::new(), waiting: None }
+    }
+
+    /// Returns a machine that closes `waiting` before it opens a listener.
+    pub(super) fn replacing(self, waiting: Arc<WaitingListener>) -> Self {
+        Self { waiting: Some(waiting), ..self }
     }
 }
 
@@ -89,6 +96,9 @@ impl MemberMachine for Host {
     }
 
     async fn listen(&self, address: SocketAddr) -> io::Result<(TcpListener, SocketAddr)> {
+        if let Some(waiting) = &self.waiting {
+            waiting.close().await;
+        }
         let listener = listener::bind(address)?;
         let address = listener.local_addr()?;
         Ok((listener, address))

@@ -21,6 +21,7 @@ mod member;
 mod named_files;
 mod offline_record;
 mod overview;
+mod patient_start;
 mod readiness;
 mod retention;
 mod shutdown;
@@ -67,7 +68,7 @@ use self::{
     configuration::{ConfigurationTasks, prepare_start},
     facade::RevisionBuilder,
     member::{Member, gate_of_member},
-    start_record::record_start,
+    start_record::StartRecords,
     startup_state::{DatabaseParts, EarlyParts, open_region},
 };
 use crate::facade::{
@@ -151,6 +152,20 @@ impl Node {
             check_file_access(&configured)?;
             Box::pin(Self::start_on(configured, Arc::new(Host::new(seams)))).await
         })
+    }
+
+    /// Does the same as [`Node::start`], but tries again for a minute while the fault is
+    /// [transient](StartError::is_transient). Meanwhile `/livez` passes, and `/readyz` and the log give
+    /// the reason.
+    ///
+    /// # Errors
+    /// See [`StartError`]. After a transient error, the caller should try again in a new process: that
+    /// one reads the files again, and a PKCS#11 library may recover in no other way.
+    pub fn start_patiently(
+        configured: LoadedConfig,
+        seams: Seams,
+    ) -> LocalBoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(patient_start::start(configured, seams))
     }
 
     /// Serves requests on this machine. See [`Node::serve_on`].
@@ -390,10 +405,28 @@ impl<M: Machine> Node<M> {
         let listening = Box::pin(async {
             let facade = &active.facade;
             let policy = facade.load().policy().digest;
-            record_start(state, &key_rotator.keys, &policy, revision, operators_authorities)
-                .await?;
-            listeners.serve(endpoints, facade, operations, leaving.draining(), stop).await;
-            Ok(())
+            let ring = &key_rotator.keys;
+            let mut records = StartRecords::new(
+                state.clock.as_ref(),
+                ring,
+                &policy,
+                revision,
+                operators_authorities,
+            );
+            // The first attempt precedes the listeners, so that `/readyz` never passes without it.
+            records.save(&state.audit, &serving.health).await?;
+            let (recorded, may_serve) = watch::channel(false);
+            let recording = async {
+                records.save_rest(&state.audit, &serving.health).await?;
+                recorded.send_replace(true);
+                std::future::pending::<Result<(), NodeFault>>().await
+            };
+            let draining = leaving.draining();
+            tokio::select! {
+                biased;
+                failed = recording => failed,
+                () = listeners.serve(endpoints, facade, operations, draining, may_serve, stop) => Ok(()),
+            }
         });
         let outcome = tokio::select! {
             ended = writing.join_next() => Err(writer_fault(ended)),

@@ -1,7 +1,7 @@
 //! The errors of a node's start.
 
-use exequatur_issuance::key_plan::RegionKeysError;
-use exequatur_keystore::KeyStoreError;
+use exequatur_issuance::{audit::AuditFault, key_plan::RegionKeysError};
+use exequatur_keystore::{KeyStoreError, pkcs11::Pkcs11OpenError, transit::TransitError};
 use exequatur_membership::{ClusterError, RegisterError, SecretsError};
 use exequatur_platform::{entropy::EntropyError, private_file::ForeignFiles};
 use exequatur_providers::{DuplicateIssuer, EgressError, IntrospectorError, UrlError};
@@ -49,7 +49,7 @@ pub enum StartError {
     #[error("cannot read the file in which this node notes its starts")]
     ListsFile(#[source] exequatur_platform::private_file::PrivateFileError),
     #[error("cannot compare the audit log with the database")]
-    AuditLog(#[from] exequatur_issuance::audit::AuditFault),
+    AuditLog(#[from] AuditFault),
     #[error("cannot read this node's note of the revision in force, or of the holds")]
     NoteFiles(#[source] exequatur_platform::private_file::PrivateFileError),
     #[error(transparent)]
@@ -62,8 +62,65 @@ pub enum StartError {
     StoreOpen(#[from] OpenError),
 }
 
+impl StartError {
+    /// Returns whether the database or the key store is away or slow, so that a later start may succeed
+    /// with the same configuration and credentials.
+    #[must_use]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "any other fault needs an operator")]
+    pub fn is_transient(&self) -> bool {
+        match self {
+            Self::StoreOpen(error) | Self::Secrets(SecretsError::Database(error)) => {
+                error.is_transient()
+            }
+            Self::Store(error)
+            | Self::Register(RegisterError::Store(error))
+            | Self::AuditLog(AuditFault::Store(error)) => error.is_transient(),
+            Self::Cluster(error) => match &**error {
+                ClusterError::Database(error) | ClusterError::Registrations(error) => {
+                    error.is_transient()
+                }
+                ClusterError::Outbox(error) => error.is_transient(),
+                _ => false,
+            },
+            Self::KeyStore(error)
+            | Self::Keys(RegionKeysError::KeyStore(error))
+            | Self::Secrets(SecretsError::KeyStore(error)) => is_key_store_away(error),
+            // A PIN that is refused has its own error, and must not be tried again.
+            Self::Keys(RegionKeysError::Pkcs11(Pkcs11OpenError::Device { .. }))
+            | Self::AuditLog(AuditFault::Deadline) => true,
+            _ => false,
+        }
+    }
+}
+
+fn is_key_store_away(error: &KeyStoreError) -> bool {
+    if let KeyStoreError::Transit(TransitError::Unavailable(faults)) = error {
+        // These are the TLS library's words for a server that the settings do not trust.
+        return !faults.contains("invalid peer certificate");
+    }
+    matches!(error, KeyStoreError::Unavailable { .. })
+}
+
 impl From<ClusterError> for StartError {
     fn from(error: ClusterError) -> Self {
         Self::Cluster(Box::new(error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_vault_that_is_away_is_transient_and_one_that_refuses_is_not() {
+        let away = |fault: &str| TransitError::Unavailable(fault.to_owned());
+        for (error, is_transient) in [
+            (away("`https://vault` answers 503 (Vault is sealed)"), true),
+            (away("`https://vault` fails (invalid peer certificate: UnknownIssuer)"), false),
+            (TransitError::NoMount { mount: "transit".to_owned() }, false),
+        ] {
+            let error = StartError::Keys(RegionKeysError::KeyStore(error.into()));
+            assert_eq!(error.is_transient(), is_transient, "{error}");
+        }
     }
 }

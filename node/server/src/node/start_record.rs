@@ -1,35 +1,82 @@
 //! The record of the node's start.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use exequatur_audit::{AuditRecord, Event};
-use exequatur_issuance::{audit::RecordError, keyring::KeyRing};
+use exequatur_issuance::{
+    audit::{AuditLog, RecordError},
+    keyring::KeyRing,
+};
 use exequatur_ledger::KeyPurpose;
+use exequatur_platform::{clock::Clock, telemetry::health::Health};
 use exequatur_verify::jose::base64url;
+use tokio::time::sleep;
 
-use crate::facade::SharedState;
+use super::{
+    NodeFault,
+    patient_start::{RETRY_PAUSE, START, waits_for},
+};
 
-/// Records the start of the node, and then the events about the `files` that it has read for it.
-pub(super) async fn record_start(
-    state: &SharedState,
-    ring: &KeyRing,
-    policy: &[u8; 32],
-    revision: Option<u64>,
-    files: Vec<Event>,
-) -> Result<(), RecordError> {
-    let mut keys: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for (purpose, kid, _) in ring.list() {
-        keys.entry(purpose.as_str()).or_default().push(kid);
+/// The records of a start that are not durable yet. The node serves no client before they are.
+pub(super) struct StartRecords(VecDeque<AuditRecord>);
+
+impl StartRecords {
+    /// Creates the record of the start, and then those about the `files` that the node has read for it.
+    pub(super) fn new(
+        clock: &dyn Clock,
+        ring: &KeyRing,
+        policy: &[u8; 32],
+        revision: Option<u64>,
+        files: Vec<Event>,
+    ) -> Self {
+        let mut keys: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (purpose, kid, _) in ring.list() {
+            keys.entry(purpose.as_str()).or_default().push(kid);
+        }
+        let event = Event::NodeStarted {
+            version: env!("CARGO_PKG_VERSION"),
+            policy_sha256: base64url(policy),
+            revision,
+            kid: ring.signing(KeyPurpose::AccessToken).map(|(kid, _)| kid),
+            keys,
+        };
+        let events = std::iter::once(event).chain(files);
+        Self(events.map(|event| AuditRecord::new(clock.now(), None, event)).collect())
     }
-    let event = Event::NodeStarted {
-        version: env!("CARGO_PKG_VERSION"),
-        policy_sha256: base64url(policy),
-        revision,
-        kid: ring.signing(KeyPurpose::AccessToken).map(|(kid, _)| kid),
-        keys,
-    };
-    for event in std::iter::once(event).chain(files) {
-        state.audit.record_only(&AuditRecord::new(state.clock.now(), None, event)).await?;
+
+    /// Tries to save the records. While the database is slow, away or full, some remain, and the node
+    /// is not ready.
+    pub(super) async fn save(&mut self, log: &AuditLog, health: &Health) -> Result<(), NodeFault> {
+        while let Some(record) = self.0.front() {
+            match log.record_only(record).await {
+                Ok(_) => drop(self.0.pop_front()),
+                Err(
+                    error
+                    @ (RecordError::Unavailable | RecordError::Overloaded | RecordError::Full),
+                ) => {
+                    if let Some(condition) = health.optional_condition(START, true) {
+                        condition.not_ready(waits_for(&NodeFault::StartRecord(error)));
+                    }
+                    return Ok(());
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        drop(health.optional_condition(START, false));
+        Ok(())
     }
-    Ok(())
+
+    /// Tries until no record remains. An attempt that has timed out may still save its record, which
+    /// the log then has twice, with the same time.
+    pub(super) async fn save_rest(
+        mut self,
+        log: &AuditLog,
+        health: &Health,
+    ) -> Result<(), NodeFault> {
+        while !self.0.is_empty() {
+            sleep(RETRY_PAUSE).await;
+            self.save(log, health).await?;
+        }
+        Ok(())
+    }
 }

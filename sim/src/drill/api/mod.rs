@@ -169,7 +169,7 @@ impl ApiStage {
             }
         }
         for machine in MACHINES {
-            self.lab.ready_after_restarts(machine).await?;
+            self.lab.ready(machine).await?;
         }
         Ok(())
     }

@@ -135,7 +135,7 @@ impl ApiStage {
             self.lab.stop(machine).await?;
             self.lab.node_mut(machine).program.clone_from(&newest);
             self.lab.start(machine)?;
-            self.lab.ready_after_restarts(machine).await?;
+            self.lab.ready(machine).await?;
             wait_until_healthy(&self.lab, &[machine]).await?;
         }
         self.ends();
@@ -150,7 +150,7 @@ impl ApiStage {
         let is_replaced = block_in_place(|| self.lab.leader(Some(leader))).is_ok();
         self.observed.controls.push(Control::new("another machine leads", is_replaced));
         self.lab.start(leader)?;
-        self.lab.ready_after_restarts(leader).await?;
+        self.lab.ready(leader).await?;
         self.ends();
         wait_until_healthy(&self.lab, &[leader, HOME]).await
     }

@@ -138,7 +138,9 @@ fn a_node_starts_while_the_first_host_is_read_only_or_down() {
     lab.stop(0);
 
     primary.stop().unwrap();
-    let said = lab.start_expecting_failure(0);
+    lab.start(0);
+    let said = lab.node(0).wait_for_line("the node cannot start yet");
+    lab.kill(0);
     let found = format!("a read-only standby at {first}; nothing listens at {second}");
     assert!(said.contains("has no primary that can write") && said.contains(&found), "{said}");
     assert!(lab.sites[0].exequatur(&["audit", "verify"]).refused(1).contains(&found));

@@ -115,6 +115,18 @@ fn a_sealed_vault_stops_only_issuing() {
 }
 
 #[test]
+fn a_start_waits_until_vault_is_unsealed() {
+    let (vault, lab, mut node) = start();
+    node.terminate();
+    vault.seal().unwrap();
+    let mut node = Process::start(&mut exequatur(&lab, "run"), &vault.path("waiting.log"));
+    assert!(node.wait_for_line("the node cannot start yet").contains("Vault is sealed"));
+    vault.unseal(0).unwrap();
+    node.wait_until_ready(lab.operations()).unwrap();
+    token(&lab);
+}
+
+#[test]
 fn a_new_key_is_published_before_it_signs() {
     let (vault, lab, _node) = start();
     let before = kid(&token(&lab));
