@@ -224,7 +224,7 @@ mod long {
 
     #[test]
     fn lost_audit_records_halt_a_region_and_a_changed_one_is_named() {
-        require("audit-tamper", &["changed_record_named"]);
+        require("audit-tamper", &["advice_ends_the_halt", "changed_record_named"]);
     }
 
     #[test]

@@ -132,8 +132,10 @@ impl fmt::Display for Halt {
         write!(
             f,
             "the audit log {:016x} {}, so this node issues nothing. Run `exequatur audit \
-             new-origin` on this machine to record that and continue. If a database has the missing \
-             records and no machine has issued tokens without them, restart the node with it instead",
+             new-origin` on this machine to record that and continue. If another database has the \
+             missing records and no machine has issued tokens without them, restart the node with \
+             that one first, to keep them. It lacks what the node has recorded since, so run the \
+             command if the node halts again",
             self.log, self.gap
         )
     }

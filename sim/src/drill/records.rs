@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::{
     scripts::{CALM, CATCHES_UP, failover_bound},
-    stage::{SERVED_MIN, Stage},
+    stage::{GIVEN_UP_AFTER, SERVED_MIN, Stage},
     workload::Operation,
 };
 use crate::lab::{LabError, provider::subject_prefix};
@@ -125,13 +125,19 @@ impl Stage<'_> {
         let from = self.now();
         sleep(self.pace.loss(15, 120)).await;
         let until = self.now();
+        // These are the steps that the halt advises. The complete database lacks the start of the
+        // halted node and the revocations that it has acknowledged, so the node halts again.
         self.lab.stop(node).await?;
         fs::rename(&newest, &database)?;
         self.lab.start(node)?;
-        self.lab.ready(node).await?;
+        self.until_judged(node).await;
+        tokio::task::block_in_place(|| self.lab.node(node).run(&["audit", "new-origin"]))?;
         let back = self.until_acknowledged(node).await;
         self.ends();
         self.judge_silence(node, from..until, back);
+        self.observed
+            .criteria
+            .push(Criterion::holds("advice_ends_the_halt", back < GIVEN_UP_AFTER));
 
         self.begins(format!("a character in an audit record of {} is changed", self.name(node)));
         let before = self.lab.audit_error(node)?;
