@@ -19,9 +19,9 @@ const CODES: [&str; 6] =
 /// an addition to the status: ` (invalid_client)`, or nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServerReason {
-    code: Option<String>,
+    code: Option<Box<str>>,
     /// The first of Microsoft Entra's `error_codes`, which tells an expired secret from a wrong one.
-    number: Option<u64>,
+    number: Option<u32>,
 }
 
 impl ServerReason {
@@ -33,8 +33,10 @@ impl ServerReason {
         let in_header =
             challenge.split_once("error=\"").and_then(|(_, rest)| rest.split('"').next());
         Self {
-            code: in_body.chain(in_header).find(|code| is_code(code)).map(str::to_owned),
-            number: body.pointer("/error_codes/0").and_then(Value::as_u64),
+            code: in_body.chain(in_header).find(|code| is_code(code)).map(Box::from),
+            number: body
+                .pointer("/error_codes/0")
+                .and_then(|number| u32::try_from(number.as_u64()?).ok()),
         }
     }
 
