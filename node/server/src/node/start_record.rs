@@ -48,7 +48,8 @@ impl StartRecords {
     /// is not ready.
     pub(super) async fn save(&mut self, log: &AuditLog, health: &Health) -> Result<(), NodeFault> {
         while let Some(record) = self.0.front() {
-            match log.record_only(record).await {
+            let saved = log.record_only(record).await;
+            match saved {
                 Ok(_) => drop(self.0.pop_front()),
                 Err(
                     error

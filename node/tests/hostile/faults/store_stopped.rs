@@ -105,6 +105,7 @@ mod long {
         let url = database("unrecorded");
         let lab = program::lab(Variation { store: Some(url.clone()), ..Variation::default() });
         program::initialise(program::exequatur(&lab, "init"));
+        program::run(&lab, program::exequatur(&lab, "run")).terminate();
         // The log cannot grow, as on a server that is shutting down.
         execute(
             &url,
