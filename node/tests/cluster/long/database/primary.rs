@@ -23,6 +23,7 @@ use super::{
     },
     machines::{Machines, set, switch_over, wait_until_disconnected},
 };
+use crate::harness::process::Process;
 
 const READ_ONLY: &str = "the region's database is read-only";
 
@@ -138,9 +139,10 @@ fn a_node_starts_while_the_first_host_is_read_only_or_down() {
     lab.stop(0);
 
     primary.stop().unwrap();
-    lab.start(0);
-    let said = lab.node(0).wait_for_line("the node cannot start yet");
-    lab.kill(0);
+    let site = &lab.sites[0];
+    let mut waiting = Process::start(&mut site.command(&["run"]), &site.path("waiting.log"));
+    let said = waiting.wait_for_line("the node cannot start yet");
+    assert!(waiting.terminate().success());
     let found = format!("a read-only standby at {first}; nothing listens at {second}");
     assert!(said.contains("has no primary that can write") && said.contains(&found), "{said}");
     assert!(lab.sites[0].exequatur(&["audit", "verify"]).refused(1).contains(&found));
