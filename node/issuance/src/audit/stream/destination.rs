@@ -1,9 +1,9 @@
 //! The destination of an audit stream: a file, or the standard output of the node.
 
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{self, File, OpenOptions, Permissions},
     io::{self, Write as _},
-    os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _},
+    os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
 };
 
@@ -69,7 +69,14 @@ fn is_at(file: &File, path: &Path) -> bool {
 /// Opens a file so that the next line begins a line of the file.
 fn open_at_line_start(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
-    let mut file = options.read(true).append(true).create(true).mode(MODE).open(path)?;
+    options.read(true).append(true).create(true).mode(MODE);
+    // A file that exists keeps the mode that the operator has given it.
+    let is_new = !path.try_exists()?;
+    let mut file = options.open(path)?;
+    if is_new {
+        // The umask of a service removes the group's right.
+        file.set_permissions(Permissions::from_mode(MODE))?;
+    }
     let found = file.metadata()?;
     if !found.is_file() {
         return Err(io::Error::other("it is not a regular file"));
@@ -115,7 +122,7 @@ mod tests {
         destination.write(b"1\n").unwrap();
         destination.write(b"2\n").unwrap();
         let mode = fs::metadata(path("events.jsonl")).unwrap().mode();
-        assert_eq!(mode & 0o007, 0, "{mode:o}");
+        assert_eq!(mode & 0o777, 0o640, "{mode:o}");
         fs::rename(path("events.jsonl"), path("events.jsonl.1")).unwrap();
         destination.write(b"3\n").unwrap();
         fs::remove_file(path("events.jsonl")).unwrap();

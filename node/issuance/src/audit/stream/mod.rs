@@ -88,8 +88,17 @@ struct Progress {
     /// The number of the first record of this node's log that is not copied.
     next: AtomicU64,
     /// The reason why nothing is copied now.
-    fault: Mutex<Option<String>>,
+    fault: Mutex<Option<Fault>>,
     meters: StreamMeters,
+}
+
+/// The reason why a stream stands still.
+#[derive(Debug)]
+struct Fault {
+    /// The error with its causes.
+    text: String,
+    /// The error of the destination, if a write has failed.
+    write: Option<io::ErrorKind>,
 }
 
 /// The reason why records were not copied.
@@ -311,11 +320,15 @@ impl Progress {
     /// Remembers a fault for the report, and logs when it begins and when it ends.
     fn note(&self, error: Option<&StreamError>) {
         let error = error.filter(|error| !matches!(error, StreamError::Moved));
-        let now = error.map(|error| with_causes(error));
+        let now = error.map(|error| Fault {
+            text: with_causes(error),
+            write: if let StreamError::Write(cause) = error { Some(cause.kind()) } else { None },
+        });
         let mut fault = lock(&self.fault);
         let stream = &self.stream;
         match (&now, fault.is_some()) {
-            (Some(error), false) => {
+            (Some(Fault { text, .. }), false) => {
+                let error = text.as_str();
                 tracing::warn!(stream, error, "cannot copy the audit log: the node tries again");
             }
             (None, true) => tracing::info!(stream, "copies the audit log again"),

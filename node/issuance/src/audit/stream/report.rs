@@ -2,6 +2,7 @@
 
 use std::{
     convert::Infallible,
+    io::ErrorKind,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
@@ -9,12 +10,15 @@ use std::{
 use exequatur_platform::{clock::Clock, sync::lock, telemetry::health::Condition};
 use tokio::time::sleep;
 
-use super::{super::AuditLog, Progress, StreamParts};
+use super::{super::AuditLog, Fault, Progress, StreamParts};
 
 /// The interval at which streams are compared with the log.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// The delay above which an operator should look at a stream.
 const DELAY_MAX: Duration = Duration::from_secs(300);
+/// The next step for a destination on a read-only mount.
+const READ_ONLY: &str =
+    ". Under systemd, use /var/log/exequatur, or add the folder to `ReadWritePaths=`";
 
 /// Reports how far the streams are behind the log.
 pub struct StreamReport {
@@ -53,7 +57,7 @@ impl StreamReport {
         }
     }
 
-    /// Updates the metrics, and describes the streams that are late.
+    /// Updates the metrics, and describes the streams that are late or cannot write.
     pub(super) fn poll(&mut self) -> Vec<String> {
         let (size, now) = (self.log.head().size, self.clock.monotonic());
         self.streams.iter_mut().filter_map(|stream| stream.poll(size, now)).collect()
@@ -73,8 +77,16 @@ impl WatchedStream {
         meters.lag_records.set(i64::try_from(behind).unwrap_or(i64::MAX));
         meters.lag_seconds.set(delay.as_secs_f64());
         let fault = lock(fault);
-        let why = fault.as_deref().unwrap_or("it is slower than the log");
-        (delay >= DELAY_MAX)
-            .then(|| format!("the audit stream `{stream}` is more than 5 min behind: {why}"))
+        let why =
+            fault.as_ref().map_or("it is slower than the log", |Fault { text, .. }| text.as_str());
+        let write = fault.as_ref().and_then(|fault| fault.write);
+        let advice = if write == Some(ErrorKind::ReadOnlyFilesystem) { READ_ONLY } else { "" };
+        if delay >= DELAY_MAX {
+            return Some(format!(
+                "the audit stream `{stream}` is more than 5 min behind: {why}{advice}"
+            ));
+        }
+        // No other health check covers the destination, and its faults rarely end by themselves.
+        write.map(|_| format!("the audit stream `{stream}` {why}{advice}"))
     }
 }

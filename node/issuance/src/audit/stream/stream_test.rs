@@ -114,7 +114,8 @@ async fn records_wait_in_the_log_while_the_destination_fails() {
         lab.record(&["refused"; 600]).await;
         let error = copier.copy().await.unwrap_err();
         copier.progress.note(Some(&error));
-        assert_eq!(report.poll(), [""; 0], "it is not late yet");
+        let failed = report.poll().concat();
+        assert!(failed.contains("`soc` cannot write to its destination"), "{failed}");
         lab.clock.pass(Duration::from_secs(300));
         let late = report.poll().concat();
         assert!(late.contains("`soc` is more than 5 min behind: cannot write"), "{late}");
@@ -127,8 +128,22 @@ async fn records_wait_in_the_log_while_the_destination_fails() {
         }
         fs::remove_dir(lab.file()).unwrap();
         copier.copy().await.unwrap();
+        copier.progress.note(None);
         assert_eq!(lab.copied(), Vec::from_iter(0..600));
         assert_eq!(report.poll(), [""; 0]);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn only_a_failed_write_is_reported_before_the_stream_is_late() {
+    with_lab(async |lab| {
+        let (copier, mut report) = lab.stream();
+        copier.progress.note(Some(&StreamError::Store(StoreError::Altered { records: 0..1 })));
+        assert_eq!(report.poll(), [""; 0]);
+        copier.progress.note(Some(&StreamError::Write(io::ErrorKind::ReadOnlyFilesystem.into())));
+        let failed = report.poll().concat();
+        assert!(failed.contains("`ReadWritePaths=`"), "{failed}");
     })
     .await;
 }

@@ -85,6 +85,9 @@ fn each_alert_fires_for_a_fault_of_running_nodes() {
     ];
     drop(drill.step(&locked, Drill::lock_database));
     drill.step(&["ExequaturAuditStreamLate"], Drill::remove_directory_of_stream);
+    // A stream that cannot write degrades its node, and a later step needs a time without that alert.
+    let site = &drill.world.lab.sites[HOME];
+    fs::rename(site.path("events.gone"), site.path("events")).unwrap();
     drill.step(&["ExequaturStatusListsFail"], Drill::revoke_irreplaceable_key);
     drill.step(&["ExequaturAuditRecordsLost"], Drill::restore_backup);
     let after_restart = [
