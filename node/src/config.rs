@@ -24,7 +24,7 @@ use self::{
 };
 pub(super) use self::{
     check::check_on_node,
-    new::{InvitedFile, check_written_from, open_invite},
+    new::{InvitedFile, check_authorities, check_written_from, open_invite},
 };
 use super::{CliError, Exit, Output, in_force::RulesArguments, review::Test};
 

@@ -15,12 +15,12 @@ use clap::Args;
 use exequatur_control::SavedRevision;
 pub use exequatur_membership::Sources;
 use exequatur_membership::{
-    LoadedConfig, SavedDocumentError, address_in_environment, admin_socket, read_text, resolve,
-    saved_document,
+    LoadedConfig, SavedDocumentError, address_in_environment, admin_socket, place_installed,
+    read_text, resolve, saved_document,
 };
-use exequatur_platform::private_file::PrivateFileError;
+use exequatur_platform::{installation, private_file::PrivateFileError};
 use exequatur_policy::{
-    config::{Diagnostic, Severity, SourceFile, node_directory},
+    config::{Diagnostic, Severity, SourceFile, cluster_settings},
     federation::FederationDocument,
 };
 use exequatur_server::node::check_file_access;
@@ -32,8 +32,6 @@ pub(super) const HERE: &str = "region.toml";
 /// The region file of a machine.
 pub(super) const INSTALLED: &str = "/etc/exequatur/region.toml";
 
-/// The state directory of a machine.
-const INSTALLED_STATE: &str = "/var/lib/exequatur";
 /// The state directory next to any other region file.
 const STATE: &str = "state";
 
@@ -94,7 +92,11 @@ impl Files {
     }
 
     fn with_saved_document(&self, region: SourceFile) -> Result<Sources, CliError> {
-        let directory = node_directory(&region).map(|it| resolve(&parent(&self.config), &it));
+        let folder = parent(&self.config);
+        let directory = cluster_settings(&region).map(|mut cluster| {
+            place_installed(&mut cluster, &folder);
+            resolve(&folder, &cluster.directory)
+        });
         let document = match directory.as_deref().map(saved_document).transpose() {
             // A command that needs the node's directory reports its owner.
             Err(SavedDocumentError::Unread(PrivateFileError::Denied { .. })) => None,
@@ -190,11 +192,10 @@ impl Files {
     /// Returns the state directory. No file is read for that.
     #[must_use]
     pub fn state_directory(&self) -> PathBuf {
-        let folder = std::path::absolute(&self.config).map(|config| parent(&config));
         match &self.state {
             Some(state) => state.clone(),
-            None if folder.is_ok_and(|it| it == parent(Path::new(INSTALLED))) => {
-                INSTALLED_STATE.into()
+            None if installation::is_configuration(&parent(&self.config)) => {
+                installation::STATE.into()
             }
             None if self.config.ends_with(HERE) => self.config.with_file_name(STATE),
             None => self.config.with_extension(STATE),

@@ -16,18 +16,18 @@ use exequatur_membership::{
 use exequatur_platform::seams::Seams;
 use exequatur_policy::config::KeyProvider;
 use exequatur_server::node::{
-    CeremonyRecord, Host, NewPairwise, check_file_access, initialise_key_store,
+    CeremonyRecord, Host, NewPairwise, check_file_access, check_folders, initialise_key_store,
 };
 use exequatur_verify::jose::Algorithm;
 use serde::Serialize;
 
 use super::{
     CliError, Exit, Files, Format, Output,
-    config::{InvitedFile, check_written_from, open_invite},
+    config::{InvitedFile, check_authorities, check_written_from, open_invite},
     files::{HERE, INSTALLED, unreadable},
     joining::{printable, refused},
     keys::key_store,
-    operator::person,
+    operator::{person, warn},
     run::{Runtime, runtime, system_seams},
 };
 
@@ -139,6 +139,7 @@ impl Init {
         let configured = files.load_file_or_copy()?;
         if let Some(invite) = &invite {
             check_written_from(invite, &files.config, &configured.content.region)?;
+            check_authorities(&configured)?;
         }
         let seams = system_seams();
         let (host, runtime) = (Host::new(seams.clone()), runtime()?);
@@ -147,6 +148,7 @@ impl Init {
         if files.has_running_node() && !others_lost && invite.is_none() {
             return self.add_keys(&configured, &seams, output);
         }
+        check_folders(&configured)?;
         let mut beginning =
             runtime.block_on(FoundingGuard::new(&configured, &host, others_lost))?;
         if let Some(invite) = invite {
@@ -164,10 +166,12 @@ impl Init {
         };
         let keys = runtime.block_on(initialise_key_store(&configured, new_pairwise, &seams))?;
         let ceremony = self.ceremony(&configured, &keys, &seams)?;
-        let store = key_store(&configured)?;
-        let made =
-            runtime.block_on(beginning.initialise_node(&configured, &host, store.as_ref()))?;
+        let mention = || ceremony.iter().for_each(Ceremony::mention);
+        let store = key_store(&configured).inspect_err(|_| mention())?;
+        let made = runtime.block_on(beginning.initialise_node(&configured, &host, store.as_ref()));
+        let made = made.inspect_err(|_| mention())?;
         let request = made.joining.map(|joining| Request::send(&joining, &host, &runtime));
+        let request = request.transpose().inspect_err(|_| mention())?;
         let made = InitOutput {
             region: configured.compiled.policy.region.to_string(),
             keys,
@@ -176,7 +180,7 @@ impl Init {
             has_new_log: made.log && database_exists,
             joins: made.joins,
             moved: made.before,
-            request: request.transpose()?,
+            request,
             file,
             node: NodeReport::new(&made.identity),
             directory: configured.directory,
@@ -285,6 +289,15 @@ impl InitOutput {
 }
 
 impl Ceremony {
+    /// Names the record when a later step fails. Only this record shows which keys were created now.
+    fn mention(&self) {
+        warn(&format!(
+            "the keys stay, and their ceremony is recorded in {}; its SHA-256, to store elsewhere: {}",
+            self.record.display(),
+            self.sha256
+        ));
+    }
+
     fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
         writeln!(out, "recorded the ceremony in {}", self.record.display())?;
         writeln!(out, "its SHA-256, to store elsewhere: {}", self.sha256)

@@ -21,6 +21,8 @@ use exequatur_policy::{
 use exequatur_store::{Binding, Location, LogId, LoginFiles};
 use tokio::sync::Notify;
 
+use crate::place_installed;
+
 /// The name of the socket for operators, in the state directory.
 const ADMIN_SOCKET: &str = "admin.sock";
 
@@ -80,6 +82,7 @@ impl Sources {
             Ok(text.into_bytes())
         };
         let mut compiled = compile(&self.region, self.federation.as_ref(), &read)?;
+        place_installed(&mut compiled.settings.cluster, &self.directory);
         compiled.fingerprint_authorities(|file| {
             let is_carried = file.key == "ca_file" && file.content == FileContent::Authorities;
             // A revision has no secrets. Such a file stays on its machine.

@@ -8,6 +8,7 @@ mod cluster;
 mod cluster_error;
 mod configured;
 pub mod database_lock;
+mod default_places;
 mod document_follower;
 mod founding;
 mod health_exchange;
@@ -32,6 +33,7 @@ pub use configured::{
     LoadedConfig, RegionSource, Sources, address_in_environment, admin_socket, first_error,
     location, log_binding, read_file, read_text, resolve,
 };
+pub use default_places::place_installed;
 pub use document_follower::{DocumentFollower, KnownDocument, KnownDocuments};
 pub use founding::{
     FoundingGuard, InitialiseError, InitialisedNode, check_unused_ledger, has_database,

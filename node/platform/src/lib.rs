@@ -7,6 +7,7 @@ pub mod entropy;
 pub mod error_chain;
 pub mod failpoints;
 pub mod host;
+pub mod installation;
 pub mod login;
 pub mod memory;
 pub mod net;

@@ -4,6 +4,7 @@
 //!
 //! This module does not interpret their content.
 
+mod folder;
 mod foreign;
 mod ownership;
 
@@ -20,6 +21,7 @@ use zeroize::Zeroizing;
 use self::ownership::User;
 
 pub use self::{
+    folder::FolderError,
     foreign::{ForeignFiles, RequiredAccess},
     ownership::Ownership,
 };

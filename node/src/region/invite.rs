@@ -21,9 +21,10 @@ use crate::{
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The invite contains the federation document, the identity providers and claim rules of this region,
-and the addresses of the nodes. It expires after 24 hours, and replaces an earlier one for the same
-region. It admits no one: `exequatur approve` does, with the fingerprint of the new region.
+The invite contains the federation document, the identity providers of this region with the
+certificates of their `ca_file`, the claim rules, and the addresses of the nodes. It expires after 24
+hours, and replaces an earlier one for the same region.
+It admits no one: `exequatur approve` does, with the fingerprint of the new region.
 
 A region that has lost its identity key returns by an invite with its old name.
 

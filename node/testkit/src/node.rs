@@ -6,7 +6,7 @@ use std::{net::SocketAddr, path::Path, sync::mpsc, thread::JoinHandle};
 use exequatur_membership::{LoadedConfig, Sources, initialise_node, location, saved_document};
 use exequatur_platform::seams::Seams;
 use exequatur_policy::{
-    config::{SourceFile, node_directory},
+    config::{SourceFile, cluster_settings},
     federation::FederationDocument,
 };
 use exequatur_server::node::{Host, NewPairwise, Node, StartError, initialise_key_store};
@@ -37,7 +37,9 @@ pub fn configuration(directory: &Path) -> LoadedConfig {
     // A fixture names other regions that never run.
     let federation = match read("federation.json") {
         Ok(text) => Some(FederationDocument::parse(&text).unwrap()),
-        Err(_) => saved_document(&directory.join(node_directory(&region).unwrap())).unwrap(),
+        Err(_) => {
+            saved_document(&directory.join(cluster_settings(&region).unwrap().directory)).unwrap()
+        }
     };
     let (directory, state) = (directory.to_owned(), directory.join("state"));
     let sources = Sources { region, federation, directory, state, files: None };

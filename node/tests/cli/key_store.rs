@@ -1,6 +1,11 @@
 //! `init`, `run`, `keys doctor`: keys and database are made by `init` alone.
 
-use crate::region::{REGION, Region};
+use std::process::Command;
+
+use crate::{
+    harness::softhsm::{MODULE, SLOT, SoftHsm},
+    region::{REGION, Region},
+};
 
 #[test]
 fn init_creates_missing_parts_and_is_idempotent() {
@@ -15,6 +20,43 @@ fn init_creates_missing_parts_and_is_idempotent() {
     assert_eq!(second, "nothing was missing\nregion `eu-central` is ready for `exequatur run`\n");
     let json = region.run(&["init", "--output", "json"]).json();
     assert_eq!((&json["region"], &json["database"]), (&"eu-central".into(), &false.into()));
+}
+
+#[test]
+fn init_checks_folders_before_it_creates_keys() {
+    for (key, text) in [
+        ("cluster.directory", format!("{REGION}[cluster]\ndirectory = 'missing/cluster'\n")),
+        ("cluster.anchor", format!("{REGION}[cluster]\nanchor = 'region.toml/node'\n")),
+        (
+            "store.url",
+            REGION.replace("sqlite:", "sqlite:missing/")
+                + "[cluster]\ndirectory = 'c'\nanchor = 'a'\n",
+        ),
+        ("keys.software.file", REGION.replace("keys.sealed", "missing/keys.sealed")),
+    ] {
+        let region = Region::with(&text);
+        let refused = region.run(&["init"]);
+        assert!(refused.failed(1).contains(&format!("the folder for `{key}`")), "{}", refused.err);
+        assert!(!region.path("passphrase").exists(), "{key}");
+    }
+}
+
+#[test]
+fn an_init_that_fails_after_the_ceremony_names_its_record() {
+    let software = r#"software = { file = "keys.sealed", passphrase_file = "passphrase" }"#;
+    let slot = format!("pkcs11 = {{ module = '{MODULE}', slot = '{SLOT}', pin_file = 'pin' }}");
+    let region = Region::with(&REGION.replace(software, &slot).replace("software", "pkcs11"));
+    let hsm = SoftHsm::make(&region.path(""));
+    std::fs::create_dir(region.path("cluster")).unwrap();
+    region.file("cluster/foreign", "");
+    let mut init = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+    init.args(["init", "--config", &region.config()]).env("SOFTHSM2_CONF", hsm.configuration());
+    let ended = init.output().unwrap();
+    let said = String::from_utf8(ended.stderr).unwrap();
+    assert_eq!(ended.status.code(), Some(1), "{said}");
+    let (_, rest) = said.split_once("ceremony is recorded in ").unwrap_or_else(|| panic!("{said}"));
+    let (record, _) = rest.split_once("; its SHA-256").unwrap();
+    assert!(std::fs::read_to_string(record).unwrap().contains("\"made_now\": true"));
 }
 
 #[test]

@@ -4,7 +4,10 @@ use std::{fs, path::Path};
 
 use exequatur_ledger::membership::RegionInvite;
 use exequatur_platform::net::loopback::free_port;
-use exequatur_testkit::wait::{wait_for, wait_until};
+use exequatur_testkit::{
+    certificate::Authority,
+    wait::{wait_for, wait_until},
+};
 use serde_json::Value;
 
 use crate::{
@@ -237,4 +240,29 @@ fn a_region_file_joins_only_the_region_from_whose_invite_it_was_written() {
     let region = invited(&genuine.0, |text| text);
     invite(&host, "us-east", ISSUER, &[]).done();
     fingerprint(&region, &genuine.0);
+}
+
+#[test]
+fn an_invite_carries_the_ca_of_a_provider_and_no_region_joins_without_it() {
+    let listen = format!("[listen]\npeer = '{}'", free_port().unwrap());
+    let text =
+        REGION.replace("[listen]", &listen).replace("preset =", "ca_file = 'ca.pem'\npreset =");
+    let host = Region::with(&text);
+    let authority = Authority::new("the provider").pem;
+    host.file("ca.pem", &authority);
+    host.run(&["init"]).done();
+    let _node = host.serve();
+    invite(&host, "us-east", ISSUER, &[]).done();
+    let file = host.path("us-east.invite");
+    let region = invited(&file, |text| text);
+    let written = fs::read_to_string(region.path("region.toml")).unwrap();
+    assert!(written.contains("ca_file = \"provider-1-ca.pem\"\n"), "{written}");
+    assert_eq!(fs::read_to_string(region.path("provider-1-ca.pem")).unwrap(), authority);
+
+    fs::remove_file(region.path("provider-1-ca.pem")).unwrap();
+    assert!(ask(&region, &file).failed(1).contains("a `ca_file` cannot be used"));
+    assert!(!region.path("keys.sealed").exists());
+    region.file("provider-1-ca.pem", &authority);
+    approve(&host, "us-east", &fingerprint(&region, &file)).done();
+    let _other = region.serve();
 }

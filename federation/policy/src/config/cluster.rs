@@ -27,7 +27,8 @@ pub(super) struct ClusterTable {
     pub(super) name: Key<String>,
     /// Directory of the Raft log, the snapshots and the node's key, created by `exequatur init`. Do
     /// not include it in backups: a node with an older directory is refused. The default is in the
-    /// directory of an SQLite database, or else of the region file.
+    /// directory of an SQLite database, or else of the region file. For a region file in /etc/exequatur
+    /// and PostgreSQL it is in /var/lib/exequatur, unless the node already has files next to the region file.
     #[schemars(extend("default" = "cluster"), transform = Mark::BesideDatabase)]
     pub(super) directory: Key<String>,
     /// File that shows whether the directory was wiped or restored. It must be outside that
@@ -70,7 +71,15 @@ pub(super) fn cluster(key: &Key<ClusterTable>, report: &mut Report<'_>) -> Optio
     let address = table.address.text().and_then(|text| address(text, report));
     let tls = if table.tls.is_set { Some(table.tls.get()?.files()?) } else { None };
     let name = table.name.text().and_then(|text| machine_name(&text, report));
-    Some(ClusterSettings { name, directory: directory?.value, anchor: anchor?.value, address, tls })
+    Some(ClusterSettings {
+        name,
+        directory: directory?.value,
+        anchor: anchor?.value,
+        is_directory_unplaced: false,
+        is_anchor_unplaced: false,
+        address,
+        tls,
+    })
 }
 
 fn machine_name(text: &At<String>, report: &mut Report<'_>) -> Option<MachineName> {
@@ -88,9 +97,13 @@ pub(super) fn place_beside_database(
     store: &StoreSettings,
     cluster: &mut ClusterSettings,
 ) {
-    let StoreEngine::Sqlite(database) = &store.engine else { return };
-    let Some((location, _)) = database.rsplit_once('/') else { return };
     let Some(table) = key.get() else { return };
+    let StoreEngine::Sqlite(database) = &store.engine else {
+        cluster.is_directory_unplaced = !table.directory.is_set;
+        cluster.is_anchor_unplaced = !table.anchor.is_set;
+        return;
+    };
+    let Some((location, _)) = database.rsplit_once('/') else { return };
     let beside = |file: &str| format!("{location}/{file}");
     if !table.directory.is_set {
         cluster.directory = beside(&cluster.directory);

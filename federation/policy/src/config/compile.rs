@@ -14,7 +14,9 @@ use super::{
     key::At,
     node, region,
     region_file::{REGION, RegionFile},
-    resource, stand_in, whole_file,
+    resource,
+    settings::ClusterSettings,
+    stand_in, whole_file,
 };
 use crate::{change::node_permits, federation::FederationDocument};
 
@@ -91,15 +93,15 @@ pub(super) fn compile_with(
     Ok(compiled)
 }
 
-/// Returns `cluster.directory` of a region's file, which has the node's copy of the federation document.
+/// Returns `[cluster]` of a region's file, whose directory has the node's copy of the federation document.
 /// Returns `None` if the file has an error that hides it.
 #[must_use]
-pub fn node_directory(region: &SourceFile) -> Option<String> {
+pub fn cluster_settings(region: &SourceFile) -> Option<ClusterSettings> {
     let report = &mut Report::new(region);
     let (_, root) = parse(region, report)?;
     let mut cluster = cluster::cluster(&root.cluster, report)?;
     cluster::place_beside_database(&root.cluster, &node::store(&root.store, report)?, &mut cluster);
-    Some(cluster.directory)
+    Some(cluster)
 }
 
 /// Parses, checks and deserializes a file. Returns it even if the check found errors.

@@ -1036,9 +1036,9 @@ fn the_only_region_of_a_federation_needs_neither_cluster_nor_document() {
             policy.region_numbers.iter().map(|(id, n)| (id.as_str(), n.number())).collect();
         assert_eq!(numbers, [("eu-central", 1)]);
         let beside = |file: &str| format!("{location}{file}");
-        let ClusterSettings { name, directory, anchor, address, tls } = settings.cluster;
+        let ClusterSettings { name, directory, anchor, address, tls, .. } = settings.cluster;
         assert_eq!(name, None);
-        assert_eq!(node_directory(&file), Some(beside("cluster")));
+        assert_eq!(cluster_settings(&file).unwrap().directory, beside("cluster"));
         assert_eq!((directory, anchor), (beside("cluster"), beside("cluster.anchor")));
         assert_eq!((address, tls, settings.listen.peer), (None, None, None));
         assert_eq!(settings.listen.admin, None);

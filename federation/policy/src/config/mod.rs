@@ -50,6 +50,7 @@ mod node;
 mod periods;
 mod preset;
 mod profile;
+mod provider_files;
 mod proxy;
 mod quasi;
 mod references;
@@ -86,7 +87,7 @@ mod workload_checks;
 
 pub use crate::values::{ChangedValue, ConfigValues};
 pub use cluster::address_fault;
-pub use compile::{FILE_BYTES_MAX, compile, node_directory};
+pub use compile::{FILE_BYTES_MAX, cluster_settings, compile};
 pub use compiled::CompiledConfig;
 pub use copy::StandInCopy;
 pub use diagnostic::{Diagnostic, Severity, SourceFile};
@@ -99,6 +100,7 @@ pub use machine::{
 pub use named_file::NamedFile;
 pub use periods::{KeptPeriods, keep_longer_periods, period_text};
 pub use preset::{owner_claim, preset_for_claims, preset_for_issuer, preset_for_token};
+pub use provider_files::{InvitedRules, invited_rules, with_provider_files};
 pub use region_file::region_schema;
 pub use scalar::FileContent;
 pub use secret::{SecretHashError, parse_secret_hash, secret_hash_text};

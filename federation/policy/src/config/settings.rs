@@ -73,6 +73,11 @@ pub struct ClusterSettings {
     pub directory: String,
     /// The file outside that directory that shows whether the directory was wiped or restored.
     pub anchor: String,
+    /// True if neither the file nor an SQLite database places `directory`. It is then a name in the
+    /// directory of the region file, which an installed node may replace with a better place.
+    pub is_directory_unplaced: bool,
+    /// The same for `anchor`.
+    pub is_anchor_unplaced: bool,
     /// The host and port at which other machines of the region reach this node, if it is not
     /// `listen.peer`.
     pub address: Option<String>,

@@ -12,7 +12,7 @@ use exequatur_operator::{AdminError, Cause, RecordedAction};
 use exequatur_platform::clock::within;
 use exequatur_policy::{
     agreement::{Agreements, INVITE_TTL, InvitedRegion, Proposal},
-    config::{shared_rules, with_users},
+    config::{shared_rules, with_provider_files, with_users},
 };
 use tokio::time::sleep;
 
@@ -106,7 +106,9 @@ impl AgreementKeeper {
         let rules = if region.is_tiebreaker() {
             String::new()
         } else {
-            with_users(&shared_rules(&configured.content.region), &region.users)
+            let content = &configured.content;
+            let rules = with_users(&shared_rules(&content.region), &region.users);
+            with_provider_files(&rules, &content.region, &content.files)
         };
         let invitation = RegionInvitation {
             approval: self

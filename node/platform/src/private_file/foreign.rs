@@ -15,8 +15,9 @@ use rustix::{
 
 use super::{
     directory,
-    ownership::{Ownership, SET_AT_MOUNT, User, barrier},
+    ownership::{Ownership, SET_AT_MOUNT, User, barrier, keep_configuration},
 };
+use crate::installation::holds_configuration;
 
 /// The access that a process needs to a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,22 +38,29 @@ pub struct ForeignFiles {
     files: BTreeMap<PathBuf, Ownership>,
     /// The directories whose whole content must belong to the process.
     directories: BTreeSet<PathBuf>,
+    /// The keys of the configuration that lead to the files.
+    keys: BTreeSet<&'static str>,
 }
 
 impl ForeignFiles {
-    /// Checks the access of this process to files. Missing files are accepted.
+    /// Checks the access of this process to files, each with the key of the configuration that names
+    /// it. Missing files are accepted.
     ///
     /// # Errors
     /// Returns all files and directories to which another user must give access.
-    pub fn check(files: impl IntoIterator<Item = (PathBuf, RequiredAccess)>) -> Result<(), Self> {
+    pub fn check(
+        files: impl IntoIterator<Item = (&'static str, PathBuf, RequiredAccess)>,
+    ) -> Result<(), Self> {
         let mut foreign: BTreeMap<PathBuf, Ownership> = BTreeMap::new();
         let mut directories = BTreeSet::new();
-        for (file, needs) in files {
+        let mut keys = BTreeSet::new();
+        for (key, file, needs) in files {
             let denied = match needs {
                 RequiredAccess::Read => denies(&file, Access::READ_OK).then(|| file.clone()),
                 RequiredAccess::Write => {
                     if denies(directory(&file), Access::WRITE_OK) {
                         foreign.extend(barrier(directory(&file)));
+                        keys.insert(key);
                     }
                     denies(&file, Access::READ_OK | Access::WRITE_OK).then(|| file.clone())
                 }
@@ -63,11 +71,12 @@ impl ForeignFiles {
                 directories.insert(file);
             }
             foreign.insert(place, found);
+            keys.insert(key);
         }
         if foreign.is_empty() {
             return Ok(());
         }
-        Err(Self { user: geteuid().as_raw(), files: foreign, directories })
+        Err(Self { user: geteuid().as_raw(), files: foreign, directories, keys })
     }
 }
 
@@ -87,15 +96,25 @@ impl std::error::Error for ForeignFiles {}
 
 impl fmt::Display for ForeignFiles {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { user, files, directories } = self;
+        let Self { user, files, directories, keys } = self;
         let named = files.iter().map(|(path, found)| format!("`{}` ({found})", path.display()));
         let named = named.collect::<Vec<_>>().join(", ");
-        write!(f, "this process runs as {} and has no access to {named}: ", User(*user))?;
+        let keys = keys.iter().map(|key| format!("`{key}`")).collect::<Vec<_>>().join(", ");
+        write!(
+            f,
+            "this process runs as {} and has no access to {named}, which it needs for {keys}: ",
+            User(*user)
+        )?;
         let is_alone = |path: &Path| !directories.iter().any(|whole| path.starts_with(whole));
-        let writable = files.iter().filter(|(path, found)| !found.read_only && is_alone(path));
+        let writable = files.iter().filter(|(path, found)| {
+            !found.read_only && is_alone(path) && !holds_configuration(path)
+        });
         let writable: Vec<String> = writable.map(|(path, _)| path.display().to_string()).collect();
-        let whole: Vec<String> =
-            directories.iter().map(|path| path.display().to_string()).collect();
+        let whole: Vec<String> = directories
+            .iter()
+            .filter(|path| !holds_configuration(path))
+            .map(|path| path.display().to_string())
+            .collect();
         let commands = [("chown", writable), ("chown -R", whole)].into_iter();
         let commands: Vec<String> = commands
             .filter(|(_, paths)| !paths.is_empty())
@@ -108,6 +127,9 @@ impl fmt::Display for ForeignFiles {
         }
         if files.values().any(|found| found.read_only) {
             steps.push(SET_AT_MOUNT.to_owned());
+        }
+        if files.keys().any(|path| holds_configuration(path)) {
+            steps.push(keep_configuration());
         }
         f.write_str(&steps.join("; "))
     }
@@ -123,9 +145,9 @@ mod tests {
         let file = directory.path().join("keys");
         fs::write(&file, "").unwrap();
         let files = [file, directory.path().join("absent"), directory.path().join("no/file")];
-        let needed = files
-            .into_iter()
-            .flat_map(|f| [(f.clone(), RequiredAccess::Read), (f, RequiredAccess::Write)]);
+        let needed = files.into_iter().flat_map(|f| {
+            [("a", f.clone(), RequiredAccess::Read), ("a", f, RequiredAccess::Write)]
+        });
         ForeignFiles::check(needed).unwrap();
     }
 
@@ -142,13 +164,14 @@ mod tests {
         let said = |count: usize| {
             let files = files.iter().take(count).map(|(path, found)| (path.into(), *found));
             let directories = BTreeSet::new();
-            ForeignFiles { user: 998, files: files.collect(), directories }.to_string()
+            let keys = BTreeSet::from(["store.url"]);
+            ForeignFiles { user: 998, files: files.collect(), directories, keys }.to_string()
         };
         assert_eq!(
             said(2),
             "this process runs as uid 998 and has no access to `/s/db` (mode 0600, owner uid 7), \
-             `/s/keys` (mode 0600, owner root): run `chown 998 /s/db /s/keys` as root, or run this \
-             as their owner"
+             `/s/keys` (mode 0600, owner root), which it needs for `store.url`: run `chown 998 \
+             /s/db /s/keys` as root, or run this as their owner"
         );
         let all = said(3);
         assert!(all.contains("`/run/pin` (mode 0600, owner root)"), "{all}");
@@ -156,8 +179,25 @@ mod tests {
         let files = [("/s/db", of(0, false)), ("/s/cluster/node.key", of(0, false))];
         let files = BTreeMap::from(files.map(|(path, found)| (PathBuf::from(path), found)));
         let directories = BTreeSet::from([PathBuf::from("/s/cluster")]);
-        let whole = ForeignFiles { user: 998, files, directories }.to_string();
+        let keys = BTreeSet::from(["cluster.directory"]);
+        let whole = ForeignFiles { user: 998, files, directories, keys }.to_string();
         let commands = "run `chown 998 /s/db` and `chown -R 998 /s/cluster` as root";
         assert!(whole.contains(commands), "{whole}");
+    }
+
+    #[test]
+    fn no_advice_gives_the_configuration_to_the_node() {
+        let found =
+            Ownership { owner: 0, mode: 0o755, read_only: false, user: 998, in_group: false };
+        for folder in ["/etc/exequatur", "/etc/exequatur/.", "/etc"] {
+            let files = BTreeMap::from([(PathBuf::from(folder), found)]);
+            let keys = BTreeSet::from(["cluster.anchor"]);
+            let all =
+                ForeignFiles { user: 998, files, directories: BTreeSet::new(), keys }.to_string();
+            assert!(all.contains("`cluster.anchor`"), "{all}");
+            for said in [all, found.access_remedy(Path::new(folder))] {
+                assert!(said.contains("`/var/lib/exequatur`") && !said.contains("chown"), "{said}");
+            }
+        }
     }
 }

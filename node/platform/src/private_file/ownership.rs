@@ -13,6 +13,8 @@ use rustix::{
     process::{getegid, geteuid, getgroups},
 };
 
+use crate::installation::{STATE, holds_configuration};
+
 /// The user id of root.
 const ROOT: u32 = 0;
 /// The permission bits of a file mode.
@@ -24,6 +26,14 @@ const MODE_GROUP_READS: u32 = 0o040;
 /// The next step for a file whose mode can only be set where the mount is defined.
 pub(super) const SET_AT_MOUNT: &str = "set `defaultMode: 0440` for the volume and `fsGroup` for \
                                        the pod (Kubernetes), or use `LoadCredential=` (systemd)";
+
+/// Returns the next step for a node that would need the folder of its own rules.
+pub(super) fn keep_configuration() -> String {
+    format!(
+        "a node must not own the folder of its rules, so name a place in `{STATE}` in the region \
+         file, and move there what exists"
+    )
+}
 
 /// The owner and the mode of a file, and the user of this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,6 +97,9 @@ impl Ownership {
 
     /// Returns the command or setting that gives this process access to a file of another user.
     pub(super) fn access_remedy(self, path: &Path) -> String {
+        if holds_configuration(path) {
+            return keep_configuration();
+        }
         if self.read_only {
             return SET_AT_MOUNT.to_owned();
         }

@@ -78,7 +78,7 @@ use crate::facade::{
 
 pub use ceremony::{CeremonyRecord, rfc3339};
 pub use facade::egress;
-pub use file_access::check_file_access;
+pub use file_access::{check_file_access, check_folders};
 pub use keystore::{
     NewPairwise, examine_key_store, initialise_key_store, open_or_create_key_store, probe_key_store,
 };
@@ -150,6 +150,7 @@ impl Node {
     ) -> LocalBoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async {
             check_file_access(&configured)?;
+            file_access::check_mounts(&configured)?;
             Box::pin(Self::start_on(configured, Arc::new(Host::new(seams)))).await
         })
     }

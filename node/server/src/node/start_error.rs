@@ -3,7 +3,10 @@
 use exequatur_issuance::{audit::AuditFault, key_plan::RegionKeysError};
 use exequatur_keystore::{KeyStoreError, pkcs11::Pkcs11OpenError, transit::TransitError};
 use exequatur_membership::{ClusterError, RegisterError, SecretsError};
-use exequatur_platform::{entropy::EntropyError, private_file::ForeignFiles};
+use exequatur_platform::{
+    entropy::EntropyError,
+    private_file::{FolderError, ForeignFiles},
+};
 use exequatur_providers::{DuplicateIssuer, EgressError, IntrospectorError, UrlError};
 use exequatur_store::{OpenError, StoreError};
 
@@ -30,6 +33,8 @@ pub enum StartError {
     Documents(#[from] DocumentsError),
     #[error(transparent)]
     Entropy(#[from] EntropyError),
+    #[error(transparent)]
+    Folder(#[from] FolderError),
     #[error(transparent)]
     ForeignFiles(#[from] ForeignFiles),
     #[error(transparent)]

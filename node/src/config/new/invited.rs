@@ -2,6 +2,7 @@
 //! rules come from the invite.
 
 use std::{
+    collections::BTreeMap,
     fs, io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket},
     path::{Path, PathBuf},
@@ -9,12 +10,14 @@ use std::{
 
 use exequatur_cluster::identity::read_document;
 use exequatur_ledger::membership::{NewRegion, RegionInvitation, RegionInvite, fingerprint};
+use exequatur_membership::LoadedConfig;
 use exequatur_platform::{entropy::draw, net::loopback::free_port};
 use exequatur_policy::{
     client::SecretHash,
-    config::{SourceFile, shared_rules},
+    config::{ConfigPart, InvitedRules, SourceFile, invited_rules},
     federation::FederationDocument,
 };
+use exequatur_providers::TrustRoots;
 use serde::Serialize;
 
 use super::{
@@ -41,6 +44,8 @@ const WRITTEN_FROM: &str = "# Written from an invite with the fingerprint ";
 #[derive(Serialize)]
 pub(crate) struct InvitedFile {
     path: PathBuf,
+    /// The files with the CA certificates of its providers.
+    authorities: Vec<PathBuf>,
     /// A tiebreaker has no client.
     #[serde(flatten)]
     client: Option<ExampleClient>,
@@ -91,6 +96,7 @@ impl InvitedFile {
             CliError::new(Exit::Local, text)
         })?;
         let state = if system { SYSTEM_STATE } else { "" };
+        let InvitedRules { text: rules, authorities } = invited_rules(&invitation.rules);
         let (text, client) = if invitation.region.is_tiebreaker() {
             let listen = tiebreaker_listen_part(own_address(invitation))
                 .map_err(|error| CliError::unwritten(path, error))?;
@@ -100,17 +106,23 @@ impl InvitedFile {
             let hash = SecretHash::compute(draw(seams.entropy.as_ref())?, &secret);
             let client = gateway_id(&invitation.region.name);
             let client = ExampleClient { client, client_secret: secret.to_string() };
-            (region_text(invitation, state, &hash), Some(client))
+            (region_text(invitation, &rules, state, &hash), Some(client))
         };
         let region = SourceFile { name: path.display().to_string(), text: text.clone() };
         compile(Files::new(path.to_owned()).sources(region, None)).map_err(|error| {
             CliError::new(Exit::Local, format_args!("no file was written: {error}"))
         })?;
-        let written = fs::create_dir_all(parent(path))
-            .and_then(|()| write_new(path, text.as_bytes(), system));
-        written.map_err(|error| CliError::unwritten(path, error))?;
+        let unwritten = |error: io::Error| CliError::unwritten(path, error);
+        if path.exists() {
+            return Err(CliError::unwritten(path, "it exists, and is not overwritten"));
+        }
+        fs::create_dir_all(parent(path)).map_err(unwritten)?;
+        // The region file comes last: once it exists, no command writes the others.
+        let authorities = write_authorities(&authorities, &parent(path), system)?;
+        write_new(path, text.as_bytes(), system).map_err(unwritten)?;
         Ok(Self {
             path: path.to_owned(),
+            authorities,
             client,
             host: host.to_string(),
             host_fingerprint: fingerprint(&invitation.identity),
@@ -119,10 +131,48 @@ impl InvitedFile {
 
     pub(crate) fn write_text(&self, out: &mut dyn io::Write) -> io::Result<()> {
         writeln!(out, "wrote {}", self.path.display())?;
+        for file in &self.authorities {
+            writeln!(out, "wrote {}, the CA certificates of a provider", file.display())?;
+        }
         let Some(ExampleClient { client, client_secret }) = &self.client else { return Ok(()) };
         writeln!(out, "the client `{client}` has this secret; it is shown only once:")?;
         writeln!(out, "  {client_secret}")
     }
+}
+
+/// Writes the certificates that an invite carries, and returns their paths. A file of an earlier attempt
+/// stays if it has the same content.
+fn write_authorities(
+    authorities: &BTreeMap<String, String>,
+    directory: &Path,
+    system: bool,
+) -> Result<Vec<PathBuf>, CliError> {
+    let mut paths = Vec::new();
+    for (name, pem) in authorities {
+        let path = directory.join(name);
+        if !fs::read_to_string(&path).is_ok_and(|present| present == *pem) {
+            write_new(&path, pem.as_bytes(), system)
+                .map_err(|error| CliError::unwritten(&path, error))?;
+        }
+        paths.push(path);
+    }
+    Ok(paths)
+}
+
+/// Checks that each `ca_file` of the rules has certificates. Otherwise the region would join, and then
+/// get no keys from its provider.
+pub(crate) fn check_authorities(configured: &LoadedConfig) -> Result<(), CliError> {
+    let files = configured.compiled.files.iter();
+    for file in files.filter(|file| file.key == "ca_file" && file.part != ConfigPart::Machine) {
+        if let Err(error) = TrustRoots::none().with_ca_file(&configured.path(file)) {
+            let text = format_args!(
+                "no request to join was sent, because a `ca_file` cannot be used: {error}\nput the \
+                 CA certificates there as PEM; the inviting region has those of its providers"
+            );
+            return Err(CliError::new(Exit::Local, text));
+        }
+    }
+    Ok(())
 }
 
 /// Checks that the region file at `path` was not written from the invite of another region. Otherwise an
@@ -159,13 +209,17 @@ pub(crate) fn open_invite(path: &Path) -> Result<RegionInvite, CliError> {
 }
 
 /// Returns the text of `region.toml`. The invite comes from another machine, so its texts are
-/// quoted, and only the tables that regions share are used.
-fn region_text(invitation: &RegionInvitation, state: &'static str, secret: &SecretHash) -> String {
+/// quoted. `rules` are those of [`invited_rules`].
+fn region_text(
+    invitation: &RegionInvitation,
+    rules: &str,
+    state: &'static str,
+    secret: &SecretHash,
+) -> String {
     let NewRegion { name, jurisdiction, issuer, .. } = &invitation.region;
     let listen = listen_part(issuer);
     let [name, jurisdiction, issuer] = [name, jurisdiction, issuer].map(|text| toml_text(text));
     let host_fingerprint = fingerprint(&invitation.identity);
-    let rules = shared_rules(&invitation.rules);
     let gateway = gateway_part(&gateway_id(&invitation.region.name), secret, None);
     format!(
         r#"# A region that joins a federation. `exequatur config explain KEY` explains a key, and

@@ -23,7 +23,7 @@ use exequatur_core::{
     region::{Jurisdiction, RegionId},
     time::UnixTime,
 };
-use exequatur_platform::entropy::draw;
+use exequatur_platform::{entropy::draw, installation};
 use exequatur_policy::{
     client::SecretHash,
     config::{CompiledConfig, KeyLocation, SourceFile, compile},
@@ -41,11 +41,9 @@ use crate::{
     run::{runtime, system_seams},
 };
 
-pub(crate) use invited::{InvitedFile, check_written_from, open_invite};
+pub(crate) use invited::{InvitedFile, check_authorities, check_written_from, open_invite};
 
-/// The directory of the installed service's configuration.
-const SYSTEM_CONFIGURATION: &str = "/etc/exequatur";
-/// The directory of its keys and its database.
+/// The directory of the installed service's keys and database.
 const SYSTEM_STATE: &str = "/var/lib/exequatur/";
 /// The copy of the provider's certificate authorities for the installed service, which cannot read
 /// home directories.
@@ -66,9 +64,10 @@ The command fetches the provider's keys as a node would, and tries the token wit
 writes nothing if it cannot fetch the keys (exit code 2), or if the token would be refused (exit
 code 3). It obeys HTTPS_PROXY and NO_PROXY.
 
-With --invite, the file has the providers and claim rules of the other region. Use this to choose an
-HSM or a database before `exequatur init --invite`, which otherwise writes the same file. Compare the
-fingerprint that it prints with that of `exequatur region invite`.
+With --invite, the file has the providers and claim rules of the other region, and the certificates of
+their `ca_file` are written next to it. Use this to choose an HSM or a database before `exequatur init
+--invite`, which otherwise writes the same files. Compare the fingerprint that it prints with that of
+`exequatur region invite`.
 
 Example:
   exequatur config new --token token.txt --name eu-central
@@ -205,7 +204,7 @@ impl New {
 
     /// Returns the directory of the files.
     fn directory(&self) -> &Path {
-        if self.system { Path::new(SYSTEM_CONFIGURATION) } else { self.to.as_path() }
+        if self.system { Path::new(installation::CONFIGURATION) } else { self.to.as_path() }
     }
 
     /// Returns the directory of keys and database for a region file, with `/` at its end. It is
