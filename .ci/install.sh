@@ -115,6 +115,8 @@ install_long_packages() {
     command -v nft >/dev/null || missing+=(nftables)
     command -v chromium >/dev/null || missing+=(chromium)
     [[ -x /usr/bin/caddy ]] || missing+=(caddy)
+    command -v systemd-nspawn >/dev/null || missing+=(systemd-container)
+    command -v sudo >/dev/null || missing+=(sudo)
     apt_install "${missing[@]}"
 }
 

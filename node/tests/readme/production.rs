@@ -1,5 +1,5 @@
 //! The proxies of `node/docs/production.md`: nginx and HAProxy of the distribution, each with the
-//! configuration on the page, in front of real nodes.
+//! configuration on the page, in front of real nodes. Also the first start under systemd.
 
 use std::{fs, net::SocketAddr, path::Path, process::Command};
 
@@ -65,6 +65,19 @@ fn clients_are_served_by_haproxy_while_one_of_three_nodes_is_gone() {
     ];
     let (_haproxy, listen) = haproxy(directory, &nodes);
     require_served(listen, &authority);
+}
+
+mod long {
+    use std::process::Command;
+
+    use crate::harness::{process::run_to_end, programs::exequatur_dev, repository::root};
+
+    /// Needs root, because systemd runs as the first process of a container.
+    #[test]
+    fn the_first_start_on_postgresql_works_under_the_packaged_unit() {
+        let mut test = Command::new(root().join(".ci/first-start.sh"));
+        run_to_end(test.arg(env!("CARGO_BIN_EXE_exequatur")).arg(exequatur_dev()));
+    }
 }
 
 /// Starts a node with TLS or plain HTTP. Returns its public and its operations address.
