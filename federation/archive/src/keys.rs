@@ -11,8 +11,15 @@ use crate::{Fault, LogPath};
 /// What `exequatur audit export keys` prints.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct KeyList {
-    /// The keys of all regions.
+    /// The keys of all logs, and those of the present witnesses.
     pub keys: Vec<KeyRow>,
+    /// The keys of regions that are no longer witnesses. They are apart from `keys`, so that no verifier
+    /// demands their cosignatures on new checkpoints.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_witnesses: Vec<KeyRow>,
+    /// The keys that verify nothing, even if an earlier list has them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub revoked: Vec<KeyRow>,
 }
 
 /// A key of a region.
@@ -43,6 +50,8 @@ pub struct AnchoredSize {
 pub struct Keys {
     logs: BTreeMap<LogPath, Vec<VerifierKey>>,
     witnesses: BTreeMap<String, Vec<VerifierKey>>,
+    former_witnesses: BTreeMap<String, Vec<VerifierKey>>,
+    revoked: Vec<VerifierKey>,
     anchored: Vec<(LogPath, AnchoredSize)>,
 }
 
@@ -63,28 +72,58 @@ pub(crate) struct Cosigners {
     pub(crate) witnesses: usize,
 }
 
+impl KeyRow {
+    fn parse(&self) -> Result<VerifierKey, KeysError> {
+        let key =
+            VerifierKey::parse(&self.key).filter(|key| key.is_witness() == self.log.is_none());
+        let role = if self.log.is_some() { "log" } else { "witness" };
+        key.ok_or_else(|| KeysError::Malformed { region: self.region.clone(), role })
+    }
+}
+
 impl Keys {
     /// Reads keys. A region may have several for the same role.
     ///
     /// # Errors
     /// A key is malformed, has another role than its row, or belongs to two regions.
     pub fn new(rows: impl IntoIterator<Item = KeyRow>) -> Result<Self, KeysError> {
-        let (mut keys, mut owners) = (Self::default(), BTreeMap::new());
-        for KeyRow { region, log, key, anchored } in rows {
-            let key = VerifierKey::parse(&key).filter(|key| key.is_witness() == log.is_none());
-            let role = if log.is_some() { "log" } else { "witness" };
-            let key = key.ok_or_else(|| KeysError::Malformed { region: region.clone(), role })?;
-            let first = owners.insert(key.public_key().to_string(), region.clone());
+        Self::from_lists(&[KeyList { keys: rows.into_iter().collect(), ..KeyList::default() }])
+    }
+
+    /// Reads several lists as one. A key that one of them names as revoked is left out of all.
+    ///
+    /// # Errors
+    /// As for [`Self::new`].
+    pub fn from_lists(lists: &[KeyList]) -> Result<Self, KeysError> {
+        let mut keys = Self::default();
+        let mut revoked = BTreeSet::new();
+        for row in lists.iter().flat_map(|list| &list.revoked) {
+            let key = row.parse()?;
+            revoked.insert((&row.region, *key.public_key()));
+            keys.revoked.push(key);
+        }
+        let present = lists.iter().flat_map(|list| &list.keys).map(|row| (row, false));
+        let former = lists.iter().flat_map(|list| &list.former_witnesses).map(|row| (row, true));
+        let mut owners = BTreeMap::new();
+        for (row, is_former) in present.chain(former) {
+            let key = row.parse()?;
+            if revoked.contains(&(&row.region, *key.public_key())) {
+                continue;
+            }
+            let region = row.region.clone();
+            let first = owners.insert(*key.public_key(), region.clone());
             if let Some(first) = first.filter(|first| *first != region) {
                 return Err(KeysError::Shared { first, second: region });
             }
-            match log {
-                Some(log) => {
+            match (row.log.clone(), is_former) {
+                (Some(log), false) => {
                     let log = LogPath { region, log };
-                    keys.anchored.extend(anchored.map(|size| (log.clone(), size)));
+                    keys.anchored.extend(row.anchored.map(|size| (log.clone(), size)));
                     keys.logs.entry(log).or_default().push(key);
                 }
-                None => keys.witnesses.entry(region).or_default().push(key),
+                (Some(_), true) => return Err(KeysError::Malformed { region, role: "witness" }),
+                (None, false) => keys.witnesses.entry(region).or_default().push(key),
+                (None, true) => keys.former_witnesses.entry(region).or_default().push(key),
             }
         }
         Ok(keys)
@@ -106,29 +145,38 @@ impl Keys {
     }
 
     /// Checks that a log has signed a checkpoint, and that enough witnesses have cosigned it: `quorum`,
-    /// or else a majority.
+    /// or else a majority of the present ones.
     pub(crate) fn verify(
         &self,
         log: &LogPath,
         note: &str,
         quorum: Option<usize>,
     ) -> Result<Cosigners, Fault> {
-        let own = self.logs.get(log).ok_or(Fault::UnknownLog)?;
+        let own = self.logs.get(log).map(Vec::as_slice).unwrap_or_default();
         if !own.iter().any(|key| key.has_signed(note)) {
-            return Err(Fault::Unsigned);
+            if self.revoked.iter().any(|key| key.has_signed(note)) {
+                return Err(Fault::Revoked);
+            }
+            return Err(if own.is_empty() { Fault::UnknownLog } else { Fault::Unsigned });
         }
-        let others = self.witnesses.iter().filter(|(region, _)| **region != log.region);
-        if own
+        // A region that has left still has its keys, and can cosign anything with any time. So it
+        // replaces a present witness only if the auditor chooses the quorum.
+        let former = self.former_witnesses.iter().filter(|_| quorum.is_some());
+        let others: Vec<_> = self
+            .witnesses
             .iter()
-            .chain(others.clone().flat_map(|(_, keys)| keys))
-            .any(|key| key.is_forged_in(note))
-        {
+            .chain(former)
+            .filter(|(region, _)| **region != log.region)
+            .collect();
+        let of_others = others.iter().flat_map(|(_, keys)| keys.iter());
+        if own.iter().chain(of_others).any(|key| key.is_forged_in(note)) {
             return Err(Fault::WrongSignature);
         }
-        let times = others.clone().filter_map(|(region, keys)| {
+        let times = others.iter().copied().filter_map(|(region, keys)| {
             Some((region.clone(), keys.iter().find_map(|key| key.cosigned_at(note))?))
         });
-        let (times, witnesses): (BTreeMap<_, _>, _) = (times.collect(), others.count());
+        let times: BTreeMap<_, _> = times.collect();
+        let witnesses = others.iter().map(|(region, _)| *region).collect::<BTreeSet<_>>().len();
         let quorum = quorum.unwrap_or((witnesses / 2 + 1).min(witnesses));
         if times.len() < quorum {
             return Err(Fault::NoQuorum { cosigners: times.len(), quorum });

@@ -56,7 +56,8 @@ pub enum FilePart {
 
 impl LogPath {
     /// Splits a path into the folder of a log and the rest.
-    pub(crate) fn split(path: &str) -> Option<(Self, &str)> {
+    #[must_use]
+    pub fn split(path: &str) -> Option<(Self, &str)> {
         let (region, rest) = path.split_once('/')?;
         let (log, rest) = rest.split_once('/')?;
         let is_log = log.len() == 16 && log.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));

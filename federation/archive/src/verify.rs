@@ -156,6 +156,8 @@ pub enum Fault {
     UnknownLog,
     #[error("no key of this log has signed its checkpoint")]
     Unsigned,
+    #[error("the key that has signed its checkpoint is revoked, or belongs to a revoked region")]
+    Revoked,
     #[error("its checkpoint has a wrong signature")]
     WrongSignature,
     #[error("its checkpoint has {cosigners} of the {quorum} cosignatures that it needs")]

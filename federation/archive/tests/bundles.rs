@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, ops::Range, sync::LazyLock};
 
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use exequatur_archive::{
-    AnchoredSize, FilePart, Findings, KeyRow, Keys, KeysError, Tile, Verifier, VerifyError,
+    AnchoredSize, FilePart, Findings, KeyList, KeyRow, Keys, KeysError, Tile, Verifier, VerifyError,
 };
 use exequatur_audit::{Entry, Frontier, LogTile, Salts, SealedRecord, TileContent, seal};
 use exequatur_core::time::UnixTime;
@@ -298,4 +298,41 @@ proptest! {
             prop_assert_eq!(pairs(&found.logs[0].proven), [(256, 512)]);
         }
     }
+}
+
+/// Verifies a short bundle with these cosigners, and returns the number that counted.
+fn count_cosigners(
+    lists: &[KeyList],
+    cosigners: &[&str],
+    quorum: Option<usize>,
+) -> Result<usize, String> {
+    let mut files = SHORT.bundle(0..10, 10);
+    files.insert(format!("{LOG}/checkpoint"), SHORT.checkpoint(10, cosigners).into());
+    let keys = Keys::from_lists(lists).unwrap();
+    match (Verifier { keys: Some(&keys), quorum, earlier: &[] }).verify(&files, &mut |_| {}) {
+        Ok(found) => Ok(found.logs[0].cosigners.len()),
+        Err(VerifyError::Log { fault, .. }) => Err(fault.to_string()),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+#[test]
+fn former_witnesses_are_not_needed_and_count_only_for_a_chosen_quorum() {
+    let (former_witnesses, keys): (Vec<_>, Vec<_>) =
+        rows().into_iter().partition(|row| matches!(row.region.as_str(), "ap" | "sa"));
+    let lists = [KeyList { keys, former_witnesses, revoked: Vec::new() }];
+    assert_eq!(count_cosigners(&lists, &["us"], None), Ok(1));
+    assert!(count_cosigners(&lists, &["ap", "sa"], None).unwrap_err().contains("0 of the 1"));
+    assert_eq!(count_cosigners(&lists, &["ap", "sa"], Some(2)), Ok(2));
+}
+
+#[test]
+fn a_revoked_key_verifies_nothing_although_an_earlier_list_has_it() {
+    let verify_without = |revoked: KeyRow| {
+        let earlier = KeyList { keys: rows(), ..KeyList::default() };
+        let later = KeyList { revoked: vec![revoked], ..KeyList::default() };
+        count_cosigners(&[earlier, later], &["us", "ap"], None).unwrap_err()
+    };
+    assert!(verify_without(row("eu", LOG.strip_prefix("eu/"), ORIGIN)).contains("is revoked"));
+    assert!(verify_without(row("us", None, "us")).contains("1 of the 2"));
 }

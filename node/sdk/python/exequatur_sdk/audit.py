@@ -109,8 +109,8 @@ class Bundle:
 class Key:
     """The key of a log, or of a witness if `log` is None."""
 
-    def __init__(self, region: str, log: str | None, text: str):
-        self.region, self.log = region, log
+    def __init__(self, region: str, log: str | None, text: str, is_former: bool = False):
+        self.region, self.log, self.is_former = region, log, is_former
         self.name, identifier, encoded = text.split("+", 2)
         data = _base64(encoded)
         self.id = sha256(self.name.encode() + b"\n" + data).digest()[:4]
@@ -141,17 +141,22 @@ class Key:
 
 
 def read_keys(paths: Sequence[str]) -> list[Key]:
-    """Reads several lists of keys as one. Raises ValueError for a file that is not such a list."""
-    keys: list[Key] = []
+    """Reads several lists of keys as one, without revoked keys. Raises ValueError for any other file."""
+    found: dict[str, list[Key]] = {"keys": [], "former_witnesses": [], "revoked": []}
     for path in paths:
         try:
-            for item in json.loads(_read(path).decode())["keys"]:
-                region, log = item["region"], item["log"]
-                if not isinstance(region, str) or not (log is None or _LOG.fullmatch(log)):
-                    raise ValueError("not a region and a log")
-                keys.append(Key(region, log, item["key"]))
+            members = {"former_witnesses": [], "revoked": []} | json.loads(_read(path).decode())
+            for member, rows in found.items():
+                is_former = member == "former_witnesses"
+                for item in members[member]:
+                    region, log = item["region"], item["log"]
+                    if not isinstance(region, str) or not (log is None or (_LOG.fullmatch(log) and not is_former)):
+                        raise ValueError("not a region and a log")
+                    rows.append(Key(region, log, item["key"], is_former))
         except (AttributeError, KeyError, RecursionError, Refused, TypeError, ValueError) as error:
             raise ValueError(f"{path} is not a list of keys") from error
+    revoked = {(key.region, key.public) for key in found["revoked"]}
+    keys = [key for key in found["keys"] + found["former_witnesses"] if (key.region, key.public) not in revoked]
     owners = {key.public: key.region for key in keys}
     for key in keys:
         if owners[key.public] != key.region:
@@ -282,6 +287,8 @@ def _signed(checkpoint: Checkpoint, region: str, log: str, keys: Sequence[Key], 
     own = [key for key in keys if (key.region, key.log, key.name) == (region, log, checkpoint.origin)]
     _require(list(checkpoint.signers(own)), "no key of the log has signed the checkpoint")
     others = [key for key in keys if key.log is None and key.region != region]
+    # A region that has left can still cosign anything, so it counts only if the auditor chooses the quorum.
+    others = [key for key in others if quorum is not None or not key.is_former]
     cosigners = dict(sorted((key.region, int.from_bytes(data[:8])) for key, data in checkpoint.signers(others)))
     witnesses = len({key.region for key in others})
     quorum = min(witnesses, witnesses // 2 + 1) if quorum is None else quorum

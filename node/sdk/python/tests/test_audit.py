@@ -163,6 +163,19 @@ class Audit(unittest.TestCase):
             log = self.check(0, build(), earlier=checkpoint(ENTRIES[:size]))["logs"][0]
             self.assertEqual((log["continues"], log["proven"]), (size, [{"start": 0, "end": 600}]))
 
+    def test_a_former_witness_counts_only_for_a_chosen_quorum(self):
+        rows = [key.listed for key in KEYS[2:4]]
+        former = ("--keys", self.write("former", json.dumps({"keys": [], "former_witnesses": rows}).encode()))
+        self.check(0, build(signers=KEYS[:2]), *former, keys=KEYS[:2])
+        without_us = build(signers=[KEYS[0], *KEYS[2:4]])
+        self.check(3, without_us, *former, keys=KEYS[:2], error="0 of 1 witnesses")
+        self.check(0, without_us, *former, "--quorum", "2", keys=KEYS[:2])
+
+    def test_a_revoked_key_is_left_out_of_earlier_lists(self):
+        for key, error in ((KEYS[0], "no key of the log"), (KEYS[1], "1 of 2 witnesses")):
+            later = self.write("later", json.dumps({"keys": [], "revoked": [key.listed]}).encode())
+            self.check(3, build(), "--keys", later, error=error)
+
     def test_a_fork_is_refused(self):
         fork = [*ENTRIES[:299], *ENTRIES[:213]]
         earlier = checkpoint(fork[:300])
