@@ -10,6 +10,7 @@ mod configured;
 pub mod database_lock;
 mod default_places;
 mod document_follower;
+pub mod evidence_keys;
 mod founding;
 mod health_exchange;
 mod identity;

@@ -5,7 +5,8 @@ use std::{fs, path::Path};
 use exequatur_core::fixed::FixedBytes;
 use exequatur_drill::Verdict;
 use exequatur_ledger::{KeyPurpose, KeyState, KeyThumbprint};
-use exequatur_server::admin::status::GetStatus;
+use exequatur_membership::evidence_keys::AuditKeyOwner;
+use exequatur_server::admin::{audit::GetKeyHistory, status::GetStatus};
 use exequatur_verify::jose::sha256;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -63,13 +64,21 @@ pub(super) fn verify(
 pub(super) fn signing_region(node: &Connection, kid: KeyThumbprint) -> Result<String, CliError> {
     let refused = |why: &str| Err(CliError::new(Exit::Refused, why));
     let mut keys = node.send(&GetStatus::default())?.keys.into_iter();
-    let Some(key) = keys.find(|key| (key.purpose, key.kid) == (KeyPurpose::Audit, kid)) else {
+    // The ledger comes first, because it answers while the database is down.
+    let owner = match keys.find(|key| (key.purpose, key.kid) == (KeyPurpose::Audit, kid)) {
+        Some(key) => {
+            let is_revoked = matches!(key.state, KeyState::Revoked(_));
+            Some(AuditKeyOwner { region: key.region, is_revoked })
+        }
+        None => node.send(&GetKeyHistory {})?.audit_key_owner(kid),
+    };
+    let Some(owner) = owner else {
         return refused(
             "no region of the federation has published the key that signed the statement",
         );
     };
-    if let KeyState::Revoked(_) = key.state {
+    if owner.is_revoked {
         return refused("the key that signed the statement is revoked, so its author is unknown");
     }
-    Ok(key.region)
+    Ok(owner.region)
 }

@@ -38,6 +38,11 @@ impl Log {
         &self.connection
     }
 
+    /// Returns the log that `--log` names.
+    pub(super) const fn named(&self) -> Option<LogId> {
+        self.log
+    }
+
     /// Returns the name and the issuer of the region whose logs are read.
     pub(super) fn region_and_issuer(&self) -> Result<(String, String), CliError> {
         if self.connection.is_local() {

@@ -2,12 +2,9 @@
 
 use clap::Args;
 use exequatur_archive::{AnchoredSize, KeyList, KeyRow};
-use exequatur_cluster::consensus::control::{AuditLogStatus, ClusterStatus, KeyStatus};
-use exequatur_ledger::{
-    KeyPurpose, KeyState, LogName, log_verifier_key, membership::ClusterId, witness_verifier_key,
-};
-use exequatur_policy::federation::{FederationDocument, RegionDescription};
-use exequatur_server::admin::{revisions::GetFederationDocument, status::GetStatus};
+use exequatur_cluster::consensus::control::ClusterStatus;
+use exequatur_ledger::membership::ClusterId;
+use exequatur_server::admin::{audit::GetKeyHistory, status::GetStatus};
 use exequatur_store::LogId;
 
 use super::super::{CliError, Exit, Output, connection::Connection, run::system_seams};
@@ -15,18 +12,23 @@ use super::super::{CliError, Exit, Output, connection::Connection, run::system_s
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Each key is a verifier key (c2sp.org/signed-note), which other programs read. The command asks a
-node, whose ledger has the keys of every region. Ask a node of another region than
-the one whose checkpoints you verify.
+node, whose region keeps the keys of every log that it has seen: also replaced keys, and those of
+removed regions and of earlier ledgers. Ask a node of another region than the one whose
+checkpoints you verify.
 
 A checkpoint is final with the cosignatures of more than half of the witnesses of other regions.
-The list has replaced keys for 400 days, and no revoked keys. Keep it together with checkpoints
-that you need for longer. The JSON form also has the present size of each log in this node's ledger.
+Revoked keys and those of former witnesses are listed apart. The JSON form also has the present
+size of each log in this node's ledger.
 
 Example:
   exequatur audit export keys --output json")]
 pub(crate) struct VerifierKeys {
     #[command(flatten)]
     connection: Connection,
+    /// Trust the logs of a region that others have revoked, because it was lost and its keys were not
+    /// stolen. Keys that `exequatur keys revoke` has revoked stay revoked.
+    #[arg(long, value_name = "REGION")]
+    trust_revoked_region: Vec<String>,
 }
 
 impl VerifierKeys {
@@ -36,45 +38,53 @@ impl VerifierKeys {
             let text = "this node has not received the ledger yet: see `exequatur status`";
             CliError::new(Exit::Remote, text)
         })?;
-        let federation = &self.connection.send(&GetFederationDocument {})?;
-        let keys = status.keys.iter().filter(|key| !matches!(key.state, KeyState::Revoked(_)));
-        let keys = keys.flat_map(|key| rows(&cluster, federation, &status, key)).collect();
-        let listed = KeyList { keys };
+        let history = self.connection.send(&GetKeyHistory {})?;
+        let mut listed = history.key_list(&cluster, &self.trust_revoked_region);
+        for region in &self.trust_revoked_region {
+            if !listed.keys.iter().chain(&listed.revoked).any(|row| row.region == *region) {
+                let text = format_args!(
+                    "this node knows no key of `{region}`: run the command without \
+                     `--trust-revoked-region` to see the names of the regions"
+                );
+                return Err(CliError::new(Exit::Local, text));
+            }
+        }
+        add_sizes(&mut listed, &status);
         output.result(&listed, |out| {
-            let width = listed.keys.iter().map(|row| row.region.len()).max().unwrap_or(6).max(6);
+            let sections = [
+                ("", &listed.keys),
+                (
+                    "\nFormer witnesses, which count only with `--quorum`:\n",
+                    &listed.former_witnesses,
+                ),
+                ("\nRevoked keys, which verify nothing:\n", &listed.revoked),
+            ];
+            let all = sections.iter().flat_map(|(_, rows)| rows.iter());
+            let width = all.map(|row| row.region.len()).max().unwrap_or(6).max(6);
             writeln!(out, "{:width$}  SIGNS                 KEY", "REGION")?;
-            for KeyRow { region, log, key, .. } in &listed.keys {
-                let signs = log.as_ref().map_or("witness".to_owned(), |log| format!("log {log}"));
-                writeln!(out, "{region:width$}  {signs:20}  {key}")?;
+            for (heading, rows) in sections.into_iter().filter(|(_, rows)| !rows.is_empty()) {
+                write!(out, "{heading}")?;
+                for KeyRow { region, log, key, .. } in rows {
+                    let signs =
+                        log.as_ref().map_or("witness".to_owned(), |log| format!("log {log}"));
+                    writeln!(out, "{region:width$}  {signs:20}  {key}")?;
+                }
             }
             Ok(())
         })
     }
 }
 
-/// Returns the verifier keys of a region's key: one for each log that it signs, or one for a witness.
-fn rows(
-    cluster: &ClusterId,
-    federation: &FederationDocument,
-    status: &ClusterStatus,
-    key: &KeyStatus,
-) -> Vec<KeyRow> {
-    let mut regions = federation.regions.iter();
-    let region = regions.find(|(name, _)| name.as_str() == key.region).map(|(_, region)| region);
-    let (Some(RegionDescription { number, roles, .. }), Some(public)) = (region, &key.public_key)
-    else {
-        return Vec::new();
-    };
-    if key.purpose == KeyPurpose::Witness {
-        let verifier = witness_verifier_key(cluster, *number, public);
-        let row = KeyRow { region: key.region.clone(), log: None, key: verifier, anchored: None };
-        return roles.witness.then_some(row).into_iter().collect();
+/// Adds the size of each log that the present ledger has anchored. An earlier ledger's logs get none.
+fn add_sizes(listed: &mut KeyList, status: &ClusterStatus) {
+    let at = system_seams().clock.now();
+    let origins = format!("exequatur/{}/", status.cluster);
+    for log in &status.audit_logs {
+        let id = Some(LogId(log.log).to_string());
+        for row in &mut listed.keys {
+            if row.region == log.region && row.log == id && row.key.starts_with(&origins) {
+                row.anchored = Some(AnchoredSize { records: log.anchored, at });
+            }
+        }
     }
-    let of_log = |log: &AuditLogStatus| KeyRow {
-        region: key.region.clone(),
-        log: Some(LogId(log.log).to_string()),
-        key: log_verifier_key(cluster, LogName { region: *number, log: log.log }, public),
-        anchored: Some(AnchoredSize { records: log.anchored, at: system_seams().clock.now() }),
-    };
-    status.audit_logs.iter().filter(|log| log.region == key.region).map(of_log).collect()
 }

@@ -46,13 +46,12 @@ With --keys, FILE is a bundle of `exequatur audit export`, or a folder with bund
 The command needs no file of a region and asks no node. It says what is proven, what is not in the
 file, and what nobody can prove. Exit code 3 if the bundle proves nothing. Exit code 4 if it reports
 a loss, has a gap between its records, or lacks a log. Only `exequatur audit evidence` checks that
-it has all records of a period.
+it has all records of a period. With --log, only that log of the bundle is verified.
 
 `exequatur drill report` and `exequatur audit incident` write statements. For one of them, the
-command verifies the signature, and asks a node of any region whose key it is. Nodes know a key for
-400 days after it was replaced. The time in the statement is the region's own claim. Exit code 3 if
-it is not genuine, or is about another file. Exit code 4 if --file is the genuine report of a drill
-that has not passed.
+command verifies the signature, and asks a node of any region whose key it is. The time in the
+statement is the region's own claim. Exit code 3 if it is not genuine, or is about another file.
+Exit code 4 if --file is the genuine report of a drill that has not passed.
 
 Examples:
   exequatur audit verify --anchored
@@ -61,7 +60,7 @@ Examples:
 #[command(mut_arg("keys", |keys| keys.requires("path").conflicts_with_all(["file", "address"])))]
 pub(crate) struct Verify {
     /// A bundle or a signed statement, which is verified instead of the database.
-    #[arg(value_name = "FILE", conflicts_with_all = ["log", "anchored"])]
+    #[arg(value_name = "FILE", conflicts_with = "anchored")]
     path: Option<PathBuf>,
     #[command(flatten)]
     trust: Trust,
@@ -127,11 +126,14 @@ impl Verify {
         match &self.path {
             None => self.verify_database(output),
             Some(bundle) if self.trust.has_keys() => {
-                let verdict = self.trust.verify(bundle, &self.checkpoint, &mut |_| {})?;
+                let only = self.log.named();
+                let verdict = self.trust.verify(bundle, only, &self.checkpoint, &mut |_| {})?;
                 output.result(&verdict, |out| verdict.write(out))?;
                 verdict.check_gaps()
             }
-            Some(path) if is_bundle(path) || !self.checkpoint.is_empty() => {
+            Some(path)
+                if is_bundle(path) || !self.checkpoint.is_empty() || self.log.named().is_some() =>
+            {
                 let text = "a bundle needs public keys: add `--keys FILE` with the output of \
                             `exequatur audit export keys --output json` in another region";
                 Err(CliError::new(Exit::Local, text))

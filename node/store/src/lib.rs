@@ -55,7 +55,10 @@ pub use logs::{
     AuditLogState, AuditLogStore, ClaimStage, LogClaim, RecordId, Restoration, RestoreOutcome,
     ServerIdentity, StoredLog,
 };
-pub use notes::{AGREEMENTS_NOTE, HEAD_NOTE, KEY_LEASE_NOTE, Note, NoteStore, REVOKED_KEYS_NOTE};
+pub use notes::{
+    AGREEMENTS_NOTE, EVIDENCE_KEYS_NOTE, HEAD_NOTE, KEY_LEASE_NOTE, Note, NoteStore,
+    REVOKED_KEYS_NOTE,
+};
 pub use open::{
     Binding, Location, LogId, LoginFiles, OpenMode, SharingMode, add_secrets, check_free, copy,
     create, enter, hold, local_address, newest_secrets, open, registered,

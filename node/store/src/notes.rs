@@ -17,6 +17,8 @@ pub const AGREEMENTS_NOTE: &[u8] = b"agreements";
 pub const REVOKED_KEYS_NOTE: &[u8] = b"revoked keys";
 /// The name of the note whose revision is odd while a node creates a signing key. It has no value.
 pub const KEY_LEASE_NOTE: &[u8] = b"key lease";
+/// The name of the note with the public keys of all audit logs that the region has seen.
+pub const EVIDENCE_KEYS_NOTE: &[u8] = b"evidence keys";
 
 /// A value that the nodes of a region share.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -270,6 +270,51 @@ fn a_changed_database_gives_no_bundle(audited: &Audited) {
     assert!(incident.failed(1).contains("the audit log was changed"));
 }
 
+mod long {
+    use super::*;
+
+    /// Founds the ledger again, and checks that the new keys verify the logs of both ledgers.
+    fn found_again_and_verify(audited: &Audited) {
+        audited
+            .shell("find . -depth \\( -name cluster -o -name cluster.anchor \\) -exec rm -r {} +");
+        audited.run("init").done();
+        let mut node = audited.region.serve();
+        audited.record(1);
+        node.terminate();
+        audited.run("audit export --out both.tar").done();
+        assert_eq!(audited.verify("both.tar").json()["logs"].as_array().unwrap().len(), 2);
+        // The earlier bundle is proven, and lacks the new log.
+        assert!(audited.verify("all").failed(4).contains("lacks a log"));
+
+        let earlier = audited.log.file_name().unwrap().to_str().unwrap();
+        audited.run(&format!("audit verify all --keys keys.json --log {earlier}")).done();
+        let one = format!("audit verify both.tar --keys keys.json --log {earlier} --output json");
+        let one = audited.run(&one).json();
+        assert_eq!(one["logs"][0]["log"], earlier);
+        assert_eq!(one["logs"].as_array().unwrap().len(), 1);
+        assert_eq!(one["not_checked"].as_array().unwrap().len(), 1);
+        let unknown = audited.run("audit verify all --keys keys.json --log 0000000000000001");
+        assert!(unknown.failed(1).contains("has no log 0000000000000001"));
+    }
+
+    #[test]
+    fn keys_of_an_earlier_ledger_are_exported() {
+        let audited = Audited::new();
+        audited.shell("test -n \"$(find . -name evidence-keys)\"");
+        found_again_and_verify(&audited);
+    }
+
+    /// 0.2.0 leaves such a database.
+    #[test]
+    fn keys_of_an_earlier_ledger_are_found_without_a_history() {
+        let audited = Audited::new();
+        let forget = "import sqlite3; sqlite3.connect('region.db', isolation_level=None)\
+                      .execute('DELETE FROM region_note WHERE name = ?', [b'evidence keys'])";
+        audited.shell(&format!("python3 -c \"{forget}\""));
+        found_again_and_verify(&audited);
+    }
+}
+
 /// What `make interop` runs.
 mod interop {
     use super::*;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use exequatur_cluster::consensus::Consensus;
 use exequatur_control::{Failover, RegionControl};
 use exequatur_issuance::{audit::AuditLog, drills::Drills};
-use exequatur_membership::LoadedConfig;
+use exequatur_membership::{LoadedConfig, evidence_keys::KeyHistoryKeeper};
 use exequatur_operator::{AdminError, Cause, model::Overview};
 use exequatur_platform::{error_chain::with_causes, telemetry::health::Health};
 use exequatur_retention::{Custodian, RetentionError};
@@ -36,6 +36,7 @@ pub(crate) struct AdminParts {
     pub(crate) facade: ActiveFacade,
     pub(crate) failover: Arc<Failover>,
     pub(crate) health: Arc<Health>,
+    pub(crate) key_history: KeyHistoryKeeper,
     pub(crate) key_store: KeyStoreAccess,
     pub(crate) logs: Arc<AuditLogs>,
     pub(crate) overview: OverviewSource,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use exequatur_cluster::consensus::Consensus;
 use exequatur_control::{Failover, RegionControl};
+use exequatur_membership::evidence_keys::KeyHistoryKeeper;
 use exequatur_operator::{AdminListener, AdminService, RoleSource, ServiceParts, model::Overview};
 use tokio::sync::watch;
 
@@ -54,6 +55,12 @@ pub(super) fn connect(
         facade: active.facade.clone(),
         failover,
         health: Arc::clone(health),
+        key_history: KeyHistoryKeeper {
+            region: active.facade.load().policy().region.clone(),
+            consensus: Arc::clone(consensus),
+            documents: active.documents.known(),
+            store: Arc::clone(&serving.store),
+        },
         key_store: KeyStoreAccess::new(
             Arc::clone(&serving.key_rotator.store),
             serving.seams.clone(),

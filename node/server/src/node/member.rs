@@ -106,6 +106,7 @@ impl Member {
         parts.forever(Arc::clone(&failover).run());
         let admin =
             admin_api::connect(serving, consensus, control, Arc::clone(&federation), failover);
+        parts.forever(admin.key_history.clone().run());
         let runner = DrillRunner {
             region: Arc::<NodeView>::clone(&admin.view),
             drills: Arc::clone(drills),

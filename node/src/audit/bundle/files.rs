@@ -1,14 +1,14 @@
 //! Reads the files of a bundle from a tar file or a folder. Nothing is unpacked.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs::{self, File},
     io::{self, BufReader, Read as _, Seek as _, SeekFrom},
     ops::Range,
     path::{Component, Path, PathBuf},
 };
 
-use exequatur_archive::Repository;
+use exequatur_archive::{LogPath, Repository};
 use indicatif::ProgressBar;
 
 use crate::{CliError, Exit, output::progress_bar};
@@ -46,6 +46,24 @@ impl BundleFiles {
             Err(ListError::Malformed(why)) => return Err(refused(root, &why)),
         }
         Ok(files)
+    }
+
+    /// Leaves out the files of all logs but one, and returns the folders of those logs.
+    pub(super) fn select(&mut self, log: &str) -> Result<Vec<String>, CliError> {
+        let folder = |path: &str| LogPath::split(path).map(|(folder, _)| folder);
+        let folders: BTreeSet<LogPath> =
+            self.places.keys().filter_map(|path| folder(path)).collect();
+        let others = folders.iter().filter(|folder| folder.log != log);
+        let others: Vec<String> = others.map(ToString::to_string).collect();
+        if others.len() == folders.len() {
+            let found = if others.is_empty() { "none".to_owned() } else { others.join(", ") };
+            let text =
+                format_args!("`{}` has no log {log}. Its logs: {found}", self.root.display());
+            return Err(CliError::new(Exit::Local, text));
+        }
+        self.places.retain(|path, _| folder(path).is_none_or(|folder| folder.log == log));
+        self.progress.set_length(self.places.len() as u64);
+        Ok(others)
     }
 
     fn list_folder(&mut self) -> Result<(), ListError> {

@@ -17,6 +17,7 @@ use exequatur_archive::{
 use exequatur_ledger::read_checkpoint;
 use exequatur_platform::error_chain::with_causes;
 use exequatur_server::node::rfc3339;
+use exequatur_store::LogId;
 use serde::Serialize;
 
 pub(super) use self::export::Bundle;
@@ -38,8 +39,9 @@ pub(super) struct Trust {
     /// Repeat the option to add the keys of earlier years.
     #[arg(long, value_name = "FILE")]
     keys: Vec<PathBuf>,
-    /// The number of witnesses that must have cosigned each log. The default is a majority of those in
-    /// the keys: two of two. A log that ended before they joined has fewer.
+    /// The number of witnesses that must have cosigned each log. The default is a majority of the present
+    /// ones in the keys: two of two. A log that ended before they joined has fewer. With this option,
+    /// former witnesses count too.
     #[arg(long, value_name = "N", requires = "keys")]
     quorum: Option<usize>,
 }
@@ -52,6 +54,9 @@ pub(super) struct Verdict {
     proven: Vec<String>,
     not_in_the_file: Vec<String>,
     unprovable: Vec<&'static str>,
+    /// The logs of the bundle that `--log` has left out.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    not_checked: Vec<String>,
 }
 
 impl Trust {
@@ -60,17 +65,30 @@ impl Trust {
     }
 
     /// Verifies a bundle and that it continues earlier checkpoints, and shows each proven record to `read`.
+    /// `only` selects one of its logs.
     pub(super) fn verify(
         &self,
         bundle: &Path,
+        only: Option<LogId>,
         earlier: &[PathBuf],
         read: &mut dyn FnMut(ProvenRecord<'_>),
     ) -> Result<Verdict, CliError> {
         let (keys, quorum) = (self.read_keys()?, self.quorum);
         let earlier = earlier.iter().map(|path| read_note(path)).collect::<Result<Vec<_>, _>>()?;
         let verifier = Verifier { keys: Some(&keys), quorum, earlier: &earlier };
-        match verifier.verify(&BundleFiles::open(bundle)?, read) {
-            Ok(findings) => Ok(Verdict::new(findings)),
+        let mut files = BundleFiles::open(bundle)?;
+        let only = only.map(|log| log.to_string());
+        let not_checked = only.as_deref().map(|log| files.select(log)).transpose()?;
+        match verifier.verify(&files, read) {
+            Ok(mut findings) => {
+                findings
+                    .missing_logs
+                    .retain(|log| only.as_ref().is_none_or(|only| *only == log.log));
+                Ok(Verdict {
+                    not_checked: not_checked.unwrap_or_default(),
+                    ..Verdict::new(findings)
+                })
+            }
             Err(error @ VerifyError::Log { fault: Fault::Unread { .. }, .. }) => Err(error.into()),
             Err(error) => Err(refused(bundle, &with_causes(&error))),
         }
@@ -78,14 +96,14 @@ impl Trust {
 
     fn read_keys(&self) -> Result<Keys, CliError> {
         const COMMAND: &str = "`exequatur audit export keys --output json`";
-        let mut rows = Vec::new();
+        let mut lists = Vec::new();
         for path in &self.keys {
             let file = fs::read(path).map_err(|error| CliError::unread(path, error))?;
             let other =
                 |_| CliError::unread(path, format_args!("it is not the output of {COMMAND}"));
-            rows.extend(serde_json::from_slice::<KeyList>(&file).map_err(other)?.keys);
+            lists.push(serde_json::from_slice::<KeyList>(&file).map_err(other)?);
         }
-        Keys::new(rows).map_err(|error| {
+        Keys::from_lists(&lists).map_err(|error| {
             CliError::new(Exit::Local, format_args!("{error}: get the keys again with {COMMAND}"))
         })
     }
@@ -137,13 +155,16 @@ impl Verdict {
         if findings.logs.iter().any(|log| log.cosigners.is_empty()) {
             unprovable.push(UNWITNESSED);
         }
-        Self { findings, proven, not_in_the_file: lacking, unprovable }
+        Self { findings, proven, not_in_the_file: lacking, unprovable, not_checked: Vec::new() }
     }
 
     pub(super) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         writeln!(out, "Proven:\n  {}", self.proven.join("\n  "))?;
         writeln!(out, "Not in the file:\n  {}", self.not_in_the_file.join("\n  "))?;
         writeln!(out, "Nobody can prove:\n  {}", self.unprovable.join("\n  "))?;
+        if !self.not_checked.is_empty() {
+            writeln!(out, "Not checked:\n  {}", self.not_checked.join("\n  "))?;
+        }
         match self.findings.unverified_files {
             0 => Ok(()),
             files => {

@@ -62,7 +62,8 @@ impl Evidence {
         }
         self.out.as_deref().map(refuse_existing).transpose()?;
         let mut collector = Collector::new(period(self.from, self.to)?);
-        let verdict = self.trust.verify(&self.bundle, &[], &mut |record| collector.add(record))?;
+        let verdict =
+            self.trust.verify(&self.bundle, None, &[], &mut |record| collector.add(record))?;
         let report = collector.finish(verdict, system_seams().clock.now());
         if let Some(path) = &self.out {
             write(path, report.to_html()?.as_bytes())?;

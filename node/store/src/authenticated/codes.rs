@@ -41,23 +41,28 @@ impl Codes {
         let (log, next) = (position.log.0.to_be_bytes(), position.next.to_be_bytes());
         self.0.mac("audit_stream", &[stream.as_bytes(), &log, &next])
     }
+}
 
+// These are public for commands that use one note while no node runs.
+impl RowKey {
     /// Returns the note as it is saved: its code follows its value.
-    pub(super) fn seal_note(&self, mut note: Note) -> Note {
+    #[must_use]
+    pub fn seal_note(&self, mut note: Note) -> Note {
         let mac = self.note(&note);
         note.value.extend_from_slice(&mac.0);
         note
     }
 
     /// Returns a saved note without its code, or `None` if it is not authentic.
-    pub(super) fn open_note(&self, saved: &Note) -> Option<Note> {
+    #[must_use]
+    pub fn open_note(&self, saved: &Note) -> Option<Note> {
         let (value, mac) = saved.value.split_last_chunk()?;
         let note = Note { name: saved.name.clone(), revision: saved.revision, value: value.into() };
         self.note(&note).matches(&RowMac(*mac)).then_some(note)
     }
 
     fn note(&self, Note { name, revision, value }: &Note) -> RowMac {
-        self.0.mac("region_note", &[name, &revision.to_be_bytes(), value])
+        self.mac("region_note", &[name, &revision.to_be_bytes(), value])
     }
 }
 

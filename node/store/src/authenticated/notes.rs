@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::{AuthenticatedStore, alarm::NOTES};
-use crate::{HEAD_NOTE, Note, NoteStore, StoreError};
+use crate::{EVIDENCE_KEYS_NOTE, HEAD_NOTE, Note, NoteStore, StoreError};
 
 /// The timelines of the database server, as far as the node knows them.
 #[derive(Default)]
@@ -52,7 +52,7 @@ impl AuthenticatedStore {
 
     fn examine(&self, name: &[u8], row: Option<&Note>, known: Option<&Note>) -> Finding {
         let absent = || Note { name: name.to_vec(), revision: 0, value: Vec::new() };
-        let read = row.map_or_else(|| Some(absent()), |row| self.codes.open_note(row));
+        let read = row.map_or_else(|| Some(absent()), |row| self.codes.0.open_note(row));
         match (read, known) {
             (Some(read), None) => Finding::Current(read),
             (Some(read), Some(known)) => match read.revision.cmp(&known.revision) {
@@ -65,6 +65,13 @@ impl AuthenticatedStore {
             // The node of a true note writes it again.
             (None, None) => Finding::Wrong(absent()),
         }
+    }
+
+    /// Returns whether a row that is missing or true may differ from the known note without an alarm.
+    /// The keys of audit logs grow without an operator, so every restored backup has fewer, and nodes
+    /// add again what the row lacks.
+    fn may_lag(&self, name: &[u8], row: Option<&Note>) -> bool {
+        name == EVIDENCE_KEYS_NOTE && row.is_none_or(|row| self.codes.0.open_note(row).is_some())
     }
 
     /// Returns whether a failover explains that a row is older than the note that the node knows.
@@ -115,16 +122,17 @@ impl NoteStore for AuthenticatedStore {
             for (name, row) in all {
                 match self.examine(name, row, known.get(name)) {
                     Finding::Current(note) => self.remember(note).await,
+                    Finding::Forked if self.may_lag(name, row) => {}
                     Finding::Forked => self.alarm.raise(NOTES),
                     Finding::Wrong(note) => {
-                        if row.is_some_and(|row| self.codes.open_note(row).is_none()) {
+                        if row.is_some_and(|row| self.codes.0.open_note(row).is_none()) {
                             self.alarm.raise(NOTES);
-                        } else if !self.has_failed_over().await? {
+                        } else if !self.may_lag(name, row) && !self.has_failed_over().await? {
                             self.alarm.raise_for_older_note();
                         }
                         let found = row.map_or(0, |row| row.revision);
                         // If the row has changed again, the next read examines it.
-                        self.database.replace_note(self.codes.seal_note(note), found).await?;
+                        self.database.replace_note(self.codes.0.seal_note(note), found).await?;
                     }
                     Finding::Unknown => {
                         self.alarm.raise(NOTES);
@@ -141,7 +149,7 @@ impl NoteStore for AuthenticatedStore {
 
     fn replace_note(&self, note: Note, before: u64) -> BoxFuture<'_, Result<bool, StoreError>> {
         Box::pin(async move {
-            let sealed = self.codes.seal_note(note.clone());
+            let sealed = self.codes.0.seal_note(note.clone());
             let is_saved = self.database.replace_note(sealed, before).await?;
             if is_saved {
                 self.remember(note).await;

@@ -12,9 +12,9 @@ use super::{
     outbox::{claim, key, leaving, outstanding, row},
 };
 use crate::{
-    AGREEMENTS_NOTE, AuthenticatedStore, HEAD_NOTE, HOLDS_NOTE, IssuedToken, LogId, Note,
-    NoteFiles, NoteStore as _, OUTBOX_PAGE, REVOKED_KEYS_NOTE, RowKey, STATUS_LISTS_MAX,
-    StatusList, Store, StoreError, StoredRow, StreamPosition, StreamStore as _,
+    AGREEMENTS_NOTE, AuthenticatedStore, EVIDENCE_KEYS_NOTE, HEAD_NOTE, HOLDS_NOTE, IssuedToken,
+    LogId, Note, NoteFiles, NoteStore as _, OUTBOX_PAGE, REVOKED_KEYS_NOTE, RowKey,
+    STATUS_LISTS_MAX, StatusList, Store, StoreError, StoredRow, StreamPosition, StreamStore as _,
     format::write_tokens,
 };
 
@@ -266,6 +266,21 @@ pub(super) async fn a_restart_does_not_forget_holds_approvals_or_revoked_keys(fi
         node = node.restart(&database);
         assert_eq!(node.store.notes().await.unwrap(), notes(2, "later"), "{change}");
         assert!(node.reports("region_note"), "{change}");
+    }
+}
+
+pub(super) async fn keys_of_audit_logs_return_and_only_a_forgery_is_reported(fixture: &Fixture) {
+    let database = fixture.created().await;
+    let mut node = Node::new(&database);
+    let note = Note { name: EVIDENCE_KEYS_NOTE.into(), revision: 1, value: "keys".into() };
+    assert!(node.store.write_note(note.clone()).await.unwrap());
+    for (change, is_reported) in
+        [("DELETE FROM region_note", false), ("UPDATE region_note SET value = name", true)]
+    {
+        assert_eq!(fixture.execute(change).await, 1);
+        node = node.restart(&database);
+        assert_eq!(node.store.notes().await.unwrap(), std::slice::from_ref(&note), "{change}");
+        assert_eq!(node.reports("region_note"), is_reported, "{change}");
     }
 }
 

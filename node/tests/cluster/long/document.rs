@@ -96,6 +96,18 @@ fn a_region_leaves_when_the_others_approve_and_its_number_is_not_used_again() {
     let mut world = World::form_product();
     let (gone, id) = (REGIONS[2].name, world.lab.sites[2].id().unwrap().to_owned());
     let remove = ["region", "remove", gone, "--yes"];
+    // The keys of that region in one member of the list, which are those of its logs or of a witness.
+    let keys_of_gone = |lab: &Lab, member: &str, of_logs: bool| -> BTreeSet<String> {
+        let list = lab.sites[0].node.json(&["audit", "export", "keys"]).unwrap();
+        let rows = list[member].as_array().into_iter().flatten();
+        let rows = rows.filter(|row| row["region"] == gone && row["log"].is_string() == of_logs);
+        rows.map(|row| row["key"].to_string()).collect()
+    };
+    wait_until("the keys of its log and its witness", || {
+        [true, false].iter().all(|of_logs| !keys_of_gone(&world.lab, "keys", *of_logs).is_empty())
+    });
+    let log_keys = keys_of_gone(&world.lab, "keys", true);
+    let witness_keys = keys_of_gone(&world.lab, "keys", false);
     assert!(world.lab.sites[0].exequatur(&remove).refused(3).contains("exequatur node remove"));
     world.lab.sites[2].exequatur(&["region", "evacuate", gone]).done();
     world.lab.stop(2);
@@ -112,6 +124,9 @@ fn a_region_leaves_when_the_others_approve_and_its_number_is_not_used_again() {
     }
     assert!(decide(lab, 1, &[gone]).contains("leaves the federation permanently"));
     wait_until("the end of its users' home", || world.refusal_of(0, gone) == "home_region_unknown");
+    assert!(keys_of_gone(lab, "keys", true).is_superset(&log_keys));
+    assert!(keys_of_gone(lab, "former_witnesses", false).is_superset(&witness_keys));
+    assert!(keys_of_gone(lab, "keys", false).is_empty());
     let invite =
         ["region", "invite", gone, "--jurisdiction", "SG", "--issuer", "https://ap.example"];
     assert_eq!(lab.sites[0].node.json(&invite).unwrap()["number"], 4);

@@ -5,6 +5,7 @@
 //! no personal parts. Only [`ReadPersonalData`] returns one.
 
 mod encoding;
+mod keys;
 
 use std::{collections::BTreeSet, ops::Range, sync::Arc, time::Duration};
 
@@ -30,6 +31,7 @@ pub use self::encoding::{
     Base64, EncodedCheckpoint, EncodedEntry, EncodedLog, EncodedPlace, EncodedRecord, EncodedTile,
     EncodedTileContent, LogAnswer, LogNumber, PageEntry, PersonalPartState, Tree,
 };
+pub use self::keys::GetKeyHistory;
 use super::parts::AdminParts;
 use crate::facade::ActiveFacade;
 
@@ -52,6 +54,7 @@ pub(super) fn routes(api: &mut Api<AdminParts>) {
         .read(get_checkpoint)
         .read(sign_incident_report)
         .record(read_personal_data);
+    api.with(|parts| parts.key_history.clone()).read(keys::get_key_history);
 }
 
 /// The region's audit logs, as operators read them.

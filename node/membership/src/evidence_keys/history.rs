@@ -1,0 +1,309 @@
+//! What is known of keys and logs, how two histories are joined, and which keys a verifier gets.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use exequatur_archive::{KeyList, KeyRow};
+use exequatur_core::{fixed::FixedBytes, region::RegionNumber, time::UnixTime};
+use exequatur_ledger::{
+    IdentityKey, KeyPurpose, KeyState, KeyThumbprint, Ledger, LogName, VerifierKey,
+    log_verifier_key, membership::ClusterId, read_checkpoint, witness_verifier_key,
+};
+use exequatur_store::LogId;
+use exequatur_verify::jose::from_base64url;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The audit and witness keys that a region has seen of all regions, with their logs. It has only
+/// public data. Histories can be joined in any order, with the same result.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct KeyHistory {
+    /// One entry for each region of each ledger, ordered by both.
+    pub(super) regions: Vec<RegionKeyHistory>,
+}
+
+/// The keys and logs of a region in one ledger. The epochs of a ledger continue its logs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub(super) struct RegionKeyHistory {
+    /// The id of the ledger, which is a part of each log's origin.
+    pub(super) cluster: ClusterId,
+    /// The number of the region.
+    pub(super) number: RegionNumber,
+    /// The latest state in which the region was seen.
+    pub(super) last_seen: RegionSighting,
+    /// True if the region has ever been a witness.
+    pub(super) was_witness: bool,
+    /// The numbers of the logs.
+    pub(super) logs: BTreeSet<FixedBytes<8>>,
+    /// The keys by their public key: `ed25519:` or `p256:`, and the key in base64url.
+    pub(super) keys: BTreeMap<String, EvidenceKey>,
+}
+
+/// The state of a region under one federation document.
+// The order of the fields makes the later sighting the greater one: only a new document ends the
+// revocation of a region.
+#[derive(
+    Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+pub(super) struct RegionSighting {
+    /// The epoch of the ledger.
+    pub(super) epoch: u32,
+    /// The version of the federation document.
+    pub(super) version: u64,
+    /// True if other regions have revoked the region.
+    pub(super) is_revoked: bool,
+    /// True if the region cosigns the logs of others.
+    pub(super) is_witness: bool,
+    /// The name of the region.
+    pub(super) name: String,
+}
+
+/// A key that signs or cosigns checkpoints.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub(super) struct EvidenceKey {
+    /// `audit` or `witness`.
+    pub(super) purpose: KeyPurpose,
+    /// The replicated time at which the key was first published.
+    pub(super) published_at: UnixTime,
+    /// True if the key itself was revoked, which is final.
+    pub(super) is_revoked: bool,
+}
+
+/// The region of an audit key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AuditKeyOwner {
+    /// The name of the region.
+    pub region: String,
+    /// True if the key or its region is revoked.
+    pub is_revoked: bool,
+}
+
+/// A key of its rightful region.
+struct OwnedKey<'a> {
+    region: &'a RegionKeyHistory,
+    public: IdentityKey,
+    /// The key, which is revoked if the region has revoked it in any ledger.
+    key: EvidenceKey,
+}
+
+impl KeyHistory {
+    /// Returns the number of audit logs, of all regions.
+    #[must_use]
+    pub fn logs(&self) -> usize {
+        self.regions.iter().map(|region| region.logs.len()).sum()
+    }
+
+    /// Returns the verifier keys, without the sizes of logs. `cluster` is the present ledger.
+    ///
+    /// The keys of a revoked region count as revoked, until the region is admitted again. `cleared`
+    /// names regions whose audit keys the caller trusts nevertheless. It clears no key that was revoked
+    /// by itself.
+    #[must_use]
+    pub fn key_list(&self, cluster: &ClusterId, cleared: &[String]) -> KeyList {
+        let document = |region: &RegionKeyHistory| {
+            (region.cluster == *cluster)
+                .then_some((region.last_seen.epoch, region.last_seen.version))
+        };
+        // A region that was not seen under the latest document has been removed.
+        let latest = self.regions.iter().filter_map(document).max();
+        let mut list = KeyList::default();
+        for OwnedKey { region, public, key } in self.owned_keys() {
+            let RegionSighting { name, is_revoked, is_witness, .. } = &region.last_seen;
+            let row = |log, key| KeyRow { region: name.clone(), log, key, anchored: None };
+            if key.purpose == KeyPurpose::Audit {
+                let is_trusted = !key.is_revoked && (!*is_revoked || cleared.contains(name));
+                let rows = if is_trusted { &mut list.keys } else { &mut list.revoked };
+                for number in &region.logs {
+                    let log = LogName { region: region.number, log: u64::from_be_bytes(number.0) };
+                    let verifier = log_verifier_key(&region.cluster, log, &public);
+                    rows.push(row(Some(number.to_string()), verifier));
+                }
+            } else if region.was_witness {
+                let rows = if key.is_revoked || *is_revoked {
+                    &mut list.revoked
+                } else if *is_witness && latest.is_some() && document(region) == latest {
+                    &mut list.keys
+                } else {
+                    &mut list.former_witnesses
+                };
+                rows.push(row(None, witness_verifier_key(&region.cluster, region.number, &public)));
+            }
+        }
+        list
+    }
+
+    /// Returns the region of the audit key with this thumbprint (RFC 7638).
+    #[must_use]
+    pub fn audit_key_owner(&self, kid: KeyThumbprint) -> Option<AuditKeyOwner> {
+        let found = self.owned_keys().into_iter().filter(|owned| {
+            owned.key.purpose == KeyPurpose::Audit && thumbprint(&owned.public) == Some(kid)
+        });
+        let owners = found.map(|OwnedKey { region, key, .. }| AuditKeyOwner {
+            region: region.last_seen.name.clone(),
+            is_revoked: key.is_revoked || region.last_seen.is_revoked,
+        });
+        owners.max_by_key(|owner| owner.is_revoked)
+    }
+
+    /// Returns what a ledger shows now, of the regions that have a name in `names`.
+    pub(super) fn of_ledger(ledger: &Ledger, names: &BTreeMap<RegionNumber, String>) -> Self {
+        let Some(id) = ledger.id() else { return Self::default() };
+        let regions = ledger.regions().filter_map(|(number, row)| {
+            let logs = ledger.logs().filter(|(log, _)| log.region == number);
+            let keys =
+                ledger.keys().filter(|(of, _, row)| *of == number && row.purpose.signs_heads());
+            let keys = keys.filter_map(|(_, _, row)| {
+                let key = EvidenceKey {
+                    purpose: row.purpose,
+                    published_at: row.published_at,
+                    is_revoked: matches!(row.state, KeyState::Revoked(_)),
+                };
+                Some((row.key.to_identity()?.to_string(), key))
+            });
+            Some(RegionKeyHistory {
+                cluster: id.cluster,
+                number,
+                last_seen: RegionSighting {
+                    epoch: id.epoch,
+                    version: ledger.policy().version,
+                    is_revoked: row.revoked,
+                    is_witness: row.entry.witness,
+                    name: names.get(&number)?.clone(),
+                },
+                was_witness: row.entry.witness,
+                logs: logs.map(|(log, _)| FixedBytes(log.log.to_be_bytes())).collect(),
+                keys: keys.collect(),
+            })
+        });
+        Self { regions: regions.collect() }
+    }
+
+    /// Adds another history, and returns whether that has changed this one.
+    pub(super) fn add(&mut self, other: &Self) -> bool {
+        let mut is_changed = false;
+        for region in &other.regions {
+            let place = |region: &RegionKeyHistory| (region.cluster, region.number);
+            match self.regions.binary_search_by_key(&place(region), place) {
+                Ok(at) => {
+                    is_changed |= self.regions.get_mut(at).is_some_and(|known| known.add(region));
+                }
+                Err(at) => {
+                    self.regions.insert(at, region.clone());
+                    is_changed = true;
+                }
+            }
+        }
+        is_changed
+    }
+
+    /// Marks the keys with these thumbprints as revoked.
+    pub(super) fn revoke(&mut self, kids: &BTreeSet<KeyThumbprint>) {
+        for (text, key) in self.regions.iter_mut().flat_map(|region| &mut region.keys) {
+            let kid = IdentityKey::parse(text).ok().as_ref().and_then(thumbprint);
+            key.is_revoked |= kid.is_some_and(|kid| kids.contains(&kid));
+        }
+    }
+
+    pub(super) fn has_log(&self, name: &str, log: LogId) -> bool {
+        let log = FixedBytes(log.0.to_be_bytes());
+        self.regions
+            .iter()
+            .any(|region| region.last_seen.name == name && region.logs.contains(&log))
+    }
+
+    /// Adds the log of a checkpoint, if a trusted audit key of the region `name` has signed it.
+    pub(super) fn add_signed_log(&mut self, name: &str, checkpoint: &str) {
+        let cluster = checkpoint.split('/').nth(1).and_then(ClusterId::from_hex);
+        let Some((cluster, (log, _))) = cluster.zip(read_checkpoint(checkpoint)) else { return };
+        let signer = self.owned_keys().into_iter().find(|OwnedKey { region, public, key }| {
+            region.last_seen.name == name
+                && key.purpose == KeyPurpose::Audit
+                && !(key.is_revoked || region.last_seen.is_revoked)
+                && VerifierKey::parse(&log_verifier_key(&cluster, log, public))
+                    .is_some_and(|verifier| verifier.has_signed(checkpoint))
+        });
+        let Some(OwnedKey { public, key, .. }) = signer else { return };
+        let region = RegionKeyHistory {
+            cluster,
+            number: log.region,
+            last_seen: RegionSighting { name: name.to_owned(), ..RegionSighting::default() },
+            was_witness: false,
+            logs: BTreeSet::from([FixedBytes(log.log.to_be_bytes())]),
+            keys: BTreeMap::from([(public.to_string(), key)]),
+        };
+        self.add(&Self { regions: vec![region] });
+    }
+
+    /// Returns each key under the region that has published it first.
+    ///
+    /// Once the ledger has dropped a key, any region can publish it as its own. That must neither
+    /// revoke the key, nor give it to two regions, for which verifiers refuse the whole list.
+    fn owned_keys(&self) -> Vec<OwnedKey<'_>> {
+        let mut first: BTreeMap<&str, (UnixTime, &str)> = BTreeMap::new();
+        let mut revoked: BTreeSet<(&str, &str)> = BTreeSet::new();
+        for region in &self.regions {
+            let name = region.last_seen.name.as_str();
+            for (text, key) in &region.keys {
+                let claim = (key.published_at, name);
+                let earliest = first.entry(text.as_str()).or_insert(claim);
+                *earliest = claim.min(*earliest);
+                if key.is_revoked {
+                    revoked.insert((text.as_str(), name));
+                }
+            }
+        }
+        let mut owned = Vec::new();
+        for region in &self.regions {
+            let name = region.last_seen.name.as_str();
+            for (text, key) in &region.keys {
+                if first.get(text.as_str()).is_some_and(|(_, owner)| *owner == name)
+                    && let Ok(public) = IdentityKey::parse(text)
+                {
+                    let is_revoked = revoked.contains(&(text.as_str(), name));
+                    owned.push(OwnedKey {
+                        region,
+                        public,
+                        key: EvidenceKey { is_revoked, ..*key },
+                    });
+                }
+            }
+        }
+        owned
+    }
+}
+
+impl RegionKeyHistory {
+    /// Adds what another history has of this region, and returns whether that has changed anything.
+    fn add(&mut self, other: &Self) -> bool {
+        let mut is_changed = other.was_witness && !self.was_witness;
+        self.was_witness |= other.was_witness;
+        if other.last_seen > self.last_seen {
+            self.last_seen.clone_from(&other.last_seen);
+            is_changed = true;
+        }
+        for log in &other.logs {
+            is_changed |= self.logs.insert(*log);
+        }
+        for (text, key) in &other.keys {
+            let known = self.keys.get(text).copied();
+            let joined = known.map_or(*key, |known| {
+                let (published_at, purpose) =
+                    (known.published_at, known.purpose).min((key.published_at, key.purpose));
+                EvidenceKey {
+                    purpose,
+                    published_at,
+                    is_revoked: known.is_revoked || key.is_revoked,
+                }
+            });
+            if known != Some(joined) {
+                self.keys.insert(text.clone(), joined);
+                is_changed = true;
+            }
+        }
+        is_changed
+    }
+}
+
+pub(super) fn thumbprint(key: &IdentityKey) -> Option<KeyThumbprint> {
+    let bytes = from_base64url(key.to_public().ok()?.thumbprint().as_str())?;
+    bytes.try_into().ok().map(FixedBytes)
+}

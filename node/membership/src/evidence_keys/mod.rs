@@ -1,0 +1,236 @@
+//! The history of the public keys that verify audit logs, of all regions.
+//!
+//! An archive is kept for years, but the ledger forgets a replaced key, drops the keys of a removed
+//! region, and can be founded again. So each region copies what its ledger shows into a note of its
+//! database, and removes nothing from that note. The note has an HMAC under the region's secrets, so a
+//! writer of the database cannot add a key. The secrets outlive a key store and an identity key, and so
+//! does the note. Each machine has a copy of it, as of the other notes that must not go back.
+
+mod history;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+
+use exequatur_cluster::consensus::Consensus;
+use exequatur_core::{fixed::FixedBytes, region::RegionId};
+use exequatur_platform::{clock::within, error_chain::with_causes};
+use exequatur_store::{EVIDENCE_KEYS_NOTE, Note, REVOKED_KEYS_NOTE, RowKey, Store, StoreError};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
+
+pub use self::history::{AuditKeyOwner, KeyHistory};
+use crate::KnownDocuments;
+
+/// The time between two looks at the ledger.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The time after which the note is read again although the ledger shows nothing new. A machine that
+/// returns from before a recovery can replace the note by its own copy, which lacks newer keys.
+const COMPARE_EVERY: Duration = Duration::from_secs(60);
+/// The time limit for the database.
+const DATABASE_MAX: Duration = Duration::from_secs(10);
+
+/// The reason why the history cannot be read or saved.
+#[derive(Debug, thiserror::Error)]
+pub enum KeyHistoryError {
+    /// The row lacks the HMAC of this region.
+    #[error(
+        "the row `evidence keys` of the table `region_note` is not authentic: find out who has written \
+         to the database. A running node of the region replaces the row by its own copy"
+    )]
+    Forged,
+    /// The row is authentic, but has another form.
+    #[error(
+        "this release cannot read the note `evidence keys`: use the release that has written it"
+    )]
+    Format(#[from] serde_json::Error),
+    /// The database has failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// Reads the history from a database as [`exequatur_store::open`] returns it, and changes nothing.
+/// `key` is [`row_key`](exequatur_issuance::secrets::row_key) of the region's secrets. The history is
+/// empty if no node has saved one.
+///
+/// # Errors
+/// The database fails, or its history is not authentic.
+pub async fn read(database: &dyn Store, key: &RowKey) -> Result<KeyHistory, KeyHistoryError> {
+    let stored = HistoryNote { store: database, key: Some(key) }.read().await?;
+    if stored.is_forged { Err(KeyHistoryError::Forged) } else { Ok(stored.history) }
+}
+
+/// Adds `history` to the history in a database, and writes nothing if the database has all of it. A
+/// revoked key stays revoked, whichever side says so. A row that is not authentic is replaced.
+/// `database` and `key` are as for [`read`], but the database must be open for writing.
+///
+/// Verifiers will trust these keys, so `history` must come from an authenticated source.
+///
+/// # Errors
+/// The database fails, or a later release has written its history in another form.
+pub async fn merge(
+    database: &dyn Store,
+    key: &RowKey,
+    history: &KeyHistory,
+) -> Result<(), KeyHistoryError> {
+    HistoryNote { store: database, key: Some(key) }.merge(history).await.map(drop)
+}
+
+/// The note with the history.
+struct HistoryNote<'a> {
+    store: &'a dyn Store,
+    /// `None` for the store of a running node, which authenticates notes itself.
+    key: Option<&'a RowKey>,
+}
+
+/// What the database has.
+struct StoredHistory {
+    history: KeyHistory,
+    /// The revision of the row, or 0 if there is none.
+    revision: u64,
+    is_forged: bool,
+}
+
+impl HistoryNote<'_> {
+    async fn read(&self) -> Result<StoredHistory, KeyHistoryError> {
+        let rows = self.store.notes().await?;
+        let find = |name: &[u8]| rows.iter().find(|row| row.name == name);
+        let open = |row: &Note| match self.key {
+            Some(key) => key.open_note(row),
+            None => Some(row.clone()),
+        };
+        let row = find(EVIDENCE_KEYS_NOTE);
+        let note = row.and_then(open);
+        let mut history = match &note {
+            Some(note) => serde_json::from_slice(&note.value)?,
+            None => KeyHistory::default(),
+        };
+        // The region notes a revocation of its own key at once, and its ledger may be lost before the
+        // next look at it.
+        if let Some(revoked) = find(REVOKED_KEYS_NOTE).and_then(open) {
+            history.revoke(&revoked.value.as_chunks().0.iter().copied().map(FixedBytes).collect());
+        }
+        let revision = row.map_or(0, |row| row.revision);
+        Ok(StoredHistory { history, revision, is_forged: row.is_some() && note.is_none() })
+    }
+
+    /// Saves what the note lacks of `more`, and returns the whole history.
+    async fn merge(&self, more: &KeyHistory) -> Result<KeyHistory, KeyHistoryError> {
+        loop {
+            let stored = self.read().await?;
+            let mut history = stored.history.clone();
+            history.add(more);
+            if history == stored.history && !stored.is_forged {
+                return Ok(history);
+            }
+            // The revision of a forged row must not outrank the copies of the machines.
+            let revision = if stored.is_forged { 1 } else { stored.revision.saturating_add(1) };
+            let value = serde_json::to_vec(&history)?;
+            let mut note = Note { name: EVIDENCE_KEYS_NOTE.to_vec(), revision, value };
+            if let Some(key) = self.key {
+                note = key.seal_note(note);
+            }
+            // If another node was first, the next round adds to what that node has saved.
+            if self.store.replace_note(note, stored.revision).await? {
+                return Ok(history);
+            }
+        }
+    }
+}
+
+/// Adds the region's logs of earlier ledgers that the history lacks, as after 0.2.0, which kept no
+/// history. The checkpoint of such a log names its origin. Anyone who writes to the database can put a
+/// checkpoint there, so it counts only with the signature of a key that the region is known to have.
+async fn add_earlier_logs(
+    history: &mut KeyHistory,
+    store: &dyn Store,
+    region: &RegionId,
+) -> Result<(), StoreError> {
+    for stored in store.audit_logs().await? {
+        if !history.has_log(region.as_str(), stored.log)
+            && let Some(head) = store.final_head(stored.log, None).await?
+        {
+            history.add_signed_log(region.as_str(), &head.note);
+        }
+    }
+    Ok(())
+}
+
+/// Keeps the history of a running node's region.
+#[derive(Clone)]
+pub struct KeyHistoryKeeper {
+    /// The node's region.
+    pub region: RegionId,
+    /// Raft, whose ledger has the present keys and logs.
+    pub consensus: Arc<Consensus>,
+    /// The federation documents, which have the names of the regions.
+    pub documents: watch::Receiver<KnownDocuments>,
+    /// The node's [`AuthenticatedStore`](exequatur_store::AuthenticatedStore).
+    pub store: Arc<dyn Store>,
+}
+
+impl KeyHistoryKeeper {
+    /// Returns the history together with what has not been saved yet.
+    ///
+    /// # Errors
+    /// The history cannot be read. The ledger alone would give a list that only seems complete.
+    pub async fn current(&self) -> Result<KeyHistory, KeyHistoryError> {
+        let mut history = self.note().read().await?.history;
+        history.add(&self.in_ledger());
+        add_earlier_logs(&mut history, self.store.as_ref(), &self.region).await?;
+        Ok(history)
+    }
+
+    /// Saves each key and log that the ledger shows. This method never returns.
+    pub async fn run(self) -> Infallible {
+        // What the ledger drops during an outage of the database waits here.
+        let mut seen = KeyHistory::default();
+        let mut saved_at: Option<Instant> = None;
+        let mut has_failed = false;
+        loop {
+            let is_new = seen.add(&self.in_ledger());
+            if is_new || has_failed || saved_at.is_none_or(|at| at.elapsed() >= COMPARE_EVERY) {
+                let late = StoreError::Unavailable { code: "no answer in time".to_owned() };
+                let saved = within(DATABASE_MAX, self.save(&mut seen)).await;
+                let saved = saved.unwrap_or(Err(KeyHistoryError::Store(late)));
+                if let Err(error) = &saved
+                    && !has_failed
+                {
+                    tracing::warn!(
+                        error = with_causes(error),
+                        "cannot save the public keys of the audit logs: the node tries again"
+                    );
+                }
+                has_failed = saved.is_err();
+                saved_at = Some(Instant::now());
+            }
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    async fn save(&self, seen: &mut KeyHistory) -> Result<(), KeyHistoryError> {
+        // The ledger's part is saved first, so that a damaged log cannot hold it back.
+        *seen = self.note().merge(seen).await?;
+        let mut all = seen.clone();
+        add_earlier_logs(&mut all, self.store.as_ref(), &self.region).await?;
+        if all != *seen {
+            *seen = self.note().merge(&all).await?;
+        }
+        Ok(())
+    }
+
+    fn note(&self) -> HistoryNote<'_> {
+        HistoryNote { store: self.store.as_ref(), key: None }
+    }
+
+    fn in_ledger(&self) -> KeyHistory {
+        let KnownDocuments { applied, next } = self.documents.borrow().clone();
+        // A number is never given to another region, so any version of the document has the right name.
+        let documents = next.iter().chain([&applied]);
+        let names: BTreeMap<_, _> =
+            documents.flat_map(|known| known.document.region_names()).collect();
+        KeyHistory::of_ledger(&self.consensus.view().ledger, &names)
+    }
+}
