@@ -64,7 +64,7 @@ impl Observations {
 
     /// Returns the progress of all nodes, for a connection whose other end is not known yet.
     pub fn progress_of_all(&self) -> BTreeMap<NodeId, WitnessedProgress> {
-        lock(&self.0).nodes.clone()
+        lock(&self.state).nodes.clone()
     }
 
     /// Records that a node proved its identity, but shows less than it had.

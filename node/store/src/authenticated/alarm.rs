@@ -67,7 +67,7 @@ impl Alarm {
         drop(findings);
         match (had_older_note, is_restored) {
             (true, true) => {
-                tracing::warn!("the restored database had older notes than this machine")
+                tracing::warn!("the restored database had older notes than this machine");
             }
             (true, false) => self.raise(NOTES),
             (false, _) => {}
