@@ -47,7 +47,7 @@ pub use identity::{
 };
 pub use key_store::{KeyStoreConfig, open_key_store};
 pub use losses::loss_parts;
-pub use machine::{MemberMachine, PeerLinks};
+pub use machine::{Connected, MemberMachine, PeerLinks};
 pub use new_region::{Joining, NewRegionFault};
 pub use node_files::{LISTS_FILE, SavedDocumentError, saved_document};
 pub use proposals::{OwnConfiguration, RequiredProposals};

@@ -7,12 +7,13 @@ use exequatur_cluster::{
     consensus::{DiskExecutor, LogDisk, SnapshotDisk, Task},
     peer::{
         CredentialFiles, Directory,
-        transport::{PeerAcceptor, PeerConnector},
+        transport::{PeerAcceptor, PeerConnectError, PeerConnector, SecuredConnection},
     },
 };
 use exequatur_core::region::RegionId;
 use exequatur_issuance::key_plan::RegionKeysError;
 use exequatur_keystore::{KeyStore, Secrets};
+use exequatur_ledger::membership::NodeId;
 use exequatur_platform::{net::listener::Listener, seams::Seams, telemetry::metrics::Metrics};
 use exequatur_store::{
     Binding, FoundingLock, Hold, Location, OpenError, RegionNodes, SharingMode, Store,
@@ -122,6 +123,13 @@ pub trait MemberMachine: Send + Sync + 'static {
         metrics: Arc<Metrics>,
     ) -> impl Future<Output = Result<PeerLinks<Self::Connector, Self::Acceptor>, ClusterError>> + Send;
 
+    /// Connects to a node for an inquiry, and verifies that node. This machine needs no node of its own.
+    fn connect_for_inquiry(
+        &self,
+        directory: &Directory,
+        node: NodeId,
+    ) -> impl Future<Output = Connected<Self::Connector>> + Send;
+
     /// Returns the disk with this directory.
     fn disk(&self, directory: &Path) -> Self::Disk;
 
@@ -131,6 +139,9 @@ pub trait MemberMachine: Send + Sync + 'static {
     /// Returns the runtime for Raft, or `None` to use the runtime of the rest of the node.
     fn consensus_runtime(&self) -> io::Result<Option<Runtime>>;
 }
+
+/// The result of an attempt to connect to a node.
+pub type Connected<C> = Result<SecuredConnection<<C as PeerConnector>::Io>, PeerConnectError>;
 
 /// Both ends of the connections between nodes.
 pub struct PeerLinks<C, A> {

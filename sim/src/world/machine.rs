@@ -15,9 +15,9 @@ use exequatur_cluster::{
 use exequatur_core::region::RegionId;
 use exequatur_issuance::key_plan::RegionKeysError;
 use exequatur_keystore::{KeyStore, Secrets};
-use exequatur_ledger::membership::CertifiedNode;
+use exequatur_ledger::membership::{CertifiedNode, NodeId};
 use exequatur_membership::{
-    ClusterError, InitialiseError, LoadedConfig, MemberMachine, PeerLinks, SecretsError,
+    ClusterError, Connected, InitialiseError, LoadedConfig, MemberMachine, PeerLinks, SecretsError,
 };
 use exequatur_operator::{AdminEndpoint, AdminListenError, AdminListener};
 use exequatur_platform::{clock::Clock, seams::Seams, telemetry::metrics::Metrics};
@@ -33,7 +33,7 @@ use super::{
     RESTART,
     disk::{SimulatedDisk, SlowWorker},
     lock,
-    network::{PlainAcceptor, PlainConnector, Port, Wire},
+    network::{PlainAcceptor, PlainConnector, Port, Wire, connect},
     provider::Provider,
     region::Region,
     time::{InlineExecutor, SeededEntropy},
@@ -160,6 +160,14 @@ impl MemberMachine for SimulatedHost {
         };
         let acceptor = PlainAcceptor { wire: Arc::clone(&self.wire) };
         Ok(PeerLinks { connector, acceptor, credential_refresh: Box::pin(std::future::pending()) })
+    }
+
+    async fn connect_for_inquiry(
+        &self,
+        directory: &Directory,
+        node: NodeId,
+    ) -> Connected<PlainConnector> {
+        connect(None, directory, node, &self.seams.entropy, &self.wire).await
     }
 
     fn disk(&self, directory: &Path) -> SimulatedDisk {

@@ -114,23 +114,37 @@ impl PeerConnector for PlainConnector {
         &self,
         node: NodeId,
     ) -> Result<SecuredConnection<TappedConnection>, PeerConnectError> {
-        let entry = self.directory.entry(node).ok_or(PeerConnectError::Unknown { node })?;
-        let region = self.directory.regions.number(&entry.region);
-        let region = region.ok_or(PeerConnectError::Unknown { node })?;
-        let failed = |source| PeerConnectError::Io { node, address: entry.address.clone(), source };
-        let channel = draw(self.entropy.as_ref()).map_err(|e| failed(io::Error::other(e)))?;
-        let mut io = TcpStream::connect(entry.address.as_str()).await.map_err(failed)?;
-        let mut hello = self.own.region.number().to_be_bytes().to_vec();
-        hello.extend(self.own.node.bits().to_be_bytes());
-        hello.extend(channel);
-        io.write_all(&hello).await.map_err(failed)?;
-        let io = TappedConnection { io, wire: Arc::clone(&self.wire) };
-        Ok(SecuredConnection {
-            io,
-            certified: CertifiedNode { region, node },
-            channel: FixedBytes(channel),
-        })
+        connect(Some(self.own), &self.directory, node, &self.entropy, &self.wire).await
     }
+}
+
+/// What a machine without a node states as its region. No region has this number.
+const INQUIRER: u16 = 0;
+
+/// Connects to a node as the node `own`, or without one for an inquiry.
+pub(crate) async fn connect(
+    own: Option<CertifiedNode>,
+    directory: &Directory,
+    node: NodeId,
+    entropy: &Arc<dyn Entropy>,
+    wire: &Arc<Wire>,
+) -> Result<SecuredConnection<TappedConnection>, PeerConnectError> {
+    let entry = directory.entry(node).ok_or(PeerConnectError::Unknown { node })?;
+    let region = directory.regions.number(&entry.region);
+    let region = region.ok_or(PeerConnectError::Unknown { node })?;
+    let failed = |source| PeerConnectError::Io { node, address: entry.address.clone(), source };
+    let channel = draw(entropy.as_ref()).map_err(|e| failed(io::Error::other(e)))?;
+    let mut io = TcpStream::connect(entry.address.as_str()).await.map_err(failed)?;
+    let mut hello = own.map_or(INQUIRER, |own| own.region.number()).to_be_bytes().to_vec();
+    hello.extend(own.map_or(0, |own| own.node.bits()).to_be_bytes());
+    hello.extend(channel);
+    io.write_all(&hello).await.map_err(failed)?;
+    let io = TappedConnection { io, wire: Arc::clone(wire) };
+    Ok(SecuredConnection {
+        io,
+        certified: CertifiedNode { region, node },
+        channel: FixedBytes(channel),
+    })
 }
 
 /// Accepts connections, and trusts the identity that the connecting node states.
@@ -145,10 +159,13 @@ impl PeerAcceptor<TcpStream> for PlainAcceptor {
         let (region, node) = (io.read_u16().await?, io.read_u64().await?);
         let mut channel = [0; 32];
         io.read_exact(&mut channel).await?;
+        let io = TappedConnection { io, wire: Arc::clone(&self.wire) };
+        if region == INQUIRER {
+            return Ok(Accepted::Inquirer { io, channel: FixedBytes(channel) });
+        }
         let invalid = || io::Error::from(io::ErrorKind::InvalidData);
         let region = RegionNumber::new(region).ok_or_else(invalid)?;
         let node = NodeId::new(node).ok_or_else(invalid)?;
-        let io = TappedConnection { io, wire: Arc::clone(&self.wire) };
         Ok(Accepted::Node(SecuredConnection {
             io,
             certified: CertifiedNode { region, node },

@@ -6,12 +6,13 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use exequatur_core::region::RegionNumber;
+use exequatur_core::{fixed::FixedBytes, region::RegionNumber};
 use exequatur_ledger::membership::{JoinAnswer, NodeId, RegionRequest};
 use futures_util::future::BoxFuture;
 
 pub use super::convert::proto::{AgreeRequest, AgreeResponse};
 use super::{Consensus, control::ControlError};
+use crate::peer::InquiryResponder;
 
 /// The pending answer to the statement of another region.
 pub type AgreeFuture<'a> = Pin<Box<dyn Future<Output = AgreeResponse> + Send + 'a>>;
@@ -47,6 +48,24 @@ impl Consensus {
         match self.agrees.get().and_then(Weak::upgrade) {
             Some(responder) => responder.answer_applicant(request).await,
             None => JoinAnswer::Unavailable("the node does not serve yet, or stops".to_owned()),
+        }
+    }
+
+    /// Sets the function that answers inquiries. It must not keep the parts of a node that stops.
+    pub fn report_with(&self, responder: InquiryResponder) {
+        // A node sets it once, when it begins to serve.
+        let _ = self.reports.set(responder);
+    }
+
+    /// Answers an inquiry on the connection `channel`. The answer is empty until the node serves.
+    pub async fn answer_inquiry(
+        self: Arc<Self>,
+        request: Vec<u8>,
+        channel: FixedBytes<32>,
+    ) -> Vec<u8> {
+        match self.reports.get() {
+            Some(responder) => responder(request, channel).await,
+            None => Vec::new(),
         }
     }
 

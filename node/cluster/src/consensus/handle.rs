@@ -83,6 +83,7 @@ pub struct Consensus {
     /// Answers the questions of other regions.
     pub(super) stands_in: OnceLock<Weak<dyn StandInResponder>>,
     pub(super) agrees: OnceLock<Weak<dyn AgreeResponder>>,
+    pub(super) reports: OnceLock<crate::peer::InquiryResponder>,
     pub(super) subjects: OnceLock<Weak<dyn SubjectResponder>>,
     /// See [`ConsensusParts::place`](super::ConsensusParts::place).
     pub(super) place: watch::Receiver<Duration>,

@@ -278,6 +278,7 @@ pub async fn start<C: PeerConnector>(
         reported: ReportedProblems::default(),
         stands_in: OnceLock::new(),
         agrees: OnceLock::new(),
+        reports: OnceLock::new(),
         subjects: OnceLock::new(),
         place: parts.place,
     });

@@ -59,9 +59,15 @@ pub enum CertificateSource {
 
 /// The credentials for the next handshake.
 pub struct PeerCredentials {
-    pub(super) federation: String,
     pub(super) own: Arc<CertifiedKey>,
-    pub(super) authorities: BTreeMap<RegionId, Authority>,
+    pub(super) authorities: Arc<Authorities>,
+}
+
+/// What verifies the certificates of a federation's nodes.
+#[derive(Debug)]
+pub(super) struct Authorities {
+    pub(super) federation: String,
+    pub(super) regions: BTreeMap<RegionId, Authority>,
 }
 
 /// The trust anchors of a region's nodes.
@@ -168,16 +174,24 @@ impl<'a> Files<'a> {
                     .map_err(|error| CredentialError::NotCertified(Box::new(error)))?
             }
         };
-        let mut authorities = BTreeMap::new();
-        for (region, known) in self.regions.iter() {
-            let roots = trust_roots(region, known)?;
-            authorities
-                .insert(region.clone(), Authority { number: known.number, roots: Arc::new(roots) });
-        }
-        let credentials =
-            PeerCredentials { federation: federation.clone(), own: Arc::new(key), authorities };
+        let authorities = Authorities::new(federation, &self.regions)?;
+        let credentials = PeerCredentials { own: Arc::new(key), authorities };
         credentials.check_own_certificate(files, now)?;
         Ok((credentials, not_after))
+    }
+}
+
+impl Authorities {
+    pub(super) fn new(
+        federation: &str,
+        known: &BTreeMap<RegionId, KnownRegion>,
+    ) -> Result<Arc<Self>, CredentialError> {
+        let mut regions = BTreeMap::new();
+        for (region, known) in known {
+            let roots = Arc::new(trust_roots(region, known)?);
+            regions.insert(region.clone(), Authority { number: known.number, roots });
+        }
+        Ok(Arc::new(Self { federation: federation.to_owned(), regions }))
     }
 }
 
@@ -226,7 +240,8 @@ impl PeerCredentials {
         let (leaf, intermediates) =
             self.own.cert.split_first().ok_or_else(none).map_err(refused)?;
         for usage in [Usage::Server, Usage::Client] {
-            let (name, _) = self.verify(leaf, intermediates, usage, now).map_err(refused)?;
+            let (name, _) =
+                self.authorities.verify(leaf, intermediates, usage, now).map_err(refused)?;
             if name != files.own {
                 let got = name.uri(&files.federation);
                 return Err(refused(rustls::Error::General(format!("it names `{got}`"))));
@@ -333,7 +348,7 @@ impl CredentialWatch {
 impl fmt::Debug for PeerCredentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Credentials")
-            .field("authorities", &self.authorities.keys())
+            .field("authorities", &self.authorities.regions.keys())
             .finish_non_exhaustive()
     }
 }

@@ -31,6 +31,7 @@ use tower::{Service, ServiceExt as _};
 
 use super::{
     greeter::{GreetError, Greeter},
+    inquiry::{self, InquiryResponder},
     join::{self, JoinResponder},
     limits::{CONNECTION_WINDOW_BYTES, PeerLimits, STREAM_WINDOW_BYTES},
     silence::{Silence, SilencedIo},
@@ -88,6 +89,8 @@ pub struct PeerServer<A, S> {
     pub service: S,
     /// Answers regions that ask to join.
     pub applicants: JoinResponder,
+    /// Answers machines that ask for a report on their region.
+    pub inquirers: InquiryResponder,
     /// The limits.
     pub limits: PeerLimits,
     /// The connection metrics.
@@ -241,7 +244,7 @@ impl<A, S: PeerHandler> ListenerState<A, S> {
         drop(counted);
     }
 
-    /// Returns the connection of a node. An applicant is answered within the limits of a handshake.
+    /// Returns the connection of a node. Strangers are answered within the limits of a handshake.
     async fn accept_peer<Raw>(
         &self,
         raw: Raw,
@@ -254,6 +257,10 @@ impl<A, S: PeerHandler> ListenerState<A, S> {
             Accepted::Node(secured) => secured,
             Accepted::Applicant(io) => {
                 return Ok(join::serve(io, &self.server.applicants).await.map(|()| None)?);
+            }
+            Accepted::Inquirer { io, channel } => {
+                inquiry::serve(io, channel, &self.server.inquirers).await?;
+                return Ok(None);
             }
         };
         let silence = self.server.greeter.silence_toward(secured.certified.node);

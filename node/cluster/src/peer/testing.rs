@@ -39,9 +39,9 @@ use tokio::{net::TcpListener, sync::oneshot, task::JoinSet};
 
 use super::{
     CertificateSource, CredentialFiles, CredentialWatch, CurrentCredentials, Dialer, Directory,
-    Greeter, JoinResponder, KnownRegion, LocalPeerState, NodeEntry, NodeKeyError, NodeSigner,
-    Observations, PeerHandler, PeerName, PeerServer, Regions, TlsAcceptor, TlsConnector,
-    limits::PeerLimits,
+    Greeter, InquiryResponder, JoinResponder, KnownRegion, LocalPeerState, NodeEntry, NodeKeyError,
+    NodeSigner, Observations, PeerHandler, PeerName, PeerServer, Regions, TlsAcceptor,
+    TlsConnector, limits::PeerLimits,
 };
 
 pub(crate) const FEDERATION: &str = "example";
@@ -346,6 +346,7 @@ impl TestNode {
             greeter,
             service,
             applicants: refusing(),
+            inquirers: echoing(),
             limits,
             meters: meters.clone(),
         };
@@ -379,4 +380,11 @@ pub(crate) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
 /// Returns a responder that refuses every request to join.
 pub(crate) fn refusing() -> JoinResponder {
     Arc::new(|_| Box::pin(async { JoinAnswer::Refused("no".to_owned()) }))
+}
+
+/// Returns a responder that answers an inquiry with the id of its connection, and then the request.
+pub(crate) fn echoing() -> InquiryResponder {
+    Arc::new(|request, channel| {
+        Box::pin(async move { [channel.0.as_slice(), request.as_slice()].concat() })
+    })
 }

@@ -27,8 +27,9 @@ use tokio::{
 use tokio_rustls::{LazyConfigAcceptor, client::TlsStream};
 
 use super::{
-    credentials::{CurrentCredentials, PeerCredentials},
+    credentials::{Authorities, CurrentCredentials, PeerCredentials},
     directory::Directory,
+    inquiry::INQUIRY_PROTOCOL,
     join::{self, JOIN_PROTOCOL},
     name::{PeerName, Usage},
     transport::{Accepted, PeerAcceptor, PeerConnectError, PeerConnector, SecuredConnection},
@@ -54,6 +55,7 @@ pub struct TlsAcceptor {
     clock: Arc<dyn Clock>,
     of_nodes: Arc<ServerConfig>,
     of_applicants: Arc<ServerConfig>,
+    of_inquirers: Arc<ServerConfig>,
 }
 
 impl TlsConnector {
@@ -65,21 +67,6 @@ impl TlsConnector {
         clock: Arc<dyn Clock>,
     ) -> Self {
         Self { directory, credentials, clock }
-    }
-
-    fn config(&self, name: PeerName, protocol: &[u8]) -> Result<ClientConfig, rustls::Error> {
-        let credentials = self.credentials.load();
-        let own = Arc::clone(&credentials.own);
-        let time = Arc::new(Time(Arc::clone(&self.clock)));
-        let mut config = ClientConfig::builder_with_details(provider(), time)
-            .with_protocol_versions(&[&TLS13])?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(DialledNodeVerifier { name, credentials }))
-            .with_client_cert_resolver(Arc::new(ClientCertResolver(own)));
-        config.alpn_protocols = vec![protocol.to_vec()];
-        config.resumption = Resumption::disabled();
-        config.enable_sni = false;
-        Ok(config)
     }
 
     /// Sends a region's request to join to a node, and returns its answer.
@@ -94,6 +81,75 @@ impl TlsConnector {
         let address = self.directory.entry(node).map(|entry| entry.address).unwrap_or_default();
         let called = join::call(self.open(node, JOIN_PROTOCOL).await?.io, request).await;
         called.map_err(|source| PeerConnectError::Io { node, address, source })
+    }
+
+    async fn open(
+        &self,
+        node: NodeId,
+        protocol: &[u8],
+    ) -> Result<SecuredConnection<TlsStream<TcpStream>>, PeerConnectError> {
+        let credentials = self.credentials.load();
+        let client = Client {
+            directory: &self.directory,
+            authorities: Arc::clone(&credentials.authorities),
+            own: Some(Arc::clone(&credentials.own)),
+            clock: &self.clock,
+        };
+        client.open(node, protocol).await
+    }
+}
+
+/// Connects to a node for an inquiry, and verifies that its region has certified it. This machine shows
+/// no certificate, so it needs neither a node nor a key.
+///
+/// # Errors
+/// The node cannot be reached, is another one, or [knows no inquiries](PeerConnectError::lacks_protocol).
+pub async fn connect_for_inquiry(
+    directory: &Directory,
+    clock: &Arc<dyn Clock>,
+    node: NodeId,
+) -> Result<SecuredConnection<TlsStream<TcpStream>>, PeerConnectError> {
+    connect_anonymously(directory, clock, node, INQUIRY_PROTOCOL).await
+}
+
+pub(super) async fn connect_anonymously(
+    directory: &Directory,
+    clock: &Arc<dyn Clock>,
+    node: NodeId,
+    protocol: &[u8],
+) -> Result<SecuredConnection<TlsStream<TcpStream>>, PeerConnectError> {
+    let authorities =
+        Authorities::new(&directory.federation, &directory.regions.load()).map_err(|error| {
+            PeerConnectError::Tls { node, source: rustls::Error::General(error.to_string()) }
+        })?;
+    Client { directory, authorities, own: None, clock }.open(node, protocol).await
+}
+
+/// What one outgoing connection needs.
+struct Client<'a> {
+    directory: &'a Directory,
+    authorities: Arc<Authorities>,
+    /// The certificate of this node, if the machine has one.
+    own: Option<Arc<CertifiedKey>>,
+    clock: &'a Arc<dyn Clock>,
+}
+
+impl Client<'_> {
+    fn config(&self, name: PeerName, protocol: &[u8]) -> Result<ClientConfig, rustls::Error> {
+        let verifier = DialledNodeVerifier { name, authorities: Arc::clone(&self.authorities) };
+        let time = Arc::new(Time(Arc::clone(self.clock)));
+        let builder = ClientConfig::builder_with_details(provider(), time)
+            .with_protocol_versions(&[&TLS13])?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier));
+        let mut config = match self.own.clone() {
+            Some(own) => builder.with_client_cert_resolver(Arc::new(ClientCertResolver(own))),
+            None => builder.with_no_client_auth(),
+        };
+        config.alpn_protocols = vec![protocol.to_vec()];
+        config.resumption = Resumption::disabled();
+        config.enable_sni = false;
+        Ok(config)
     }
 
     async fn open(
@@ -160,7 +216,8 @@ impl TlsAcceptor {
         let of_nodes =
             config(Arc::new(AnyNode::new(Arc::clone(&credentials), &provider())), PEER_PROTOCOL)?;
         let of_applicants = config(WebPkiClientVerifier::no_client_auth(), JOIN_PROTOCOL)?;
-        Ok(Self { credentials, clock, of_nodes, of_applicants })
+        let of_inquirers = config(WebPkiClientVerifier::no_client_auth(), INQUIRY_PROTOCOL)?;
+        Ok(Self { credentials, clock, of_nodes, of_applicants, of_inquirers })
     }
 }
 
@@ -177,6 +234,12 @@ where
                 start.into_stream(Arc::clone(&self.of_applicants)).await?,
             ));
         }
+        if start.client_hello().alpn().is_some_and(|offered| offered.eq([INQUIRY_PROTOCOL])) {
+            let io = start.into_stream(Arc::clone(&self.of_inquirers)).await?;
+            let exported = io.get_ref().1.export_keying_material([0; 32], EXPORTER_LABEL, None);
+            let channel = exported.map(FixedBytes).map_err(io::Error::other)?;
+            return Ok(Accepted::Inquirer { io, channel });
+        }
         let io = start.into_stream(Arc::clone(&self.of_nodes)).await?;
         let (_, tls) = io.get_ref();
         check_alpn(tls, PEER_PROTOCOL)?;
@@ -188,7 +251,7 @@ where
         let now = Time(Arc::clone(&self.clock)).current_time();
         let now = now.ok_or_else(|| io::Error::other("no time"))?;
         let credentials: Arc<PeerCredentials> = self.credentials.load();
-        let verified = credentials.verify(leaf, intermediates, Usage::Client, now);
+        let verified = credentials.authorities.verify(leaf, intermediates, Usage::Client, now);
         let (_, certified) = verified.map_err(io::Error::other)?;
         let channel = tls
             .export_keying_material([0; 32], EXPORTER_LABEL, None)

@@ -9,7 +9,7 @@ use std::{
 
 use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::membership::{CertifiedNode, NodeId};
-use rustls::{CertificateError, OtherError};
+use rustls::{AlertDescription, CertificateError, OtherError};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::PeerNameError;
@@ -61,6 +61,13 @@ pub enum Accepted<Io> {
     Node(SecuredConnection<Io>),
     /// The peer is unknown, and wants to send a region's request to join.
     Applicant(Io),
+    /// The peer is unknown, and wants to ask for a report on its region.
+    Inquirer {
+        /// The stream.
+        io: Io,
+        /// See [`SecuredConnection::channel`].
+        channel: FixedBytes<32>,
+    },
 }
 
 /// Secures connections from other nodes.
@@ -69,7 +76,7 @@ pub trait PeerAcceptor<Raw>: Send + Sync + 'static {
     type Io: PeerIo;
 
     /// Secures the connection, and verifies that the peer's certificate belongs to a node, unless it
-    /// asks to join.
+    /// asks to join or for a report.
     ///
     /// # Errors
     /// The connection cannot be secured, or the peer is neither.
@@ -94,6 +101,15 @@ pub enum PeerConnectError {
 }
 
 impl PeerConnectError {
+    /// Returns true if the other end has answered that it does not know the application protocol (RFC 7301
+    /// section 3.2). It says so before it shows its certificate, so this is not authenticated.
+    #[must_use]
+    pub fn lacks_protocol(&self) -> bool {
+        let Self::Io { source, .. } = self else { return false };
+        let tls = source.get_ref().and_then(|error| error.downcast_ref::<rustls::Error>());
+        matches!(tls, Some(rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol)))
+    }
+
     /// Returns true if the address leads to another node of the federation than the expected one.
     #[must_use]
     pub fn is_other_node(&self) -> bool {

@@ -20,7 +20,7 @@ use rustls::{
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use super::{
-    credentials::{CurrentCredentials, PeerCredentials},
+    credentials::{Authorities, CurrentCredentials},
     name::{PeerName, PeerNameError, Usage},
 };
 
@@ -28,7 +28,7 @@ use super::{
 #[derive(Debug)]
 pub(super) struct DialledNodeVerifier {
     pub(super) name: PeerName,
-    pub(super) credentials: Arc<PeerCredentials>,
+    pub(super) authorities: Arc<Authorities>,
 }
 
 /// Verifies that the client is any node of the federation.
@@ -44,7 +44,7 @@ impl AnyNode {
     }
 }
 
-impl PeerCredentials {
+impl Authorities {
     /// Verifies that a chain ends in the CA of the region that the leaf certificate names, and that
     /// the leaf certificate is valid for its end of the connection.
     pub(super) fn verify(
@@ -55,7 +55,7 @@ impl PeerCredentials {
         now: UnixTime,
     ) -> Result<(PeerName, CertifiedNode), Error> {
         let name = PeerName::from_certificate(leaf, &self.federation, usage).map_err(not_a_node)?;
-        let authority = self.authorities.get(&name.region);
+        let authority = self.regions.get(&name.region);
         let authority = authority.ok_or(CertificateError::UnknownIssuer)?;
         let roots = &authority.roots;
         match usage {
@@ -98,14 +98,14 @@ impl ServerCertVerifier for DialledNodeVerifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let federation = &self.credentials.federation;
+        let federation = &self.authorities.federation;
         let name = PeerName::from_certificate(end_entity, federation, Usage::Server)
             .map_err(not_a_node)?;
         if name != self.name {
             let (got, expected) = (name.uri(federation), self.name.uri(federation));
             return Err(not_a_node(PeerNameError::Other { got, expected }));
         }
-        self.credentials.verify(end_entity, intermediates, Usage::Server, now)?;
+        self.authorities.verify(end_entity, intermediates, Usage::Server, now)?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -146,7 +146,7 @@ impl ClientCertVerifier for AnyNode {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let credentials = self.credentials.load();
-        credentials.verify(end_entity, intermediates, Usage::Client, now)?;
+        credentials.authorities.verify(end_entity, intermediates, Usage::Client, now)?;
         Ok(ClientCertVerified::assertion())
     }
 

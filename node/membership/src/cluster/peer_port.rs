@@ -8,8 +8,8 @@ use std::{
 use exequatur_cluster::{
     consensus::{Consensus, Task},
     peer::{
-        CredentialFiles, Directory, Greeter, JoinResponder, PeerHandler, PeerServer,
-        limits::PeerLimits,
+        CredentialFiles, Directory, Greeter, InquiryResponder, JoinResponder, PeerHandler,
+        PeerServer, limits::PeerLimits,
     },
 };
 use exequatur_platform::{error_chain::with_causes, telemetry::metrics::Metrics};
@@ -110,9 +110,14 @@ impl<M: MemberMachine> PortOpener<M> {
         };
         prober.age.become_member();
         let (limits, meters) = (PeerLimits::default(), self.metrics.connections("peer"));
+        let reporter = Arc::clone(&consensus);
+        let inquirers: InquiryResponder = Arc::new(move |request, channel| {
+            Box::pin(Arc::clone(&reporter).answer_inquiry(request, channel))
+        });
         let applicants: JoinResponder =
             Arc::new(move |it| Box::pin(Arc::clone(&consensus).answer_applicant(it)));
-        let server = PeerServer { acceptor, greeter, service, applicants, limits, meters };
+        let server =
+            PeerServer { acceptor, greeter, service, applicants, inquirers, limits, meters };
         // An error means that the node has been dropped, which also ends the service.
         let stopped = async move { drop(stopped.wait_for(|stop| *stop).await) };
         tokio::select! {

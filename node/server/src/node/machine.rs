@@ -11,13 +11,16 @@ use std::{
 
 use exequatur_cluster::{
     consensus::{DataDirectory, DiskExecutor, DiskThread},
-    peer::{CredentialFiles, CredentialWatch, Directory, TlsAcceptor, TlsConnector},
+    peer::{
+        CredentialFiles, CredentialWatch, Directory, TlsAcceptor, TlsConnector, connect_for_inquiry,
+    },
 };
 use exequatur_core::region::RegionId;
 use exequatur_issuance::key_plan::RegionKeysError;
 use exequatur_keystore::{KeyStore, Secrets};
+use exequatur_ledger::membership::NodeId;
 use exequatur_membership::{
-    ClusterError, InitialiseError, LoadedConfig, MemberMachine, PeerLinks, SecretsError,
+    ClusterError, Connected, InitialiseError, LoadedConfig, MemberMachine, PeerLinks, SecretsError,
     StoredSecrets,
 };
 use exequatur_operator::{AdminEndpoint, AdminListenError, AdminListener};
@@ -205,6 +208,14 @@ impl MemberMachine for Host {
             acceptor: TlsAcceptor::new(current, Arc::clone(clock))?,
             credential_refresh: Box::pin(async move { watch.watch(POLL_INTERVAL).await }),
         })
+    }
+
+    async fn connect_for_inquiry(
+        &self,
+        directory: &Directory,
+        node: NodeId,
+    ) -> Connected<TlsConnector> {
+        connect_for_inquiry(directory, &self.seams.clock, node).await
     }
 
     fn disk(&self, directory: &Path) -> DataDirectory {

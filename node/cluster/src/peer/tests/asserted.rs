@@ -71,6 +71,7 @@ async fn nodes_prove_their_keys_over_any_transport() {
         greeter: Arc::clone(&server.greeter),
         service: whoami(),
         applicants: crate::peer::testing::refusing(),
+        inquirers: crate::peer::testing::echoing(),
         limits: PeerLimits::default(),
         meters: server.metrics.connections("peer"),
     };

@@ -4,6 +4,7 @@
 mod asserted;
 mod greeting;
 mod identity;
+mod inquiry;
 mod reload;
 mod tls;
 mod wire;
