@@ -53,6 +53,18 @@ impl Ledger {
         self.stand_ins(home).find(|accepted| *accepted == named)
     }
 
+    /// Returns whether operators may have ended the stand-in of `home` because they distrust its last
+    /// revision: it is out of service without a stand-in, and its tokens were revoked.
+    ///
+    /// The ledger does not record why a region has no stand-in, so this is also true if it had none when it
+    /// was revoked.
+    #[must_use]
+    pub fn distrusts_copies(&self, home: RegionNumber) -> bool {
+        self.region(home).is_none_or(|row| {
+            !row.serves() && row.stand_in.is_none() && (row.revoked || row.cutoff.is_some())
+        })
+    }
+
     /// Returns whether `home` has withdrawn nothing since it made a copy, as far as the ledger knows.
     #[must_use]
     pub fn is_current_copy(&self, home: RegionNumber, copy: CopyVersion) -> bool {

@@ -4,6 +4,7 @@
 
 mod epoch;
 mod hello;
+mod inquiry;
 mod judgement;
 pub mod leadership;
 mod loss;
@@ -17,6 +18,7 @@ pub mod voters;
 
 pub use epoch::{EpochNotice, EpochStart, FollowError, FollowerFacts, LEADERLESS_MIN};
 pub use hello::{End, Greeting, HELLO_BYTES_MAX, Hello, HelloRefusal, PEER_PROTOCOL};
+pub use inquiry::{Inquiry, InquiryFacts, InquiryRefusal, InviteProof};
 pub use judgement::{
     CertifiedNode, Judgement, KnownKey, PeerStatus, WitnessedProgress, thumbprint,
 };
