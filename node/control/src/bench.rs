@@ -4,6 +4,7 @@
 use std::{
     collections::BTreeMap,
     fs,
+    path::Path,
     sync::{
         Arc, Mutex, Weak,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
@@ -13,7 +14,9 @@ use std::{
 
 use exequatur_cluster::{
     consensus::{AgreeRequest, AgreeResponder as _, AgreeResponse, control::ControlError},
-    identity::{build, federation_digest, make_genesis, make_ticket, sign_command},
+    identity::{
+        build, federation_digest, make_genesis, make_ticket, sign_command, sign_for_ledger,
+    },
 };
 use exequatur_core::{
     fixed::{Digest, FixedBytes, List},
@@ -33,7 +36,7 @@ use exequatur_keystore::{
 use exequatur_ledger::{
     AnnounceConfig, Batch, Bearer, Command, ConfigScope, Header, IdentityKey, Join, Ledger,
     LedgerId, Outcome, PolicyVersion, Proposal, STAND_INS_MAX,
-    membership::{LevelRange, NodeDescription, NodeId, NodeTicket, Registration},
+    membership::{LevelRange, NodeDescription, NodeId, NodeTicket, RegisteredNode, Registration},
 };
 use exequatur_membership::{KnownDocument, LoadedConfig, OwnConfiguration, Sources};
 use exequatur_operator::{
@@ -149,10 +152,10 @@ pub(crate) struct Region {
     pub(crate) store: Arc<FaultyStore>,
     text: String,
     pub(crate) number: RegionNumber,
-    document: FederationDocument,
-    identity: Arc<dyn Signer>,
+    pub(crate) document: FederationDocument,
+    pub(crate) identity: Arc<dyn Signer>,
     keys: SealingKeys,
-    secrets: Secrets,
+    pub(crate) secrets: Secrets,
     audit: AuditLog,
     ledger: Arc<Mutex<Ledger>>,
     /// The number of the region's proposals.
@@ -300,6 +303,85 @@ impl Region {
     pub(crate) async fn new() -> Arc<Self> {
         let [region, _] = Box::pin(Self::pair(2)).await;
         region
+    }
+
+    /// Returns this region after the loss of its database. It has the same keys, secrets and ledger.
+    pub(crate) async fn with_empty_database(&self) -> Arc<Self> {
+        let store = FaultyStore::new().await;
+        let database: Arc<dyn Store> = Arc::<FaultyStore>::clone(&store);
+        let entropy = Arc::clone(&self.seams.entropy);
+        let opened = open_log(database, entropy, own_keys(&self.secrets).unwrap());
+        let (audit, writer) = opened.await.unwrap();
+        let mut writing = JoinSet::new();
+        writing.spawn(async { writer.run().await.unwrap() });
+        lock(&self.network).remove(&self.number);
+        Arc::new(Self {
+            name: self.name.clone(),
+            store,
+            text: self.text.clone(),
+            number: self.number,
+            document: self.document.clone(),
+            identity: Arc::clone(&self.identity),
+            keys: self.keys.clone(),
+            secrets: self.secrets.clone(),
+            audit,
+            ledger: Arc::clone(&self.ledger),
+            serial: AtomicU64::new(self.serial.load(Ordering::SeqCst)),
+            network: Arc::clone(&self.network),
+            machines: AtomicUsize::new(0),
+            seams: self.seams.clone(),
+            _directory: tempfile::tempdir().unwrap(),
+            _writer: writing,
+        })
+    }
+
+    pub(crate) fn identity_key(&self) -> IdentityKey {
+        IdentityKey::from_public(self.identity.public_key()).unwrap()
+    }
+
+    /// Returns the region's database, as a command uses it while no node runs.
+    pub(crate) fn sealed(&self) -> SealedStore {
+        self.sealed_with(self.keys.clone())
+    }
+
+    /// Does the same with the region's secrets, but a new identity key.
+    pub(crate) fn sealed_with_other_identity(&self) -> SealedStore {
+        let directory = tempfile::tempdir().unwrap();
+        let config = SoftwareConfig {
+            region: self.name.clone(),
+            key_file: directory.path().join("keys"),
+            passphrase_file: directory.path().join("passphrase"),
+        };
+        let keys = SoftwareKeyStore::initialise(config, Arc::clone(&self.seams.entropy)).unwrap();
+        keys.create(Purpose::Identity, IDENTITY_ALGORITHM, self.seams.clock.now()).unwrap();
+        self.sealed_with(SealingKeys::read(&keys, &self.secrets).unwrap())
+    }
+
+    fn sealed_with(&self, keys: SealingKeys) -> SealedStore {
+        let store: Arc<dyn Store> = Arc::<FaultyStore>::clone(&self.store);
+        SealedStore::new(store, Arc::clone(&self.seams.entropy), keys)
+    }
+
+    /// Returns the configuration of a machine whose region file ends with these tables.
+    pub(crate) fn compile(&self, tables: &str) -> LoadedConfig {
+        load(&tempfile::tempdir().unwrap(), self.file(tables), Some(self.document.clone()))
+    }
+
+    /// Returns the registration of the region's first node.
+    pub(crate) async fn registration(&self) -> Registration {
+        let identity = self.identity.as_ref();
+        let ledger = self.ledger();
+        let node = RegisteredNode {
+            ticket: ticket(identity, &self.document, self.number, ledger.level()).await,
+            cluster: LEDGER.cluster,
+            epoch: LEDGER.epoch,
+            genesis: ledger.genesis(),
+            address: format!("{}.example:8445", self.name),
+            policy: self.document.policy().digest,
+            registered_at: self.seams.clock.now(),
+        };
+        let signature = sign_for_ledger(identity, &node.signing_bytes()).await.unwrap();
+        Registration { node, signature }
     }
 
     /// Starts a machine whose region file ends with these tables.
@@ -498,6 +580,11 @@ impl Machine {
     /// Returns the holder of a certificate, if this machine gives it a role now.
     pub(crate) fn operator(&self, uri: &str) -> Option<Operator> {
         self.revisions().roles().ok()?.certified(&[uri]).ok()
+    }
+
+    /// Returns the machine's state directory.
+    pub(crate) fn state(&self) -> &Path {
+        self.directory.path()
     }
 
     pub(crate) fn write_files(&self, tables: &str) {

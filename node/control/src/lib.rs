@@ -14,6 +14,7 @@ mod blocking;
 mod failover;
 mod federation;
 mod installer;
+mod recovery;
 mod region;
 mod reserved_files;
 mod revisions;
@@ -22,18 +23,22 @@ mod secret_uses;
 mod trial;
 
 pub use agreements::{
-    AgreementKeeper, AgreementParts, Approvals, Package, RegionSecrets, ServedRevision,
-    StandInPackage, describe_copy,
+    AgreementKeeper, AgreementParts, Approvals, Package, RegionObserver, RegionSecrets,
+    ServedRevision, StandInPackage, describe_copy,
 };
 pub use blocking::run_blocking;
 pub use failover::{Failover, FailoverNode, RegionContacts, RegionRequest, waiting_requests};
 pub use federation::{ClusterFederation, Federation, LedgerReader};
 pub use installer::{Installer, Prepared, Standing};
+pub use recovery::{
+    Inquirer, NodeFault, RegionAnswer, RegionReport, RegionStanding, ReportedMember,
+    SealedRevision, ask_regions,
+};
 pub use region::RegionControl;
 pub use reserved_files::{ReservedFiles, real_path, reserved_names};
 pub use revisions::{
-    NotedMachine, Observations, RevisionParts, Revisions, RevisionsHandle, SavedRevision,
-    StartingRevision,
+    BundleError, CheckedRevision, Consent, Installation, NotedMachine, Observations, OfflinePlan,
+    RevisionBundle, RevisionParts, Revisions, RevisionsHandle, SavedRevision, StartingRevision,
 };
 pub use sealed_store::{SealedStore, SealingKeys};
 pub use secret_uses::SecretUses;

@@ -21,7 +21,7 @@ use exequatur_store::{Store, StoreError};
 use zeroize::Zeroizing;
 
 /// The time limit for a request to the database or the key store.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
+pub(super) const ANSWER_MAX: Duration = Duration::from_secs(10);
 
 /// The reason why data cannot be read or written.
 #[derive(Debug, thiserror::Error)]

@@ -196,7 +196,8 @@ impl<'a> Borders<'a> {
         writeln!(
             out,
             "By version {version} of the federation document. A stand-in has the secrets for pseudonyms and \
-             revocations at all times. During an outage or a drill, it gets the global tokens of \
+             revocations at all times, and keeps the region's files encrypted with a key that it does not \
+             get. During an outage or a drill, it gets the global tokens of \
              users, with all claims. Its audit log keeps their ids at the provider and their \
              pseudonyms.\n\n| users of | stand-in | personal data is kept for |\n|---|---|---|"
         )?;

@@ -24,6 +24,18 @@ pub struct CopyLabel {
     pub applied_at: UnixTime,
 }
 
+/// The encrypted revision that a region gives its stand-ins to keep.
+///
+/// All machines of a region must make the same package. But they may know different parts of the history,
+/// and compression depends on the library. So one machine encrypts the revision, and the others use its result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DepositedRevision {
+    /// The digest of the revision's label, of its digest in the ledger, and of the region's identity key.
+    pub basis: Fingerprint,
+    /// The object in the region's database that has the ciphertext, or `None` if the revision is too large.
+    pub object: Option<Fingerprint>,
+}
+
 /// The copy in the package of a link.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArrivedCopy {

@@ -183,6 +183,12 @@ impl Agreements {
         self.invites.insert(name.clone(), OpenInvite { region, expires_at, requests: Vec::new() });
     }
 
+    /// Returns whether this region has written such an invite, and it is not used, replaced or withdrawn.
+    #[must_use]
+    pub fn has_invite(&self, region: &NewRegion, expires_at: UnixTime) -> bool {
+        self.invites.values().any(|open| open.region == *region && open.expires_at == expires_at)
+    }
+
     /// Ends the invite for a region. Returns whether there was one.
     pub fn withdraw_invite(&mut self, name: &RegionId) -> bool {
         self.invites.remove(name).is_some()

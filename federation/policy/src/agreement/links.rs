@@ -14,7 +14,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ArrivedCopy, HeldCopy, SignedStatement, Statement, changes::ChangeDecision, invites::OpenInvite,
+    ArrivedCopy, DepositedRevision, HeldCopy, SignedStatement, Statement, changes::ChangeDecision,
+    invites::OpenInvite,
 };
 use crate::{config::CompiledConfig, content::Fingerprint, terms::Terms};
 
@@ -36,6 +37,9 @@ pub struct Agreements {
     /// The copies by which this region stands in, by their home regions. Empty at feature level 1.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub copies: BTreeMap<RegionId, HeldCopy>,
+    /// The revision that this region's stand-ins keep for it. `None` at feature level 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deposit: Option<DepositedRevision>,
     /// What operators have decided about changes of the federation document.
     pub(super) decisions: Vec<ChangeDecision>,
     /// The regions that this one has invited.

@@ -16,7 +16,7 @@ mod tests;
 
 pub use crate::terms::{StandInTerms, Terms, TransferTerms};
 pub use changes::{ChangeFacts, OpenChange};
-pub use copies::{Acceptance, ArrivedCopy, CopyLabel, HeldCopy, StandInDuties};
+pub use copies::{Acceptance, ArrivedCopy, CopyLabel, DepositedRevision, HeldCopy, StandInDuties};
 pub use invites::{INVITE_TTL, InvitedRegion};
 pub use links::{
     AgreementFacts, Agreements, Approved, Awaited, Link, PROPOSAL_TTL, Progress, Proposal,

@@ -199,8 +199,8 @@ impl Terms {
         }
         if let Some(terms) = &self.stand_in {
             sentences.push(format!(
-                "{label} may stand in for {home_label}, and keeps records of these users. It gets \
-                 the pseudonym secret: this cannot be undone"
+                "{label} may stand in for {home_label}, and keeps records of these users and an \
+                 encrypted copy of the region's files. It gets the pseudonym secret: this cannot be undone"
             ));
             sentences.extend(terms.describe());
         }

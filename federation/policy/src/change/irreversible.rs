@@ -90,7 +90,7 @@ pub struct Count {
 }
 
 /// What is blocked in a region. Some changes are harmless unless they get round a block.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActiveBlocks {
     /// True if a user or a service is blocked, or an account is disabled.
     pub has_subjects: bool,

@@ -283,6 +283,7 @@ impl AgreementKeeper {
         for delivery in self.deliveries(&configured.compiled, has_rules && has_number) {
             delivery.report(&configured.compiled.policy.region, label, outcome);
         }
+        outcome.warnings.extend(self.deposit_warnings());
     }
 
     /// Returns the state of each approved stand-in, and of one that serves without a present approval, as

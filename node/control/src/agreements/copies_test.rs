@@ -33,15 +33,15 @@ claims = ["domain"]
 "#;
 
 /// A region with a service that it can withdraw, and its stand-in, which has the copy of revision 1.
-struct Pair {
-    eu: Arc<Region>,
-    us: Arc<Region>,
-    home: Machine,
-    stand_in: Machine,
+pub(super) struct Pair {
+    pub(super) eu: Arc<Region>,
+    pub(super) us: Arc<Region>,
+    pub(super) home: Machine,
+    pub(super) stand_in: Machine,
 }
 
 impl Pair {
-    async fn new(level: u16) -> Self {
+    pub(super) async fn new(level: u16) -> Self {
         let [eu, us] = Box::pin(Region::with_stand_in(level)).await;
         let home = eu.start(&service("old")).await;
         let stand_in = us.start(CONSENT).await;
@@ -70,11 +70,11 @@ impl Pair {
         by.propose(command).await
     }
 
-    async fn evacuate(&self) {
+    pub(super) async fn evacuate(&self) {
         assert_eq!(self.set_state(&self.eu, RegionState::Evacuated).await, Outcome::Applied);
     }
 
-    async fn apply(&self, tables: &str) -> ApplyOutcome {
+    pub(super) async fn apply(&self, tables: &str) -> ApplyOutcome {
         let request = ApplyRequest::new(self.eu.files(tables));
         let request = ApplyRequest { overwrite: true, allow_irreversible: true, ..request };
         self.home.send(&socket(), request).await.unwrap()

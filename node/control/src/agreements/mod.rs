@@ -8,10 +8,14 @@ mod changes;
 mod copies;
 #[cfg(test)]
 mod copies_test;
+mod deposit;
 mod joining;
 mod operators;
 mod package;
 mod peers;
+mod reports;
+#[cfg(test)]
+mod reports_test;
 #[cfg(test)]
 mod tests;
 
@@ -43,12 +47,13 @@ use tokio::sync::{Mutex as AsyncMutex, Semaphore, watch};
 
 use self::{changes::Staging, peers::Contact};
 use crate::{
-    Federation,
+    Federation, SealedRevision,
     sealed_store::{SealedError, SealedStore, local, with_deadline},
 };
 
 pub use copies::describe_copy;
 pub use package::{Package, RegionSecrets, StandInPackage};
+pub use reports::RegionObserver;
 
 /// The interval at which the note is read.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -149,6 +154,8 @@ pub struct AgreementKeeper {
     agreements: watch::Sender<Arc<Agreements>>,
     /// The last package for each region.
     packages: Mutex<BTreeMap<RegionId, Outgoing>>,
+    /// The last revision that was encrypted for stand-ins, with the digest of its object.
+    deposit: Mutex<Option<(Fingerprint, SealedRevision)>>,
     /// The last attempt to tell each region.
     contacts: Mutex<BTreeMap<RegionId, Contact>>,
     /// The reason why the node could not follow the agreements last time.
@@ -165,6 +172,8 @@ struct Outgoing {
     configured: Arc<LoadedConfig>,
     /// The binding, what the copy is called, and whether it is for a border and a stand-in.
     basis: (Fingerprint, Digest, Option<CopyLabel>, bool, bool),
+    /// The digest of the object with the encrypted revision that it was made from.
+    deposit: Option<Fingerprint>,
     id: Fingerprint,
     package: Arc<Package>,
 }
@@ -177,6 +186,8 @@ struct InForce {
     digest: Digest,
     /// The label of its copy, from feature level 2 on.
     label: Option<CopyLabel>,
+    /// The whole revision for stand-ins to keep, with the digest of its object.
+    deposit: Option<(Fingerprint, SealedRevision)>,
 }
 
 fn unchanged(cause: impl std::fmt::Display) -> AdminError {
@@ -205,6 +216,7 @@ impl AgreementKeeper {
             revision: AsyncMutex::default(),
             agreements: watch::Sender::default(),
             packages: Mutex::default(),
+            deposit: Mutex::default(),
             contacts: Mutex::default(),
             fault: Mutex::default(),
             staging: Mutex::default(),
@@ -347,7 +359,10 @@ impl AgreementKeeper {
         };
         // A node of 0.2 in this region must make the same package.
         let label = own.label.filter(|_| self.agreements().has_level_2());
-        is_in_force.then_some(InForce { configured, progress, digest: own.digest, label })
+        let mut in_force =
+            InForce { configured, progress, digest: own.digest, label, deposit: None };
+        in_force.deposit = self.known_deposit(&in_force, &self.agreements());
+        is_in_force.then_some(in_force)
     }
 
     /// Reads the agreements, settles them, applies a change, and saves them if they differ then.
@@ -362,10 +377,11 @@ impl AgreementKeeper {
             let before = self.agreements();
             let in_force = self.in_force().filter(|in_force| before.is_current(in_force.progress));
             let behind = "this node lacks the latest revision, document or secret of its region";
-            let in_force = in_force.ok_or_else(|| unchanged(behind))?;
+            let mut in_force = in_force.ok_or_else(|| unchanged(behind))?;
             let ledger = self.federation.ledger();
+            let configured = Arc::clone(&in_force.configured);
             let facts = AgreementFacts {
-                compiled: &in_force.configured.compiled,
+                compiled: &configured.compiled,
                 progress: in_force.progress,
                 has_logins: ledger.has_feature(Feature::LoginsInTerms),
                 now: self.seams.clock.now(),
@@ -375,6 +391,8 @@ impl AgreementKeeper {
             change(&mut next, &facts).map_err(AdminError::refused)?;
             next.settle(&facts);
             next.hold_copies(facts.compiled, &self.duties(facts.compiled, &ledger));
+            next.deposit = Box::pin(self.settle_deposit(&in_force, &next)).await?;
+            in_force.deposit = self.known_deposit(&in_force, &next);
             for (region, link) in &mut next.links {
                 Box::pin(self.renew_statement(&in_force, &facts, region, link)).await?;
             }
@@ -450,9 +468,11 @@ impl AgreementKeeper {
         let InForce { configured, digest, label, .. } = in_force;
         let terms = Some(link.outgoing()).filter(|terms| !terms.is_empty())?;
         let basis = (link.binding, *digest, *label, terms.has_border(), terms.stand_in.is_some());
+        let deposit = in_force.deposit.as_ref().map(|(object, _)| *object);
         let mut packages = lock(&self.packages);
         let is_current = |known: &Outgoing| {
             known.basis == basis
+                && known.deposit == deposit
                 && (Arc::ptr_eq(&known.configured, configured)
                     || known.configured.content == configured.content)
         };
@@ -460,7 +480,7 @@ impl AgreementKeeper {
             let package = Arc::new(self.secrets.package(in_force, link.binding, &terms));
             let configured = Arc::clone(configured);
             let id = Fingerprint::new(&package.encode());
-            packages.insert(region.clone(), Outgoing { configured, basis, id, package });
+            packages.insert(region.clone(), Outgoing { configured, basis, deposit, id, package });
         }
         packages.get(region).cloned()
     }

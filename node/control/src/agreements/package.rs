@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use exequatur_cluster::identity::{ReceiverKey, derive_key};
+use exequatur_cluster::{
+    identity::{ReceiverKey, derive_key},
+    peer::limits::MESSAGE_BYTES_MAX,
+};
 use exequatur_core::fixed::FixedBytes;
 use exequatur_exchange::seal::{DigestKey, KeyVersion, ReaderKey, Versions};
 use exequatur_issuance::{
@@ -21,6 +24,11 @@ use serde::{Deserialize, Serialize};
 use zeroize::{Zeroize as _, Zeroizing};
 
 use super::InForce;
+use crate::SealedRevision;
+
+/// The size up to which a package has the encrypted revision. One message between nodes must also have room
+/// for the statement, of at most 64 KiB.
+const WITH_REVISION_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 256 * 1024;
 
 /// A secret that is wiped when dropped.
 #[derive(Clone, Serialize, Deserialize)]
@@ -59,6 +67,10 @@ pub struct StandInPackage {
     /// The revision of the copy, from feature level 2 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<CopyLabel>,
+    /// The whole revision, which the stand-in cannot read, and keeps for a recovery of the home region. From
+    /// feature level 2 on, unless it is too large.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<SealedRevision>,
 }
 
 impl Drop for Secret {
@@ -148,7 +160,7 @@ impl RegionSecrets {
         binding: Fingerprint,
         terms: &Terms,
     ) -> Package {
-        let InForce { configured, digest, label, .. } = in_force;
+        let InForce { configured, digest, label, deposit, .. } = in_force;
         let stand_in = terms.stand_in.as_ref().map(|_| StandInPackage {
             pairwise: self.pairwise.clone(),
             digests: self.digests.clone(),
@@ -156,11 +168,14 @@ impl RegionSecrets {
             copy: StandInCopy::new(&configured.content)
                 .with_digest(&configured.compiled, &digest.0),
             label: *label,
+            revision: deposit.as_ref().map(|(_, revision)| revision.clone()),
         });
-        Package {
+        let mut package = Package {
             border: self.border(binding, if terms.has_border() { u16::MAX } else { 0 }),
             stand_in,
-        }
+        };
+        package.fit(WITH_REVISION_BYTES_MAX);
+        package
     }
 }
 
@@ -168,6 +183,23 @@ impl Package {
     pub(super) fn encode(&self) -> Zeroizing<Vec<u8>> {
         // Its maps have texts and numbers as keys.
         Zeroizing::new(serde_json::to_vec(self).unwrap_or_default())
+    }
+
+    /// Leaves the encrypted revision out if the package would be larger than `bytes_max` with it. Without
+    /// that revision a recovery needs the region's files, but without the copy there is no failover.
+    fn fit(&mut self, bytes_max: usize) {
+        if self.sealed_revision().is_some()
+            && self.encode().len() > bytes_max
+            && let Some(stand_in) = &mut self.stand_in
+        {
+            stand_in.revision = None;
+        }
+    }
+
+    /// Returns the encrypted revision with its number, if the package has one.
+    pub(super) fn sealed_revision(&self) -> Option<(u64, &SealedRevision)> {
+        let stand_in = self.stand_in.as_ref()?;
+        Some((stand_in.label?.revision, stand_in.revision.as_ref()?))
     }
 
     /// Returns what identifies the copy, if the package has one.
@@ -198,6 +230,7 @@ impl Package {
                 .into_iter()
                 .chain(it.digests.names(DIGEST))
                 .chain(["copy".to_owned()])
+                .chain(it.revision.as_ref().map(|_| "encrypted revision".to_owned()))
         });
         self.border.names("border").chain(of_stand_in).take(100).collect::<Vec<_>>().join(", ")
     }
@@ -228,6 +261,25 @@ mod tests {
 
     fn versions(values: &[u8]) -> SecretVersions {
         SecretVersions((1_u16..).zip(values.iter().map(|value| Secret([*value; 32]))).collect())
+    }
+
+    #[test]
+    fn a_package_that_is_too_large_loses_its_encrypted_revision_and_keeps_its_copy() {
+        let applied_at = exequatur_core::time::UnixTime::default();
+        let stand_in = StandInPackage {
+            pairwise: Secret([1; 32]),
+            digests: versions(&[2]),
+            configuration: Fingerprint([3; 32]),
+            copy: StandInCopy::new(&exequatur_policy::revision::RevisionContent::default()),
+            label: Some(CopyLabel { revision: 7, minimum_revision: 7, applied_at }),
+            revision: Some(SealedRevision::from_bytes(&[4; 100])),
+        };
+        let mut package = Package { border: versions(&[]), stand_in: Some(stand_in) };
+        let size = package.encode().len();
+        package.fit(size);
+        assert!(package.sealed_revision().is_some());
+        package.fit(size - 1);
+        assert!(package.sealed_revision().is_none() && package.copy_version().is_some());
     }
 
     #[test]

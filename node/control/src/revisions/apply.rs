@@ -10,6 +10,7 @@
 use std::{sync::Arc, time::Duration};
 
 use exequatur_audit::Event;
+use exequatur_core::time::UnixTime;
 use exequatur_membership::LoadedConfig;
 use exequatur_operator::{
     AdminError, Cause, RecordedAction,
@@ -18,15 +19,17 @@ use exequatur_operator::{
 use exequatur_platform::{entropy::draw, error_chain::with_causes, failpoint};
 use exequatur_policy::{
     change::IrreversibleChange,
+    region_policy::RegionPolicy,
     revision::{Fingerprint, Head, RevisionHeader, Trial, changed_tables, describe_change},
     rollout::{BUCKETS, StopLimits},
 };
-use exequatur_store::{HEAD_NOTE, Note, StoreError};
+use exequatur_store::StoreError;
 use tokio::time::{Instant, sleep};
 
 use super::{
     Revisions,
     archive::encode,
+    bundle::head_note,
     machines::MachineState,
     plan::{ComparedPlan, refused},
     queue::{gave_way, unless},
@@ -43,13 +46,24 @@ const LEDGER_MAX: Duration = Duration::from_secs(5);
 const WAIT_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of bits in the revision of the head's note that count the changes of a trial. The higher
 /// ones are the number of the revision, so a machine with an older one never writes its note back.
-const TRIAL_BITS: u32 = 20;
+pub(super) const TRIAL_BITS: u32 = 20;
 /// The maximum length of a reason in bytes.
 const REASON_BYTES_MAX: usize = 256;
 
 /// The refusal of a change whose plan is of an earlier head.
 const OUTRUN: &str =
     "nothing was changed: another operator has just changed the configuration. Plan again";
+
+/// What an operator permits a revision to do. Each field is the flag of that name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Consent {
+    /// It may undo revisions from other files, or a rollback.
+    pub overwrite: bool,
+    /// It may bring back credentials that a revision has removed.
+    pub restore_credentials: bool,
+    /// It may make changes that cannot be undone.
+    pub allow_irreversible: bool,
+}
 
 /// Returns the error of a step before the change.
 fn unchanged(cause: impl std::fmt::Display) -> AdminError {
@@ -74,7 +88,7 @@ fn without_consent(changes: &[IrreversibleChange], command: &str) -> Option<Stri
 
 /// Checks what a request permits against what its plan would do.
 pub(super) fn check_request(request: &ApplyRequest, checked: &ComparedPlan) -> Result<(), String> {
-    let Plan { id, restores, overwrites, undoes_rollback, irreversible, .. } = &checked.plan;
+    let Plan { id, irreversible, .. } = &checked.plan;
     if let Some(digits) =
         request.plan.as_ref().map(String::len).filter(|digits| *digits != id.len())
     {
@@ -88,25 +102,8 @@ pub(super) fn check_request(request: &ApplyRequest, checked: &ComparedPlan) -> R
             "the files or the revision in force have changed since the plan: plan again".into()
         );
     }
-    if let (Some(rollback), false) = (undoes_rollback, request.overwrite) {
-        return Err(format!(
-            "these files would undo the rollback of revision {rollback}, which has withdrawn them: \
-             repair them. If the rollback was a mistake, add --overwrite"
-        ));
-    }
-    if let (Some(last), false) = (overwrites.last(), request.overwrite) {
-        return Err(format!(
-            "revision {last} was made from other files after these last matched, and they would undo \
-             it: update them with `exequatur config export revision`, or add --overwrite if you \
-             mean to go back"
-        ));
-    }
-    if let (Some((credential, number)), false) = (restores.first(), request.restore_credentials) {
-        return Err(format!(
-            "this restores {credential} that revision {number} removed: use a new one, or add \
-             --restore-credentials"
-        ));
-    }
+    let ApplyRequest { overwrite, restore_credentials, allow_irreversible, .. } = *request;
+    check_history(&checked.plan, Consent { overwrite, restore_credentials, allow_irreversible })?;
     let mut command =
         checked.rollback_to.map_or("apply".to_owned(), |to| format!("config rollback {to}"));
     if let Some((share, _)) = request.trial {
@@ -117,9 +114,65 @@ pub(super) fn check_request(request: &ApplyRequest, checked: &ComparedPlan) -> R
             share => format!(" --share {}.{:02}%", share / 100, share % 100),
         };
     }
-    without_consent(irreversible, &command)
-        .filter(|_| !request.allow_irreversible)
+    without_consent(irreversible, &command).filter(|_| !allow_irreversible).map_or(Ok(()), Err)
+}
+
+/// Checks that a plan undoes no revision and restores no credential without consent.
+fn check_history(plan: &Plan, consent: Consent) -> Result<(), String> {
+    let Plan { restores, overwrites, undoes_rollback, .. } = plan;
+    if let (Some(rollback), false) = (undoes_rollback, consent.overwrite) {
+        return Err(format!(
+            "these files would undo the rollback of revision {rollback}, which has withdrawn them: \
+             repair them. If the rollback was a mistake, add --overwrite"
+        ));
+    }
+    if let (Some(last), false) = (overwrites.last(), consent.overwrite) {
+        return Err(format!(
+            "revision {last} was made from other files after these last matched, and they would undo \
+             it: update them with `exequatur config export revision`, or add --overwrite if you \
+             mean to go back"
+        ));
+    }
+    if let (Some((credential, number)), false) = (restores.first(), consent.restore_credentials) {
+        return Err(format!(
+            "this restores {credential} that revision {number} removed: use a new one, or add \
+             --restore-credentials"
+        ));
+    }
+    Ok(())
+}
+
+/// Checks all that needs consent in the plan of a `command` that tries no candidate.
+pub(super) fn check_consent(plan: &Plan, consent: Consent, command: &str) -> Result<(), String> {
+    check_history(plan, consent)?;
+    without_consent(&plan.irreversible, command)
+        .filter(|_| !consent.allow_irreversible)
         .map_or(Ok(()), Err)
+}
+
+/// Returns the header of a revision, without what relates it to earlier ones.
+pub(super) fn new_header(
+    policy: &RegionPolicy,
+    content: Fingerprint,
+    number: u64,
+    operator: &str,
+    at: UnixTime,
+) -> RevisionHeader {
+    RevisionHeader {
+        region: policy.region.to_string(),
+        number,
+        parent: None,
+        content,
+        values: Fingerprint(policy.values.digest()),
+        at,
+        operator: operator.to_owned(),
+        reason: None,
+        rollback_to: None,
+        changes: Vec::new(),
+        removed: Vec::new(),
+        tried: None,
+        last_withdrawal: None,
+    }
 }
 
 fn check_trial(share: u16, checked: &ComparedPlan) -> Result<(), String> {
@@ -169,21 +222,9 @@ impl Revisions {
                  machine's copy of the last one: correct `[roles]`, and run `exequatur apply` on this machine"
                 .to_owned());
         }
-        let header = RevisionHeader {
-            region: started.compiled.policy.region.to_string(),
-            number: 1,
-            parent: None,
-            content: encode(&started.content).1,
-            values: Fingerprint(started.compiled.policy.values.digest()),
-            at: self.parts.seams.clock.now(),
-            operator: FIRST_START.to_owned(),
-            reason: None,
-            rollback_to: None,
-            changes: Vec::new(),
-            removed: Vec::new(),
-            tried: None,
-            last_withdrawal: None,
-        };
+        let now = self.parts.seams.clock.now();
+        let content = encode(&started.content).1;
+        let header = new_header(&started.compiled.policy, content, 1, FIRST_START, now);
         let made = async {
             self.archive.keep_content(&started.content).await?;
             let revision = self.archive.keep_header(header).await?;
@@ -200,12 +241,8 @@ impl Revisions {
     /// Replaces the head whose note has the revision `before`. Returns the revision of the new note, or
     /// `None` if there is another head by now.
     async fn replace_head(&self, before: u64, head: &Head) -> Result<Option<u64>, StoreError> {
-        let revision = (before + 1).max(head.number << TRIAL_BITS);
-        let note = Note {
-            name: HEAD_NOTE.to_vec(),
-            revision,
-            value: serde_json::to_vec(head).unwrap_or_default(),
-        };
+        let note = head_note(before, head);
+        let revision = note.revision;
         let is_saved =
             with_deadline(MACHINES_MAX, self.parts.sealed.store.replace_note(note, before)).await?;
         Ok(is_saved.then_some(revision))
@@ -258,14 +295,10 @@ impl Revisions {
             + 1;
         self.archive.keep_content(&candidate.content).await.map_err(unchanged)?;
         let (warnings, silent) = self.check_everywhere(candidate.digest).await?;
+        let now = self.parts.seams.clock.now();
+        let policy = candidate.prepared.policy();
         let header = RevisionHeader {
-            region: candidate.prepared.policy().region.to_string(),
-            number,
             parent,
-            content: candidate.digest,
-            values: Fingerprint(candidate.prepared.policy().values.digest()),
-            at: self.parts.seams.clock.now(),
-            operator: action.operator().name().to_owned(),
             reason: request.reason.clone(),
             rollback_to,
             changes: changed_tables(&plan.difference),
@@ -274,6 +307,7 @@ impl Revisions {
             last_withdrawal: last_withdrawal
                 .filter(|(before, _)| before + 1 == number)
                 .map(|(_, last)| last),
+            ..new_header(policy, candidate.digest, number, action.operator().name(), now)
         };
         let tried = self
             .loaded

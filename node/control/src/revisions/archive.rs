@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use exequatur_core::fixed::FixedBytes;
+use exequatur_ledger::IdentityKey;
 use exequatur_policy::revision::{Fingerprint, RevisionContent, RevisionHeader};
 use exequatur_verify::jose::{base64url, from_base64url};
 
@@ -34,6 +35,31 @@ pub(super) async fn read_content(
     digest: Fingerprint,
 ) -> Result<RevisionContent, SealedError> {
     serde_json::from_slice(&objects.read(digest).await?).map_err(local)
+}
+
+/// Reads the stored text of a header, without verifying it.
+pub(super) fn parse_header(text: &str) -> Option<RevisionHeader> {
+    serde_json::from_str(text.split_once('.')?.1).ok()
+}
+
+/// Returns whether a key has signed the stored text of a header.
+pub(super) fn is_signed_by(text: &str, key: &IdentityKey) -> bool {
+    let verify = || {
+        let (signature, json) = text.split_once('.')?;
+        let signature = FixedBytes(from_base64url(signature)?.try_into().ok()?);
+        Some(key.verify(&[DOMAIN, json.as_bytes()].concat(), &signature))
+    };
+    verify().unwrap_or(false)
+}
+
+/// Signs a header with the region's identity key, and returns its stored text.
+pub(super) async fn sign_header(
+    objects: &SealedStore,
+    header: &RevisionHeader,
+) -> Result<String, SealedError> {
+    let json = serde_json::to_string(header).map_err(local)?;
+    let signature = objects.sign(&[DOMAIN, json.as_bytes()].concat()).await?;
+    Ok(format!("{}.{json}", base64url(signature.bytes())))
 }
 
 impl Archive {
@@ -66,11 +92,8 @@ impl Archive {
 
     /// Verifies the stored text of a header, and remembers it.
     pub(super) fn verify(&mut self, text: String) -> Option<RevisionHeader> {
-        let (signature, json) = text.split_once('.')?;
-        let signature = FixedBytes(from_base64url(signature)?.try_into().ok()?);
         let key = self.objects.identity()?;
-        let is_signed = key.verify(&[DOMAIN, json.as_bytes()].concat(), &signature);
-        let header: RevisionHeader = is_signed.then(|| serde_json::from_str(json).ok())??;
+        let header = is_signed_by(&text, &key).then(|| parse_header(&text))??;
         (header.region == self.region).then(|| {
             self.headers.insert(Fingerprint::new(text.as_bytes()), (text, header.clone()));
             header
@@ -82,9 +105,7 @@ impl Archive {
         &mut self,
         header: RevisionHeader,
     ) -> Result<Fingerprint, SealedError> {
-        let json = serde_json::to_string(&header).map_err(local)?;
-        let signature = self.objects.sign(&[DOMAIN, json.as_bytes()].concat()).await?;
-        let text = format!("{}.{json}", base64url(signature.bytes()));
+        let text = sign_header(&self.objects, &header).await?;
         let digest = self.objects.write(text.as_bytes()).await?;
         self.verify(text).map(|_| digest).ok_or(SealedError::Unsigned)
     }

@@ -8,11 +8,15 @@
 
 mod apply;
 mod archive;
+mod bundle;
+#[cfg(test)]
+mod bundle_test;
 mod check;
 mod files;
 mod handle;
 mod history;
 mod machines;
+mod offline;
 mod plan;
 mod queue;
 mod roles;
@@ -71,8 +75,12 @@ use crate::{
     Installer, LedgerReader, Prepared, SecretUses, Standing, Trial, run_blocking,
     sealed_store::{SealedError, SealedStore, with_deadline},
 };
+pub use apply::Consent;
+pub use bundle::{BundleError, CheckedRevision, Installation, RevisionBundle};
 pub use handle::RevisionsHandle;
 pub use machines::NotedMachine;
+pub use offline::OfflinePlan;
+pub(crate) use plan::active_blocks;
 pub use saved::SavedRevision;
 
 /// The interval at which the notes are read.

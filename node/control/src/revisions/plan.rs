@@ -6,8 +6,11 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use exequatur_core::region::RegionId;
-use exequatur_ledger::{CutRow, Feature};
+use exequatur_core::{
+    region::{RegionId, RegionNumber},
+    time::UnixTime,
+};
+use exequatur_ledger::{CutRow, Feature, Ledger, PolicyVersion};
 use exequatur_membership::LoadedConfig;
 use exequatur_operator::{
     AdminError, RecordedAction,
@@ -191,73 +194,14 @@ impl Revisions {
     ) -> Vec<IrreversibleChange> {
         let now = self.parts.seams.clock.now();
         let ledger = self.parts.ledger.ledger();
-        let is_blocked = |(_, row): &(&u32, &CutRow)| row.blocked_until > Some(now);
-        let blocked =
-            ledger.revocations(self.parts.ledger.own().region).map(|owner| ActiveBlocks {
-                has_subjects: owner
-                    .subjects
-                    .iter()
-                    .chain(owner.accounts.iter())
-                    .any(|(_, row)| row.blocked_until > Some(now)),
-                clients: owner
-                    .clients
-                    .iter()
-                    .filter(is_blocked)
-                    .map(|(number, _)| *number)
-                    .collect(),
-                transfers: owner
-                    .rules
-                    .iter()
-                    .filter(is_blocked)
-                    .map(|(number, _)| *number)
-                    .collect(),
-            });
-        let mut changes = IrreversibleChange::between(old, new, &blocked.unwrap_or_default());
+        let blocked = active_blocks(&ledger, self.parts.ledger.own().region, now);
+        let mut changes = IrreversibleChange::between(old, new, &blocked);
         changes.extend(ledger.regions().filter_map(|(number, _)| {
             let (stand_in, _) = new.federation.region(ledger.serving_stand_in(number)?)?;
             let (home, _) = new.federation.region(number)?;
-            IrreversibleChange::end_of_stand_in(old, new, home, stand_in)
-                .or_else(|| move_during_service(old, new, home, stand_in))
+            ends_service(old, new, home, stand_in)
         }));
         changes
-    }
-
-    /// Returns the latest revision and the minimum revision, if `new` withdraws nothing of the former that a
-    /// stand-in serves.
-    ///
-    /// # Errors
-    /// Says what it withdraws, or why that is unknown.
-    fn last_withdrawal(
-        &self,
-        in_force: Option<(&RevisionHeader, &LoadedConfig)>,
-        new: &LoadedConfig,
-    ) -> Result<(u64, u64), String> {
-        if new.compiled.policy.stand_ins.is_empty() {
-            return Err("the region has no stand-in".to_owned());
-        }
-        let announced = self.announced();
-        let is_latest = |(header, old): &(&RevisionHeader, &LoadedConfig)| {
-            announced.is_none_or(|own| {
-                own.version < header.number
-                    || own.version == header.number && old.compiled.has_digest(&own.digest.0)
-            })
-        };
-        if let Some((header, old)) = in_force.filter(is_latest) {
-            return match StandInCopy::new(&old.content)
-                .withdrawn_by(&StandInCopy::new(&new.content))
-            {
-                Some(key) => Err(format!("this may withdraw something with `{key}`")),
-                None => Ok((header.number, header.minimum_revision())),
-            };
-        }
-        // After a restore, the digest in the ledger vouches for files that equal the lost revision. It does
-        // not cover the authorities of providers.
-        let mut providers = new.compiled.settings.upstreams.values();
-        let is_covered = providers.all(|provider| provider.ca_file.is_none());
-        let equal = announced.filter(|own| is_covered && new.compiled.has_digest(&own.digest.0));
-        equal.map(|own| (own.version, own.version)).ok_or_else(|| {
-            "the revision in force is lost, so this may withdraw something".to_owned()
-        })
     }
 
     /// Returns what will not work as the file says: borders that expire, and stand-ins that cannot take over.
@@ -398,14 +342,11 @@ impl Revisions {
             needs_admin: succession.admin_keys(),
             ..Plan::default()
         };
-        // The ledger has a digest of the revision in force, which can vouch for files that equal it.
-        let is_vouched_for = self.announced().is_none_or(|announced| {
-            [&old.compiled, new].iter().any(|config| config.has_digest(&announced.digest.0))
-        });
+        let is_vouched_for = is_vouched_for(self.announced(), &[&old.compiled, new]);
         if (in_force.is_none() || self.is_behind_ledger) && !is_vouched_for {
             plan.irreversible.push(IrreversibleChange::unknown());
         }
-        plan.warnings.extend(gap.map(|gap| format!("the history is not complete, so a credential that comes back may not be recognised: {gap}")));
+        plan.warnings.extend(gap.as_deref().map(gap_warning));
         plan.warnings.extend(self.outlook_warnings(&new.policy));
         if digests_differ {
             let text = "only some machines set keys of `[limits]`, so they need a new revision to agree on";
@@ -435,13 +376,10 @@ impl Revisions {
         }
         if has_changes && rollback_to.is_none() {
             let matched = if is_own_file { self.matched_in(&revisions).await } else { None };
-            plan.overwrites = History(&revisions).overwritten(values, matched);
-            plan.undoes_rollback = History(&revisions).undone_rollback(values, matched);
-            if plan.undoes_rollback.is_none() {
-                plan.warnings.extend(latest.and_then(rollback_warning));
-            }
+            add_undone(&mut plan, History(&revisions), values, matched);
         }
-        let last_withdrawal = self.last_withdrawal(latest.zip(in_force.as_deref()), &configured);
+        let last_withdrawal =
+            last_withdrawal(self.announced(), latest.zip(in_force.as_deref()), &configured);
         let last_withdrawal = last_withdrawal
             .map_err(|cause| {
                 plan.warnings.extend(self.outage_warning(new, &cause).filter(|_| has_changes));
@@ -463,6 +401,99 @@ impl Revisions {
             with_port,
         })
     }
+}
+
+/// Returns what is blocked in a region at `now`.
+pub(crate) fn active_blocks(ledger: &Ledger, region: RegionNumber, now: UnixTime) -> ActiveBlocks {
+    let Some(owner) = ledger.revocations(region) else { return ActiveBlocks::default() };
+    let is_blocked = |(_, row): &(&u32, &CutRow)| row.blocked_until > Some(now);
+    let has_subjects = owner
+        .subjects
+        .iter()
+        .chain(owner.accounts.iter())
+        .any(|(_, row)| row.blocked_until > Some(now));
+    ActiveBlocks {
+        has_subjects,
+        clients: owner.clients.iter().filter(is_blocked).map(|(number, _)| *number).collect(),
+        transfers: owner.rules.iter().filter(is_blocked).map(|(number, _)| *number).collect(),
+    }
+}
+
+/// Returns the latest revision and the minimum revision, if `new` withdraws nothing of the former that a
+/// stand-in serves.
+///
+/// # Errors
+/// Says what it withdraws, or why that is unknown.
+pub(super) fn last_withdrawal(
+    announced: Option<PolicyVersion>,
+    in_force: Option<(&RevisionHeader, &LoadedConfig)>,
+    new: &LoadedConfig,
+) -> Result<(u64, u64), String> {
+    if new.compiled.policy.stand_ins.is_empty() {
+        return Err("the region has no stand-in".to_owned());
+    }
+    let is_latest = |(header, old): &(&RevisionHeader, &LoadedConfig)| {
+        announced.is_none_or(|own| {
+            own.version < header.number
+                || own.version == header.number && old.compiled.has_digest(&own.digest.0)
+        })
+    };
+    if let Some((header, old)) = in_force.filter(is_latest) {
+        return match StandInCopy::new(&old.content).withdrawn_by(&StandInCopy::new(&new.content)) {
+            Some(key) => Err(format!("this may withdraw something with `{key}`")),
+            None => Ok((header.number, header.minimum_revision())),
+        };
+    }
+    // After a restore, the digest in the ledger vouches for files that equal the lost revision. It does
+    // not cover the authorities of providers.
+    let mut providers = new.compiled.settings.upstreams.values();
+    let is_covered = providers.all(|provider| provider.ca_file.is_none());
+    let equal = announced.filter(|own| is_covered && new.compiled.has_digest(&own.digest.0));
+    equal
+        .map(|own| (own.version, own.version))
+        .ok_or_else(|| "the revision in force is lost, so this may withdraw something".to_owned())
+}
+
+/// Returns whether one of `configs` is the revision in force, as far as the ledger knows. It has a digest of
+/// that revision, which can vouch for files that equal it.
+pub(super) fn is_vouched_for(
+    announced: Option<PolicyVersion>,
+    configs: &[&CompiledConfig],
+) -> bool {
+    announced.is_none_or(|own| configs.iter().any(|config| config.has_digest(&own.digest.0)))
+}
+
+/// Returns the warning for a history with a gap.
+pub(super) fn gap_warning(gap: &str) -> String {
+    format!(
+        "the history is not complete, so a credential that comes back may not be recognised: {gap}"
+    )
+}
+
+/// Adds the revisions and the rollback that files with these `values` would undo. `matched` is the last
+/// revision that the files are known to have equalled.
+pub(super) fn add_undone(
+    plan: &mut Plan,
+    history: History<'_>,
+    values: Fingerprint,
+    matched: Option<u64>,
+) {
+    plan.overwrites = history.overwritten(values, matched);
+    plan.undoes_rollback = history.undone_rollback(values, matched);
+    if plan.undoes_rollback.is_none() {
+        plan.warnings.extend(history.0.last().and_then(rollback_warning));
+    }
+}
+
+/// Returns the entry for a change after which `stand_in`, which serves the users of `home` now, stops.
+pub(super) fn ends_service(
+    old: &CompiledConfig,
+    new: &CompiledConfig,
+    home: &RegionId,
+    stand_in: &RegionId,
+) -> Option<IrreversibleChange> {
+    IrreversibleChange::end_of_stand_in(old, new, home, stand_in)
+        .or_else(|| move_during_service(old, new, home, stand_in))
 }
 
 /// Returns the entry for a move of `home` or of `stand_in`, which serves its users now, to another
@@ -536,7 +567,7 @@ fn rollback_warning(in_force: &RevisionHeader) -> Option<String> {
 }
 
 /// Adds the differences between two policies to a plan. Returns the credentials that go.
-fn add_differences(
+pub(super) fn add_differences(
     plan: &mut Plan,
     old: Option<&RegionPolicy>,
     new: &RegionPolicy,

@@ -23,6 +23,7 @@ use super::{
     failover,
     key_store_watch::{KEY_STORE, KeyStoreWatch},
     overview::FederationWatch,
+    reports,
     status_page::StatusPage,
     tasks::Tasks,
 };
@@ -101,6 +102,7 @@ impl Member {
             FederationWatch::new(serving, Arc::clone(consensus), control.revisions().ok().cloned());
         answer_neighbours(parts, serving, consensus, Arc::clone(&federation));
         let agreements = Arc::clone(control.agreements());
+        reports::connect(consensus, &agreements, &federation);
         let roles = role_source(serving, &control);
         let failover = failover::connect(serving, consensus, &federation);
         parts.forever(Arc::clone(&failover).run());

@@ -23,6 +23,7 @@ mod offline_record;
 mod overview;
 mod patient_start;
 mod readiness;
+mod reports;
 mod retention;
 mod shutdown;
 mod start_error;

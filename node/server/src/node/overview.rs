@@ -194,6 +194,16 @@ impl FederationWatch {
         (loss.length >= shown_after(ledger, region, least)).then_some(shown)
     }
 
+    /// Returns the last name that a member's machine has told.
+    pub(super) fn known_name(&self, node: NodeId) -> Option<MachineName> {
+        lock(&self.names).get(&node.to_string()).cloned()
+    }
+
+    /// Returns the time since a quorum has last confirmed this node's ledger, if that is known.
+    pub(super) fn view_age(&self) -> Option<Duration> {
+        self.serving.state.view_age.facts().age()
+    }
+
     /// Returns whether this node counts a region as lost.
     pub(super) fn is_lost(&self, region: RegionNumber) -> bool {
         self.loss(&self.consensus.ledger(), region).is_some()
