@@ -184,7 +184,7 @@ impl Node {
     pub fn watch_library(
         &self,
         probe: Command,
-        retries: tokio::sync::watch::Receiver<()>,
+        retries: watch::Receiver<()>,
     ) -> BoxFuture<'static, ()> {
         let keys = Arc::clone(&self.serving.key_rotator.store);
         watch_library(keys, Arc::clone(&self.serving.health), probe, retries)
@@ -195,7 +195,7 @@ impl Node {
     #[must_use]
     pub fn retry_logins(
         &self,
-        mut retries: tokio::sync::watch::Receiver<()>,
+        mut retries: watch::Receiver<()>,
     ) -> BoxFuture<'static, ()> {
         let keys = Arc::clone(&self.serving.key_rotator.store);
         Box::pin(async move {
