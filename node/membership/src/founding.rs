@@ -58,6 +58,8 @@ pub struct FoundingGuard {
     /// True if other machines can use the region's database.
     is_shared: bool,
     others_lost: bool,
+    /// The least epoch of a ledger that is founded.
+    epoch_min: u32,
     invite: Option<RegionInvite>,
 }
 
@@ -167,7 +169,17 @@ impl FoundingGuard {
         let place = location(&configured.compiled.settings, &configured.directory);
         let entrance = machine.enter_database(&place).await?;
         let is_shared = matches!(place, Location::Postgres { .. });
-        Ok(Self { entrance, is_shared, others_lost, invite: None })
+        Ok(Self { entrance, is_shared, others_lost, epoch_min: 0, invite: None })
+    }
+
+    /// Makes a ledger that is founded begin in a later epoch than every earlier one of the region, also
+    /// if the database is empty or old, and so does not know the last epoch. Otherwise its revocations
+    /// would spare the tokens of the lost ledger, whose positions are greater.
+    ///
+    /// The epoch is `now` in seconds since 1970, because epochs begin less often than once a second.
+    #[must_use]
+    pub fn recovering(self, now: UnixTime) -> Self {
+        Self { epoch_min: u32::try_from(now.seconds()).unwrap_or(u32::MAX), ..self }
     }
 
     /// Lets the region join the federation that has invited it, unless the region has joined
@@ -246,8 +258,8 @@ impl FoundingGuard {
         let registers = invitation.is_none() && matches!(step, Step::Register);
         match step {
             Step::Found => {
-                let epoch = if database_existed {
-                    next_epoch(machine, &place, &binding, membership.number).await?
+                let epoch = if database_existed || self.epoch_min > 0 {
+                    next_epoch(machine, &place, &binding, membership.number, self.epoch_min).await?
                 } else {
                     0
                 };
@@ -463,10 +475,11 @@ async fn next_epoch(
     place: &Location,
     binding: &Binding,
     region: RegionNumber,
+    epoch_min: u32,
 ) -> Result<u32, InitialiseError> {
     let held = take(machine, place).await?;
     let store = machine.open_database(place, binding).await?;
-    let epoch = begin_epoch(store.as_ref(), binding.log, region).await;
+    let epoch = begin_epoch(store.as_ref(), binding.log, region, epoch_min).await;
     store.close().await;
     if let Some(held) = held {
         held.release().await;
@@ -480,9 +493,10 @@ async fn begin_epoch(
     store: &dyn Store,
     own: LogId,
     region: RegionNumber,
+    epoch_min: u32,
 ) -> Result<u32, StoreError> {
     // No epoch is earlier than this one, so nothing changes.
-    let epoch = epoch_after(store.reopen_outbox(0, u64::MAX).await?);
+    let epoch = epoch_after(store.reopen_outbox(0, u64::MAX).await?).max(epoch_min);
     // The region's nodes of the earlier ledger must not serve again, because they would not receive
     // the revocations of the next one.
     for StoredRegistration { node, document } in store.registrations().await? {
@@ -533,4 +547,25 @@ pub async fn has_database(
 ) -> Result<bool, OpenError> {
     let place = location(&configured.compiled.settings, &configured.directory);
     machine.has_database(&place, &configured.compiled.policy.region).await
+}
+
+#[cfg(test)]
+mod tests {
+    use exequatur_core::region::RegionId;
+    use exequatur_store::{OpenMode, create, open};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_recovery_begins_an_epoch_that_an_empty_database_does_not_know() {
+        let directory = tempfile::tempdir().unwrap();
+        let location = Location::Sqlite { path: directory.path().join("region.db") };
+        let binding = Binding::for_node(RegionId::new("eu-central").unwrap(), LogId(9));
+        create(&location, &binding).await.unwrap();
+        let store = open(&location, &binding, OpenMode::Write).await.unwrap();
+        for (epoch_min, expected) in [(0, 1), (1_800_000_000, 1_800_000_000), (0, 1_800_000_001)] {
+            let begun = begin_epoch(store.as_ref(), binding.log, RegionNumber::FIRST, epoch_min);
+            assert_eq!(begun.await.unwrap(), expected);
+        }
+    }
 }
