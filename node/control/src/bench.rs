@@ -155,8 +155,9 @@ pub(crate) struct Region {
     pub(crate) document: FederationDocument,
     pub(crate) identity: Arc<dyn Signer>,
     keys: SealingKeys,
+    key_store: SoftwareKeyStore,
     pub(crate) secrets: Secrets,
-    audit: AuditLog,
+    pub(crate) audit: AuditLog,
     ledger: Arc<Mutex<Ledger>>,
     /// The number of the region's proposals.
     serial: AtomicU64,
@@ -286,6 +287,7 @@ impl Region {
                 document: document.clone(),
                 identity,
                 keys: SealingKeys::read(&keys, &secrets).unwrap(),
+                key_store: keys,
                 secrets,
                 audit,
                 ledger: shared.unwrap_or_else(|| Arc::new(Mutex::new(own))),
@@ -502,10 +504,27 @@ impl Region {
 
     /// Signs a command as the region's first node, and applies it to the ledger.
     pub(crate) async fn propose(&self, command: Command) -> Outcome {
+        self.propose_as(node_id(self.number, 0), command).await
+    }
+
+    /// Makes a further node a member of the ledger.
+    pub(crate) async fn join(&self, node: NodeId) {
+        let level = self.ledger().level();
+        let first = ticket(self.identity.as_ref(), &self.document, self.number, level).await;
+        // Each member needs a key of its own.
+        let key = self.key_store.create(Purpose::Audit, IDENTITY_ALGORITHM, self.seams.clock.now());
+        let key = IdentityKey::from_public(key.unwrap().public_key()).unwrap();
+        let description = NodeDescription { node, key, ..first.description };
+        let ticket = make_ticket(self.identity.as_ref(), description).await.unwrap();
+        assert_eq!(self.propose_as(node, Command::Join(Join { ticket })).await, Outcome::Applied);
+    }
+
+    /// Does the same as [`Self::propose`] as any node of the region.
+    pub(crate) async fn propose_as(&self, node: NodeId, command: Command) -> Outcome {
         let serial = self.serial.fetch_add(1, Ordering::SeqCst);
         let header = Header {
             region: self.number,
-            node: node_id(self.number, 0),
+            node,
             serial,
             level: self.ledger().level(),
             proposed_at: self.seams.clock.now(),

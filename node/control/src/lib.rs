@@ -31,8 +31,10 @@ pub use failover::{Failover, FailoverNode, RegionContacts, RegionRequest, waitin
 pub use federation::{ClusterFederation, Federation, LedgerReader};
 pub use installer::{Installer, Prepared, Standing};
 pub use recovery::{
-    Inquirer, NodeFault, RegionAnswer, RegionReport, RegionStanding, ReportedMember,
-    SealedRevision, ask_regions,
+    FoundRecovery, Inquirer, LostPart, NodeFault, RecoveredRevision, Recovery, RecoveryFinisher,
+    RecoveryNode, RecoveryNote, RecoveryNoteError, RegionAnswer, RegionReport, RegionStanding,
+    ReportedMember, RevisionOrigin, SealedRevision, UsedBackup, ask_regions, leave_recovery_note,
+    read_recovery_note,
 };
 pub use region::RegionControl;
 pub use reserved_files::{ReservedFiles, real_path, reserved_names};

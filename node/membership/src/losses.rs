@@ -42,13 +42,14 @@ impl Federation for NodeFederation {
 }
 
 /// Returns the parts with which the audit writer ends the tokens of lost records. They follow the revision
-/// in `configured`.
+/// in `configured`. For `recovered_at`, see [`LossParts::recovered_at`].
 pub fn loss_parts(
     configured: watch::Receiver<Arc<LoadedConfig>>,
     consensus: &Arc<Consensus>,
     outbox: &Outbox,
     health: &Health,
     seams: &Seams,
+    recovered_at: Option<UnixTime>,
 ) -> LossParts {
     let settings = move || {
         let CompiledConfig { policy, settings, .. } = &configured.borrow().compiled;
@@ -65,5 +66,6 @@ pub fn loss_parts(
         clock: Arc::clone(&seams.clock),
         settings: Box::new(settings),
         condition: health.condition("audit_loss"),
+        recovered_at,
     }
 }

@@ -58,7 +58,11 @@ impl ViewReport {
                 (ViewStateLabel::Local, left)
             }
             Freshness::Stale => {
-                if facts.as_of == ViewCompleteness::Never {
+                if self.age.is_withheld() {
+                    self.condition.cannot_introspect(
+                        "the view of revocations waits for the health check `recovery`",
+                    );
+                } else if facts.as_of == ViewCompleteness::Never {
                     // The start is not complete.
                     self.condition.not_ready(stale_text(&facts, self.has_database_server));
                 } else {

@@ -4,6 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use exequatur_cluster::consensus::{Answer, Consensus, ProposeError};
+use exequatur_core::time::UnixTime;
 use exequatur_exchange::revocation::DeliveryOutcome;
 use exequatur_ledger::{LedgerPosition, Objection, Revoke};
 use exequatur_platform::{
@@ -61,6 +62,8 @@ pub struct OutboxParts {
     pub pending: Gauge,
     /// The number of rows that the federation refused.
     pub rejected: Counter,
+    /// The time of the region's last recovery, if its database may be a restored one.
+    pub recovered_at: Option<UnixTime>,
 }
 
 /// Sends the rows of the outbox that no request waits for. The supervisor runs it.
@@ -70,6 +73,7 @@ pub struct OutboxSender {
     notices: mpsc::Receiver<Notice>,
     pending: Gauge,
     rejected: Counter,
+    recovered_at: Option<UnixTime>,
     /// Rows that this node sends.
     mine: RetryQueue,
     /// Decided rows whose outcome is not saved yet.
@@ -88,7 +92,8 @@ impl OutboxSender {
     /// Adds the stored revocations to the view, and returns the handle for requests and the sender
     /// to run.
     pub async fn open(parts: OutboxParts) -> Result<(Outbox, Self), StoreError> {
-        let OutboxParts { consensus, view, store, clock, entropy, pending, rejected } = parts;
+        let OutboxParts { consensus, view, store, clock, entropy, pending, rejected, recovered_at } =
+            parts;
         let (sender, notices) = mpsc::channel(NOTICES_MAX);
         let shared = store.is_shared();
         let backlog = Arc::default();
@@ -101,6 +106,7 @@ impl OutboxSender {
             notices,
             pending,
             rejected,
+            recovered_at,
             mine: RetryQueue::default(),
             unsettled: Vec::new(),
             awaited: BTreeSet::new(),
@@ -136,7 +142,10 @@ impl OutboxSender {
                     self.report(&condition);
                 }
             }
-            if sending.is_empty() {
+            // Only a node that has caught up can tell which rows of a restored database are outdated.
+            let awaits_recovery = self.recovered_at.is_some() && age.is_withheld();
+            if sending.is_empty() && !awaits_recovery {
+                self.settle_overtaken();
                 self.send(&mut sending);
             }
         }
@@ -221,6 +230,26 @@ impl OutboxSender {
             }
             Err(error) => tracing::debug!(%error,
                 "cannot propose revocations: they stay in the outbox"),
+        }
+    }
+
+    /// Settles the next rows that a restored database has as pending, although the ledger has gone past
+    /// them. Sent again, they would bring back a lifted block, or end the tokens of the stand-in.
+    fn settle_overtaken(&mut self) {
+        let Some(recovered_at) = self.recovered_at else { return };
+        loop {
+            let mut rows = self.mine.batch();
+            rows.retain(|(key, revoke)| {
+                key.requested_at() <= recovered_at
+                    && self.outbox.view.current().has_overtaken(revoke)
+            });
+            if rows.is_empty() {
+                return;
+            }
+            let index = self.outbox.applied();
+            for (key, revoke) in rows {
+                self.decided(key, revoke, index, DeliveryOutcome::Committed);
+            }
         }
     }
 

@@ -68,6 +68,8 @@ pub struct ViewAge {
     clock: Arc<dyn Clock>,
     /// True if the view is complete because the node holds its database.
     holds: AtomicBool,
+    /// See [`Self::withhold`].
+    is_withheld: AtomicBool,
 }
 
 impl ViewAge {
@@ -108,7 +110,32 @@ impl ViewAge {
             marks_dated: Notify::new(),
             clock,
             holds: AtomicBool::new(holds),
+            is_withheld: AtomicBool::new(false),
         }
+    }
+
+    /// Makes the view unusable until [`Self::release`], whatever its age, because a recovery has yet to
+    /// revoke the tokens that the database cannot account for. Call this before a list is published.
+    pub fn withhold(&self) {
+        self.is_withheld.store(true, Ordering::SeqCst);
+        self.marked.store(Arc::new(ViewCompleteness::Never));
+    }
+
+    /// Returns whether the view waits for a recovery.
+    #[must_use]
+    pub fn is_withheld(&self) -> bool {
+        self.is_withheld.load(Ordering::SeqCst)
+    }
+
+    /// Ends [`Self::withhold`] and returns true, unless the view has no age yet. Only with an age do
+    /// requests wait for status lists that were published afterwards.
+    pub fn release(&self) -> bool {
+        let is_confirmed = is_dated(**self.as_of.load());
+        if is_confirmed {
+            self.is_withheld.store(false, Ordering::SeqCst);
+            self.view_dated.notify_one();
+        }
+        is_confirmed
     }
 
     fn holds(&self) -> bool {
@@ -135,6 +162,7 @@ impl ViewAge {
         let (now, known) = (self.now(), **self.as_of.load());
         let is_behind = self.pauses.observe(now).is_some_and(|waking| waking.is_behind(now));
         let as_of = match known {
+            _ if self.is_withheld() => ViewCompleteness::Unheld,
             ViewCompleteness::Probe(_) if is_behind => ViewCompleteness::Unheld,
             ViewCompleteness::Probe(at) if self.holds() => {
                 let held = now.boottime.checked_sub(at.boottime).is_some_and(|age| age < HELD_MAX);
@@ -397,6 +425,19 @@ mod tests {
     use exequatur_policy::freshness::{Bounds, DataScope, Freshness, OnStale, judge};
 
     use super::*;
+
+    #[test]
+    fn a_withheld_view_decides_nothing_until_it_is_confirmed_and_released() {
+        let clock = Arc::new(HandClock::default());
+        let age = ViewAge::for_member(Arc::<HandClock>::clone(&clock));
+        age.withhold();
+        assert!(!age.release());
+        age.confirmed(clock.moment());
+        assert_eq!(age.facts().as_of(), None);
+        assert!(age.release());
+        assert!(age.facts().as_of().is_some());
+        assert_eq!(age.marked_as_of(), None, "the lists lack the marks of the recovery");
+    }
 
     const BOUNDS: Bounds =
         Bounds { max_staleness: Ttl::from_seconds(10), on_stale: OnStale::Refuse };

@@ -56,7 +56,7 @@ pub use logs::{
     ServerIdentity, StoredLog,
 };
 pub use notes::{
-    AGREEMENTS_NOTE, EVIDENCE_KEYS_NOTE, HEAD_NOTE, KEY_LEASE_NOTE, Note, NoteStore,
+    AGREEMENTS_NOTE, EVIDENCE_KEYS_NOTE, HEAD_NOTE, KEY_LEASE_NOTE, Note, NoteStore, RECOVERY_NOTE,
     REVOKED_KEYS_NOTE,
 };
 pub use open::{

@@ -13,6 +13,8 @@ use super::{
 pub const HEAD_NOTE: &[u8] = b"head";
 /// The name of the note with what operators have approved and rejected of other regions.
 pub const AGREEMENTS_NOTE: &[u8] = b"agreements";
+/// The name of the note with the region's last recovery, and how far its nodes are with it.
+pub const RECOVERY_NOTE: &[u8] = b"recovery";
 /// The name of the note with the thumbprints of the region's revoked keys, one after the other.
 pub const REVOKED_KEYS_NOTE: &[u8] = b"revoked keys";
 /// The name of the note whose revision is odd while a node creates a signing key. It has no value.

@@ -255,6 +255,21 @@ impl RevocationView {
         }
     }
 
+    /// Returns whether the ledger has gone past an old revocation of an operator: a later block of its
+    /// target was lifted or has replaced the one that it lifts, or its client was cut off since. The events
+    /// of an account need no such test, because the ledger orders them itself.
+    #[must_use]
+    pub fn has_overtaken(&self, revoke: &Revoke) -> bool {
+        let Revoke { owner, target, mode, expires_at } = *revoke;
+        let cut = self.cut(owner, &target).filter(|_| !matches!(target, Target::Account(_)));
+        cut.is_some_and(|cut| match mode {
+            Mode::Block(id) => cut.block > Some(id) && cut.blocked_until.is_none(),
+            Mode::Lift(id) => cut.block > Some(id),
+            Mode::Cutoff => matches!(target, Target::Client(_)) && cut.expires_at >= expires_at,
+            Mode::Logout(_) => false,
+        })
+    }
+
     /// Checks that this region has no earlier request for these revocations that the ledger lacks. Only
     /// the targets are compared, because a token without a believable time is dated by each arrival.
     ///

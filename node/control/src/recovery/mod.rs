@@ -1,7 +1,13 @@
-//! The recovery of a region that has lost its database, its key store or its machines.
+//! The recovery of a region that has lost its machines, its database or its key store.
 
+mod first_start;
 pub(crate) mod inquiry;
 
+pub use first_start::{
+    FoundRecovery, LostPart, RecoveredRevision, Recovery, RecoveryFinisher, RecoveryNode,
+    RecoveryNote, RecoveryNoteError, RevisionOrigin, UsedBackup, leave_recovery_note,
+    read_recovery_note,
+};
 pub use inquiry::{
     Inquirer, NodeFault, RegionAnswer, RegionReport, RegionStanding, ReportedMember,
     SealedRevision, ask_regions,

@@ -239,6 +239,8 @@ pub(super) enum Command {
     Contradiction(LogHistory),
     /// An operator accepts the losses. The answer is false if the node is not halted.
     AcceptLosses(oneshot::Sender<Result<bool, AuditFault>>),
+    /// The region was recovered, and its database may lack whole logs.
+    RecordRecoveredLosses(oneshot::Sender<Result<(), AuditFault>>),
     /// An operator acknowledges the recorded losses. The answer has those that were still reported.
     AcknowledgeLosses(oneshot::Sender<Result<Vec<RecordedLoss>, AuditFault>>),
 }
@@ -393,6 +395,21 @@ impl AuditLog {
         }
         let (answer, answered) = oneshot::channel();
         self.commands.send(Command::AcceptLosses(answer)).await.map_err(|_| AuditFault::Stopped)?;
+        answered.await.map_err(|_| AuditFault::Stopped)?
+    }
+
+    /// Records what the logs of other nodes have lost before a recovery, and makes all machines refuse the
+    /// single-use values that were made until now. Call this once the node has the ledger's anchors.
+    ///
+    /// # Errors
+    /// The database fails. The call can be repeated.
+    pub async fn record_recovered_losses(&self) -> Result<(), AuditFault> {
+        if let Some(trouble) = self.fault() {
+            return Err(trouble);
+        }
+        let (answer, answered) = oneshot::channel();
+        let command = Command::RecordRecoveredLosses(answer);
+        self.commands.send(command).await.map_err(|_| AuditFault::Stopped)?;
         answered.await.map_err(|_| AuditFault::Stopped)?
     }
 

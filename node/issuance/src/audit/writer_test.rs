@@ -1,22 +1,33 @@
 //! Tests of the writer with a real database that fails on request.
 
 use std::{
+    collections::BTreeMap,
     future::poll_fn,
     pin::Pin,
     sync::{Arc, Mutex},
     task::Poll,
 };
 
-use exequatur_core::{region::RegionNumber, time::UnixTime};
+use exequatur_audit::Continuity;
+use exequatur_core::{
+    region::RegionNumber,
+    time::{Ttl, UnixTime},
+};
 use exequatur_exchange::seal::ReaderKey;
 use exequatur_ledger::{Mode, Revoke, Target};
-use exequatur_platform::entropy::{NoEntropy, SystemEntropy};
-use exequatur_store::{AppendItem, Lease, OutboxKey, Store, StoreError, verify};
+use exequatur_platform::{
+    entropy::{EntropyError, NoEntropy, SystemEntropy},
+    seams::Seams,
+    telemetry::health::Health,
+};
+use exequatur_policy::config::OnLoss;
+use exequatur_store::{AppendItem, Head, Lease, LogId, OutboxKey, Store, StoreError, verify};
 use futures_util::future::join_all;
 
 use super::{
-    AuditFault, AuditItem, AuditLog, AuditWriter, BATCH_MAX, OutboxRow, PersonalKeys, QUEUE_MAX,
-    RECORD_BYTES_MAX, RecordError, ReplayEntry, SavedRecord, WriterError,
+    AuditFault, AuditItem, AuditLog, AuditWriter, BATCH_MAX, Federation, LossParts, LossSettings,
+    OutboxRow, PersonalKeys, QUEUE_MAX, RECORD_BYTES_MAX, RecordError, ReplayEntry, SavedRecord,
+    WriterError,
     faulty::{Fault, FaultyStore},
     open_log,
 };
@@ -367,4 +378,54 @@ async fn writer_drains_and_ends_when_handles_drop() {
     drop(log);
     assert_eq!(writer.run().await, Ok(()));
     assert_eq!(verify(&*store, None).await.unwrap().head.size, 1);
+}
+
+/// A ledger that has the anchor of a log which the database lacks.
+struct LostAnchor {
+    anchored_at: UnixTime,
+    cut_off: Arc<Mutex<Vec<Target>>>,
+}
+
+impl Federation for LostAnchor {
+    fn anchors(&self) -> BTreeMap<LogId, (Head, UnixTime)> {
+        [(LogId(9), (Head { size: 4, root: [1; 32] }, self.anchored_at))].into()
+    }
+
+    fn cut_off(&self, targets: Vec<(Target, UnixTime)>) -> Result<Vec<OutboxRow>, EntropyError> {
+        self.cut_off.lock().unwrap().extend(targets.into_iter().map(|(target, _)| target));
+        Ok(Vec::new())
+    }
+}
+
+#[tokio::test]
+async fn only_a_loss_from_before_a_recovery_neither_halts_nor_cuts_off_clients() {
+    for (anchored_at, on_loss, records, targets) in [
+        (100, OnLoss::Halt, 1, vec![]),
+        (100, OnLoss::Continue, 1, vec![]),
+        (101, OnLoss::Halt, 0, vec![]),
+        (101, OnLoss::Continue, 1, vec![Target::Client(7)]),
+    ] {
+        let store = FaultyStore::new().await;
+        let (log, mut writer) = log(&store).await;
+        let cut_off = Arc::new(Mutex::new(Vec::new()));
+        let parts = LossParts {
+            federation: Box::new(LostAnchor {
+                anchored_at: UnixTime::from_seconds(anchored_at),
+                cut_off: Arc::clone(&cut_off),
+            }),
+            clock: Seams::system().clock,
+            settings: Box::new(move || LossSettings {
+                on_loss,
+                keep: Ttl::from_seconds(3_600),
+                refreshing_clients: vec![7],
+            }),
+            condition: Health::new().condition("audit_loss"),
+            recovered_at: Some(UnixTime::from_seconds(100)),
+        };
+        writer.begin(parts, Continuity::Whole, false).await.unwrap();
+        run_with_writer(writer, async { log.record_recovered_losses().await.unwrap() }).await;
+        assert_eq!(log.head().size, records, "{anchored_at} {on_loss:?}");
+        assert_eq!(log.halted().is_some(), records == 0);
+        assert_eq!(*cut_off.lock().unwrap(), targets);
+    }
 }

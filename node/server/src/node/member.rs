@@ -23,7 +23,7 @@ use super::{
     failover,
     key_store_watch::{KEY_STORE, KeyStoreWatch},
     overview::FederationWatch,
-    reports,
+    recovery, reports,
     status_page::StatusPage,
     tasks::Tasks,
 };
@@ -97,6 +97,9 @@ impl Member {
         let age = Arc::clone(&state.view_age);
         parts.spawn(self.registry.watch(Arc::clone(store), Arc::clone(consensus), age));
         parts.spawn(self.sender.run(health.condition("revocations"), Arc::clone(&state.view_age)));
+        if state.view_age.is_withheld() {
+            parts.forever(recovery::connect(serving, consensus).run());
+        }
         exchange_health(parts, serving, consensus);
         let federation =
             FederationWatch::new(serving, Arc::clone(consensus), control.revisions().ok().cloned());

@@ -23,6 +23,7 @@ mod offline_record;
 mod overview;
 mod patient_start;
 mod readiness;
+mod recovery;
 mod reports;
 mod retention;
 mod shutdown;
@@ -193,10 +194,7 @@ impl Node {
     /// Returns a future that lets the key store try a refused credential at each change of `retries`.
     /// It resolves when their sender is gone.
     #[must_use]
-    pub fn retry_logins(
-        &self,
-        mut retries: watch::Receiver<()>,
-    ) -> BoxFuture<'static, ()> {
+    pub fn retry_logins(&self, mut retries: watch::Receiver<()>) -> BoxFuture<'static, ()> {
         let keys = Arc::clone(&self.serving.key_rotator.store);
         Box::pin(async move {
             while retries.changed().await.is_ok() {
@@ -255,6 +253,9 @@ impl<M: Machine> Node<M> {
         let drills = Arc::new(Drills::new(Arc::clone(&seams.clock)));
         let (ring, policy) = (Arc::clone(signers.ring()), &configured.compiled.federation.policy());
         let issuance_gate = gate_of_member(consensus, policy, &ring, &seams, &drills);
+        if opened.recovery.needs_finisher {
+            view_age.withhold();
+        }
         let state = early.shared_state(&opened, &store, view_age, consensus, metrics, &seams);
         builder.trusted_files.record_in(&state.audit);
         let publisher = early.publisher(&state, &signers, &live, &seams);

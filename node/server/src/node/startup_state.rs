@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use exequatur_audit::Continuity;
 use exequatur_cluster::consensus::Consensus;
-use exequatur_control::SealingKeys;
+use exequatur_control::{FoundRecovery, SealingKeys};
+use exequatur_core::time::UnixTime;
 use exequatur_issuance::{
     audit::{AuditLog, AuditWriter, OutboxRow, PersonalKeys, open_log},
     keyring::Signers,
@@ -196,6 +197,7 @@ pub(super) struct DatabaseParts {
     pub(super) sender: OutboxSender,
     pub(super) anchoring: AnchorTask,
     pub(super) list: CreatedList,
+    pub(super) recovery: FoundRecovery,
 }
 
 impl DatabaseParts {
@@ -212,6 +214,8 @@ impl DatabaseParts {
     ) -> Result<(Self, bool), StartError> {
         let configured = Arc::clone(&settings.configured.borrow());
         let LoadedConfig { compiled, directory, .. } = &*configured;
+        let recovery = FoundRecovery::read(store.as_ref(), seams.clock.now()).await?;
+        let recovered_at = recovery.ends_tokens_before;
         let (audit, writer) = open_log(Arc::clone(store), Arc::clone(&seams.entropy), keys).await?;
         let revocations = Arc::new(SharedView::new(consensus.own().region, consensus.shared()));
         let (outbox, sender) = OutboxSender::open(OutboxParts {
@@ -222,6 +226,7 @@ impl DatabaseParts {
             entropy: Arc::clone(&seams.entropy),
             pending: metrics.revocations_pending.clone(),
             rejected: metrics.revocations_rejected.clone(),
+            recovered_at,
         })
         .await?;
         let (view, resumed) = (Arc::clone(&revocations), outbox.clone());
@@ -236,11 +241,20 @@ impl DatabaseParts {
             AnchorTask::open(consensus, signers, store, &audit, seams).await?;
         let files = resolve(directory, &compiled.settings.cluster.directory);
         let earlier = EarlierLists::read(&files).map_err(StartError::ListsFile)?;
-        let lacks_start = earlier.restore(store.as_ref(), seams.clock.now()).await?;
+        let revisions = settings.configured.subscribe();
+        let parts = loss_parts(revisions, consensus, &outbox, health, seams, recovered_at);
+        let own = store.log_state().await?.stored;
+        // A recovery has ended every token of such lists. If they counted as used, the region would
+        // publish them without marks until their cut-off is in the ledger.
+        let is_ended = parts.predates_recovery(own.log, own.last_recorded_at);
+        let used_at = if is_ended { UnixTime::default() } else { seams.clock.now() };
+        let lacks_start = earlier.restore(store.as_ref(), used_at).await?;
         let is_restored = lacks_start || continuity != Continuity::Whole || audit.head().size == 0;
-        let parts = loss_parts(settings.configured.subscribe(), consensus, &outbox, health, seams);
         writer.begin(parts, continuity, lacks_start).await?;
         let list = draw_list(store.as_ref(), files, seams).await?;
-        Ok((Self { audit, writer, revocations, outbox, sender, anchoring, list }, is_restored))
+        Ok((
+            Self { audit, writer, revocations, outbox, sender, anchoring, list, recovery },
+            is_restored,
+        ))
     }
 }

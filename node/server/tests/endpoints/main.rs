@@ -1,4 +1,4 @@
-//! Tables of bad input for the endpoints of a real node.
+//! The endpoints of a real node: tables of bad input, and the answers after a recovery.
 #![expect(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -6,3 +6,4 @@
 )]
 
 mod bad_input;
+mod recovery;

@@ -1,7 +1,7 @@
 //! The node's own copies of the notes from which it takes orders. With them, an old or missing row in
-//! the database brings back no earlier revision, withdrawn approval or revoked key, ends no hold, and
-//! loses no key of an audit log, after a restart. The notes of single machines only inform, and have no
-//! copy.
+//! the database brings back no earlier revision, withdrawn approval or revoked key, ends no hold, loses
+//! no key of an audit log, and repeats no recovery, after a restart. The notes of single machines only
+//! inform, and have no copy.
 //!
 //! ```text
 //! revision u64 | value
@@ -22,14 +22,18 @@ use exequatur_platform::{
     sync::lock,
 };
 
-use crate::{AGREEMENTS_NOTE, EVIDENCE_KEYS_NOTE, HEAD_NOTE, HOLDS_NOTE, Note, REVOKED_KEYS_NOTE};
+use crate::{
+    AGREEMENTS_NOTE, EVIDENCE_KEYS_NOTE, HEAD_NOTE, HOLDS_NOTE, Note, RECOVERY_NOTE,
+    REVOKED_KEYS_NOTE,
+};
 
 /// The notes that have a copy, each with the name of its file in the node's directory.
-const COPIES: [(&[u8], &str); 5] = [
+const COPIES: [(&[u8], &str); 6] = [
     (AGREEMENTS_NOTE, "agreements"),
     (EVIDENCE_KEYS_NOTE, "evidence-keys"),
     (HEAD_NOTE, "head"),
     (HOLDS_NOTE, "holds"),
+    (RECOVERY_NOTE, "last-recovery"),
     (REVOKED_KEYS_NOTE, "revoked-keys"),
 ];
 

@@ -5,6 +5,10 @@
 //! lists that the log's writer used at that time are cut off. It may also be the use of any refresh
 //! token, which would then work again. So all stored logins end. Other single-use values are
 //! [refused by their age](super::last_loss).
+//!
+//! A loss that [predates a recovery](LossParts::predates_recovery) is recorded too, but halts nothing,
+//! because an operator has confirmed it. The recovery ends all earlier tokens and logins of the region
+//! by itself. A cut-off of their clients would also end the tokens that the stand-in has issued.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -62,6 +66,21 @@ pub struct LossParts {
     pub settings: Box<dyn Fn() -> LossSettings + Send + Sync>,
     /// Shows the region's recorded losses until an operator acknowledges them.
     pub condition: Condition,
+    /// The time of the region's last recovery, if that ends all earlier tokens.
+    pub recovered_at: Option<UnixTime>,
+}
+
+impl LossParts {
+    /// Returns whether neither the database nor the ledger shows that a log was written after the region's
+    /// last recovery. `recorded_at` is the time of the last record that the database has of it.
+    #[must_use]
+    pub fn predates_recovery(&self, log: LogId, recorded_at: UnixTime) -> bool {
+        self.recovered_at.is_some_and(|recovered_at| {
+            let anchor = self.federation.anchors().remove(&log);
+            recorded_at <= recovered_at
+                && anchor.is_none_or(|(_, anchored_at)| anchored_at <= recovered_at)
+        })
+    }
 }
 
 /// The settings for a loss.
@@ -164,7 +183,8 @@ impl AuditWriter {
             self.restart_at(stored.edge.clone());
             Ok(())
         });
-        let is_accepted = (losses.settings)().on_loss == OnLoss::Continue;
+        let is_accepted = (losses.settings)().on_loss == OnLoss::Continue
+            || losses.predates_recovery(stored.log, gap.lost_from);
         if is_accepted && gap.cause != LossCause::Changed && self.halt.is_none() {
             return self.continue_log(stored, gap, displaced).await;
         }
@@ -218,6 +238,18 @@ impl AuditWriter {
         Ok(was_halted)
     }
 
+    /// Refuses the single-use values from before a recovery, and records the gaps of the other logs. Their
+    /// writers have ended, so there is no reason to wait for them.
+    pub(super) async fn record_recovered_losses(&mut self) -> Result<(), AuditFault> {
+        let losses = self.losses()?;
+        self.compare().await?;
+        self.announce_loss(losses.clock.now()).await?;
+        if self.halt.is_some() {
+            return Ok(());
+        }
+        self.close_others((losses.settings)().on_loss, Grace::None).await
+    }
+
     /// Looks at the logs of the region's other nodes, if that is due.
     pub(super) async fn check_other_logs(&mut self) -> Result<(), AuditFault> {
         let Some(losses) = self.losses.as_ref().filter(|_| self.halt.is_none()) else {
@@ -233,7 +265,11 @@ impl AuditWriter {
     /// Closes the logs that have no writer, and records their gaps or halts for them.
     async fn close_others(&mut self, on_loss: OnLoss, grace: Grace) -> Result<(), AuditFault> {
         let (look, mut suspension) = (self.survey_logs().await?, None);
+        let losses = self.losses()?;
         for (stored, gap) in self.others.observe(&look, grace) {
+            let is_confirmed =
+                gap.is_some_and(|gap| losses.predates_recovery(stored.log, gap.lost_from));
+            let on_loss = if is_confirmed { OnLoss::Continue } else { on_loss };
             let mut record = None;
             match (gap, on_loss) {
                 (None, _) => {}
@@ -302,16 +338,17 @@ impl AuditWriter {
     ) -> Result<Vec<KeptItem>, AuditFault> {
         let losses = self.losses()?;
         let now = losses.clock.now();
-        // The node that has recorded this loss before has announced it.
-        if stored.loss.is_none() {
+        // A recovery, or the node that has recorded this loss before, announces it and ends the logins.
+        let is_handled =
+            stored.loss.is_some() || losses.predates_recovery(stored.log, gap.lost_from);
+        if !is_handled {
             self.announce_loss(now).await?;
         }
         let since = gap.lost_from.minus(LIST_USE_SLACK).max(now.minus(TOKENS_CUTOFF_LIFETIME));
         let lists = timed(self.store.status_lists(since)).await?;
         let lists = lists.iter().filter(|list| list.log == stored.log);
-        // The node that has recorded this loss before has ended the logins.
         let clients = (losses.settings)().refreshing_clients;
-        let clients = clients.iter().filter(|_| stored.loss.is_none());
+        let clients = clients.iter().filter(|_| !is_handled);
         let targets = lists
             .map(|list| Target::List(ListId::new(list.list_id)))
             .chain(clients.map(|number| Target::Client(*number)));

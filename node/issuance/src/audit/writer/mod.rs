@@ -241,6 +241,11 @@ impl AuditWriter {
                 drop(answer.send(accepted.clone()));
                 accepted.map(drop)
             }
+            Command::RecordRecoveredLosses(answer) => {
+                let recorded = self.record_recovered_losses().await;
+                drop(answer.send(recorded.clone()));
+                recorded
+            }
             Command::AcknowledgeLosses(answer) if answer.is_closed() => Ok(()),
             Command::AcknowledgeLosses(answer) => {
                 drop(answer.send(self.acknowledge_losses().await));

@@ -27,6 +27,10 @@ pub(crate) async fn answer(
     if asks_for_the_past(request.uri().query().unwrap_or_default()) {
         return refuse(&facade, &request, refusal::STATUS_LIST_HISTORY);
     }
+    // The lists of a restored database would show tokens as valid that were revoked since.
+    if facade.shared.view_age.is_withheld() {
+        return refuse(&facade, &request, refusal::VIEW_STALE);
+    }
     // The lists lack what was revoked in a pause. If no newer ones come, their `as_of` says so.
     if let Some(woke) = facade.shared.view_age.recent_wake_time() {
         facade.shared.lists.wait_for(woke).await;

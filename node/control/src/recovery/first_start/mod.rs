@@ -1,0 +1,336 @@
+//! Finishes a recovery when the region's nodes run again.
+//!
+//! `recover` runs without a node, so it cannot change the ledger. It [leaves a note](note). A node that
+//! finds an unfinished one answers no question about a token until its own ledger has the result:
+//!
+//! 1. One node claims the note, and records the recovery. Two nodes would each end the tokens, and the
+//!    second one would end those that the first has issued meanwhile.
+//! 2. It records the lost audit logs, cuts off the status lists that the database had, and then the
+//!    region itself. That cut-off covers all that the region has issued, and what other regions have
+//!    issued for it, whether or not the database knows of it. Cut-offs of clients would also end the
+//!    tokens of the stand-in.
+//! 3. Any node removes the lost nodes from the ledger. Their votes only count against a quorum, so the
+//!    removal cannot cost one.
+//!
+//! Each step can be repeated after a crash. No node issues a token before the note says that the second
+//! step is done, so repeating it ends none.
+
+mod note;
+#[cfg(test)]
+mod tests;
+
+use std::{convert::Infallible, sync::Arc, time::Duration};
+
+use exequatur_audit::{AuditRecord, Event};
+use exequatur_cluster::consensus::control::ControlError;
+use exequatur_core::time::UnixTime;
+use exequatur_exchange::revocation::TOKENS_CUTOFF_LIFETIME;
+use exequatur_issuance::audit::{AuditFault, AuditItem, AuditLog, RecordError, ReplayEntry};
+use exequatur_ledger::{Bearer, Command, Leave, Ledger, Mode, Revoke, RevokeRegion, Target};
+use exequatur_platform::{
+    clock::{Clock, every},
+    telemetry::health::Condition,
+};
+use exequatur_store::Store;
+use exequatur_verify::{jose::sha256, status_list::ListId};
+use futures_util::future::{BoxFuture, try_join_all};
+use tokio::time::Instant;
+
+use self::note::{Cutoff, Stage};
+pub use self::note::{
+    FoundRecovery, LostPart, RecoveredRevision, Recovery, RecoveryNote, RecoveryNoteError,
+    RevisionOrigin, UsedBackup, leave_recovery_note, read_recovery_note,
+};
+use crate::LedgerReader;
+
+/// The action in the audit records of a recovery.
+const ACTION: &str = "recover";
+/// The interval at which a node tries the next step.
+const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+/// The time after which a node takes over the claim of another one. It is longer than a proposal lasts.
+const CLAIM_MAX: Duration = Duration::from_secs(30);
+
+/// What the end of a recovery needs of a node.
+pub trait RecoveryNode: LedgerReader {
+    /// Proposes a command, and waits until this node has applied it.
+    fn decide(&self, command: Command) -> BoxFuture<'_, Result<(), ControlError>>;
+
+    /// Records the audit logs that the database lacks, and makes all machines refuse earlier single-use
+    /// values.
+    fn record_losses(&self) -> BoxFuture<'_, Result<(), AuditFault>>;
+
+    /// Lets the node answer requests about tokens. Returns false, and does nothing, if the node has not
+    /// caught up with the ledger since its start.
+    fn begin_serving(&self) -> bool;
+}
+
+/// A node's part in the end of a recovery.
+pub struct RecoveryFinisher {
+    node: Arc<dyn RecoveryNode>,
+    store: Arc<dyn Store>,
+    audit: AuditLog,
+    clock: Arc<dyn Clock>,
+    condition: Condition,
+    is_serving: bool,
+    /// The note, once it is finished and so no longer changes.
+    finished: Option<RecoveryNote>,
+    /// The revision of the note with another node's claim, and the time at which this one first saw it.
+    foreign_claim: Option<(u64, Instant)>,
+}
+
+/// The reason why a recovery is not finished yet.
+#[derive(Debug, thiserror::Error)]
+enum Delay {
+    #[error("this node has not joined the ledger, or has not caught up with it")]
+    Behind,
+    #[error("another machine of the region works on it")]
+    Claimed,
+    #[error("cannot use its note in the database: {0}")]
+    Note(#[from] RecoveryNoteError),
+    #[error("cannot record it: {0}")]
+    Record(#[from] RecordError),
+    #[error("cannot record the lost audit logs: {0}")]
+    Losses(#[from] AuditFault),
+    #[error("cannot change the ledger: {0}")]
+    Ledger(#[from] ControlError),
+}
+
+/// How a node's ledger compares with the cut-off that a note names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum CutoffState {
+    Applied,
+    Awaited,
+    /// The ledger was founded again, or continued by a node that lacked the entry.
+    Lost,
+}
+
+impl RecoveryFinisher {
+    /// Creates the part of a node that [needs one](FoundRecovery::needs_finisher). `store` must be
+    /// authenticated. `condition` shows an unfinished recovery, and afterwards what remains for operators.
+    #[must_use]
+    pub fn new(
+        node: Arc<dyn RecoveryNode>,
+        store: Arc<dyn Store>,
+        audit: AuditLog,
+        clock: Arc<dyn Clock>,
+        condition: Condition,
+    ) -> Self {
+        Self {
+            node,
+            store,
+            audit,
+            clock,
+            condition,
+            is_serving: false,
+            finished: None,
+            foreign_claim: None,
+        }
+    }
+
+    /// Finishes the recovery. Never returns.
+    pub async fn run(mut self) -> Infallible {
+        let mut look = every(LOOK_INTERVAL);
+        loop {
+            look.tick().await;
+            if Box::pin(self.poll()).await {
+                return std::future::pending().await;
+            }
+        }
+    }
+
+    /// Takes the steps that are due, and reports the result. Returns whether nothing remains.
+    async fn poll(&mut self) -> bool {
+        match self.advance().await {
+            Ok(None) => {
+                self.condition.ready();
+                return true;
+            }
+            Ok(Some(remaining)) => self.condition.degraded(remaining),
+            Err(delay) if self.is_serving => self.condition.degraded(format!(
+                "the region's recovery has not removed its lost nodes yet, and the node tries again: \
+                 {delay}"
+            )),
+            Err(delay) => self.condition.cannot_introspect(format!(
+                "tokens are neither issued nor introspected until this node knows that the region's \
+                 recovery is in force, and the node tries again: {delay}"
+            )),
+        }
+        false
+    }
+
+    /// Returns what remains for operators once the nodes have done their part.
+    async fn advance(&mut self) -> Result<Option<String>, Delay> {
+        let note = match self.finished.clone() {
+            Some(note) => Some(note),
+            None => note::read(self.store.as_ref()).await?,
+        };
+        // The notes could not be read at the start.
+        let Some(mut note) = note else { return self.begin_serving().map(|()| None) };
+        if !self.is_serving {
+            self.put_in_force(&mut note).await?;
+            self.begin_serving()?;
+        }
+        self.remove_lost_nodes(&note.recovery).await?;
+        if let Stage::InForce(cutoff) = note.stage {
+            let Recovery { operator, .. } = &note.recovery;
+            let acted = Event::OperatorActed {
+                operator: operator.clone(),
+                action: ACTION,
+                target: Some(note.recovery.describe_loss()),
+                outcome: "done",
+            };
+            self.record_once(&note.recovery, "acted", acted).await?;
+            self.save(&mut note, Stage::Finished(cutoff)).await?;
+        }
+        let remaining =
+            remaining_steps(&note.recovery, &self.node.ledger(), self.node.own(), self.clock.now());
+        self.finished = Some(note).filter(RecoveryNote::is_finished);
+        Ok(remaining)
+    }
+
+    fn begin_serving(&mut self) -> Result<(), Delay> {
+        self.is_serving = self.node.begin_serving();
+        if self.is_serving { Ok(()) } else { Err(Delay::Behind) }
+    }
+
+    /// Succeeds once the recovery is recorded, and this node's ledger has the end of the tokens.
+    async fn put_in_force(&mut self, note: &mut RecoveryNote) -> Result<(), Delay> {
+        let own = self.node.own();
+        let ledger = self.node.ledger();
+        if ledger.member(own.node).is_none() {
+            return Err(Delay::Behind);
+        }
+        match note.stage {
+            Stage::Left => {}
+            Stage::Claimed(node) if node == own.node || self.is_abandoned(note.revision) => {}
+            Stage::Claimed(_) => return Err(Delay::Claimed),
+            Stage::InForce(cutoff) | Stage::Finished(cutoff) => {
+                let cutoff = cutoff.filter(|_| note.recovery.is_recent(self.clock.now()));
+                match cutoff.map(|cutoff| cutoff_state(cutoff, &ledger, own)) {
+                    None | Some(CutoffState::Applied) => return Ok(()),
+                    Some(CutoffState::Awaited) => return Err(Delay::Behind),
+                    Some(CutoffState::Lost) => {}
+                }
+            }
+        }
+        if note.stage != Stage::Claimed(own.node) {
+            self.save(note, Stage::Claimed(own.node)).await?;
+        }
+        let acting = Event::OperatorActing {
+            operator: note.recovery.operator.clone(),
+            action: ACTION,
+            target: Some(note.recovery.describe_loss()),
+            reason: Some(note.recovery.describe_details()),
+        };
+        self.record_once(&note.recovery, "acting", acting).await?;
+        let cutoff =
+            if note.recovery.ends_tokens { Some(self.end_tokens(note).await?) } else { None };
+        self.save(note, Stage::InForce(cutoff)).await
+    }
+
+    /// Returns whether another node's claim has lasted too long. The clocks of two machines may differ, so
+    /// each one measures that itself.
+    fn is_abandoned(&mut self, revision: u64) -> bool {
+        let known = self.foreign_claim.filter(|(known, _)| *known == revision);
+        let since = known.map_or_else(Instant::now, |(_, since)| since);
+        self.foreign_claim = Some((revision, since));
+        since.elapsed() >= CLAIM_MAX
+    }
+
+    async fn end_tokens(&self, note: &RecoveryNote) -> Result<Cutoff, Delay> {
+        self.node.record_losses().await?;
+        let region = self.node.own().region;
+        let expires_at = self.clock.now().plus(TOKENS_CUTOFF_LIFETIME);
+        let lists = note.lists.iter().map(|list| {
+            let target = Target::List(ListId::new(*list));
+            Command::Revoke(Revoke { owner: region, target, mode: Mode::Cutoff, expires_at })
+        });
+        let proposals: Vec<_> = lists.map(|command| self.node.decide(command)).collect();
+        try_join_all(proposals).await?;
+        // Another node may have taken over meanwhile, and may have issued tokens since.
+        if note::read(self.store.as_ref()).await?.as_ref() != Some(note) {
+            return Err(Delay::Claimed);
+        }
+        // INVARIANT: this is the last entry, so a node that has it also has those of the lists.
+        self.node.decide(Command::RevokeRegion(RevokeRegion { region })).await?;
+        let ledger = self.node.ledger();
+        let position = ledger.region(region).and_then(|row| row.cutoff);
+        let (id, position) = ledger.id().zip(position).ok_or(Delay::Behind)?;
+        Ok(Cutoff { cluster: id.cluster, position })
+    }
+
+    async fn remove_lost_nodes(&self, recovery: &Recovery) -> Result<(), Delay> {
+        let own = self.node.own();
+        for &node in &recovery.lost_nodes {
+            let region = self.node.ledger().member(node).map(|row| row.region);
+            if region == Some(own.region) && node != own.node {
+                self.node.decide(Command::Leave(Leave { node })).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn save(&self, note: &mut RecoveryNote, stage: Stage) -> Result<(), Delay> {
+        if note.advance(self.store.as_ref(), stage).await? { Ok(()) } else { Err(Delay::Claimed) }
+    }
+
+    /// Saves a record together with a single-use value, so that neither a crash nor a second machine
+    /// repeats it.
+    async fn record_once(
+        &self,
+        recovery: &Recovery,
+        step: &str,
+        event: Event,
+    ) -> Result<(), Delay> {
+        let now = self.clock.now();
+        let record = AuditRecord::new(now, None, event);
+        let mut item = AuditItem::from_record(&record).map_err(|_| RecordError::Unavailable)?;
+        let name = format!("recovery\0{step}\0{}", recovery.describe_details());
+        let expires_at = now.plus(TOKENS_CUTOFF_LIFETIME);
+        item.append.replays.push(ReplayEntry { key: sha256(name.as_bytes()), expires_at });
+        match self.audit.record(item).await {
+            Ok(_) | Err(RecordError::Replayed { .. }) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+fn cutoff_state(cutoff: Cutoff, ledger: &Ledger, own: Bearer) -> CutoffState {
+    let Some(id) = ledger.id() else { return CutoffState::Awaited };
+    if id.cluster != cutoff.cluster {
+        CutoffState::Lost
+    } else if ledger.region(own.region).and_then(|row| row.cutoff) >= Some(cutoff.position) {
+        CutoffState::Applied
+    } else if id.epoch > cutoff.position.epoch {
+        CutoffState::Lost
+    } else {
+        CutoffState::Awaited
+    }
+}
+
+/// Names the commands that remain for operators. The hint ends after a day, because a region may go on
+/// with fewer machines.
+fn remaining_steps(
+    recovery: &Recovery,
+    ledger: &Ledger,
+    own: Bearer,
+    now: UnixTime,
+) -> Option<String> {
+    let machines = ledger.members().filter(|(_, row)| row.region == own.region).count();
+    let lost = recovery.lost_nodes.len();
+    let mut steps = Vec::new();
+    if machines < lost {
+        steps.push(format!(
+            "It has lost {lost} machines and has {machines} now: run `exequatur init` on each further \
+             one, and start its node."
+        ));
+    }
+    if !ledger.serves(own.region) {
+        steps.push(
+            "It is out of service: `exequatur region return` in another region brings it back."
+                .to_owned(),
+        );
+    }
+    (recovery.is_recent(now) && !steps.is_empty())
+        .then(|| format!("the region is recovered. {}", steps.join(" ")))
+}
