@@ -32,6 +32,8 @@ pub enum Feature {
     RolesInRevision,
     /// The federation document can have a tiebreaker, and a revision the key `region.tiebreaker`.
     Tiebreakers,
+    /// A region's keys, nodes and waiting proposals end when a policy gives it another identity key.
+    Readmission,
     /// A request to evacuate or return another region has an end, can be withdrawn, and can come from a
     /// node instead of an operator. A revision can have `region.failover`.
     AutomaticFailover,
@@ -54,6 +56,7 @@ impl Feature {
             | Self::StandInWithdrawal
             | Self::Tiebreakers
             | Self::LargerKeyTable
+            | Self::Readmission
             | Self::MinimumRevision
             | Self::DrillNotices
             | Self::RolesInRevision => 2,

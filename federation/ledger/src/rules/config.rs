@@ -7,15 +7,15 @@ use exequatur_core::{fixed::List, region::RegionNumber, time::UnixTime};
 
 use super::{
     Case, Judgement, Verdict,
-    effect::Effect,
+    effect::{Effect, leave},
     together::{RequiredRegions, both},
 };
 use crate::{
     ActivateConfig, AnnounceConfig, ConfigScope, FailoverRules, Feature, Objection, PolicyVersion,
     REGIONS_MAX, RegionEntry,
     state::{
-        ConfigRow, FailoverRow, PendingAction, PendingRow, RegionRow, StagedPolicy, State,
-        Withdrawal,
+        ConfigRow, FailoverRow, KeyState, PendingAction, PendingRow, RegionRow, StagedPolicy,
+        State, Withdrawal,
     },
 };
 
@@ -179,6 +179,7 @@ fn decides_alone(case: &Case<'_>) -> bool {
 pub(super) fn take(state: &mut State, switch: &Switch) {
     let Some(federation) = &mut state.federation else { return };
     federation.policy = switch.policy;
+    let ends_identities = federation.level >= Feature::Readmission.level();
     let before = std::mem::take(&mut state.regions);
     let row = |entry: &RegionEntry| {
         let row = match before.get(&entry.region) {
@@ -188,6 +189,12 @@ pub(super) fn take(state: &mut State, switch: &Switch) {
         (entry.region, row)
     };
     state.regions = Arc::new(switch.regions.items().iter().map(row).collect());
+    for entry in switch.regions.items().iter().filter(|_| ends_identities) {
+        let earlier = before.get(&entry.region);
+        if let Some(earlier) = earlier.filter(|row| row.entry.identity != entry.identity) {
+            end_identity(state, earlier, switch.at);
+        }
+    }
     let removed: Vec<RegionNumber> =
         before.keys().copied().filter(|region| !state.regions.contains_key(region)).collect();
     if !removed.is_empty() {
@@ -210,6 +217,38 @@ pub(super) fn take(state: &mut State, switch: &Switch) {
         let waits = |staged: &StagedPolicy| staged.policy.version > switch.policy.version;
         row.staged = row.staged.take().filter(waits);
     }
+}
+
+/// Ends all that a region's earlier identity key has vouched for, because the lost key store may be in other
+/// hands. The region's revocations, audit logs, revision and stand-in are not touched.
+fn end_identity(state: &mut State, earlier: &RegionRow, at: UnixTime) {
+    let region = earlier.entry.region;
+    let keys = Arc::make_mut(&mut state.keys).iter_mut();
+    for (_, key) in keys.filter(|((owner, _), _)| *owner == region) {
+        key.acknowledged = List::empty();
+        key.state = match key.state {
+            KeyState::Revoked(since) => KeyState::Revoked(since),
+            // The region is no longer revoked, so its keys must say this themselves.
+            KeyState::Published | KeyState::Active | KeyState::Retired(_) if earlier.revoked => {
+                KeyState::Revoked(at)
+            }
+            // A retired key signs no further head of an audit log, and the earlier heads remain evidence.
+            KeyState::Published | KeyState::Active => KeyState::Retired(at),
+            KeyState::Retired(until) => KeyState::Retired(until.min(at)),
+        };
+    }
+    let nodes: Vec<_> = state.nodes(region).collect();
+    for node in nodes {
+        leave(state, node);
+    }
+    // These rows are states of the region, and wait for no second one.
+    let is_state = |action: &PendingAction| {
+        matches!(
+            action,
+            PendingAction::RemoveStandIn(_) | PendingAction::Return(_) | PendingAction::Drill(_)
+        )
+    };
+    Arc::make_mut(&mut state.pending).retain(|action, row| row.by != region || is_state(action));
 }
 
 /// Returns the row of a region that is in both policies. Its state does not change. If a revoked

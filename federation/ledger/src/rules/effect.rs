@@ -94,7 +94,7 @@ pub(super) fn take(state: &mut State, effect: Effect) {
     }
 }
 
-fn leave(state: &mut State, node: NodeId) {
+pub(super) fn leave(state: &mut State, node: NodeId) {
     if let Some(row) = remove(state, node) {
         Arc::make_mut(&mut state.tombstones).insert(node, row.region);
     }

@@ -11,8 +11,8 @@ use exequatur_ledger::{
 use super::{
     regions::{evacuate, set},
     world::{
-        BLOCK, DAY, LIFT, NOW, World, entries, entry, identity, identity_pair, kid, ledger_key,
-        node, policy, refused, region, revoke, signed, ticket,
+        BLOCK, DAY, LIFT, NOW, World, at, entries, entry, identity, identity_pair, kid, ledger_key,
+        node, policy, publish, refused, region, revoke, signed, ticket,
     },
 };
 
@@ -261,5 +261,45 @@ fn of_two_regions_one_alone_revokes_evacuates_and_replaces_the_other_but_not_of_
         world.propose(2, activate(policy(2)));
         let identity_key = world.ledger.region(region(1)).unwrap().entry.identity;
         assert_eq!(identity_key == identity(77), count == 2);
+    }
+}
+
+#[test]
+fn another_identity_key_ends_the_keys_and_nodes_of_the_old_one_but_not_the_stand_in() {
+    for is_revoked in [false, true] {
+        let mut world = World::at_level(3, 2);
+        let propose = |world: &mut World, number: u16, command: Command| {
+            let proposal = world.make_at_level(number, 2, command);
+            world.apply(&proposal)
+        };
+        let change = |world: &mut World, by: &[u16], version: u64, regions: &[RegionEntry]| {
+            for number in by {
+                propose(world, *number, stage(policy(version), regions.to_vec()));
+            }
+            propose(world, 2, activate(policy(version)));
+            assert_eq!(propose(world, 3, activate(policy(version))), Outcome::Applied);
+        };
+        let mut regions = vec![entry(1, &[2]), entry(2, &[]), entry(3, &[])];
+        change(&mut world, &[1, 2, 3], 2, &regions);
+        for (number, name) in [(1, "lost"), (2, "kept")] {
+            let command = Command::PublishKey(publish(name, KeyPurpose::AccessToken));
+            assert_eq!(propose(&mut world, number, command), Outcome::Applied);
+        }
+        assert_eq!(
+            propose(&mut world, 1, set(1, RegionState::Evacuated, Some(2))),
+            Outcome::Applied
+        );
+        for number in [2, 3].into_iter().filter(|_| is_revoked) {
+            propose(&mut world, number, Command::RevokeRegion(RevokeRegion { region: region(1) }));
+        }
+
+        regions[0].identity = identity(77);
+        change(&mut world, &[2, 3], 3, &regions);
+        let ledger = &world.ledger;
+        let verifying = |number| ledger.verifying_keys(region(number), at(NOW + 1)).count();
+        assert_eq!([1, 2].map(verifying), [0, 1]);
+        assert_eq!(ledger.revoked_keys(region(1)).count(), usize::from(is_revoked));
+        assert!(ledger.is_tombstone(node(1, 0)) && ledger.member(node(2, 0)).is_some());
+        assert_eq!(ledger.serving_stand_in(region(1)), Some(region(2)));
     }
 }
