@@ -24,7 +24,7 @@ mod trial;
 
 pub use agreements::{
     AgreementKeeper, AgreementParts, Approvals, Package, RegionObserver, RegionSecrets,
-    ServedRevision, StandInPackage, describe_copy,
+    RenewalError, ServedRevision, StandInPackage, describe_copy, renew_own_agreements,
 };
 pub use blocking::run_blocking;
 pub use failover::{Failover, FailoverNode, RegionContacts, RegionRequest, waiting_requests};

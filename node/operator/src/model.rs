@@ -57,6 +57,13 @@ pub struct Decision {
     /// True if the approval may [end a stand-in that serves](OpenAgreement::ends_service_of).
     #[serde(default)]
     pub allow_irreversible: bool,
+    /// The fingerprint by which the proposal was selected. It is needed to approve the new identity key of
+    /// a region whose request has not reached this region yet.
+    #[serde(default)]
+    pub fingerprint: Option<String>,
+    /// True if the approval of a region's new identity key does not renew the borders and stand-ins with it.
+    #[serde(default)]
+    pub without_renewal: bool,
 }
 
 /// Something that is not in force, because an approval is missing or on its way.
@@ -90,6 +97,8 @@ pub enum Subject {
     Document,
     /// Requests to join with an invite of this region. An operator selects one by its fingerprint.
     Request,
+    /// This region's invite for one that returns with a new identity key, and has sent no request yet.
+    Invite,
 }
 
 impl OpenAgreement {

@@ -51,6 +51,10 @@ the region file if that equals the revision. Keys and the stand-in's copy then a
 To withdraw such an approval, remove its table and apply the file. What a first start or `run --watch`
 has put in force needs this command in the region of the file too. A proposal ends after 7 days.
 
+A region that has lost its key store returns with a new identity key. The approval of its fingerprint
+also renews this region's borders and stand-ins with it, unless you add --no-renewal. The regions can
+approve in any order.
+
 If a pipeline applies the configuration, add --print, commit the lines, and approve once they are in
 force. Otherwise the pipeline's next apply withdraws the approval.
 
@@ -71,9 +75,12 @@ pub(super) struct Approve {
     /// Reject the proposal, or end an invite. What is in force stays.
     #[arg(long, requires = "region", conflicts_with = "print")]
     reject: bool,
-    /// The fingerprint of a region that this one has invited, as `exequatur init` has printed it there.
+    /// The fingerprint of a region that joins or returns, as it was printed there.
     #[arg(long, value_name = "FINGERPRINT", requires = "region")]
     fingerprint: Option<String>,
+    /// Admit a region's new identity key, but renew no border and no stand-in with it.
+    #[arg(long, requires = "fingerprint", conflicts_with = "reject")]
+    no_renewal: bool,
     /// Decide only about the proposal with this id, without asking. The id has 64 hexadecimal digits.
     #[arg(long, value_name = "ID", requires = "region")]
     proposal: Option<String>,
@@ -97,6 +104,10 @@ pub(super) struct Deciding<'a> {
     pub(super) asks: bool,
     /// True if the approval may end a stand-in that serves.
     pub(super) allow_irreversible: bool,
+    /// The fingerprint by which the operator has selected the proposal.
+    pub(super) fingerprint: Option<&'a str>,
+    /// True if the approval of a new identity key renews nothing.
+    pub(super) without_renewal: bool,
 }
 
 impl Approve {
@@ -110,12 +121,14 @@ impl Approve {
             Some(fingerprint) => connection.send(&GetJoinProposal {
                 region: region.clone(),
                 fingerprint: fingerprint.clone(),
+                without_renewal: self.no_renewal,
             })?,
             None => match self.select(&open, is_meant) {
                 Some(proposal) => proposal.clone(),
                 None if self.reject
                     && self.proposal.is_none()
-                    && open.iter().all(|it| it.subject != Subject::Border) =>
+                    && (open.iter().any(|open| open.subject == Subject::Invite)
+                        || open.iter().all(|open| open.subject != Subject::Border)) =>
                 {
                     connection.send(&WithdrawInvite { region: region.clone() })?;
                     let ended = json!({ "region": region, "approved": false });
@@ -141,6 +154,8 @@ impl Approve {
             approves: !self.reject,
             asks,
             allow_irreversible: self.allow_irreversible,
+            fingerprint: self.fingerprint.as_deref(),
+            without_renewal: self.no_renewal,
         }
         .run(&proposal, output)
     }
@@ -159,7 +174,9 @@ impl Approve {
             .flatten();
         let text = edit.as_ref().map(|edit| edit.check(&rules)).transpose()?.flatten();
         let lines = edit.as_ref().map(|edit| &edit.lines);
-        let fingerprint = self.fingerprint.as_ref().map(|text| format!(" --fingerprint {text}"));
+        let renewal = if self.no_renewal { " --no-renewal" } else { "" };
+        let fingerprint =
+            self.fingerprint.as_ref().map(|text| format!(" --fingerprint {text}{renewal}"));
         let next = format!(
             "exequatur approve {region}{} --proposal {}",
             fingerprint.unwrap_or_default(),
@@ -228,7 +245,7 @@ fn open_with(connection: &Connection, region: &RegionId) -> Result<Vec<OpenAgree
 impl Deciding<'_> {
     /// Shows the proposal, sends the decision, and reports what is still open.
     pub(super) fn run(&self, proposal: &Proposal, output: &mut Output<'_>) -> Result<(), CliError> {
-        let Self { connection, region, approves, asks, allow_irreversible } = *self;
+        let Self { connection, region, approves, asks, allow_irreversible, .. } = *self;
         let is_text = output.format() == Format::Text;
         // The consent below is a revision, which a deployer could put in force before the refusal.
         if !connection.send(&GetOperator {})?.may(Permission::Administer) {
@@ -258,18 +275,24 @@ impl Deciding<'_> {
             id: proposal.id,
             approves,
             allow_irreversible,
+            fingerprint: self.fingerprint.map(str::to_owned),
+            without_renewal: self.without_renewal,
         }))?;
-        let open = self.wait_for_delivery(removes.then_some(proposal.id))?;
-        let shown = json!({ "region": region, "approved": approves, "words": proposal.words, "lines": lines, "open": open });
         let has_keys = proposal.incoming.is_some() || proposal.outgoing.is_some();
+        let open = self.wait_for_delivery(has_keys, removes.then_some(proposal.id))?;
+        let shown = json!({ "region": region, "approved": approves, "words": proposal.words, "lines": lines, "open": open });
         output.result(&shown, |out| match open.as_slice() {
             _ if !approves => writeln!(out, "rejected"),
             [] if has_keys => writeln!(out, "approved by both regions, and the keys have arrived"),
             [] => writeln!(out, "approved by all active regions, and in force"),
+            open if !has_keys && open.iter().all(|open| open.subject == Subject::Border) => {
+                writeln!(out, "approved by all active regions, and in force")?;
+                open.iter().try_for_each(|open| write_open(open, out))
+            }
             open => writeln!(out, "approved here")
                 .and_then(|()| open.iter().try_for_each(|it| write_open(it, out))),
         })?;
-        if open.iter().any(is_on_its_way) {
+        if open.iter().any(|open| is_on_its_way(open, has_keys)) {
             return Err(CliError::pending(
                 "the decision is not confirmed yet: the nodes keep trying",
             ));
@@ -314,6 +337,7 @@ impl Deciding<'_> {
     /// is withdrawn, so only the document shows that the region has left.
     fn wait_for_delivery(
         &self,
+        has_keys: bool,
         removal: Option<Fingerprint>,
     ) -> Result<Vec<OpenAgreement>, CliError> {
         let Self { connection, region, .. } = *self;
@@ -325,7 +349,7 @@ impl Deciding<'_> {
             open = open_with(connection, region)?;
             has_vanished = removal.is_some_and(|id| !has_proposal(&open, id))
                 && connection.send(&GetFederationDocument {})?.regions.contains_key(region);
-            if !has_vanished && !open.iter().any(is_on_its_way) {
+            if !has_vanished && !open.iter().any(|open| is_on_its_way(open, has_keys)) {
                 break;
             }
         }
@@ -358,8 +382,10 @@ fn has_proposal(open: &[OpenAgreement], id: Fingerprint) -> bool {
     open.iter().filter_map(|open| open.proposal.as_ref()).any(|proposal| proposal.id == id)
 }
 
-fn is_on_its_way(open: &OpenAgreement) -> bool {
-    open.awaited == Some(Awaited::Delivery)
+/// Returns whether a decision waits for a delivery. A change of the document has no keys, and does not
+/// wait for those of a border: the region that it admits may start much later.
+fn is_on_its_way(open: &OpenAgreement, has_keys: bool) -> bool {
+    open.awaited == Some(Awaited::Delivery) && (has_keys || open.subject != Subject::Border)
 }
 
 /// Reads the id of a proposal. A part of it is not enough: the other region writes the terms, so it could

@@ -51,6 +51,8 @@ impl Remove {
             approves: true,
             asks: !self.yes,
             allow_irreversible: self.allow_irreversible,
+            fingerprint: None,
+            without_renewal: false,
         }
         .run(&proposal, output)
     }

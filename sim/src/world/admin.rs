@@ -80,6 +80,8 @@ impl Region {
             id: proposal.id,
             approves: true,
             allow_irreversible: false,
+            fingerprint: None,
+            without_renewal: false,
         };
         self.send(&DecideProposal(decision)).await
     }

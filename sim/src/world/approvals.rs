@@ -92,7 +92,9 @@ pub(super) async fn operate(shared: &WorldState, region: &Region) -> Infallible 
                 }
                 match open.subject {
                     Subject::Border => lock(&approvals.borders).insert((here, other)),
-                    Subject::Document | Subject::Request => lock(&approvals.changes).insert(here),
+                    Subject::Document | Subject::Request | Subject::Invite => {
+                        lock(&approvals.changes).insert(here)
+                    }
                 };
                 // After a failure, the next round finds the proposal again.
                 let _ = region.approve(&open.region, proposal).await;

@@ -261,7 +261,11 @@ impl Formation {
             while ask(&joining).await != JoinAnswer::Pending {
                 tokio::time::sleep(LOOK_EVERY).await;
             }
-            let request = GetJoinProposal { region, fingerprint: joining.fingerprint() };
+            let request = GetJoinProposal {
+                region,
+                fingerprint: joining.fingerprint(),
+                without_renewal: false,
+            };
             host.approve(&request.region, &host.send(&request).await?).await?;
             while !matches!(ask(&joining).await, JoinAnswer::Admitted { .. }) {
                 tokio::time::sleep(LOOK_EVERY).await;

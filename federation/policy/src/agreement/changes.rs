@@ -140,7 +140,7 @@ impl Agreements {
     }
 
     /// Returns all changes that are proposed, in the order in which they are staged.
-    fn proposed_changes(&self, facts: &ChangeFacts<'_>) -> Vec<DocumentChange> {
+    pub(super) fn proposed_changes(&self, facts: &ChangeFacts<'_>) -> Vec<DocumentChange> {
         let document = &facts.compiled.federation;
         let others = facts
             .staged
@@ -163,7 +163,9 @@ impl Agreements {
         let is_own = matches!(change, DocumentChange::Profile(region, _) if region == facts.here());
         let needs = change.needs_approval_of(document, facts.here())
             || is_own && document.regions.len() > 1;
-        needs && self.decision(change.id(document)) != Some(true)
+        needs
+            && self.decision(change.id(document)) != Some(true)
+            && !self.is_approved_ahead(document, change)
     }
 
     /// Returns the change that this region stages.
@@ -252,6 +254,7 @@ impl Agreements {
         if is_own && !approves {
             self.withdraw_invite(change.region());
         }
+        self.withdraw_key_of(change);
         self.decisions.retain(|decision| decision.id != id);
         self.decisions.push(ChangeDecision {
             change: change.clone(),

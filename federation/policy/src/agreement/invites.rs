@@ -15,7 +15,9 @@ use serde::{Deserialize, Serialize};
 use super::{AgreementFacts, Agreements, ChangeFacts};
 use crate::{
     config::CompiledConfig,
-    federation::{DocumentChange, FederationDocument, RegionDescription, Users, printable},
+    federation::{
+        DocumentChange, FederationDocument, RegionDescription, RegionProfile, Users, printable,
+    },
     url::RemoteUrl,
 };
 
@@ -43,6 +45,26 @@ pub struct InvitedRegion {
 }
 
 impl InvitedRegion {
+    /// Returns a region as the document has it, or `None` if it has never joined.
+    #[must_use]
+    pub fn returning(document: &FederationDocument, name: &RegionId) -> Option<Self> {
+        let known = document.regions.get(name).filter(|known| known.identity.is_some())?;
+        let RegionProfile { jurisdiction, issuer, users, tiebreaker, .. } = &known.profile;
+        // It keeps all its users, whichever value the invite has. One of its own gives it no further ones.
+        let value = users.values().find_map(|users| match users {
+            Users::Claim { values, .. } => values.first().cloned(),
+            Users::All => None,
+        });
+        let unless_tiebreaker = |text: String| if *tiebreaker { String::new() } else { text };
+        Some(Self {
+            name: name.clone(),
+            jurisdiction: jurisdiction.clone(),
+            issuer: unless_tiebreaker(issuer.clone()),
+            users: unless_tiebreaker(value.unwrap_or_else(|| name.to_string())),
+            tiebreaker: *tiebreaker,
+        })
+    }
+
     /// Returns the issuer that the federation document gets for the region.
     fn checked_issuer(&self) -> Result<String, String> {
         let Self { name, issuer, users, tiebreaker, .. } = self;
@@ -189,6 +211,28 @@ impl Agreements {
         self.invites.values().any(|open| open.region == *region && open.expires_at == expires_at)
     }
 
+    /// Returns whether this region has an open invite for another one.
+    #[must_use]
+    pub fn has_invited(&self, name: &RegionId) -> bool {
+        self.invites.contains_key(name)
+    }
+
+    /// Returns the regions that are invited to return with a new identity key, and have sent no request.
+    #[must_use]
+    pub fn invited_to_return(&self, facts: &ChangeFacts<'_>) -> Vec<RegionId> {
+        let is_absent = |name: &RegionId| {
+            facts
+                .compiled
+                .federation
+                .regions
+                .get(name)
+                .is_some_and(|known| known.identity.is_some())
+                && !facts.active.contains(name)
+        };
+        let unanswered = self.invites.iter().filter(|(_, invite)| invite.requests.is_empty());
+        unanswered.map(|(name, _)| name.clone()).filter(is_absent).collect()
+    }
+
     /// Ends the invite for a region. Returns whether there was one.
     pub fn withdraw_invite(&mut self, name: &RegionId) -> bool {
         self.invites.remove(name).is_some()
@@ -229,7 +273,7 @@ impl Agreements {
         }
         (new.number, new.identity) = (*number, Some(applicant.identity));
         // A stand-in that serves the users of a lost region goes on until that returns. It gets nothing
-        // from the new key without a new approval. 0.2 refuses such an admission.
+        // from the new key unless its operator approves that key. 0.2 refuses such an admission.
         let known = compiled.federation.regions.get(name);
         let kept = known
             .filter(|known| has_level_2 && known.profile.jurisdiction == new.profile.jurisdiction);

@@ -3,6 +3,7 @@
 //!
 //! An approval never outlives its reason. It shrinks when a file or the other region's offer does, and
 //! ends when an identity key or a jurisdiction changes. So whatever comes back needs a new approval.
+//! The approval of a new identity key can be that approval: see [`Renewal`](super::Renewal).
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     ArrivedCopy, DepositedRevision, HeldCopy, SignedStatement, Statement, changes::ChangeDecision,
-    invites::OpenInvite,
+    invites::OpenInvite, renewal::KeyApproval,
 };
 use crate::{config::CompiledConfig, content::Fingerprint, terms::Terms};
 
@@ -27,7 +28,7 @@ pub const PROPOSAL_TTL: Ttl = Ttl::from_seconds(7 * 86_400);
 #[serde(default)]
 pub struct Agreements {
     /// What the last machine had that settled this. A machine that is behind must not undo that.
-    basis: Progress,
+    pub(super) basis: Progress,
     /// True once a machine has seen [`AgreementFacts::has_logins`]. A machine whose ledger is behind
     /// then makes the same terms as the others.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -44,6 +45,9 @@ pub struct Agreements {
     pub(super) decisions: Vec<ChangeDecision>,
     /// The regions that this one has invited.
     pub(super) invites: BTreeMap<RegionId, OpenInvite>,
+    /// The new identity keys that operators have approved, until they are admitted.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) key_approvals: Vec<KeyApproval>,
 }
 
 /// How far a machine has followed the changes of its region and its federation.
@@ -66,6 +70,10 @@ pub struct Link {
     offered: (Terms, UnixTime),
     /// What they have approved to receive.
     accepted: Terms,
+    /// What they had approved to receive under an earlier identity key, and when that was renewed. It waits
+    /// here for the other region's first offer, because `accepted` never has more than is offered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    inherited: Option<(Terms, UnixTime)>,
     /// The id of the offer that they have rejected.
     rejected: Option<Fingerprint>,
     /// The last statement of this region.
@@ -138,6 +146,8 @@ pub enum Awaited {
     Rejected,
     /// Keys or a copy are on their way, in either direction.
     Delivery,
+    /// The approvals are renewed for a new identity key, and the other region has not been heard since.
+    Renewal,
 }
 
 impl CompiledConfig {
@@ -145,8 +155,20 @@ impl CompiledConfig {
     /// both.
     #[must_use]
     pub fn binding(&self, other: &RegionId) -> Option<Fingerprint> {
+        self.binding_with(other, None)
+    }
+
+    /// Returns the binding as it would be if a region had an `earlier` identity key.
+    pub(super) fn binding_with(
+        &self,
+        other: &RegionId,
+        earlier: Option<(&RegionId, &String)>,
+    ) -> Option<Fingerprint> {
         let party = |name: &RegionId| {
-            let identity = self.federation.regions.get(name)?.identity?.to_string();
+            let identity = match earlier {
+                Some((region, key)) if region == name => key.clone(),
+                Some(_) | None => self.federation.regions.get(name)?.identity?.to_string(),
+            };
             Some((name.clone(), identity, self.policy.region_jurisdictions.get(name)?.to_string()))
         };
         let mut parties = [party(&self.policy.region)?, party(other)?];
@@ -164,6 +186,7 @@ impl Link {
             binding,
             offered,
             accepted,
+            inherited: None,
             rejected,
             sent,
             received,
@@ -172,6 +195,25 @@ impl Link {
             package,
             copy: None,
         }
+    }
+
+    /// Returns a link with approvals from an earlier binding. Statements, keys and packages begin anew.
+    pub(super) fn renewed(
+        binding: Fingerprint,
+        sends: Terms,
+        receives: Terms,
+        now: UnixTime,
+    ) -> Self {
+        Self { offered: (sends, now), inherited: Some((receives, now)), ..Self::new(binding) }
+    }
+
+    /// Returns what operators of this region have approved to send, and to receive.
+    pub(super) fn own_approvals(&self) -> (Terms, Terms) {
+        (self.offered.0.clone(), self.accepts().clone())
+    }
+
+    fn accepts(&self) -> &Terms {
+        self.inherited.as_ref().map_or(&self.accepted, |(terms, _)| terms)
     }
 
     /// Returns the last statement of the other region.
@@ -205,6 +247,9 @@ impl Link {
     /// Returns whether the other region's operators have yet to approve what this one offers.
     #[must_use]
     pub fn awaited(&self) -> Option<Awaited> {
+        if self.inherited.is_some() && self.received.is_none() {
+            return Some(Awaited::Renewal);
+        }
         let (offered, _) = &self.offered;
         let is_rejected = self.theirs().is_some_and(|theirs| theirs.rejects == Some(offered.id()));
         let awaited = if is_rejected { Awaited::Rejected } else { Awaited::Approval };
@@ -220,6 +265,15 @@ impl Link {
         }
         self.key = self.key.filter(|_| self.outgoing().has_border());
         let offers = self.theirs().map(|theirs| theirs.offers.clone()).unwrap_or_default();
+        let inherited = self.inherited.take().filter(|(_, at)| facts.now < at.plus(PROPOSAL_TTL));
+        match inherited {
+            // A region whose operator has yet to approve the new key offers nothing at first.
+            Some((terms, at)) if offers.is_empty() => {
+                self.inherited = Some((terms.consented(facts.compiled, other), at));
+            }
+            Some((terms, _)) => self.accepted = terms,
+            None => {}
+        }
         self.accepted = offers.intersect(&self.accepted).consented(facts.compiled, other);
         self.rejected = self.rejected.filter(|id| *id == offers.id());
         self.package = self.package.filter(|_| !self.accepted.is_empty());
@@ -243,7 +297,7 @@ impl Link {
             binding: self.binding,
             sequence: last.map_or(0, |last| last.sequence),
             offers: self.offered.0.clone(),
-            accepts: self.accepted.clone(),
+            accepts: self.accepts().clone(),
             rejects: self.rejected,
             rejected_changes: self.rejected_changes.clone(),
             key,
@@ -289,9 +343,10 @@ impl Agreements {
 
     /// Drops what has expired, or is no longer in the files. The caller [is current](Self::is_current).
     pub fn settle(&mut self, facts: &AgreementFacts<'_>) {
-        self.links.retain(|other, link| Some(link.binding) == facts.compiled.binding(other));
         // Classes of login only narrow terms, so those of an open border need no approval.
         self.has_logins |= facts.has_logins;
+        self.renew_links(facts);
+        self.links.retain(|other, link| Some(link.binding) == facts.compiled.binding(other));
         self.settle_decisions(facts);
         self.invites.retain(|region, invite| invite.is_open(region, facts));
         self.invites.values_mut().for_each(|invite| invite.settle(&facts.compiled.federation));
@@ -301,11 +356,9 @@ impl Agreements {
             link.rejected_changes = rejected.clone().collect();
         }
         // A region without agreements has nothing to write for each revision.
-        self.basis = if self.links.is_empty() && self.decisions.is_empty() {
-            Progress::default()
-        } else {
-            facts.progress
-        };
+        let is_empty =
+            self.links.is_empty() && self.decisions.is_empty() && self.key_approvals.is_empty();
+        self.basis = if is_empty { Progress::default() } else { facts.progress };
     }
 
     /// Returns what waits for an operator of this region about another one.
@@ -381,6 +434,7 @@ impl Agreements {
         }
         if let Some(terms) = incoming {
             (link.accepted, link.rejected) = (terms, None);
+            link.inherited = None;
         }
         outgoing.map_or(Ok(()), |terms| self.offer(facts, other, terms))
     }

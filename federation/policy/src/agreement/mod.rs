@@ -9,6 +9,7 @@ mod changes;
 mod copies;
 mod invites;
 mod links;
+mod renewal;
 mod statement;
 mod terms;
 #[cfg(test)]
@@ -21,6 +22,7 @@ pub use invites::{INVITE_TTL, InvitedRegion};
 pub use links::{
     AgreementFacts, Agreements, Approved, Awaited, Link, PROPOSAL_TTL, Progress, Proposal,
 };
+pub use renewal::Renewal;
 pub use statement::{SignedStatement, Statement};
 
 /// Returns names in backticks, separated by commas. Those of another region become one line of ASCII

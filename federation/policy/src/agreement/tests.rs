@@ -1010,3 +1010,219 @@ fn statement_of_a_restored_region_takes_nothing_from_the_copy_that_is_served() {
     assert_eq!(world.held_copy(true), held);
     assert_eq!(world.held_copy(false), None);
 }
+
+impl World {
+    /// The first region has a border to the second, and each stands in for the other.
+    fn with_all_agreements() -> Self {
+        let mut world = Self::with_copy();
+        world.regions[EU].text += TRANSFER;
+        world.regions[EU].text += &STAND_IN.replace("eu-central", "us-east");
+        world.regions[US].text += IMPORT;
+        world.regions[US].edit("[listen]", "stand_ins.eu-central = \"EU\"\n[listen]");
+        for (at, other) in [(EU, US), (US, EU), (EU, US)] {
+            world.approve(at, other).unwrap();
+        }
+        let [to_us, to_eu] = world.agreed();
+        assert!(to_us.has_border() && to_us.stand_in.is_some() && to_eu.stand_in.is_some());
+        world
+    }
+
+    /// Returns what both of the first two regions have approved, from the first and from the second.
+    fn agreed(&self) -> [Terms; 2] {
+        [(EU, US), (US, EU)].map(|(from, to)| {
+            let link = self.regions[from].agreements.link(&self.compiled(from), &self.name(to));
+            link.map(Link::outgoing).unwrap_or_default()
+        })
+    }
+
+    /// Recovers the first region with a new identity key. Returns the change that would admit it.
+    fn recover(&mut self) -> DocumentChange {
+        let name = self.name(EU);
+        let mut description = self.document.regions[&name].clone();
+        let region = &mut self.regions[EU];
+        region.key = Ed25519KeyPair::generate().unwrap();
+        let new = identity(&region.key);
+        let old = description.identity.replace(new).unwrap();
+        region.agreements.renew_own(&name, old, new);
+        DocumentChange::Admit(name, Box::new(description))
+    }
+
+    /// Approves an admission in the second region, and returns what that says about the renewal.
+    fn approve_key(&mut self, change: &DocumentChange, renewal: Renewal) -> String {
+        self.approve_change(US, change).unwrap();
+        let compiled = self.compiled(US);
+        let facts = self.facts(&compiled);
+        let agreements = &mut self.regions[US].agreements;
+        agreements.renew_with(&facts, change, renewal);
+        agreements.describe_renewal(&compiled, change, renewal).join("\n")
+    }
+
+    /// Returns the proposal of a key in the second region, while the first one is out of service.
+    fn key_proposal(&self, key: &str, staged: Option<&DocumentChange>) -> Option<Proposal> {
+        let facts = ChangeFacts {
+            compiled: &self.compiled(US),
+            staged: &staged.map(|change| (self.name(AP), change.clone())).into_iter().collect(),
+            active: &[self.name(US), self.name(AP)].into(),
+        };
+        self.regions[US].agreements.key_proposal(&facts, &self.name(EU), key, Renewal::All)
+    }
+}
+
+#[test]
+fn one_approval_of_a_new_key_renews_both_directions_without_a_gap() {
+    let mut world = World::with_all_agreements();
+    let before = world.agreed();
+    let held = world.held_copy(true);
+    assert!(held.is_some());
+    let change = world.recover();
+    let words = world.approve_key(&change, Renewal::All);
+    for part in ["go to us-east (US)", "us-east (US) may stand in", "new key gets the pseudonym"] {
+        assert!(words.contains(part), "{words}");
+    }
+    world.activate(&change);
+    assert_eq!(world.held_copy(true), held);
+
+    // The recovered region starts a day later.
+    world.now = NOW.plus(INVITE_TTL);
+    assert_eq!(world.held_copy(true), held);
+    let link = &world.regions[US].agreements.links[&world.name(EU)];
+    assert_eq!(link.awaited(), Some(Awaited::Renewal));
+    world.talk();
+    assert_eq!(world.agreed(), before);
+    assert_eq!(world.held_copy(true), held);
+    assert_eq!((world.proposal(EU, US), world.proposal(US, EU)), (None, None));
+    let Some(DocumentChange::Roles(_, roles)) = world.staged(US, &[]) else {
+        panic!("the second region does not name its stand-in again");
+    };
+    assert_eq!(roles.stand_ins, [world.name(EU)].into());
+}
+
+#[test]
+fn renewal_is_never_wider_than_the_approvals_of_the_old_key() {
+    let mut world = World::with_border();
+    let change = world.recover();
+    world.approve_key(&change, Renewal::All);
+    world.activate(&change);
+    world.regions[EU].edit("claims      = [\"roles\"]", "claims = [\"roles\", \"domain\"]");
+    world.regions[US].edit("claims   = [\"roles\"]", "claims = [\"roles\", \"domain\"]");
+    // The wider terms are the first that the second region hears of the new key.
+    world.statement(EU, US);
+    world.approve(EU, US).unwrap();
+    assert_eq!(world.sent_claims(), Some(vec!["roles".to_owned()]));
+    assert!(world.proposal(US, EU).unwrap().incoming.is_some());
+}
+
+#[test]
+fn region_renews_nothing_for_a_key_that_its_own_operator_has_not_approved() {
+    for approves_another_key in [false, true] {
+        let mut world = World::with_all_agreements();
+        let before = world.agreed();
+        if approves_another_key {
+            let other = world.recover();
+            world.approve_key(&other, Renewal::All);
+        }
+        let change = world.recover();
+        world.activate(&change);
+        world.talk();
+        assert_eq!(world.agreed(), [Terms::default(), Terms::default()]);
+        // The recovered region's side waits for that operator.
+        world.approve(US, EU).unwrap();
+        assert_eq!(world.agreed(), before);
+    }
+}
+
+#[test]
+fn nothing_is_renewed_after_a_refusal_a_move_or_below_feature_level_2() {
+    let cases = [
+        (Renewal::Nothing, "EU", true, "nothing is renewed: "),
+        (Renewal::All, "CH", true, "because its jurisdiction changes"),
+        (Renewal::All, "EU", false, "below feature level 2"),
+    ];
+    for (renewal, jurisdiction, has_logins, reason) in cases {
+        let mut world = World::with_login_class(has_logins);
+        let DocumentChange::Admit(name, mut new) = world.recover() else { unreachable!() };
+        new.profile.jurisdiction = Jurisdiction::new(jurisdiction).unwrap();
+        world.regions[EU].edit("\"EU\"", &format!("{jurisdiction:?}"));
+        let change = DocumentChange::Admit(name, new);
+        let words = world.approve_key(&change, renewal);
+        assert!(words.contains(reason), "{words}");
+        world.activate(&change);
+        assert_eq!(world.sent_claims(), None, "{reason}");
+    }
+}
+
+#[test]
+fn stand_in_that_was_ended_before_the_admission_is_not_renewed() {
+    let mut world = World::with_all_agreements();
+    let [to_us, to_eu] = world.agreed();
+    let change = world.recover();
+    world.approve_key(&change, Renewal::All);
+    world.regions[US].agreements.limit_renewals(|region| region.as_str() == "eu-central");
+    world.activate(&change);
+    world.talk();
+    assert_eq!(world.agreed(), [Terms { stand_in: None, ..to_us }, to_eu]);
+}
+
+#[test]
+fn renewed_approval_that_the_new_key_does_not_use_expires() {
+    let mut world = World::with_border();
+    let change = world.recover();
+    world.approve_key(&change, Renewal::All);
+    world.activate(&change);
+    world.statement(US, EU);
+    world.now = NOW.plus(PROPOSAL_TTL);
+    world.statement(US, EU);
+    assert_eq!(world.sent_claims(), None);
+}
+
+#[test]
+fn key_that_is_approved_ahead_of_its_request_admits_nothing_else() {
+    let mut world = World::with_all_agreements();
+    let before = world.agreed();
+    let other_key = world.recover();
+    let change = world.recover();
+    let key = change.fingerprint().unwrap();
+    assert_eq!(world.key_proposal("3f1c-52aa", None), None);
+    assert_eq!(world.key_proposal(&key, Some(&other_key)), None);
+    let id = world.key_proposal(&key.to_ascii_uppercase(), None).unwrap().id;
+    let is_approved = |world: &World, proposed: &DocumentChange| {
+        world.with_staged(US, &[(AP, proposed)], |own, facts| {
+            own.open_change(facts, proposed).proposal.is_approved
+        })
+    };
+    assert!(!is_approved(&world, &change));
+
+    let compiled = world.compiled(US);
+    let facts = world.facts(&compiled);
+    let name = world.name(EU);
+    world.regions[US].agreements.approve_ahead(&facts, &name, &key, id, Renewal::All).unwrap();
+    world.statement(US, EU);
+    assert_eq!(world.with_staged(US, &[], Agreements::awaited_keys).len(), 1);
+    let DocumentChange::Admit(_, mut wider) = change.clone() else { unreachable!() };
+    wider.roles.ca = Some("another authority".to_owned());
+    let wider = DocumentChange::Admit(name, wider);
+    let approved = [&other_key, &wider, &change].map(|proposed| is_approved(&world, proposed));
+    assert_eq!(approved, [false, false, true]);
+    world.activate(&change);
+    world.talk();
+    assert_eq!(world.agreed(), before);
+}
+
+#[test]
+fn invite_of_a_known_region_has_the_values_of_the_document() {
+    let world = World::with_tiebreaker();
+    let facts = ChangeFacts {
+        compiled: &world.compiled(US),
+        staged: &BTreeMap::new(),
+        active: &[world.name(US)].into(),
+    };
+    let entry = |region: usize| {
+        let invited = InvitedRegion::returning(&world.document, &world.name(region)).unwrap();
+        world.regions[US].agreements.check_invite(&facts, &invited).unwrap()
+    };
+    let NewRegion { number, jurisdiction, issuer, users, .. } = entry(EU);
+    assert_eq!(number, world.document.regions[&world.name(EU)].number);
+    assert_eq!([jurisdiction, issuer, users], ["EU", "https://eu-central.id.example", "eu"]);
+    assert!(entry(AP).is_tiebreaker());
+    assert_eq!(InvitedRegion::returning(&world.document, &RegionId::new("new").unwrap()), None);
+}

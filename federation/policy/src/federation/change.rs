@@ -171,10 +171,7 @@ impl DocumentChange {
                          counts as a region where two must agree"
                     ),
                     None => format!("{name} ({jurisdiction}) joins with the issuer {issuer}"),
-                    Some(_) => format!(
-                        "{label} gets another identity key. Its borders and stand-ins need new \
-                         approvals"
-                    ),
+                    Some(_) => format!("{label} gets another identity key"),
                 }];
                 let had = document.regions.get(name).map(|known| &known.roles.stand_ins);
                 sentences.extend(had.into_iter().flatten().map(|stand_in| {

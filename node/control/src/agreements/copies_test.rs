@@ -370,6 +370,8 @@ async fn an_approval_that_ends_a_serving_stand_in_needs_consent() {
             id: proposal.id,
             approves,
             allow_irreversible,
+            fingerprint: None,
+            without_renewal: false,
         };
         let decide = |action| async move { agreements.decide(&action, &decision).await };
         let decided = pair.us.act(&socket(), "approve", decide).await;

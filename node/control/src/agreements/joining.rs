@@ -22,6 +22,8 @@ use super::{AgreementKeeper, InForce, operators::describe, unchanged};
 const CURRENT_MAX: Duration = Duration::from_secs(8);
 /// The interval at which that is checked.
 const CURRENT_LOOK: Duration = Duration::from_millis(50);
+/// The time that an approval by fingerprint waits until the inviting region has staged the admission.
+const STAGED_MAX: Duration = Duration::from_secs(5);
 
 fn refused(text: impl Into<String>) -> AdminError {
     AdminError::refused(text.into())
@@ -147,29 +149,69 @@ impl AgreementKeeper {
         withdrawn.await
     }
 
-    /// Returns the request of a region that has this fingerprint.
+    /// Returns the proposal that a region joins or returns with the key of this fingerprint. The words say
+    /// what its approval renews, which is nothing if the operator admits it `without_renewal`.
     ///
     /// # Errors
-    /// There is none.
+    /// No request has this fingerprint, and the region cannot be approved ahead of its request.
     pub async fn request(
         &self,
         region: &RegionId,
         fingerprint: &str,
+        without_renewal: bool,
     ) -> Result<Proposal, AdminError> {
         self.change(|_, _| Ok(())).await?;
-        let agreements = self.agreements();
         let known =
             self.configured().compiled.federation.regions.get(region).and_then(|it| it.identity);
-        if known.is_some_and(|key| exequatur_ledger::membership::fingerprint(&key) == fingerprint) {
-            return Err(refused(format!("`{region}` has joined already with this fingerprint")));
+        if known.is_some_and(|key| {
+            exequatur_ledger::membership::fingerprint(&key).eq_ignore_ascii_case(fingerprint.trim())
+        }) {
+            return Err(refused(format!(
+                "`{region}` has joined already with this fingerprint: `exequatur approve` lists what \
+                 still waits"
+            )));
         }
-        let change = agreements.request(region, fingerprint).ok_or_else(|| {
+        let is_host = self.agreements().has_invited(region);
+        // The inviting region may have approved a moment ago, and be about to stage the admission.
+        let may_arrive = !is_host && !self.federation_view().facts().active.contains(region);
+        let found = async {
+            loop {
+                let proposal = self.join_proposal(region, fingerprint, without_renewal);
+                if proposal.is_some() || !may_arrive {
+                    return proposal;
+                }
+                sleep(CURRENT_LOOK).await;
+            }
+        };
+        within(STAGED_MAX, found).await.ok().flatten().ok_or_else(|| {
+            let next = if is_host {
+                "see whether `exequatur run` there reaches this region"
+            } else {
+                "approve it first in the region that has written the invite"
+            };
             refused(format!(
-                "no request of `{region}` has this fingerprint: compare it with the one that `exequatur \
-                 init` has printed there, and see whether `exequatur run` there reaches this region"
+                "no request of `{region}` has this fingerprint: compare it with the one that was \
+                 printed there, and {next}"
             ))
-        })?;
-        Ok(agreements.open_change(&self.federation_view().facts(), change).proposal)
+        })
+    }
+
+    fn join_proposal(
+        &self,
+        region: &RegionId,
+        fingerprint: &str,
+        without_renewal: bool,
+    ) -> Option<Proposal> {
+        let agreements = self.agreements();
+        let view = self.federation_view();
+        let facts = view.facts();
+        let renewal = self.renewal(region, without_renewal);
+        let Some(change) = agreements.admission(&facts, region, fingerprint) else {
+            return agreements.key_proposal(&facts, region, fingerprint, renewal);
+        };
+        let mut proposal = agreements.open_change(&facts, &change).proposal;
+        proposal.words.extend(agreements.describe_renewal(facts.compiled, &change, renewal));
+        Some(proposal)
     }
 
     /// Answers a request to join. Anyone can send one, so only a valid one with news reaches the database.

@@ -13,6 +13,7 @@ mod joining;
 mod operators;
 mod package;
 mod peers;
+mod renewal;
 mod reports;
 #[cfg(test)]
 mod reports_test;
@@ -53,6 +54,7 @@ use crate::{
 
 pub use copies::describe_copy;
 pub use package::{Package, RegionSecrets, StandInPackage};
+pub use renewal::{RenewalError, renew_own_agreements};
 pub use reports::RegionObserver;
 
 /// The interval at which the note is read.
@@ -387,6 +389,9 @@ impl AgreementKeeper {
                 now: self.seams.clock.now(),
             };
             let mut next = Agreements::clone(&before);
+            next.limit_renewals(|region| {
+                renewal::has_ended_stand_in(&ledger, &facts.compiled.federation, region)
+            });
             next.settle(&facts);
             change(&mut next, &facts).map_err(AdminError::refused)?;
             next.settle(&facts);

@@ -9,7 +9,7 @@ use exequatur_operator::{
 };
 use exequatur_platform::{clock::within, sync::lock};
 use exequatur_policy::{
-    agreement::{Awaited, Link, OpenChange, Proposal, Terms},
+    agreement::{Awaited, Link, OpenChange, Proposal, Renewal, Terms},
     federation::DocumentChange,
 };
 
@@ -31,24 +31,24 @@ impl AgreementKeeper {
             return Vec::new();
         }
         let (agreements, view) = (self.agreements(), self.federation_view());
-        let request = |region| {
+        let unproposed = |subject: Subject, region: RegionId| {
             let (proposal, awaited, waits_for, fault, ends_service_of) = Default::default();
-            OpenAgreement {
-                region,
-                subject: Subject::Request,
-                proposal,
-                awaited,
-                waits_for,
-                fault,
-                ends_service_of,
-            }
+            OpenAgreement { region, subject, proposal, awaited, waits_for, fault, ends_service_of }
         };
         let document = &view.configured.compiled.federation;
         let change = |OpenChange { region, mut proposal, waits_for, rejected_by, fault }| {
-            let ends_service_of = agreements
-                .find_change(&view.facts(), proposal.id)
-                .map(|change| self.ends_service_of(document, &change))
-                .unwrap_or_default();
+            let found = agreements.find_change(&view.facts(), proposal.id);
+            let mut ends_service_of = BTreeSet::new();
+            if let Some(change) = &found {
+                let renewal = if proposal.is_approved {
+                    agreements.renewal_of(change)
+                } else {
+                    self.renewal(change.region(), false)
+                };
+                let compiled = &view.configured.compiled;
+                proposal.words.extend(agreements.describe_renewal(compiled, change, renewal));
+                ends_service_of = self.ends_service_of(document, change);
+            }
             proposal.words.extend(ends_service_of.iter().map(describe_outage));
             let (awaited, waits_for) = match (rejected_by.is_empty(), waits_for.is_empty()) {
                 (false, _) => (Some(Awaited::Rejected), rejected_by),
@@ -67,8 +67,14 @@ impl AgreementKeeper {
                 ends_service_of,
             }
         };
-        let requests = agreements.applicants(&view.facts()).into_iter().map(request);
-        requests.chain(agreements.open_changes(&view.facts()).into_iter().map(change)).collect()
+        let facts = view.facts();
+        let invites = agreements.invited_to_return(&facts).into_iter();
+        let invites = invites.map(|region| unproposed(Subject::Invite, region));
+        let requests = agreements.applicants(&facts).into_iter();
+        let requests = requests.map(|region| unproposed(Subject::Request, region));
+        let changes =
+            agreements.open_changes(&facts).into_iter().chain(agreements.awaited_keys(&facts));
+        invites.chain(requests).chain(changes.map(change)).collect()
     }
 
     async fn open_borders(&self) -> Vec<OpenAgreement> {
@@ -109,7 +115,10 @@ impl AgreementKeeper {
         action: &RecordedAction,
         decision: &Decision,
     ) -> Result<(), AdminError> {
-        let Decision { region, id, approves, allow_irreversible } = decision;
+        let Decision { region, id, approves, allow_irreversible, without_renewal, .. } = decision;
+        if let Some(proposal) = self.key_proposal(decision) {
+            return Box::pin(self.decide_key(action, decision, &proposal)).await;
+        }
         let view = self.federation_view();
         let removal = DocumentChange::Remove(region.clone());
         let proposes =
@@ -126,7 +135,8 @@ impl AgreementKeeper {
                     describe_outage(home)
                 )));
             }
-            return self.decide_change(action, &change, *approves).await;
+            let renewal = self.renewal(region, *without_renewal);
+            return self.decide_change(action, &change, *approves, renewal).await;
         }
         let checked =
             self.agreements().check_decision(&self.configured().compiled, region, *id, *approves);
@@ -144,6 +154,7 @@ impl AgreementKeeper {
         action: &RecordedAction,
         change: &DocumentChange,
         approves: bool,
+        renewal: Renewal,
     ) -> Result<(), AdminError> {
         let view = self.federation_view();
         let (facts, document) = (view.facts(), &view.configured.compiled.federation);
@@ -151,6 +162,7 @@ impl AgreementKeeper {
             self.check_revision(&next).await.map_err(AdminError::refused)?;
         }
         let Proposal { id, mut words, .. } = self.agreements().open_change(&facts, change).proposal;
+        words.extend(self.agreements().describe_renewal(facts.compiled, change, renewal));
         words.extend(self.ends_service_of(document, change).iter().map(describe_outage));
         let is_removal = matches!(change, DocumentChange::Remove(_));
         // What this region has staged follows from its decision, so it cannot keep the proposal alive.
@@ -172,7 +184,11 @@ impl AgreementKeeper {
             if is_repeated {
                 return Ok(());
             }
-            agreements.decide_change(facts, change, proposes, approves)
+            agreements.decide_change(facts, change, proposes, approves)?;
+            if approves {
+                agreements.renew_with(facts, change, renewal);
+            }
+            Ok(())
         });
         let target = format!(
             "{} of {id} about {}",
@@ -241,7 +257,7 @@ impl AgreementKeeper {
         if let Some(change) = own
             && let Err(error) = self
                 .approve_for(action, |approval| async move {
-                    self.decide_change(&approval, &change, true).await
+                    self.decide_change(&approval, &change, true, Renewal::Nothing).await
                 })
                 .await
         {

@@ -1,10 +1,12 @@
 use std::{sync::Arc, time::Duration};
 
+use exequatur_core::fixed::FixedBytes;
+use exequatur_ledger::{IdentityKey, membership::fingerprint};
 use exequatur_operator::{AdminError, Cause, model::Decision};
 use exequatur_policy::{agreement::Proposal, revision::Fingerprint};
 use exequatur_store::{AGREEMENTS_NOTE, Note, NoteStore as _};
 
-use super::ServedRevision as _;
+use super::{RenewalError, ServedRevision as _, note_id, renew_own_agreements};
 use crate::bench::{CI, LEAD, Machine, ROLES, Region, service, socket, until};
 
 const TRANSFER: &str = r#"
@@ -85,8 +87,14 @@ pub(super) async fn decide(
     about: &Region,
     id: Fingerprint,
 ) -> Result<(), AdminError> {
-    let decision =
-        Decision { region: about.name.clone(), id, approves: true, allow_irreversible: false };
+    let decision = Decision {
+        region: about.name.clone(),
+        id,
+        approves: true,
+        allow_irreversible: false,
+        fingerprint: None,
+        without_renewal: false,
+    };
     let agreements = machine.control.agreements();
     let decide = |action| async move { agreements.decide(&action, &decision).await };
     region.act(&socket(), "approve", decide).await
@@ -157,4 +165,32 @@ async fn a_forged_note_is_replaced_by_what_the_machine_knows() {
     assert!(stored().await.revision > forged);
     let second = border.eu.start(ROLES).await;
     until("the approvals on a new machine", || border.is_open(&second)).await;
+}
+
+#[tokio::test]
+async fn a_recovery_marks_the_stored_approvals_for_the_new_key_once() {
+    let border = Box::pin(Border::closed()).await;
+    Box::pin(border.open()).await;
+    let Border { eu, us, sender, .. } = border;
+    let keeper = Arc::clone(sender.control.agreements());
+    drop(sender);
+    // The lock waits for a change in progress, and keeps the other region's statements out.
+    let _stopped = keeper.revision.lock().await;
+    let stored = || async {
+        let notes = eu.store.notes().await.unwrap();
+        notes.into_iter().find(|note| note.name == AGREEMENTS_NOTE).unwrap()
+    };
+    let old = keeper.sealed.identity().unwrap();
+    let new = IdentityKey::Ed25519(FixedBytes([7; 32]));
+    let renew = || renew_own_agreements(&keeper.sealed, &eu.name, old, new);
+    assert_eq!(renew().await.unwrap(), std::slice::from_ref(&us.name));
+    let note = stored().await;
+    let text = keeper.sealed.open(note_id(note.revision), &note.value).unwrap();
+    assert!(String::from_utf8_lossy(&text).contains(&fingerprint(&new)));
+    renew().await.unwrap();
+    assert_eq!(stored().await.revision, note.revision);
+
+    let before = note.revision;
+    assert!(eu.store.replace_note(Note { revision: before + 1, ..note }, before).await.unwrap());
+    assert!(matches!(renew().await, Err(RenewalError::Unreadable)));
 }

@@ -291,6 +291,16 @@ impl Advisor<'_> {
         if home.serves {
             return None;
         }
+        let is_invited =
+            self.overview.agreements.iter().any(|open| {
+                open.subject == Subject::Invite && open.region.as_str() == name.as_str()
+            });
+        if is_invited {
+            let step = NextStep::new(Action::RecoverByInvite, self.region(name));
+            return Some(
+                step.noting(format!("or end the invite: exequatur approve {name} --reject")),
+            );
+        }
         if home.is_revoked {
             let place = Place::AnyRegionBut { region: name.clone() };
             let step = NextStep::new(Action::InviteAgain { region: name.clone() }, place);
@@ -310,7 +320,14 @@ impl Advisor<'_> {
             let note = unasked.map(|other| {
                 format!("or let {other} serve its users: exequatur region evacuate {name}")
             });
-            return Some(NextStep { note, ..start(home) });
+            // A region without nodes has just been admitted, and needs no recovery.
+            let recovery = (!home.nodes.is_empty()).then(|| {
+                format!(
+                    "or, if they are lost, run there: exequatur recover. If its key store is lost too, \
+                     first: exequatur region invite {name}"
+                )
+            });
+            return Some(NextStep { note: note.or(recovery), ..start(home) });
         };
         Some(if can_issue(home) {
             wait(format!("when {name} has returned from its drill"))

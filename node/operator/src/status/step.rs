@@ -62,9 +62,10 @@ pub enum Action {
     RaiseLevel { level: u16 },
     /// `exequatur region invite NAME --jurisdiction JURISDICTION --tiebreaker`
     InviteTiebreaker,
-    /// `exequatur region invite REGION --jurisdiction JURISDICTION --issuer URL`, for a region that
-    /// returns with a new identity key.
+    /// `exequatur region invite REGION`, for a region that returns with a new identity key.
     InviteAgain { region: String },
+    /// `exequatur recover FILE --shares A B --invite INVITE`, with the region's backup and that invite.
+    RecoverByInvite,
 }
 
 /// The place at which an operator takes a step.
@@ -135,15 +136,10 @@ impl Action {
                 words(&["node", "drain", "--leadership-only", "--to", to])
             }
             Self::RaiseLevel { level } => words(&["node", "raise-level", &level.to_string()]),
-            Self::InviteAgain { region } => words(&[
-                "region",
-                "invite",
-                region,
-                "--jurisdiction",
-                "JURISDICTION",
-                "--issuer",
-                "URL",
-            ]),
+            Self::InviteAgain { region } => words(&["region", "invite", region]),
+            Self::RecoverByInvite => {
+                words(&["recover", "FILE", "--shares", "A", "B", "--invite", "INVITE"])
+            }
             Self::InviteTiebreaker => words(&[
                 "region",
                 "invite",

@@ -216,6 +216,9 @@ struct Case {
 
 const RETURN: &str = "region return eu  (in another region than eu)";
 
+const RECOVER: &str = "status  (after you have started the nodes of eu, or, if they are lost, run there: \
+                       exequatur recover. If its key store is lost too, first: exequatur region invite eu)";
+
 const CASES: &[Case] = &[
     Case {
         name: "a region is silent",
@@ -376,7 +379,7 @@ const CASES: &[Case] = &[
             scene.lose(LossCause::Silent);
             scene.evacuate(Some("us"));
         },
-        steps: &[("us-1", "status  (after you have started the nodes of eu)")],
+        steps: &[("us-1", RECOVER)],
     },
     Case {
         name: "an evacuated region still has no database",
@@ -414,7 +417,25 @@ const CASES: &[Case] = &[
             scene.evacuate(Some("us"));
             scene.region("eu").is_revoked = true;
         },
-        steps: &[("us-1", "region invite eu ")],
+        steps: &[("us-1", "region invite eu  (")],
+    },
+    Case {
+        name: "a revoked region is invited to return",
+        change: |scene| {
+            scene.lose(LossCause::Silent);
+            scene.evacuate(Some("us"));
+            scene.region("eu").is_revoked = true;
+            scene.overview.agreements.push(OpenAgreement {
+                region: RegionId::new("eu").unwrap(),
+                subject: Subject::Invite,
+                proposal: None,
+                awaited: None,
+                waits_for: BTreeSet::new(),
+                fault: None,
+                ends_service_of: BTreeSet::new(),
+            });
+        },
+        steps: &[("us-1", "recover FILE --shares A B --invite INVITE  (in eu")],
     },
     Case {
         name: "a region is in a drill",
@@ -459,7 +480,7 @@ const CASES: &[Case] = &[
             scene.evacuate(Some("us"));
             scene.drill(Drill::RegionLoss, true);
         },
-        steps: &[("us-1", "status  (after you have started the nodes of eu)")],
+        steps: &[("us-1", RECOVER)],
     },
     Case {
         name: "a stand-in for some clients takes over by itself",

@@ -277,6 +277,12 @@ pub fn write_open(open: &OpenAgreement, out: &mut dyn Write) -> io::Result<()> {
     let what = match subject {
         Subject::Border => format!("a border or a stand-in with {region}"),
         Subject::Document => format!("a change of {region} in the federation document"),
+        Subject::Invite => {
+            return writeln!(
+                out,
+                "{region} is invited to return with a new identity key, and has not answered yet"
+            );
+        }
         Subject::Request => {
             return writeln!(
                 out,
@@ -327,6 +333,10 @@ pub fn write_open(open: &OpenAgreement, out: &mut dyn Write) -> io::Result<()> {
                 "{what} waits for {others}: run `exequatur approve {region}` there{fault}"
             )
         }
+        Some(Awaited::Renewal) => writeln!(
+            out,
+            "the agreements with {region} are renewed here, and hold once a node of {region} has answered"
+        ),
         Some(Awaited::Approval) => {
             writeln!(out, "{what} waits for {others}: run `exequatur approve` there{fault}")
         }

@@ -146,8 +146,11 @@ async fn withdraw_invite(
 pub struct GetJoinProposal {
     /// The region.
     pub region: RegionId,
-    /// The fingerprint that the new region's `init` has printed.
+    /// The fingerprint that the new region's `init` or `recover` has printed.
     pub fingerprint: String,
+    /// Whether the words are those of an admission that renews no border and no stand-in.
+    #[serde(default)]
+    pub without_renewal: bool,
 }
 
 impl AdminRequest for GetJoinProposal {
@@ -160,7 +163,7 @@ async fn get_join_proposal(
     agreements: Arc<AgreementKeeper>,
     request: Authorized<GetJoinProposal>,
 ) -> Result<Proposal, AdminError> {
-    agreements.request(&request.region, &request.fingerprint).await
+    agreements.request(&request.region, &request.fingerprint, request.without_renewal).await
 }
 
 /// Returns the proposal that a region leaves the federation, to decide about.

@@ -237,11 +237,12 @@ fn a_stand_in_serves_through_a_restore_a_revocation_and_a_new_identity_key() {
         };
         let before = identity(US);
         let approve = ["approve", "eu-central", "--yes", "--fingerprint", &request.fingerprint];
+        // The third region approves before it can have seen the request.
+        let ahead = world.lab.sites[THIRD].exequatur(&approve).done();
+        assert!(ahead.contains("has not seen its request yet"), "{ahead}");
         let said = world.lab.sites[US].exequatur(&approve);
+        assert!(said.out.contains("us-east renews for the new key"), "{said:?}");
         assert!(said.out.contains("it goes on until eu-central returns"), "{said:?}");
-        wait_until("the approval of the third region", || {
-            world.lab.sites[THIRD].exequatur(&approve[..3]).out.contains("\napproved ")
-        });
         wait_until("the new identity key", || identity(US) != before);
     });
     // What the stand-in holds is in its database.

@@ -195,6 +195,7 @@ impl Operators {
             | Action::ApproveRequest { .. }
             | Action::RaiseLevel { .. }
             | Action::InviteTiebreaker
+            | Action::RecoverByInvite
             | Action::InviteAgain { .. } => {
                 sleep(WAITS_FOR).await;
                 return Ok(());
