@@ -56,12 +56,12 @@ pub use logs::{
     ServerIdentity, StoredLog,
 };
 pub use notes::{
-    AGREEMENTS_NOTE, EVIDENCE_KEYS_NOTE, HEAD_NOTE, KEY_LEASE_NOTE, Note, NoteStore, RECOVERY_NOTE,
-    REVOKED_KEYS_NOTE,
+    AGREEMENTS_NOTE, BACKUP_NOTE, EVIDENCE_KEYS_NOTE, HEAD_NOTE, KEY_LEASE_NOTE, Note, NoteStore,
+    RECOVERY_NOTE, REVOKED_KEYS_NOTE,
 };
 pub use open::{
     Binding, Location, LogId, LoginFiles, OpenMode, SharingMode, add_secrets, check_free, copy,
-    create, enter, hold, local_address, newest_secrets, open, registered,
+    create, enter, hold, local_address, newest_secrets, open, registered, save_note,
 };
 pub use outbox::{
     Claim, Lease, OUTBOX_PAGE, OutboxChanges, OutboxKey, OutboxMoment, OutboxQuery, OutboxRow,
@@ -73,6 +73,7 @@ pub use retention::{HOLDS_NOTE, PersonIndex, PersonRecords, RetentionStore};
 pub use row_mac::{RowKey, RowMac};
 pub use secrets::SealedSecrets;
 pub use segment::{format, tip};
+pub use sqlite::{Installation, SqliteImage, SqliteSnapshot};
 pub use streams::{StreamPosition, StreamStore};
 pub use verify::{Head, VerifiedLog, VerifyError, verify, verify_each};
 pub use walk::{advance, read_records};

@@ -4,9 +4,9 @@
 use futures_util::future::BoxFuture;
 
 use super::{
-    StoreError,
+    SealedSecrets, StoreError,
     backend::{Backend, Value, page, seq},
-    column,
+    column, secrets,
 };
 
 /// The name of the note that names the revision of the configuration in force.
@@ -21,6 +21,15 @@ pub const REVOKED_KEYS_NOTE: &[u8] = b"revoked keys";
 pub const KEY_LEASE_NOTE: &[u8] = b"key lease";
 /// The name of the note with the public keys of all audit logs that the region has seen.
 pub const EVIDENCE_KEYS_NOTE: &[u8] = b"evidence keys";
+/// The name of the note with the key for the region's backups, and the time of the last one.
+pub const BACKUP_NOTE: &[u8] = b"backup";
+
+/// Saves the first revision of a note.
+pub(crate) const BEGIN: &str =
+    "INSERT INTO region_note (name, revision, value) VALUES ($1, $2, $3) ON CONFLICT DO NOTHING";
+/// Saves a note in place of the revision `$4`.
+pub(crate) const REPLACE: &str =
+    "UPDATE region_note SET revision = $2, value = $3 WHERE name = $1 AND revision = $4";
 
 /// A value that the nodes of a region share.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,6 +58,12 @@ pub trait NoteStore: Send + Sync {
     /// note. Returns false and changes nothing if the note has another revision.
     fn replace_note(&self, note: Note, before: u64) -> BoxFuture<'_, Result<bool, StoreError>>;
 
+    /// Returns the newest generation of the region's secrets, if the database has any.
+    fn sealed_secrets(&self) -> BoxFuture<'_, Result<Option<SealedSecrets>, StoreError>>;
+
+    /// Returns the latest epoch of any call of [`Store::reopen_outbox`](crate::Store::reopen_outbox), or 0.
+    fn outbox_epoch(&self) -> BoxFuture<'_, Result<u32, StoreError>>;
+
     /// Returns the sealed object with this digest, if there is one. The caller verifies it.
     fn object(&self, digest: [u8; 32]) -> BoxFuture<'_, Result<Option<Vec<u8>>, StoreError>>;
 
@@ -61,6 +76,21 @@ pub trait NoteStore: Send + Sync {
 }
 
 impl<B: Backend> NoteStore for B {
+    fn sealed_secrets(&self) -> BoxFuture<'_, Result<Option<SealedSecrets>, StoreError>> {
+        let found = page(self, secrets::SELECT, Vec::new(), |row: (i64, Vec<u8>)| {
+            Ok(SealedSecrets::from_row(row))
+        });
+        Box::pin(async move { Ok(found.await?.pop()) })
+    }
+
+    fn outbox_epoch(&self) -> BoxFuture<'_, Result<u32, StoreError>> {
+        const TEXT: &str = "SELECT CAST(epoch AS BIGINT) FROM region";
+        let found = page(self, TEXT, Vec::new(), |(epoch,): (i64,)| {
+            Ok(u32::try_from(epoch).unwrap_or(u32::MAX))
+        });
+        Box::pin(async move { found.await?.pop().ok_or(StoreError::damaged("a row is missing")) })
+    }
+
     fn object(&self, digest: [u8; 32]) -> BoxFuture<'_, Result<Option<Vec<u8>>, StoreError>> {
         const TEXT: &str = "SELECT sealed FROM config_object WHERE digest = $1";
         let found = page(self, TEXT, vec![Value::Bytes(digest.into())], |(sealed,)| Ok(sealed));
@@ -91,10 +121,6 @@ impl<B: Backend> NoteStore for B {
 
     fn replace_note(&self, note: Note, before: u64) -> BoxFuture<'_, Result<bool, StoreError>> {
         const DELETE: &str = "DELETE FROM region_note WHERE name = $1 AND revision = $2";
-        const BEGIN: &str = "INSERT INTO region_note (name, revision, value) VALUES ($1, $2, $3) \
-             ON CONFLICT DO NOTHING";
-        const REPLACE: &str = "UPDATE region_note SET revision = $2, value = $3 \
-             WHERE name = $1 AND revision = $4";
         Box::pin(async move {
             let Note { name, revision, value } = note;
             if revision == 0 {

@@ -19,8 +19,8 @@ use sqlx::{
 };
 
 use super::{
-    CopyError, FoundingLock, Hold, OpenError, SealedSecrets, Store, error::OLDER_TABLES, postgres,
-    sqlite,
+    CopyError, FoundingLock, Hold, Note, OpenError, SealedSecrets, Store, error::OLDER_TABLES,
+    postgres, sqlite,
 };
 
 /// The location of the region's database. `Debug` does not show the URL.
@@ -203,6 +203,26 @@ pub fn add_secrets<'a>(
         match location {
             Location::Sqlite { path } => sqlite::add_secrets(path, secrets).await,
             Location::Postgres { url, files } => postgres::add_secrets(url, files, secrets).await,
+        }
+    })
+}
+
+/// Does the same as [`NoteStore::replace_note`](crate::NoteStore::replace_note) without opening a log, so
+/// nodes may be running. The note must [have its code](crate::RowKey::seal_note), and a revision above 0.
+///
+/// # Errors
+/// The database cannot be written.
+pub fn save_note<'a>(
+    location: &'a Location,
+    note: &'a Note,
+    before: u64,
+) -> LocalBoxFuture<'a, Result<bool, OpenError>> {
+    Box::pin(async move {
+        match location {
+            Location::Sqlite { path } => sqlite::save_note(path, note, before).await,
+            Location::Postgres { url, files } => {
+                postgres::save_note(url, files, note, before).await
+            }
         }
     })
 }

@@ -16,8 +16,8 @@ use exequatur_store::{
     AppendItem, AppendResult, AuditLogState, AuditLogStore, Binding, Claim, IssuedToken, Location,
     LogClaim, LogId, Note, NoteStore, OpenMode, OutboxChanges, OutboxKey, OutboxMoment,
     OutboxQuery, OutboxState, PurgeCounts, RecordId, Restoration, RestoreOutcome, RetentionStore,
-    StatusList, Store, StoreError, StoredEdge, StoredLog, StoredRecord, StoredRegistration,
-    StoredRow, StreamPosition, StreamStore, TokenData, create, open,
+    SealedSecrets, StatusList, Store, StoreError, StoredEdge, StoredLog, StoredRecord,
+    StoredRegistration, StoredRow, StreamPosition, StreamStore, TokenData, create, open,
 };
 use futures_util::future::BoxFuture;
 use tempfile::TempDir;
@@ -184,6 +184,14 @@ impl StreamStore for FaultyStore {
 }
 
 impl NoteStore for FaultyStore {
+    fn sealed_secrets(&self) -> BoxFuture<'_, Result<Option<SealedSecrets>, StoreError>> {
+        self.real.sealed_secrets()
+    }
+
+    fn outbox_epoch(&self) -> BoxFuture<'_, Result<u32, StoreError>> {
+        self.real.outbox_epoch()
+    }
+
     fn object(&self, digest: [u8; 32]) -> BoxFuture<'_, Result<Option<Vec<u8>>, StoreError>> {
         self.real.object(digest)
     }

@@ -12,7 +12,7 @@ pub(super) struct Codes(pub(super) RowKey);
 impl Codes {
     /// The state and the lease are not covered: the database changes them by itself.
     pub(super) fn outbox(&self, key: OutboxKey, revoke: &Revoke) -> RowMac {
-        self.0.mac("outbox", &[&key.receipt, &key.position.to_be_bytes(), &revoke.to_bytes()])
+        self.0.outbox_mac(key, revoke)
     }
 
     pub(super) fn token(&self, token: &IssuedToken) -> RowMac {
@@ -43,8 +43,14 @@ impl Codes {
     }
 }
 
-// These are public for commands that use one note while no node runs.
+// These are public for commands that use the database beside the nodes.
 impl RowKey {
+    /// Returns the code that an authentic row of the outbox has.
+    #[must_use]
+    pub fn outbox_mac(&self, key: OutboxKey, revoke: &Revoke) -> RowMac {
+        self.mac("outbox", &[&key.receipt, &key.position.to_be_bytes(), &revoke.to_bytes()])
+    }
+
     /// Returns the note as it is saved: its code follows its value.
     #[must_use]
     pub fn seal_note(&self, mut note: Note) -> Note {

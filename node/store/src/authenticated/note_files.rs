@@ -1,7 +1,7 @@
 //! The node's own copies of the notes from which it takes orders. With them, an old or missing row in
-//! the database brings back no earlier revision, withdrawn approval or revoked key, ends no hold, loses
-//! no key of an audit log, and repeats no recovery, after a restart. The notes of single machines only
-//! inform, and have no copy.
+//! the database brings back no earlier revision, withdrawn approval, revoked key or replaced key for
+//! backups, ends no hold, loses no key of an audit log, and repeats no recovery, after a restart. The
+//! notes of single machines only inform, and have no copy.
 //!
 //! ```text
 //! revision u64 | value
@@ -23,13 +23,14 @@ use exequatur_platform::{
 };
 
 use crate::{
-    AGREEMENTS_NOTE, EVIDENCE_KEYS_NOTE, HEAD_NOTE, HOLDS_NOTE, Note, RECOVERY_NOTE,
+    AGREEMENTS_NOTE, BACKUP_NOTE, EVIDENCE_KEYS_NOTE, HEAD_NOTE, HOLDS_NOTE, Note, RECOVERY_NOTE,
     REVOKED_KEYS_NOTE,
 };
 
 /// The notes that have a copy, each with the name of its file in the node's directory.
-const COPIES: [(&[u8], &str); 6] = [
+const COPIES: [(&[u8], &str); 7] = [
     (AGREEMENTS_NOTE, "agreements"),
+    (BACKUP_NOTE, "backup"),
     (EVIDENCE_KEYS_NOTE, "evidence-keys"),
     (HEAD_NOTE, "head"),
     (HOLDS_NOTE, "holds"),
@@ -74,7 +75,8 @@ impl NoteFiles {
         COPIES.into_iter().map(|(_, file)| file)
     }
 
-    pub(super) fn at_start(&self) -> impl Iterator<Item = &Note> {
+    /// Returns the notes that the files had when they were opened.
+    pub fn at_start(&self) -> impl Iterator<Item = &Note> {
         self.0.iter().filter_map(|file| file.at_start.as_ref())
     }
 

@@ -9,7 +9,9 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::{AuthenticatedStore, alarm::NOTES};
-use crate::{EVIDENCE_KEYS_NOTE, HEAD_NOTE, Note, NoteStore, StoreError};
+use crate::{
+    BACKUP_NOTE, EVIDENCE_KEYS_NOTE, HEAD_NOTE, Note, NoteStore, SealedSecrets, StoreError,
+};
 
 /// The timelines of the database server, as far as the node knows them.
 #[derive(Default)]
@@ -69,9 +71,10 @@ impl AuthenticatedStore {
 
     /// Returns whether a row that is missing or true may differ from the known note without an alarm.
     /// The keys of audit logs grow without an operator, so every restored backup has fewer, and nodes
-    /// add again what the row lacks.
+    /// add again what the row lacks. The note of the last backup changes daily, so the same goes for it.
     fn may_lag(&self, name: &[u8], row: Option<&Note>) -> bool {
-        name == EVIDENCE_KEYS_NOTE && row.is_none_or(|row| self.codes.0.open_note(row).is_some())
+        (name == EVIDENCE_KEYS_NOTE || name == BACKUP_NOTE)
+            && row.is_none_or(|row| self.codes.0.open_note(row).is_some())
     }
 
     /// Returns whether a failover explains that a row is older than the note that the node knows.
@@ -95,6 +98,14 @@ impl AuthenticatedStore {
 }
 
 impl NoteStore for AuthenticatedStore {
+    fn sealed_secrets(&self) -> BoxFuture<'_, Result<Option<SealedSecrets>, StoreError>> {
+        self.database.sealed_secrets()
+    }
+
+    fn outbox_epoch(&self) -> BoxFuture<'_, Result<u32, StoreError>> {
+        self.database.outbox_epoch()
+    }
+
     fn object(&self, digest: [u8; 32]) -> BoxFuture<'_, Result<Option<Vec<u8>>, StoreError>> {
         self.database.object(digest)
     }

@@ -44,7 +44,7 @@ pub(super) use founding_lock::enter;
 pub use founding_lock::{FoundingLock, RegionNodes};
 pub use hold::Hold;
 pub(super) use hold::hold;
-pub(super) use open::{add_secrets, create, newest_secrets, open};
+pub(super) use open::{add_secrets, create, newest_secrets, open, save_note};
 
 /// The classes of SQLSTATEs whose messages contain no data of a row: they describe the connection,
 /// the login, the server, or a statement as a whole.

@@ -7,11 +7,12 @@ use sqlx::{AssertSqlSafe, Connection, PgConnection};
 
 use super::{Pool, PostgresStore, classify, route::Route};
 use crate::{
-    Binding, LogId, LoginFiles, OpenError, OpenMode, StoreError,
+    Binding, LogId, LoginFiles, Note, OpenError, OpenMode, StoreError,
     anchors::NEWEST,
     backend::Backend as _,
     live::LiveTokens,
     logs::OwnLog,
+    notes,
     open::{check_region, check_schema, migrator, not_migrated},
     secrets::{self, SealedSecrets},
 };
@@ -109,6 +110,28 @@ pub(crate) async fn add_secrets(
     let added = insert.execute(&mut *connection).await.map_err(error)?;
     connection.close().await.map_err(error)?;
     Ok(added.rows_affected() == 1)
+}
+
+/// Implements [`store::save_note`](crate::save_note) for PostgreSQL.
+pub(crate) async fn save_note(
+    url: &str,
+    files: &LoginFiles,
+    note: &Note,
+    before: u64,
+) -> Result<bool, OpenError> {
+    let route = Route::shared(url, files, OpenMode::Write).await?;
+    let location = route.location();
+    let mut connection = route.open().await?;
+    let error = |e| to_open_error(&location, e);
+    let text = if before == 0 { notes::BEGIN } else { notes::REPLACE };
+    let mut query =
+        sqlx::query(text).bind(&note.name).bind(note.revision.cast_signed()).bind(&note.value);
+    if before != 0 {
+        query = query.bind(before.cast_signed());
+    }
+    let saved = query.execute(&mut *connection).await.map_err(error)?;
+    connection.close().await.map_err(error)?;
+    Ok(saved.rows_affected() == 1)
 }
 
 async fn has_tables(connection: &mut PgConnection) -> Result<bool, sqlx::Error> {

@@ -7,6 +7,7 @@
 
 mod append;
 mod chunk;
+mod copy;
 mod open;
 
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -28,7 +29,10 @@ use super::{
     segment::{DELETE_SEGMENTS, INSERT_TILE, PackedTile},
 };
 
-pub(super) use open::{add_secrets, check_free, create, newest_secrets, open, registered};
+pub use copy::{Installation, SqliteImage, SqliteSnapshot};
+pub(super) use open::{
+    add_secrets, check_free, create, newest_secrets, open, registered, save_note,
+};
 
 /// A region's database in an SQLite file.
 pub(super) struct SqliteStore {

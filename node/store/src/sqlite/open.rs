@@ -18,10 +18,11 @@ use sqlx::{
 
 use super::{SqliteStore, append::Statements, classify};
 use crate::{
-    Binding, LogId, OpenError, OpenMode,
+    Binding, LogId, Note, OpenError, OpenMode,
     anchors::NEWEST,
     live::LiveTokens,
     logs::OwnLog,
+    notes,
     open::{check_region, check_schema, migrator, not_migrated},
     secrets::{self, SealedSecrets},
 };
@@ -45,7 +46,7 @@ const READERS: u32 = 2;
 const STATEMENTS: usize = 100;
 
 /// The file is accessible only to its owner, because it contains personal data.
-const FILE_MODE: u32 = 0o600;
+pub(super) const FILE_MODE: u32 = 0o600;
 /// The permission bits that group and others must not have.
 const MODE_SHARED: u32 = 0o077;
 
@@ -192,17 +193,33 @@ pub(crate) async fn add_secrets(path: &Path, row: &SealedSecrets) -> Result<bool
     Ok(added.rows_affected() == 1)
 }
 
-fn exists(path: &Path) -> Result<bool, PrivateFileError> {
+/// Implements [`store::save_note`](crate::save_note) for SQLite.
+pub(crate) async fn save_note(path: &Path, note: &Note, before: u64) -> Result<bool, OpenError> {
+    let location = path.display().to_string();
+    let error = |e| to_open_error(&location, e);
+    let mut connection = writer_options(path).connect().await.map_err(error)?;
+    let text = if before == 0 { notes::BEGIN } else { notes::REPLACE };
+    let mut query =
+        sqlx::query(text).bind(&note.name).bind(note.revision.cast_signed()).bind(&note.value);
+    if before != 0 {
+        query = query.bind(before.cast_signed());
+    }
+    let saved = query.execute(&mut connection).await.map_err(error)?;
+    connection.close().await.map_err(error)?;
+    Ok(saved.rows_affected() == 1)
+}
+
+pub(super) fn exists(path: &Path) -> Result<bool, PrivateFileError> {
     path.try_exists().map_err(|error| PrivateFileError::from_io(path, "read", error))
 }
 
-async fn has_tables(connection: &mut SqliteConnection) -> Result<bool, sqlx::Error> {
+pub(super) async fn has_tables(connection: &mut SqliteConnection) -> Result<bool, sqlx::Error> {
     let text = "SELECT count(*) > 0 FROM sqlite_schema WHERE name = 'region'";
     sqlx::query_scalar(text).fetch_one(connection).await
 }
 
 impl FileLock {
-    fn take(path: &Path) -> Result<Self, OpenError> {
+    pub(super) fn take(path: &Path) -> Result<Self, OpenError> {
         let lock_path = with_added_extension(path, ".lock");
         let file = open_private(&lock_path)?;
         match file.try_lock() {
@@ -228,7 +245,7 @@ fn open_private(path: &Path) -> Result<File, PrivateFileError> {
 }
 
 /// Returns the path with an additional extension.
-fn with_added_extension(path: &Path, extension: &str) -> PathBuf {
+pub(super) fn with_added_extension(path: &Path, extension: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(extension);
     name.into()
@@ -273,7 +290,7 @@ fn writer_options(path: &Path) -> SqliteConnectOptions {
         .pragma("wal_autocheckpoint", CHECKPOINT_PAGES)
 }
 
-fn options(path: &Path) -> SqliteConnectOptions {
+pub(super) fn options(path: &Path) -> SqliteConnectOptions {
     SqliteConnectOptions::new()
         .filename(path)
         .synchronous(SqliteSynchronous::Full)
@@ -382,6 +399,6 @@ async fn last_change(writer: &SqlitePool) -> Result<i64, sqlx::Error> {
     sqlx::query_scalar("SELECT coalesce(max(changed), 0) FROM outbox").fetch_one(writer).await
 }
 
-fn to_open_error(location: &str, error: sqlx::Error) -> OpenError {
+pub(super) fn to_open_error(location: &str, error: sqlx::Error) -> OpenError {
     OpenError::from_store_error(location, classify(error))
 }

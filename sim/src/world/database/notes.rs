@@ -1,11 +1,20 @@
 //! The values that the simulated database keeps for all nodes of a region.
 
-use exequatur_store::{Note, NoteStore, StoreError};
+use exequatur_store::{Note, NoteStore, SealedSecrets, StoreError};
 use futures_util::future::BoxFuture;
 
 use super::Connection;
 
 impl NoteStore for Connection {
+    fn sealed_secrets(&self) -> BoxFuture<'_, Result<Option<SealedSecrets>, StoreError>> {
+        // The simulated key store has the region's secrets.
+        self.transact(|_| Ok(None))
+    }
+
+    fn outbox_epoch(&self) -> BoxFuture<'_, Result<u32, StoreError>> {
+        self.transact(|tables| Ok(tables.epoch))
+    }
+
     fn object(&self, digest: [u8; 32]) -> BoxFuture<'_, Result<Option<Vec<u8>>, StoreError>> {
         self.transact(move |tables| Ok(tables.objects.get(&digest).cloned()))
     }
