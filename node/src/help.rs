@@ -14,7 +14,7 @@ use super::{Cli, CliError, Command, Exit, Output};
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Set up a region", &["config", "init", "run"]),
     ("Change it", &["plan", "apply", "keys"]),
-    ("Keep it running", &["status", "revoke", "node"]),
+    ("Keep it running", &["status", "revoke", "node", "backup"]),
     ("Work with other regions", &["region", "approve", "drill"]),
     ("Look things up", &["audit", "subject", "help"]),
 ];
@@ -25,7 +25,6 @@ const GUESSES: [(&str, &str); 49] = [
     ("audit check", "exequatur audit verify FILE"),
     ("audit keys", "exequatur audit export keys"),
     ("audit logs", "exequatur audit show --logs"),
-    ("backup", "exequatur keys back-up"),
     ("client federation", "exequatur config export"),
     ("client", "exequatur config add-client"),
     ("cluster activate-policy", "exequatur approve"),
@@ -44,6 +43,7 @@ const GUESSES: [(&str, &str); 49] = [
     ("failover", "exequatur region evacuate"),
     ("health", "exequatur status"),
     ("hsm", "exequatur keys doctor"),
+    ("keys back-up", "exequatur backup FILE"),
     ("keys new", "exequatur keys rotate"),
     ("keys offer", "exequatur approve"),
     ("keys share", "exequatur approve"),

@@ -7,6 +7,7 @@ mod action_log;
 mod apply;
 mod approve;
 mod audit;
+mod backup;
 mod config;
 mod connection;
 mod drill;
@@ -101,7 +102,9 @@ enum Command {
     Apply(apply::Apply),
     /// Approve a border or a stand-in with another region.
     Approve(approve::Approve),
-    /// List, replace, revoke and back up keys, and check the key store.
+    /// Write an encrypted backup of the region, or verify one.
+    Backup(backup::BackUp),
+    /// List, replace and revoke keys, and check the key store.
     #[command(subcommand)]
     Keys(keys::Keys),
     /// Show what works in the federation, what does not, and the next command.
@@ -233,6 +236,7 @@ pub fn main(out: &mut dyn Write, err: &mut dyn Write) -> ExitCode {
         Command::Drill(command) => command.run(&mut output),
         Command::Approve(command) => command.run(&mut output),
         Command::Apply(command) => command.run(&mut output),
+        Command::Backup(command) => command.run(&mut output),
         Command::Init(command) => command.run(&mut output),
         Command::Keys(command) => command.run(&mut output),
         Command::Help(command) => command.run(&mut output),

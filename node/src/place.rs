@@ -14,7 +14,7 @@ use crate::{
 const MACHINE_COMMANDS: [(&str, &str); 7] = [
     ("init", "it creates the machine's keys and state, before any node runs there"),
     ("run", "it is the node itself"),
-    ("keys back-up", "it reads the region's secrets, which a node never sends to an operator"),
+    ("backup", "it reads the region's secrets, which a node never sends to an operator"),
     ("keys restore", "it writes secrets to the key store, without which no node starts"),
     ("keys doctor", "it examines the key store from the machine, also when no node can start"),
     ("node recover", "it rewrites the ledger of a stopped node"),
@@ -84,6 +84,10 @@ fn takes_address(words: &[String]) -> bool {
 }
 
 fn machine_command(words: &[String]) -> Option<(&'static str, &'static str)> {
+    // It needs only the file and its shares.
+    if matches!(words, [noun, verb, ..] if noun == "backup" && verb == "verify") {
+        return None;
+    }
     MACHINE_COMMANDS.into_iter().find(|(command, _)| {
         let mut typed = words.iter();
         command.split(' ').all(|word| typed.next().is_some_and(|typed| typed == word))

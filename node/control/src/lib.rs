@@ -14,7 +14,7 @@ mod blocking;
 mod failover;
 mod federation;
 mod installer;
-mod recovery;
+pub mod recovery;
 mod region;
 mod reserved_files;
 mod revisions;

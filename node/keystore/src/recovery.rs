@@ -1,31 +1,35 @@
-//! Backup copies of a region's secrets, for the loss of its key store. Without these secrets, every
-//! user would get a new `sub`, and revocations by digest would be lost.
+//! The two shares that open a region's backups, and the return of its secrets to a key store. Without these
+//! secrets, every user would get a new `sub`, and revocations by digest would be lost.
 //!
-//! A copy is encrypted with AES-256-GCM under a random key that is not stored anywhere. The key is
-//! the exclusive or of two shares, and one share alone reveals nothing about it. Each key encrypts
-//! one copy, so the nonce can be constant.
+//! The shared key is random, and is not stored anywhere. It is the exclusive or of two shares, and one share
+//! alone reveals nothing about it. Release 0.2 encrypted one copy of the secrets with each such key, by
+//! AES-256-GCM with a constant nonce.
 
 use exequatur_core::region::RegionId;
 use exequatur_platform::entropy::{Entropy, EntropyError, draw};
 use exequatur_verify::jose::{base64url, from_base64url};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use super::{Secret32, Secrets};
 
-/// The maximum size in bytes of a copy or a share. A copy of all secrets fits.
+/// The maximum size in bytes of a share, or of a copy of release 0.2.
 pub const DOCUMENT_BYTES_MAX: usize = 64 * 1_024;
 
 const VERSION: u8 = 1;
 
-/// A backup copy and the two shares of its key, in the format of their files.
-pub struct BackUp {
-    /// The encrypted copy. It reveals nothing without both shares.
-    pub sealed: Vec<u8>,
-    /// The shares, for two people.
-    pub shares: [Zeroizing<Vec<u8>>; 2],
-    /// The names of the secrets in the copy.
-    pub names: Vec<String>,
+/// The content of the files of two shares. Each is one line of JSON without nested objects.
+pub type Shares = [Zeroizing<Vec<u8>>; 2];
+
+/// The key that two shares make together.
+#[derive(Debug)]
+pub struct SharedKey {
+    /// The region whose backups it opens.
+    pub region: RegionId,
+    /// The random id that the shares and their backups contain. It is not secret.
+    pub id: String,
+    /// The key.
+    pub secret: Secret32,
 }
 
 /// The result of restoring a copy.
@@ -37,18 +41,22 @@ pub struct RestoredSecrets {
     pub present: Vec<String>,
 }
 
-/// The reason why secrets cannot be copied or restored.
+/// The reason why shares cannot be combined, or secrets cannot be restored.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
 pub enum RecoveryError {
-    #[error(transparent)]
-    Entropy(#[from] EntropyError),
-    #[error("{0} was not written by `exequatur keys back-up`, or is damaged")]
+    #[error("{0} was not written by `exequatur backup`, or is damaged")]
     Malformed(&'static str),
-    #[error("it was created for region `{found}`, but this is `{expected}`")]
-    OtherRegion { found: String, expected: RegionId },
-    #[error("the shares do not decrypt this copy: give both that were written with it")]
-    OtherShares,
+    #[error("the two shares are the same one: give both that were written with it")]
+    SameShare,
+    #[error(
+        "the shares are of two pairs, {first:?} and {second:?}: give two that were written together"
+    )]
+    UnrelatedShares { first: String, second: String },
+    #[error("it needs the shares {expected:?}, and these are {found:?}: give those of this backup")]
+    OtherShares { found: String, expected: String },
+    #[error("the shares do not decrypt it, so it or a share was changed: try another copy of each")]
+    Undecryptable,
     #[error(
         "the region's secret `{name}` differs from the copy, which may be that of another installation: \
          name this region's backup"
@@ -56,13 +64,13 @@ pub enum RecoveryError {
     Differs { name: String },
 }
 
-/// The content of a copy's file.
-#[derive(Serialize, Deserialize)]
+/// The file that `keys back-up` of release 0.2 wrote.
+#[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct SealedCopy {
     version: u8,
-    region: String,
-    /// The random id of the copy. The shares contain it too.
+    region: RegionId,
+    /// The id of the key.
     copy: String,
     sealed: String,
 }
@@ -70,43 +78,78 @@ struct SealedCopy {
 /// The content of a share's file.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Share {
+struct Share<'a> {
     version: u8,
-    region: String,
+    region: RegionId,
+    /// The id of the key.
     copy: String,
-    share: String,
+    share: &'a str,
 }
 
-/// Encrypts all secrets, and checks that the copy can be decrypted.
-pub fn back_up(
-    secrets: &Secrets,
-    region: &RegionId,
-    entropy: &dyn Entropy,
-) -> Result<BackUp, RecoveryError> {
-    let copy = base64url(&draw::<16>(entropy)?);
-    let halves = [Zeroizing::new(draw::<32>(entropy)?), Zeroizing::new(draw::<32>(entropy)?)];
-    let unsealable = || RecoveryError::Malformed("the copy");
-    let body = secrets.encrypt(&key(&halves), &context(region.as_str(), &copy));
-    let body = body.ok_or_else(unsealable)?;
-    let shares = halves.each_ref().map(|half| {
-        let share = Zeroizing::new(base64url(&**half));
-        // Region names and base64url need no escapes. Formatting the text directly leaves no copies
-        // of the share in memory.
-        let text = format!(
-            r#"{{"version":{VERSION},"region":"{region}","copy":"{copy}","share":"{}"}}"#,
-            *share
-        );
-        Zeroizing::new(text.into_bytes())
-    });
-    let sealed =
-        SealedCopy { version: VERSION, region: region.to_string(), copy, sealed: base64url(&body) };
-    let sealed = serde_json::to_vec(&sealed).map_err(|_| unsealable())?;
-    let made =
-        BackUp { sealed, shares, names: secrets.iter().map(|(name, _)| name.to_owned()).collect() };
-    let [first, second] = &made.shares;
-    // Check that the copy can be decrypted before relying on it.
-    open(region, &made.sealed, [first, second])?;
-    Ok(made)
+impl SharedKey {
+    /// Generates a key and its shares.
+    ///
+    /// # Errors
+    /// The source of randomness fails.
+    pub fn generate(
+        region: &RegionId,
+        entropy: &dyn Entropy,
+    ) -> Result<(Self, Shares), EntropyError> {
+        let id = base64url(&draw::<16>(entropy)?);
+        let halves = [Secret32::generate(entropy)?, Secret32::generate(entropy)?];
+        let shares = halves.each_ref().map(|half| {
+            let share = Zeroizing::new(base64url(half.expose()));
+            // Region names and base64url need no escapes. Concatenation allocates once, and so leaves no
+            // copies of the share in memory.
+            let start =
+                format!(r#"{{"version":{VERSION},"region":"{region}","copy":"{id}","share":""#);
+            Zeroizing::new([start.as_str(), share.as_str(), "\"}\n"].concat().into_bytes())
+        });
+        Ok((Self { region: region.clone(), id, secret: exclusive_or(&halves) }, shares))
+    }
+
+    /// Combines two shares, in any order.
+    ///
+    /// # Errors
+    /// A share is damaged, or they are not the two of one key.
+    pub fn combine([first, second]: [&[u8]; 2]) -> Result<Self, RecoveryError> {
+        let (first, one) = read_share(first).ok_or(RecoveryError::Malformed("the first share"))?;
+        let (second, other) =
+            read_share(second).ok_or(RecoveryError::Malformed("the second share"))?;
+        if first.copy != second.copy || first.region != second.region {
+            return Err(RecoveryError::UnrelatedShares { first: first.copy, second: second.copy });
+        }
+        if one.expose() == other.expose() {
+            return Err(RecoveryError::SameShare);
+        }
+        Ok(Self { region: first.region, id: first.copy, secret: exclusive_or(&[one, other]) })
+    }
+
+    /// Checks that this is the key with the id that a backup names.
+    ///
+    /// # Errors
+    /// It is another one.
+    pub fn require_id(&self, expected: &str) -> Result<(), RecoveryError> {
+        if self.id == expected {
+            return Ok(());
+        }
+        Err(RecoveryError::OtherShares { found: self.id.clone(), expected: expected.to_owned() })
+    }
+
+    /// Decrypts a copy of the secrets that release 0.2 wrote.
+    ///
+    /// # Errors
+    /// The file is damaged, or needs other shares.
+    pub fn open_copy(&self, file: &[u8]) -> Result<Secrets, RecoveryError> {
+        let malformed = || RecoveryError::Malformed("the file");
+        let copy = serde_json::from_slice::<SealedCopy>(file).ok();
+        let copy = copy.filter(|copy| copy.version == VERSION).ok_or_else(malformed)?;
+        self.require_id(&copy.copy)?;
+        let body = from_base64url(&copy.sealed).ok_or_else(malformed)?;
+        let context = format!("exequatur recovery {VERSION} {} {}", self.region, self.id);
+        let secrets = Secrets::decrypt(&self.secret, &context, &body);
+        secrets.filter(|_| copy.region == self.region).ok_or(RecoveryError::Undecryptable)
+    }
 }
 
 /// Adds those secrets of a copy to `secrets` that it lacks.
@@ -129,52 +172,18 @@ pub fn restore(secrets: &mut Secrets, copy: &Secrets) -> Result<RestoredSecrets,
     Ok(outcome)
 }
 
-/// Decrypts a copy with its two shares, in any order.
-///
-/// # Errors
-/// A file is damaged, the shares belong to another copy, or the copy to another region than `expected`.
-pub fn open(
-    expected: &RegionId,
-    sealed: &[u8],
-    shares: [&[u8]; 2],
-) -> Result<Secrets, RecoveryError> {
-    let copy: SealedCopy = read(sealed, "the copy")?;
-    let mut halves = [Zeroizing::new([0; 32]), Zeroizing::new([0; 32])];
-    for (half, share) in halves.iter_mut().zip(shares) {
-        let share: Share = read(share, "a share")?;
-        let value = Zeroizing::new(share.share);
-        let of_this = share.version == VERSION && share.region == copy.region;
-        if !of_this || share.copy != copy.copy {
-            return Err(RecoveryError::OtherShares);
-        }
-        let bytes = from_base64url(&value).map(Zeroizing::new);
-        let bytes = bytes.and_then(|bytes| <[u8; 32]>::try_from(bytes.as_slice()).ok());
-        **half = bytes.ok_or(RecoveryError::Malformed("a share"))?;
-    }
-    if expected.as_str() != copy.region {
-        let (found, expected) = (copy.region, expected.clone());
-        return Err(RecoveryError::OtherRegion { found, expected });
-    }
-    let body = from_base64url(&copy.sealed).ok_or(RecoveryError::Malformed("the copy"))?;
-    Secrets::decrypt(&key(&halves), &context(&copy.region, &copy.copy), &body)
-        .ok_or(RecoveryError::OtherShares)
+fn read_share(file: &[u8]) -> Option<(Share<'_>, Secret32)> {
+    let share: Share<'_> = serde_json::from_slice(file).ok()?;
+    let half = Secret32::from_base64url(share.share)?;
+    (share.version == VERSION).then_some((share, half))
 }
 
-fn read<T: DeserializeOwned>(text: &[u8], what: &'static str) -> Result<T, RecoveryError> {
-    serde_json::from_slice(text).map_err(|_| RecoveryError::Malformed(what))
-}
-
-/// Combines two shares into the key.
-fn key([first, second]: &[Zeroizing<[u8; 32]>; 2]) -> Secret32 {
+fn exclusive_or([first, second]: &[Secret32; 2]) -> Secret32 {
     let mut key = Zeroizing::new([0; 32]);
-    for (byte, (one, other)) in key.iter_mut().zip(first.iter().zip(second.iter())) {
+    for (byte, (one, other)) in key.iter_mut().zip(first.expose().iter().zip(second.expose())) {
         *byte = one ^ other;
     }
     Secret32::from_bytes(*key)
-}
-
-fn context(region: &str, copy: &str) -> String {
-    format!("exequatur recovery {VERSION} {region} {copy}")
 }
 
 #[cfg(test)]
@@ -195,46 +204,38 @@ mod tests {
         secrets
     }
 
-    fn copy() -> BackUp {
-        let secrets = secrets(&[("pairwise", 1), ("digest1", 2)]);
-        back_up(&secrets, &region("eu-central"), &SystemEntropy::default()).unwrap()
-    }
-
-    fn shares(made: &BackUp) -> [&[u8]; 2] {
-        made.shares.each_ref().map(|share| share.as_slice())
+    fn generate() -> (SharedKey, Shares) {
+        SharedKey::generate(&region("eu-central"), &SystemEntropy::default()).unwrap()
     }
 
     #[test]
-    fn a_copy_restores_every_secret() {
-        let (made, mut next) = (copy(), Secrets::default());
+    fn only_both_shares_of_a_key_make_it() {
+        let (key, shares) = generate();
+        let (_, others) = generate();
+        let [first, second] = shares.each_ref().map(|share| share.as_slice());
+        for pair in [[first, second], [second, first]] {
+            let combined = SharedKey::combine(pair).unwrap();
+            assert_eq!((&combined.id, combined.secret.expose()), (&key.id, key.secret.expose()));
+        }
+        let refused = |other: &[u8]| SharedKey::combine([first, other]).unwrap_err();
+        assert!(matches!(refused(first), RecoveryError::SameShare));
+        assert!(matches!(refused(&others[1]), RecoveryError::UnrelatedShares { .. }));
+        assert!(matches!(refused(b"{}"), RecoveryError::Malformed("the second share")));
+    }
+
+    #[test]
+    fn a_copy_restores_every_secret_and_overwrites_nothing() {
+        let copy = secrets(&[("pairwise", 1), ("digest1", 2)]);
         let names = ["digest1", "pairwise"].map(str::to_owned).to_vec();
-        assert_eq!(made.names, names);
-        let [first, second] = shares(&made);
-        let opened = open(&region("eu-central"), &made.sealed, [second, first]).unwrap();
-        let outcome = restore(&mut next, &opened).unwrap();
+        let mut next = Secrets::default();
+        let outcome = restore(&mut next, &copy).unwrap();
         assert_eq!(outcome, RestoredSecrets { restored: names.clone(), present: Vec::new() });
         assert_eq!(next.get("pairwise").unwrap().expose(), &[1; 32]);
-        let again = restore(&mut next, &opened).unwrap();
+        let again = restore(&mut next, &copy).unwrap();
         assert_eq!(again, RestoredSecrets { restored: Vec::new(), present: names });
-    }
 
-    #[test]
-    fn restore_needs_both_shares_and_overwrites_nothing() {
-        let (eu, one, two) = (region("eu-central"), copy(), copy());
-        let ([first, second], [other, _]) = (shares(&one), shares(&two));
-        for wrong in [[first, first], [second, second], [first, other], [other, second]] {
-            let refused = open(&eu, &one.sealed, wrong).unwrap_err();
-            assert!(matches!(refused, RecoveryError::OtherShares), "{refused}");
-        }
-        let refused = open(&region("us-east"), &one.sealed, [first, second]);
-        assert!(matches!(refused, Err(RecoveryError::OtherRegion { .. })));
-        for file in [b"".as_slice(), b"{}", first] {
-            let refused = open(&eu, file, [first, second]);
-            assert!(matches!(refused, Err(RecoveryError::Malformed("the copy"))));
-        }
-        let mut next = secrets(&[("pairwise", 3)]);
-        let refused = restore(&mut next, &open(&eu, &one.sealed, [first, second]).unwrap());
-        assert!(matches!(refused, Err(RecoveryError::Differs { .. })));
-        assert!(next.get("digest1").is_none(), "not even what was missing");
+        let mut other = secrets(&[("pairwise", 3)]);
+        assert!(matches!(restore(&mut other, &copy), Err(RecoveryError::Differs { .. })));
+        assert!(other.get("digest1").is_none(), "not even what was missing");
     }
 }

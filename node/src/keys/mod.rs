@@ -1,6 +1,5 @@
 //! `exequatur keys`: shows and replaces a region's keys and secrets. Secrets are never written to standard output, or unencrypted to a file.
 
-mod back_up;
 pub(super) mod doctor;
 mod effect;
 mod export;
@@ -37,8 +36,6 @@ pub(super) enum Keys {
     Revoke(revoke::Revoke),
     /// Write the region's public keys to files, one for each key.
     Export(export::Export),
-    /// Back up the region's secrets.
-    BackUp(back_up::BackUp),
     /// Restore a region's secrets from a backup.
     Restore(restore::Restore),
     /// Check the key store, and measure how fast it signs. The node may be running.
@@ -57,7 +54,6 @@ impl Keys {
             Self::Doctor(doctor) => doctor.run(output),
             Self::Probe(files) => doctor::probe(files, output),
             Self::Export(export) => export.run(output),
-            Self::BackUp(back_up) => back_up.run(output),
             Self::Restore(restore) => restore.run(output),
         }
     }

@@ -1,20 +1,20 @@
 //! `exequatur keys restore`: restores a region's secrets to a new key store.
 
-use std::path::PathBuf;
+use std::io;
 
 use clap::Args;
-use exequatur_keystore::recovery::{self, DOCUMENT_BYTES_MAX, RecoveryError};
+use exequatur_keystore::recovery::{self, RecoveryError};
 use exequatur_membership::{FoundingGuard, StoredSecrets};
-use exequatur_platform::private_file::{self, PrivateFileError};
 use exequatur_server::node::{Host, open_or_create_key_store};
 
 use crate::{
     CliError, Exit, Files, Output,
+    backup::BackupInput,
     run::{runtime, system_seams},
 };
 
 #[derive(Debug, Args)]
-#[command(after_help = "\
+#[command(mut_arg("file", |file| file.required(true)), after_help = "\
 Use this command when the region's key store is lost. The configured key store seals the secrets, and
 the region's database stores them: every machine then needs this key store. Users keep their `sub`,
 and revocations stay in force. Secrets that the key store can already decrypt are not changed. The
@@ -24,50 +24,29 @@ others stay in the database, unused. Next, run `exequatur init` to create signin
 Example:
   exequatur keys restore eu-central.backup --shares first.share second.share --config region.toml")]
 pub(in super::super) struct Restore {
-    /// The backup file.
-    copy: PathBuf,
-    /// The two shares of its key, in any order.
-    #[arg(long, num_args = 2, required = true, value_names = ["FIRST", "SECOND"])]
-    shares: Vec<PathBuf>,
+    #[command(flatten)]
+    input: BackupInput,
     #[command(flatten)]
     files: Files,
 }
 
 impl Restore {
-    fn refused(&self, why: &RecoveryError) -> CliError {
-        CliError::new(Exit::Local, format_args!("`{}` is refused: {why}", self.copy.display()))
-    }
-
     pub(in super::super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let configured = self.files.load()?;
-        let read = |path: &PathBuf| {
-            let bytes = private_file::read(path, 1, DOCUMENT_BYTES_MAX);
-            if let Err(PrivateFileError::Missing { path }) = &bytes {
-                let (path, made) = (path.display(), "`exequatur keys back-up` wrote");
-                let text = format_args!("`{path}` does not exist: name the file that {made}");
-                return Err(CliError::new(Exit::Local, text));
-            }
-            bytes.map_err(|error| CliError::local(&error))
-        };
-        let copy = read(&self.copy)?;
-        let shares = self.shares.iter().map(read).collect::<Result<Vec<_>, _>>()?;
-        let [first, second] = shares.as_slice() else {
-            return Err(self.refused(&RecoveryError::OtherShares));
-        };
-        let region = &configured.compiled.policy.region;
-        let copy = recovery::open(region, &copy, [first, second]);
-        let copy = copy.map_err(|error| self.refused(&error))?;
+        let backup = self.input.open(&mut io::sink())?;
+        self.input.require_region(&backup, &configured.compiled.policy.region)?;
+        let copy = backup.secrets();
         let (seams, runtime) = (system_seams(), runtime()?);
         let stored = runtime.block_on(StoredSecrets::read_or_empty(&configured))?;
-        if let Some(name) = stored.compare(&copy).conflict {
-            return Err(self.refused(&RecoveryError::Differs { name }));
+        if let Some(name) = stored.compare(copy).conflict {
+            return Err(self.input.refused(RecoveryError::Differs { name }));
         }
         let (store, host) =
             (open_or_create_key_store(&configured, &seams)?, Host::new(seams.clone()));
         let guard = runtime.block_on(FoundingGuard::new(&configured, &host, false))?;
         runtime.block_on(guard.check_key_store(&configured, &host, store.as_ref()))?;
         let mut secrets = stored.open_or_empty(store.as_ref())?;
-        let done = recovery::restore(&mut secrets, &copy)?;
+        let done = recovery::restore(&mut secrets, copy)?;
         let lost = stored.compare(&secrets).missing.join(", ");
         if !done.restored.is_empty() {
             runtime.block_on(stored.replace(&secrets, store.as_ref(), seams.entropy.as_ref()))?;

@@ -147,7 +147,7 @@ impl Rotate {
         };
         output.result(&made, |out| {
             writeln!(out, "made secret {}", made.secret)?;
-            writeln!(out, "make a new backup with `exequatur keys back-up`, and restart {restart}")
+            writeln!(out, "make a new backup with `exequatur backup FILE`, and restart {restart}")
         })
     }
 }

@@ -72,7 +72,7 @@ fn another_key_store_does_not_take_the_secrets_from_running_nodes() {
     let (region, other) = (region(&url), files(&url));
     let [copy, first, second] =
         ["copy", "first", "second"].map(|it| region.path(it).display().to_string());
-    region.run(&["keys", "back-up", &copy, "--shares", &first, &second]).done();
+    region.run(&["backup", &copy, "--shares", &first, &second]).done();
     let restore = ["keys", "restore", &copy, "--shares", &first, &second];
     let mut node = region.serve();
     assert!(other.run(&restore).failed(1).contains("stop all nodes"));

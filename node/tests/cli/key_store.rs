@@ -132,9 +132,9 @@ fn a_lost_key_store_gets_its_secrets_back_from_a_copy() {
     region.run(&["init"]).done();
     let path = |name: &str| region.path(name).display().to_string();
     let [copy, first, second] = ["copy", "first", "second"].map(path);
-    let back_up = ["keys", "back-up", &copy, "--shares", &first, &second];
+    let back_up = ["backup", &copy, "--shares", &first, &second];
     let message = region.run(&back_up).done();
-    assert!(message.starts_with("copied digest1, pairwise, trailer1\n"), "{message}");
+    assert!(message.contains("secrets: digest1, pairwise, trailer1\n"), "{message}");
     let again = region.run(&back_up).failed(1).to_owned();
     assert!(again.contains("it already exists"), "{again}");
     std::fs::remove_file(region.path("keys.sealed")).unwrap();

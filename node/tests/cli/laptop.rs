@@ -361,7 +361,7 @@ fn no_command_mixes_this_machine_with_the_node_at_an_address() {
     };
     for (command, more) in [
         ("init", ""),
-        ("keys back-up", " copy --shares first second"),
+        ("backup", " copy --shares first second"),
         ("keys restore", " copy --shares first second"),
         ("keys doctor", ""),
         ("node recover", " --unsafe"),

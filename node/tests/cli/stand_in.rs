@@ -46,7 +46,7 @@ fn a_running_node_records_a_hand_over_in_the_log_that_it_continues() {
         let [copy, first, second] =
             [0, 1, 2].map(|part| region.path(&format!("{name}{part}")).display().to_string());
         wait_for("an answer of the node", || {
-            let answer = region.run(&["keys", "back-up", &copy, "--shares", &first, &second]);
+            let answer = region.run(&["backup", &copy, "--shares", &first, &second]);
             Some(answer).filter(|answer| answer.code != Some(2))
         })
     };

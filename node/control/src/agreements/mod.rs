@@ -197,7 +197,7 @@ fn unchanged(cause: impl std::fmt::Display) -> AdminError {
 }
 
 /// Returns the id under which a revision of the note is encrypted, so that none can replace another.
-fn note_id(revision: u64) -> Fingerprint {
+pub(crate) fn note_id(revision: u64) -> Fingerprint {
     Fingerprint::new(&[AGREEMENTS_NOTE, &revision.to_be_bytes()].concat())
 }
 

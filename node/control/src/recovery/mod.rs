@@ -1,5 +1,6 @@
-//! The recovery of a region that has lost its machines, its database or its key store.
+//! Backs a region up, and recovers one that has lost its machines, its database or its key store.
 
+pub mod backup;
 mod first_start;
 pub(crate) mod inquiry;
 

@@ -23,7 +23,7 @@ const DELETE_NEWEST: &str = "DELETE FROM sealed_secrets WHERE generation = 2";
 pub(super) fn back_up(lab: &Lab) -> [String; 3] {
     let files =
         ["copy", "first", "second"].map(|it| lab.directory().join(it).display().to_string());
-    succeed(lab, &["keys", "back-up", &files[0], "--shares", &files[1], &files[2]]);
+    succeed(lab, &["backup", &files[0], "--shares", &files[1], &files[2]]);
     files
 }
 

@@ -94,7 +94,7 @@ fn the_commands_of_the_guide_lead_to_a_region() {
         }
     }
     for expected in
-        ["recorded the ceremony", "it is not exportable", "copied digest1", "restored digest1"]
+        ["recorded the ceremony", "it is not exportable", "secrets: digest1", "restored digest1"]
     {
         assert!(said.contains(expected), "{expected}: {said}");
     }

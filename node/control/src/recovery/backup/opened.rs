@@ -1,0 +1,127 @@
+//! Opens a backup.
+
+use std::io::{BufRead, Read, Write};
+
+use exequatur_keystore::{
+    Secret32, Secrets,
+    recovery::{DOCUMENT_BYTES_MAX, SharedKey},
+};
+use exequatur_policy::{federation::FederationDocument, revision::RevisionContent};
+use exequatur_store::StoredRegistration;
+
+use super::{
+    BackupError, BackupSummary,
+    contents::Contents,
+    envelope::{ChunkReader, Part},
+};
+
+/// A backup whose whole file was authenticated.
+pub struct Backup {
+    summary: BackupSummary,
+    secrets: Secrets,
+    document: Option<FederationDocument>,
+    pub(super) contents: Contents,
+}
+
+impl Backup {
+    /// Reads a file to its end, also one of `keys back-up` of release 0.2. This blocks. The bytes of an SQLite
+    /// database go to `database`: discard them if this fails. The caller compares the region in the
+    /// [summary](Self::summary) with its own.
+    ///
+    /// # Errors
+    /// The shares are not the two of this file, or it is damaged, incomplete, forged or no backup.
+    pub fn open(
+        input: &mut dyn BufRead,
+        shares: [&[u8]; 2],
+        database: &mut dyn Write,
+    ) -> Result<Self, BackupError> {
+        let shared = SharedKey::combine(shares)?;
+        if input.fill_buf().map_err(BackupError::Read)?.starts_with(b"{") {
+            let mut copy = Vec::new();
+            let read = Read::take(input, DOCUMENT_BYTES_MAX as u64).read_to_end(&mut copy);
+            read.map_err(BackupError::Read)?;
+            return Self::new(&shared, shared.open_copy(&copy)?, Contents::default(), None);
+        }
+        let mut chunks = ChunkReader::begin(input, &shared)?;
+        let mut secrets = Secrets::default();
+        let mut json = Vec::new();
+        let mut database_bytes = None;
+        loop {
+            match chunks.read_chunk()? {
+                (Part::Secret, bytes) => {
+                    let (secret, name) =
+                        bytes.split_first_chunk().ok_or(BackupError::OtherRelease("a secret"))?;
+                    secrets.add(&String::from_utf8_lossy(name), Secret32::from_bytes(*secret));
+                }
+                (Part::Contents, bytes) => json.extend_from_slice(bytes),
+                (Part::Database, bytes) => {
+                    database.write_all(bytes).map_err(BackupError::Sqlite)?;
+                    *database_bytes.get_or_insert(0_u64) += bytes.len() as u64;
+                }
+                (Part::End, _) => break,
+            }
+        }
+        let contents =
+            serde_json::from_slice(&json).map_err(|_| BackupError::OtherRelease("its content"))?;
+        Self::new(&shared, secrets, contents, database_bytes)
+    }
+
+    fn new(
+        shared: &SharedKey,
+        secrets: Secrets,
+        contents: Contents,
+        database_bytes: Option<u64>,
+    ) -> Result<Self, BackupError> {
+        let document = contents.document.as_deref().map(FederationDocument::parse).transpose();
+        let document =
+            document.map_err(|_| BackupError::OtherRelease("its federation document"))?;
+        if contents.revocations.iter().any(|revocation| revocation.to_row().is_none()) {
+            return Err(BackupError::OtherRelease("a revocation in it"));
+        }
+        let summary = contents.summary(&shared.region, &shared.id, &secrets, database_bytes);
+        Ok(Self { summary, secrets, document, contents })
+    }
+
+    /// Returns what the backup has.
+    #[must_use]
+    pub const fn summary(&self) -> &BackupSummary {
+        &self.summary
+    }
+
+    /// Returns the region's secrets.
+    #[must_use]
+    pub const fn secrets(&self) -> &Secrets {
+        &self.secrets
+    }
+
+    /// Returns the federation document that the machine had applied.
+    #[must_use]
+    pub const fn document(&self) -> Option<&FederationDocument> {
+        self.document.as_ref()
+    }
+
+    /// Returns the registrations of the nodes of all regions, as the database had them. Their signatures are
+    /// not verified, and that of a removed node is empty.
+    #[must_use]
+    pub fn registrations(&self) -> Vec<StoredRegistration> {
+        let all = self.contents.registrations.iter();
+        all.map(|(node, document)| StoredRegistration { node: *node, document: document.0.clone() })
+            .collect()
+    }
+
+    /// Returns the files of the revision that was in force.
+    #[must_use]
+    pub fn revision_content(&self) -> Option<&RevisionContent> {
+        self.contents.revision.as_ref().map(|revision| &revision.content)
+    }
+
+    /// Returns the stored texts of that revision's header and of those before it, the newest first.
+    #[must_use]
+    pub fn revision_headers(&self) -> &[String] {
+        self.contents
+            .revision
+            .as_ref()
+            .map(|revision| revision.headers.as_slice())
+            .unwrap_or_default()
+    }
+}

@@ -1,0 +1,120 @@
+//! Reads a backup and its shares, from files or from standard input.
+
+use std::{
+    fmt::Display,
+    fs::File,
+    io::{self, BufRead, BufReader, Write},
+    path::{Path, PathBuf},
+};
+
+use clap::Args;
+use exequatur_control::recovery::backup::Backup;
+use exequatur_core::region::RegionId;
+use exequatur_keystore::recovery::DOCUMENT_BYTES_MAX;
+use exequatur_platform::{
+    error_chain::with_causes,
+    private_file::{self, PrivateFileError},
+};
+use exequatur_store::SqliteImage;
+use zeroize::Zeroizing;
+
+use super::is_stream;
+use crate::{CliError, Exit, run::Runtime};
+
+/// The arguments that name a backup and its shares. A command for which a backup is optional flattens an
+/// `Option` of this, and any other one requires `file`.
+#[derive(Debug, Args)]
+pub(crate) struct BackupInput {
+    /// The backup, or `-` for standard input.
+    #[arg(required = false, requires = "shares")]
+    file: PathBuf,
+    /// The two shares that open it, in any order. Each `-` is a share on standard input, before the backup.
+    #[arg(long, num_args = 2, requires = "file", value_names = ["FIRST", "SECOND"])]
+    shares: Vec<PathBuf>,
+}
+
+impl BackupInput {
+    /// Returns the error for a backup that cannot be used.
+    pub(crate) fn refused(&self, why: impl Display) -> CliError {
+        let name = if is_stream(&self.file) {
+            "the backup on standard input".to_owned()
+        } else {
+            format!("`{}`", self.file.display())
+        };
+        CliError::new(Exit::Local, format_args!("{name} is refused: {why}"))
+    }
+
+    /// Refuses a backup of another region.
+    pub(crate) fn require_region(
+        &self,
+        backup: &Backup,
+        region: &RegionId,
+    ) -> Result<(), CliError> {
+        let found = &backup.summary().region;
+        if found == region {
+            return Ok(());
+        }
+        Err(self.refused(format_args!(
+            "it was made in the region `{found}`, and the region file here is that of `{region}`: name a \
+             backup of `{region}`, or the other region file with --config"
+        )))
+    }
+
+    /// Reads and authenticates the whole file. An SQLite database in it goes to `database`. Call this once,
+    /// because it may use standard input up.
+    pub(crate) fn open(&self, database: &mut dyn Write) -> Result<Backup, CliError> {
+        let mut stdin = io::stdin().lock();
+        let mut shares = Vec::new();
+        for path in &self.shares {
+            shares.push(if is_stream(path) { next_share(&mut stdin)? } else { read_share(path)? });
+        }
+        let [first, second] = shares.as_slice() else {
+            return Err(self.refused("it needs two shares: give --shares once, with both"));
+        };
+        let shares = [first.as_slice(), second.as_slice()];
+        let opened = if is_stream(&self.file) {
+            Backup::open(&mut stdin, shares, database)
+        } else {
+            let file = File::open(&self.file).map_err(|e| CliError::unread(&self.file, e))?;
+            Backup::open(&mut BufReader::new(file), shares, database)
+        };
+        opened.map_err(|error| self.refused(with_causes(&error)))
+    }
+
+    /// Does the same as [`Self::open`], and also returns the SQLite database if the backup has one. That is
+    /// not checked yet, and needs space on the file system of `directory`, where it has no name.
+    pub(crate) fn open_with_database(
+        &self,
+        runtime: &Runtime,
+        directory: &Path,
+    ) -> Result<(Backup, Option<SqliteImage>), CliError> {
+        let mut image = runtime.block_on(SqliteImage::create(directory))?;
+        let backup = self.open(image.file())?;
+        let image = backup.summary().database_bytes.is_some().then_some(image);
+        Ok((backup, image))
+    }
+}
+
+fn read_share(path: &Path) -> Result<Zeroizing<Vec<u8>>, CliError> {
+    let share = private_file::read(path, 1, DOCUMENT_BYTES_MAX);
+    if matches!(share, Err(PrivateFileError::Missing { .. })) {
+        let why = "it does not exist: name a share that `exequatur backup` wrote";
+        return Err(CliError::unread(path, why));
+    }
+    Ok(share?)
+}
+
+/// Reads a share up to its closing brace, because those of release 0.2 end without a line feed.
+fn next_share(input: &mut dyn BufRead) -> Result<Zeroizing<Vec<u8>>, CliError> {
+    let failed = |error: io::Error| {
+        CliError::new(Exit::Local, format_args!("standard input cannot be read: {error}"))
+    };
+    // A buffer that grew would leave copies of the share in memory.
+    let mut share = Zeroizing::new(Vec::with_capacity(DOCUMENT_BYTES_MAX));
+    let mut limited = io::Read::take(&mut *input, DOCUMENT_BYTES_MAX as u64);
+    limited.read_until(b'}', &mut share).map_err(failed)?;
+    while input.fill_buf().map_err(failed)?.first().is_some_and(u8::is_ascii_whitespace) {
+        input.consume(1);
+    }
+    Ok(share)
+}

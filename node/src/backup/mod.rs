@@ -1,0 +1,292 @@
+//! `exequatur backup`: writes one encrypted file from which a region can be recovered.
+//!
+//! The order matters. The audit record comes before any secret leaves. The file gets its name when it is
+//! complete. The region learns of the backup, and of new shares, only when all of them are durable.
+
+mod input;
+mod verify;
+
+use std::{
+    fs::{self, File, OpenOptions},
+    io::{self, BufWriter, IsTerminal as _, Write},
+    os::unix::fs::OpenOptionsExt as _,
+    path::{Path, PathBuf},
+};
+
+use clap::{Args, Subcommand};
+use exequatur_control::recovery::backup::{BackupSource, BackupSummary, Draft};
+use exequatur_keystore::{
+    Secrets,
+    recovery::{SharedKey, Shares},
+};
+use exequatur_membership::{LoadedConfig, location, log_binding, node_id, saved_document};
+use exequatur_platform::{entropy::Entropy, private_file, seams::Seams};
+use exequatur_server::node::rfc3339;
+use exequatur_store::{Location, Note, NoteFiles, OpenMode, SqliteSnapshot, open, save_note};
+
+pub(crate) use self::input::BackupInput;
+use crate::{
+    CliError, Exit, Files, Output,
+    action_log::record_share,
+    keys::{refuse_existing, secrets},
+    operator::warn,
+    output::count_with_noun,
+    run::{runtime, system_seams},
+};
+
+#[derive(Debug, Args)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    subcommand_negates_reqs = true,
+    after_help = "\
+The node may be running. The file has the region's secrets, revisions, agreements and revocations,
+and with SQLite the whole database. It has no signing keys, and no audit records of PostgreSQL. The
+audit log records the backup first (`share_key`).
+
+Two shares open the file together. Make them once with --shares, give them to two people who store
+them offline, apart from each other and from the backups, and delete the files here. Without
+--shares, the backup opens with the same shares as the last one, so a timer can run the command.
+
+Examples:
+  exequatur backup first.backup --shares first.share second.share
+  exequatur backup monday.backup
+  exequatur backup verify monday.backup --shares first.share second.share"
+)]
+pub(super) struct BackUp {
+    #[command(subcommand)]
+    command: Option<Command>,
+    /// The file to write, which must not exist, or `-` for standard output.
+    #[arg(required = true)]
+    file: Option<PathBuf>,
+    /// Make two new shares for this backup and all later ones, and write them to these files. Each `-`
+    /// is a line on standard output, before the backup.
+    #[arg(long, num_args = 2, value_names = ["FIRST", "SECOND"])]
+    shares: Vec<PathBuf>,
+    #[command(flatten)]
+    files: Files,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Check that a backup opens, and show what it has and what it lacks.
+    Verify(verify::Verify),
+}
+
+/// The files that the command has created. Dropping this removes them.
+#[derive(Default)]
+struct Unfinished(Vec<PathBuf>);
+
+impl Drop for Unfinished {
+    fn drop(&mut self) {
+        for path in &self.0 {
+            // The error that has ended the command says more than this one would.
+            let _ = fs::remove_file(path);
+        }
+    }
+}
+
+fn is_stream(path: &Path) -> bool {
+    path == Path::new("-")
+}
+
+impl BackUp {
+    pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+        match (&self.command, &self.file) {
+            (Some(Command::Verify(verify)), _) => verify.run(output),
+            (None, Some(file)) => self.back_up(file, output),
+            (None, None) => Err(CliError::new(Exit::Local, "name the file to write")),
+        }
+    }
+
+    fn back_up(&self, file: &Path, output: &mut Output<'_>) -> Result<(), CliError> {
+        if self.shares.len() > 2 {
+            return Err(CliError::new(Exit::Local, "a backup has two shares: give --shares once"));
+        }
+        let paths = || self.shares.iter().map(PathBuf::as_path).chain([file]);
+        let uses_stream = paths().any(is_stream);
+        if uses_stream && io::stdout().is_terminal() {
+            let text = "`-` is standard output, which is a terminal: redirect it to a file";
+            return Err(CliError::new(Exit::Local, text));
+        }
+        paths().filter(|path| !is_stream(path)).try_for_each(refuse_existing)?;
+        let configured = self.files.load_or_copy()?;
+        let secrets = secrets(&configured)?;
+        let seams = system_seams();
+        let entropy = seams.entropy.as_ref();
+        let region = &configured.compiled.policy.region;
+        let new = (!self.shares.is_empty()).then(|| SharedKey::generate(region, entropy));
+        let (key, shares) = new.transpose()?.unzip();
+        let (draft, database) = read_region(&configured, &secrets, key.as_ref(), &seams)?;
+        record_share(&self.files, &configured, &secrets, "all secrets to a backup".to_owned())?;
+
+        let mut unfinished = Unfinished::default();
+        if let Some(shares) = &shares {
+            self.write_shares(shares, output.stream(), &mut unfinished)?;
+        }
+        let summary = if is_stream(file) {
+            write(&draft, database, output.stream(), entropy)?
+        } else {
+            write_file(&draft, database, file, entropy, &mut unfinished)?
+        };
+        unfinished.0.clear();
+        announce(&configured, &draft)?;
+
+        if draft.forged_revocations() > 0 {
+            warn(&format!(
+                "the backup leaves out {} of the table `outbox` that no node of the region has written: \
+                 find out who has written to the database",
+                count_with_noun(draft.forged_revocations(), "row")
+            ));
+        }
+        let text = |out: &mut dyn Write| -> io::Result<()> {
+            describe(&summary, out)?;
+            if shares.is_some() {
+                writeln!(out, "give the shares to two different people, and keep no copy here")?;
+                writeln!(out, "they also open later backups, which need no --shares")?;
+            }
+            Ok(())
+        };
+        if uses_stream {
+            return Output::new(output.format(), &mut io::stderr()).result(&summary, text);
+        }
+        output.result(&summary, text)
+    }
+
+    fn write_shares(
+        &self,
+        shares: &Shares,
+        stream: &mut dyn Write,
+        unfinished: &mut Unfinished,
+    ) -> Result<(), CliError> {
+        for (path, share) in self.shares.iter().zip(shares) {
+            if is_stream(path) {
+                // A reader that has gone is an error here: nobody would have the share.
+                let written = stream.write_all(share).and_then(|()| stream.flush());
+                written.map_err(|error| CliError::unwritten(path, error))?;
+            } else {
+                private_file::write_new(path, share)?;
+                unfinished.0.push(path.clone());
+                sync_directory(path)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the backup, and the whole database in a file without a name if that is SQLite.
+fn read_region(
+    configured: &LoadedConfig,
+    secrets: &Secrets,
+    new_key: Option<&SharedKey>,
+    seams: &Seams,
+) -> Result<(Draft, Option<File>), CliError> {
+    let region = &configured.compiled.policy.region;
+    let binding = log_binding(region, node_id(configured)?);
+    let directory = configured.node_directory();
+    let document = saved_document(&directory)?;
+    // The copies are read before the database, which therefore has all that they name.
+    let own_notes: Vec<Note> =
+        NoteFiles::open(&directory, &seams.blocking)?.at_start().cloned().collect();
+    let now = seams.clock.now();
+    let runtime = runtime()?;
+    let database = location(&configured.compiled.settings, &configured.directory);
+    let snapshot = match &database {
+        Location::Sqlite { path } => Some(runtime.block_on(SqliteSnapshot::take(path))?),
+        Location::Postgres { .. } => None,
+    };
+    let place = snapshot.as_ref().map_or(database, SqliteSnapshot::location);
+    let store = runtime.block_on(open(&place, &binding, OpenMode::Read))?;
+    let source = BackupSource {
+        region,
+        store: store.as_ref(),
+        secrets,
+        document: document.as_ref(),
+        own_notes: &own_notes,
+    };
+    let draft = runtime.block_on(Draft::read(&source, new_key, now, seams.entropy.as_ref()));
+    runtime.block_on(async move { store.close().await });
+    Ok((draft?, snapshot.map(SqliteSnapshot::into_file).transpose()?))
+}
+
+fn write(
+    draft: &Draft,
+    database: Option<File>,
+    out: &mut dyn Write,
+    entropy: &dyn Entropy,
+) -> Result<BackupSummary, CliError> {
+    let mut out = BufWriter::new(out);
+    Ok(match database {
+        Some(mut file) => draft.write(Some(&mut file), &mut out, entropy)?,
+        None => draft.write(None, &mut out, entropy)?,
+    })
+}
+
+fn write_file(
+    draft: &Draft,
+    database: Option<File>,
+    path: &Path,
+    entropy: &dyn Entropy,
+    unfinished: &mut Unfinished,
+) -> Result<BackupSummary, CliError> {
+    let failed = |error: io::Error| CliError::unwritten(path, error);
+    let partial = path.with_added_extension(format!("{}.partial", std::process::id()));
+    let created = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&partial);
+    let mut file = created.map_err(failed)?;
+    unfinished.0.push(partial.clone());
+    let summary = write(draft, database, &mut file, entropy)?;
+    file.sync_all().map_err(failed)?;
+    // A share may have got this name meanwhile.
+    refuse_existing(path)?;
+    fs::rename(&partial, path).map_err(failed)?;
+    unfinished.0.push(path.to_owned());
+    sync_directory(path)?;
+    Ok(summary)
+}
+
+/// Makes the name of a file durable.
+fn sync_directory(path: &Path) -> Result<(), CliError> {
+    let synced = std::path::absolute(path)
+        .and_then(|file| File::open(file.parent().unwrap_or(&file))?.sync_all());
+    synced.map_err(|error| CliError::unwritten(path, error))
+}
+
+/// Tells the region of a complete backup, and of its shares.
+fn announce(configured: &LoadedConfig, draft: &Draft) -> Result<(), CliError> {
+    let place = location(&configured.compiled.settings, &configured.directory);
+    let (note, before) = draft.note();
+    let cause = match runtime()?.block_on(save_note(&place, note, before)) {
+        Ok(true) => return Ok(()),
+        Ok(false) => "another backup has finished meanwhile".to_owned(),
+        Err(error) => CliError::local(&error).message,
+    };
+    let text = format_args!(
+        "the backup is complete, but the region may not know of it, or use its shares for later ones: \
+         {cause}\nrun the command again with other file names"
+    );
+    Err(CliError::new(Exit::Degraded, text))
+}
+
+/// Writes what a backup has.
+fn describe(summary: &BackupSummary, out: &mut dyn Write) -> io::Result<()> {
+    let BackupSummary { region, shares, made_at, secrets, revision, notes, .. } = summary;
+    let made =
+        made_at.map_or_else(|| "by release 0.2".to_owned(), |at| format!("at {}", rfc3339(at)));
+    writeln!(out, "backup of {region}, made {made}, for the shares {shares}")?;
+    writeln!(out, "secrets: {}", secrets.join(", "))?;
+    if made_at.is_none() {
+        return Ok(());
+    }
+    match revision {
+        Some(number) => writeln!(out, "configuration: revision {number}")?,
+        None => writeln!(out, "configuration: none, because no node had run yet")?,
+    }
+    let registrations = count_with_noun(summary.nodes, "registration");
+    let revocations = count_with_noun(summary.revocations, "revocation");
+    writeln!(out, "state: {registrations}, {revocations}, the notes `{}`", notes.join("`, `"))?;
+    match summary.database_bytes {
+        Some(bytes) => writeln!(out, "database: SQLite, {} KiB", bytes.div_ceil(1_024)),
+        None => {
+            writeln!(out, "database: without audit records and tokens, so back up PostgreSQL too")
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! `exequatur backup verify`: opens a whole backup, and says what it has and what it lacks.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use exequatur_control::recovery::backup::{Backup, BackupSummary};
+use exequatur_issuance::secrets::row_key;
+use exequatur_keystore::recovery::RecoveryError;
+use exequatur_membership::{LoadedConfig, StoredSecrets, location, log_binding, node_id};
+use exequatur_platform::error_chain::with_causes;
+use exequatur_policy::revision::Head;
+use exequatur_store::{HEAD_NOTE, OpenMode, open};
+use serde::Serialize;
+
+use super::{BackupInput, describe};
+use crate::{
+    CliError, Exit, Files, Output,
+    output::{count_with_noun, format_duration},
+    run::{Runtime, runtime, system_seams},
+};
+
+#[derive(Debug, Args)]
+#[command(
+    mut_arg("file", |file| file.required(true)),
+    after_help = "\
+The command reads the whole file, runs the integrity check on an SQLite database in it, and changes
+nothing. It needs no region. On a machine that has one, it also compares the backup with the
+region's secrets and revision. Exit code 4 if the backup lacks one of these secrets.
+
+Examples:
+  exequatur backup verify monday.backup --shares first.share second.share
+  cat first.share second.share monday.backup | exequatur backup verify - --shares - -"
+)]
+pub(super) struct Verify {
+    #[command(flatten)]
+    input: BackupInput,
+    /// A directory with space for an SQLite database, which gets no name there. The default is $TMPDIR,
+    /// or else /tmp.
+    #[arg(long, value_name = "DIRECTORY")]
+    scratch: Option<PathBuf>,
+    #[command(flatten)]
+    files: Files,
+}
+
+#[derive(Serialize)]
+struct Report<'a> {
+    #[serde(flatten)]
+    summary: &'a BackupSummary,
+    age_seconds: Option<u64>,
+    /// The number of audit records in an SQLite database.
+    audit_records: Option<u64>,
+    #[serde(flatten)]
+    comparison: Comparison,
+    /// What the backup lacks, in words.
+    lacks: Vec<String>,
+}
+
+/// How the region on this machine differs from a backup.
+#[derive(Default, Serialize)]
+struct Comparison {
+    later_secrets: Vec<String>,
+    revision_in_force: Option<u64>,
+    /// The reason why the comparison is missing or incomplete.
+    not_compared: Option<String>,
+}
+
+impl Verify {
+    pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+        let runtime = runtime()?;
+        let scratch = self.scratch.clone().unwrap_or_else(std::env::temp_dir);
+        let (backup, image) = self.input.open_with_database(&runtime, &scratch)?;
+        let summary = backup.summary();
+        let checked = image.map(|mut image| runtime.block_on(image.check(&summary.region)));
+        let audit_records =
+            checked.transpose().map_err(|error| self.input.refused(with_causes(&error)))?;
+        let comparison = self.compare(&runtime, &backup)?;
+        let report = Report {
+            summary,
+            age_seconds: summary.made_at.map(|at| system_seams().clock.now().since(at)),
+            audit_records,
+            lacks: lacks(summary, &comparison),
+            comparison,
+        };
+        output.result(&report, |out| {
+            describe(summary, out)?;
+            if let Some(seconds) = report.age_seconds {
+                writeln!(out, "age: {}", format_duration(seconds))?;
+            }
+            writeln!(out, "the whole file opens")?;
+            if let Some(records) = audit_records {
+                let records = count_with_noun(records, "audit record");
+                writeln!(out, "its database has {records}, and passes SQLite's integrity check")?;
+            }
+            report.lacks.iter().try_for_each(|what| writeln!(out, "lacks {what}"))?;
+            let mut why = report.comparison.not_compared.iter();
+            why.try_for_each(|why| writeln!(out, "not compared with the region: {why}"))
+        })?;
+        if report.comparison.later_secrets.is_empty() {
+            return Ok(());
+        }
+        let text = "a rotated secret has outdated the backup: run `exequatur backup FILE`";
+        Err(CliError::new(Exit::Degraded, text))
+    }
+
+    /// Fails only if the backup is not of the region here. That region may well be broken.
+    fn compare(&self, runtime: &Runtime, backup: &Backup) -> Result<Comparison, CliError> {
+        let skipped = |why: String| Comparison { not_compared: Some(why), ..Comparison::default() };
+        let configured = match self.files.load_file_or_copy() {
+            Ok(configured) => configured,
+            Err(_) if !self.files.config.exists() => {
+                return Ok(skipped(format!("there is no `{}`", self.files.config.display())));
+            }
+            Err(error) => return Ok(skipped(error.message)),
+        };
+        self.input.require_region(backup, &configured.compiled.policy.region)?;
+        let differences = match runtime.block_on(StoredSecrets::read(&configured)) {
+            Ok(stored) if stored.generation().is_some() => stored.compare(backup.secrets()),
+            Ok(_) => return Ok(skipped("its database has no secrets".to_owned())),
+            Err(error) => return Ok(skipped(with_causes(&error))),
+        };
+        if let Some(name) = differences.conflict {
+            return Err(self.input.refused(RecoveryError::Differs { name }));
+        }
+        let in_force = runtime.block_on(revision_in_force(&configured, backup));
+        Ok(Comparison {
+            later_secrets: differences.missing,
+            revision_in_force: in_force.as_ref().ok().copied().flatten(),
+            not_compared: in_force.err().map(|error| format!("its revision is unknown: {error}")),
+        })
+    }
+}
+
+/// The secrets of the backup authenticate the note, so this needs no key store.
+async fn revision_in_force(
+    configured: &LoadedConfig,
+    backup: &Backup,
+) -> Result<Option<u64>, CliError> {
+    let place = location(&configured.compiled.settings, &configured.directory);
+    let binding = log_binding(&configured.compiled.policy.region, node_id(configured)?);
+    let store = open(&place, &binding, OpenMode::Read).await?;
+    let notes = store.notes().await;
+    store.close().await;
+    let Some(row) = notes?.into_iter().find(|note| note.name == HEAD_NOTE) else { return Ok(None) };
+    let note = row_key(backup.secrets())?.open_note(&row);
+    let note =
+        note.ok_or_else(|| CliError::new(Exit::Local, "the note `head` is not authentic"))?;
+    Ok(Some(serde_json::from_slice::<Head>(&note.value)?.number))
+}
+
+fn lacks(summary: &BackupSummary, comparison: &Comparison) -> Vec<String> {
+    let mut lacks = Vec::new();
+    if !comparison.later_secrets.is_empty() {
+        lacks.push(format!("later secrets: {}", comparison.later_secrets.join(", ")));
+    }
+    if let Some(number) =
+        comparison.revision_in_force.filter(|number| Some(*number) > summary.revision)
+    {
+        lacks.push(format!("later revisions: revision {number} is in force"));
+    }
+    if summary.revisions_without_files > 0 {
+        let revisions = count_with_noun(summary.revisions_without_files, "earlier revision");
+        lacks.push(format!("the files of {revisions}, counting candidates"));
+    }
+    if summary.made_at.is_none() {
+        let all = "all but the secrets: configuration, federation, agreements, revocations, audit records";
+        lacks.push(all.to_owned());
+    } else if summary.database_bytes.is_none() {
+        lacks.push("the audit records and tokens in PostgreSQL".to_owned());
+    }
+    lacks.push("the key store, with the identity key and the signing keys".to_owned());
+    lacks.push("the machines' settings, passwords and TLS keys".to_owned());
+    lacks
+}
