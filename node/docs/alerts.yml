@@ -170,7 +170,7 @@ groups:
 
       - alert: ExequaturDegraded
         expr: >-
-          exequatur_condition_degraded{condition!="audit_loss"} == 1
+          exequatur_condition_degraded{condition!~"audit_loss|backup"} == 1
           unless (exequatur_condition_degraded{condition="stand_ins"} and on (instance) exequatur:drill:in_time{drill!="leader_loss"})
           unless (exequatur_condition_degraded{condition="issuance"} and on (instance) exequatur:drill:in_time{drill!="leader_loss", other_region=""})
           unless (exequatur_condition_degraded{condition=~"consensus|regions"} and on (instance) exequatur:drill:in_time{drill="silent_region_loss"})
@@ -336,3 +336,13 @@ groups:
         annotations:
           summary: "the audit stream {{ $labels.stream }} of {{ $labels.instance }} is behind"
           runbook: operations.md#an-audit-stream-is-late
+
+      # Every node of a region reports the same backup. The age is -1 in a region that has never made one.
+      - alert: ExequaturBackupOutdated
+        expr: >-
+          group by (namespace, region) (exequatur_backup_age_seconds > 2 * 86400 or exequatur_backup_lacking_secrets > 0)
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "the last backup of {{ $labels.region }} is more than two days old, or lacks a secret"
+          runbook: backup.md#when-the-last-backup-is-outdated

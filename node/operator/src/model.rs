@@ -359,6 +359,16 @@ pub struct Overview {
     pub signing_keys: Vec<KeyOverview>,
     /// The last drill that has ended in that node's region.
     pub last_drill: Option<DrillOutcome>,
+    /// The backups of that node's region, unless the node does not know of them.
+    #[serde(default)]
+    pub backup: Option<BackupOverview>,
+}
+
+/// The backups of a region, in an overview.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BackupOverview {
+    /// The time of the last complete one, or `None` if the region has made none.
+    pub made_at: Option<UnixTime>,
 }
 
 /// A transfer rule in an overview, as far as it is approved.

@@ -46,6 +46,14 @@ pub(super) fn write(
     write_faults(out, &overview.faults)?;
     overview.agreements.iter().try_for_each(|open| write_open(open, out))?;
     overview.configuration.iter().try_for_each(|it| write_configuration(out, it, &names))?;
+    let is_tiebreaker = overview.region(&status.region).is_some_and(|own| own.is_tiebreaker);
+    match overview.backup.map(|backup| backup.made_at) {
+        Some(Some(at)) => writeln!(out, "last backup at {}", rfc3339(at))?,
+        Some(None) if !is_tiebreaker => {
+            writeln!(out, "no backup yet: `exequatur backup FILE --shares A B` makes one")?;
+        }
+        Some(None) | None => {}
+    }
     let heard = |at: Option<_>| {
         at.map_or_else(|| "not heard yet".to_owned(), |at| format!("last heard at {}", rfc3339(at)))
     };

@@ -25,6 +25,7 @@ tests:
       - { series: 'exequatur_peer_certificate_not_after_seconds{instance="eu1"}', values: "86400x30" }
       - { series: 'exequatur_admin_certificate_not_after_seconds{instance="eu1"}', values: "86400x30" }
       - { series: 'exequatur_certificate_reload_failures_total{instance="eu1"}', values: "0+1x30" }
+      - { series: 'exequatur_backup_age_seconds{instance="eu1"}', values: "259200x30" }
       - { series: 'exequatur_view_state{instance="eu1", state="local"}', values: "1x30" }
       - { series: 'exequatur_revocations_pending{instance="eu1"}', values: "3x30" }
       - { series: 'exequatur_revocations_rejected_total{instance="eu1"}', values: "0 1x29" }
@@ -63,6 +64,7 @@ tests:
           - { labels: '{alertname="ExequaturPeerCertificateExpires"}', value: 1 }
           - { labels: '{alertname="ExequaturAdminCertificateExpires"}', value: 1 }
           - { labels: '{alertname="ExequaturCertificateUnreadable"}', value: 1 }
+          - { labels: '{alertname="ExequaturBackupOutdated"}', value: 1 }
           - { labels: '{alertname="ExequaturViewStale"}', value: 1 }
           - { labels: '{alertname="ExequaturRevocationsPending"}', value: 1 }
           - { labels: '{alertname="ExequaturRevocationsRejected"}', value: 1 }
@@ -102,6 +104,20 @@ tests:
         eval_time: 28m
         exp_samples:
           - { labels: '{alertname="ExequaturAuditRecordsLost", region="eu-central"}', value: 1 }
+
+  - name: an outdated backup raises one alert for its region, and a missing one none
+    interval: 1m
+    input_series:
+      - { series: 'exequatur_backup_lacking_secrets{instance="eu1", region="eu-central"}', values: "1x30" }
+      - { series: 'exequatur_backup_lacking_secrets{instance="eu2", region="eu-central"}', values: "1x30" }
+      - { series: 'exequatur_condition_degraded{instance="eu1", region="eu-central", condition="backup"}', values: "1x30" }
+      - { series: 'exequatur_backup_age_seconds{instance="us1", region="us-east"}', values: "-1x30" }
+      - { series: 'exequatur_backup_age_seconds{instance="ap1", region="ap-southeast"}', values: "90000x30" }
+    promql_expr_test:
+      - expr: count by (alertname, region) (ALERTS)
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="ExequaturBackupOutdated", region="eu-central"}', value: 1 }
 
   - name: a healthy node
     interval: 1m

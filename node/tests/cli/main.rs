@@ -11,6 +11,7 @@
 mod admin_api;
 mod archives;
 mod audit;
+mod backup;
 mod bundles;
 mod catalogue;
 mod cluster;

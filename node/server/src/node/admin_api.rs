@@ -10,6 +10,7 @@ use tokio::sync::watch;
 
 use super::{
     background_tasks::TaskParts,
+    backup_watch::BackupWatch,
     inventory::{borders, signing_keys},
     overview::FederationWatch,
     tasks::Tasks,
@@ -27,6 +28,7 @@ pub(super) fn connect(
     control: RegionControl,
     federation: Arc<FederationWatch>,
     failover: Arc<Failover>,
+    backups: Arc<BackupWatch>,
 ) -> AdminParts {
     let TaskParts { active, state, health, drills, .. } = serving;
     let custodian: CustodianSource = Arc::new({
@@ -34,10 +36,11 @@ pub(super) fn connect(
         move || serving.custodian()
     });
     let overview: OverviewSource = Arc::new({
-        let sources = Arc::new((serving.clone(), Arc::clone(&federation), control.clone()));
+        let sources =
+            Arc::new((serving.clone(), Arc::clone(&federation), control.clone(), backups));
         move || {
             let sources = Arc::clone(&sources);
-            Box::pin(async move { overview(&sources.0, &sources.1, &sources.2).await })
+            Box::pin(async move { overview(&sources.0, &sources.1, &sources.2, &sources.3).await })
         }
     });
     let view = NodeView {
@@ -94,6 +97,7 @@ async fn overview(
     serving: &TaskParts,
     federation: &FederationWatch,
     control: &RegionControl,
+    backups: &BackupWatch,
 ) -> Overview {
     let TaskParts { active, health, drills, state, .. } = serving;
     let (regions, configuration) = federation.observe().await;
@@ -116,6 +120,7 @@ async fn overview(
         borders: borders(&served, &state.revocations.current(), state.clock.now()),
         signing_keys: signing_keys(&served, &state.revocations.ledger().load().ledger),
         last_drill: drills.last_outcome(),
+        backup: backups.overview(),
     }
 }
 

@@ -20,6 +20,7 @@ use super::{
     ConfigurationTasks, admin_api,
     anchoring::AnchorTask,
     background_tasks::TaskParts,
+    backup_watch::BackupWatch,
     failover,
     key_store_watch::{KEY_STORE, KeyStoreWatch},
     overview::FederationWatch,
@@ -109,8 +110,16 @@ impl Member {
         let roles = role_source(serving, &control);
         let failover = failover::connect(serving, consensus, &federation);
         parts.forever(Arc::clone(&failover).run());
-        let admin =
-            admin_api::connect(serving, consensus, control, Arc::clone(&federation), failover);
+        let backups = BackupWatch::new(serving);
+        parts.forever(Arc::clone(&backups).run());
+        let admin = admin_api::connect(
+            serving,
+            consensus,
+            control,
+            Arc::clone(&federation),
+            failover,
+            backups,
+        );
         parts.forever(admin.key_history.clone().run());
         let runner = DrillRunner {
             region: Arc::<NodeView>::clone(&admin.view),

@@ -5,6 +5,7 @@ mod active;
 mod admin_api;
 mod anchoring;
 mod background_tasks;
+mod backup_watch;
 mod ceremony;
 mod configuration;
 mod facade;

@@ -60,6 +60,10 @@ pub struct Metrics {
     pub failover: FailoverMeters,
     /// The drills of all regions.
     pub drills: DrillMeters,
+    /// The age of the region's last backup in seconds, or -1 if the node knows of none.
+    pub backup_age: Gauge,
+    /// The number of the region's secrets that this backup lacks.
+    pub backup_lacking_secrets: Gauge,
     /// The metrics of signing.
     pub signer: SignerMeters,
     /// The metrics of the audit writer.
@@ -150,6 +154,12 @@ impl Metrics {
             regions: RegionMeters::register(r),
             failover: FailoverMeters::register(r),
             drills: DrillMeters::register(r),
+            backup_age: add(r, "backup_age_seconds", "The age of the region's last backup, or -1"),
+            backup_lacking_secrets: add(
+                r,
+                "backup_lacking_secrets",
+                "The secrets that the last backup lacks",
+            ),
             signer: SignerMeters::register(r),
             audit: AuditMeters::register(r),
             view: ViewMeters::register(r),

@@ -88,6 +88,7 @@ fn each_alert_fires_for_a_fault_of_running_nodes() {
     // A stream that cannot write degrades its node, and a later step needs a time without that alert.
     let site = &drill.world.lab.sites[HOME];
     fs::rename(site.path("events.gone"), site.path("events")).unwrap();
+    drill.step(&["ExequaturBackupOutdated"], Drill::rotate_secret_after_backup);
     drill.step(&["ExequaturStatusListsFail"], Drill::revoke_irreplaceable_key);
     drill.step(&["ExequaturAuditRecordsLost"], Drill::restore_backup);
     let after_restart = [
@@ -241,6 +242,14 @@ impl Drill {
         let revoke = ["keys", "revoke", "--region", region, "--", kid];
         sites[FORGETFUL].exequatur(&revoke).refused(4);
         sites[EXPIRING].exequatur(&revoke).done();
+    }
+
+    fn rotate_secret_after_backup(&mut self) {
+        let site = &self.world.lab.sites[FORGETFUL];
+        let [file, first, second] = ["backup", "first.share", "second.share"]
+            .map(|name| site.path(name).display().to_string());
+        site.exequatur(&["backup", &file, "--shares", &first, &second]).done();
+        site.exequatur(&["keys", "rotate", "trailer"]).done();
     }
 
     /// The backup is from before the node's last run.

@@ -1,0 +1,69 @@
+//! Reports the age of the region's last backup, and whether a rotated secret has outdated it.
+
+use std::{
+    convert::Infallible,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use exequatur_control::recovery::backup::LastBackup;
+use exequatur_operator::model::BackupOverview;
+use exequatur_platform::{
+    clock::{every, within},
+    sync::lock,
+};
+
+use super::background_tasks::TaskParts;
+
+/// The interval at which the database is read, and the time limit for that.
+const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Watches the region's backups.
+pub(super) struct BackupWatch {
+    serving: TaskParts,
+    /// The result of the last look that has succeeded.
+    last: Mutex<Option<Option<LastBackup>>>,
+}
+
+impl BackupWatch {
+    pub(super) fn new(serving: &TaskParts) -> Arc<Self> {
+        serving.state.metrics.backup_age.set(-1);
+        Arc::new(Self { serving: serving.clone(), last: Mutex::default() })
+    }
+
+    /// Returns `None` until the database has answered.
+    pub(super) fn overview(&self) -> Option<BackupOverview> {
+        let last = lock(&self.last);
+        last.as_ref().map(|last| BackupOverview { made_at: last.as_ref().map(|last| last.made_at) })
+    }
+
+    /// Keeps the metrics and the condition up to date. Never returns.
+    pub(super) async fn run(self: Arc<Self>) -> Infallible {
+        let TaskParts { active, store, .. } = &self.serving;
+        let mut look = every(LOOK_INTERVAL);
+        loop {
+            look.tick().await;
+            let read = LastBackup::read(store.as_ref(), &active.builder.secrets);
+            // Other conditions report a database that fails. The last known backup ages meanwhile.
+            if let Ok(Ok(last)) = within(LOOK_INTERVAL, read).await {
+                *lock(&self.last) = Some(last);
+            }
+            self.report();
+        }
+    }
+
+    fn report(&self) {
+        let TaskParts { state, health, .. } = &self.serving;
+        // A region without any backup may be a trial or a tiebreaker. It gets a hint in `status` instead.
+        let Some(last) = lock(&self.last).clone().flatten() else { return };
+        let now = state.clock.now();
+        let lacking = last.lacking_secrets.len();
+        state.metrics.backup_age.set(now.since(last.made_at).try_into().unwrap_or(i64::MAX));
+        state.metrics.backup_lacking_secrets.set(lacking.try_into().unwrap_or(i64::MAX));
+        match (health.optional_condition("backup", true), last.fault(now)) {
+            (Some(condition), Some(fault)) => condition.degraded(fault),
+            (Some(condition), None) => condition.ready(),
+            (None, _) => {}
+        }
+    }
+}
