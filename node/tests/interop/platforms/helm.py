@@ -190,17 +190,21 @@ class Helm(Component):
             self.region.follow("Repair", 2)
 
     def try_backup(self):
-        """`keys back-up`, with its files copied out of the pod."""
+        """`backup` and `backup verify`, with the file and the shares on standard output and input."""
         self.region.follow("Back up")
         self.region.follow("Back up", 1)
-        for name in ["secrets.backup", "first.share", "second.share"]:
+        for name in ["first.backup", "first.share", "second.share"]:
             file = (self.region.directory / name).stat()
             require(file.st_size and not file.st_mode & 0o077, f"only its owner can read {name}", file)
+        verify = "kubectl exec -i exequatur-0 -- exequatur backup verify - --shares - -"
+        said = self.region.shell(f"cat second.share first.share daily.backup | {verify}")
+        require("the whole file opens" in said, "the first shares open a later backup", said)
 
     def try_federation(self):
         """A second region of three pods joins by an invite, with a Service for each pod, and restarts under load."""
         self.region.run("region", "invite", "us-east", "--jurisdiction", "US", "--issuer", "https://us-east.example")
         other = HelmRegion(self.worker, self.provider, "us-east")
+        self.region.follow("Copy a file from a pod")
         other.shell("kubectl cp --container files eu-central/exequatur-0:/tmp/us-east.invite us-east.invite")
         with (other.directory / "values.yaml").open("a") as values:
             values.write(block("Join other regions", "yaml"))
