@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use exequatur_issuance::key_plan::RegionKeysError;
 use exequatur_ledger::membership::JoinAnswer;
-use exequatur_membership::{Joining, LoadedConfig, open_key_store};
+use exequatur_membership::{Joining, LoadedConfig, NewRegionFault, open_key_store};
 use exequatur_platform::seams::Seams;
 use exequatur_server::node::Host;
 use tokio::time::sleep;
@@ -12,6 +13,8 @@ use crate::{CliError, Exit};
 
 /// The pause between two requests.
 const ASK_EVERY: Duration = Duration::from_millis(500);
+/// The pause after a fault of the key store or the database.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// The maximum length of a text of another region.
 const SHOWN_CHARS_MAX: usize = 500;
 
@@ -26,11 +29,56 @@ pub(super) fn refused(host: &str, reason: &str) -> CliError {
     CliError::new(Exit::Refused, format_args!("{host} refuses the request to join: {reason}"))
 }
 
-/// Returns the configuration with which the node starts, once its region belongs to the federation.
+/// The end of a wait for the admission.
+pub(super) enum Admission {
+    /// The region belongs to the federation, and the node starts with this configuration.
+    Granted(Box<LoadedConfig>),
+    /// The key store or the database is away. The next attempt needs a new process: that one reads the
+    /// files again, and a PKCS#11 library may recover in no other way.
+    Interrupted,
+}
+
+/// The reason why a node cannot ask for the admission.
+struct Obstacle {
+    error: CliError,
+    is_transient: bool,
+}
+
+impl From<NewRegionFault> for Obstacle {
+    fn from(fault: NewRegionFault) -> Self {
+        Self { error: CliError::local(&fault), is_transient: fault.is_transient() }
+    }
+}
+
+impl From<RegionKeysError> for Obstacle {
+    fn from(fault: RegionKeysError) -> Self {
+        // `init --invite` has reached the slot on this machine.
+        let is_transient = fault.is_transient() || fault.is_slot_unreached();
+        Self { error: CliError::local(&fault), is_transient }
+    }
+}
+
+/// Waits until the node's region belongs to the federation.
 pub(super) async fn wait_for_admission(
     configured: LoadedConfig,
     seams: &Seams,
-) -> Result<LoadedConfig, CliError> {
+) -> Result<Admission, CliError> {
+    match Box::pin(ask_until_admitted(configured, seams)).await {
+        Ok(configured) => Ok(Admission::Granted(Box::new(configured))),
+        Err(Obstacle { error, is_transient: true }) => {
+            tracing::warn!("the node cannot ask to join now, and tries again: {error}");
+            sleep(RETRY_PAUSE).await;
+            Ok(Admission::Interrupted)
+        }
+        Err(Obstacle { error, is_transient: false }) => Err(error),
+    }
+}
+
+/// Returns the configuration with which the node starts.
+async fn ask_until_admitted(
+    configured: LoadedConfig,
+    seams: &Seams,
+) -> Result<LoadedConfig, Obstacle> {
     if !Joining::is_pending(&configured)? {
         return Ok(configured);
     }
@@ -48,7 +96,9 @@ pub(super) async fn wait_for_admission(
                 "this node waits until all regions have approved {region}: run `exequatur approve {region} --fingerprint {}` in {host} first",
                 joining.fingerprint()
             ),
-            JoinAnswer::Refused(reason) => return Err(refused(&host, &reason)),
+            JoinAnswer::Refused(reason) => {
+                return Err(Obstacle { error: refused(&host, &reason), is_transient: false });
+            }
             JoinAnswer::Unavailable(cause) => format!(
                 "{host} has not taken the request to join, and this node tries again: {}",
                 printable(&cause)

@@ -20,7 +20,9 @@ use tokio::{
 use tracing_subscriber::filter::LevelFilter;
 
 use super::{
-    CliError, Exit, Files, files::compile_own, joining::wait_for_admission,
+    CliError, Exit, Files,
+    files::compile_own,
+    joining::{Admission, wait_for_admission},
     keys::doctor::probe_command,
 };
 
@@ -96,7 +98,11 @@ impl Run {
                 () = &mut stop => Ok(None),
             }
         });
-        let Some(configured) = admitted? else { return Ok(()) };
+        let configured = match admitted? {
+            Some(Admission::Granted(configured)) => *configured,
+            Some(Admission::Interrupted) => return Err(restart(Duration::ZERO)),
+            None => return Ok(()),
+        };
         let outcome = runtime.block_on(async {
             let after = Duration::from_secs(self.after.unwrap_or_default());
             // The sender is dropped if the process receives a signal to stop.

@@ -20,6 +20,26 @@ pub enum RegionKeysError {
     SecretMissing { name: &'static str },
 }
 
+impl RegionKeysError {
+    /// Returns whether the key store is away, so that a later attempt may succeed with the same settings
+    /// and credentials.
+    #[must_use]
+    pub const fn is_transient(&self) -> bool {
+        match self {
+            Self::KeyStore(error) => error.is_transient(),
+            Self::Pkcs11(error) => error.is_transient(),
+            Self::KeyMissing { .. } | Self::SecretMissing { .. } => false,
+        }
+    }
+
+    /// Returns whether the library of an HSM has not reached its slot. The HSM is probably away if the
+    /// machine has used that slot before.
+    #[must_use]
+    pub const fn is_slot_unreached(&self) -> bool {
+        matches!(self, Self::Pkcs11(error) if error.is_slot_unreached())
+    }
+}
+
 /// The algorithm of a region's identity key, which every HSM supports.
 pub const IDENTITY_ALGORITHM: Algorithm = Algorithm::Es256;
 

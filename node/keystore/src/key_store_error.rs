@@ -78,3 +78,12 @@ pub enum KeyStoreError {
     )]
     WrappingKeyLost,
 }
+
+impl KeyStoreError {
+    /// Returns whether the key store is away, so that a later attempt may succeed with the same settings
+    /// and credentials.
+    #[must_use]
+    pub const fn is_transient(&self) -> bool {
+        matches!(self, Self::Unavailable { .. } | Self::Transit(TransitError::Unavailable(_)))
+    }
+}

@@ -111,6 +111,23 @@ pub enum IdentityError {
     OtherMembership,
 }
 
+impl IdentityError {
+    /// Returns whether the key store is away or slow, so that a later attempt may succeed.
+    #[must_use]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "any other fault needs an operator")]
+    pub fn is_transient(&self) -> bool {
+        match self {
+            Self::Anchor(AnchorError::Slot { source, .. })
+            | Self::Refused(StartRefusal::Anchor(AnchorError::Slot { source, .. })) => {
+                source.is_transient()
+            }
+            Self::KeyStore(error) => error.is_transient(),
+            Self::Sign(error) => error.is_transient(),
+            _ => false,
+        }
+    }
+}
+
 impl<'c> Membership<'c> {
     /// Returns the membership in this configuration.
     pub fn from_config(configured: &'c LoadedConfig) -> Result<Self, IdentityError> {

@@ -88,6 +88,23 @@ pub enum NewRegionFault {
     Store(#[from] StoreError),
 }
 
+impl NewRegionFault {
+    /// Returns whether the database or the key store is away, so that a later attempt may succeed.
+    #[must_use]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "any other fault needs an operator")]
+    pub fn is_transient(&self) -> bool {
+        match self {
+            Self::Credentials(error) => error.is_transient(),
+            Self::Identity(error) => error.is_transient(),
+            Self::Open(error) => error.is_transient(),
+            Self::Register(error) => error.is_transient(),
+            Self::Sign(error) => error.is_transient(),
+            Self::Store(error) => error.is_transient(),
+            _ => false,
+        }
+    }
+}
+
 /// The first node of a region that is invited, and not admitted yet.
 #[derive(Clone)]
 pub struct Joining {

@@ -69,6 +69,18 @@ pub enum RegisterError {
     Store(#[from] StoreError),
 }
 
+impl RegisterError {
+    /// Returns whether the database or the key store is away, so that a later attempt may succeed.
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
+        match self {
+            Self::Removed => false,
+            Self::Sign(error) => error.is_transient(),
+            Self::Store(error) => error.is_transient(),
+        }
+    }
+}
+
 /// This node's registration, and the other nodes of the federation.
 pub struct Registry {
     /// The registration of this node, without its address and its time.

@@ -1,13 +1,11 @@
 //! The HTTP client of a node and its commands, and the trait by which a simulated network replaces
 //! it. Each request has a deadline, and each response a maximum size.
 
-use std::{
-    error::Error as StdError, io, iter::successors, net::SocketAddr, path::PathBuf, time::Duration,
-};
+use std::{error::Error as StdError, io, net::SocketAddr, path::PathBuf, time::Duration};
 
 use bytes::Bytes;
 use exequatur_platform::{
-    error_chain::with_causes,
+    error_chain::{causes, with_causes},
     telemetry::trace::{TRACEPARENT, TraceParent},
 };
 use exequatur_policy::url::sanitise;
@@ -506,16 +504,6 @@ fn check_redirect(response: &Response) -> Result<(), FetchError> {
         return Err(FetchError::Redirect { to: sanitise(&target.origin().ascii_serialization()) });
     }
     Ok(())
-}
-
-/// Returns the error and its causes. `io::Error::source` omits the error that it wraps.
-fn causes(error: &reqwest::Error) -> impl Iterator<Item = &(dyn StdError + 'static)> {
-    successors(Some(error as &(dyn StdError + 'static)), |&error| {
-        match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
-            Some(wrapped) => Some(wrapped),
-            None => error.source(),
-        }
-    })
 }
 
 /// Returns the TLS library's name for the fault of a certificate, if it points to an authority that

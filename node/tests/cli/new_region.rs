@@ -266,3 +266,46 @@ fn an_invite_carries_the_ca_of_a_provider_and_no_region_joins_without_it() {
     approve(&host, "us-east", &fingerprint(&region, &file)).done();
     let _other = region.serve();
 }
+
+mod long {
+    use std::process::Command;
+
+    use super::*;
+    use crate::harness::{
+        process::run_to_end,
+        softhsm::{MODULE, SLOT, SoftHsm},
+    };
+
+    #[test]
+    fn a_node_that_awaits_its_approval_outlasts_an_outage_of_its_hsm() {
+        let (host, _node) = first("sqlite:region.db");
+        invite(&host, "us-east", ISSUER, &["--users", "us"]).done();
+        let file = host.path("us-east.invite");
+        let region = invited(&file, |text| {
+            let slot =
+                format!("pkcs11 = {{ module = '{MODULE}', slot = '{SLOT}', pin_file = 'pin' }}");
+            let software = text.lines().find(|line| line.starts_with("software")).unwrap();
+            text.replace(software, &slot).replace("provider = \"software\"", "provider = 'pkcs11'")
+        });
+        let hsm = SoftHsm::make(&region.path(""));
+        let command = |verb: &str| {
+            let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+            command.args([verb, "--config", &region.config()]);
+            command.env("SOFTHSM2_CONF", hsm.configuration());
+            command
+        };
+        run_to_end(command("init").arg("--invite").arg(&file));
+        let mut waiting = Process::start(&mut command("run"), &region.path("run.log"));
+        let line = waiting.wait_for_line("waits until all regions have approved");
+        let fingerprint = line.split_once("--fingerprint ").unwrap().1.split('`').next().unwrap();
+
+        fs::rename(hsm.tokens(), hsm.path("away")).unwrap();
+        wait_until("a failed request, and then a failed start", || {
+            waiting.require_running();
+            waiting.log().matches("cannot ask to join now").count() >= 2
+        });
+        fs::rename(hsm.path("away"), hsm.tokens()).unwrap();
+        approve(&host, "us-east", fingerprint).done();
+        answers(&mut waiting);
+    }
+}

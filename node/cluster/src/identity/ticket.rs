@@ -26,6 +26,14 @@ pub enum LedgerSignError {
     Kind,
 }
 
+impl LedgerSignError {
+    /// Returns whether the key store is away or slow, so that a later attempt may succeed.
+    #[must_use]
+    pub const fn is_transient(&self) -> bool {
+        matches!(self, Self::KeyStore(SignError::Unavailable(_)))
+    }
+}
+
 /// The document cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[error("`{}` cannot be read: {reason}", path.display())]

@@ -11,7 +11,7 @@ use exequatur_core::{
     region::{RegionId, RegionNumber},
     time::{Ttl, UnixTime as Time},
 };
-use exequatur_keystore::Signer;
+use exequatur_keystore::{SignError, Signer};
 use exequatur_ledger::membership::NodeId;
 use exequatur_platform::{
     clock::Clock,
@@ -112,6 +112,17 @@ pub enum CredentialError {
         "other nodes would refuse the certificate that the identity key of `{region}` has signed"
     )]
     OtherIdentity { region: RegionId, source: Box<rustls::Error> },
+}
+
+impl CredentialError {
+    /// Returns whether the key store is away or slow, so that a later attempt may succeed.
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
+        let (Self::NotCertified(source) | Self::Identity { source, .. }) = self else {
+            return false;
+        };
+        matches!(**source, CertifyError::Sign(SignError::Unavailable(_)))
+    }
 }
 
 impl CurrentCredentials {

@@ -56,6 +56,8 @@ pub(super) struct Module {
     sessions_failed: AtomicU32,
     /// True if a session has signed in the library's current life.
     has_signed: AtomicBool,
+    /// True if the last search has failed, and the process has never found a slot in this library.
+    has_missed_slot: AtomicBool,
     /// The number of the library's current life, from 0. Callers hold the lock while they use the
     /// library.
     life: RwLock<u64>,
@@ -106,6 +108,11 @@ impl Module {
         }
         let mut modules = lock(&MODULES);
         if let Some(module) = modules.get(&real) {
+            // Many libraries look for their slots only in `C_Initialize`.
+            if module.has_missed_slot.swap(false, Ordering::Relaxed) {
+                let life = module.enter().generation();
+                module.restart(life, "it has not found the slot");
+            }
             return Ok(Arc::clone(module));
         }
         let pkcs11 = Pkcs11::new(&real)
@@ -122,6 +129,7 @@ impl Module {
             requirements,
             sessions_failed: AtomicU32::new(0),
             has_signed: AtomicBool::new(false),
+            has_missed_slot: AtomicBool::new(false),
             life: RwLock::new(0),
             logins: Mutex::default(),
         });
@@ -146,6 +154,16 @@ impl Module {
     /// Converts an error of a call before the slot is open.
     pub(super) fn failed(&self, error: impl Into<DeviceError>) -> Pkcs11OpenError {
         Pkcs11OpenError::Device { detail: self.explained(error.into().to_string()) }
+    }
+
+    /// Lets the next [`Self::load`] restart the library, unless that could interrupt another slot.
+    pub(super) fn note_missed_slot(&self) {
+        self.has_missed_slot.store(self.is_unused(), Ordering::Relaxed);
+    }
+
+    /// Returns whether the process has never found a slot in this library.
+    fn is_unused(&self) -> bool {
+        lock(&self.logins).is_empty()
     }
 
     /// Records that a new session could not be opened, or did not make its first signature.
@@ -177,7 +195,10 @@ impl Module {
         if *current != life {
             return true;
         }
-        tracing::warn!(%reason, "the PKCS#11 library is reinitialized");
+        // A start that waits for its slot comes here every second, and logs its reason itself.
+        if !self.is_unused() {
+            tracing::warn!(%reason, "the PKCS#11 library is reinitialized");
+        }
         self.sessions_failed.store(0, Ordering::Relaxed);
         self.has_signed.store(false, Ordering::Relaxed);
         // The library may have ended by itself, or may fail to initialize. In both cases the next

@@ -40,6 +40,8 @@ pub(super) struct Login {
     refusal: Option<Refusal>,
     /// The SHA-256 of the PIN that the slot has accepted, unless it has called a PIN wrong since.
     accepted: Option<[u8; 32]>,
+    /// True if the last login has failed with a code that may or may not mean a wrong PIN.
+    pub(super) is_in_doubt: bool,
     /// An unused session that keeps the login while workers close and open their sessions.
     pub(super) anchor: Option<LiveSession>,
 }
@@ -75,6 +77,7 @@ impl Login {
             return Err(DeviceError::PinAtRisk);
         }
         self.refusal = None;
+        self.is_in_doubt = false;
         let error = match session.login(UserType::User, Some(&file.pin)) {
             Ok(()) | Err(Error::Pkcs11(RvError::UserAlreadyLoggedIn, _)) => {
                 self.accepted = Some(file.digest);
@@ -82,7 +85,10 @@ impl Login {
             }
             Err(error) => error,
         };
-        let Some(reason) = refusal(&error, token) else { return Err(error.into()) };
+        let Some(reason) = refusal(&error, token) else {
+            self.is_in_doubt = !is_device_away(&error);
+            return Err(error.into());
+        };
         self.refusal = Some(Refusal { reason, pin: file.digest, at: now });
         if is_wrong(reason) {
             self.accepted = None;
@@ -105,6 +111,21 @@ const fn is_wrong(reason: PinRefusal) -> bool {
         | PinRefusal::Length { .. } => true,
         PinRefusal::Locked | PinRefusal::Unset => false,
     }
+}
+
+/// Returns whether `C_Login` has failed because of the device or the session, and not of the PIN.
+const fn is_device_away(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::Pkcs11(
+            RvError::DeviceError
+                | RvError::DeviceRemoved
+                | RvError::SessionClosed
+                | RvError::SessionHandleInvalid
+                | RvError::TokenNotPresent,
+            _,
+        )
+    )
 }
 
 /// Returns the reason for which `C_Login` refused the PIN, or `None` for any other failure.

@@ -17,6 +17,11 @@ pub enum Pkcs11OpenError {
          the region's name"
     )]
     ForeignKeys { slot: String, expected: String, found: String },
+    #[error(
+        "the login to slot `{slot}` failed, and the slot may have counted it as a wrong PIN: \
+         {detail}. Check the PIN and the HSM with the vendor's tool"
+    )]
+    LoginFailed { slot: String, detail: String },
     #[error("`{}` cannot be loaded as a PKCS#11 library: {detail}; check `module`", path.display())]
     Module { path: PathBuf, detail: String },
     #[error(
@@ -56,6 +61,22 @@ pub enum Pkcs11OpenError {
     SlotMissing { name: String, seen: String },
     #[error("the threads for the HSM cannot be started")]
     Thread(#[source] std::io::Error),
+}
+
+impl Pkcs11OpenError {
+    /// Returns whether the device has failed, so that a later attempt may succeed with the same
+    /// settings. That is false for every error after which another login could lock the slot.
+    #[must_use]
+    pub const fn is_transient(&self) -> bool {
+        matches!(self, Self::Device { .. })
+    }
+
+    /// Returns whether the library has not reached the slot. A network HSM that is away often looks
+    /// like this, and so do wrong settings. No PIN was tried.
+    #[must_use]
+    pub const fn is_slot_unreached(&self) -> bool {
+        matches!(self, Self::ModuleIdle { .. } | Self::SlotMissing { .. })
+    }
 }
 
 /// The reason why a slot refused a PIN, with instructions.

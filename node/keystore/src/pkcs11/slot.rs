@@ -84,7 +84,8 @@ impl OpenSlot {
         clock: Arc<dyn Clock>,
     ) -> Result<Self, Pkcs11OpenError> {
         let entered = module.enter();
-        let (slot, token) = search(&module, &entered, name)?;
+        let (slot, token) =
+            search(&module, &entered, name).inspect_err(|_| module.note_missed_slot())?;
         let found = (entered.generation(), slot);
         drop(entered);
         let login =
@@ -157,6 +158,11 @@ impl OpenSlot {
             Ok(_) => Ok(()),
             Err(DeviceError::PinRefused { reason }) => {
                 Err(Pkcs11OpenError::PinRefused { slot: slot(), path: pin_file.to_owned(), reason })
+            }
+            Err(DeviceError::PinAtRisk) => Err(Pkcs11OpenError::PinAtRisk { slot: slot() }),
+            Err(error) if lock(&self.login).is_in_doubt => {
+                let detail = self.module.explained(error.to_string());
+                Err(Pkcs11OpenError::LoginFailed { slot: slot(), detail })
             }
             Err(error) => Err(self.module.failed(error)),
         }

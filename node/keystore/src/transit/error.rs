@@ -51,6 +51,12 @@ pub enum TransitError {
     /// The text has the fault of each address.
     #[error("no server in `keys.transit.addresses` is available: {0}")]
     Unavailable(String),
+    /// The text has the fault of each address.
+    #[error(
+        "no server in `keys.transit.addresses` has a certificate that is trusted: {0}. Check the \
+         addresses and `keys.transit.ca_file`"
+    )]
+    Untrusted(String),
 }
 
 impl TransitError {

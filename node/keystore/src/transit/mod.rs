@@ -343,7 +343,11 @@ impl KeyStore for TransitKeyStore {
         let mut first = None;
         for purpose in Purpose::ALL {
             let fault = match self.read(purpose) {
-                Err(error @ KeyStoreError::Transit(TransitError::Unavailable(_))) => {
+                Err(
+                    error @ KeyStoreError::Transit(
+                        TransitError::Unavailable(_) | TransitError::Untrusted(_),
+                    ),
+                ) => {
                     return Err(error);
                 }
                 Err(error) => Some(error),

@@ -10,7 +10,11 @@ use std::{
     time::Duration,
 };
 
-use exequatur_platform::{clock::within, error_chain::with_causes, net::roots::TrustRoots};
+use exequatur_platform::{
+    clock::within,
+    error_chain::with_causes,
+    net::roots::{TrustRoots, is_refused_certificate},
+};
 use reqwest::{
     Method, StatusCode, Url,
     header::{HeaderValue, LOCATION},
@@ -63,6 +67,13 @@ pub(super) struct Response {
     body: Zeroizing<Vec<u8>>,
 }
 
+/// The reason why a server gave no answer.
+struct NoAnswer {
+    cause: String,
+    /// True if the settings do not trust the server's certificate.
+    is_untrusted: bool,
+}
+
 impl Operation {
     pub(super) fn at(self, path: impl Into<String>) -> Call {
         Call { operation: self, path: path.into(), deadline: None }
@@ -112,10 +123,14 @@ impl Servers {
         let mut untried: VecDeque<_> = self.addresses.iter().enumerate().collect();
         untried.rotate_left(self.preferred.load(Ordering::Relaxed));
         let (deadline, mut faults) = (call.deadline.unwrap_or(self.deadline), Vec::new());
+        let mut untrusted = 0;
         while let Some((position, address)) = untried.pop_front() {
             let fault = match within(deadline, self.ask(address, call, token)).await {
                 Err(_) => format!("does not answer within {} s", deadline.as_secs()),
-                Ok(Err(cause)) => format!("fails ({cause})"),
+                Ok(Err(NoAnswer { cause, is_untrusted })) => {
+                    untrusted += usize::from(is_untrusted);
+                    format!("fails ({cause})")
+                }
                 Ok(Ok(Response { location: Some(target), .. })) => {
                     let target = target.origin();
                     untried.make_contiguous().sort_by_key(|(_, it)| it.origin() != target);
@@ -134,6 +149,10 @@ impl Servers {
             faults.push(format!("`{}` {fault}", address.origin().ascii_serialization()));
         }
         faults.sort();
+        // Any other server may come back with a certificate that is trusted.
+        if untrusted == faults.len() {
+            return Err(TransitError::Untrusted(faults.join("; ")));
+        }
         Err(TransitError::Unavailable(faults.join("; ")))
     }
 
@@ -142,7 +161,7 @@ impl Servers {
         address: &Url,
         call: &Call,
         token: Option<&HeaderValue>,
-    ) -> Result<Response, String> {
+    ) -> Result<Response, NoAnswer> {
         let mut url = address.clone();
         url.set_path(&format!("{}/{}", self.prefix, call.path));
         url.set_query(matches!(call.operation, Operation::List).then_some("list=true"));
@@ -154,7 +173,10 @@ impl Servers {
         if let Some(token) = token {
             request = request.header("X-Vault-Token", token);
         }
-        let failed = |error: reqwest::Error| with_causes(&error.without_url());
+        let failed = |error: reqwest::Error| NoAnswer {
+            is_untrusted: is_refused_certificate(&error),
+            cause: with_causes(&error.without_url()),
+        };
         // Vault Proxy can require this header.
         let mut response =
             request.header("X-Vault-Request", "true").send().await.map_err(failed)?;
@@ -164,7 +186,8 @@ impl Servers {
         while let Some(chunk) = response.chunk().await.map_err(failed)? {
             body.extend_from_slice(&chunk);
             if body.len() > BODY_BYTES_MAX {
-                return Err(format!("its answer has more than {BODY_BYTES_MAX} bytes"));
+                let cause = format!("its answer has more than {BODY_BYTES_MAX} bytes");
+                return Err(NoAnswer { cause, is_untrusted: false });
             }
         }
         Ok(Response { status, path: call.path.clone(), location, body })

@@ -20,6 +20,8 @@ use rustls::{
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject as _};
 use x509_parser::parse_x509_certificate;
 
+use crate::error_chain::causes;
+
 /// Certificate authorities that a TLS server's certificate may chain to.
 #[derive(Clone, Debug)]
 pub struct TrustRoots {
@@ -177,9 +179,24 @@ impl ServerCertVerifier for ListedOrChained {
     }
 }
 
+/// Returns whether a client has failed because it does not accept the server's certificate.
+#[must_use]
+pub fn is_refused_certificate(error: &(dyn std::error::Error + 'static)) -> bool {
+    causes(error).any(|cause| {
+        matches!(cause.downcast_ref::<rustls::Error>(), Some(rustls::Error::InvalidCertificate(_)))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_refused_certificate_is_found_inside_errors_of_connections() {
+        let wrapped = |error: rustls::Error| std::io::Error::other(std::io::Error::other(error));
+        assert!(is_refused_certificate(&wrapped(CertificateError::UnknownIssuer.into())));
+        assert!(!is_refused_certificate(&wrapped(rustls::Error::DecryptError)));
+    }
 
     #[test]
     fn a_ca_file_that_is_missing_empty_or_wrong_is_named() {

@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use exequatur_membership::{LoadedConfig, StoredSecrets};
+use exequatur_membership::{LISTS_FILE, LoadedConfig, StoredSecrets};
 use exequatur_platform::{
     error_chain::with_causes,
     seams::Seams,
@@ -11,7 +11,9 @@ use exequatur_platform::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::{Host, Node, StartError, check_file_access, listen::WaitingListener};
+use super::{
+    Host, Node, StartError, check_file_access, file_access::check_mounts, listen::WaitingListener,
+};
 
 /// The name of the condition that says what the start waits for.
 pub(super) const START: &str = "start";
@@ -23,6 +25,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Implements [`Node::start_patiently`].
 pub(super) async fn start(configured: LoadedConfig, seams: Seams) -> Result<Node, StartError> {
     check_file_access(&configured)?;
+    check_mounts(&configured)?;
+    // Every complete start writes this file.
+    let has_run = configured.node_directory().join(LISTS_FILE).exists();
     let listener = Arc::new(WaitingListener::default());
     let attempt = || {
         let host = Host::new(seams.clone()).replacing(Arc::clone(&listener));
@@ -34,6 +39,9 @@ pub(super) async fn start(configured: LoadedConfig, seams: Seams) -> Result<Node
     let began = Instant::now();
     let mut outcome = attempt().await;
     loop {
+        if has_run {
+            outcome = outcome.map_err(expect_known_slot);
+        }
         match outcome {
             Err(error) if error.is_transient() && began.elapsed() < PATIENCE => {
                 condition.not_ready(waits_for(&error));
@@ -48,6 +56,16 @@ pub(super) async fn start(configured: LoadedConfig, seams: Seams) -> Result<Node
             Some(error) => Err(error),
             None => attempt().await,
         };
+    }
+}
+
+/// Reads the error of a node that has run before. Its library has reached the slot then, so a slot that
+/// is missing now is more likely an outage than a wrong setting.
+#[expect(clippy::wildcard_enum_match_arm, reason = "no other error depends on earlier starts")]
+fn expect_known_slot(error: StartError) -> StartError {
+    match error {
+        StartError::Keys(cause) if cause.is_slot_unreached() => StartError::HsmAway(cause),
+        other => other,
     }
 }
 

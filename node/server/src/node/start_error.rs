@@ -1,7 +1,8 @@
 //! The errors of a node's start.
 
+use exequatur_cluster::identity::{AnchorError, StartRefusal};
 use exequatur_issuance::{audit::AuditFault, key_plan::RegionKeysError};
-use exequatur_keystore::{KeyStoreError, pkcs11::Pkcs11OpenError, transit::TransitError};
+use exequatur_keystore::KeyStoreError;
 use exequatur_membership::{ClusterError, RegisterError, SecretsError};
 use exequatur_platform::{
     entropy::EntropyError,
@@ -37,6 +38,8 @@ pub enum StartError {
     Folder(#[from] FolderError),
     #[error(transparent)]
     ForeignFiles(#[from] ForeignFiles),
+    #[error("the HSM is away, or its settings have changed since this node has last run")]
+    HsmAway(#[source] RegionKeysError),
     #[error(transparent)]
     Introspector(#[from] IntrospectorError),
     #[error(transparent)]
@@ -77,33 +80,28 @@ impl StartError {
             Self::StoreOpen(error) | Self::Secrets(SecretsError::Database(error)) => {
                 error.is_transient()
             }
-            Self::Store(error)
-            | Self::Register(RegisterError::Store(error))
-            | Self::AuditLog(AuditFault::Store(error)) => error.is_transient(),
+            Self::Store(error) | Self::AuditLog(AuditFault::Store(error)) => error.is_transient(),
+            Self::Register(error) => error.is_transient(),
             Self::Cluster(error) => match &**error {
+                ClusterError::Credentials(error) => error.is_transient(),
                 ClusterError::Database(error) | ClusterError::Registrations(error) => {
                     error.is_transient()
                 }
+                ClusterError::Identity(error) => error.is_transient(),
                 ClusterError::Outbox(error) => error.is_transient(),
+                ClusterError::Refused(StartRefusal::Anchor(AnchorError::Slot {
+                    source, ..
+                })) => source.is_transient(),
                 _ => false,
             },
-            Self::KeyStore(error)
-            | Self::Keys(RegionKeysError::KeyStore(error))
-            | Self::Secrets(SecretsError::KeyStore(error)) => is_key_store_away(error),
-            // A PIN that is refused has its own error, and must not be tried again.
-            Self::Keys(RegionKeysError::Pkcs11(Pkcs11OpenError::Device { .. }))
-            | Self::AuditLog(AuditFault::Deadline) => true,
+            Self::Keys(error) => error.is_transient(),
+            Self::KeyStore(error) | Self::Secrets(SecretsError::KeyStore(error)) => {
+                error.is_transient()
+            }
+            Self::HsmAway(_) | Self::AuditLog(AuditFault::Deadline) => true,
             _ => false,
         }
     }
-}
-
-fn is_key_store_away(error: &KeyStoreError) -> bool {
-    if let KeyStoreError::Transit(TransitError::Unavailable(faults)) = error {
-        // These are the TLS library's words for a server that the settings do not trust.
-        return !faults.contains("invalid peer certificate");
-    }
-    matches!(error, KeyStoreError::Unavailable { .. })
 }
 
 impl From<ClusterError> for StartError {
@@ -114,14 +112,38 @@ impl From<ClusterError> for StartError {
 
 #[cfg(test)]
 mod tests {
+    use exequatur_keystore::{
+        Defect, Outage, SignError,
+        pkcs11::{PinRefusal, Pkcs11OpenError},
+        transit::TransitError,
+    };
+
     use super::*;
+
+    #[test]
+    fn an_hsm_that_fails_is_transient_and_a_refused_pin_is_not() {
+        let slot = || "eu".to_owned();
+        let opening = |error: Pkcs11OpenError| StartError::Keys(error.into());
+        let signing = |error: SignError| StartError::Register(RegisterError::Sign(error.into()));
+        let reason = PinRefusal::Incorrect;
+        for (error, is_transient) in [
+            (opening(Pkcs11OpenError::Device { detail: String::new() }), true),
+            (signing(SignError::Unavailable(Outage::DeviceFailed)), true),
+            (opening(Pkcs11OpenError::PinAtRisk { slot: slot() }), false),
+            (opening(Pkcs11OpenError::LoginFailed { slot: slot(), detail: String::new() }), false),
+            (StartError::KeyStore(KeyStoreError::PinRefused { slot: slot(), reason }), false),
+            (signing(SignError::Unusable(Defect::PinRefused)), false),
+        ] {
+            assert_eq!(error.is_transient(), is_transient, "{error}");
+        }
+    }
 
     #[test]
     fn a_vault_that_is_away_is_transient_and_one_that_refuses_is_not() {
         let away = |fault: &str| TransitError::Unavailable(fault.to_owned());
         for (error, is_transient) in [
             (away("`https://vault` answers 503 (Vault is sealed)"), true),
-            (away("`https://vault` fails (invalid peer certificate: UnknownIssuer)"), false),
+            (TransitError::Untrusted(String::new()), false),
             (TransitError::NoMount { mount: "transit".to_owned() }, false),
         ] {
             let error = StartError::Keys(RegionKeysError::KeyStore(error.into()));

@@ -8,13 +8,15 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::{
     exchange, outcome,
-    process::run_to_end,
+    process::{Process, run_to_end},
     program::{self, exequatur},
     wait_until,
 };
 use crate::harness::softhsm::{MODULE, SLOT, SoftHsm};
 
 const SIGNED: &str = "application/token-introspection+jwt";
+/// The control file of the library that fails on demand.
+const FAULTS: &str = "faults";
 
 #[test]
 fn issuance_stops_without_the_hsm_and_recovers() {
@@ -66,19 +68,81 @@ fn issuance_stops_without_the_hsm_and_recovers() {
 /// The library reads a pipe into which nothing is written, so that its first call hangs.
 #[test]
 fn sigterm_ends_a_start_that_hangs_in_the_hsm() {
-    let (lab, _) = lab();
-    program::initialise(command(&lab, "init"));
-    let (region, pipe) = (lab.directory().join("region.toml"), lab.directory().join("faults"));
+    let (lab, hsm) = faulty_lab();
+    let pipe = hsm.path(FAULTS);
     run_to_end(Command::new("mkfifo").arg(&pipe));
-    let faulty = env::current_exe().unwrap().with_file_name("libexequatur_faulty_hsm.so");
-    let text = fs::read_to_string(&region).unwrap();
-    fs::write(&region, text.replace(MODULE, &faulty.display().to_string())).unwrap();
-    let mut run = command(&lab, "run");
-    let mut node = run.env("FAULTY_HSM_CONTROL", &pipe).spawn().unwrap();
+    let mut node = command(&lab, "run").spawn().unwrap();
     // Returns when the library opens the pipe.
     let _pipe = fs::OpenOptions::new().write(true).open(&pipe).unwrap();
     kill_process(Pid::from_child(&node), Signal::TERM).unwrap();
     assert!(node.wait().unwrap().success());
+}
+
+mod long {
+    use super::*;
+
+    const WAITS: &str = "the node cannot start yet, and tries again";
+
+    fn start(lab: &Lab, log: &str) -> Process {
+        Process::start(&mut command(lab, "run"), &lab.directory().join(log))
+    }
+
+    #[test]
+    fn only_a_node_that_has_run_waits_for_its_slot() {
+        let (lab, hsm) = faulty_lab();
+        fs::write(hsm.path(FAULTS), "C_GetSlotList wrong").unwrap();
+        let mut first = start(&lab, "first.log");
+        assert_eq!(first.ended().code(), Some(1));
+        assert!(first.log().contains("no slot matches") && !first.log().contains(WAITS));
+        fs::write(hsm.path(FAULTS), "").unwrap();
+        program::run(&lab, command(&lab, "run")).terminate();
+
+        // SoftHSM looks for its slots only in `C_Initialize`.
+        fs::rename(hsm.tokens(), hsm.path("away")).unwrap();
+        fs::create_dir(hsm.tokens()).unwrap();
+        let mut node = start(&lab, "slot.log");
+        assert!(node.wait_for_line(WAITS).contains("no slot matches"));
+        fs::rename(hsm.path("away"), hsm.tokens()).unwrap();
+        node.wait_for_line(" serving ");
+        assert!(!node.log().contains("restarting"));
+        node.wait_until_ready(lab.operations()).unwrap();
+    }
+
+    #[test]
+    fn a_start_waits_for_an_hsm_but_repeats_no_login_that_the_slot_may_count() {
+        let (lab, hsm) = faulty_lab();
+        program::run(&lab, command(&lab, "run")).terminate();
+        for call in ["C_Initialize", "C_OpenSession", "C_Login"] {
+            fs::write(hsm.path(FAULTS), format!("{call} return=CKR_DEVICE_ERROR")).unwrap();
+            let mut node = start(&lab, &format!("{call}.log"));
+            assert!(node.wait_for_line(WAITS).contains("CKR_DEVICE_ERROR"));
+            fs::write(hsm.path(FAULTS), "").unwrap();
+            node.wait_until_ready(lab.operations()).unwrap();
+            node.terminate();
+        }
+        // A second login would succeed, and the node would then not end.
+        for (code, said) in
+            [("CKR_PIN_INCORRECT", "refused the PIN"), ("0x80000001", "may have counted")]
+        {
+            fs::write(hsm.path(FAULTS), "C_Initialize return=CKR_DEVICE_ERROR").unwrap();
+            let mut node = start(&lab, &format!("{code}.log"));
+            node.wait_for_line(WAITS);
+            fs::write(hsm.path(FAULTS), format!("C_Login return={code} times=1")).unwrap();
+            assert_eq!(node.ended().code(), Some(1));
+            assert!(node.log().contains(said));
+        }
+    }
+}
+
+/// Returns an initialised region whose library fails as the file [`FAULTS`] says.
+fn faulty_lab() -> (Lab, SoftHsm) {
+    let (lab, hsm) = lab();
+    program::initialise(command(&lab, "init"));
+    let faulty = env::current_exe().unwrap().with_file_name("libexequatur_faulty_hsm.so");
+    let region = lab.directory().join("region.toml");
+    let text = fs::read_to_string(&region).unwrap();
+    fs::write(&region, text.replace(MODULE, &faulty.display().to_string())).unwrap();
+    (lab, hsm)
 }
 
 fn lab() -> (Lab, SoftHsm) {
@@ -95,5 +159,6 @@ fn lab() -> (Lab, SoftHsm) {
 fn command(lab: &Lab, verb: &str) -> Command {
     let mut command = exequatur(lab, verb);
     command.env("SOFTHSM2_CONF", SoftHsm::at(lab.directory()).configuration());
+    command.env("FAULTY_HSM_CONTROL", lab.directory().join(FAULTS));
     command
 }

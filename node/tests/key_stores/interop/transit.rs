@@ -166,7 +166,7 @@ fn wrong_settings_are_named() {
     vault.set_policy(&(kit::Vault::POLICY.replace(MOUNT, "other") + kit::Vault::POLICY));
     for (wrong, expected) in [
         (TransitConfig { mount: "other".to_owned(), ..right() }, "no Transit engine at `other`"),
-        (TransitConfig { ca_file: None, ..right() }, "certificate"),
+        (TransitConfig { ca_file: None, ..right() }, "has a certificate that is trusted"),
         (
             TransitConfig { region: RegionId::new("us-east").unwrap(), ..right() },
             "keys of region `eu-central`",
