@@ -169,6 +169,18 @@ softhsm_test!(a_library_that_no_longer_signs_is_restarted, |lab| {
     }
 });
 
+softhsm_test!(a_library_whose_signatures_are_wrong_is_restarted, |lab| {
+    let device = Device::new(lab, Pkcs11Config { sessions: NonZeroU8::MIN, ..lab.faulty() });
+    lab.break_calls("C_Sign wrong until=C_Initialize");
+    let outcomes = [(); 3].map(|()| device.outcome());
+    assert_eq!(outcomes, [Err(SignError::Rejected), Err(SignError::Rejected), Ok(())]);
+    // A node that gets no requests notices it in its check.
+    device.clock.1.fetch_add(3_600, Relaxed);
+    lab.break_calls("# again\nC_Sign wrong until=C_Initialize");
+    device.store.check().unwrap();
+    assert_eq!(device.outcome(), Ok(()));
+});
+
 softhsm_test!(a_library_in_which_only_old_sessions_sign_is_restarted, |lab| {
     let device = Device::new(lab, Pkcs11Config { sessions: NonZeroU8::MIN, ..lab.faulty() });
     lab.break_calls("C_FindObjectsInit return=CKR_SESSION_CLOSED until=C_Initialize");

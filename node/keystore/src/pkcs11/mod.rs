@@ -214,7 +214,9 @@ impl Pkcs11KeyStore {
         let handle = keys::find_again(session, key).map_err(concerning)?;
         let input = Input::new(algorithm, PROOF);
         let proof = mechanisms::sign(session, handle, algorithm, &input).map_err(concerning)?;
-        if public.verify(algorithm, PROOF, &proof) {
+        let is_valid = public.verify(algorithm, PROOF, &proof);
+        self.slot.wrong_signatures.record(is_valid);
+        if is_valid {
             return Ok(());
         }
         let detail = "its public key does not verify its signature";
@@ -262,7 +264,8 @@ impl Pkcs11KeyStore {
     }
 
     fn signer(&self, key: KeyReference, public: PublicKey) -> Arc<dyn Signer> {
-        let signer = Arc::new(RemoteSigner::new(key, public, Arc::clone(&self.machinery)));
+        let signer = RemoteSigner::new(key, public, Arc::clone(&self.machinery));
+        let signer = Arc::new(signer.reporting_to(Arc::clone(&self.slot.wrong_signatures)));
         lock(&self.signers).push(Arc::clone(&signer));
         signer
     }

@@ -59,6 +59,8 @@ struct SessionKey {
 
 impl Connection for SlotConnection {
     fn sign(&mut self, key: &KeyReference, input: &Input) -> Result<Vec<u8>, DeviceError> {
+        // A session that returns wrong signatures never fails, so no new one would be opened.
+        self.slot.restart_after_wrong_signatures();
         // A session that a restart has ended says nothing about the library's new life.
         let session = self.session.enter()?;
         let signed = self

@@ -24,6 +24,7 @@ use super::{
     device::DeviceError,
     login::{Login, PinFile},
 };
+use crate::remote::WrongSignatures;
 
 /// The minimum time between two restarts of the library for a slot. It is much longer than a
 /// restart takes, but shorter than the five seconds within which issuance must resume after the
@@ -35,6 +36,9 @@ const OUTAGE_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// The maximum time between two restarts while some sessions sign. A restart interrupts every
 /// session, and does not repair a damaged key.
 const RESTART_PAUSE_MAX: Duration = Duration::from_secs(300);
+/// The number of wrong signatures in a row after which the library is restarted. A single one may be a
+/// passing fault of the device.
+const WRONG_SIGNATURES_MAX: u32 = 2;
 /// The number of attempts to restart a library that leaks memory, and the pause between them.
 const FREE_ATTEMPTS: u32 = 100;
 const FREE_PAUSE: Duration = Duration::from_millis(20);
@@ -52,6 +56,8 @@ pub(super) struct OpenSlot {
     found: Mutex<(u64, Slot)>,
     restarts: Mutex<Restarts>,
     copying: Mutex<()>,
+    /// Only callers verify signatures, so they count the wrong ones here.
+    pub(super) wrong_signatures: Arc<WrongSignatures>,
 }
 
 /// The reason for a restart of the library.
@@ -63,6 +69,8 @@ enum Cause {
     NothingSigned,
     /// Sessions have signed since the last restart, but new ones do not.
     SigningEnded,
+    /// Sessions sign, but the signatures do not verify.
+    WrongSignatures,
     /// The library creates no key, and is known to leak the memory of the device.
     NothingCreated,
 }
@@ -101,6 +109,7 @@ impl OpenSlot {
             found: Mutex::new(found),
             restarts: Mutex::default(),
             copying: Mutex::default(),
+            wrong_signatures: Arc::default(),
         })
     }
 
@@ -171,6 +180,7 @@ impl OpenSlot {
     /// Opens a logged-in session. Restarts the library if it no longer finds the slot, or if new
     /// sessions do not sign.
     pub(super) fn session(&self, access: Access) -> Result<LiveSession, DeviceError> {
+        self.restart_after_wrong_signatures();
         let entered = self.module.enter();
         let life = entered.generation();
         // A library that has lost its slot may still open sessions, so the device itself must
@@ -195,6 +205,18 @@ impl OpenSlot {
                 let entered = self.module.enter();
                 self.logged_in(&entered, &self.token(&entered)?, access)
             }
+        }
+    }
+
+    /// Restarts the library if its last signatures did not verify, and a restart is due. The caller must
+    /// not be inside the library.
+    pub(super) fn restart_after_wrong_signatures(&self) {
+        if self.wrong_signatures.count() < WRONG_SIGNATURES_MAX {
+            return;
+        }
+        let life = self.module.enter().generation();
+        if self.restart_library_if_needed(life, Cause::WrongSignatures) {
+            self.wrong_signatures.reset();
         }
     }
 
@@ -274,6 +296,7 @@ impl Cause {
         match self {
             Self::SlotLost => "it has lost its slot",
             Self::NothingSigned | Self::SigningEnded => "new sessions do not sign",
+            Self::WrongSignatures => "its signatures do not verify",
             Self::NothingCreated => "it creates no key",
         }
     }
@@ -285,7 +308,7 @@ impl Restarts {
         let pause = match cause {
             Cause::SlotLost | Cause::NothingCreated => RESTART_PAUSE,
             Cause::NothingSigned => self.pause.min(OUTAGE_PAUSE_MAX),
-            Cause::SigningEnded => self.pause,
+            Cause::SigningEnded | Cause::WrongSignatures => self.pause,
         };
         self.last.is_none_or(|last| now.saturating_sub(last) >= pause)
     }
@@ -295,7 +318,7 @@ impl Restarts {
     fn record(&mut self, now: Duration, cause: Cause) {
         let recent = RESTART_PAUSE_MAX.saturating_mul(2);
         let is_recent = self.last.is_some_and(|last| now.saturating_sub(last) < recent);
-        if matches!(cause, Cause::NothingSigned | Cause::SigningEnded) {
+        if matches!(cause, Cause::NothingSigned | Cause::SigningEnded | Cause::WrongSignatures) {
             let pause = if is_recent { self.pause.saturating_mul(2) } else { RESTART_PAUSE };
             self.pause = pause.clamp(RESTART_PAUSE, RESTART_PAUSE_MAX);
         }

@@ -16,7 +16,7 @@ use std::time::Duration;
 pub(crate) use self::{
     session::{Input, KeyReference, OpenSession, Request, SigningSession},
     session_pool::{PoolSettings, SessionPool},
-    signer::{RemoteSigner, SignerState},
+    signer::{RemoteSigner, SignerState, WrongSignatures},
     speed::{MEASURED_FOR, measure, per_second},
 };
 

@@ -4,7 +4,7 @@ use std::{
     io,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
     },
 };
 
@@ -52,6 +52,28 @@ impl SignerState {
     }
 }
 
+/// The number of a device's signatures in a row that did not verify, with any key.
+#[derive(Default)]
+pub(crate) struct WrongSignatures(AtomicU32);
+
+impl WrongSignatures {
+    pub(crate) fn record(&self, is_valid: bool) {
+        if is_valid {
+            self.reset();
+        } else {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn reset(&self) {
+        self.0.store(0, Ordering::Relaxed);
+    }
+
+    pub(crate) fn count(&self) -> u32 {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
 /// A private key in a device, with the public key that was read when the key was found.
 pub(crate) struct RemoteSigner {
     key: Arc<KeyReference>,
@@ -60,6 +82,7 @@ pub(crate) struct RemoteSigner {
     breaker: Breaker,
     exposure: OnceLock<&'static str>,
     was_rejected: AtomicBool,
+    wrong_signatures: Arc<WrongSignatures>,
     machinery: Arc<SignerState>,
 }
 
@@ -77,8 +100,14 @@ impl RemoteSigner {
             breaker: Breaker::default(),
             exposure: OnceLock::new(),
             was_rejected: AtomicBool::new(false),
+            wrong_signatures: Arc::default(),
             machinery,
         }
+    }
+
+    /// Returns a signer that tells its device whether its signatures verify.
+    pub(crate) fn reporting_to(self, wrong_signatures: Arc<WrongSignatures>) -> Self {
+        Self { wrong_signatures, ..self }
     }
 
     /// Returns the label, id and algorithm of the key.
@@ -135,6 +164,7 @@ impl RemoteSigner {
     fn verified(&self, message: &[u8], signature: Vec<u8>) -> Result<Vec<u8>, SignError> {
         let is_valid = self.public_key.verify(self.key.algorithm, message, &signature);
         self.was_rejected.store(!is_valid, Ordering::Relaxed);
+        self.wrong_signatures.record(is_valid);
         if is_valid {
             return Ok(signature);
         }

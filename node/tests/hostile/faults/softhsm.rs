@@ -88,6 +88,41 @@ mod long {
     }
 
     #[test]
+    fn a_node_issues_again_once_it_has_reinitialized_its_library() {
+        let (lab, hsm) = faulty_lab();
+        let node = program::run(&lab, command(&lab, "run"));
+        let restarts = || node.log().matches("the PKCS#11 library is reinitialized").count();
+        for faults in [
+            "C_Sign return=CKR_SESSION_CLOSED until=C_Initialize
+             C_FindObjectsInit return=CKR_SESSION_CLOSED until=C_Initialize",
+            "C_Sign wrong until=C_Initialize",
+        ] {
+            let before = restarts();
+            fs::write(hsm.path(FAULTS), faults).unwrap();
+            wait_until(faults, || lab.send(&exchange(&lab)).status == 200 && restarts() > before);
+        }
+        assert!(!node.log().contains("restarting"));
+    }
+
+    #[test]
+    fn sighup_lets_a_node_try_a_refused_pin_again() {
+        let (lab, hsm) = faulty_lab();
+        let node = program::run(&lab, command(&lab, "run"));
+        // The restart of the library ends the login, and only the first new one is refused.
+        let faults = "C_Sign return=CKR_DEVICE_ERROR until=C_Initialize
+                      C_Login return=CKR_PIN_INCORRECT times=1";
+        fs::write(hsm.path(FAULTS), faults).unwrap();
+        let issues = || lab.send(&exchange(&lab)).status == 200;
+        wait_until("a refused PIN", || {
+            assert!(!issues());
+            node.log().contains("C_Login: CKR_PIN_INCORRECT")
+        });
+        assert!(!issues());
+        node.signal(Signal::HUP);
+        wait_until("a token", issues);
+    }
+
+    #[test]
     fn only_a_node_that_has_run_waits_for_its_slot() {
         let (lab, hsm) = faulty_lab();
         fs::write(hsm.path(FAULTS), "C_GetSlotList wrong").unwrap();
