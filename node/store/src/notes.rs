@@ -47,6 +47,17 @@ pub trait NoteStore: Send + Sync {
     /// Returns all notes, ordered by name. There are a few, and one for each node.
     fn notes(&self) -> BoxFuture<'_, Result<Vec<Note>, StoreError>>;
 
+    /// Returns the same as [`Self::notes`] without [`EVIDENCE_KEYS_NOTE`], for callers that poll. That
+    /// note gains 120 bytes with each key for audit logs: about 1 MB for 30 regions in ten years, or
+    /// 3 MB if each of three machines has a key store of its own.
+    fn small_notes(&self) -> BoxFuture<'_, Result<Vec<Note>, StoreError>> {
+        Box::pin(async move {
+            let mut notes = self.notes().await?;
+            notes.retain(|note| note.name != EVIDENCE_KEYS_NOTE);
+            Ok(notes)
+        })
+    }
+
     /// Saves the next revision of a note. Returns false and changes nothing if another node has
     /// saved this revision already.
     fn write_note(&self, note: Note) -> BoxFuture<'_, Result<bool, StoreError>> {
@@ -113,10 +124,14 @@ impl<B: Backend> NoteStore for B {
             self,
             "SELECT name, revision, value FROM region_note ORDER BY name",
             Vec::new(),
-            |(name, revision, value): (Vec<u8>, i64, Vec<u8>)| {
-                Ok(Note { name, revision: column::to_seq(revision)?, value })
-            },
+            to_note,
         ))
+    }
+
+    fn small_notes(&self) -> BoxFuture<'_, Result<Vec<Note>, StoreError>> {
+        const TEXT: &str =
+            "SELECT name, revision, value FROM region_note WHERE name <> $1 ORDER BY name";
+        Box::pin(page(self, TEXT, vec![Value::Bytes(EVIDENCE_KEYS_NOTE.to_vec())], to_note))
     }
 
     fn replace_note(&self, note: Note, before: u64) -> BoxFuture<'_, Result<bool, StoreError>> {
@@ -136,4 +151,8 @@ impl<B: Backend> NoteStore for B {
             Ok(self.change(text, values).await? == 1)
         })
     }
+}
+
+fn to_note((name, revision, value): (Vec<u8>, i64, Vec<u8>)) -> Result<Note, StoreError> {
+    Ok(Note { name, revision: column::to_seq(revision)?, value })
 }

@@ -275,7 +275,7 @@ impl AgreementKeeper {
 
     /// Reads the note, and serves by it unless this node has `known` a later one. Returns its revision.
     async fn read(&self, known: &mut u64) -> Result<u64, SealedError> {
-        let notes = with_deadline(NOTE_MAX, self.sealed.store.notes()).await?;
+        let notes = with_deadline(NOTE_MAX, self.sealed.store.small_notes()).await?;
         let note = notes.into_iter().find(|note| note.name == AGREEMENTS_NOTE);
         let stored = note.as_ref().map_or(0, |note| note.revision);
         if let Some(Note { revision, value, .. }) =

@@ -352,7 +352,7 @@ impl Revisions {
     }
 
     async fn read_notes(&mut self) -> Result<(), StoreError> {
-        let notes = with_deadline(NOTE_MAX, self.parts.sealed.store.notes()).await?;
+        let notes = with_deadline(NOTE_MAX, self.parts.sealed.store.small_notes()).await?;
         self.machines.read(&notes, self.parts.seams.clock.now());
         let head = notes.iter().find(|note| note.name == HEAD_NOTE);
         let head = head.map(|note| Ok((note.revision, serde_json::from_slice(&note.value)?)));

@@ -22,6 +22,14 @@ pub(super) struct Timelines {
     pub(super) of_notes: Option<i64>,
 }
 
+/// The notes that a read covers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Extent {
+    All,
+    /// Those of [`NoteStore::small_notes`].
+    Small,
+}
+
 /// What the row of a note is, compared with what the node knows.
 enum Finding {
     /// The row is true and not older, or rightly missing.
@@ -86,6 +94,55 @@ impl AuthenticatedStore {
         Ok(self.database.log_state().await?.server.timeline != before)
     }
 
+    fn known_notes(&self, extent: Extent) -> BTreeMap<Vec<u8>, Note> {
+        let known = lock(&self.known);
+        let wanted =
+            known.values().filter(|note| extent == Extent::All || note.name != EVIDENCE_KEYS_NOTE);
+        wanted.map(|note| (note.name.clone(), note.clone())).collect()
+    }
+
+    /// Reads notes, and repairs their rows.
+    async fn read_notes(&self, extent: Extent) -> Result<Vec<Note>, StoreError> {
+        // Every node reads the notes periodically, so the alarm needs no task of its own.
+        self.alarm.expire(Instant::now());
+        // INVARIANT: copy what is known before the rows are read. The rows may lack a note that
+        // this node saves meanwhile.
+        let known = self.known_notes(extent);
+        let timeline = lock(&self.timelines).latest;
+        let rows = match extent {
+            Extent::All => self.database.notes().await?,
+            Extent::Small => self.database.small_notes().await?,
+        };
+        let names = known.keys().map(Vec::as_slice).chain([HEAD_NOTE]);
+        let mut all: BTreeMap<&[u8], Option<&Note>> = names.map(|name| (name, None)).collect();
+        all.extend(rows.iter().map(|row| (row.name.as_slice(), Some(row))));
+        for (name, row) in all {
+            match self.examine(name, row, known.get(name)) {
+                Finding::Current(note) => self.remember(note).await,
+                Finding::Forked if self.may_lag(name, row) => {}
+                Finding::Forked => self.alarm.raise(NOTES),
+                Finding::Wrong(note) => {
+                    if row.is_some_and(|row| self.codes.0.open_note(row).is_none()) {
+                        self.alarm.raise(NOTES);
+                    } else if !self.may_lag(name, row) && !self.has_failed_over().await? {
+                        self.alarm.raise_for_older_note();
+                    }
+                    let found = row.map_or(0, |row| row.revision);
+                    // If the row has changed again, the next read examines it.
+                    self.database.replace_note(self.codes.0.seal_note(note), found).await?;
+                }
+                Finding::Unknown => {
+                    self.alarm.raise(NOTES);
+                    self.alarm.set_lacks_head(true);
+                    return Err(StoreError::damaged("the note `head` is not authentic"));
+                }
+            }
+        }
+        self.alarm.set_lacks_head(false);
+        lock(&self.timelines).of_notes = timeline;
+        Ok(self.known_notes(extent).into_values().filter(|note| note.revision > 0).collect())
+    }
+
     async fn remember(&self, note: Note) {
         {
             let mut known = lock(&self.known);
@@ -119,43 +176,11 @@ impl NoteStore for AuthenticatedStore {
     }
 
     fn notes(&self) -> BoxFuture<'_, Result<Vec<Note>, StoreError>> {
-        Box::pin(async move {
-            // Every node reads the notes periodically, so the alarm needs no task of its own.
-            self.alarm.expire(Instant::now());
-            // INVARIANT: copy what is known before the rows are read. The rows may lack a note that
-            // this node saves meanwhile.
-            let known = lock(&self.known).clone();
-            let timeline = lock(&self.timelines).latest;
-            let rows = self.database.notes().await?;
-            let names = known.keys().map(Vec::as_slice).chain([HEAD_NOTE]);
-            let mut all: BTreeMap<&[u8], Option<&Note>> = names.map(|name| (name, None)).collect();
-            all.extend(rows.iter().map(|row| (row.name.as_slice(), Some(row))));
-            for (name, row) in all {
-                match self.examine(name, row, known.get(name)) {
-                    Finding::Current(note) => self.remember(note).await,
-                    Finding::Forked if self.may_lag(name, row) => {}
-                    Finding::Forked => self.alarm.raise(NOTES),
-                    Finding::Wrong(note) => {
-                        if row.is_some_and(|row| self.codes.0.open_note(row).is_none()) {
-                            self.alarm.raise(NOTES);
-                        } else if !self.may_lag(name, row) && !self.has_failed_over().await? {
-                            self.alarm.raise_for_older_note();
-                        }
-                        let found = row.map_or(0, |row| row.revision);
-                        // If the row has changed again, the next read examines it.
-                        self.database.replace_note(self.codes.0.seal_note(note), found).await?;
-                    }
-                    Finding::Unknown => {
-                        self.alarm.raise(NOTES);
-                        self.alarm.set_lacks_head(true);
-                        return Err(StoreError::damaged("the note `head` is not authentic"));
-                    }
-                }
-            }
-            self.alarm.set_lacks_head(false);
-            lock(&self.timelines).of_notes = timeline;
-            Ok(lock(&self.known).values().filter(|note| note.revision > 0).cloned().collect())
-        })
+        Box::pin(self.read_notes(Extent::All))
+    }
+
+    fn small_notes(&self) -> BoxFuture<'_, Result<Vec<Note>, StoreError>> {
+        Box::pin(self.read_notes(Extent::Small))
     }
 
     fn replace_note(&self, note: Note, before: u64) -> BoxFuture<'_, Result<bool, StoreError>> {

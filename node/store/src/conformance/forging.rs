@@ -274,6 +274,10 @@ pub(super) async fn keys_of_audit_logs_return_and_only_a_forgery_is_reported(fix
     let mut node = Node::new(&database);
     let note = Note { name: EVIDENCE_KEYS_NOTE.into(), revision: 1, value: "keys".into() };
     assert!(node.store.write_note(note.clone()).await.unwrap());
+    // Those who poll do not get this note, and do not take it for a lost one.
+    assert_eq!(database.small_notes().await.unwrap(), []);
+    assert_eq!(node.store.small_notes().await.unwrap(), []);
+    assert!(!node.reports("region_note"));
     for (change, is_reported) in
         [("DELETE FROM region_note", false), ("UPDATE region_note SET value = name", true)]
     {
