@@ -1,12 +1,12 @@
 //! A majority that is permanently lost: one survivor continues with all its data. Nodes that did not vote
 //! and survivors that yielded follow it, and the lost ones come back as new nodes.
 
-use std::fs;
+use std::{collections::BTreeSet, fs};
 
 use serde_json::Value;
 
 use super::super::{
-    lab::{Lab, Plan, site::copy_directory},
+    lab::{Lab, Plan, site::copy_directory, wait_for},
     revocation::World,
 };
 use crate::harness::postgres::database;
@@ -155,6 +155,14 @@ fn second_survivor_yields_and_follows_the_new_epoch() {
     assert_eq!(fs::read(kept).unwrap(), given);
 }
 
+/// Returns the keys of audit logs that a node exports, each with the name of its region.
+fn keys_of_logs(lab: &Lab, node: usize) -> BTreeSet<(String, String)> {
+    let list =
+        wait_for("the keys", || lab.sites[node].node.json(&["audit", "export", "keys"]).ok());
+    let rows = list["keys"].as_array().unwrap().iter().filter(|row| row["log"].is_string());
+    rows.map(|row| (row["region"].to_string(), row["key"].to_string())).collect()
+}
+
 #[test]
 fn running_learner_follows_into_the_new_epoch() {
     let (world, learner) = World::form_with_second_machine(Plan::PRODUCT, &database("follower"));
@@ -162,6 +170,11 @@ fn running_learner_follows_into_the_new_epoch() {
     let id = lab.sites[learner].id().unwrap().to_owned();
     // No log ends later than that of the leader.
     let founds = 0;
+    let earlier_keys = wait_for("the keys of all three regions", || {
+        let keys = keys_of_logs(&lab, founds);
+        let regions: BTreeSet<_> = keys.iter().map(|(region, _)| region.clone()).collect();
+        (regions.len() == 3).then_some(keys)
+    });
     lab.hand_over(founds);
     let founding = lab.sites[founds].id().unwrap().to_owned();
     let lost: Vec<usize> = (0..3).filter(|node| *node != founds).collect();
@@ -181,6 +194,9 @@ fn running_learner_follows_into_the_new_epoch() {
         lab.status_when(node, "one voter and one learner", |status| {
             status.voters == [founding.clone()] && status.learners == [id.clone()]
         });
+        // The archives of the lost regions still need their keys.
+        let keys = keys_of_logs(&lab, node);
+        assert!(keys.is_superset(&earlier_keys), "{keys:?} lacks some of {earlier_keys:?}");
     }
     lab.finish();
 }
