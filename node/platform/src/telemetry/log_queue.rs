@@ -4,8 +4,9 @@
 //! only one thread writes. While it is blocked, lines wait up to a limit, and further ones are
 //! dropped and counted.
 //!
-//! `tracing-appender` does not fit: if its queue is full at the exit, it reports that with
-//! `println!`, which blocks on the same pipe. It also cannot be flushed and used further.
+//! `tracing-appender` 0.2.6 does not fit: if its queue is full at the exit, `WorkerGuard` reports that
+//! with `println!`, which blocks if standard output is the same pipe. It also flushes only by ending
+//! its thread, and does not count the lines that the output refuses.
 
 use std::{
     io::Write,
