@@ -132,7 +132,7 @@ fn the_commands_of_the_guide_work_in_their_order() {
 
 #[test]
 fn a_client_is_added_and_its_secret_is_rotated_without_a_restart() {
-    let lab = Running::start();
+    let mut lab = Running::start();
     let old = lab.add_client("billing");
     assert_eq!(lab.token("billing", &old).status, 200);
     assert!(lab.text().starts_with(REGION.trim_end()), "the file keeps its text");
@@ -160,6 +160,8 @@ fn a_client_is_added_and_its_secret_is_rotated_without_a_restart() {
 
     let records = lab.json(&["audit", "show", "--last", "100"]).to_string();
     assert_eq!(records.matches("revision_applied").count(), 4, "{records}");
+    // The log is complete only after the node has ended.
+    assert!(lab.node.terminate().success());
     assert!(!records.contains(&old) && !lab.node.log().contains(&old));
 }
 

@@ -82,13 +82,13 @@ impl Lab {
 
     /// Where a node listens in its present life.
     pub(crate) fn addresses(&mut self, node: usize) -> Addresses {
-        let starts = self.starts[&node];
         let running = self.node(node);
         wait_for("the addresses of a node", || {
-            let log = running.log();
-            // The log has all lives of the node.
-            let mut lines = log.lines().filter(|line| line.contains(" serving "));
-            let line = lines.nth(starts - 1)?;
+            // Only the present life counts: an earlier one may have been killed before its line was
+            // written.
+            let log = exequatur_dev::kit::Process::log(running);
+            let mut lines = log.split_inclusive('\n').filter(|line| line.ends_with('\n'));
+            let line = lines.find(|line| line.contains(" serving "))?;
             let of = |key: &str| {
                 let words = line.split_whitespace();
                 words.filter_map(|word| word.strip_prefix(key)).find_map(|text| text.parse().ok())

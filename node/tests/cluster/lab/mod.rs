@@ -88,8 +88,6 @@ pub(crate) struct Lab {
     environment: BTreeMap<usize, Vec<(String, String)>>,
     /// The size of the file system of each node that has one of its own.
     small_disks: BTreeMap<usize, &'static str>,
-    /// How often each node was started.
-    starts: BTreeMap<usize, usize>,
     /// The region file of each node at its last start.
     started_with: BTreeMap<usize, String>,
     /// The global issuer of the regions.
@@ -211,7 +209,6 @@ impl Lab {
             reloads: BTreeMap::new(),
             environment: BTreeMap::new(),
             small_disks: plan.small_disk.into_iter().collect(),
-            starts: BTreeMap::new(),
             started_with: BTreeMap::new(),
             issuer: issuer.to_owned(),
             directory,
@@ -315,7 +312,6 @@ impl Lab {
         let streams = started.child.stdin.take().zip(started.child.stdout.take());
         self.switchboard.connect(node, streams.map(|(input, output)| Lines::new(input, output)));
         self.history.started(node);
-        *self.starts.entry(node).or_default() += 1;
         self.nodes[node] = Some(started);
         let file = fs::read_to_string(self.sites[node].path("region.toml")).unwrap();
         self.started_with.insert(node, file.clone()).is_some_and(|before| before != file)

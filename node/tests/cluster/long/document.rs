@@ -161,6 +161,7 @@ fn changes_of_the_document_restart_nothing_and_fail_no_request() {
     // A pause of the machine can cause other refusals.
     assert!(refusals.contains("") && !refusals.contains("policy_changing"), "{refusals:?}");
     for node in 0..3 {
+        world.lab.wait_for_log(node, " serving ");
         assert_eq!(world.lab.node(node).log().matches(" serving ").count(), 1);
     }
     world.lab.finish();

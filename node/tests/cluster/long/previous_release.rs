@@ -77,16 +77,17 @@ fn status(lab: &Lab, node: usize) -> Value {
 /// Checks that a node has found nothing that it cannot read, and that its program verifies the logs.
 fn assert_reads_everything(lab: &Lab, node: usize) {
     let site = &lab.sites[node];
+    for words in
+        [&["audit", "verify", "--anchored"][..], &["audit", "show"], &["config", "history"]]
+    {
+        site.exequatur(words).done();
+    }
+    // A node writes its log in the background, so the log is read last.
     let log = std::fs::read_to_string(site.path("run.log")).unwrap();
     for complaint in
         ["not authentic", "cannot be read", "cannot decode", "unknown field", "unknown variant"]
     {
         assert!(!log.contains(complaint), "node {node}: {log}");
-    }
-    for words in
-        [&["audit", "verify", "--anchored"][..], &["audit", "show"], &["config", "history"]]
-    {
-        site.exequatur(words).done();
     }
 }
 
