@@ -57,3 +57,20 @@ fn a_running_node_records_a_hand_over_in_the_log_that_it_continues() {
     assert_eq!(hand_overs(&region.run(&SHOW)), ["share_key all secrets to a backup"; 3]);
     region.run(&["audit", "verify"]).done();
 }
+
+#[test]
+fn no_approval_is_advised_for_a_home_outside_the_federation() {
+    let region = Region::with(&format!("{REGION}\n[[stand_in]]\nregion = 'us-east'\n"));
+    assert_eq!(region.run(&["init"]).code, Some(0));
+    let mut node = region.start();
+    node.wait_for_line(" serving ");
+    let status = || region.run(&["status"]).out;
+    let said = wait_for("the warning", || Some(status()).filter(|said| said.contains("`us-east`")));
+    assert!(said.contains("remove its `[[stand_in]]`") && !said.contains("approve"), "{said}");
+
+    region.file("region.toml", REGION);
+    wait_for("the apply", || (region.run(&["apply", "--yes"]).code == Some(0)).then_some(()));
+    wait_for("the end of the warning", || {
+        Some(status()).filter(|said| said.contains("revision 2") && !said.contains("`us-east`"))
+    });
+}

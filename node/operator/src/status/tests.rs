@@ -755,6 +755,25 @@ fn the_line_of_a_region_says_who_serves_its_users() {
 }
 
 #[test]
+fn a_stand_in_that_serves_some_users_is_not_called_unready() {
+    let line = |fault, is_evacuated: bool| {
+        let mut scene = Scene::seen_by("us-1", |_| {});
+        scene.stand_in_has(&[fault]);
+        if is_evacuated {
+            scene.evacuate(Some("us"));
+        }
+        describe_region(scene.overview.region("eu").unwrap(), &scene.overview)
+    };
+    let serving = line(StandInFault::SomeClientsFail, true);
+    assert!(serving.ends_with("us stands in, but NOT FOR ALL of its users"), "{serving}");
+    for unready in
+        [line(StandInFault::SomeClientsFail, false), line(StandInFault::NoProvider, true)]
+    {
+        assert!(unready.ends_with("us is NOT READY to stand in"), "{unready}");
+    }
+}
+
+#[test]
 fn a_waiting_request_and_an_expiring_border_are_warnings_in_text_and_page() {
     let Scene { status, overview } = Scene::seen_by("eu-1", |scene| {
         scene.request(RegionState::Evacuated);

@@ -13,6 +13,7 @@ use exequatur_policy::{
     drill::Drill,
     machine::MachineNames,
     residency::expiry_notice,
+    stand_in::would_help,
 };
 use jiff::Timestamp;
 
@@ -60,6 +61,12 @@ pub fn describe_region(region: &RegionOverview, overview: &Overview) -> String {
         parts.extend(match overview.is_ready_to_stand_in(stand_in, &region.region) {
             Some(true) if is_serving => None,
             Some(true) => Some(format!("{stand_in} is ready to stand in")),
+            Some(false)
+                if is_serving
+                    && would_help(&overview.stand_in_faults(stand_in, &region.region)) =>
+            {
+                Some(format!("{stand_in} stands in, but NOT FOR ALL of its users"))
+            }
             Some(false) => Some(format!("{stand_in} is NOT READY to stand in")),
             None => Some(format!("its stand-in {stand_in} does not answer")),
         });

@@ -303,6 +303,14 @@ impl Preparation<'_> {
         let mut copies = Vec::<(ServedCopy, _, _)>::new();
         let mut faults = Vec::new();
         for home in compiled.homes.keys() {
+            // The region was removed, or has not joined yet. No approval is possible in either case.
+            if !compiled.federation.regions.contains_key(home) {
+                faults.push(format!(
+                    "`{home}` is not a region of the federation: unless it is about to join, remove its \
+                     `[[stand_in]]`, and run `exequatur apply`"
+                ));
+                continue;
+            }
             let serve = || {
                 let held = approvals.copies.get(home);
                 let held = held.filter(|(held, _)| held.is_permitted(compiled, home));
