@@ -9,6 +9,7 @@ use std::{
     sync::Arc,
 };
 
+use exequatur_cluster::consensus::Consensus;
 use exequatur_platform::seams::Seams;
 use tempfile::TempDir;
 
@@ -109,6 +110,11 @@ impl Lab {
 
     pub fn seams(&self) -> Seams {
         Seams::with_clock(Arc::<LabClock>::clone(&self.clock))
+    }
+
+    /// The consensus of the node in this process.
+    pub fn consensus(&self) -> Arc<Consensus> {
+        self.node.as_ref().and_then(|node| node.consensus.upgrade()).unwrap()
     }
 
     /// The public listener: of the node in this process, or as it was configured.

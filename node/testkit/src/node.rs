@@ -1,8 +1,14 @@
 //! A real node in this process: started like the program starts it, on a thread with a runtime of
 //! its own, over plain HTTP on loopback.
 
-use std::{net::SocketAddr, path::Path, sync::mpsc, thread::JoinHandle};
+use std::{
+    net::SocketAddr,
+    path::Path,
+    sync::{Arc, Weak, mpsc},
+    thread::JoinHandle,
+};
 
+use exequatur_cluster::consensus::Consensus;
 use exequatur_membership::{LoadedConfig, Sources, initialise_node, location, saved_document};
 use exequatur_platform::seams::Seams;
 use exequatur_policy::{
@@ -21,6 +27,8 @@ pub struct RunningNode {
     pub operations: SocketAddr,
     /// For clients with certificates.
     pub certified: Option<SocketAddr>,
+    /// It is weak, so that the log of Raft is closed when the node stops.
+    pub(crate) consensus: Weak<Consensus>,
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -80,14 +88,21 @@ impl RunningNode {
                         node.operations_address(),
                         node.certified_address(),
                     );
-                    report.send(Ok(addresses)).unwrap();
+                    report.send(Ok((addresses, Arc::downgrade(&node.consensus())))).unwrap();
                     // A sender that is gone tells the node to stop as well.
                     node.serve(Box::pin(async { drop(stopped.await) })).await.unwrap();
                 });
             })
             .unwrap();
-        let (public, operations, certified) = started.recv().unwrap()?;
-        let node = Self { public, operations, certified, stop: Some(stop), thread: Some(thread) };
+        let ((public, operations, certified), consensus) = started.recv().unwrap()?;
+        let node = Self {
+            public,
+            operations,
+            certified,
+            consensus,
+            stop: Some(stop),
+            thread: Some(thread),
+        };
         wait_until("a node that may issue tokens", || {
             let answer = HttpRequest::new("GET", "/readyz").send(operations);
             let mut conditions = answer.json["conditions"].as_array().into_iter().flatten();

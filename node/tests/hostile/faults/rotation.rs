@@ -147,7 +147,64 @@ fn revoking_a_stolen_key_ends_its_tokens_only() {
 }
 
 mod long {
+    use exequatur_core::fixed::FixedBytes;
+    use exequatur_issuance::keyring::thumbprint;
+    use exequatur_ledger::{Command, KeyPurpose, LedgerKey, PublishKey};
+    use exequatur_testkit::node::runtime;
+    use exequatur_verify::jose::sha256;
+
     use super::*;
+
+    /// Publishes keys for audit logs, as other machines would, until only the reserve is left.
+    fn fill_table_of_keys(lab: &Lab) {
+        let consensus = lab.consensus();
+        let runtime = runtime();
+        let has_room = || consensus.ledger().key_room(consensus.own().region).allows_rotation();
+        for seed in (0..5_000_u16).take_while(|_| has_room()) {
+            let key = LedgerKey::Ed25519(FixedBytes(sha256(&seed.to_be_bytes())));
+            // Not all bytes are a point of the curve.
+            let Ok(public) = key.to_public() else { continue };
+            let kid = thumbprint(public.thumbprint().as_str()).unwrap();
+            let command = Command::PublishKey(PublishKey { purpose: KeyPurpose::Audit, key, kid });
+            runtime.block_on(Box::pin(consensus.propose(command))).unwrap();
+        }
+        assert!(!has_room());
+    }
+
+    #[test]
+    fn the_last_rows_of_the_ledger_go_only_to_keys_that_replace_revoked_ones() {
+        let mut lab = Lab::start();
+        fill_table_of_keys(&lab);
+        let (code, _, message) = ask(&lab, &["keys", "rotate", "access_token"]);
+        assert_eq!(code, Some(3), "{message}");
+        assert!(message.contains("no key was created, because the ledger has"), "{message}");
+
+        let rows = |purpose: KeyPurpose| {
+            lab.consensus().ledger().keys().filter(|(_, _, row)| row.purpose == purpose).count()
+        };
+        assert_eq!(rows(KeyPurpose::AccessToken), 1 + SPARE);
+        // All keys are due now. The second replacement shows that the node has completed the steps
+        // that were due at the first one.
+        lab.clock.advance(ROTATE_EVERY + 1);
+        let issued = |lab: &Lab| {
+            wait_for("a token", || {
+                let answer = lab.send(&lab.exchange(&lab.subject_token()));
+                (answer.status == 200).then(|| answer.member("access_token").to_owned())
+            })
+        };
+        for _ in 0..2 {
+            let before = rows(KeyPurpose::AccessToken);
+            let stolen = kid(&issued(&lab));
+            let (code, _, message) = ask(&lab, &["keys", "revoke", "--", &stolen]);
+            assert_eq!(code, Some(0), "{message}");
+            wait_until("a key from the reserve", || rows(KeyPurpose::AccessToken) > before);
+            assert_ne!(kid(&issued(&lab)), stolen);
+        }
+        assert_eq!(rows(KeyPurpose::Response), 1);
+        let log = lab.stop();
+        let made = log.with_event("key_made");
+        assert!(made.len() >= 2 && made.iter().all(|record| record["purpose"] == "access_token"));
+    }
 
     #[test]
     fn keys_of_another_algorithm_follow_a_change_of_the_configuration() {
