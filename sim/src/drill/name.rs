@@ -124,7 +124,7 @@ impl Name {
                 "Updates, applies, the loss of a leader and a failover of the database of 5 s evacuate no region."
             }
             Self::QuorumLoss => {
-                "Without a majority no revocation is acknowledged. After `node recover`, with all others declared \
+                "Without a majority no revocation is acknowledged. After `recover`, with all others declared \
                  lost, the last region continues with every revocation that it knew."
             }
             Self::NetworkSplit => {

@@ -118,7 +118,7 @@ impl Stage<'_> {
         self.observed.controls.push(self.is_cut(survivor, from));
         let decided = self.now();
         self.lab.kill(survivor);
-        let mut recover = vec!["node", "recover", "--unsafe"];
+        let mut recover = vec!["recover", "--unsafe", "--yes"];
         for region in lost {
             recover.extend(["--lost", self.lab.id(region)]);
         }
