@@ -52,6 +52,9 @@ fn run(arguments: &[&str], folder: &Path) -> Value {
     let out = folder.display().to_string();
     let (passed, said) = drill(&[arguments, &["--out", &out]].concat());
     assert!(folder.join("report.json").exists(), "{said}");
+    if !passed {
+        show_evidence(&folder.join("evidence"));
+    }
     let report = fs::read(folder.join("report.json")).unwrap();
     let report: Value = serde_json::from_slice(&report).unwrap();
     assert_eq!(passed, report["verdict"] == "pass", "{report:#}");
@@ -60,6 +63,15 @@ fn run(arguments: &[&str], folder: &Path) -> Value {
     assert!(!controls.is_empty() && hold, "{said}\n{report:#}");
     require_form(&report);
     report
+}
+
+/// Prints the evidence of a drill that has any, because its folder ends with the test.
+#[expect(clippy::print_stderr, reason = "the runner shows it if the test fails")]
+fn show_evidence(folder: &Path) {
+    for file in fs::read_dir(folder).into_iter().flatten() {
+        let path = file.unwrap().path();
+        eprintln!("==> {}\n{}", path.display(), fs::read_to_string(&path).unwrap());
+    }
 }
 
 fn require_met(report: &Value, names: &[&str]) {
@@ -208,6 +220,37 @@ mod long {
         let witnesses = ["evacuation_records", "in_service_at_the_end", "users_stay_at_home"];
         let hold = [&witnesses[..], &["applies_not_confirmed"]].concat();
         require_with_api(&["routine", "--lasts", "10"], &hold);
+    }
+
+    /// Runs one variant of `region-recovery`. `commands` is the criterion with its count.
+    fn require_recovery(key_store: &str, commands: &str) {
+        let hold = [
+            commands,
+            "failed_requests",
+            "failed_requests_at_return",
+            "blocked_users_served",
+            "revoked_tokens_active",
+            "removed_clients_served",
+            "newest_revision_missing",
+            "bundles_not_verified",
+            "agreements_not_renewed",
+            "wrong_members",
+            "false_alarms",
+            "loss_not_reported",
+            "unhealthy_at_the_end",
+            "people_keep_their_names",
+        ];
+        require_with_api(&["region-recovery", "--key-store", key_store], &hold);
+    }
+
+    #[test]
+    fn a_destroyed_region_with_its_key_store_is_recovered_by_four_commands() {
+        require_recovery("kept", "commands_with_key_store");
+    }
+
+    #[test]
+    fn a_destroyed_region_without_its_key_store_is_recovered_by_seven_commands() {
+        require_recovery("lost", "commands_without_key_store");
     }
 
     #[test]

@@ -4,6 +4,7 @@
 use std::{
     collections::BTreeSet,
     io,
+    path::Path,
     time::{Duration, Instant},
 };
 
@@ -75,6 +76,22 @@ impl Servers {
     /// Starts the primary again after [`Self::stop`].
     pub(super) fn restart(&mut self) -> io::Result<()> {
         self.primary.start()?;
+        self.name.open()
+    }
+
+    /// Writes a dump of the primary's database.
+    pub(super) fn dump(&self, file: &Path) -> io::Result<()> {
+        self.primary.dump(file)
+    }
+
+    /// Deletes the primary after [`Self::stop`], and gives its name to a new server. That one is
+    /// empty, or has the content of a dump.
+    pub(super) fn replace(&mut self, dump: Option<&Path>) -> io::Result<()> {
+        self.primary = PostgresServer::start_primary()?;
+        if let Some(file) = dump {
+            self.primary.restore(file)?;
+        }
+        self.move_name();
         self.name.open()
     }
 

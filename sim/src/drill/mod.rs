@@ -14,6 +14,8 @@ mod stage;
 mod workload;
 
 use std::{
+    collections::BTreeMap,
+    fs, io,
     path::PathBuf,
     sync::{Arc, Mutex},
     time::Duration,
@@ -27,7 +29,7 @@ use tokio::{signal::ctrl_c, time::Instant};
 
 pub(crate) use self::name::Name;
 use self::{
-    api::ApiStage,
+    api::{ApiStage, KeyStoreFate},
     database::Servers,
     name::Pace,
     report::{DrillObservations, Setting, charts, report},
@@ -92,6 +94,9 @@ struct DrillOptions {
     #[arg(long, value_name = "N", default_value_t = 10,
           value_parser = clap::value_parser!(u16).range(1..=100))]
     runs: u16,
+    /// Run only this variant of `region-recovery`, instead of both.
+    #[arg(long, value_enum, value_name = "FATE")]
+    key_store: Option<KeyStoreFate>,
     /// Duration of the fault, or of `routine`, instead of the drill's default.
     #[arg(long, value_name = "SECONDS", conflicts_with = "full",
           value_parser = clap::value_parser!(u64).range(LASTS_MIN..=3_600))]
@@ -187,7 +192,7 @@ impl From<LabError> for DrillFailure {
 impl Plan<'_> {
     fn run(&self) -> Result<(), DrillFailure> {
         // Create the folder first, so that an unwritable path fails before the drill starts.
-        std::fs::create_dir_all(&self.folder)
+        fs::create_dir_all(&self.folder)
             .map_err(|error| LabError::from(format!("`{}`: {error}", self.folder.display())))?;
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
         let runtime = runtime.map_err(LabError::from)?;
@@ -265,7 +270,7 @@ impl Plan<'_> {
         let mut stage = tokio::select! {
             biased;
             _ = ctrl_c() => return Err(DrillFailure::NotBegun),
-            formed = ApiStage::form(self.how) => formed?,
+            formed = ApiStage::form(self.name, self.how) => formed?,
         };
         let (interrupted, failure) = tokio::select! {
             biased;
@@ -281,20 +286,35 @@ impl Plan<'_> {
     /// Prints and writes the report, and returns its verdict.
     fn conclude(
         &self,
-        observed: DrillObservations,
+        mut observed: DrillObservations,
         seen: &ClientObservations,
         setting: Setting,
         interrupted: bool,
     ) -> Result<Verdict, DrillFailure> {
+        let evidence = std::mem::take(&mut observed.evidence);
         let report = report(self.name, observed, seen, setting);
         // Print the report first, because writing the files may fail.
         print!("{}", report.markdown());
-        report.write(&self.folder, &charts(&report, seen)).map_err(|error| {
+        let written = report.write(&self.folder, &charts(&report, seen));
+        written.and_then(|_| self.write_evidence(&evidence)).map_err(|error| {
             LabError::from(format!("the report in `{}`: {error}", self.folder.display()))
         })?;
         if interrupted {
             return Err(DrillFailure::BrokenOff(self.folder.join("report.html")));
         }
         Ok(report.verdict)
+    }
+
+    /// Replaces the folder `evidence`, so that no file of an earlier run stays beside this report.
+    fn write_evidence(&self, files: &BTreeMap<String, String>) -> io::Result<()> {
+        if files.is_empty() {
+            return Ok(());
+        }
+        let folder = self.folder.join("evidence");
+        if folder.exists() {
+            fs::remove_dir_all(&folder)?;
+        }
+        fs::create_dir(&folder)?;
+        files.iter().try_for_each(|(name, text)| fs::write(folder.join(name), text))
     }
 }

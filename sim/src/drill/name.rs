@@ -16,6 +16,9 @@ pub(crate) enum Name {
     /// A region with automatic failover goes through updates, applies, and losses of the leader and
     /// of its database's primary.
     Routine,
+    /// A region loses its three machines and its database, with and without its HSM. It is recovered
+    /// from an old backup, by the commands of the documentation.
+    RegionRecovery,
     /// All regions but one are lost permanently, and the last one is recovered.
     QuorumLoss,
     /// The network is partitioned: one region alone, one direction of a link, and the link between
@@ -79,7 +82,10 @@ impl Name {
 
     /// Returns whether the drill [watches an API](super::api).
     pub(super) const fn watches_api(self) -> bool {
-        matches!(self, Self::RegionLoss | Self::EvacuatedApply | Self::Routine)
+        matches!(
+            self,
+            Self::RegionLoss | Self::EvacuatedApply | Self::Routine | Self::RegionRecovery
+        )
     }
 
     /// Returns the number of regions.
@@ -91,6 +97,7 @@ impl Name {
             | Self::RegionLoss
             | Self::EvacuatedApply
             | Self::Routine
+            | Self::RegionRecovery
             | Self::QuorumLoss
             | Self::NetworkSplit
             | Self::BackupRestore
@@ -122,6 +129,11 @@ impl Name {
             }
             Self::Routine => {
                 "Updates, applies, the loss of a leader and a failover of the database of 5 s evacuate no region."
+            }
+            Self::RegionRecovery => {
+                "A destroyed region is recovered from a backup that is two revisions old, with at most 4 commands \
+                 if its HSM survives and 7 if not. No call of an API fails after the switch to the stand-in, users \
+                 keep their `sub`, nothing that was withdrawn returns, and old audit bundles verify."
             }
             Self::QuorumLoss => {
                 "Without a majority no revocation is acknowledged. After `recover`, with all others declared \

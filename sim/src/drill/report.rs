@@ -1,6 +1,6 @@
 //! Makes a report of what a drill in the laboratory has observed.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use exequatur_drill::{
     Availability, Charts, Class, Control, Criterion, DataLoss, Line, Objective, Percentiles,
@@ -40,7 +40,18 @@ const LIMITS_OF_API: &str = "Three regions, PostgreSQL, HAProxy, nginx and the u
                              silent. Keys are in software. A new user and a returning one each call the API twice a \
                              second. Their calls are listed as introspections, under the region that issued the token.";
 
-/// What such a drill does not test.
+/// The limits of `region-recovery`.
+const LIMITS_OF_RECOVERY: &str = "Three regions, PostgreSQL, HAProxy, nginx and the users run on one machine, with \
+                                  emulated delay and loss between the regions. The users, nginx and HAProxy survive \
+                                  the destruction, and the new machines have the addresses of the lost ones. The \
+                                  home region's keys are in SoftHSM2. The counts of commands have every call of \
+                                  `exequatur` but `run`, in all regions, from the destruction until the return. \
+                                  Commands that prepare the drill or check its result are not counted, and neither \
+                                  is `audit acknowledge-lost-records` or the copying of files. The folder `evidence` \
+                                  has their output, and the nodes' logs. Calls of the API are listed as \
+                                  introspections, under the region that issued the token.";
+
+/// What the other drills with an API do not test.
 const NO_REVOCATIONS: &str = "No token is revoked, so no revocation could be lost.";
 
 /// A fault and its time, since the drill began.
@@ -67,6 +78,8 @@ pub(super) struct DrillObservations {
     pub(super) lost: Vec<Duration>,
     /// The reason why the drill ended early.
     pub(super) broken_off: Option<String>,
+    /// The files of the folder `evidence` beside the report, by name.
+    pub(super) evidence: BTreeMap<String, String>,
 }
 
 impl DrillObservations {
@@ -164,7 +177,9 @@ pub(super) fn report(
         until: rounded(event.until.as_secs_f64()),
         what: event.what.clone(),
     };
+    let is_recovery = name == Name::RegionRecovery;
     let limits = match name.regions() {
+        _ if is_recovery => LIMITS_OF_RECOVERY,
         _ if is_api => LIMITS_OF_API,
         1 => LIMITS_OF_REGION,
         _ => LIMITS,
@@ -190,7 +205,10 @@ pub(super) fn report(
         visible_ms: (!is_api).then(|| Percentiles::from_durations(&seen.visible)),
         objective: Objective::MONTHLY,
         timeline: observed.events.iter().map(line).collect(),
-        not_tested: is_api.then(|| NO_REVOCATIONS.to_owned()).into_iter().collect(),
+        not_tested: (is_api && !is_recovery)
+            .then(|| NO_REVOCATIONS.to_owned())
+            .into_iter()
+            .collect(),
         limits: limits.to_owned(),
         live: None,
     }

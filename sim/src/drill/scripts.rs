@@ -61,7 +61,7 @@ impl Stage<'_> {
             Name::Failover => self.failover().await?,
             Name::Clock => self.clock().await?,
             Name::RollingUpgrade => self.rolling_upgrade().await?,
-            Name::RegionLoss | Name::EvacuatedApply | Name::Routine => {
+            Name::RegionLoss | Name::EvacuatedApply | Name::Routine | Name::RegionRecovery => {
                 return Err(format!("`{}` needs an API", name.text()).into());
             }
         }

@@ -9,13 +9,16 @@ pub(crate) mod wan;
 use std::{
     collections::BTreeSet,
     ffi::OsString,
+    fs,
     path::{Path, PathBuf},
     process::Command,
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use exequatur_dev::kit::{self, Authority, Node, PATIENCE, Process, REGIONS, RegionFile, Slot};
+use exequatur_dev::kit::{
+    self, Authority, Node, PATIENCE, Process, REGIONS, Region, RegionFile, Slot,
+};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -27,7 +30,7 @@ use self::{
 };
 use crate::{
     load::{self, request::SecretClient},
-    services::{service_tables, stand_in_table},
+    services::{Borders, service_tables, stand_in_table},
 };
 
 /// A region, and the region that stands in for it.
@@ -36,6 +39,8 @@ pub(crate) const STAND_IN: (usize, usize) = (2, 1);
 pub(crate) const MAX_RTT_MS: u32 = 250;
 /// The label of a region's slot.
 pub(crate) const SLOT_LABEL: &str = "bench";
+/// The directory of the slot of [`Keys::MainSoftHsm`], beside those of the machines.
+const MAIN_SLOT: &str = "hsm";
 /// The names of the machines of a region that has several.
 const MACHINES: [&str; 3] = ["eu-central-1", "eu-central-2", "eu-central-3"];
 /// Interval between two checks whether a process is ready, or has ended.
@@ -60,6 +65,9 @@ pub(crate) enum Keys {
     Software,
     /// A new slot of SoftHSM2 for each region.
     SoftHsm,
+    /// A new slot of SoftHSM2 for the [main region](Setup::main_region), which outlives the region's
+    /// machines. The other regions have sealed files.
+    MainSoftHsm,
     /// An existing slot without keys.
     Slot(Slot),
     /// Mounts of Vault: the lines of `[keys]` for each region.
@@ -81,6 +89,11 @@ pub(crate) enum Links {
 pub(crate) struct Setup {
     /// The number of regions, at most five. The others may introspect the first one's tokens.
     pub(crate) regions: usize,
+    /// Their names and jurisdictions, in the order of their nodes.
+    pub(crate) names: [Region; 5],
+    /// `true` if the users of each region may enter the region before it, and those of the first one
+    /// the last. No region then introspects another's tokens.
+    pub(crate) borders: bool,
     pub(crate) keys: Keys,
     pub(crate) links: Links,
     /// `true` if a region can [stand in](STAND_IN) for another.
@@ -137,6 +150,8 @@ impl Default for Setup {
     fn default() -> Self {
         Self {
             regions: 1,
+            names: REGIONS,
+            borders: false,
             keys: Keys::default(),
             links: Links::default(),
             stand_in: false,
@@ -331,6 +346,25 @@ impl Lab {
         self.machines[node].process = None;
     }
 
+    /// Kills a node, and deletes all its files. A new machine with the same addresses takes its place,
+    /// and has only a region file.
+    pub(crate) fn destroy(&mut self, node: usize) -> Result<(), LabError> {
+        self.kill(node);
+        self.machines[node].id.clear();
+        let Node { directory, program, file, .. } = self.node(node);
+        fs::remove_dir_all(directory)?;
+        Node::new(directory, program, file.clone())?;
+        Ok(())
+    }
+
+    /// Deletes the slot of [`Keys::MainSoftHsm`], and creates an empty one with the same paths.
+    pub(crate) fn destroy_slot(&self) -> Result<(), LabError> {
+        let directory = self.directory().join(MAIN_SLOT);
+        fs::remove_dir_all(&directory)?;
+        Slot::create(&directory, SLOT_LABEL)?;
+        Ok(())
+    }
+
     /// Waits until a node has ended by itself. Returns the end of its output, or `None` if the node
     /// still runs after `within`.
     pub(crate) async fn wait_for_exit(&mut self, node: usize, within: Duration) -> Option<String> {
@@ -365,17 +399,19 @@ fn create_nodes(
     setup: &Setup,
     parties: &Parties,
 ) -> Result<Vec<Node>, LabError> {
-    let regions = REGIONS.get(..setup.regions).ok_or("a lab has at most five regions")?;
+    let regions = setup.names.get(..setup.regions).ok_or("a lab has at most five regions")?;
     let others: Vec<&str> = regions.iter().skip(1).map(|region| region.name).collect();
-    let region = |index: usize| REGIONS.get(index).ok_or("a stand-in names an unknown region");
+    let region = |index: usize| setup.names.get(index).ok_or("a stand-in names an unknown region");
     let (home, stand_in) = (region(STAND_IN.0)?, region(STAND_IN.1)?);
     let mut nodes = Vec::new();
     for (number, region) in regions.iter().enumerate() {
         let upstream = setup.upstream.as_deref().unwrap_or(parties.provider.issuer());
         let mut file = RegionFile::new(*region, upstream)?;
-        let readers = if number == 0 { others.as_slice() } else { &[] };
+        let readers = if number == 0 && !setup.borders { others.as_slice() } else { &[] };
+        let after = |steps: usize| regions.get((number + steps) % regions.len()).unwrap_or(region);
+        let borders = Borders { from: after(1).name, to: after(regions.len() - 1).name };
         file.max_rtt_ms = MAX_RTT_MS;
-        let usual = || service_tables(&parties.client, readers, None);
+        let usual = || service_tables(&parties.client, readers, setup.borders.then_some(borders));
         file.tables = setup.tables.clone().unwrap_or_else(usual);
         if setup.signals {
             let (audience, tables) = (kit::AUDIENCE, &file.tables);
@@ -406,6 +442,10 @@ fn create_nodes(
         node.file.slot = match &setup.keys {
             Keys::Software | Keys::Transit(_) => None,
             Keys::SoftHsm => Some(Slot::create(&node.directory, SLOT_LABEL)?),
+            Keys::MainSoftHsm if number == setup.main_region() => {
+                Some(Slot::create(&directory.join(MAIN_SLOT), SLOT_LABEL)?)
+            }
+            Keys::MainSoftHsm => None,
             Keys::Slot(slot) => Some(slot.clone()),
         };
         if let Some(authority) = &setup.authority {
@@ -482,7 +522,7 @@ pub(crate) fn create_directory(keep: bool) -> Result<TempDir, LabError> {
     // The name is short, because the path of a socket must not be long.
     let mut builder = tempfile::Builder::new();
     builder.prefix("run-").disable_cleanup(keep);
-    let directory = std::fs::create_dir_all(&parent).and_then(|()| builder.tempdir_in(&parent));
+    let directory = fs::create_dir_all(&parent).and_then(|()| builder.tempdir_in(&parent));
     let directory = directory
         .map_err(|error| format!("cannot create a directory in `{}`: {error}", parent.display()))?;
     if keep {

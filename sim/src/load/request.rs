@@ -85,19 +85,12 @@ impl SecretClient {
 
     /// Returns a request for a border grant, which the region `issuer` exchanges for its own token.
     pub(crate) fn ask_for_grant(&self, host: &str, issuer: &str, subject_token: &str) -> Vec<u8> {
-        let mut form = Serializer::new(String::new());
-        form.append_pair("grant_type", GRANT_TOKEN_EXCHANGE).append_pair("audience", issuer);
-        append_subject(&mut form, subject_token);
-        post(host, "/token", Some(&self.authorization), &form.finish())
+        post(host, "/token", Some(&self.authorization), &grant_body(issuer, subject_token))
     }
 
     /// Returns a request that exchanges a border grant for a token (RFC 7523 section 2.1).
     pub(crate) fn redeem(&self, host: &str, resource: &str, grant: &str) -> Vec<u8> {
-        let mut form = Serializer::new(String::new());
-        form.append_pair("grant_type", GRANT_JWT_BEARER)
-            .append_pair("resource", resource)
-            .append_pair("assertion", grant);
-        post(host, "/token", Some(&self.authorization), &form.finish())
+        post(host, "/token", Some(&self.authorization), &redemption_body(resource, grant))
     }
 
     /// Returns a request that revokes a token.
@@ -205,6 +198,23 @@ pub(crate) fn client_credentials_body(resource: &str) -> String {
 /// Returns the form of [`SecretClient::exchange`].
 pub(crate) fn exchange_body(resource: &str, subject_token: &str) -> String {
     exchange_form(resource, subject_token).finish()
+}
+
+/// Returns the form of [`SecretClient::ask_for_grant`].
+pub(crate) fn grant_body(issuer: &str, subject_token: &str) -> String {
+    let mut form = Serializer::new(String::new());
+    form.append_pair("grant_type", GRANT_TOKEN_EXCHANGE).append_pair("audience", issuer);
+    append_subject(&mut form, subject_token);
+    form.finish()
+}
+
+/// Returns the form of [`SecretClient::redeem`].
+pub(crate) fn redemption_body(resource: &str, grant: &str) -> String {
+    let mut form = Serializer::new(String::new());
+    form.append_pair("grant_type", GRANT_JWT_BEARER)
+        .append_pair("resource", resource)
+        .append_pair("assertion", grant)
+        .finish()
 }
 
 fn exchange_form(resource: &str, subject_token: &str) -> Serializer<'static, String> {

@@ -127,7 +127,8 @@ impl ApiStage {
     }
 }
 
-fn client_table(client: &SecretClient) -> String {
+/// Returns the table of a client that asks for tokens of its own.
+pub(super) fn client_table(client: &SecretClient) -> String {
     format!(
         r#"
 [[client]]

@@ -6,6 +6,9 @@ use std::{
     time::Duration,
 };
 
+/// The reason in [`Calls::failures`] for a call that has succeeded with its second token.
+pub(super) const TOKEN_REFUSED: &str = "the API refuses a token with 401";
+
 /// The kinds of users. Each alone would hide an outage: a region without its database still accepts
 /// the token of a returning user, and a new user never has a token that the stand-in refuses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,7 +129,7 @@ impl Calls {
         for call in self.ended(period.start).iter().filter(|call| period.contains(&call.due)) {
             let reason = match &call.answer.result {
                 Err(reason) => reason.as_str(),
-                Ok(served) if served.was_refused => "the API refuses a token with 401",
+                Ok(served) if served.was_refused => TOKEN_REFUSED,
                 Ok(_) => continue,
             };
             *failures.entry(reason.to_owned()).or_default() += 1;

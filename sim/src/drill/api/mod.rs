@@ -14,6 +14,7 @@ mod applies;
 mod calls;
 mod front;
 mod loss;
+mod recovery;
 mod routine;
 mod users;
 
@@ -28,13 +29,14 @@ use tokio::{
     time::{Instant, sleep},
 };
 
+pub(super) use self::recovery::KeyStoreFate;
 use self::{calls::Side, front::Front, users::Users};
 use super::{
     DrillOptions, Name, Pace, database::Servers, report::DrillObservations, scripts::CALM,
     workload::ClientObservations,
 };
 use crate::{
-    lab::{Lab, LabError, Parties, STAND_IN, Setup},
+    lab::{Keys, Lab, LabError, Parties, STAND_IN, Setup},
     services::service_tables,
 };
 
@@ -61,6 +63,8 @@ pub(super) struct ApiStage {
     front: Front,
     lab: Lab,
     servers: Servers,
+    /// The authority of all certificates that clients see.
+    authority: Arc<Authority>,
     began: Instant,
     observed: DrillObservations,
     /// The number of changes of the home region's file so far.
@@ -83,11 +87,11 @@ struct AuditEvent {
 
 impl ApiStage {
     /// Starts the regions, the proxies and the users.
-    pub(super) async fn form(how: &DrillOptions) -> Result<Self, LabError> {
+    pub(super) async fn form(name: Name, how: &DrillOptions) -> Result<Self, LabError> {
         let servers = Servers::start()?;
         let authority = Arc::new(Authority::new("a drill")?);
         let parties = Parties::new("drill")?;
-        let setup = Setup {
+        let mut setup = Setup {
             regions: 3,
             links: how.links(),
             stand_in: true,
@@ -99,6 +103,13 @@ impl ApiStage {
             tables: Some(service_tables(&parties.client, &[], None)),
             ..Setup::default()
         };
+        if name == Name::RegionRecovery {
+            // The page recovers the region with the first name.
+            setup.names.swap(THIRD, HOME);
+            setup.keys = Keys::MainSoftHsm;
+            setup.borders = true;
+            setup.tables = None;
+        }
         let mut lab = Lab::form(&how.program()?, &setup, &parties)?;
         lab.start_all().await?;
         lab.add_machines().await?;
@@ -110,7 +121,7 @@ impl ApiStage {
         // A task of their own keeps the users on time while the script waits for a command.
         tasks.spawn(users.clone().run());
         let observed = DrillObservations::default();
-        Ok(Self { tasks, users, front, lab, servers, began, observed, changes: 0 })
+        Ok(Self { tasks, users, front, lab, servers, authority, began, observed, changes: 0 })
     }
 
     pub(super) async fn play(&mut self, name: Name, how: &DrillOptions) -> Result<(), LabError> {
@@ -120,6 +131,9 @@ impl ApiStage {
             self.region_loss(how.runs, how.seed).await?;
         } else if name == Name::EvacuatedApply {
             self.evacuated_apply(pace).await?;
+        } else if name == Name::RegionRecovery {
+            // The future is too large for the stack of every caller.
+            Box::pin(self.region_recovery(how.key_store, pace)).await?;
         } else {
             self.routine(pace).await?;
         }

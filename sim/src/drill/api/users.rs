@@ -78,7 +78,7 @@ struct TokenResponse {
 }
 
 /// The status and the body of a response.
-type Response = Result<(StatusCode, String), reqwest::Error>;
+pub(super) type Response = Result<(StatusCode, String), reqwest::Error>;
 
 impl Users {
     pub(super) fn new(
@@ -224,13 +224,13 @@ impl Users {
     }
 }
 
-async fn send(request: RequestBuilder) -> Response {
+pub(super) async fn send(request: RequestBuilder) -> Response {
     let response = request.timeout(ANSWER_WITHIN).send().await?;
     Ok((response.status(), response.text().await?))
 }
 
 /// Returns the body of a response with status 200, or else what `server` did.
-fn body_of(server: &str, response: Response) -> Result<String, String> {
+pub(super) fn body_of(server: &str, response: Response) -> Result<String, String> {
     #[derive(Deserialize)]
     struct Refusal {
         error_id: String,

@@ -146,6 +146,24 @@ impl PostgresServer {
         output(psql.args([&self.url(), "-XAtq", "-v", "ON_ERROR_STOP=1", "-c", statements]))
     }
 
+    /// Writes the database `postgres` to a file with `pg_dump`.
+    ///
+    /// # Errors
+    /// The server is not running, or the file cannot be written.
+    pub fn dump(&self, file: &Path) -> io::Result<()> {
+        let mut dump = Command::new(program("pg_dump")?);
+        output(dump.args(["-d", &self.url(), "--format=custom", "--file"]).arg(file)).map(drop)
+    }
+
+    /// Fills the empty database `postgres` from a file of [`Self::dump`].
+    ///
+    /// # Errors
+    /// The server is not running, or refuses a statement of the file.
+    pub fn restore(&self, file: &Path) -> io::Result<()> {
+        let mut restore = Command::new(program("pg_restore")?);
+        output(restore.args(["-d", &self.url(), "--single-transaction"]).arg(file)).map(drop)
+    }
+
     /// Returns whether this standby has applied all that `primary` has committed until now.
     ///
     /// # Errors
