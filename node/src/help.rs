@@ -14,14 +14,14 @@ use super::{Cli, CliError, Command, Exit, Output};
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Set up a region", &["config", "init", "run"]),
     ("Change it", &["plan", "apply", "keys"]),
-    ("Keep it running", &["status", "revoke", "node", "backup"]),
+    ("Keep it running", &["status", "revoke", "node", "backup", "recover"]),
     ("Work with other regions", &["region", "approve", "drill"]),
     ("Look things up", &["audit", "subject", "help"]),
 ];
 
 /// Words that users try, each with the command that does the job. A word that is the name of a
 /// command elsewhere in the tree needs no entry.
-const GUESSES: [(&str, &str); 49] = [
+const GUESSES: [(&str, &str); 52] = [
     ("audit check", "exequatur audit verify FILE"),
     ("audit keys", "exequatur audit export keys"),
     ("audit logs", "exequatur audit show --logs"),
@@ -46,6 +46,7 @@ const GUESSES: [(&str, &str); 49] = [
     ("keys back-up", "exequatur backup FILE"),
     ("keys new", "exequatur keys rotate"),
     ("keys offer", "exequatur approve"),
+    ("keys restore", "exequatur recover FILE --shares FIRST SECOND"),
     ("keys share", "exequatur approve"),
     ("keys take", "exequatur approve"),
     ("keys show", "exequatur keys list KID"),
@@ -54,12 +55,14 @@ const GUESSES: [(&str, &str); 49] = [
     ("region admit", "exequatur approve REGION --fingerprint FINGERPRINT"),
     ("region join", "exequatur init --invite FILE"),
     ("man", "exequatur help --man DIR"),
+    ("node recover", "exequatur recover"),
     ("policy compare", "exequatur apply --shadow"),
     ("policy revert", "exequatur config rollback"),
     ("policy", "exequatur apply"),
     ("region list", "exequatur status"),
     ("reload", "exequatur apply"),
     ("resource", "exequatur config export resource"),
+    ("restore", "exequatur recover"),
     ("revoke list", "exequatur revoke show, or exequatur revoke status-list"),
     ("serve", "exequatur run"),
     ("stand-in check", "exequatur status"),
@@ -149,6 +152,15 @@ pub(super) fn template() -> String {
 pub(super) fn suggest(arguments: &[String]) -> Option<CliError> {
     let command = guess(command_words(arguments))?;
     Some(CliError::new(Exit::Local, format_args!("there is no such command: try {command}")))
+}
+
+/// Returns the error for an option that has become a command.
+pub(super) fn suggest_option(arguments: &[String]) -> Option<CliError> {
+    let (command, options) = command_words(arguments).split_first()?;
+    let is_removed = |word: &&String| ["--others-lost", "--database-lost"].contains(&word.as_str());
+    let option = options.iter().find(is_removed).filter(|_| command == "init")?;
+    let text = format_args!("`init` no longer has {option}: try `exequatur recover`");
+    Some(CliError::new(Exit::Local, text))
 }
 
 /// Returns the arguments from the name of the command on.

@@ -7,6 +7,7 @@ use std::{
 };
 
 use clap::Args;
+use exequatur_control::recovery::check_no_unfinished_recovery;
 use exequatur_keystore::Purpose;
 use exequatur_ledger::membership::JoinAnswer;
 use exequatur_membership::{
@@ -53,16 +54,8 @@ pub(super) struct Init {
     /// new `sub`, so services no longer recognise them.
     #[arg(long)]
     renames_every_subject: bool,
-    /// Continue the region on this machine alone, because all its other machines are permanently
-    /// lost. If one of them starts again, it ends at once.
-    #[arg(long)]
-    others_lost: bool,
-    /// Begin an empty database, although this machine's node has run, because the region's database
-    /// and its backups are permanently lost. Users keep their `sub`. The audit log records the loss.
-    #[arg(long)]
-    database_lost: bool,
     /// Name of a witness of the key ceremony, for its record. Can be given several times.
-    #[arg(long = "witness", value_name = "NAME", value_parser = name)]
+    #[arg(long = "witness", value_name = "NAME", value_parser = witness_name)]
     witnesses: Vec<String>,
 }
 
@@ -94,7 +87,7 @@ struct InitOutput {
 
 /// The request of an invited region.
 #[derive(Serialize)]
-struct Request {
+pub(super) struct Request {
     fingerprint: String,
     /// The region that has written the invite, and its fingerprint.
     host: String,
@@ -105,7 +98,7 @@ struct Request {
 }
 
 #[derive(Serialize)]
-struct Ceremony {
+pub(super) struct Ceremony {
     record: PathBuf,
     sha256: String,
 }
@@ -144,7 +137,10 @@ impl Init {
         let seams = system_seams();
         let (host, runtime) = (Host::new(seams.clone()), runtime()?);
         check_file_access(&configured)?;
-        let others_lost = self.others_lost || self.renames_every_subject;
+        check_no_unfinished_recovery(&configured.state)
+            .map_err(|text| CliError::new(Exit::Local, text))?;
+        // No other machine can run without the secrets.
+        let others_lost = self.renames_every_subject;
         if files.has_running_node() && !others_lost && invite.is_none() {
             return self.add_keys(&configured, &seams, output);
         }
@@ -156,7 +152,7 @@ impl Init {
                 runtime.block_on(beginning.invited(&configured, invite, seams.clock.now()))?;
         }
         let database_exists = runtime.block_on(has_database(&configured, &host))?;
-        if !database_exists && !self.database_lost {
+        if !database_exists && !self.renames_every_subject {
             check_unused_ledger(&configured)?;
         }
         let new_pairwise = if self.renames_every_subject {
@@ -165,7 +161,7 @@ impl Init {
             NewPairwise::WithNewDatabase { database_exists }
         };
         let keys = runtime.block_on(initialise_key_store(&configured, new_pairwise, &seams))?;
-        let ceremony = self.ceremony(&configured, &keys, &seams)?;
+        let ceremony = Ceremony::record(&configured, &keys, &self.witnesses, &seams)?;
         let mention = || ceremony.iter().for_each(Ceremony::mention);
         let store = key_store(&configured).inspect_err(|_| mention())?;
         let made = runtime.block_on(beginning.initialise_node(&configured, &host, store.as_ref()));
@@ -200,7 +196,7 @@ impl Init {
         }
         let new_pairwise = NewPairwise::WithNewDatabase { database_exists: true };
         let keys = runtime()?.block_on(initialise_key_store(configured, new_pairwise, seams))?;
-        let ceremony = self.ceremony(configured, &keys, seams)?;
+        let ceremony = Ceremony::record(configured, &keys, &self.witnesses, seams)?;
         output.result(&serde_json::json!({ "keys": keys, "ceremony": ceremony }), |out| {
             write_keys(&keys, out)?;
             ceremony.iter().try_for_each(|ceremony| ceremony.write_text(out))?;
@@ -210,40 +206,6 @@ impl Init {
                 writeln!(out, "the node runs: `exequatur apply` puts the files in force")
             }
         })
-    }
-
-    /// Writes the record of the key ceremony if keys were created, a witness is named, or no record
-    /// exists.
-    fn ceremony(
-        &self,
-        configured: &LoadedConfig,
-        made: &[String],
-        seams: &Seams,
-    ) -> Result<Option<Ceremony>, CliError> {
-        let (settings, directory) = (&configured.compiled.settings, &configured.state);
-        let region = &configured.compiled.policy.region;
-        let is_due = !made.is_empty()
-            || !self.witnesses.is_empty()
-            || !CeremonyRecord::exists(region, directory);
-        if !is_due || matches!(settings.keys.provider, KeyProvider::Software { .. }) {
-            return Ok(None);
-        }
-        let (store, now) = (key_store(configured)?, seams.clock.now());
-        let read = CeremonyRecord::read(
-            region,
-            store.as_ref(),
-            made,
-            now,
-            person().as_ref(),
-            &self.witnesses,
-        )?;
-        let (record, sha256) = read.keep(directory).map_err(|error| {
-            let text = format_args!(
-                "the keys were created, but not their record: {error}; run the command again"
-            );
-            CliError::new(Exit::Local, text)
-        })?;
-        Ok(Some(Ceremony { record, sha256 }))
     }
 }
 
@@ -289,8 +251,35 @@ impl InitOutput {
 }
 
 impl Ceremony {
+    /// Writes the record of the key ceremony if keys were created, a witness is named, or no record
+    /// exists.
+    pub(super) fn record(
+        configured: &LoadedConfig,
+        made: &[String],
+        witnesses: &[String],
+        seams: &Seams,
+    ) -> Result<Option<Self>, CliError> {
+        let (settings, directory) = (&configured.compiled.settings, &configured.state);
+        let region = &configured.compiled.policy.region;
+        let is_due =
+            !made.is_empty() || !witnesses.is_empty() || !CeremonyRecord::exists(region, directory);
+        if !is_due || matches!(settings.keys.provider, KeyProvider::Software { .. }) {
+            return Ok(None);
+        }
+        let (store, now) = (key_store(configured)?, seams.clock.now());
+        let read =
+            CeremonyRecord::read(region, store.as_ref(), made, now, person().as_ref(), witnesses)?;
+        let (record, sha256) = read.keep(directory).map_err(|error| {
+            let text = format_args!(
+                "the keys were created, but not their record: {error}; run the command again"
+            );
+            CliError::new(Exit::Local, text)
+        })?;
+        Ok(Some(Self { record, sha256 }))
+    }
+
     /// Names the record when a later step fails. Only this record shows which keys were created now.
-    fn mention(&self) {
+    pub(super) fn mention(&self) {
         warn(&format!(
             "the keys stay, and their ceremony is recorded in {}; its SHA-256, to store elsewhere: {}",
             self.record.display(),
@@ -298,14 +287,18 @@ impl Ceremony {
         ));
     }
 
-    fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
+    pub(super) fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
         writeln!(out, "recorded the ceremony in {}", self.record.display())?;
         writeln!(out, "its SHA-256, to store elsewhere: {}", self.sha256)
     }
 }
 
 impl Request {
-    fn send(joining: &Joining, machine: &Host, runtime: &Runtime) -> Result<Self, CliError> {
+    pub(super) fn send(
+        joining: &Joining,
+        machine: &Host,
+        runtime: &Runtime,
+    ) -> Result<Self, CliError> {
         let (host, host_fingerprint) = joining.host();
         let (unsent, is_admitted) = match runtime.block_on(joining.send())? {
             JoinAnswer::Pending => (None, false),
@@ -319,7 +312,7 @@ impl Request {
         Ok(Self { fingerprint: joining.fingerprint(), host, host_fingerprint, unsent, is_admitted })
     }
 
-    fn write_text(&self, region: &str, out: &mut dyn Write) -> io::Result<()> {
+    pub(super) fn write_text(&self, region: &str, out: &mut dyn Write) -> io::Result<()> {
         let Self { fingerprint, host, host_fingerprint, unsent, is_admitted } = self;
         if *is_admitted {
             return writeln!(out, "the other regions have approved {region}");
@@ -353,7 +346,7 @@ pub(super) fn lock(region_file: &Path) -> Result<File, CliError> {
     Ok(file)
 }
 
-fn name(text: &str) -> Result<String, &'static str> {
+pub(super) fn witness_name(text: &str) -> Result<String, &'static str> {
     let is_line = !text.trim().is_empty() && !text.contains(char::is_control);
     is_line.then(|| text.to_owned()).ok_or("a name must be one line of text")
 }
@@ -365,7 +358,7 @@ impl NodeReport {
     }
 }
 
-fn write_keys(keys: &[String], out: &mut dyn Write) -> io::Result<()> {
+pub(super) fn write_keys(keys: &[String], out: &mut dyn Write) -> io::Result<()> {
     keys.iter().try_for_each(|key| writeln!(out, "made {key}"))?;
     let without_ed25519 = format!("{} {} ", Purpose::Audit, Algorithm::Es256.as_str());
     if keys.iter().any(|key| key.starts_with(&without_ed25519)) {

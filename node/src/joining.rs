@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use exequatur_control::SavedRevision;
 use exequatur_issuance::key_plan::RegionKeysError;
 use exequatur_ledger::membership::JoinAnswer;
 use exequatur_membership::{Joining, LoadedConfig, NewRegionFault, open_key_store};
@@ -83,14 +84,20 @@ async fn ask_until_admitted(
         return Ok(configured);
     }
     let (keys, machine) = (open_key_store(&configured, seams)?, Host::new(seams.clone()));
-    let joining = Joining::open(&configured, keys.as_ref(), &machine).await?;
+    // A recovered region asks with its revision. Older files could end the service of its stand-in.
+    let saved = SavedRevision::read(&configured.state);
+    let in_force = saved.and_then(|saved| configured.with_revision(&saved.content).ok());
+    let joining =
+        Joining::open(in_force.as_ref().unwrap_or(&configured), keys.as_ref(), &machine).await?;
     let ((host, _), region, mut logged) =
         (joining.host(), &configured.compiled.policy.region, None);
     loop {
         let state = match joining.send().await? {
             JoinAnswer::Admitted { document, nodes } => {
                 tracing::info!("the other regions have approved this one");
-                return Ok(joining.complete(&machine, &document, &nodes).await?);
+                let admitted = joining.complete(&machine, &document, &nodes).await?;
+                let files = configured.recompile(Some(admitted.compiled.federation.clone()));
+                return Ok(files.unwrap_or(admitted));
             }
             JoinAnswer::Pending => format!(
                 "this node waits until all regions have approved {region}: run `exequatur approve {region} --fingerprint {}` in {host} first",

@@ -27,6 +27,7 @@ mod outcome;
 mod output;
 mod place;
 mod plan;
+mod recover;
 mod region;
 mod review;
 mod revoke;
@@ -104,6 +105,8 @@ enum Command {
     Approve(approve::Approve),
     /// Write an encrypted backup of the region, or verify one.
     Backup(backup::BackUp),
+    /// Recover from the loss of machines, database, key store or quorum.
+    Recover(Box<recover::Recover>),
     /// List, replace and revoke keys, and check the key store.
     #[command(subcommand)]
     Keys(keys::Keys),
@@ -241,6 +244,7 @@ pub fn main(out: &mut dyn Write, err: &mut dyn Write) -> ExitCode {
         Command::Keys(command) => command.run(&mut output),
         Command::Help(command) => command.run(&mut output),
         Command::Plan(command) => command.run(&mut output),
+        Command::Recover(command) => command.run(&mut output),
         Command::Region(command) => command.run(&mut output),
         Command::Revoke(command) => command.run(&mut output),
         Command::Run(command) => command.run(),
@@ -256,7 +260,8 @@ fn explain(kind: ErrorKind) -> Option<CliError> {
     if kind == ErrorKind::InvalidSubcommand {
         return help::suggest(&arguments);
     }
-    place::explain_address(&arguments).filter(|_| kind == ErrorKind::UnknownArgument)
+    let explained = help::suggest_option(&arguments).or_else(|| place::explain_address(&arguments));
+    explained.filter(|_| kind == ErrorKind::UnknownArgument)
 }
 
 /// Writes the error of a command, and returns its exit code.

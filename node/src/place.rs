@@ -11,13 +11,12 @@ use crate::{
 };
 
 /// The commands that work only on a machine of the region, each with the reason.
-const MACHINE_COMMANDS: [(&str, &str); 7] = [
+const MACHINE_COMMANDS: [(&str, &str); 6] = [
     ("init", "it creates the machine's keys and state, before any node runs there"),
     ("run", "it is the node itself"),
     ("backup", "it reads the region's secrets, which a node never sends to an operator"),
-    ("keys restore", "it writes secrets to the key store, without which no node starts"),
+    ("recover", "it writes the key store, the database and the ledger of a stopped node"),
     ("keys doctor", "it examines the key store from the machine, also when no node can start"),
-    ("node recover", "it rewrites the ledger of a stopped node"),
     ("node copy-store", "it reads the SQLite file of a stopped node"),
 ];
 

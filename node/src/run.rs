@@ -82,6 +82,8 @@ impl Run {
         // Reading a large configuration takes time, and SIGHUP must not end the process meanwhile.
         let mut stop =
             runtime.block_on(async { stop_signal(Arc::clone(&reload), retry).map(Box::pin) })?;
+        exequatur_control::recovery::check_no_unfinished_recovery(&self.files.state_directory())
+            .map_err(|text| CliError::new(Exit::Local, text))?;
         let (mut configured, fault) = self.files.or_copy(compile_own)?;
         if let Some(fault) = fault {
             tracing::warn!("the node starts with its last working configuration, because {fault}");

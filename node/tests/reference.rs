@@ -23,7 +23,7 @@ const GUIDES: [(&str, &str); 23] = [
     ("exequatur audit incident", "key-custody.md#a-key-may-have-been-stolen"),
     ("exequatur config export", "clients.md#a-library-that-finds-the-home-region"),
     ("exequatur node", "operations.md#changes-of-members"),
-    ("exequatur node recover", "operations.md#a-majority-that-is-permanently-lost"),
+    ("exequatur recover", "backup.md#recover-a-region"),
     ("exequatur config explain", "../../region-configs/reference.md#configuration-reference"),
     ("exequatur config test", "../../region-configs/README.md#a-change-that-is-reviewed"),
     ("exequatur drill", "drills.md#drills-with-real-clients"),

@@ -19,7 +19,7 @@ use crate::membership::{EpochNotice, NodeId, NodeTicket};
 #[expect(missing_docs, reason = "the messages explain the variants")]
 pub enum RecoveryFault {
     #[error(
-        "this node has no ledger: run `exequatur node recover` on a machine that has one. If the \
+        "this node has no ledger: run `exequatur recover` on a machine that has one. If the \
          federation has never had a leader, start its nodes"
     )]
     NotBegun,

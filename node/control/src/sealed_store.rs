@@ -60,6 +60,11 @@ impl SealingKeys {
         let identity = keys.find(Purpose::Identity, IDENTITY_ALGORITHM)?;
         Ok(Self { seal: revision_key(secrets)?, identity })
     }
+
+    /// Takes the keys that decrypt from the secrets, for a region whose key store may be lost.
+    pub(crate) fn for_reading(secrets: &Secrets) -> Result<Self, RegionKeysError> {
+        Ok(Self { seal: revision_key(secrets)?, identity: None })
+    }
 }
 
 /// Limits the time of a database request.

@@ -82,8 +82,8 @@ pub enum ClusterFault {
     /// The region has removed the node.
     #[error(
         "the region has removed this node, or has continued without it, so this node has stopped. To \
-         let the machine join as a new node, move `cluster.directory` and `cluster.anchor` away, and \
-         run `exequatur init`"
+         let the machine join as a new node, run \
+         `exequatur recover`"
     )]
     Removed,
     /// Raft stopped.

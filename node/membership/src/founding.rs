@@ -61,6 +61,8 @@ pub struct FoundingGuard {
     /// The least epoch of a ledger that is founded.
     epoch_min: u32,
     invite: Option<RegionInvite>,
+    /// The nodes that count in place of those in the database.
+    given_nodes: Option<Vec<Registration>>,
 }
 
 /// The parts that [`initialise_node`] created or found.
@@ -113,12 +115,12 @@ pub enum InitialiseError {
     #[error(
         "this machine's node has run, but the database in `store.url` is empty: name the region's \
          database, or restore it. `exequatur node copy-store` moves an SQLite database to PostgreSQL. \
-         If the database is permanently lost, add `--database-lost`"
+         If the database is permanently lost, run `exequatur recover`"
     )]
     EmptyDatabase,
     #[error(
         "nodes of the region run with an identity key that this key store lacks: configure their key \
-         store, or restore the key. If it is lost, stop all nodes first"
+         store, or restore the key. If it is lost, stop all nodes, and run `exequatur recover`"
     )]
     OtherKeyStore,
     #[error(transparent)]
@@ -169,7 +171,7 @@ impl FoundingGuard {
         let place = location(&configured.compiled.settings, &configured.directory);
         let entrance = machine.enter_database(&place).await?;
         let is_shared = matches!(place, Location::Postgres { .. });
-        Ok(Self { entrance, is_shared, others_lost, epoch_min: 0, invite: None })
+        Ok(Self { entrance, is_shared, others_lost, epoch_min: 0, invite: None, given_nodes: None })
     }
 
     /// Makes a ledger that is founded begin in a later epoch than every earlier one of the region, also
@@ -200,24 +202,26 @@ impl FoundingGuard {
         Ok(Self { invite: Some(invite), ..self })
     }
 
-    /// Checks that no node with another key store uses the region's PostgreSQL database. It could not
-    /// start again after `keys` has sealed the secrets.
+    /// Lets this machine continue the region alone, because all its nodes are lost. `others` are the nodes of
+    /// the other regions. They count in place of the database's, which may be out of date or missing.
+    #[must_use]
+    pub fn replacing_all(self, others: Vec<Registration>) -> Self {
+        Self { others_lost: true, given_nodes: Some(others), ..self }
+    }
+
+    /// Checks that no node uses the region's database.
     ///
     /// # Errors
-    /// Such a node runs, or the database or the key store does not respond.
-    pub async fn check_key_store(
-        mut self,
+    /// One does, or the database does not respond.
+    pub async fn check_unused(
+        &mut self,
         configured: &LoadedConfig,
         machine: &impl MemberMachine,
-        keys: &dyn KeyStore,
     ) -> Result<(), InitialiseError> {
-        let KnownNodes { nodes, in_use } = self.known(configured, machine).await?;
-        if let Some(entrance) = self.entrance {
-            entrance.release().await;
-        }
-        let is_theirs =
-            own_identity(keys)?.is_some_and(|key| nodes.iter().any(|it| it.verify(&key)));
-        if in_use && !is_theirs { Err(InitialiseError::OtherKeyStore) } else { Ok(()) }
+        // This fails if another process has an SQLite file.
+        has_database(configured, machine).await?;
+        let is_used = self.known(configured, machine).await?.in_use;
+        if is_used { Err(PlacementError::InUse.into()) } else { Ok(()) }
     }
 
     /// Does the same as [`initialise_node`].
@@ -291,6 +295,9 @@ impl FoundingGuard {
         let place = location(settings, &configured.directory);
         let RegionNodes { registrations, in_use } =
             machine.region_nodes(&place, &policy.region, self.entrance.as_mut()).await?;
+        if let Some(nodes) = self.given_nodes.clone() {
+            return Ok(KnownNodes { nodes, in_use });
+        }
         let nodes = registrations.iter().map(|document| Registration::open(document));
         Ok(KnownNodes { nodes: nodes.collect::<Result<_, _>>()?, in_use })
     }
@@ -477,7 +484,7 @@ async fn next_epoch(
     region: RegionNumber,
     epoch_min: u32,
 ) -> Result<u32, InitialiseError> {
-    let held = take(machine, place).await?;
+    let held = take_database(machine, place).await?;
     let store = machine.open_database(place, binding).await?;
     let epoch = begin_epoch(store.as_ref(), binding.log, region, epoch_min).await;
     store.close().await;
@@ -512,8 +519,11 @@ fn epoch_after(latest: u32) -> u32 {
     latest.saturating_add(1)
 }
 
-/// Takes the lock on the region's database, unless another node has it.
-async fn take(
+/// Takes the lock on the region's database for this process alone, if the database has one.
+///
+/// # Errors
+/// Another node keeps it, or the database does not respond.
+pub async fn take_database(
     machine: &impl MemberMachine,
     place: &Location,
 ) -> Result<Option<Hold>, InitialiseError> {

@@ -84,8 +84,8 @@ pub enum IdentityError {
         "the federation has the identity {pinned} for `{region}`, but the key store has {ours}: \
          check that `[keys]` names the region's key store. Only if it is lost for good, \
          let another region run `exequatur region invite \
-         {region}`, and run `exequatur init --invite FILE --others-lost` here. Without \
-         other regions, run `exequatur init`"
+         {region}`, and run `exequatur recover` here, with a backup and `--invite FILE`. \
+         A region without others needs no invite"
     )]
     OtherRegionKey { region: RegionId, pinned: IdentityKey, ours: IdentityKey },
     #[error("the federation document has no region `{0}`")]
@@ -201,7 +201,10 @@ impl<'c> Membership<'c> {
         ClusterDirectory::new(resolve(&self.configured.directory, &self.cluster.directory))
     }
 
-    fn file_anchor(&self, directory: &ClusterDirectory) -> Result<FileAnchor, AnchorError> {
+    pub(crate) fn file_anchor(
+        &self,
+        directory: &ClusterDirectory,
+    ) -> Result<FileAnchor, AnchorError> {
         FileAnchor::new(resolve(&self.configured.directory, &self.cluster.anchor), directory.path())
     }
 

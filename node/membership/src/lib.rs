@@ -26,8 +26,9 @@ mod registry;
 mod secrets;
 
 pub use cluster::{
-    CONSENSUS_MAX, ClusterPart, HAND_OVER_MAX, NextEpoch, PeerPort, RecoverError, Survivor,
-    ViewParts, check_peer_certificate, follow_epoch, hand_over,
+    CONSENSUS_MAX, ClusterPart, FoundNode, HAND_OVER_MAX, NextEpoch, NodeCondition, PeerPort,
+    RecoverError, Survivor, ViewParts, check_peer_certificate, examine_node, follow_epoch,
+    hand_over, retire_node, retired_directory,
 };
 pub use cluster_error::{ClusterError, ClusterFault};
 pub use configured::{
@@ -38,7 +39,7 @@ pub use default_places::place_installed;
 pub use document_follower::{DocumentFollower, KnownDocument, KnownDocuments};
 pub use founding::{
     FoundingGuard, InitialiseError, InitialisedNode, check_unused_ledger, has_database,
-    initialise_node,
+    initialise_node, take_database,
 };
 pub use health_exchange::HealthExchange;
 pub use identity::{

@@ -57,8 +57,8 @@ pub enum RegisterError {
     /// The node was removed, or the region's ledger was founded again without it.
     #[error(
         "this node no longer belongs to its region, because it was removed or declared lost. To let \
-         the machine join as a new node, move `cluster.directory` and `cluster.anchor` away, and run \
-         `exequatur init`"
+         the machine join as a new node, run \
+         `exequatur recover`"
     )]
     Removed,
     /// The region's key did not sign the registration.

@@ -62,7 +62,7 @@ pub enum SecretsError {
 }
 
 /// A wrong setting causes the same errors as a loss, so they do not offer to create new secrets.
-const RECOVERY: &str = "run `exequatur keys restore`";
+const RECOVERY: &str = "run `exequatur recover FILE --shares FIRST SECOND` with a backup";
 
 impl<'c> StoredSecrets<'c> {
     /// Reads the database and the node's directory, and changes nothing.
@@ -155,7 +155,18 @@ impl<'c> StoredSecrets<'c> {
         keys: &dyn KeyStore,
         entropy: &dyn Entropy,
     ) -> Result<(), SecretsError> {
-        let generation = self.generation().map_or(1, |newest| newest.saturating_add(1));
+        self.replace_from(1, secrets, keys, entropy).await
+    }
+
+    /// Does the same as [`Self::replace`] with a generation whose number is at least `least`.
+    pub async fn replace_from(
+        self,
+        least: u64,
+        secrets: &Secrets,
+        keys: &dyn KeyStore,
+        entropy: &dyn Entropy,
+    ) -> Result<(), SecretsError> {
+        let generation = self.generation().map_or(1, |newest| newest.saturating_add(1)).max(least);
         let region = &self.configured.compiled.policy.region;
         let sealed = secrets.seal(keys.wrapper(), region, generation, entropy)?;
         let is_added = add_secrets(&self.database, &SealedSecrets { generation, sealed }).await?;

@@ -91,6 +91,17 @@ pub const STEPS: &[&str] = &[
     "token-record", "token-sign", "token-signed", "vote-save", "vote-saved",
 ];
 
+/// The steps of `exequatur recover`, in order. After a crash at any of them, the command can be repeated.
+pub const RECOVERY_STEPS: &[&str] = &[
+    "recover-decided",
+    "recover-keys-made",
+    "recover-node-retired",
+    "recover-node-made",
+    "recover-restored",
+    "recover-revision-installed",
+    "recover-noted",
+];
+
 /// The mutants, each with the defect that it causes.
 #[rustfmt::skip]
 pub const MUTANTS: &[(&str, &str)] = &[
@@ -193,6 +204,7 @@ mod tests {
         ];
         let mut listed: Vec<&str> = listed.chain(settings).collect();
         listed.extend([DATABASE_SESSION, DATABASE_STATEMENT]);
+        listed.extend(RECOVERY_STEPS);
         listed.sort_unstable();
         assert_eq!(found.keys().collect::<Vec<_>>(), listed);
         assert!(found.values().all(|times| *times == 1), "{found:?}");

@@ -50,8 +50,8 @@ pub struct Prober {
     "the ledger of this node differs from that of most voters after entry {index} (I-C3). Either \
      the disk, the memory or the program of this node is faulty, or the other voters were restored \
      from a backup and have lost entries. Find out which before you change anything. If the others \
-     are complete, move this node's directory and anchor away, and let it join as a new node. If \
-     they have lost entries, keep this node's directory: `exequatur node recover` can continue \
+     are complete, let it join as a new node with `exequatur recover --new-node`. If \
+     they have lost entries, keep this node's directory: `exequatur recover` can continue \
      with it"
 )]
 pub struct Divergence {

@@ -4,7 +4,6 @@ pub(super) mod doctor;
 mod effect;
 mod export;
 mod list;
-mod restore;
 mod revoke;
 mod rotate;
 mod show;
@@ -36,8 +35,6 @@ pub(super) enum Keys {
     Revoke(revoke::Revoke),
     /// Write the region's public keys to files, one for each key.
     Export(export::Export),
-    /// Restore a region's secrets from a backup.
-    Restore(restore::Restore),
     /// Check the key store, and measure how fast it signs. The node may be running.
     Doctor(doctor::Doctor),
     /// Sign once, and write each step as a line. A node runs this when its own library is silent.
@@ -54,7 +51,6 @@ impl Keys {
             Self::Doctor(doctor) => doctor.run(output),
             Self::Probe(files) => doctor::probe(files, output),
             Self::Export(export) => export.run(output),
-            Self::Restore(restore) => restore.run(output),
         }
     }
 }

@@ -5,8 +5,6 @@ mod copy_store;
 mod drain;
 mod entry;
 mod raise_level;
-mod reach;
-mod recover;
 mod remove;
 mod snapshot;
 
@@ -16,7 +14,7 @@ use super::{CliError, Output};
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
-`recover` and `copy-store` work on the files of a stopped node. The other commands send a request to
+`copy-store` works on the files of a stopped node. The other commands send a request to
 a running node: over the socket in its state directory, or with --address and an operator's
 certificate. The node records each change in its region's audit log.
 
@@ -27,8 +25,6 @@ pub(super) enum Node {
     Drain(drain::Drain),
     /// Remove a node permanently.
     Remove(remove::Remove),
-    /// Recover from the permanent loss of a majority.
-    Recover(recover::Recover),
     /// End the warnings that a node has lost data.
     AcknowledgeLoss(acknowledge_loss::AcknowledgeLoss),
     /// Raise the federation's feature level, so that every node uses the rules of a new release.
@@ -57,7 +53,6 @@ impl Node {
             Self::Debug(LogCommand::Snapshot(snapshot)) => snapshot.run(output),
             Self::Drain(drain) => drain.run(output),
             Self::RaiseLevel(raise) => raise.run(output),
-            Self::Recover(recover) => recover.run(output),
             Self::Remove(remove) => remove.run(output),
         }
     }

@@ -4,7 +4,7 @@
 /// All secrets of a region, which only its key store can open.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SealedSecrets {
-    /// The number of changes so far, from 1.
+    /// A number that grows with each change, from 1.
     pub generation: u64,
     /// The ciphertext.
     pub sealed: Vec<u8>,

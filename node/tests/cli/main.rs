@@ -32,6 +32,7 @@ mod manual;
 mod named_files;
 mod new_region;
 mod pipeline;
+mod recover;
 mod region;
 mod releases;
 mod resource;

@@ -33,7 +33,7 @@ pub struct LogEnd {
 
 /// A text is not a [`LogEnd`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("expected TERM:INDEX, such as 9:48211, as `exequatur node recover` prints it")]
+#[error("expected TERM:INDEX, such as 9:48211, as `exequatur recover` prints it")]
 pub struct LogEndError;
 
 /// The facts that a survivor knows while its node is stopped.
@@ -111,7 +111,7 @@ pub enum RecoveryRefusal {
     )]
     MajorityWith { to: NodeId },
     #[error(
-        "this node has not received the ledger, so it cannot found the next epoch: run `exequatur node \
+        "this node has not received the ledger, so it cannot found the next epoch: run `exequatur \
          recover` on the other machines, and choose one of them. Nothing was changed"
     )]
     NoLedger,
@@ -124,7 +124,7 @@ pub enum RecoveryRefusal {
     UnknownCandidate { to: NodeId },
     #[error(
         "node {to} has to yield to this one: its log ends at {its}, and this node's log ends at {own} (if \
-         both are equal, the higher node id wins). Stop node {to} and run there: `exequatur node recover \
+         both are equal, the higher node id wins). Stop node {to} and run there: `exequatur recover \
          --yield-to {here} --last-entry {own}`. Nothing was changed"
     )]
     GoesFirst { here: NodeId, own: LogEnd, to: NodeId, its: LogEnd },
@@ -139,12 +139,12 @@ pub enum RecoveryRefusal {
     LostUnknown { node: NodeId, others: Vec<NodeId> },
     #[error(
         "`--lost` names node {node}, but something answers on its address. If the node still exists, it must \
-         yield: stop it and run `exequatur node recover` there. Nothing was changed"
+         yield: stop it and run `exequatur recover` there. Nothing was changed"
     )]
     LostAnswers { node: NodeId },
     #[error(
         "there is neither a ballot nor `--lost` for {}. On each of these machines that still exists, stop the \
-         node and run `exequatur node recover --yield-to {here} --last-entry {own}`; pass the file that it \
+         node and run `exequatur recover --yield-to {here} --last-entry {own}`; pass the file that it \
          writes to this command with `--ballot`. Name each permanently lost node with `--lost`. Nothing was \
          changed",
         join_node_ids(missing)

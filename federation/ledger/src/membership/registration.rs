@@ -160,7 +160,7 @@ pub enum PlacementError {
     #[error(
         "the region's database belongs to nodes with another identity key than this machine: copy \
          the key store from node {node}, or configure the same slot of the HSM. If the old key is \
-         lost, and all other machines are stopped permanently, add `--others-lost`"
+         lost, and all other machines are stopped permanently, run `exequatur recover`"
     )]
     OtherIdentity { node: NodeId },
     #[error(
@@ -181,8 +181,8 @@ pub enum PlacementError {
     NotInvited,
     #[error(
         "the region's ledger is on node {node}{}, which is not running: start it, and run the \
-         command again. If all other machines of the region are permanently lost, add \
-         `--others-lost`",
+         command again. If all other machines of the region are permanently lost, run \
+         `exequatur recover`",
         at(address)
     )]
     NotRunning {

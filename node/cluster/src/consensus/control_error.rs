@@ -6,7 +6,7 @@ use exequatur_policy::drill::Obstacle;
 
 /// The step after the permanent loss of a quorum.
 pub const RECOVER_ADVICE: &str = "If most voters are permanently lost, stop the node on every machine \
-                                  that remains, and run `exequatur node recover` on each";
+                                  that remains, and run `exequatur recover` on each";
 
 /// Reasons why an operator's request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

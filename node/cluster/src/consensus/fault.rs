@@ -15,8 +15,8 @@ pub enum StorageFault {
     )]
     LogWrite { cause: String },
     #[error(
-        "the log cannot be read: {cause}; the directory is damaged. To join as a new node, move \
-         `cluster.directory` and `cluster.anchor` away, and run `exequatur init`"
+        "the log cannot be read: {cause}; the directory is damaged. To join as a new node, run \
+         `exequatur recover --new-node`"
     )]
     LogRead { cause: String },
     #[error("an anchor cannot be written: {cause}; restart the node when this works again")]

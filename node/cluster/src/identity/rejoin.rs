@@ -106,8 +106,8 @@ pub enum Rejoin {
 }
 
 /// The instructions for rejoining as a new node.
-pub(super) const WAY_OUT: &str = "rejoin as a new node: move the directory and the anchor \
-     away, and run `exequatur init`. If the region has an authority of its own, also issue a \
+pub(super) const WAY_OUT: &str = "rejoin as a new node: run \
+     `exequatur recover`. If the region has an authority of its own, also issue a \
      certificate for the new id";
 
 /// Compares a directory with an anchor.

@@ -114,9 +114,7 @@ fn every_refusal_names_the_remedy() {
         ),
         "{rolled_back}"
     );
-    for part in ["move the directory and the anchor away", "`exequatur init`"] {
-        assert!(rolled_back.contains(part), "{rolled_back}");
-    }
+    assert!(rolled_back.contains("`exequatur recover`"), "{rolled_back}");
 }
 
 /// An action of a node, which writes first to the directory and then to the anchor.

@@ -67,7 +67,7 @@ const fn reason(refused: HelloRefusal) -> &'static str {
         HelloRefusal::Recipient => "it tried to reach another node; check the addresses",
         HelloRefusal::RolledBack => {
             "it has lost data that it had acknowledged; its data was restored from a backup, or \
-             another process uses its id: rejoin as a new node"
+             another process uses its id: rejoin as a new node with `exequatur recover --new-node`"
         }
     }
 }

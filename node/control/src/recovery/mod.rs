@@ -3,6 +3,7 @@
 pub mod backup;
 mod first_start;
 pub(crate) mod inquiry;
+mod procedure;
 
 pub use first_start::{
     FoundRecovery, LostPart, RecoveredRevision, Recovery, RecoveryFinisher, RecoveryNode,
@@ -12,4 +13,10 @@ pub use first_start::{
 pub use inquiry::{
     Inquirer, NodeFault, RegionAnswer, RegionReport, RegionStanding, ReportedMember,
     SealedRevision, ask_regions,
+};
+pub use procedure::{
+    BackupFacts, DatabaseClaim, FederationFacts, FilesFacts, Findings, FoundSecrets, NodeFact,
+    PlanRefusal, Recovered, RecoveryAction, RecoveryFailure, RecoveryPlan, RecoveryRequest,
+    RegionFacts, RegionStorage, RevisionChoice, RevisionFacts, act, check_no_unfinished_recovery,
+    decide, gather,
 };

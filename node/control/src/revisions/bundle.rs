@@ -104,10 +104,13 @@ pub(super) fn unavailable(error: impl std::error::Error + 'static) -> BundleErro
 async fn read_head(sealed: &SealedStore) -> Result<Option<(u64, Head)>, BundleError> {
     let notes = with_deadline(ANSWER_MAX, sealed.store.notes()).await.map_err(unavailable)?;
     let Some(note) = notes.iter().find(|note| note.name == HEAD_NOTE) else { return Ok(None) };
-    let head = serde_json::from_slice(&note.value).map_err(|error| {
+    Ok(Some((note.revision, parse_head(note)?)))
+}
+
+fn parse_head(note: &Note) -> Result<Head, BundleError> {
+    serde_json::from_slice(&note.value).map_err(|error| {
         BundleError::Unavailable(format!("the note `head` is of another release: {error}"))
-    })?;
-    Ok(Some((note.revision, head)))
+    })
 }
 
 /// Returns the note for a head that replaces the one whose note has the revision `before`.
@@ -171,9 +174,18 @@ impl RevisionBundle {
         sealed: &SealedStore,
         count: usize,
     ) -> Result<Option<(u64, Self)>, BundleError> {
-        let Some((_, Head { number, revision, .. })) = read_head(sealed).await? else {
-            return Ok(None);
-        };
+        let Some((_, head)) = read_head(sealed).await? else { return Ok(None) };
+        Ok(Some((head.number, Self::read_at(sealed, &head, count).await?)))
+    }
+
+    /// Reads the revision that the note `head` names. The caller has authenticated the note, so the store may
+    /// be one that cannot write.
+    pub(crate) async fn read_named(sealed: &SealedStore, note: &Note) -> Result<Self, BundleError> {
+        Self::read_at(sealed, &parse_head(note)?, usize::MAX).await
+    }
+
+    async fn read_at(sealed: &SealedStore, head: &Head, count: usize) -> Result<Self, BundleError> {
+        let Head { number, revision, .. } = *head;
         let chain = read_chain(sealed, Some(revision), count).await?;
         let digest = chain.first().ok_or(BundleError::Missing { number })?.1.content;
         let content = match read_content(sealed, digest).await {
@@ -182,7 +194,7 @@ impl RevisionBundle {
             Err(error) => return Err(unavailable(error)),
         };
         let headers = chain.into_iter().map(|(text, _)| text).collect();
-        Ok(Some((number, Self { content, headers })))
+        Ok(Self { content, headers })
     }
 
     /// Adds the earlier headers that `other` has and this bundle lacks. A stand-in keeps only the newest

@@ -3,12 +3,15 @@
 
 use std::path::{Path, PathBuf};
 
+use exequatur_membership::LoadedConfig;
 use exequatur_platform::private_file::{self, PrivateFileError, Replacement};
 use exequatur_policy::{
     config::{MergeError, with_machine_settings},
     revision::{Fingerprint, RevisionContent},
 };
 use serde::{Deserialize, Serialize};
+
+use super::RevisionBundle;
 
 /// The name of the file in the state directory.
 const FILE: &str = "revision.json";
@@ -48,6 +51,17 @@ impl SavedRevision {
     /// The copy is damaged.
     pub fn region_file(&self) -> Result<String, MergeError> {
         with_machine_settings(&self.content.region, &self.machine)
+    }
+
+    /// Makes a revision the copy of the machine with these files.
+    pub(crate) fn keep(
+        bundle: RevisionBundle,
+        files: &LoadedConfig,
+    ) -> Result<(), PrivateFileError> {
+        let RevisionBundle { content, headers } = bundle;
+        let matched = Self::read(&files.state).and_then(|earlier| earlier.matched);
+        Self { content, machine: files.content.region.clone(), headers, matched }
+            .write(&files.state)
     }
 
     pub(super) fn write(&self, state: &Path) -> Result<(), PrivateFileError> {

@@ -46,7 +46,7 @@ impl TransitKeyStore {
         if !self.has_wrapping_key().map_err(text)? {
             return Err("the mount has no wrapping key: check `keys.transit.mount` and `namespace`. \
                         In a new region, run `exequatur init`. Only if the key is lost for good, run \
-                        `exequatur keys restore`"
+                        `exequatur recover` with a backup"
                 .to_owned());
         }
         Secrets::default()

@@ -3,6 +3,7 @@
 //! state.
 
 mod anchor;
+mod condition;
 mod local_peer_state;
 mod next_epoch;
 mod peer_port;
@@ -42,6 +43,7 @@ use crate::{
 
 pub(crate) use self::start::{credential_files_with, peer_directory};
 pub use self::{
+    condition::{FoundNode, NodeCondition, examine_node, retire_node, retired_directory},
     next_epoch::follow_epoch,
     peer_port::PeerPort,
     recover::{NextEpoch, RecoverError, Survivor},

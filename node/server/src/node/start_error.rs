@@ -22,8 +22,8 @@ pub enum StartError {
     Admin(#[from] exequatur_operator::AdminListenError),
     #[error(
         "another machine has founded the ledger of this region again (epoch {latest}), so this one does \
-         not have its revocations. To continue here, stop the other machine, move `cluster.directory` \
-         and `cluster.anchor` away, and run `exequatur init`"
+         not have its revocations. To continue here, stop the other machine, run \
+         `exequatur recover`"
     )]
     OutdatedLedger { latest: u32 },
     #[error(transparent)]

@@ -6,6 +6,7 @@ mod revision;
 
 use clap::{Args, Subcommand};
 
+pub(crate) use self::revision::write_revision;
 use crate::{CliError, Output, in_force::RulesArguments};
 
 #[derive(Debug, Args)]

@@ -59,32 +59,41 @@ impl Revision {
         // The result has only the files that the revision names, whatever else came with it.
         let sources = self.connection.files().sources(region, None);
         let next = compile(Sources { files: Some(content.files), ..sources })?;
-        let mut files = Vec::new();
-        let reserved: Vec<_> = own.iter().chain([&next]).map(ReservedFiles::unwritable).collect();
-        for (name, text) in &next.content.files {
-            let path = resolve(&next.directory, name);
-            if read_text(&path).is_ok_and(|present| present == *text) {
-                continue;
-            }
-            if let Some(obstacle) = obstacle(name, &next.directory, own.as_ref(), &reserved) {
-                let text = format_args!("nothing was written, because {name:?} {obstacle}");
-                return Err(CliError::new(Exit::Local, text));
-            }
-            files.push((path, text));
-        }
-        files.push((config.clone(), &next.content.region));
-        for (path, text) in &files {
-            write(path, text).map_err(|error| CliError::unwritten(path, error))?;
-        }
+        let written = write_revision(config, &next, own.as_ref())?;
         // The node learns that the files match, also if they are edited at once.
         let configured = compile_for_node(&self.connection)?;
         let _plan: Plan = self.connection.plan(source(&self.connection, &configured))?;
-        let written: Vec<String> =
-            files.iter().map(|(path, _)| path.display().to_string()).collect();
         output.result(&json!({ "revision": revision, "written": written }), |out| {
             writeln!(out, "wrote revision {revision} to `{}`", written.join("`, `"))
         })
     }
+}
+
+/// Writes the public files of `next`, and then its region file to `config`. Returns their paths. `own` is the
+/// machine's present configuration, if it compiles.
+pub(crate) fn write_revision(
+    config: &Path,
+    next: &LoadedConfig,
+    own: Option<&LoadedConfig>,
+) -> Result<Vec<String>, CliError> {
+    let mut files = Vec::new();
+    let reserved: Vec<_> = own.into_iter().chain([next]).map(ReservedFiles::unwritable).collect();
+    for (name, text) in &next.content.files {
+        let path = resolve(&next.directory, name);
+        if read_text(&path).is_ok_and(|present| present == *text) {
+            continue;
+        }
+        if let Some(obstacle) = obstacle(name, &next.directory, own, &reserved) {
+            let text = format_args!("nothing was written, because {name:?} {obstacle}");
+            return Err(CliError::new(Exit::Local, text));
+        }
+        files.push((path, text));
+    }
+    files.push((config.to_owned(), &next.content.region));
+    for (path, text) in &files {
+        write(path, text).map_err(|error| CliError::unwritten(path, error))?;
+    }
+    Ok(files.iter().map(|(path, _)| path.display().to_string()).collect())
 }
 
 /// Returns why a file of the revision must not be written, with the next step. `own` is the machine's

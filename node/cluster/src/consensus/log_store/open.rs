@@ -40,8 +40,8 @@ pub struct OpenedLog {
 #[expect(missing_docs, reason = "the messages explain the variants")]
 pub enum OpenLogError {
     #[error(
-        "`{place}` has no log: it was wiped or never created. To join as a new node, move \
-         `cluster.directory` and `cluster.anchor` away, and run `exequatur init`"
+        "`{place}` has no log: it was wiped or never created. To join as a new node, run \
+         `exequatur recover`"
     )]
     Missing { place: String },
     #[error("`{place}` already has a log; use an empty directory for a new node")]
@@ -50,8 +50,8 @@ pub enum OpenLogError {
     InUse { place: String },
     #[error(
         "the log in `{place}` is damaged: {cause}; it cannot be repaired safely, because \
-         acknowledged votes or entries may be lost. To join as a new node, move \
-         `cluster.directory` and `cluster.anchor` away, and run `exequatur init`"
+         acknowledged votes or entries may be lost. To join as a new node, run \
+         `exequatur recover`"
     )]
     Damaged { place: String, cause: String },
     #[error("the log in `{place}` cannot be reached")]

@@ -22,8 +22,8 @@ const CHUNK: u64 = 128;
 pub enum RestoreError {
     #[error(
         "no usable snapshot: {cause}; the log begins after entry {purged:?} and cannot replace \
-         it. Acknowledged votes or entries may be lost. To join as a new node, move \
-         `cluster.directory` and `cluster.anchor` away, and run `exequatur init`"
+         it. Acknowledged votes or entries may be lost. To join as a new node, run \
+         `exequatur recover`"
     )]
     NoSnapshot { cause: String, purged: Option<u64> },
     #[error("the log and snapshots cannot be read")]

@@ -19,6 +19,9 @@ use serde::{Deserialize, Serialize};
 
 /// The number of revisions that a note may have for each second until the next recovery.
 const REVISIONS_PER_SECOND: u64 = 1_000;
+/// The length up to which the record of a recovery has the changes of its revision. No node serves before
+/// that record is saved, so it must not be too large.
+const CHANGES_CHARS_MAX: usize = 2_000;
 
 /// A recovery that an operator has confirmed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,6 +74,9 @@ pub struct RecoveredRevision {
     pub number: u64,
     /// The place where it was found.
     pub origin: RevisionOrigin,
+    /// The differences from the revision before it, if it was made from files.
+    #[serde(default)]
+    pub changes: Vec<String>,
 }
 
 /// A place where `recover` finds a revision.
@@ -83,6 +89,8 @@ pub enum RevisionOrigin {
     Backup,
     /// The stand-in with this name.
     StandIn(String),
+    /// The copy in the machine's state directory.
+    StateCopy,
     /// The files of the machine.
     Files,
 }
@@ -202,11 +210,19 @@ impl Recovery {
         );
         let revision = self.revision.as_ref().map_or_else(
             || "no revision".to_owned(),
-            |RecoveredRevision { number, origin }| match origin {
+            |RecoveredRevision { number, origin, changes }| match origin {
                 RevisionOrigin::Database => format!("revision {number} from the database"),
                 RevisionOrigin::Backup => format!("revision {number} from the backup"),
                 RevisionOrigin::StandIn(name) => format!("revision {number} from {name}"),
-                RevisionOrigin::Files => format!("revision {number} from files"),
+                RevisionOrigin::StateCopy => format!("revision {number} from a machine's copy"),
+                RevisionOrigin::Files if changes.is_empty() => {
+                    format!("revision {number} from files")
+                }
+                RevisionOrigin::Files => {
+                    let shown: String =
+                        changes.join("; ").chars().take(CHANGES_CHARS_MAX).collect();
+                    format!("revision {number} from files ({shown})")
+                }
             },
         );
         let nodes = list(self.lost_nodes.iter().map(NodeId::to_string));
@@ -228,6 +244,11 @@ impl RecoveryNote {
     #[must_use]
     pub const fn is_finished(&self) -> bool {
         matches!(self.stage, Stage::Finished(_))
+    }
+
+    /// Returns whether no node has begun with it.
+    pub(crate) const fn is_untouched(&self) -> bool {
+        matches!(self.stage, Stage::Left)
     }
 
     /// Saves the next stage. Returns false if another node has changed the note meanwhile.

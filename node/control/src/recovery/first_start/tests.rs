@@ -113,6 +113,7 @@ fn recovery(region: &Region) -> Recovery {
         lost: [LostPart::Machines, LostPart::Database].into(),
         backup: Some(UsedBackup { id: "b1".to_owned(), made_at: at }),
         revision: Some(RecoveredRevision {
+            changes: Vec::new(),
             number: 5,
             origin: RevisionOrigin::StandIn("us-east".to_owned()),
         }),

@@ -1,4 +1,4 @@
-//! `exequatur node recover`: recovers from the permanent loss of a majority. One survivor founds
+//! Recovers from the permanent loss of a majority. One survivor founds
 //! a new epoch, and all others yield to it.
 
 use std::{
@@ -18,48 +18,18 @@ use exequatur_policy::federation::FederationDocument;
 use exequatur_server::node::Host;
 use serde::Serialize;
 
-use super::{
-    super::{
-        CliError, Exit, Files, Output,
-        run::{runtime, system_seams},
-    },
-    reach::reachable_nodes,
+use super::reach::reachable_nodes;
+use crate::{
+    CliError, Exit, Files, Output,
+    connection::node_id,
+    run::{runtime, system_seams},
 };
-use crate::connection::node_id;
 
-#[derive(Debug, Args)]
-#[command(after_help = "\
-A federation stops when most of its voters are lost, and continues when they return. If they will
-never return, one surviving node can found a new epoch with the data that it has: revocations,
-keys, anchored audit logs. Two survivors must never do this: each would accept the other's tokens,
-but not learn of its revocations. So every other survivor must first give up the old epoch, and
-sign a ballot that confirms this.
-
-1. Stop the nodes of all survivors, and run `node recover` at each. It changes nothing, and
-   prints where the log ends.
-2. Choose the node whose log ends last: first by term, then by index, then by the higher node id.
-3. At every other survivor that the chosen node lists, also at one without a ledger, run `node
-   recover --yield-to NODE --last-entry TERM:INDEX`. This cannot be undone: the node never takes
-   part in the old epoch again. Copy the file `ballot` that it writes to the chosen node.
-4. At the chosen node, run `node recover --unsafe`, with `--ballot` for each ballot and
-   `--lost` for each permanently lost node. Start that node, then all other nodes. Survivors that
-   have yielded and nodes that did not vote follow into the new epoch as learners, and the
-   leader gives them votes. Lost nodes can only join as new nodes.
-
-Data that only a --lost node had is lost. Destroy the directory of that node. If it still runs or
-is started again, it stays in the old epoch: it does not receive revocations from here, nor this
-node revocations from there.
-
-Exit codes: 0 done, 1 error here, 3 refused: a majority can be reached, a ballot is
-missing or does not count, or this node has yielded.
-
-Examples:
-  exequatur node recover
-  exequatur node recover --yield-to 0123456789abcdef --last-entry 9:48211
-  exequatur node recover --unsafe --ballot ap.ballot --lost 89abcdef01234567")]
-pub(in super::super) struct Recover {
-    #[command(flatten)]
-    files: Files,
+#[derive(Debug, Default, Args)]
+#[group(conflicts_with_all = [
+    "file", "invite", "dry_run", "database_restored", "database_intact", "new_node",
+])]
+pub(super) struct Quorum {
     /// Give up the epoch permanently, so that this survivor can found the next one.
     #[arg(
         long,
@@ -69,10 +39,10 @@ pub(in super::super) struct Recover {
         conflicts_with = "confirmed"
     )]
     yield_to: Option<NodeId>,
-    /// The last log entry of that survivor, as printed by `node recover` there.
+    /// The last log entry of that survivor, as printed by `recover` there.
     #[arg(long, value_name = "TERM:INDEX", requires = "yield_to")]
     last_entry: Option<LogEnd>,
-    /// Found the next epoch at this node.
+    /// Found the next epoch of the ledger at this node, because most voters are permanently lost.
     #[arg(long = "unsafe")]
     confirmed: bool,
     /// The ballots of other survivors.
@@ -120,9 +90,24 @@ struct YieldOutput {
     ballot: PathBuf,
 }
 
-impl Recover {
-    pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let (configured, seams, runtime) = (self.files.load_or_copy()?, system_seams(), runtime()?);
+impl Quorum {
+    /// Returns whether the operator yields, or founds the next epoch.
+    pub(super) const fn is_given(&self) -> bool {
+        self.confirmed || self.yield_to.is_some()
+    }
+
+    /// Yields, or founds the next epoch.
+    pub(super) fn run(&self, files: &Files, output: &mut Output<'_>) -> Result<(), CliError> {
+        self.examine(files, output).map(drop)
+    }
+
+    /// Says how to go on if no majority of the voters can be reached, and returns whether that is so.
+    pub(super) fn report(files: &Files, output: &mut Output<'_>) -> Result<bool, CliError> {
+        Self::default().examine(files, output)
+    }
+
+    fn examine(&self, files: &Files, output: &mut Output<'_>) -> Result<bool, CliError> {
+        let (configured, seams, runtime) = (files.load_or_copy()?, system_seams(), runtime()?);
         let keys = open_key_store(&configured, &seams)?;
         let host = Host::new(seams);
         let configured = with_own_identity(configured, keys.as_ref())?;
@@ -144,9 +129,12 @@ impl Recover {
             let [node, yielded_to] = [yielding.node, to].map(|node| node.to_string());
             let yielded = YieldOutput { node, yielded_to, ballot };
             output.result(&yielded, |out| write_yielded(&yielded, out))?;
-            return Ok(());
+            return Ok(true);
         }
-        facts.is_needed().map_err(|e| refusal_error(&e))?;
+        match facts.is_needed() {
+            Err(RecoveryRefusal::Majority { .. }) if !self.confirmed => return Ok(false),
+            needed => needed.map_err(|e| refusal_error(&e))?,
+        }
         let mut recovery = Recovery::new(&facts, &known);
         if self.confirmed {
             let ballots =
@@ -160,7 +148,8 @@ impl Recover {
                 lost: mandate.lost().iter().map(NodeId::to_string).collect(),
             });
         }
-        output.result(&recovery, |out| write_text(&recovery, out))
+        output.result(&recovery, |out| write_text(&recovery, out))?;
+        Ok(true)
     }
 
     /// Returns the error. If only nodes are missing, it has the command that declares them lost.
@@ -190,7 +179,7 @@ fn found_command(ballots: &[PathBuf], lost: impl Iterator<Item = impl ToString>)
     let ballots =
         ballots.iter().flat_map(|path| ["--ballot".to_owned(), path.display().to_string()]);
     let lost = lost.flat_map(|node| ["--lost".to_owned(), node.to_string()]);
-    let command = std::iter::once("exequatur node recover --unsafe".to_owned());
+    let command = std::iter::once("exequatur recover --unsafe".to_owned());
     command.chain(ballots).chain(lost).collect::<Vec<_>>().join(" ")
 }
 
@@ -232,9 +221,8 @@ fn write_text(recovery: &Recovery, out: &mut dyn io::Write) -> io::Result<()> {
         )?;
         writeln!(
             out,
-            "if no machine has it, move `cluster.directory` and `cluster.anchor` away on all, run \
-             `exequatur init --others-lost` and `exequatur run` on one, and then `exequatur init` on \
-             the others"
+            "if no machine has it, run `exequatur recover --new-node` and `exequatur run` on one, and \
+             then `exequatur recover` and `exequatur run` on the others"
         )?;
         return writeln!(out, "nothing was changed");
     }
@@ -250,13 +238,17 @@ fn write_text(recovery: &Recovery, out: &mut dyn io::Write) -> io::Result<()> {
         writeln!(out, "nothing was changed")?;
         writeln!(
             out,
+            "if most voters are only stopped, start them and this node: nothing is lost"
+        )?;
+        writeln!(
+            out,
             "choose the node whose log ends last: by term, then entry, then the higher id"
         )?;
         writeln!(
             out,
             "if this node founds epoch {epoch}, stop each of the nodes above that still exists, and run there:"
         )?;
-        writeln!(out, "  exequatur node recover --yield-to {node} --last-entry {term}:{index}")?;
+        writeln!(out, "  exequatur recover --yield-to {node} --last-entry {term}:{index}")?;
         writeln!(out, "if all of them are permanently lost, run here:")?;
         return writeln!(out, "  {}", found_command(&[], others.iter().map(|other| &other.node)));
     };
@@ -292,6 +284,6 @@ fn write_yielded(yielded: &YieldOutput, out: &mut dyn io::Write) -> io::Result<(
         out,
         "when all other survivors have yielded, run there, in the folder with the copies:"
     )?;
-    writeln!(out, "  exequatur node recover --unsafe --ballot *.ballot")?;
+    writeln!(out, "  exequatur recover --unsafe --ballot *.ballot")?;
     writeln!(out, "then start all nodes: this one follows into the new epoch as a learner")
 }

@@ -1,0 +1,325 @@
+//! Carries out a plan.
+//!
+//! **Order of writes.** The [journal](super::journal) comes first, and keeps the node from starting until it
+//! is removed. The secrets are saved before the directory moves, which may have their only copy. The note
+//! comes after everything that is restored, because it names the status lists in the database. The caller
+//! sends the request to join last, so that other regions see only the key and the revision that stay.
+
+use std::{path::PathBuf, sync::Arc};
+
+use exequatur_issuance::secrets::row_key;
+use exequatur_keystore::{KeyStore, Secrets};
+use exequatur_ledger::IdentityKey;
+use exequatur_membership::{
+    FoundingGuard, InitialisedNode, LoadedConfig, MemberMachine, location, log_binding,
+    retire_node, retired_directory, take_database,
+};
+use exequatur_platform::{failpoint, telemetry::health::Health};
+use exequatur_policy::federation::FederationDocument;
+use exequatur_store::{
+    AuthenticatedStore, HEAD_NOTE, Note, NoteFiles, NoteStore as _, Store, StoredRegistration,
+};
+
+use super::{
+    RecoveryFailure, RegionStorage,
+    gather::{COMMAND, Findings, RecoveryRequest},
+    journal::Journal,
+    plan::{RecoveryAction, RecoveryPlan, RevisionChoice},
+};
+use crate::{
+    BundleError, RenewalError, RevisionBundle, SavedRevision, SealedStore, SealingKeys,
+    recovery::{
+        LostPart, RecoveredRevision, Recovery, RevisionOrigin, UsedBackup, leave_recovery_note,
+    },
+    renew_own_agreements,
+};
+
+/// What a recovery has done.
+pub struct Recovered {
+    /// This machine's node. If it has a request to join, the caller sends that.
+    pub node: InitialisedNode,
+    /// The new path of the former node's directory.
+    pub retired: Option<PathBuf>,
+    /// The revision in force, if one was installed.
+    pub revision: Option<RecoveredRevision>,
+    /// What has turned out otherwise than planned.
+    pub warnings: Vec<String>,
+    /// What remains for operators, in order.
+    pub next: Vec<String>,
+}
+
+/// The work in the database, once this machine's node has a log in it.
+struct Restoration<'a> {
+    request: RecoveryRequest<'a>,
+    findings: &'a Findings,
+    plan: &'a RecoveryPlan,
+    configured: &'a LoadedConfig,
+    keys: &'a dyn KeyStore,
+    secrets: &'a Secrets,
+    identity: IdentityKey,
+    journal: Journal,
+    warnings: Vec<String>,
+}
+
+/// Carries out the plan that [`decide`](super::decide) has made of `findings`. `operator` is the name for the
+/// audit log, such as `login:alice`.
+///
+/// # Errors
+/// The plan has nothing to do, a node has started meanwhile, or a step fails. Begin again with
+/// [`gather`](super::gather()) then, which finds what remains.
+pub async fn act(
+    machine: &impl MemberMachine,
+    storage: &mut impl RegionStorage,
+    request: RecoveryRequest<'_>,
+    findings: &Findings,
+    plan: &RecoveryPlan,
+    operator: &str,
+) -> Result<Recovered, RecoveryFailure> {
+    match plan.action {
+        RecoveryAction::Restore => {
+            Box::pin(restore(machine, storage, request, findings, plan, operator)).await
+        }
+        RecoveryAction::Rejoin => Box::pin(rejoin(machine, findings, plan)).await,
+        RecoveryAction::Nothing | RecoveryAction::CheckQuorum => Err("nothing is lost".into()),
+    }
+}
+
+/// Needs no journal: a machine without a node is a new one, and the running machines have all else.
+async fn rejoin(
+    machine: &impl MemberMachine,
+    findings: &Findings,
+    plan: &RecoveryPlan,
+) -> Result<Recovered, RecoveryFailure> {
+    let configured = &findings.configured;
+    let keys = findings.keys.as_deref().ok_or("the key store is missing")?;
+    let guard = FoundingGuard::new(configured, machine, false).await?;
+    let retired = retire_node(configured)?;
+    let node = Box::pin(guard.initialise_node(configured, machine, keys)).await?;
+    Ok(Recovered { node, retired, revision: None, warnings: Vec::new(), next: plan.next.clone() })
+}
+
+async fn restore(
+    machine: &impl MemberMachine,
+    storage: &mut impl RegionStorage,
+    request: RecoveryRequest<'_>,
+    findings: &Findings,
+    plan: &RecoveryPlan,
+    operator: &str,
+) -> Result<Recovered, RecoveryFailure> {
+    let secrets = findings.secrets.as_ref().ok_or("the region's secrets are missing")?;
+    // The request to join describes the region. That of older files could end the stand-in's service.
+    let configured = &match plan.revision {
+        RevisionChoice::Files => findings.configured.with_revision(&request.files.content)?,
+        RevisionChoice::Found | RevisionChoice::None => findings.configured.clone(),
+    };
+    let now = machine.seams().clock.now();
+    let mut guard = FoundingGuard::new(configured, machine, false).await?.recovering(now);
+    // The operator may have taken minutes to answer.
+    guard.check_unused(configured, machine).await?;
+    let journal = write_journal(machine, request, findings, plan, operator)?;
+    failpoint!("recover-decided");
+    if plan.lost.contains(&LostPart::Database) {
+        storage.restore_database(configured).await?;
+    }
+    let keys = Box::pin(storage.restore_keys(configured, secrets)).await?;
+    failpoint!("recover-keys-made");
+
+    let mut retired = None;
+    if plan.replaces_node {
+        retired = retire_node(configured)?;
+        failpoint!("recover-node-retired");
+        let invite = request.invite.filter(|_| plan.replaces_identity);
+        // An invite brings its own nodes.
+        let nodes = if invite.is_some() { Vec::new() } else { findings.foreign_nodes.clone() };
+        guard = guard.replacing_all(nodes);
+        if let Some(invite) = invite {
+            guard = Box::pin(guard.invited(configured, invite.clone(), now)).await?;
+        }
+    }
+    let node = Box::pin(guard.initialise_node(configured, machine, keys.as_ref())).await?;
+    failpoint!("recover-node-made");
+
+    let mut work = Restoration {
+        request,
+        findings,
+        plan,
+        configured,
+        keys: keys.as_ref(),
+        secrets,
+        identity: node.identity.region,
+        journal,
+        warnings: Vec::new(),
+    };
+    let place = location(&configured.compiled.settings, &configured.directory);
+    let binding =
+        log_binding(&configured.compiled.policy.region, node.identity.ticket.description.node);
+    let held = take_database(machine, &place).await?;
+    let store = machine.open_database(&place, &binding).await?;
+    let filled = Box::pin(work.fill(machine, &store)).await;
+    store.close().await;
+    if let Some(held) = held {
+        held.release().await;
+    }
+    filled?;
+    failpoint!("recover-noted");
+    Journal::remove(&configured.state)?;
+
+    let mut next = plan.next.clone();
+    if let Some(joining) = &node.joining {
+        // The node waits for the approvals, and everything else waits for the node.
+        next.insert(next.len().min(1), findings.facts.approval(&joining.fingerprint()));
+    }
+    let Restoration { journal, warnings, .. } = work;
+    Ok(Recovered { node, retired, revision: journal.recovery.revision, warnings, next })
+}
+
+fn write_journal(
+    machine: &impl MemberMachine,
+    request: RecoveryRequest<'_>,
+    findings: &Findings,
+    plan: &RecoveryPlan,
+    operator: &str,
+) -> Result<Journal, RecoveryFailure> {
+    let configured = &findings.configured;
+    let summary = request.backup.map(|backup| backup.summary());
+    let backup = summary.and_then(|summary| {
+        Some(UsedBackup { id: summary.shares.clone(), made_at: summary.made_at? })
+    });
+    let earlier = findings.journal.as_ref();
+    // The notes in the directory of another installation must not become authentic ones of this region.
+    let has_notes = plan.replaces_node && findings.facts.own_node.is_some();
+    let journal = Journal {
+        recovery: Recovery {
+            operator: operator.to_owned(),
+            at: machine.seams().clock.now(),
+            lost: plan.lost.clone(),
+            backup: backup.or_else(|| earlier?.recovery.backup.clone()),
+            revision: None,
+            lost_nodes: plan.lost_nodes.clone(),
+            ends_tokens: plan.ends_tokens,
+        },
+        replaces_identity: plan.replaces_identity,
+        identities: findings.identities.clone(),
+        document: findings.document.as_ref().map(FederationDocument::canonical),
+        former_directory: match earlier {
+            Some(earlier) => earlier.former_directory.clone(),
+            None => has_notes.then(|| retired_directory(configured)),
+        },
+    };
+    journal.write(&configured.state)?;
+    Ok(journal)
+}
+
+impl Restoration<'_> {
+    async fn fill(
+        &mut self,
+        machine: &impl MemberMachine,
+        store: &Arc<dyn Store>,
+    ) -> Result<(), RecoveryFailure> {
+        let seams = machine.seams();
+        if let Some(backup) = self.request.backup {
+            Box::pin(backup.restore(store.as_ref(), seams.clock.now())).await?;
+        }
+        for known in &self.findings.foreign_nodes {
+            let node = known.node.id().bits();
+            store.register(StoredRegistration { node, document: known.seal() }).await?;
+        }
+        failpoint!("recover-restored");
+
+        // A forged head would make every read of the notes fail. Revision 0 deletes it.
+        let key = row_key(self.secrets)?;
+        let notes = store.notes().await?;
+        let forged =
+            notes.iter().find(|note| note.name == HEAD_NOTE && key.open_note(note).is_none());
+        if let Some(forged) = forged {
+            let absent = Note { name: HEAD_NOTE.to_vec(), revision: 0, value: Vec::new() };
+            store.replace_note(key.seal_note(absent), forged.revision).await?;
+        }
+        // The copies of the former node may have later approvals, holds and revoked keys than the database.
+        let former = self.journal.former_directory.clone().filter(|path| path.is_dir());
+        let directory = former.unwrap_or_else(|| self.configured.node_directory());
+        let copies = NoteFiles::open(&directory, &seams.blocking)?;
+        let condition = Health::new().condition("database_rows");
+        let authenticated =
+            Arc::new(AuthenticatedStore::new(Arc::clone(store), key, copies, condition));
+        authenticated.begin_start();
+        authenticated.notes().await?;
+        let sealed = SealedStore::new(
+            Arc::<AuthenticatedStore>::clone(&authenticated),
+            Arc::clone(&seams.entropy),
+            SealingKeys::read(self.keys, self.secrets)?,
+        );
+        self.journal.recovery.revision = Box::pin(self.install_revision(&sealed)).await?;
+        failpoint!("recover-revision-installed");
+        self.renew_agreements(&sealed).await?;
+        self.journal.recovery.at = seams.clock.now();
+        leave_recovery_note(&authenticated, &self.journal.recovery).await?;
+        Ok(())
+    }
+
+    async fn install_revision(
+        &mut self,
+        sealed: &SealedStore,
+    ) -> Result<Option<RecoveredRevision>, RecoveryFailure> {
+        let Findings { facts, revision, offline, identities, .. } = self.findings;
+        let region = &self.configured.compiled.policy.region;
+        let mut signers: Vec<IdentityKey> = identities.iter().copied().collect();
+        signers.push(self.identity);
+        // The tables of an older release could not be read for the plan.
+        let stored = match RevisionBundle::read(sealed).await {
+            Err(BundleError::Missing { .. }) => None,
+            read => read?.and_then(|bundle| bundle.check(region, &signers).ok()),
+        };
+        let planned = revision.as_ref().map_or(0, |known| known.header().number);
+        let later = stored.filter(|stored| stored.header().number > planned);
+        let offline = offline.as_ref().filter(|_| self.plan.revision == RevisionChoice::Files);
+        let mut changes = Vec::new();
+        let (installed, origin) =
+            match (later, offline, revision.as_ref().zip(facts.revision.as_ref())) {
+                (Some(later), _, _) => (later.install(sealed).await, RevisionOrigin::Database),
+                (None, Some(offline), _) => {
+                    let Recovery { operator, at, .. } = &self.journal.recovery;
+                    changes = offline.describe();
+                    let installing =
+                        offline.install(sealed, self.request.consent, COMMAND, operator, *at);
+                    (installing.await, RevisionOrigin::Files)
+                }
+                (None, None, Some((found, facts))) => {
+                    (found.install(sealed).await, facts.origin.clone())
+                }
+                (None, None, None) => return Ok(None),
+            };
+        if let Err(BundleError::Missing { number }) = installed {
+            self.warnings.push(format!(
+                "revision {number} was in force and is lost, so the region serves no client until \
+                 `exequatur apply`"
+            ));
+            return Ok(None);
+        }
+        installed?;
+        let bundle =
+            RevisionBundle::read(sealed).await?.ok_or("the database has lost the revision")?;
+        let number = bundle.clone().check(region, &signers)?.header().number;
+        // The node builds its parts and its request to join from this copy, and not from older files.
+        SavedRevision::keep(bundle, self.request.files)?;
+        Ok(Some(RecoveredRevision { number, origin, changes }))
+    }
+
+    async fn renew_agreements(&mut self, sealed: &SealedStore) -> Result<(), RenewalError> {
+        if self.findings.facts.federation.is_none() {
+            return Ok(());
+        }
+        let region = &self.configured.compiled.policy.region;
+        for old in self.findings.identities.iter().filter(|old| **old != self.identity) {
+            match renew_own_agreements(sealed, region, *old, self.identity).await {
+                Ok(_) => {}
+                Err(error @ RenewalError::Unreadable) => {
+                    self.warnings.push(error.to_string());
+                    break;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+}

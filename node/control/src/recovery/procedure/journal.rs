@@ -1,0 +1,83 @@
+//! The file by which an interrupted recovery is finished.
+//!
+//! Each step of a recovery removes a sign of the loss: afterwards the database has tables, or the key store
+//! has an identity key. A repetition that only looked again would end no tokens, and a node would start
+//! without the note. So the decision is written first, and removed last.
+
+use std::{
+    collections::BTreeSet,
+    fs::{self, DirBuilder, File},
+    os::unix::fs::DirBuilderExt as _,
+    path::{Path, PathBuf},
+};
+
+use exequatur_ledger::IdentityKey;
+use exequatur_platform::private_file::{self, PrivateFileError, Replacement};
+use serde::{Deserialize, Serialize};
+
+use super::RecoveryFailure;
+use crate::recovery::Recovery;
+
+/// The name of the file in the state directory.
+const FILE: &str = "recovery.json";
+/// The maximum size of the file.
+const BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// What a repetition could no longer find out.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Journal {
+    pub(super) recovery: Recovery,
+    pub(super) replaces_identity: bool,
+    /// The identity keys that the region had.
+    pub(super) identities: BTreeSet<IdentityKey>,
+    /// The canonical text of the federation document.
+    pub(super) document: Option<String>,
+    /// The directory of the machine's former node, which has its copies of notes.
+    pub(super) former_directory: Option<PathBuf>,
+}
+
+impl Journal {
+    pub(super) fn read(state: &Path) -> Result<Option<Self>, RecoveryFailure> {
+        let path = state.join(FILE);
+        let bytes = match private_file::read(&path, 0, BYTES_MAX) {
+            Ok(bytes) => bytes,
+            Err(PrivateFileError::Missing { .. } | PrivateFileError::NoDirectory { .. }) => {
+                return Ok(None);
+            }
+            Err(error) => return Err(error.into()),
+        };
+        let journal = serde_json::from_slice(&bytes).map_err(|error| {
+            format!(
+                "`{}` cannot be read ({error}): delete it, and add --new-node and --database-restored",
+                path.display()
+            )
+        })?;
+        Ok(Some(journal))
+    }
+
+    pub(super) fn write(&self, state: &Path) -> Result<(), RecoveryFailure> {
+        let made = DirBuilder::new().recursive(true).mode(0o700).create(state);
+        made.map_err(|error| PrivateFileError::from_io(state, "made", error))?;
+        Ok(Replacement::begin(&state.join(FILE))?.commit(&serde_json::to_vec(self)?)?)
+    }
+
+    pub(super) fn remove(state: &Path) -> Result<(), PrivateFileError> {
+        let path = state.join(FILE);
+        let removed = fs::remove_file(&path).and_then(|()| File::open(state)?.sync_all());
+        removed.map_err(|error| PrivateFileError::from_io(&path, "removed", error))
+    }
+}
+
+/// Checks that no recovery was interrupted on the machine with this state directory.
+///
+/// # Errors
+/// One was. The text names the next step.
+pub fn check_no_unfinished_recovery(state: &Path) -> Result<(), &'static str> {
+    if state.join(FILE).exists() {
+        return Err(
+            "a recovery on this machine is not finished: run `exequatur recover` again, with \
+                    the same arguments",
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,244 @@
+//! `recover` in a region without others.
+
+use std::{collections::BTreeSet, fs, process::Command};
+
+use exequatur_platform::failpoints::RECOVERY_STEPS;
+use exequatur_testkit::wait::wait_until;
+use serde_json::{Value, json};
+
+use crate::{
+    Answer, exequatur,
+    harness::postgres::{database, relayed_database},
+    region::{REGION, Region, SECOND_CLIENT},
+};
+
+/// A backup and its shares, which outlive the region.
+struct Saved {
+    arguments: Vec<String>,
+    _place: tempfile::TempDir,
+}
+
+impl Saved {
+    fn new(region: &Region) -> Self {
+        let place = tempfile::tempdir().unwrap();
+        let [file, first, second] =
+            ["file", "first", "second"].map(|name| place.path().join(name).display().to_string());
+        let saved = Self { arguments: vec![file, "--shares".into(), first, second], _place: place };
+        saved.run(region, &["backup"]).done();
+        saved
+    }
+
+    fn run(&self, region: &Region, command: &[&str]) -> Answer {
+        let saved = self.arguments.iter().map(String::as_str);
+        region.run(&command.iter().copied().chain(saved).collect::<Vec<_>>())
+    }
+
+    /// Checks that the region has the secrets of this backup, so that users keep their `sub`.
+    fn assert_fits(&self, region: &Region) {
+        let verified = self.run(region, &["backup", "verify"]);
+        assert_eq!(verified.code, Some(0), "{}", verified.err);
+        assert!(!verified.out.contains("not compared"), "{}", verified.out);
+    }
+}
+
+fn on(url: &str) -> String {
+    REGION.replace("sqlite:region.db", url)
+}
+
+fn initialised(text: &str) -> Region {
+    let region = Region::with(text);
+    region.run(&["init"]).done();
+    region
+}
+
+/// Returns a stopped region that has its first revision.
+fn used(text: &str) -> Region {
+    let region = initialised(text);
+    let mut node = region.serve();
+    wait_until("the copy of the revision", || region.path("state/revision.json").exists());
+    node.terminate();
+    region
+}
+
+fn names(region: &Region) -> BTreeSet<String> {
+    let entries = fs::read_dir(region.path("")).unwrap();
+    entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
+}
+
+#[track_caller]
+fn recovered(answer: &Answer) -> Value {
+    assert_eq!(answer.code, Some(0), "{}", answer.err);
+    let result = answer.json();
+    assert_eq!(result["recovered"], true, "{result}");
+    result
+}
+
+const RECOVER: [&str; 4] = ["recover", "--yes", "--output", "json"];
+
+#[test]
+fn nothing_changes_before_the_answer() {
+    let saved = Saved::new(&initialised(REGION));
+    let next = Region::new();
+    let before = names(&next);
+    let planned = saved.run(&next, &["recover", "--dry-run"]).done();
+    for part in
+        ["the key store, with", "tokens that the region has issued end", "nothing was changed"]
+    {
+        assert!(planned.contains(part), "{part}: {planned}");
+    }
+    let unasked = saved.run(&next, &["recover"]);
+    assert!(unasked.failed(1).contains("add --yes") && unasked.out.contains("cost:"));
+    assert!(next.run(&["recover", "--yes"]).failed(3).contains("FILE --shares"));
+    assert_eq!(names(&next), before);
+}
+
+#[test]
+fn a_foreign_backup_and_a_single_share_are_refused() {
+    let saved = Saved::new(&initialised(REGION));
+    let twin = initialised(REGION);
+    assert!(saved.run(&twin, &["recover", "--yes"]).failed(3).contains("another installation"));
+    let other = Region::with(&REGION.replacen("eu-central", "us-east", 1));
+    assert!(saved.run(&other, &["recover", "--yes"]).failed(1).contains("made in the region"));
+    let [file, _, first, _] = saved.arguments.as_slice() else { panic!("four arguments") };
+    let single = twin.run(&["recover", file, "--shares", first, first]);
+    assert!(single.failed(1).contains("the same one"));
+}
+
+#[test]
+fn what_cannot_be_read_is_not_lost() {
+    let (url, mut relay) = relayed_database("unread");
+    let region = initialised(&on(&url));
+    let saved = Saved::new(&region);
+    relay.close();
+    assert!(saved.run(&region, &["recover", "--yes"]).failed(1).contains("nothing listens"));
+    relay.open().unwrap();
+    fs::remove_file(region.path("passphrase")).unwrap();
+    assert!(saved.run(&region, &["recover", "--yes"]).failed(1).contains("passphrase"));
+    assert!(!region.path("state/recovery.json").exists());
+}
+
+#[test]
+fn the_commands_that_it_replaces_name_it() {
+    for old in [
+        ["keys", "restore"],
+        ["node", "recover"],
+        ["init", "--others-lost"],
+        ["init", "--database-lost"],
+    ] {
+        assert!(exequatur(old).failed(1).contains("try `exequatur recover"), "{old:?}");
+    }
+}
+
+mod long {
+    use super::*;
+
+    /// Loses everything, and recovers on a machine whose files have removed a client after the backup.
+    fn recovers_from_a_backup(lost_url: &str, next_url: &str) {
+        let saved = Saved::new(&used(&format!("{}{SECOND_CLIENT}", on(lost_url))));
+        let next = Region::with(&on(next_url));
+        let flags = [RECOVER.as_slice(), &["--allow-irreversible"]].concat();
+        let result = recovered(&saved.run(&next, &flags));
+        assert_eq!(result["plan"]["lost"], json!(["machines", "database", "key_store", "ledger"]));
+        assert_eq!(result["revision"]["number"], 2, "{result}");
+        assert!(saved.run(&next, &["recover", "--yes"]).done().starts_with("nothing is lost"));
+        let mut node = next.serve();
+        assert!(saved.run(&next, &RECOVER).failed(3).contains("runs: stop it"));
+        let shown = next.run(&["config", "show"]).done();
+        assert!(shown.contains("orders-gateway") && !shown.contains("orders-batch"), "{shown}");
+        node.terminate();
+        saved.assert_fits(&next);
+        assert!(next.run(&["recover"]).done().starts_with("nothing is lost"));
+    }
+
+    #[test]
+    fn a_region_on_sqlite_returns_from_a_backup() {
+        recovers_from_a_backup("sqlite:region.db", "sqlite:region.db");
+    }
+
+    #[test]
+    fn a_region_on_postgresql_returns_from_a_backup() {
+        recovers_from_a_backup(&database("recover_lost"), &database("recover_next"));
+    }
+
+    #[test]
+    fn an_empty_database_needs_no_backup_on_a_machine_that_has_run() {
+        let region = used(&on(&database("recover_full")));
+        let saved = Saved::new(&region);
+        region.file("region.toml", &on(&database("recover_empty")));
+        assert!(region.run(&["init"]).failed(1).contains("`exequatur recover`"));
+        let result = recovered(&region.run(&RECOVER));
+        assert_eq!(result["plan"]["lost"], json!(["database"]));
+        assert_eq!(result["revision"]["origin"], "state_copy");
+        region.serve().terminate();
+        saved.assert_fits(&region);
+    }
+
+    #[test]
+    fn a_restored_database_ends_the_tokens_once() {
+        let region = used(REGION);
+        assert!(region.run(&["recover"]).done().contains("add --database-restored"));
+        let flags = [RECOVER.as_slice(), &["--database-restored"]].concat();
+        let plan = recovered(&region.run(&flags))["plan"].clone();
+        assert_eq!((&plan["ends_tokens"], &plan["replaces_node"]), (&json!(true), &json!(false)));
+        assert_eq!(region.run(&flags).json()["recovered"], false);
+        region.serve().terminate();
+    }
+
+    #[test]
+    fn a_wiped_directory_ends_nothing() {
+        let region = used(REGION);
+        fs::remove_dir_all(region.path("cluster")).unwrap();
+        assert!(region.run(&["init"]).failed(1).contains("`exequatur recover`"));
+        assert_eq!(recovered(&region.run(&RECOVER))["plan"]["ends_tokens"], false);
+        region.serve().terminate();
+    }
+
+    #[test]
+    fn a_machine_that_runs_keeps_its_database() {
+        let text = on(&database("recover_running"));
+        let region = used(&text);
+        let saved = Saved::new(&region);
+        let next = Region::with(&text);
+        let mut node = region.serve();
+        assert!(saved.run(&next, &RECOVER).failed(3).contains("still runs"));
+        assert_eq!(names(&next), ["region.toml".to_owned()].into());
+        node.terminate();
+        recovered(&saved.run(&next, &RECOVER));
+        next.serve().terminate();
+    }
+
+    #[test]
+    fn a_missing_region_file_is_written_from_the_backup() {
+        let saved = Saved::new(&used(REGION));
+        let next = Region::new();
+        fs::remove_file(next.path("region.toml")).unwrap();
+        saved.run(&next, &["recover", "--dry-run"]).done();
+        assert!(names(&next).is_empty());
+        recovered(&saved.run(&next, &RECOVER));
+        assert_eq!(fs::read_to_string(next.path("region.toml")).unwrap(), REGION);
+        next.serve().terminate();
+    }
+
+    /// The failpoints exist only in debug builds.
+    #[cfg(debug_assertions)]
+    #[test]
+    fn a_recovery_that_crashes_at_any_step_is_finished_by_the_next() {
+        let on_sqlite = Saved::new(&used(REGION));
+        let on_postgresql = Saved::new(&used(&on(&database("recover_crashed"))));
+        for (number, step) in RECOVERY_STEPS.iter().enumerate() {
+            let url = database(&format!("recover_step_{number}"));
+            for (saved, text) in [(&on_sqlite, REGION.to_owned()), (&on_postgresql, on(&url))] {
+                let next = Region::with(&text);
+                let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+                command.args(RECOVER).args(&saved.arguments).args(["--config", &next.config()]);
+                let crashed = command.env("FAILPOINTS", format!("{step}=panic")).output().unwrap();
+                assert!(!crashed.status.success(), "{step}");
+                assert!(next.run(&["run"]).failed(1).contains("is not finished"), "{step}");
+                let result = recovered(&saved.run(&next, &RECOVER));
+                assert_eq!(result["plan"]["ends_tokens"], true, "{step}");
+                assert_eq!(result["revision"]["number"], 1, "{step}");
+                next.serve().terminate();
+            }
+        }
+    }
+}
