@@ -441,7 +441,7 @@ impl<'a> Survey<'a> {
             match answer {
                 Ok(report) => reports.push((region, report)),
                 Err(faults) if faults.is_empty() => {
-                    lines.push(format!("  {region}: no address is known"))
+                    lines.push(format!("  {region}: no address is known"));
                 }
                 Err(faults) => lines.extend(
                     faults.iter().map(|(node, fault)| format!("  {region}, node {node}: {fault}")),
@@ -660,7 +660,7 @@ impl<'a> Survey<'a> {
             match bundle.and_then(|bundle| bundle.check(self.region, &signers)) {
                 Ok(revision) => checked.push((origin, revision)),
                 Err(error) => {
-                    self.found.facts.unusable.push(format!("a revision is not used: {error}"))
+                    self.found.facts.unusable.push(format!("a revision is not used: {error}"));
                 }
             }
         }
