@@ -190,13 +190,14 @@ impl RegionFacts {
         self.has_sound_node() && self.has_sound_storage()
     }
 
-    /// Returns whether only this machine's node is lost, and others serve. An operator who names a backup
-    /// believes that they are gone, and must learn that they are not.
+    /// Returns whether only this machine's node is lost, and others serve. An operator who names a backup,
+    /// or vouches for the database, believes that they are gone, and must learn that they are not.
     pub(super) fn may_rejoin(&self) -> bool {
         self.is_database_in_use
             && self.has_sound_storage()
             && self.has_peers
             && self.backup.is_none()
+            && self.database_claim != DatabaseClaim::Intact
     }
 }
 

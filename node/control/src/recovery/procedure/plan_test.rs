@@ -122,8 +122,9 @@ fn the_losses_decide_the_action_and_whether_tokens_end() {
 
 #[test]
 fn each_refusal_names_its_next_step() {
-    let cases: [(&[Change], &str); 11] = [
+    let cases: [(&[Change], &str); 12] = [
         (&[NEW_MACHINE, IN_USE, BACKUP], "has the lock"),
+        (&[NEW_MACHINE, IN_USE, INTACT], "has the lock"),
         (&[RESTORED, IN_USE], "has the lock"),
         (&[NEW_MACHINE, EMPTY, BACKUP, ANSWERS], "answer: 0000000000000002"),
         (&[INTERRUPTED, IN_USE], "`recovery.json`"),
