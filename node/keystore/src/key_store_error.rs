@@ -74,7 +74,7 @@ pub enum KeyStoreError {
     #[error(
         "the key store can no longer decrypt the region's secrets, so no node can start: it \
          answers, but its wrapping key is missing or is another one. Check that the slot, mount or \
-         file is still the region's. Only if the key is lost for good, stop the nodes, and run \
+         file is still the region's. Only if the key is lost for good, run \
          `exequatur recover` with a backup"
     )]
     WrappingKeyLost,

@@ -14,7 +14,7 @@ use exequatur_control::{
     Consent, RecoveredRevision, SavedRevision,
     recovery::{
         DatabaseClaim, Findings, PlanRefusal, RecoveryAction, RecoveryFailure, RecoveryPlan,
-        RecoveryRequest, RevisionChoice, act, backup::Backup, decide, gather,
+        RecoveryRequest, RevisionChoice, act, backup::Backup, decide, gather, reseal,
     },
 };
 use exequatur_membership::{LoadedConfig, Sources, location};
@@ -41,9 +41,10 @@ use crate::{
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Stop this machine's node first. The command looks at the database, the key store, this machine and the
-other regions. It says what is lost, what it will do and what that costs, and changes nothing before
-the answer. If it is interrupted, run it again. Its last line names what remains.
+Stop this machine's node first, unless only the secrets are lost. The command looks at the database,
+the key store, this machine and the other regions. It says what is lost, what it will do and what that
+costs, and changes nothing before the answer. If it is interrupted, run it again. Its last line
+names what remains.
 
 A backup is needed if the key store is lost, or the database together with all machines. Without the
 key store, a region of a federation also needs --invite. A missing region file is written from the
@@ -161,7 +162,9 @@ impl Recover {
         if files.config == Path::new(INSTALLED) && !parent(&files.config).exists() {
             files.config = HERE.into();
         }
-        if files.has_running_node() {
+        // Only a backup can mend anything beside a node that runs.
+        let is_running = files.has_running_node();
+        if is_running && self.input.is_none() {
             return Err(refused(&PlanRefusal::NodeRuns));
         }
         let is_missing = matches!(files.config.try_exists(), Ok(false));
@@ -208,11 +211,15 @@ impl Recover {
         let findings = runtime.block_on(gather(&host, &storage, request));
         let findings = findings.map_err(|error| failed(&error))?;
         let plan = decide(&findings.facts).map_err(|refusal| refused(&refusal))?;
+        if is_running && plan.action != RecoveryAction::Reseal {
+            return Err(refused(&PlanRefusal::NodeRuns));
+        }
         if plan.action == RecoveryAction::CheckQuorum && Quorum::report(&files, output)? {
             return Ok(());
         }
         let mut shown = RecoverOutput::new(&findings, &plan, is_missing);
-        let has_work = matches!(plan.action, RecoveryAction::Rejoin | RecoveryAction::Restore);
+        let has_work =
+            !matches!(plan.action, RecoveryAction::Nothing | RecoveryAction::CheckQuorum);
         if self.dry_run || !(has_work || is_missing) {
             return output.result(&shown, |out| {
                 shown.write_plan(out)?;
@@ -230,6 +237,16 @@ impl Recover {
 
         let written = is_missing.then(|| write_revision(&files.config, &findings.configured, None));
         let written = written.transpose()?.unwrap_or_default();
+        if plan.action == RecoveryAction::Reseal {
+            runtime.block_on(reseal(&mut storage, &findings)).map_err(|error| failed(&error))?;
+            storage.ceremony.iter().for_each(Ceremony::mention);
+            shown.recovered = true;
+            return output.result(&shown, |out| {
+                write_keys(&storage.keys, out)?;
+                writeln!(out, "the key store opens the region's secrets again")?;
+                write_next("next", &plan.next, out)
+            });
+        }
         if !has_work {
             return output.result(&shown, |out| write_next("next", &plan.next, out));
         }

@@ -18,5 +18,5 @@ pub use procedure::{
     BackupFacts, DatabaseClaim, FederationFacts, FilesFacts, Findings, FoundSecrets, NodeFact,
     PlanRefusal, Recovered, RecoveryAction, RecoveryFailure, RecoveryPlan, RecoveryRequest,
     RegionFacts, RegionStorage, RevisionChoice, RevisionFacts, act, check_no_unfinished_recovery,
-    decide, gather,
+    decide, gather, reseal,
 };

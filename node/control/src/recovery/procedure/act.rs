@@ -65,8 +65,8 @@ struct Restoration<'a> {
 /// audit log, such as `login:alice`.
 ///
 /// # Errors
-/// The plan has nothing to do, a node has started meanwhile, or a step fails. Begin again with
-/// [`gather`](super::gather()) then, which finds what remains.
+/// The plan has nothing to do or is one for [`reseal`], a node has started meanwhile, or a step fails.
+/// Begin again with [`gather`](super::gather()) then, which finds what remains.
 pub async fn act(
     machine: &impl MemberMachine,
     storage: &mut impl RegionStorage,
@@ -80,8 +80,22 @@ pub async fn act(
             Box::pin(restore(machine, storage, request, findings, plan, operator)).await
         }
         RecoveryAction::Rejoin => Box::pin(rejoin(machine, findings, plan)).await,
+        RecoveryAction::Reseal => Err("no node is made: call `reseal`".into()),
         RecoveryAction::Nothing | RecoveryAction::CheckQuorum => Err("nothing is lost".into()),
     }
+}
+
+/// Carries out [`RecoveryAction::Reseal`], which touches no node. Its one write is atomic, so it needs no
+/// journal.
+///
+/// # Errors
+/// The key store or the database fails. The call can be repeated.
+pub async fn reseal(
+    storage: &mut impl RegionStorage,
+    findings: &Findings,
+) -> Result<(), RecoveryFailure> {
+    let secrets = findings.secrets.as_ref().ok_or("the region's secrets are missing")?;
+    Box::pin(storage.restore_keys(&findings.configured, secrets)).await.map(drop)
 }
 
 /// Needs no journal: a machine without a node is a new one, and the running machines have all else.

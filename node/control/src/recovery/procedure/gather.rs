@@ -125,7 +125,11 @@ pub async fn gather(
 ) -> Result<Findings, RecoveryFailure> {
     let mut survey = Box::pin(Survey::read(machine, storage, request)).await?;
     let facts = &survey.found.facts;
-    if facts.node == NodeFact::Running || facts.is_whole() || facts.may_rejoin() {
+    if facts.node == NodeFact::Running
+        || facts.is_whole()
+        || facts.may_rejoin()
+        || facts.may_reseal()
+    {
         return Ok(survey.found);
     }
     let mut reports = Box::pin(survey.ask_others(machine)).await?;

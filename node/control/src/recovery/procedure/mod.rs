@@ -1,6 +1,6 @@
 //! Recovers a region in three steps: [`gather()`] reads, [`decide`] is pure, and [`act()`] writes.
 //!
-//! Only `act` changes anything, so an operator can read the [`RecoveryPlan`] first. What needs real files
+//! Only the last one changes anything, so an operator can read the [`RecoveryPlan`] first. What needs real files
 //! or a real table of secrets is behind [`RegionStorage`], and the rest runs on any `MemberMachine`.
 
 mod act;
@@ -17,7 +17,7 @@ use exequatur_keystore::{KeyStore, Secrets};
 use exequatur_membership::LoadedConfig;
 use exequatur_store::{Binding, OpenError, Store};
 
-pub use act::{Recovered, act};
+pub use act::{Recovered, act, reseal};
 pub use facts::{
     BackupFacts, DatabaseClaim, FederationFacts, FilesFacts, NodeFact, RegionFacts, RevisionFacts,
 };

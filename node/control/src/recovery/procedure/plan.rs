@@ -50,6 +50,8 @@ pub enum RecoveryAction {
     CheckQuorum,
     /// This machine joins the running machines of its region as a new node.
     Rejoin,
+    /// The key store gets the secrets back while nodes run, which have them in memory.
+    Reseal,
     /// No machine of the region runs, and the region continues on this one.
     Restore,
 }
@@ -138,6 +140,9 @@ pub enum PlanRefusal {
 /// It must not be recovered now, or something is missing for that.
 pub fn decide(facts: &RegionFacts) -> Result<RecoveryPlan, PlanRefusal> {
     let region = || facts.region.clone();
+    if facts.may_reseal() {
+        return Ok(reseal(facts));
+    }
     if facts.node == NodeFact::Running {
         return Err(PlanRefusal::NodeRuns);
     }
@@ -190,6 +195,20 @@ impl RegionFacts {
         self.has_sound_node() && self.has_sound_storage()
     }
 
+    /// Returns whether nodes run, and only the secrets are lost, as with the key that wraps them. No node
+    /// could start again, so none should have to stop. The identity key shows that the key store is theirs.
+    pub(super) fn may_reseal(&self) -> bool {
+        let is_running =
+            self.node == NodeFact::Running || (self.has_sound_node() && self.is_database_in_use);
+        is_running
+            && self.has_identity
+            && self.has_database
+            && !self.has_secrets
+            && self.backup.as_ref().is_some_and(|backup| backup.foreign.is_none())
+            && self.database_claim != DatabaseClaim::Restored
+            && self.unfinished.is_none()
+    }
+
     /// Returns whether only this machine's node is lost, and others serve. An operator who names a backup,
     /// or vouches for the database, believes that they are gone, and must learn that they are not.
     pub(super) fn may_rejoin(&self) -> bool {
@@ -234,6 +253,19 @@ fn rejoin() -> RecoveryPlan {
         next: vec![RUN.to_owned()],
         ..RecoveryPlan::default()
     }
+}
+
+fn reseal(facts: &RegionFacts) -> RecoveryPlan {
+    let mut plan = RecoveryPlan {
+        action: RecoveryAction::Reseal,
+        lost: [LostPart::KeyStore].into(),
+        steps: vec!["seal the secrets of the backup with the key store".to_owned()],
+        next: vec!["restart the region's nodes, one at a time".to_owned()],
+        ..RecoveryPlan::default()
+    };
+    describe_losses(facts, &mut plan);
+    describe_costs(facts, &mut plan);
+    plan
 }
 
 fn machine_runs(facts: &RegionFacts) -> PlanRefusal {

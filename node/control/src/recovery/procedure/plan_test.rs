@@ -39,6 +39,7 @@ fn facts(changes: &[Change]) -> RegionFacts {
     facts
 }
 
+const RUNS: Change = |facts| facts.node = NodeFact::Running;
 const WIPED: Change = |facts| facts.node = NodeFact::Refused;
 const NEW_MACHINE: Change = |facts| {
     facts.node = NodeFact::Missing;
@@ -88,9 +89,9 @@ fn files(facts: &mut RegionFacts) -> &mut FilesFacts {
 
 #[test]
 fn the_losses_decide_the_action_and_whether_tokens_end() {
-    use RecoveryAction::{CheckQuorum, Nothing, Rejoin, Restore};
+    use RecoveryAction::{CheckQuorum, Nothing, Rejoin, Reseal, Restore};
     type Case = (&'static [Change], RecoveryAction, &'static [LostPart], bool);
-    let cases: [Case; 15] = [
+    let cases: [Case; 17] = [
         (&[], CheckQuorum, &[], false),
         (&[RECOVERED, RESTORED], Nothing, &[], false),
         (&[RECOVERED, BACKUP], Nothing, &[], false),
@@ -102,6 +103,8 @@ fn the_losses_decide_the_action_and_whether_tokens_end() {
         (&[WIPED, SEVERAL], Restore, &[Machines, Database, Ledger], true),
         (&[NEW_MACHINE, INTACT], Restore, &[Machines, Ledger], false),
         (&[NEW_MACHINE, FEDERATED], Restore, &[Machines, Database], true),
+        (&[NO_SECRETS, BACKUP, RUNS], Reseal, &[KeyStore], false),
+        (&[NO_SECRETS, BACKUP, IN_USE], Reseal, &[KeyStore], false),
         (&[NO_SECRETS, BACKUP], Restore, &[KeyStore], false),
         (&[NO_IDENTITY, BACKUP, INTACT], Restore, &[Machines, KeyStore, Ledger], true),
         (&[NO_IDENTITY, BACKUP, FEDERATED, INVITE], Restore, &[Machines, Database, KeyStore], true),
@@ -122,9 +125,12 @@ fn the_losses_decide_the_action_and_whether_tokens_end() {
 
 #[test]
 fn each_refusal_names_its_next_step() {
-    let cases: [(&[Change], &str); 12] = [
+    let cases: [(&[Change], &str); 15] = [
         (&[NEW_MACHINE, IN_USE, BACKUP], "has the lock"),
         (&[NEW_MACHINE, IN_USE, INTACT], "has the lock"),
+        (&[NO_SECRETS, NO_IDENTITY, BACKUP, IN_USE], "has the lock"),
+        (&[NO_SECRETS, BACKUP, FOREIGN, IN_USE], "another installation"),
+        (&[BACKUP, RUNS], "runs: stop it"),
         (&[RESTORED, IN_USE], "has the lock"),
         (&[NEW_MACHINE, EMPTY, BACKUP, ANSWERS], "answer: 0000000000000002"),
         (&[INTERRUPTED, IN_USE], "`recovery.json`"),
