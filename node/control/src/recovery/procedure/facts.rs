@@ -103,6 +103,8 @@ pub struct FederationFacts {
     pub faults: Vec<String>,
     /// True if a region has reported.
     pub has_report: bool,
+    /// True if none has, and something runs in one of them that gives no reports, as release 0.2.
+    pub has_older_release: bool,
     /// True if a quorum has confirmed that report.
     pub has_quorum: bool,
     /// True if the ledger has the region in service.

@@ -39,8 +39,8 @@ use crate::{
     BundleError, CheckedRevision, Consent, OfflinePlan, RevisionBundle, SavedRevision, SealedStore,
     SealingKeys,
     recovery::{
-        Inquirer, RecoveryNote, RegionAnswer, RegionReport, RegionStanding, RevisionOrigin,
-        ask_regions, backup::Backup,
+        Inquirer, NodeFault, RecoveryNote, RegionAnswer, RegionReport, RegionStanding,
+        RevisionOrigin, ask_regions, backup::Backup,
     },
 };
 
@@ -441,6 +441,9 @@ impl<'a> Survey<'a> {
         self.found.facts.answering = answering;
         let mut reports = Vec::new();
         let mut lines = Vec::new();
+        let mut failed = answers.values().filter_map(|answer| answer.as_ref().err());
+        let has_older_release =
+            failed.any(|faults| faults.values().any(|fault| *fault == NodeFault::OlderRelease));
         for (region, answer) in answers {
             match answer {
                 Ok(report) => reports.push((region, report)),
@@ -454,6 +457,7 @@ impl<'a> Survey<'a> {
         }
         if let Some(federation) = &mut self.found.facts.federation {
             federation.faults = lines;
+            federation.has_older_release = has_older_release;
         }
         Ok(reports)
     }
@@ -519,6 +523,7 @@ impl<'a> Survey<'a> {
             others: others.map(ToString::to_string).collect(),
             faults: Vec::new(),
             has_report: true,
+            has_older_release: false,
             has_quorum: best.is_fresh,
             is_in_service: best.standing.state == RegionState::Active && !best.standing.is_revoked,
             is_revoked: best.standing.is_revoked,

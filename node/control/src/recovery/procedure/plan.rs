@@ -336,6 +336,11 @@ fn check_federation(
     if federation.is_revoked && !plan.replaces_identity {
         return Err(PlanRefusal::Revoked { region });
     }
+    // A region can be lost in the middle of an update. The others should not have to restart their last
+    // voters first, so the plan says what is unknown instead.
+    if federation.has_older_release {
+        return Ok(());
+    }
     // A node that stays has the ledger, and the others may need its vote. A database that is intact has
     // the present addresses and the revision in force.
     let needs_others = plan.replaces_node && (plan.ends_tokens || !facts.other_nodes.is_empty());
@@ -512,6 +517,14 @@ fn describe_costs(facts: &RegionFacts, plan: &mut RecoveryPlan) {
         ),
         (None, _) => {}
     }
+    if facts.federation.as_ref().is_some_and(|federation| federation.has_older_release) {
+        costs.push(
+            "the other regions seem to run release 0.2, which gives no report: nothing shows whether they \
+             have a quorum or still hear a node of this region, or whether there was a later revision. \
+             After one, the region serves no client until `exequatur apply`"
+                .into(),
+        );
+    }
     if is_alone && !facts.knows_federation {
         costs.push(
             "nothing shows that the region belongs to a federation, so it continues alone. If it does, \
@@ -532,6 +545,11 @@ fn describe_next(facts: &RegionFacts, plan: &mut RecoveryPlan) {
         let old = if plan.replaces_node { " (`exequatur recover` on an old one)" } else { "" };
         plan.next
             .push(format!("`exequatur init`{old} and `exequatur run` on each further machine"));
+    }
+    if facts.federation.as_ref().is_some_and(|federation| federation.has_older_release) {
+        plan.next.push(format!(
+            "`exequatur region return {region}` in another region, if {region} is evacuated"
+        ));
     }
     let Some(federation) = facts.federation.as_ref().filter(|known| known.has_report) else {
         return;
