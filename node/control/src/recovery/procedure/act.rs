@@ -238,6 +238,12 @@ impl Restoration<'_> {
             let node = known.node.id().bits();
             store.register(StoredRegistration { node, document: known.seal() }).await?;
         }
+        let epoch = self.findings.foreign_nodes.iter().map(|known| known.node.epoch).max();
+        if let Some(epoch) = epoch.filter(|_| self.plan.replaces_node) {
+            // A survivor may have founded a later epoch without entries that this region had decided. The
+            // new node does not know which, so it sends all revocations again.
+            store.reopen_outbox(epoch, 0).await?;
+        }
         failpoint!("recover-restored");
 
         // A forged head would make every read of the notes fail. Revision 0 deletes it.
