@@ -73,9 +73,9 @@ fn another_key_store_does_not_take_the_secrets_from_running_nodes() {
     let [copy, first, second] =
         ["copy", "first", "second"].map(|it| region.path(it).display().to_string());
     region.run(&["backup", &copy, "--shares", &first, &second]).done();
-    let restore = ["keys", "restore", &copy, "--shares", &first, &second];
+    let restore = ["recover", &copy, "--shares", &first, &second, "--yes"];
     let mut node = region.serve();
-    assert!(other.run(&restore).failed(1).contains("stop all nodes"));
+    assert!(other.run(&restore).failed(3).contains("stop all nodes"));
     node.terminate();
     other.run(&restore).done();
 }

@@ -71,7 +71,7 @@ fn invited_regions_share_one_document_and_are_complete() {
 fn a_federation_that_has_not_begun_cannot_be_recovered() {
     let federation = Federation::form(1);
     let before = fs::read(federation.path(0, "cluster/genesis")).unwrap();
-    let said = federation.run(0, &["node", "recover", "--unsafe"]).failed(1).to_owned();
+    let said = federation.run(0, &["recover", "--unsafe"]).failed(1).to_owned();
     assert!(said.contains("this node has no ledger"), "{said}");
     assert_eq!(fs::read(federation.path(0, "cluster/genesis")).unwrap(), before);
     assert!(!federation.path(0, "cluster.before-epoch-1").exists());
@@ -93,10 +93,7 @@ fn a_wiped_directory_is_not_made_again_under_its_anchor() {
     fs::remove_dir_all(federation.path(0, "cluster")).unwrap();
     let message = federation.run(0, &["init"]).failed(1).to_owned();
     assert!(message.starts_with("error: wiped: the anchor belongs to node "), "{message}");
-    assert!(
-        message.contains("rejoin as a new node: move the directory and the anchor away"),
-        "{message}"
-    );
+    assert!(message.contains("rejoin as a new node: run `exequatur recover`"), "{message}");
     assert!(!federation.path(0, "cluster").exists(), "nothing was made in its place");
     fs::remove_file(federation.path(0, "anchor/node")).unwrap();
     let made = federation.run(0, &["init", "--output", "json"]).json();

@@ -140,18 +140,15 @@ fn a_lost_key_store_gets_its_secrets_back_from_a_copy() {
     std::fs::remove_file(region.path("keys.sealed")).unwrap();
     region.run(&["init"]).failed(1);
     let restore = |shares: [&str; 2]| {
-        region.run(&["keys", "restore", &copy, "--shares", shares[0], shares[1]])
+        region.run(&["recover", &copy, "--shares", shares[0], shares[1], "--yes"])
     };
     let message = restore([&first, &first]).failed(1).to_owned();
     assert!(message.contains("give both that were written with it"), "{message}");
-    let message = restore([&second, &first]).done();
-    assert_eq!(
-        message,
-        "restored digest1, pairwise, trailer1\nnext, run `exequatur init` to create signing keys\n"
-    );
-    let made = region.run(&["init"]).done();
+    let made = restore([&second, &first]).done();
     assert!(made.contains("made access_token") && !made.contains("made secret"), "{made}");
-    assert!(restore([&first, &second]).done().starts_with("restored nothing\n"));
+    assert!(made.ends_with("next: `exequatur run` here\n"), "{made}");
+    assert!(region.run(&["init"]).done().starts_with("nothing was missing\n"));
+    assert!(restore([&first, &second]).done().starts_with("nothing is lost"));
 }
 
 #[test]

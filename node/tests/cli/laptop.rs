@@ -362,9 +362,9 @@ fn no_command_mixes_this_machine_with_the_node_at_an_address() {
     for (command, more) in [
         ("init", ""),
         ("backup", " copy --shares first second"),
-        ("keys restore", " copy --shares first second"),
+        ("recover", " copy --shares first second"),
         ("keys doctor", ""),
-        ("node recover", " --unsafe"),
+        ("recover", " --unsafe"),
         ("node copy-store", " --to postgres://db.example/region"),
     ] {
         let expected =

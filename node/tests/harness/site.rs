@@ -8,8 +8,9 @@ use std::{
 };
 
 use exequatur_dev::kit::{self, Node, Output, Region, RegionFile};
-use exequatur_testkit::certificate::Authority;
+use exequatur_testkit::{certificate::Authority, wait::retry};
 use rcgen::SanType;
+use serde_json::Value;
 
 use super::process::require;
 
@@ -114,6 +115,20 @@ impl Site {
         self.id = Some(require(self.node.init()));
     }
 
+    /// Runs `exequatur recover`, which must make a node, and returns its result. It is repeated while it
+    /// refuses, because the other regions may be in an election.
+    pub(crate) fn recover(&mut self, arguments: &[&str]) -> Value {
+        let command = [&["recover", "--yes", "--output", "json"], arguments].concat();
+        let said = retry("a recovery", || {
+            let said = self.exequatur(&command);
+            if said.code == Some(3) { Err(said) } else { Ok(said) }
+        });
+        let result: Value = serde_json::from_str(&said.done()).unwrap();
+        let id = result["node"].as_str().unwrap_or_else(|| panic!("no node is made: {result}"));
+        self.id = Some(id.to_owned());
+        result
+    }
+
     /// Gets an invite from another region, and runs `init` with it.
     pub(crate) fn init_invited(&mut self, host: &Node) -> kit::JoinRequest {
         let request = require(kit::invite(host, &self.node));
@@ -147,7 +162,7 @@ impl Site {
     }
 
     /// Returns the node's copy of the federation document.
-    pub(crate) fn document(&self) -> serde_json::Value {
+    pub(crate) fn document(&self) -> Value {
         serde_json::from_str(&require(self.node.read("cluster/federation.json"))).unwrap()
     }
 
@@ -172,7 +187,7 @@ impl Site {
         require(kit::output(&mut shell)).into()
     }
 
-    /// Moves the node's directory and its anchor away, as the way out of a refusal says.
+    /// Moves the node's directory and its anchor away, as if the machine were replaced.
     pub(crate) fn move_state_aside(&mut self) {
         for name in ["cluster", "anchor"] {
             let gone = self.path(&format!("{name}.gone"));

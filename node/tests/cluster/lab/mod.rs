@@ -130,10 +130,9 @@ impl Lab {
         require(kit::approve_all(&nodes));
     }
 
-    /// Gives a node whose directory is gone another one, as a refusal says, and starts it.
+    /// Gives a node that is refused another directory, as the refusal says, and starts it.
     pub(crate) fn rejoin(&mut self, node: usize) {
-        self.sites[node].move_state_aside();
-        self.sites[node].init();
+        self.sites[node].recover(&[]);
         self.start(node);
     }
 

@@ -8,7 +8,7 @@ use super::super::lab::{Lab, Plan, pause, site::copy_directory, status::Status, 
 /// The node writes the position of its log to the anchor once a second.
 const ANCHOR_INTERVAL: Duration = Duration::from_secs(1);
 /// What every refusal advises.
-const WAY_OUT: [&str; 2] = ["rejoin as a new node", "`exequatur init`"];
+const WAY_OUT: [&str; 2] = ["rejoin as a new node", "`exequatur recover`"];
 
 fn assert_way_out(said: &str) {
     for part in WAY_OUT {
@@ -33,13 +33,11 @@ fn wiped_node_is_refused_and_rejoins_with_new_id() {
     lab.rejoin(wiped);
     let new = lab.sites[wiped].id().unwrap().to_owned();
     assert_ne!(new, old);
-    lab.status_when(wiped, "the vote of the old node", |status| {
-        status.voters.contains(&new) && status.learners.contains(&old)
-    });
-    lab.sites[wiped].exequatur(&["node", "remove", &old, "--yes-permanently", &old]).done();
+    // No operator removes the old node.
     for node in lab.running() {
         lab.status_when(node, "the new voters", |status| {
             status.voters.contains(&new)
+                && !status.voters.contains(&old)
                 && status.learners.is_empty()
                 && status.voters.len() == 3
                 && status.survives_any_region

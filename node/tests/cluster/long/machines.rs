@@ -100,9 +100,7 @@ fn a_removed_machine_ends_and_joins_again_as_a_new_node() {
     });
     let said = world.lab.start_expecting_failure(gone);
     assert!(said.contains("no longer belongs to its region"), "{said}");
-    world.lab.sites[gone].move_state_aside();
-    world.lab.sites[gone].init();
-    world.lab.start(gone);
+    world.lab.rejoin(gone);
     world.lab.status_when(leader, three, |status| status.voters.len() == 3);
     world.lab.finish();
 }
@@ -132,16 +130,17 @@ fn a_paused_machine_whose_region_continued_without_it_accepts_no_revoked_token()
     let machine = world.lab.add_files(&url);
     world.lab.copy_keys(0, machine);
     // The lock of a machine that is paused stays. That of a lost one ends with its connections.
-    let said = world.lab.sites[machine].exequatur(&["init", "--others-lost"]).refused(1);
-    assert!(said.contains("another node uses the region's database"), "{said}");
+    let said =
+        world.lab.sites[machine].exequatur(&["recover", "--yes", "--database-intact"]).refused(3);
+    assert!(said.contains("a node has the lock on its database"), "{said}");
     execute(
         &url,
         "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() \
          AND pid <> pg_backend_pid()",
     );
-    world.lab.sites[machine].exequatur(&["init", "--others-lost"]).done();
-    world.lab.sites[machine].init();
+    world.lab.sites[machine].recover(&["--database-intact"]);
     world.lab.start(machine);
+    assert!(world.is_active(machine, &ada), "only its revocation may end the token");
     assert_eq!(world.revoke_until_acknowledged(machine, &ada.token).status, 200);
 
     // Until then, the view of the paused machine is recent enough by the region's own limit.
@@ -173,7 +172,7 @@ fn a_lost_machine_does_not_return_with_a_restored_database() {
     world.lab.stop(0);
     let machine = world.lab.add_files(&url);
     world.lab.copy_keys(0, machine);
-    world.lab.sites[machine].exequatur(&["init", "--others-lost"]).done();
+    world.lab.sites[machine].recover(&["--database-intact"]);
     execute(&url, "DELETE FROM registration WHERE length(document) = 0");
     world.lab.start(machine);
     world.exchange(machine, "grace");

@@ -14,7 +14,7 @@ use crate::harness::postgres::database;
 /// The arguments of the only survivor, which declares the others lost.
 fn alone<'i>(lost: &[&'i str]) -> Vec<&'i str> {
     let lost = lost.iter().flat_map(|id| ["--lost", *id]);
-    ["node", "recover", "--unsafe"].into_iter().chain(lost).collect()
+    ["recover", "--unsafe"].into_iter().chain(lost).collect()
 }
 
 #[test]
@@ -42,9 +42,9 @@ fn recovery_keeps_revocations_and_others_rejoin() {
         lab.kill(*node);
     }
 
-    let said = lab.sites[survivor].exequatur(&["node", "recover"]).done();
+    let said = lab.sites[survivor].exequatur(&["recover"]).done();
     assert!(lost_ids.iter().all(|id| said.contains(id)), "{said}");
-    let said = lab.sites[survivor].exequatur(&["node", "recover", "--unsafe"]).refused(3);
+    let said = lab.sites[survivor].exequatur(&["recover", "--unsafe"]).refused(3);
     assert!(lost_ids.iter().all(|id| said.contains(id)), "{said}");
     let said = lab.sites[survivor].exequatur(&recover).done();
     assert!(said.contains("founded epoch 1") && said.contains("cluster.before-epoch-1"), "{said}");
@@ -61,8 +61,12 @@ fn recovery_keeps_revocations_and_others_rejoin() {
     lab.revoke_until_acknowledged(survivor);
     lab.kill(stranger);
 
-    // Their databases have only the old epoch, so the new nodes begin there, and then follow.
-    lost.iter().for_each(|node| lab.rejoin(*node));
+    // Their databases have only the old epoch, so the nodes of `init` begin there, and then follow.
+    for node in &lost {
+        lab.sites[*node].move_state_aside();
+        lab.sites[*node].init();
+        lab.start(*node);
+    }
     for node in lost {
         lab.wait_for_log(node, "founded the next epoch: following it");
         // A driven node does not restart itself.
@@ -79,7 +83,7 @@ fn recovery_keeps_revocations_and_others_rejoin() {
 
 /// A stopped survivor: where its log ends, its id, its number.
 fn survivor(lab: &Lab, node: usize) -> ([u64; 2], String, usize) {
-    let said = lab.sites[node].exequatur(&["--output", "json", "node", "recover"]).done();
+    let said = lab.sites[node].exequatur(&["--output", "json", "recover"]).done();
     let said: Value = serde_json::from_str(&said).unwrap();
     let last = [0, 1].map(|part| said["last_entry"][part].as_u64().unwrap());
     (last, said["node"].as_str().unwrap().to_owned(), node)
@@ -108,7 +112,7 @@ fn second_survivor_yields_and_follows_the_new_epoch() {
         let said = lab.sites[node].exequatur(&lost).refused(3);
         assert!(said.contains("neither a ballot nor `--lost`") && said.contains(other), "{said}");
     }
-    let to = |node, end| ["node", "recover", "--yield-to", node, "--last-entry", end];
+    let to = |node, end| ["recover", "--yield-to", node, "--last-entry", end];
     let said = lab.sites[founds].exequatur(&to(&yielding, &its_end)).refused(3);
     assert!(said.contains("has to yield to this one"), "{said}");
 
@@ -156,7 +160,7 @@ fn second_survivor_yields_and_follows_the_new_epoch() {
 }
 
 /// Returns the keys of audit logs that a node exports, each with the name of its region.
-fn keys_of_logs(lab: &Lab, node: usize) -> BTreeSet<(String, String)> {
+pub(super) fn keys_of_logs(lab: &Lab, node: usize) -> BTreeSet<(String, String)> {
     let list =
         wait_for("the keys", || lab.sites[node].node.json(&["audit", "export", "keys"]).ok());
     let rows = list["keys"].as_array().unwrap().iter().filter(|row| row["log"].is_string());

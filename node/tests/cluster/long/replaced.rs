@@ -169,7 +169,7 @@ fn command_after<'t>(text: &'t str, words: &str) -> &'t str {
     found.unwrap_or_else(|| panic!("no command after `{words}` in {text}"))
 }
 
-/// Returns the term, the entry and the id in the report of `node recover`, if the node has a ledger.
+/// Returns the term, the entry and the id in the report of `recover`, if the node has a ledger.
 fn log_end(report: &str) -> Option<(u64, u64, String)> {
     let words: Vec<&str> = report.lines().next()?.split(' ').collect();
     let ["node", id, "has", "the", "log", .., entry, "of", "term", term] = words[..] else {
@@ -203,7 +203,7 @@ fn printed_advice_recovers_a_lost_quorum() {
                 body.contains("no leader is known: ").then_some(body)
             });
             assert!(
-                body.contains("`exequatur status`") && !body.contains("node recover"),
+                body.contains("`exequatur status`") && !body.contains("exequatur recover"),
                 "{body}"
             );
         } else {

@@ -27,11 +27,17 @@ pub(super) fn back_up(lab: &Lab) -> [String; 3] {
     files
 }
 
-/// Restores a backup, requires this exit code, and returns the error.
+/// Recovers from a backup, requires this exit code, and returns all that the command has written.
 pub(super) fn restore(lab: &Lab, [copy, first, second]: &[String; 3], exit: i32) -> String {
-    let (code, _, said) = ask(lab, &["keys", "restore", copy, "--shares", first, second]);
-    assert_eq!(code, Some(exit), "{said}");
-    said
+    let (code, out, err) = ask(lab, &["recover", "--yes", copy, "--shares", first, second]);
+    assert_eq!(code, Some(exit), "{out}{err}");
+    out + &err
+}
+
+/// Starts the node, and waits until it has finished the recovery.
+fn run_recovered(lab: &mut Lab) {
+    lab.run();
+    wait_until("a token", || lab.send(&exchange(lab)).status == 200);
 }
 
 pub(super) fn refused_init(lab: &Lab) -> String {
@@ -107,10 +113,10 @@ fn init_refuses_an_empty_database_beside_a_used_ledger() {
     lab.stop();
     remove(&lab, "region.db");
     let refused = refused_init(&lab);
-    assert!(refused.contains("is empty") && refused.contains("`--database-lost`"), "{refused}");
+    assert!(refused.contains("is empty") && refused.contains("`exequatur recover`"), "{refused}");
     assert!(!lab.directory().join("region.db").exists());
-    succeed(&lab, &["init", "--database-lost"]);
-    lab.run();
+    succeed(&lab, &["recover", "--yes"]);
+    run_recovered(&mut lab);
     assert_eq!(subject(&lab), before);
 }
 
@@ -124,10 +130,9 @@ fn a_backup_keeps_pseudonyms_after_a_loss() {
         lost.iter().for_each(|name| remove(&lab, name));
         remove(&lab, "federation.json");
         let refused = refused_init(&lab);
-        assert!(refused.contains("`exequatur keys restore`"), "{refused}");
+        assert!(refused.contains("`exequatur recover FILE --shares"), "{refused}");
         restore(&lab, &backup, 0);
-        initialise(exequatur(&lab, "init"));
-        lab.run();
+        run_recovered(&mut lab);
         assert_eq!(subject(&lab), before);
     }
 }
@@ -139,8 +144,8 @@ fn a_backup_of_other_or_fewer_secrets_is_noticed() {
     succeed(&lab, &["keys", "rotate", "digest"]);
     lab.stop();
     remove(&lab, "keys.sealed");
-    assert!(restore(&lab, &back_up(&staging), 1).contains("another installation"));
-    assert!(restore(&lab, &outdated, 4).contains("lacks digest2"));
+    assert!(restore(&lab, &back_up(&staging), 3).contains("another installation"));
+    assert!(restore(&lab, &outdated, 0).contains("lacks the later secrets digest2"));
 }
 
 #[test]

@@ -322,7 +322,7 @@ async fn without_a_usable_snapshot_a_node_starts_from_the_whole_log_or_not_at_al
     purge(&disk, 4).await;
     let error = try_start(&disk).err().unwrap();
     assert!(matches!(error, RestoreError::NoSnapshot { purged: Some(4), .. }));
-    assert!(error.to_string().contains("exequatur init"), "{error}");
+    assert!(error.to_string().contains("`exequatur recover`"), "{error}");
 }
 
 #[tokio::test]

@@ -232,9 +232,8 @@ fn a_region_that_has_lost_its_identity_moves_to_a_new_mount() {
     node.terminate();
     vault
         .run(&format!("vault secrets disable {MOUNT}; vault secrets enable -path={MOUNT} transit"));
-    restore(&lab, &backup, 0);
-    assert!(succeed(&lab, &["init", "--others-lost"]).contains("`exequatur apply`"));
-    let _node = Process::start(&mut exequatur(&lab, "run"), &vault.path("run.log"));
-    wait_until("a new revision", || matches!(ask(&lab, &["apply", "--yes"]).0, Some(0 | 4)));
+    let said = restore(&lab, &backup, 0);
+    assert!(said.contains("made identity") && !said.contains("`exequatur apply`"), "{said}");
+    let _node = program::run(&lab, exequatur(&lab, "run"));
     assert_eq!(payload_of(&token(&lab))["sub"], payload_of(&before)["sub"]);
 }

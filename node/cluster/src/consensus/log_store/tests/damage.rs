@@ -184,5 +184,5 @@ async fn damaged_log_error_names_the_remedy() {
     bytes.truncate(100);
     disk.set_log_bytes(bytes);
     let message = reopen(&disk).unwrap_err().to_string();
-    assert!(message.contains("exequatur init"), "{message}");
+    assert!(message.contains("`exequatur recover`"), "{message}");
 }
