@@ -53,6 +53,7 @@ mod cluster {
         mod logins;
         mod logouts_in_failover;
         mod lost_disk;
+        mod lost_region;
         mod machines;
         mod members;
         mod monitoring;

@@ -1,5 +1,6 @@
 //! Three nodes, their files, their network, and everything that a test does to them.
 
+pub(crate) mod backup;
 pub(crate) mod canary;
 pub(crate) mod clients;
 pub(crate) mod global;

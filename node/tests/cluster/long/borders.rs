@@ -51,7 +51,7 @@ owner       = "privacy-office"
 }
 
 /// Writes the rule by which people from another region come.
-fn add_import_rule(lab: &Lab, node: usize, from: usize) {
+pub(super) fn add_import_rule(lab: &Lab, node: usize, from: usize) {
     let from = REGIONS[from].name;
     lab.edit(node, |text| {
         let grants = "\"client-credentials\"]";
@@ -95,7 +95,7 @@ impl World {
     }
 
     /// Asks for a grant until a region may give any: others have to know its key.
-    fn grant(&self, from: usize, to: usize, subject: &str, kind: TokenType) -> Answer {
+    pub(super) fn grant(&self, from: usize, to: usize, subject: &str, kind: TokenType) -> Answer {
         let target = issuer(to);
         let form = [
             ("grant_type", GRANT_TOKEN_EXCHANGE),

@@ -9,6 +9,7 @@ use super::{
     super::{
         lab::{
             Lab, Plan,
+            backup::{Backup, KEY_FILES},
             files::REGIONS,
             http::{Answer, exchange_of},
             wait_for, wait_until,
@@ -18,6 +19,7 @@ use super::{
     },
     borders::{allow_billing_call, open_the_border},
     logins::keep,
+    lost_region::{change_lifetime, subject_of, wait_for_border, wait_until_replaced},
 };
 use crate::harness::postgres::database;
 
@@ -89,21 +91,6 @@ fn assert_reads_everything(lab: &Lab, node: usize) {
     {
         assert!(!log.contains(complaint), "node {node}: {log}");
     }
-}
-
-/// Changes the lifetime of tokens at one machine, and waits until another one issues such tokens.
-fn change_lifetime(world: &World, at: usize, seen_at: usize, seconds: u64) {
-    let lab = &world.lab;
-    lab.sites[at].exequatur(&["config", "export", "revision"]).done();
-    lab.edit(at, |text| {
-        let lines = text.lines().filter(|line| !line.starts_with("ttl = "));
-        let text = lines.collect::<Vec<_>>().join("\n") + "\n";
-        text.replacen("[[resource]]\n", &format!("[[resource]]\nttl = \"{seconds}s\"\n"), 1)
-    });
-    lab.apply(at);
-    wait_until("tokens of the new revision", || {
-        world.try_exchange(seen_at, "anyone", 0).json["expires_in"] == seconds
-    });
 }
 
 fn raise_level(lab: &Lab, node: usize) {
@@ -247,4 +234,46 @@ fn an_updated_region_sends_users_to_one_of_the_previous_release() {
 #[test]
 fn an_updated_region_receives_users_from_one_of_the_previous_release() {
     assert_border_works(1);
+}
+
+#[test]
+fn a_backup_of_the_previous_release_recovers_a_region() {
+    let mut world = World::single_region_with(Plan::PREVIOUS, "sqlite:region.db");
+    world.lab.start(0);
+    let before = world.exchange(0, "ada");
+    let backup = Backup::with_command(&world.lab.sites[0], &["keys", "back-up"]);
+    world.lab.kill(0);
+    let site = &mut world.lab.sites[0];
+    site.destroy(&[]);
+    site.node.program = env!("CARGO_BIN_EXE_exequatur").into();
+    let result = site.recover(&backup.arguments());
+    assert!(result["plan"]["steps"].to_string().contains("has only secrets"), "{result}");
+    world.lab.launch(0);
+    assert_eq!(subject_of(&world.exchange(0, "ada")), subject_of(&before));
+}
+
+#[test]
+fn a_region_is_recovered_while_the_other_runs_the_previous_release() {
+    const OLD: usize = 0;
+    const LOST: usize = 1;
+    let mut world = World::form_with(Plan { regions: 2, ..Plan::PREVIOUS }, open_the_border);
+    world.lab.update(LOST);
+    let before = world.exchange(LOST, "ada");
+    let backup = Backup::new(&world.lab.sites[LOST]);
+    world.exchange(LOST, "grace");
+    world.block(LOST, "grace");
+    world.lab.kill(LOST);
+
+    let site = &mut world.lab.sites[LOST];
+    let old = site.id().unwrap().to_owned();
+    site.destroy(&KEY_FILES);
+    let result = site.recover(&backup.arguments());
+    assert!(result["plan"]["costs"].to_string().contains("gives no report"), "{result}");
+    world.lab.launch(LOST);
+    assert_eq!(subject_of(&world.exchange(LOST, "ada")), subject_of(&before));
+    assert!(!world.is_active(LOST, &before));
+    world.wait_until_refused(LOST, "grace");
+    wait_until_replaced(&mut world.lab, OLD, &old, result["node"].as_str().unwrap());
+    wait_for_border(&world, OLD, LOST);
+    assert_reads_everything(&world.lab, OLD);
 }

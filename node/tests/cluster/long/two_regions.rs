@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use exequatur_dev::kit;
 use exequatur_testkit::wait::retry;
 use tempfile::TempDir;
 
@@ -9,6 +10,7 @@ use super::{
     super::{
         lab::{
             Lab, Plan,
+            backup::{Backup, KEY_FILES},
             files::{NO_ISSUER, REGIONS, loopback_host, region_file},
             http::get,
             site::Site,
@@ -19,8 +21,13 @@ use super::{
         stand_in,
     },
     document::remove_last_node,
+    lost_region::{block, subject_of, wait_until_replaced},
 };
-use crate::harness::{markdown::blocks, process::Process, repository::root};
+use crate::harness::{
+    markdown::blocks,
+    process::{Process, require},
+    repository::root,
+};
 
 const EU: usize = 0;
 const US: usize = 1;
@@ -211,6 +218,69 @@ fn with_a_tiebreaker_the_users_of_the_first_of_two_regions_survive_its_loss() {
     });
     world.exchange(EU, "ada");
     check_it_gets_an_issuer_by_approval(&world, &mut third);
+}
+
+#[test]
+fn a_lost_tiebreaker_returns_from_its_backup_and_votes_again() {
+    let mut world = World::form_with(Plan { regions: 2, ..Plan::PRODUCT }, |_| ());
+    let mut third = Tiebreaker::add(&world.lab);
+    let old = third.wait_until_healthy().node;
+    let backup = Backup::new(&third.site);
+    third.process = None;
+    third.site.destroy(&KEY_FILES);
+
+    third.site.recover(&backup.arguments());
+    let new = third.site.id().unwrap().to_owned();
+    third.start();
+    wait_until_replaced(&mut world.lab, US, &old, &new);
+    let nodes = [&world.lab.sites[EU], &world.lab.sites[US], &third.site];
+    require(kit::wait_for_leader(&nodes.map(|site| site.node.clone()), 3));
+
+    // The second region has a quorum only with its vote.
+    world.lab.kill(EU);
+    let token = world.exchange(US, "ada");
+    assert_eq!(world.revoke_until_acknowledged(US, &token.token).status, 200);
+}
+
+#[test]
+fn the_deciding_region_is_lost_and_returns_into_the_next_epoch() {
+    let mut world = World::form_with(Plan { regions: 2, ..Plan::PRODUCT }, |_| ());
+    wait_until_it_decides(&mut world.lab, EU);
+    let before = world.exchange(EU, "ada");
+    let old = world.lab.sites[EU].id().unwrap().to_owned();
+    // The other region never gets this entry, so only the backup has the block.
+    world.lab.stop(US);
+    block(&world, EU, "grace");
+    let backup = Backup::new(&world.lab.sites[EU]);
+    let lab = &mut world.lab;
+    lab.kill(EU);
+    lab.sites[EU].destroy(&KEY_FILES);
+
+    lab.launch(US);
+    let early = [&["recover", "--dry-run"][..], &backup.arguments()].concat();
+    retry("the advice to begin at the survivor", || {
+        let said = lab.sites[EU].exequatur(&early).refused(3);
+        if said.contains("have no quorum") { Ok(()) } else { Err(said) }
+    });
+    lab.stop(US);
+    let found = format!("exequatur recover --unsafe --lost {old}");
+    let said = lab.sites[US].exequatur(&["recover"]).done();
+    assert!(said.contains(&found), "{said}");
+    let said = lab.sites[US].shell(&found).done();
+    assert!(said.contains("founded epoch 1"), "{said}");
+    lab.launch(US);
+
+    lab.sites[EU].recover(&backup.arguments());
+    let new = lab.sites[EU].id().unwrap().to_owned();
+    lab.launch(EU);
+    wait_until_replaced(lab, US, &old, &new);
+    let after = world.exchange(EU, "ada");
+    assert_eq!(subject_of(&after), subject_of(&before));
+    assert!(!world.is_active(EU, &before));
+    assert_eq!(world.revoke_until_acknowledged(EU, &after.token).status, 200);
+    wait_until("the block", || world.try_exchange(EU, "grace", 0).error_id() == "login_revoked");
+    let log = world.lab.node(EU).log();
+    assert!(!log.contains("founded the next epoch"), "the node began in the old epoch: {log}");
 }
 
 /// Waits until both regions know that the node of one of them has the only vote, and leads.
