@@ -69,6 +69,9 @@ pub(super) trait Backend: Send + Sync + 'static {
         self.own().id()
     }
 
+    /// Removes the copies of the database that killed processes have left, because no erasure reaches them.
+    fn remove_abandoned_copies(&self) {}
+
     /// Returns the identity of the server.
     fn server(&self) -> impl Future<Output = Result<ServerIdentity, StoreError>> + Send;
 

@@ -88,6 +88,7 @@ fn erase(content: &mut RowContent, selects: impl Fn(&StoredRecord) -> bool) -> u
 impl<B: Backend> Rewriter<'_, B> {
     /// Implements [`RetentionStore::erase_expired`](crate::RetentionStore::erase_expired).
     pub(crate) async fn erase_expired(&self) -> Result<u64, StoreError> {
+        self.backend.remove_abandoned_copies();
         let (before, mut total) = (self.rules.now.minus(self.rules.personal), 0);
         for (table, text) in select_due() {
             loop {
@@ -118,6 +119,7 @@ impl<B: Backend> Rewriter<'_, B> {
     ) -> Result<(), StoreError> {
         const HAS_RECORD: &str = "log = $1 AND first_seq >= $2 AND first_seq <= $3 \
              AND first_seq + records > $3";
+        self.backend.remove_abandoned_copies();
         for table in [Table::Segments, Table::Tiles] {
             let mut next = records.first();
             while let Some(&record) = next {

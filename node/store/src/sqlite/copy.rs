@@ -24,6 +24,9 @@ use crate::{Location, OpenError, StoreError, open::check_region};
 /// The name of an [`SqliteImage`] in errors.
 const IMAGE: &str = "the database in the backup";
 
+/// What the name of an [`SqliteSnapshot`] adds to that of its database.
+const SNAPSHOT: &str = ".snapshot";
+
 /// The number of records of each audit log.
 type LogSizes = BTreeMap<i64, i64>;
 
@@ -67,6 +70,32 @@ impl Drop for TemporaryName {
     }
 }
 
+/// Removes the snapshot that a killed process has left. That of a running process is locked, and stays.
+pub(super) fn remove_abandoned_snapshot(database: &Path) {
+    let path = with_added_extension(database, SNAPSHOT);
+    // Without this check, the lock would now and then refuse a backup that is just beginning.
+    if matches!(path.try_exists(), Ok(false)) {
+        return;
+    }
+    let error = match FileLock::take(&path) {
+        Err(OpenError::InUse { .. }) => return,
+        Err(error) => error.to_string(),
+        Ok(_lock) => match fs::remove_file(&path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => error.to_string(),
+            Ok(()) | Err(_) => {
+                // This removes the journal too.
+                drop(TemporaryName(path));
+                return;
+            }
+        },
+    };
+    tracing::warn!(
+        file = %path.display(),
+        error,
+        "a copy of the database from an interrupted backup cannot be removed: delete it"
+    );
+}
+
 impl SqliteSnapshot {
     /// Copies the database in one read transaction, so a node may be running. The copy needs as much
     /// space as the database, in its directory.
@@ -75,7 +104,7 @@ impl SqliteSnapshot {
     /// The database cannot be read, the copy cannot be written, or another process takes a snapshot.
     pub fn take(database: &Path) -> LocalBoxFuture<'_, Result<Self, OpenError>> {
         Box::pin(async move {
-            let path = with_added_extension(database, ".snapshot");
+            let path = with_added_extension(database, SNAPSHOT);
             let lock = FileLock::take(&path)?;
             // A process that was killed may have left one.
             drop(TemporaryName(path.clone()));
@@ -285,12 +314,24 @@ fn sync_directory(file: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
+    use std::{collections::BTreeSet, sync::Arc};
 
-    use exequatur_audit::{Salts, seal};
+    use exequatur_audit::{PersonName, Retention, Salts, SealedRecord, seal};
 
     use super::*;
-    use crate::{AppendItem, Binding, LogId, OpenMode, Store, create, open};
+    use crate::{AppendItem, Binding, LogId, OpenMode, PersonIndex, RecordId, Store, create, open};
+
+    struct NoPersons;
+
+    impl PersonIndex for NoPersons {
+        fn names(&self, _record: &SealedRecord) -> Option<Vec<PersonName>> {
+            None
+        }
+
+        fn tag(&self, _name: &PersonName, _tile: RecordId) -> [u8; 4] {
+            [0; 4]
+        }
+    }
 
     fn region() -> RegionId {
         RegionId::new("eu-central").unwrap()
@@ -336,6 +377,30 @@ mod tests {
         assert!(matches!(refused, Err(OpenError::InUse { .. })), "{refused:?}");
         let other = image.check(&RegionId::new("us-east").unwrap()).await;
         assert!(matches!(other, Err(OpenError::OtherRegion { .. })), "{other:?}");
+    }
+
+    #[tokio::test]
+    async fn a_start_and_each_erasure_remove_a_snapshot_unless_a_backup_uses_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("region.db");
+        let copy = with_added_extension(&path, SNAPSHOT);
+        let abandon = || fs::write(&copy, "left by a process that was killed").unwrap();
+        let rules = Retention::default();
+        abandon();
+        let store = start(&path).await;
+        assert!(!copy.exists());
+
+        abandon();
+        store.retention().erase_expired(&rules, &NoPersons).await.unwrap();
+        assert!(!copy.exists());
+        abandon();
+        let records = BTreeSet::new();
+        store.retention().erase_parts(LogId(1), &records, &rules, &NoPersons).await.unwrap();
+        assert!(!copy.exists());
+
+        let _in_use = SqliteSnapshot::take(&path).await.unwrap();
+        store.retention().erase_expired(&rules, &NoPersons).await.unwrap();
+        assert!(copy.exists());
     }
 
     #[tokio::test]

@@ -10,7 +10,10 @@ mod chunk;
 mod copy;
 mod open;
 
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::{
+    path::PathBuf,
+    sync::atomic::{AtomicI64, Ordering},
+};
 
 use exequatur_audit::Frontier;
 use sqlx::{
@@ -36,6 +39,7 @@ pub(super) use open::{
 
 /// A region's database in an SQLite file.
 pub(super) struct SqliteStore {
+    path: PathBuf,
     writer: SqlitePool,
     readers: SqlitePool,
     own: OwnLog,
@@ -82,6 +86,10 @@ impl Backend for SqliteStore {
 
     fn own(&self) -> &OwnLog {
         &self.own
+    }
+
+    fn remove_abandoned_copies(&self) {
+        copy::remove_abandoned_snapshot(&self.path);
     }
 
     async fn server(&self) -> Result<ServerIdentity, StoreError> {

@@ -16,7 +16,7 @@ use sqlx::{
     sqlite::{SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions, SqliteSynchronous},
 };
 
-use super::{SqliteStore, append::Statements, classify};
+use super::{SqliteStore, append::Statements, classify, copy::remove_abandoned_snapshot};
 use crate::{
     Binding, LogId, Note, OpenError, OpenMode,
     anchors::NEWEST,
@@ -103,6 +103,7 @@ pub(crate) async fn open(
             for extension in ["", "-wal", "-shm"] {
                 protect(&with_added_extension(path, extension));
             }
+            remove_abandoned_snapshot(path);
             Some(lock)
         }
         OpenMode::Read => None,
@@ -121,6 +122,7 @@ pub(crate) async fn open(
     };
     let changes = last_change(&writer).await.map_err(|e| to_open_error(&location, e))?;
     Ok(SqliteStore {
+        path: path.to_owned(),
         writer,
         readers,
         own: OwnLog::new(log, epoch, 0, 0),
