@@ -26,7 +26,7 @@ use super::{
     CliError, Exit, Files, Format, Output,
     config::{InvitedFile, check_authorities, check_written_from, open_invite},
     files::{HERE, INSTALLED, unreadable},
-    joining::{printable, refused},
+    joining::{printable, recovered_revision, refused},
     keys::key_store,
     operator::{person, warn},
     run::{Runtime, runtime, system_seams},
@@ -164,7 +164,10 @@ impl Init {
         let ceremony = Ceremony::record(&configured, &keys, &self.witnesses, &seams)?;
         let mention = || ceremony.iter().for_each(Ceremony::mention);
         let store = key_store(&configured).inspect_err(|_| mention())?;
-        let made = runtime.block_on(beginning.initialise_node(&configured, &host, store.as_ref()));
+        // In a pod, this command runs between `recover` and `run`, and sends the request again.
+        let recovered = recovered_revision(&configured);
+        let described = recovered.as_ref().unwrap_or(&configured);
+        let made = runtime.block_on(beginning.initialise_node(described, &host, store.as_ref()));
         let made = made.inspect_err(|_| mention())?;
         let request = made.joining.map(|joining| Request::send(&joining, &host, &runtime));
         let request = request.transpose().inspect_err(|_| mention())?;

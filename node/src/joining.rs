@@ -75,6 +75,14 @@ pub(super) async fn wait_for_admission(
     }
 }
 
+/// Returns the configuration with which a recovered region asks to join: its revision, because older files
+/// could end the service of its stand-in. Returns `None` on a machine without a revision or a request.
+pub(super) fn recovered_revision(configured: &LoadedConfig) -> Option<LoadedConfig> {
+    let saved = SavedRevision::read(&configured.state)?;
+    let is_pending = matches!(Joining::is_pending(configured), Ok(true));
+    is_pending.then(|| configured.with_revision(&saved.content).ok()).flatten()
+}
+
 /// Returns the configuration with which the node starts.
 async fn ask_until_admitted(
     configured: LoadedConfig,
@@ -84,9 +92,7 @@ async fn ask_until_admitted(
         return Ok(configured);
     }
     let (keys, machine) = (open_key_store(&configured, seams)?, Host::new(seams.clone()));
-    // A recovered region asks with its revision. Older files could end the service of its stand-in.
-    let saved = SavedRevision::read(&configured.state);
-    let in_force = saved.and_then(|saved| configured.with_revision(&saved.content).ok());
+    let in_force = recovered_revision(&configured);
     let joining =
         Joining::open(in_force.as_ref().unwrap_or(&configured), keys.as_ref(), &machine).await?;
     let ((host, _), region, mut logged) =
