@@ -34,6 +34,7 @@ mod revoke;
 mod revoked;
 mod run;
 mod status;
+mod stream;
 mod subject;
 mod token;
 

@@ -18,8 +18,7 @@ use exequatur_platform::{
 use exequatur_store::SqliteImage;
 use zeroize::Zeroizing;
 
-use super::is_stream;
-use crate::{CliError, Exit, run::Runtime};
+use crate::{CliError, Exit, run::Runtime, stream::is_stream};
 
 /// The arguments that name a backup and its shares. A command for which a backup is optional flattens an
 /// `Option` of this, and any other one requires `file`.

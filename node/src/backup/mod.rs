@@ -8,7 +8,7 @@ mod verify;
 
 use std::{
     fs::{self, File, OpenOptions},
-    io::{self, BufWriter, IsTerminal as _, Write},
+    io::{self, BufWriter, Write},
     os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
 };
@@ -32,6 +32,7 @@ use crate::{
     operator::warn,
     output::count_with_noun,
     run::{runtime, system_seams},
+    stream::{is_stream, refuse_terminal},
 };
 
 #[derive(Debug, Args)]
@@ -85,10 +86,6 @@ impl Drop for Unfinished {
     }
 }
 
-fn is_stream(path: &Path) -> bool {
-    path == Path::new("-")
-}
-
 impl BackUp {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         match (&self.command, &self.file) {
@@ -104,9 +101,8 @@ impl BackUp {
         }
         let paths = || self.shares.iter().map(PathBuf::as_path).chain([file]);
         let uses_stream = paths().any(is_stream);
-        if uses_stream && io::stdout().is_terminal() {
-            let text = "`-` is standard output, which is a terminal: redirect it to a file";
-            return Err(CliError::new(Exit::Local, text));
+        if uses_stream {
+            refuse_terminal()?;
         }
         paths().filter(|path| !is_stream(path)).try_for_each(refuse_existing)?;
         let configured = self.files.load_or_copy()?;

@@ -3,14 +3,14 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io,
+    io::{self, Read},
     path::{Path, PathBuf},
 };
 
 use clap::Args;
 use exequatur_cluster::{identity::read_document, peer::NodeEntry};
 use exequatur_ledger::{
-    IdentityKey,
+    IdentityKey, envelope,
     membership::{BallotFile, LogEnd, NodeId, RecoveryFacts, RecoveryRefusal, Registration},
 };
 use exequatur_membership::{Survivor, addresses, open_key_store, registrations, with_own_identity};
@@ -23,7 +23,11 @@ use crate::{
     CliError, Exit, Files, Output,
     connection::node_id,
     run::{runtime, system_seams},
+    stream::{is_stream, print_document, refuse_terminal},
 };
+
+/// The most that is read from standard input. A ballot has less than 200 bytes.
+const BALLOTS_BYTES_MAX: u64 = 128 * 1024;
 
 #[derive(Debug, Default, Args)]
 #[group(conflicts_with_all = [
@@ -42,10 +46,13 @@ pub(super) struct Quorum {
     /// The last log entry of that survivor, as printed by `recover` there.
     #[arg(long, value_name = "TERM:INDEX", requires = "yield_to")]
     last_entry: Option<LogEnd>,
+    /// Write the ballot to standard output, and the report to standard error.
+    #[arg(long, requires = "yield_to")]
+    print_ballot: bool,
     /// Found the next epoch of the ledger at this node, because most voters are permanently lost.
     #[arg(long = "unsafe")]
     confirmed: bool,
-    /// The ballots of other survivors.
+    /// The ballots of other survivors. `-` stands for all that follow each other on standard input.
     #[arg(long = "ballot", value_name = "FILE", num_args = 1.., requires = "confirmed")]
     ballots: Vec<PathBuf>,
     /// A node that is lost and will never run again. Give this option once for each node.
@@ -98,6 +105,9 @@ impl Quorum {
 
     /// Yields, or founds the next epoch.
     pub(super) fn run(&self, files: &Files, output: &mut Output<'_>) -> Result<(), CliError> {
+        if self.print_ballot {
+            refuse_terminal()?;
+        }
         self.examine(files, output).map(drop)
     }
 
@@ -128,7 +138,14 @@ impl Quorum {
             let ballot = survivor.yield_epoch(yielding)?;
             let [node, yielded_to] = [yielding.node, to].map(|node| node.to_string());
             let yielded = YieldOutput { node, yielded_to, ballot };
-            output.result(&yielded, |out| write_yielded(&yielded, out))?;
+            if self.print_ballot {
+                print_document(&read_document(&yielded.ballot)?, output)?;
+                Output::new(output.format(), &mut io::stderr())
+                    .result(&yielded, |out| write_yielded(&yielded, "standard output", out))?;
+            } else {
+                let source = yielded.ballot.display().to_string();
+                output.result(&yielded, |out| write_yielded(&yielded, &source, out))?;
+            }
             return Ok(true);
         }
         match facts.is_needed() {
@@ -137,8 +154,14 @@ impl Quorum {
         }
         let mut recovery = Recovery::new(&facts, &known);
         if self.confirmed {
-            let ballots =
-                self.ballots.iter().map(|path| ballot(path)).collect::<Result<Vec<_>, _>>()?;
+            let mut ballots = Vec::new();
+            for path in &self.ballots {
+                if is_stream(path) {
+                    ballots.extend(read_ballots(io::stdin().lock())?);
+                } else {
+                    ballots.push(ballot(path)?);
+                }
+            }
             let mandate =
                 facts.may_found(&ballots, &self.lost).map_err(|e| self.not_founded(&e))?;
             let founded = runtime.block_on(survivor.found_next_epoch(&mandate))?;
@@ -212,6 +235,29 @@ fn ballot(path: &Path) -> Result<BallotFile, CliError> {
     Ok(BallotFile { name: path.display().to_string(), frame })
 }
 
+/// Splits standard input into ballots. Their signatures are not checked here.
+fn read_ballots(input: impl Read) -> Result<Vec<BallotFile>, CliError> {
+    let mut bytes = Vec::new();
+    input.take(BALLOTS_BYTES_MAX).read_to_end(&mut bytes).map_err(|error| {
+        CliError::new(Exit::Local, format_args!("standard input cannot be read: {error}"))
+    })?;
+    let mut ballots = Vec::new();
+    let mut rest = bytes.as_slice();
+    while ballots.is_empty() || !rest.is_empty() {
+        let name = format!("ballot {} on standard input", ballots.len() + 1);
+        let (found, after) = envelope::open(rest, envelope::BODY_BYTES_MAX).map_err(|fault| {
+            let text = format_args!(
+                "{name} cannot be read: {fault}\ngive the whole output of each `recover --yield-to \
+                 --print-ballot`, which can be repeated"
+            );
+            CliError::new(Exit::Local, text)
+        })?;
+        ballots.push(BallotFile { name, frame: envelope::seal(found.kind, found.body) });
+        rest = after;
+    }
+    Ok(ballots)
+}
+
 fn write_text(recovery: &Recovery, out: &mut dyn io::Write) -> io::Result<()> {
     let Recovery { node, last_entry: [term, index], others, epoch, founded, .. } = recovery;
     if !recovery.has_ledger {
@@ -269,21 +315,36 @@ fn write_text(recovery: &Recovery, out: &mut dyn io::Write) -> io::Result<()> {
     )
 }
 
-fn write_yielded(yielded: &YieldOutput, out: &mut dyn io::Write) -> io::Result<()> {
-    let YieldOutput { node, yielded_to, ballot } = yielded;
+fn write_yielded(yielded: &YieldOutput, source: &str, out: &mut dyn io::Write) -> io::Result<()> {
+    let YieldOutput { node, yielded_to, .. } = yielded;
     writeln!(
         out,
         "node {node} has yielded to node {yielded_to}, and never takes part in this epoch again"
     )?;
-    writeln!(
-        out,
-        "copy {} to the machine of node {yielded_to} as {node}.ballot",
-        ballot.display()
-    )?;
+    writeln!(out, "copy {source} to the machine of node {yielded_to} as {node}.ballot")?;
     writeln!(
         out,
         "when all other survivors have yielded, run there, in the folder with the copies:"
     )?;
     writeln!(out, "  exequatur recover --unsafe --ballot *.ballot")?;
     writeln!(out, "then start all nodes: this one follows into the new epoch as a learner")
+}
+
+#[cfg(test)]
+mod tests {
+    use exequatur_ledger::Kind;
+
+    use super::*;
+
+    #[test]
+    fn standard_input_has_one_or_more_whole_ballots() {
+        let frames =
+            [envelope::seal(Kind::Ballot, b"first"), envelope::seal(Kind::Ballot, b"second")];
+        let both = frames.concat();
+        let read = read_ballots(both.as_slice()).unwrap();
+        assert_eq!(read.into_iter().map(|ballot| ballot.frame).collect::<Vec<_>>(), frames);
+        let cut = read_ballots(&both[..both.len() - 1]).map(drop).unwrap_err();
+        assert!(cut.to_string().starts_with("ballot 2 on standard input"), "{cut}");
+        assert!(read_ballots(io::empty()).is_err());
+    }
 }

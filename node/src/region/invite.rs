@@ -1,6 +1,9 @@
 //! `exequatur region invite`: writes an invite for another region.
 
-use std::path::PathBuf;
+use std::{
+    io::{self, Write},
+    path::PathBuf,
+};
 
 use clap::Args;
 use exequatur_core::region::{Jurisdiction, RegionId};
@@ -17,6 +20,7 @@ use crate::{
     CliError, Exit, Output,
     connection::Connection,
     keys::{refuse_existing, with_to, write},
+    stream::{is_stream, print_document, refuse_terminal},
 };
 
 #[derive(Debug, Args)]
@@ -53,7 +57,7 @@ pub(crate) struct Invite {
     /// Invite a region that only votes and witnesses, and has no users.
     #[arg(long, conflicts_with_all = ["issuer", "users"])]
     tiebreaker: bool,
-    /// File to write the invite to. The default is `REGION.invite`.
+    /// File to write the invite to, or `-` for standard output. The default is `REGION.invite`.
     #[arg(long, value_name = "FILE")]
     to: Option<PathBuf>,
     #[command(flatten)]
@@ -97,7 +101,12 @@ impl Invite {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let name = self.region.to_string();
         let to = self.to.clone().unwrap_or_else(|| PathBuf::from(format!("{name}.invite")));
-        refuse_existing(&to).map_err(with_to)?;
+        let uses_stream = is_stream(&to);
+        if uses_stream {
+            refuse_terminal()?;
+        } else {
+            refuse_existing(&to).map_err(with_to)?;
+        }
         let in_force = self.connection.send(&GetFederationDocument {})?;
         let known = InvitedRegion::returning(&in_force, &self.region);
         let returns = known.is_some();
@@ -106,7 +115,11 @@ impl Invite {
         let frame: String = self.connection.send(&InviteRegion(invited))?.frame;
         let frame = from_base64url(&frame).unwrap_or_default();
         let invitation = RegionInvite::open(&frame)?.invitation;
-        write(&to, &frame).map_err(with_to)?;
+        if uses_stream {
+            print_document(&frame, output)?;
+        } else {
+            write(&to, &frame).map_err(with_to)?;
+        }
         let document = FederationDocument::parse(&invitation.federation)?;
         let own = document.regions.iter().find(|(_, it)| it.identity == Some(invitation.identity));
         let here = own.map(|(name, _)| name.as_str()).unwrap_or_default();
@@ -124,11 +137,15 @@ impl Invite {
             "has_users": has_users,
             "returns": returns,
         });
-        output.result(&written, |out| {
+        let to = if uses_stream { "the invite" } else { to.as_str() };
+        let text = |out: &mut dyn Write| -> io::Result<()> {
             writeln!(out, "wrote {to}, which expires in 24 hours")?;
             writeln!(out, "fingerprint of {here}: {fingerprint}")?;
             if !has_users && !is_tiebreaker && !returns {
-                writeln!(out, "no user belongs to {name}, because `home_region` in the file of {here} names no claim.\nto give it users: add the claim, run `exequatur apply`, delete {to}, and invite again")?;
+                writeln!(
+                    out,
+                    "no user belongs to {name}, because `home_region` in the file of {here} names no claim.\nto give it users: add the claim, run `exequatur apply`, delete {to}, and invite again"
+                )?;
             }
             writeln!(out, "copy the file to {name}, and run there:")?;
             if returns {
@@ -137,6 +154,10 @@ impl Invite {
             } else {
                 writeln!(out, "  exequatur init --invite FILE")
             }
-        })
+        };
+        if uses_stream {
+            return Output::new(output.format(), &mut io::stderr()).result(&written, text);
+        }
+        output.result(&written, text)
     }
 }

@@ -1,6 +1,6 @@
 //! A region joins a federation by an invite and a request. What does not fit is refused.
 
-use std::{fs, path::Path};
+use std::{fs, path::Path, process::Command};
 
 use exequatur_ledger::membership::RegionInvite;
 use exequatur_platform::net::loopback::free_port;
@@ -83,6 +83,17 @@ fn approve(host: &Region, name: &str, fingerprint: &str) -> Answer {
 
 fn document(region: &Region) -> Value {
     serde_json::from_str(&region.run(&["config", "show", "--federation"]).done()).unwrap()
+}
+
+#[test]
+fn an_invite_passes_through_standard_output() {
+    let (host, _node) = first("sqlite:region.db");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+    command.args(["region", "invite", "us-east", "--jurisdiction", "US", "--issuer", ISSUER]);
+    let written = command.args(["--to", "-", "--config", &host.config()]).output().unwrap();
+    let said = String::from_utf8(written.stderr).unwrap();
+    assert!(written.status.success() && said.contains("fingerprint of eu-central"), "{said}");
+    assert_eq!(RegionInvite::open(&written.stdout).unwrap().invitation.region.name, "us-east");
 }
 
 #[test]

@@ -123,6 +123,8 @@ fn second_survivor_yields_and_follows_the_new_epoch() {
     let given = fs::read(&ballot).unwrap();
     lab.sites[yields].exequatur(&to(&founding, &end)).done();
     assert_eq!(fs::read(&ballot).unwrap(), given, "the same ballot again");
+    let printing = [&to(&founding, &end)[..], &["--print-ballot"]].concat();
+    assert_eq!(lab.sites[yields].command(&printing).output().unwrap().stdout, given);
     let said = lab.sites[yields].exequatur(&to(&ids[0], "99:1")).refused(3);
     assert!(said.contains("never taken back"), "{said}");
 
@@ -142,7 +144,16 @@ fn second_survivor_yields_and_follows_the_new_epoch() {
     lab.start(yields);
     lab.wait_for_log(yields, "this node has yielded: waiting");
 
+    // The ballot on standard input counts, so the same one in a file is one too many.
+    let input = fs::File::open(&ballot).unwrap();
     let ballot = ballot.display().to_string();
+    let twice = [&lost[..], &["--ballot", &ballot, "-"]].concat();
+    let refused = lab.sites[founds].command(&twice).stdin(input).output().unwrap();
+    let said = String::from_utf8(refused.stderr).unwrap();
+    assert!(
+        refused.status.code() == Some(3) && said.contains("ballot 1 on standard input"),
+        "{said}"
+    );
     let with = [&lost[..], &["--ballot", &ballot]].concat();
     let said = lab.sites[founds].exequatur(&with).done();
     assert!(said.contains("founded epoch 1"), "{said}");
