@@ -270,7 +270,7 @@ pub(super) fn runtime() -> Result<Runtime, CliError> {
 }
 
 /// Resolves at the first SIGTERM or SIGINT. Each SIGHUP before it signals `reload` and `retry`.
-fn stop_signal(
+pub(super) fn stop_signal(
     reload: Arc<Notify>,
     retry: watch::Sender<()>,
 ) -> Result<impl Future<Output = ()> + Send, CliError> {

@@ -53,7 +53,7 @@ peer:
   # NetworkPolicy peers that may connect besides the region's pods.
   from: []
 
-# The invite of another region, in base64. Set it at the installation.
+# The invite of another region, in base64. Set it at the installation, or for a recovery without the key store.
 invite: ""
 
 monitoring:
@@ -86,6 +86,5 @@ extraVolumeMounts: []
 
 repair:
   # Ordinals of pods. If there is one, ALL nodes of the region stop, and an idle pod mounts the volume of each ordinal.
+  # A volume that is missing is made.
   pods: []
-  # An image with a statically linked /bin/busybox.
-  image: docker.io/library/busybox:1.37-musl

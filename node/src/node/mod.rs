@@ -4,6 +4,7 @@ mod acknowledge_loss;
 mod copy_store;
 mod drain;
 mod entry;
+mod idle;
 mod raise_level;
 mod remove;
 mod snapshot;
@@ -34,6 +35,9 @@ pub(super) enum Node {
     /// Look into the replicated log.
     #[command(subcommand)]
     Debug(LogCommand),
+    /// Do nothing until SIGTERM. The chart's repair pod runs this, because the image has no `sleep`.
+    #[command(hide = true)]
+    Idle,
 }
 
 #[derive(Debug, Subcommand)]
@@ -52,6 +56,7 @@ impl Node {
             Self::Debug(LogCommand::Entry(entry)) => entry.run(output),
             Self::Debug(LogCommand::Snapshot(snapshot)) => snapshot.run(output),
             Self::Drain(drain) => drain.run(output),
+            Self::Idle => idle::run(),
             Self::RaiseLevel(raise) => raise.run(output),
             Self::Remove(remove) => remove.run(output),
         }

@@ -6,6 +6,7 @@ import pathlib
 import re
 import shutil
 import subprocess
+import textwrap
 
 import requests
 from requests.adapters import HTTPAdapter, Retry
@@ -58,7 +59,7 @@ resources = ["{resource}"]
 def block(heading, language, number=0):
     """Returns a block of code from a section of the page."""
     section = PAGE.read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
-    return re.findall(rf"```{language}\n(.*?)```", section, re.DOTALL)[number]
+    return textwrap.dedent(re.findall(rf"```{language}\n(.*?)```", section, re.DOTALL)[number])
 
 
 def get(*what):
@@ -165,13 +166,13 @@ class HelmRegion:
     def post(self, endpoint, client=PATIENT, **form):
         return client.post(f"{self.issuer}/{endpoint}", data=form, auth=(CLIENT, SECRET), timeout=30)
 
-    def exchange(self, client=PATIENT, scope="orders:read"):
-        token = self.provider.mint(scope=scope, region=self.name)
+    def exchange(self, client=PATIENT, scope="orders:read", **claims):
+        token = self.provider.mint(scope=scope, region=self.name, **claims)
         subject = {"subject_token": token, "subject_token_type": TOKEN_TYPE + "access_token"}
         return self.post("token", client, grant_type=TOKEN_EXCHANGE, **subject, resource=RESOURCE, scope=scope)
 
-    def token(self, client=PATIENT):
-        answer = self.exchange(client)
+    def token(self, client=PATIENT, **claims):
+        answer = self.exchange(client, **claims)
         require(answer.ok, "the region exchanges a token", answer.text)
         return answer.json()["access_token"]
 

@@ -16,7 +16,8 @@ PACKAGES = [*cluster.PACKAGES, "kubernetes-node==1.34.3", "kubernetes-client==1.
 DEBIAN = [*image.DEBIAN, "containerd", "runc", "containernetworking-plugins", "catatonit", "iptables", "dnsmasq-base"]
 # Pods reach the servers of the sandbox at this address.
 ADDRESS, PODS = "10.88.0.1", "10.88.0.0/24"
-VOLUMES = 16
+# A volume whose claim was deleted is not used again.
+VOLUMES = 24
 PAUSE = "registry.example/pause:1"
 CONTAINERD = """version = 2
 root = "{directory}/containerd"

@@ -51,19 +51,25 @@ volumes:
   {{- end }}
 {{- end }}
 
-{{- define "exequatur.restrictions" -}}
+{{/* The `spec` of the claim for a pod's volume. */}}
+{{- define "exequatur.claim" -}}
+accessModes: [ReadWriteOnce]
+{{- with .Values.storage.className }}
+storageClassName: {{ quote . }}
+{{- end }}
+resources:
+  requests: { storage: {{ quote .Values.storage.size }} }
+{{- end }}
+
+{{/* What all containers share. */}}
+{{- define "exequatur.container" -}}
+{{- $repository := required "`image.repository` is missing: name the image in your registry" .Values.image.repository -}}
+image: {{ printf "%s:%s" $repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
 resources: {{ toJson .Values.resources }}
 securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
   capabilities: { drop: [ALL] }
-{{- end }}
-
-{{/* What the containers with the program share. */}}
-{{- define "exequatur.container" -}}
-{{- $repository := required "`image.repository` is missing: name the image in your registry" .Values.image.repository -}}
-image: {{ printf "%s:%s" $repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
-{{ include "exequatur.restrictions" . }}
 terminationMessagePolicy: FallbackToLogsOnError
 workingDir: /tmp
 env:

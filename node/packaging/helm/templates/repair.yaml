@@ -1,4 +1,20 @@
 {{- range .Values.repair.pods }}
+{{- $claim := printf "state-%s-%v" $.Release.Name . }}
+{{- if not (lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $claim) }}
+---
+# The StatefulSet makes a claim only with its pod, whose `init` would found a new region in an empty key store.
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: {{ $claim }}
+  namespace: {{ quote $.Release.Namespace }}
+  labels: {{- include "exequatur.selector" $ | nindent 4 }}
+  annotations:
+    # The node's pod uses the volume after the repair.
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false
+spec: {{- include "exequatur.claim" $ | nindent 2 }}
+{{- end }}
 ---
 # Has the files and the identity of a stopped pod, and waits for `kubectl exec`.
 apiVersion: v1
@@ -14,18 +30,10 @@ metadata:
 spec:
   {{- include "exequatur.pod" $ | nindent 2 }}
     - name: state
-      persistentVolumeClaim: { claimName: state-{{ $.Release.Name }}-{{ . }} }
+      persistentVolumeClaim: { claimName: {{ $claim }} }
   terminationGracePeriodSeconds: 1
-  initContainers:
-    # The image of the program has no `sleep`.
-    - name: busybox
-      image: {{ quote $.Values.repair.image }}
-      command: [/bin/busybox, cp, /bin/busybox, /tmp/sleep]
-      {{- include "exequatur.restrictions" $ | nindent 6 }}
-      volumeMounts:
-        - { name: tmp, mountPath: /tmp }
   containers:
     - name: exequatur
-      command: [/tmp/sleep, "86400"]
+      args: [node, idle]
       {{- include "exequatur.container" $ | nindent 6 }}
 {{- end }}

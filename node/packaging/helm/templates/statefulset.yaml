@@ -67,10 +67,4 @@ spec:
   volumeClaimTemplates:
     - metadata:
         name: state
-      spec:
-        accessModes: [ReadWriteOnce]
-        {{- with .Values.storage.className }}
-        storageClassName: {{ quote . }}
-        {{- end }}
-        resources:
-          requests: { storage: {{ quote .Values.storage.size }} }
+      spec: {{- include "exequatur.claim" . | nindent 8 }}

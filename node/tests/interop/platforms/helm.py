@@ -8,6 +8,7 @@ import re
 import shutil
 import subprocess
 import threading
+import time
 
 import requests
 
@@ -15,10 +16,11 @@ import image
 import vault_server
 import worker
 from component import TOP, Component
-from helm_region import HelmRegion, block, get, start_servers
+from helm_region import HelmRegion, block, get, sql, start_servers
 from hsm import PIN
 from imitation import Imitation
 from process import require, run, wait_for
+from region import decoded
 
 CHART = TOP / "node/packaging/helm"
 SOFTHSM = """replicas: 1
@@ -27,6 +29,8 @@ extraEnv: [{{ name: SOFTHSM2_CONF, value: /opt/vendor/softhsm2.conf }}]
 extraVolumes: [{{ name: tokens, persistentVolumeClaim: {{ claimName: tokens }} }}]
 extraVolumeMounts: [{{ name: tokens, mountPath: {tokens} }}]
 """
+# The ids of two users at the provider.
+USER, BLOCKED_USER = "user-who-stays", "user-who-is-blocked"
 # Wrong values, and a part of each message.
 MISTAKES = {
     "replicas=2": "replicas",
@@ -91,8 +95,6 @@ class Helm(Component):
         self.image = image.build(self.directory, self.program)
         self.worker = worker.Worker(self.directory)
         self.worker.load(self.image)
-        recipe = 'FROM scratch\nCOPY busybox /bin/\nRUN ["/bin/busybox", "--install", "-s", "/bin"]\n'
-        self.worker.build("docker.io/library/busybox:1.37-musl", recipe, "/bin")
         start_servers(self.worker)
         self.provider = Imitation(self.directory, worker.ADDRESS)
         run("helm", "package", CHART, cwd=self.directory)
@@ -170,23 +172,30 @@ class Helm(Component):
         self.region.token()
 
     def try_recovery(self):
-        """Two of three volumes lost, and `node recover` on the stopped third pod."""
+        """Two of three volumes lost, and `recover --unsafe` on the stopped third pod."""
         with self.keeping_tokens():
             self.region.follow("Repair", 1)
-            run("kubectl", "delete", "pvc", "state-exequatur-1", "state-exequatur-2")
-            advice = self.region.run("node", "recover", pod="exequatur-repair-0")
-            self.region.run(*re.search(r"node recover --unsafe.*", advice)[0].split(), pod="exequatur-repair-0")
+            lost = re.search(r"recover --unsafe (--lost .*)", self.region.follow("Recover a lost quorum"))
+            require(lost, "`recover` names the lost nodes")
+            self.region.shell(block("Recover a lost quorum", "sh", 1).replace("--lost NODE --lost NODE", lost[1]))
             self.region.follow("Repair", 2)
 
+    def lose_volumes(self):
+        run("helm", "uninstall", "exequatur")
+        run("kubectl", "delete", "pvc", "--selector", "app.kubernetes.io/instance=exequatur")
+
+    def require_refused_install(self, advice):
+        """Installs the region as if nothing had happened, and requires that `init` names this step."""
+        self.region.shell(block("Install", "sh", 1).split("kubectl")[0])
+        wait_for("a refusal of `init`", lambda: advice in json.dumps(get("pods")), pause=1)
+
     def try_restore(self):
-        """All volumes lost, and `init --others-lost` on a stopped pod."""
+        """All volumes lost: `init` refuses, and `recover --database-intact` keeps the tokens."""
         with self.keeping_tokens():
-            run("helm", "uninstall", "exequatur")
-            run("kubectl", "delete", "pvc", "--selector", "app.kubernetes.io/instance=exequatur")
-            self.region.shell(block("Install", "sh", 1).split("kubectl")[0])
-            wait_for("a refusal of `init`", lambda: "--others-lost" in json.dumps(get("pods")), pause=1)
-            self.region.follow("Repair", 1)
-            self.region.run("init", "--others-lost", pod="exequatur-repair-0")
+            self.lose_volumes()
+            self.require_refused_install("`exequatur recover`")
+            self.region.follow("Recover a region")
+            print(self.region.follow("Recover a region", 3))
             self.region.follow("Repair", 2)
 
     def try_backup(self):
@@ -200,19 +209,57 @@ class Helm(Component):
         said = self.region.shell(f"cat second.share first.share daily.backup | {verify}")
         require("the whole file opens" in said, "the first shares open a later backup", said)
 
+    def try_disaster(self):
+        """All volumes and the database lost: `init` refuses, and `recover` from a backup keeps `sub` and a block."""
+        before = self.region.token(sub=USER)
+        self.region.token(sub=BLOCKED_USER)
+        revoke = "revoke subject --upstream global --from - --mode block --for 1d --operator interop"
+        self.region.shell(f"printf %s {BLOCKED_USER} | kubectl exec -i exequatur-0 -- exequatur {revoke}")
+        self.region.follow("Back up", 1)
+
+        self.lose_volumes()
+        sql(f'DROP DATABASE "{self.region.name}" WITH (FORCE)')
+        sql(f'CREATE DATABASE "{self.region.name}" OWNER exequatur')
+        self.require_refused_install("`exequatur recover FILE --shares")
+        # As in a new cluster, the repair pod finds no claim.
+        self.lose_volumes()
+
+        self.region.follow("Recover a region")
+        said = self.region.follow("Recover a region", 1)
+        print(said)
+        require("eu-central continues on this machine" in said, "the region is recovered", said)
+        self.region.follow("Repair", 2)
+        self.region.follow("Recover a region", 2)
+        self.region.wait_for_voters(3)
+        after = self.region.token(sub=USER)
+        require(decoded(after)[1]["sub"] == decoded(before)[1]["sub"], "the user keeps the `sub`")
+        require(self.region.is_active(after) and not self.region.is_active(before), "only earlier tokens have ended")
+        # The login is later than the block, so a mere cut-off would let it pass.
+        refused = self.region.exchange(sub=BLOCKED_USER, auth_time=int(time.time()))
+        require(refused.status_code == 400 and "login_revoked" in refused.text, "the block holds", refused.text)
+
+    def try_copy(self):
+        """A file copied from a pod with an added container."""
+        # The cluster gets this image only now, so that no backup or recovery above can depend on it.
+        recipe = 'FROM scratch\nCOPY busybox /bin/\nRUN ["/bin/busybox", "--install", "-s", "/bin"]\n'
+        self.worker.build("docker.io/library/busybox:1.37-musl", recipe, "/bin")
+        self.region.run("backup", "copied.backup", "--shares", "third.share", "fourth.share")
+        self.region.follow("Copy a file from a pod")
+        self.region.shell("kubectl cp --container files exequatur-0:/tmp/copied.backup copied.backup")
+        require((self.region.directory / "copied.backup").stat().st_size, "the file has arrived")
+
     def try_federation(self):
         """A second region of three pods joins by an invite, with a Service for each pod, and restarts under load."""
-        self.region.run("region", "invite", "us-east", "--jurisdiction", "US", "--issuer", "https://us-east.example")
+        self.region.follow("Join other regions")
         other = HelmRegion(self.worker, self.provider, "us-east")
-        self.region.follow("Copy a file from a pod")
-        other.shell("kubectl cp --container files eu-central/exequatur-0:/tmp/us-east.invite us-east.invite")
+        shutil.copy(self.region.directory / "us-east.invite", other.directory)
         with (other.directory / "values.yaml").open("a") as values:
             values.write(block("Join other regions", "yaml"))
-        other.follow("Join other regions")
+        other.follow("Join other regions", 1)
         for pod in ["exequatur-0", "exequatur-1", "exequatur-2"]:
             self.worker.name(f"{pod}.us-east.example", get("service", pod)["spec"]["clusterIP"])
         pattern = re.compile(r"exequatur (approve us-east --fingerprint \S+)")
-        advice = wait_for("the fingerprint", lambda: pattern.search(other.follow("Join other regions", 1)), pause=1)[1]
+        advice = wait_for("the fingerprint", lambda: pattern.search(other.follow("Join other regions", 2)), pause=1)[1]
         self.region.run(*advice.split(), "--yes")
         other.wait_for_pods()
         names = re.compile(r"exequatur-\d\.us-east\.example:8445")
