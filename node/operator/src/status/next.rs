@@ -210,7 +210,18 @@ impl Advisor<'_> {
                 NextStep::here(Action::NewAuditOrigin)
                     .noting("when you know why the log has halted")
             }
-            name => repair(name, Place::Here),
+            name => {
+                // No node can tell an outage from a loss, so the repair stays the step.
+                let part = unmet().find_map(|fault| match fault.name.as_str() {
+                    "audit_log" => Some("database"),
+                    "key_store" => Some("key store"),
+                    _ => None,
+                });
+                let note = part.map(|part| {
+                    format!("or, if the {part} is permanently lost: exequatur recover")
+                });
+                NextStep { note, ..repair(name, Place::Here) }
+            }
         })
     }
 
@@ -261,8 +272,12 @@ impl Advisor<'_> {
             let is_expected = region.is_stopped_by_drill(node) || region.is_silent_by_drill();
             is_amiss && **node != self.own && !is_expected && !region.is_replaced(node)
         })?;
-        let action = if answer.is_none() { Action::StartNodes } else { Action::Status };
-        Some(NextStep::new(action, self.machine(node, &region.region)))
+        let place = self.machine(node, &region.region);
+        Some(match answer {
+            Some(_) => NextStep::new(Action::Status, place),
+            None => NextStep::new(Action::StartNodes, place)
+                .noting("or, if its directory is lost: exequatur recover"),
+        })
     }
 
     /// A region that is out of service could issue again.

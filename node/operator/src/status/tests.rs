@@ -248,10 +248,26 @@ const CASES: &[Case] = &[
             scene.region("eu").stand_ins.clear();
         },
         steps: &[
-            ("eu-1", "status  (after you have repaired what the condition audit_log says)"),
-            ("eu-2", "status  (after you have repaired what the condition audit_log says)"),
+            (
+                "eu-1",
+                "status  (after you have repaired what the condition audit_log says, or, if the \
+                 database is permanently lost: exequatur recover)",
+            ),
+            ("eu-2", "status  (after you have repaired what the condition audit_log says, or"),
             ("us-1", "status  (on eu-1 in eu)"),
         ],
+    },
+    Case {
+        name: "a region without a stand-in cannot sign",
+        change: |scene| {
+            scene.lose(LossCause::KeyStore);
+            scene.region("eu").stand_ins.clear();
+        },
+        steps: &[(
+            "eu-1",
+            "status  (after you have repaired what the condition key_store says, or, if the key \
+             store is permanently lost: exequatur recover)",
+        )],
     },
     Case {
         name: "a region without a stand-in is silent",
@@ -505,7 +521,11 @@ const CASES: &[Case] = &[
     Case {
         name: "a machine is silent",
         change: |scene| *scene.answer("eu-2") = None,
-        steps: &[("eu-1", "status  (on eu-2 in eu: start its node if it does not run)")],
+        steps: &[(
+            "eu-1",
+            "status  (on eu-2 in eu: start its node if it does not run, or, if its directory is lost: \
+             exequatur recover)",
+        )],
     },
     Case {
         name: "an audit log is halted",
