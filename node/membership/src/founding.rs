@@ -503,7 +503,7 @@ async fn begin_epoch(
     epoch_min: u32,
 ) -> Result<u32, StoreError> {
     // No epoch is earlier than this one, so nothing changes.
-    let epoch = epoch_after(store.reopen_outbox(0, u64::MAX).await?).max(epoch_min);
+    let epoch = epoch_after(store.reopen_outbox(0, u64::MAX).await?, epoch_min);
     // The region's nodes of the earlier ledger must not serve again, because they would not receive
     // the revocations of the next one.
     for StoredRegistration { node, document } in store.registrations().await? {
@@ -514,9 +514,9 @@ async fn begin_epoch(
     store.reopen_outbox(epoch, 0).await
 }
 
-fn epoch_after(latest: u32) -> u32 {
+fn epoch_after(latest: u32, least: u32) -> u32 {
     failpoint!("epoch-not-counted", latest);
-    latest.saturating_add(1)
+    latest.saturating_add(1).max(least)
 }
 
 /// Takes the lock on the region's database for this process alone, if the database has one.
