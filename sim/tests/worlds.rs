@@ -201,6 +201,68 @@ mod long {
         }
     }
 
+    /// Any seven consecutive seeds have every kind of loss.
+    #[test]
+    fn regions_are_recovered_from_every_kind_of_loss() {
+        let summary = run("losses", "1..7", 60);
+        for loss in [
+            "database",
+            "last commits",
+            "key store",
+            "one disk",
+            "all disks",
+            "region",
+            "region and key store",
+        ] {
+            assert_eq!(summary["faults"][format!("destroyed: {loss}")], 1, "{summary}");
+            assert_eq!(summary["operations"][format!("recovered: {loss}")], 1, "{summary}");
+        }
+    }
+
+    #[test]
+    fn recoveries_meet_the_premise_of_every_invariant() {
+        let mut missing = vec![
+            "recover interrupted",
+            "new identity key admitted",
+            "lost records acknowledged",
+            "I-L1: a refused start names recover",
+            "I-L1: status names recover",
+            "I-L2: served during a recovery",
+            "I-L3: sub kept",
+            "I-L4: refused after a recovery",
+            "I-L5: earlier token refused",
+            "I-L6: revision kept",
+            "I-L8: keys kept",
+        ];
+        for seed in 8..=35 {
+            let summary = run("losses", &seed.to_string(), 60);
+            missing.retain(|what| summary["operations"][what].is_null());
+            if missing.is_empty() {
+                return;
+            }
+        }
+        assert_eq!(missing, [""; 0], "these never occurred");
+    }
+
+    /// These seeds destroy a region's machines and its database. Not each has a backup that is out of date.
+    #[test]
+    fn invariants_about_recovery_detect_their_mutants() {
+        for (mutant, invariant) in
+            [("recovery-ends-no-tokens", "I-L5"), ("recovery-keeps-backup", "I-L6")]
+        {
+            let is_detected = ["5", "12", "19", "26", "33", "40"].into_iter().any(|seed| {
+                let world = ["run", "--world", "losses", "--mutant", mutant, "--seed", seed];
+                let options = ["--seconds", "40", "--jobs", "1", "--output", "json"];
+                let output = simulator(&[&world[..], &options].concat());
+                let said = String::from_utf8_lossy(&output.stdout);
+                let summary: Value = serde_json::from_str(said.lines().last().unwrap()).unwrap();
+                let violations = summary["violations"].as_array().unwrap();
+                violations.iter().any(|found| found["invariant"] == invariant)
+            });
+            assert!(is_detected, "{invariant} has missed `{mutant}`");
+        }
+    }
+
     #[test]
     fn database_failover_loses_only_logged_records() {
         let summary = run("database-failovers", "1..20", 60);
@@ -215,7 +277,7 @@ mod long {
 
     #[test]
     fn each_seed_is_deterministic() {
-        for (kind, seeds) in [("faults", "1..5"), ("operators", "1..2")] {
+        for (kind, seeds) in [("faults", "1..5"), ("operators", "1..2"), ("losses", "5..6")] {
             let output = simulator(&["meta", "--world", kind, "--seeds", seeds, "--seconds", "20"]);
             assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         }

@@ -149,6 +149,8 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("place-twice", "all tokens share one index of the status list"),
     ("probe-without-place", "the only voter confirms views without the region's database"),
     ("probe-without-quorum", "a leader confirms views without a quorum"),
+    ("recovery-ends-no-tokens", "a recovery leaves the tokens valid whose revocations may be lost"),
+    ("recovery-keeps-backup", "a recovery puts the backup's revision in force, and ignores later ones"),
     ("request-not-withdrawn", "the request for an evacuation outlives its command"),
     ("return-not-advised", "`status` never advises to bring a region back"),
     ("reuse-not-ended", "a login continues although two machines have accepted its refresh token"),

@@ -140,6 +140,7 @@ fn kind_for(mutant: &str) -> Kind {
         "logout-answered-early" => Kind::LogoutCutOff,
         "logout-left-to-home" => Kind::LogoutInGap,
         "loss-confirmed-unseen" => Kind::OneSidedEvacuation,
+        "recovery-ends-no-tokens" | "recovery-keeps-backup" => Kind::Losses,
         "request-not-withdrawn" => Kind::ForgottenRequest,
         "stand-in-always-ready" => Kind::DeciderLost,
         "stand-in-unasked" => Kind::Drills,
@@ -181,7 +182,7 @@ mod tests {
     #[test]
     fn special_world_kinds_name_existing_mutants() {
         let own = MUTANTS.iter().filter(|(name, _)| kind_for(name) != Kind::Faults);
-        assert_eq!(own.count(), 30);
+        assert_eq!(own.count(), 32);
     }
 
     #[test]

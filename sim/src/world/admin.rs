@@ -1,22 +1,25 @@
 //! The operators' way to a node: the client of the command line, and the node's listener, dispatcher and
 //! handlers. Only the socket is in memory.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, error::Error, time::Duration};
 
-use exequatur_core::region::RegionId;
-use exequatur_ledger::{KeyPurpose, KeyState};
+use exequatur_core::region::{Jurisdiction, RegionId};
+use exequatur_ledger::{KeyPurpose, KeyState, membership::RegionInvite};
 use exequatur_operator::{
     AdminClient, AdminError, AdminRequest, CallError, Cause, Done, PersonalText,
     model::{ApplyOutcome, ApplyRequest, Decision, Source},
 };
-use exequatur_policy::{agreement::Proposal, revision::RevisionContent};
+use exequatur_policy::{
+    agreement::{InvitedRegion, Proposal},
+    revision::RevisionContent,
+};
 use exequatur_server::admin::{
-    agreements::DecideProposal,
+    agreements::{DecideProposal, InviteRegion},
     revisions::{ApplyRevision, PlanRevision},
     revocations::RevokeKey,
     status::GetStatus,
 };
-use exequatur_verify::jose::base64url;
+use exequatur_verify::jose::{base64url, from_base64url};
 
 use super::{
     WorldError, lock,
@@ -86,13 +89,31 @@ impl Region {
         self.send(&DecideProposal(decision)).await
     }
 
+    /// Does what `exequatur region invite` does for the region of the machine `next`.
+    pub(super) async fn invite(&self, next: &Self) -> Result<RegionInvite, Box<dyn Error>> {
+        let invited = InvitedRegion {
+            name: RegionId::new(next.site.name)?,
+            jurisdiction: Jurisdiction::new(next.site.jurisdiction)?,
+            issuer: if next.is_tiebreaker { String::new() } else { next.site.issuer() },
+            users: if next.is_tiebreaker { "" } else { next.site.name }.to_owned(),
+            tiebreaker: next.is_tiebreaker,
+        };
+        let frame = self.send(&InviteRegion(invited)).await?.frame;
+        Ok(RegionInvite::open(&from_base64url(&frame).ok_or("the invite is not base64url")?)?)
+    }
+
     /// Does what `exequatur apply --overwrite --restore-credentials` does, or `config rollback`.
-    pub(super) async fn apply(&self, source: Source) -> Result<ApplyOutcome, CallError> {
+    pub(super) async fn apply(
+        &self,
+        source: Source,
+        allow_irreversible: bool,
+    ) -> Result<ApplyOutcome, CallError> {
         let plan = self.send(&PlanRevision { source: source.clone() }).await?;
         let request = ApplyRequest {
             plan: Some(plan.id),
             overwrite: true,
             restore_credentials: true,
+            allow_irreversible,
             ..ApplyRequest::new(source)
         };
         self.send(&ApplyRevision(request)).await

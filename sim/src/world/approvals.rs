@@ -68,7 +68,7 @@ impl WorldState {
 async fn claim_users(shared: &WorldState, region: &Region) {
     let text = region.file().replace("values = [", &format!("values = [\"{CLAIMED_USERS}\", "));
     lock(&shared.approvals.changes).insert(region.home);
-    while region.apply(files(text.clone())).await.is_err() {
+    while region.apply(files(text.clone()), false).await.is_err() {
         tokio::time::sleep(APPROVES_EVERY).await;
     }
 }

@@ -4,6 +4,7 @@
 
 mod failover;
 mod logs;
+mod loss;
 mod notes;
 mod retention;
 mod row;
@@ -47,6 +48,9 @@ pub(crate) struct Database {
     tables: Mutex<Tables>,
     down: AtomicBool,
     hangs: AtomicBool,
+    is_destroyed: AtomicBool,
+    /// The audit logs of the server before this one.
+    destroyed_records: Mutex<Vec<(LogId, Vec<StoredRecord>)>>,
     replication: Replication,
     sessions: Mutex<Vec<Weak<Session>>>,
 }
@@ -118,9 +122,8 @@ impl Database {
     /// connection fails while `is_cut_off` is set.
     pub(crate) fn open(self: &Arc<Self>, log: LogId, is_cut_off: &Arc<AtomicBool>) -> Connection {
         let mut tables = self.tables();
-        let next = |log| tables.logs.iter().find(|(_, next)| next.predecessor == Some(log));
-        let chain = std::iter::successors(Some(log), |log| next(*log).map(|(id, _)| *id));
-        let (log, server) = (chain.last().unwrap_or(log), tables.server);
+        let log = tables.newest_log(log);
+        let server = tables.server;
         let stored = tables.logs.entry(log).or_default();
         let now = u64::try_from(time::elapsed().as_micros()).unwrap_or(u64::MAX);
         stored.epoch = now.max(stored.epoch + 1);
@@ -129,6 +132,29 @@ impl Database {
         let session = Arc::new(Session { is_cut_off: Arc::clone(is_cut_off) });
         lock(&self.sessions).push(Arc::downgrade(&session));
         Connection { database: Arc::clone(self), writer, session }
+    }
+
+    /// Opens a log, or the newest one that continues it, for a command. That disturbs no writer, and does not
+    /// count as a use of the database. Returns `None` if there is no such log.
+    pub(crate) fn open_for_reading(
+        self: &Arc<Self>,
+        log: LogId,
+        is_cut_off: &Arc<AtomicBool>,
+    ) -> Option<Connection> {
+        let tables = self.tables();
+        let log = tables.newest_log(log);
+        let stored = tables.logs.get(&log)?;
+        let writer =
+            Writer { log, epoch: stored.epoch, claims: stored.claims, server: tables.server };
+        let session = Arc::new(Session { is_cut_off: Arc::clone(is_cut_off) });
+        Some(Connection { database: Arc::clone(self), writer: Mutex::new(writer), session })
+    }
+
+    /// Ends the sessions of the machine with this flag, as a server does whose client has lost its power.
+    pub(crate) fn end_sessions(&self, is_cut_off: &Arc<AtomicBool>) {
+        lock(&self.sessions).retain(|session| {
+            session.upgrade().is_some_and(|session| !Arc::ptr_eq(&session.is_cut_off, is_cut_off))
+        });
     }
 
     /// Returns the records of every log, in order.
@@ -160,6 +186,7 @@ impl Connection {
                 std::future::pending::<()>().await;
             }
             if self.database.down.load(Ordering::Relaxed)
+                || self.database.is_destroyed.load(Ordering::Relaxed)
                 || self.session.is_cut_off.load(Ordering::Relaxed)
             {
                 return Err(StoreError::Unavailable { code: "no answer".to_owned() });

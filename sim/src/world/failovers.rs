@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_store::LogId;
+use exequatur_store::{LogId, StoredRecord};
 use exequatur_verify::jose::UnverifiedJws;
 use serde_json::Value;
 
@@ -161,11 +161,23 @@ impl Failovers {
         self.may_be_lost(first) || (is_early && first.machine != second.machine)
     }
 
-    /// Reads all audit logs of a region.
+    /// Reads all audit logs of a region. A record that was in its database when that was destroyed counts as
+    /// written, and once only if a dump has brought it back.
     pub(super) fn read_logs(&self, region: usize) -> AuditFindings {
-        let mut reading = AuditFindings::default();
-        let logs = self.databases.get(region).map(|database| database.records());
-        for record in logs.into_iter().flatten().flat_map(|(_, records)| records) {
+        let Some(database) = self.databases.get(region) else { return AuditFindings::default() };
+        let mut reading = AuditFindings::read(database.records());
+        for (token, before) in AuditFindings::read(database.destroyed_records()).recorded {
+            let records = reading.recorded.entry(token).or_default();
+            *records = before.max(*records);
+        }
+        reading
+    }
+}
+
+impl AuditFindings {
+    fn read(logs: Vec<(LogId, Vec<StoredRecord>)>) -> Self {
+        let mut reading = Self::default();
+        for record in logs.into_iter().flat_map(|(_, records)| records) {
             let said: Value = serde_json::from_slice(&record.sealed.record).unwrap_or_default();
             if said.get("signing_input_sha256").is_some()
                 && let Some(token) = said.get("token_id").and_then(Value::as_str)
@@ -176,9 +188,7 @@ impl Failovers {
         }
         reading
     }
-}
 
-impl AuditFindings {
     /// Returns the number of records of a token.
     pub(super) fn records(&self, token: &str) -> u32 {
         token_id(token).and_then(|id| self.recorded.get(&id).copied()).unwrap_or_default()

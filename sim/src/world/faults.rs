@@ -8,7 +8,11 @@ use std::time::Duration;
 use exequatur_platform::failpoints::STEPS;
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
-pub(crate) use self::{failovers::failovers, losses::losses};
+pub(crate) use self::{
+    failovers::failovers,
+    losses::{around_recovery, losses},
+};
+use super::loss::Loss;
 
 /// Start of the first fault. By then, the regions have connected to each other.
 pub(crate) const CALM: Duration = Duration::from_secs(8);
@@ -86,6 +90,8 @@ pub(crate) enum Fault {
     OldDisk { region: usize },
     /// A machine loses power, and starts again with a flipped bit in its log.
     FlippedBit { region: usize, at: usize },
+    /// A machine's region loses something permanently. The fault ends when operators have done their part.
+    Destroyed { region: usize, loss: Loss },
     /// An operator runs a command during other faults.
     Ordered { region: usize, order: Order },
 }
@@ -146,6 +152,10 @@ impl Fault {
             Self::SlowDisk { .. } => "slow disk",
             Self::OldDisk { .. } => "old disk",
             Self::FlippedBit { .. } => "flipped bit",
+            Self::Destroyed { loss, .. } => {
+                let [destroyed, _] = loss.names();
+                destroyed
+            }
             Self::Ordered { .. } => "operator at a bad moment",
         }
     }
@@ -162,6 +172,11 @@ impl Fault {
             return Some(region);
         }
         None
+    }
+
+    /// Returns whether only a recovery ends the fault.
+    pub(crate) const fn is_permanent(self) -> bool {
+        matches!(self, Self::Destroyed { .. })
     }
 
     /// Returns whether the fault concerns the links between machines.
@@ -381,14 +396,16 @@ pub(crate) fn deposed_leader(seed: u64, machines: usize, until: Duration) -> Vec
     table.sorted()
 }
 
-/// Returns the fault of a world in which the first machine does not reach the database, for long
-/// enough to probe several times after another machine has replaced it.
+/// Returns the faults of a world in which the first machine reaches neither the database nor the second
+/// one, for long enough to probe several times after that one has replaced it. `recover` would refuse to
+/// replace a node that answers.
 pub(crate) fn database_cut(seed: u64, until: Duration) -> Vec<PlannedFault> {
     let mut draws = SmallRng::seed_from_u64(seed);
     let mut table = Timetable::new(until);
     let from = draws.random_range(8_000..9_000);
     let lasts = draws.random_range(LASTS_LONG_MS.0..LASTS_LONG_MS.1);
     table.add(Fault::DatabaseCut { region: 0 }, from, lasts);
+    table.add(Fault::Cut { a: 0, b: 1 }, from, lasts);
     table.sorted()
 }
 

@@ -16,18 +16,16 @@ use std::{
 };
 
 use exequatur_cluster::consensus::{Consensus, SeededRuntime, control::NodeStatus};
-use exequatur_core::region::{Jurisdiction, RegionId};
+use exequatur_core::region::RegionId;
 use exequatur_ledger::membership::{
     JoinAnswer, RegionInvite,
     voters::{VOTER_REGIONS_MIN, all_voters},
 };
 use exequatur_membership::{FoundingGuard, InitialisedNode, Joining, MemberMachine};
-use exequatur_policy::agreement::InvitedRegion;
 use exequatur_server::{
-    admin::agreements::{GetJoinProposal, InviteRegion, ListAgreements},
+    admin::agreements::{GetJoinProposal, ListAgreements},
     node::Node,
 };
-use exequatur_verify::jose::from_base64url;
 use rand::{SeedableRng as _, rngs::SmallRng};
 
 use super::{
@@ -105,10 +103,9 @@ pub(super) async fn initialise(
     region: &Region,
     machine: &SimulatedHost,
     invite: Option<RegionInvite>,
-    others_lost: bool,
 ) -> Result<InitialisedNode, WorldError> {
     let configured = region.configured()?;
-    let beginning = FoundingGuard::new(&configured, machine, others_lost).await;
+    let beginning = FoundingGuard::new(&configured, machine, false).await;
     let mut beginning = beginning.map_err(WorldError::prepared)?;
     if let Some(invite) = invite {
         let invited =
@@ -199,7 +196,7 @@ impl Formation {
             tokio::time::sleep(LOOK_EVERY).await;
         }
         if !region.directory.join("cluster").exists() {
-            initialise(region, &self.machine(region), None, false).await?;
+            initialise(region, &self.machine(region), None).await?;
         }
         let node =
             Box::pin(Node::start_on(region.configured()?, Arc::new(self.machine(region)))).await?;
@@ -282,17 +279,8 @@ impl Formation {
     }
 
     async fn invite(&self, host: &Region, next: &Arc<Region>) -> Result<Joining, Box<dyn Error>> {
-        let invited = InvitedRegion {
-            name: RegionId::new(next.site.name)?,
-            jurisdiction: Jurisdiction::new(next.site.jurisdiction)?,
-            issuer: if next.is_tiebreaker { String::new() } else { next.site.issuer() },
-            users: if next.is_tiebreaker { "" } else { next.site.name }.to_owned(),
-            tiebreaker: next.is_tiebreaker,
-        };
-        let frame = host.send(&InviteRegion(invited)).await?.frame;
-        let invite =
-            RegionInvite::open(&from_base64url(&frame).ok_or("the invite is not base64url")?)?;
-        let made = initialise(next, &self.machine(next), Some(invite), false).await?;
+        let invite = host.invite(next).await?;
+        let made = initialise(next, &self.machine(next), Some(invite)).await?;
         Ok(made.joining.ok_or("an invited region has no request")?)
     }
 }

@@ -13,7 +13,7 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use turmoil::net::TcpStream;
 
-pub(super) use self::body::error_in;
+pub(super) use self::body::{error_in, subject_in};
 use self::{
     body::{is_marked, member, place_in_list, token_in},
     stand_in::to_issuer,
@@ -22,6 +22,7 @@ use super::{
     WorldError, WorldState,
     failovers::Issuance,
     invariants::{keys_known, one_token_a_grant},
+    loss::Loss,
     provider::{Login, PEOPLE},
     region::PUBLIC_PORT,
     sites::{SITES, may_judge, neighbour},
@@ -305,7 +306,7 @@ impl Gateway {
     /// Introspects a token. Returns whether the token is active, or `None` if the region gives no
     /// answer. A region that may not introspect the token receives no request, and counts as
     /// refusing it.
-    async fn ask(&self, token: TokenIndex) -> Option<bool> {
+    pub(super) async fn ask(&self, token: TokenIndex) -> Option<bool> {
         let WorldState { client, trace, tokens, .. } = self.shared.as_ref();
         let Some((text, home)) = tokens.get(token) else { return Some(false) };
         let elsewhere = self.region != home && tokens.is_from_border_grant(token);
@@ -319,6 +320,12 @@ impl Gateway {
         let Ok(Answer { status: 200, body, machine }) = answer else {
             self.report_unserved("introspection", &answer);
             let error = answer.map(|Answer { body, .. }| error_in(&body)).unwrap_or_default();
+            // The ledger may forget the keys of a lost key store, and no service accepts the token then.
+            if error == keys_known::ERROR
+                && tokens.ending_loss(token).is_some_and(Loss::takes_key_store)
+            {
+                return Some(false);
+            }
             if let Some(seen) = keys_known::check(self.name(), token, &error)
                 && !self.may_skip_acknowledgement(home)
             {
@@ -370,6 +377,12 @@ impl Gateway {
             }
             // A list that was lost with its node is unknown, so services refuse its tokens.
             Ok(Answer { status: 404, .. }) if self.may_be_lost(token) => Some(true),
+            // So is one that was lost with the database.
+            Ok(Answer { status: 404, .. })
+                if tokens.ending_loss(token).is_some_and(Loss::takes_database) =>
+            {
+                Some(true)
+            }
             _ => return self.report_unserved("status list", &answer),
         };
         let word = match marked {

@@ -39,6 +39,8 @@ pub(crate) struct Keys {
     device: Arc<Device>,
     /// `true` if the device is an HSM that also stores records.
     is_hsm: bool,
+    /// The secrets that nodes get. After a loss, only a backup brings them back.
+    stored: Mutex<Option<Secrets>>,
 }
 
 /// The device that contains the keys.
@@ -46,6 +48,7 @@ pub(crate) struct Keys {
 pub(crate) struct Device {
     fails: AtomicBool,
     hangs: AtomicBool,
+    is_lost: AtomicBool,
     made: Mutex<Vec<CreatedKey>>,
     records: Mutex<BTreeMap<String, Vec<u8>>>,
 }
@@ -60,21 +63,31 @@ struct CreatedKey {
     destroyed: bool,
 }
 
+/// Returns the keys that `init` creates if no service requests a particular algorithm, including spare keys.
+/// Each is a purpose with the number of earlier keys for it.
+fn initial_keys() -> impl Iterator<Item = (Purpose, usize)> {
+    let purposes = Purpose::ALL
+        .into_iter()
+        .filter(|of| !Purpose::OF_SERVICES.contains(of) && *of != Purpose::AccessTokenDelegated);
+    purposes.flat_map(|purpose| {
+        (0..=usize::from(purpose.has_spare())).map(move |number| (purpose, number))
+    })
+}
+
 impl Default for Device {
-    /// Returns a device with the keys that `init` creates if no service requests a particular
-    /// algorithm, including spare keys.
+    /// Returns a device with the [`initial_keys`].
     fn default() -> Self {
         let at = UnixTime::from_seconds((time::EPOCH - KEY_AGE).as_secs());
-        let purposes = Purpose::ALL.into_iter().filter(|of| {
-            !Purpose::OF_SERVICES.contains(of) && *of != Purpose::AccessTokenDelegated
-        });
-        let made = purposes.flat_map(|purpose| {
-            let numbers = 0..=usize::from(purpose.has_spare());
-            numbers.map(move |number| CreatedKey { purpose, number, at, destroyed: false })
+        let made = initial_keys().map(|(purpose, number)| CreatedKey {
+            purpose,
+            number,
+            at,
+            destroyed: false,
         });
         Self {
             fails: AtomicBool::default(),
             hangs: AtomicBool::default(),
+            is_lost: AtomicBool::default(),
             made: Mutex::new(made.collect()),
             records: Mutex::default(),
         }
@@ -94,6 +107,10 @@ impl Device {
     /// Lets the device answer no call, or answer again.
     pub(crate) fn set_hanging(&self, hangs: bool) {
         self.hangs.store(hangs, Ordering::Relaxed);
+    }
+
+    fn signs(&self) -> bool {
+        !self.fails.load(Ordering::Relaxed) && !self.is_lost.load(Ordering::Relaxed)
     }
 
     /// Returns an error if the device does not answer.
@@ -124,14 +141,48 @@ impl Records for Device {
 
 impl Keys {
     pub(crate) fn new(seed: u64, region: RegionNumber, is_hsm: bool) -> Self {
-        Self { seed, region, device: Arc::default(), is_hsm }
+        let keys = Self { seed, region, device: Arc::default(), is_hsm, stored: Mutex::default() };
+        keys.store_secrets(Some(keys.secrets()));
+        keys
+    }
+
+    /// Lets the device sign no more, until it is replaced.
+    pub(crate) fn lose(&self) {
+        self.device.is_lost.store(true, Ordering::Relaxed);
+    }
+
+    /// Puts an empty device in its place, which opens no secrets. Its keys will differ from all earlier ones.
+    pub(crate) fn replace(&self) {
+        self.device.created_keys().iter_mut().for_each(|made| made.destroyed = true);
+        lock(&self.device.records).clear();
+        self.device.is_lost.store(false, Ordering::Relaxed);
+        self.store_secrets(None);
+    }
+
+    /// Creates those of the [`initial_keys`] that the device lacks.
+    pub(crate) fn create_missing(&self, now: UnixTime) -> Result<(), KeyStoreError> {
+        for (purpose, earlier) in initial_keys() {
+            if self.held(purpose)?.len() <= earlier {
+                self.create(purpose, Algorithm::Es256, now)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the secrets that a node or a command finds.
+    pub(crate) fn stored_secrets(&self) -> Option<Secrets> {
+        lock(&self.stored).clone()
+    }
+
+    pub(crate) fn store_secrets(&self, secrets: Option<Secrets>) {
+        *lock(&self.stored) = secrets;
     }
 
     pub(crate) fn device(&self) -> &Device {
         &self.device
     }
 
-    /// Returns the region's secrets. A world derives them, and does not store them.
+    /// Returns the secrets with which the region was founded, also if it has lost them.
     pub(crate) fn secrets(&self) -> Secrets {
         let mut secrets = Secrets::default();
         for name in SECRETS {
@@ -196,10 +247,7 @@ impl KeyStore for Keys {
     }
 
     fn health(&self) -> KeyStoreHealth {
-        KeyStoreHealth {
-            available: !self.device.fails.load(Ordering::Relaxed),
-            ..KeyStoreHealth::default()
-        }
+        KeyStoreHealth { available: self.device.signs(), ..KeyStoreHealth::default() }
     }
 
     fn custody(&self) -> Custody {
@@ -243,7 +291,7 @@ impl Signer for SimulatedSigner {
 
     fn sign<'a>(&'a self, message: &'a [u8]) -> SignFuture<'a> {
         Box::pin(async move {
-            if self.device.fails.load(Ordering::Relaxed) {
+            if !self.device.signs() {
                 return Err(SignError::Unavailable(Outage::DeviceFailed));
             }
             if self.device.hangs.load(Ordering::Relaxed) {

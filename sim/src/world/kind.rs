@@ -51,6 +51,9 @@ pub(crate) enum Kind {
     MajorityLost,
     /// Operators change, evacuate and drill two or three regions, under random faults and long losses.
     Operators,
+    /// The same, and a region loses its database, its key store or its machines permanently. Operators make
+    /// backups, and recover it.
+    Losses,
     /// An operator applies changes in a region that is evacuated.
     ApplyWhileEvacuated,
     /// The first of two regions is lost, if `status` says that its stand-in is ready.
@@ -97,6 +100,8 @@ pub(super) struct Traits {
     pub(super) fails_over: bool,
     /// `true` if the first region claims further users.
     pub(super) claims_users: bool,
+    /// `true` if a region loses something permanently, and operators stop nodes to recover it.
+    pub(super) recovers: bool,
 }
 
 impl Kind {
@@ -124,9 +129,9 @@ impl Kind {
 
     pub(super) fn traits(self) -> Traits {
         Traits {
-            logs_out: matches!(self, Self::Logouts | Self::Operators),
+            logs_out: matches!(self, Self::Logouts | Self::Operators | Self::Losses),
             evacuates: matches!(self, Self::Faults | Self::Logouts | Self::Drills),
-            has_stand_ins: matches!(self, Self::Drills | Self::Operators)
+            has_stand_ins: matches!(self, Self::Drills | Self::Operators | Self::Losses)
                 || self.incident().is_some(),
             is_quiet: matches!(self, Self::DeposedLeader | Self::MachineReplaced),
             has_majority: matches!(self, Self::HungHsms),
@@ -135,6 +140,7 @@ impl Kind {
             replaces: matches!(self, Self::MachineReplaced),
             claims_users: matches!(self, Self::NewRegion),
             fails_over: matches!(self, Self::DatabaseFailovers),
+            recovers: matches!(self, Self::Losses),
         }
     }
 
@@ -193,6 +199,11 @@ impl Kind {
                     ..with_operators(regions)
                 }
             }
+            Self::Losses => {
+                let layout = Self::Operators.layout(draws);
+                // A new node needs a quorum without its region.
+                Layout { has_tiebreaker: layout.regions == 2, standbys: true, ..layout }
+            }
             Self::DeciderLost => with_operators(2),
             Self::ApplyWhileEvacuated
             | Self::LogoutInGap
@@ -236,6 +247,7 @@ impl Kind {
             Self::HungHsms => faults::hung_hsms(machines, until),
             Self::DeposedLeader => faults::deposed_leader(seed, machines, until),
             Self::Operators => faults::losses(seed, layout, until),
+            Self::Losses => faults::around_recovery(seed, layout, until),
             // The survivors and the incidents have faults of their own.
             Self::MajorityLost
             | Self::ApplyWhileEvacuated

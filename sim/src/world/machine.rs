@@ -97,7 +97,7 @@ impl MemberMachine for SimulatedHost {
         _: &LoadedConfig,
         _: &dyn KeyStore,
     ) -> Result<Secrets, SecretsError> {
-        Ok(self.region.keys.secrets())
+        self.region.keys.stored_secrets().ok_or(SecretsError::Missing)
     }
 
     async fn enter_database(&self, _: &Location) -> Result<Option<FoundingLock>, OpenError> {
@@ -158,7 +158,7 @@ impl MemberMachine for SimulatedHost {
             entropy: Arc::clone(&self.seams.entropy),
             wire: Arc::clone(&self.wire),
         };
-        let acceptor = PlainAcceptor { wire: Arc::clone(&self.wire) };
+        let acceptor = PlainAcceptor { own: connector.own.node, wire: Arc::clone(&self.wire) };
         Ok(PeerLinks { connector, acceptor, credential_refresh: Box::pin(std::future::pending()) })
     }
 

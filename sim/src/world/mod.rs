@@ -6,6 +6,7 @@
 
 mod admin;
 mod approvals;
+mod console;
 mod database;
 mod disk;
 mod failovers;
@@ -16,12 +17,14 @@ mod history;
 mod invariants;
 mod keys;
 mod kind;
+mod loss;
 mod machine;
 mod network;
 mod operations;
 mod operator;
 mod process;
 mod provider;
+mod recover;
 mod region;
 mod replacement;
 mod scale;
@@ -55,12 +58,14 @@ use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use turmoil::Sim;
 
 use self::{
+    console::Console,
     failovers::Failovers,
     faults::{Order, PlannedFault},
     formation::form,
     gateway::Gateway,
     invariants::{final_heads::FINAL_WITHIN, one_federation},
     kind::Traits,
+    loss::Loss,
     machine::SimulatedHost,
     network::Wire,
     operations::{Operations, Operators},
@@ -201,6 +206,7 @@ struct WorldState {
     /// The clocks of each machine.
     clocks: Vec<Arc<ClockOffsets>>,
     running: Mutex<RunningNodes>,
+    console: Console,
 }
 
 /// Returns the time up to which a node knows all revocations, since the world began.
@@ -256,6 +262,7 @@ impl WorldState {
             may_leave: Mutex::default(),
             clocks: regions.iter().map(|region| Arc::clone(&region.clock)).collect(),
             running: Mutex::default(),
+            console: Console::default(),
         })
     }
 
@@ -316,7 +323,11 @@ pub(crate) fn run(plan: &Plan) -> Result<Outcome, WorldError> {
         return survivors::run(plan);
     }
     let mut draws = SmallRng::seed_from_u64(plan.seed);
-    let layout = plan.kind.layout(&mut draws);
+    let mut layout = plan.kind.layout(&mut draws);
+    let loss = plan.kind.traits().recovers.then_some(Loss::of_seed(plan.seed));
+    if loss == Some(Loss::OneDisk) {
+        layout.machines = 3;
+    }
     let snapshots_often: bool = draws.random();
     // With `local`, a node may continue to accept tokens that another node of its region has
     // revoked.
@@ -344,7 +355,7 @@ pub(crate) fn run(plan: &Plan) -> Result<Outcome, WorldError> {
     let joins_at = late.map(|region| (region, plan.kind.joins_at(&mut draws))).collect();
     let operations = layout
         .has_operators
-        .then(|| Arc::new(Operations::new(layout, on_stale, plan.kind.incident())));
+        .then(|| Arc::new(Operations::new(layout, on_stale, plan.kind.incident(), loss)));
     let faults = faults.into();
     let shared =
         Arc::new(WorldState { tokens, failovers, traits, joins_at, faults, operations, ..shared });

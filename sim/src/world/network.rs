@@ -137,6 +137,7 @@ pub(crate) async fn connect(
     let mut io = TcpStream::connect(entry.address.as_str()).await.map_err(failed)?;
     let mut hello = own.map_or(INQUIRER, |own| own.region.number()).to_be_bytes().to_vec();
     hello.extend(own.map_or(0, |own| own.node.bits()).to_be_bytes());
+    hello.extend(node.bits().to_be_bytes());
     hello.extend(channel);
     io.write_all(&hello).await.map_err(failed)?;
     let io = TappedConnection { io, wire: Arc::clone(wire) };
@@ -149,6 +150,7 @@ pub(crate) async fn connect(
 
 /// Accepts connections, and trusts the identity that the connecting node states.
 pub(crate) struct PlainAcceptor {
+    pub(crate) own: NodeId,
     pub(crate) wire: Arc<Wire>,
 }
 
@@ -157,6 +159,10 @@ impl PeerAcceptor<TcpStream> for PlainAcceptor {
 
     async fn secure(&self, mut io: TcpStream) -> Result<Accepted<TappedConnection>, io::Error> {
         let (region, node) = (io.read_u16().await?, io.read_u64().await?);
+        // A new node may have the address of a lost one. With TLS, its certificate would end the handshake.
+        if io.read_u64().await? != self.own.bits() {
+            return Err(io::ErrorKind::ConnectionAborted.into());
+        }
         let mut channel = [0; 32];
         io.read_exact(&mut channel).await?;
         let io = TappedConnection { io, wire: Arc::clone(&self.wire) };

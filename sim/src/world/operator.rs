@@ -210,7 +210,7 @@ impl MachineOperator {
     }
 
     /// Returns whether this region may leave service. Operators agree that one region stays in
-    /// service and is never lost. Without it, only `node recover` could bring the others back.
+    /// service and is never lost. Without it, only `recover` could bring the others back.
     fn may_leave(&self) -> bool {
         let mut may_leave = lock(&self.shared.may_leave);
         let stays = |place: &usize| !self.shared.lost.contains(place) && !may_leave.contains(place);

@@ -3,11 +3,12 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use exequatur_cluster::consensus::Consensus;
+use exequatur_platform::error_chain::with_causes;
 use exequatur_server::node::Node;
 use futures_util::future::try_join;
 
 use super::{
-    LISTED, LOOK_EVERY, RECOVERY, WorldError, WorldState, approvals,
+    LISTED, LOOK_EVERY, RECOVERY, WorldError, WorldState, approvals, console,
     disk::OriginalImage,
     failovers::SAVED_AGAIN_WITHIN,
     gateway::Gateway,
@@ -39,13 +40,18 @@ pub(super) async fn node(
     if shared.traits.replaces {
         Box::pin(replacement::take_over(&regions, &shared, place, seed)).await?;
     }
-    let ended = match region.configured() {
+    let mut prepared = Ok(());
+    if shared.traits.recovers {
+        prepared = Box::pin(console::prepare_start(&region, &shared, place, !seed)).await;
+    }
+    let ended = match prepared.and_then(|()| region.configured()) {
         Err(error) => error.to_string(),
         Ok(configured) => {
             let machine = SimulatedHost::new(&region, &shared.provider, &shared.wire, seed);
             let log_before = region.disk.log_bytes();
             match Box::pin(Node::start_on(configured, Arc::new(machine))).await {
                 Err(error) => {
+                    shared.console.note_refusal(place, with_causes(&error));
                     let error = error.to_string();
                     lock(&region.aside).take_if(|original| {
                         original.is_outdated_by(&error, region.disk.log_bytes() != log_before)

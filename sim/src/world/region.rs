@@ -135,7 +135,7 @@ impl Layout {
 
     /// Returns whether the database of a region is a server, which several machines can use.
     const fn has_server(self, region: usize) -> bool {
-        self.standbys
+        (self.standbys && region < self.regions)
             || (region == 0 && self.machines > 1)
             || (region == 1 && self.stand_in_machines > 1)
     }
@@ -201,6 +201,7 @@ impl Region {
     pub(crate) fn lose_power(&self, draws: &mut SmallRng, end: impl FnOnce()) {
         self.disks().iter().for_each(|disk| disk.cut_power_after(0));
         end();
+        self.database.end_sessions(&self.is_cut_off);
         self.disks().iter().for_each(|disk| disk.crash(draws));
     }
 

@@ -1,5 +1,5 @@
-//! Worlds in which the only voter of a region does not reach the database. An operator declares it
-//! lost, and continues the region on the second machine, with `init --others-lost`. The first
+//! Worlds in which the only voter of a region is cut off from the database and from the second machine. An
+//! operator continues the region on that one, with `recover --database-intact`. The first
 //! node still runs, and reaches the database again later.
 
 use std::{
@@ -9,14 +9,15 @@ use std::{
 };
 
 use exequatur_cluster::consensus::Consensus;
+use exequatur_control::recovery::{DatabaseClaim, RecoveryAction};
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
 use super::{
     LOOK_EVERY, WorldError, WorldState,
-    formation::initialise,
     invariants::{later_epoch, recovery, replaced, revoked_everywhere::STALENESS_MAX},
     lock,
     machine::SimulatedHost,
+    recover::{RecoverCommand, recover},
     region::Region,
     time::elapsed,
 };
@@ -59,7 +60,14 @@ pub(super) async fn take_over(
     let mut draws = SmallRng::seed_from_u64(seed);
     tokio::time::sleep(Duration::from_millis(draws.random_range(DECIDES_MS.0..DECIDES_MS.1))).await;
     let machine = SimulatedHost::new(next, &shared.provider, &shared.wire, draws.random());
-    initialise(next, &machine, None, true).await?;
+    let command = RecoverCommand {
+        database: DatabaseClaim::Intact,
+        expected: RecoveryAction::Restore,
+        ..RecoverCommand::default()
+    };
+    Box::pin(recover(&machine, next, &shared.trace, &command))
+        .await
+        .map_err(WorldError::prepared)?;
     lock(&shared.replacement).at = Some(elapsed());
     shared.trace.note(format_args!("{} operator: ledger founded again", next.host));
     shared.trace.count("epoch founded");

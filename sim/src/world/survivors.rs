@@ -10,6 +10,7 @@ use std::{
 };
 
 use exequatur_cluster::consensus::Consensus;
+use exequatur_control::recovery::RecoveryAction;
 use exequatur_core::fixed::Digest;
 use exequatur_ledger::membership::{BallotFile, LogEnd, NodeId};
 use exequatur_membership::{Survivor, node_id};
@@ -23,6 +24,7 @@ use super::{
     lock,
     machine::SimulatedHost,
     put_nodes,
+    recover::{RecoverCommand, recover},
     region::{Layout, OnStale, Region},
     scale::{BUSY_FROM, Load, LoadState},
     simulation, steps,
@@ -162,7 +164,7 @@ impl Survivors {
         Ok(())
     }
 
-    /// Runs `node recover` once: either to found the next epoch, or to yield to the other
+    /// Runs `recover` once: either to found the next epoch, or to yield to the other
     /// survivor. Returns whether the node may be started.
     async fn act(
         &self,
@@ -193,8 +195,21 @@ impl Survivors {
             lock(&self.founded).insert(survivor.ledger().genesis());
             return Ok(true);
         }
-        let running = shared.running().nodes.clone();
         let own = survivor.node();
+        let has_looked = lock(&self.ends).contains_key(&own);
+        let survivor = if has_looked {
+            survivor
+        } else {
+            // The first command has no options. It must find nothing lost here, and turn to the quorum.
+            drop(survivor);
+            let expected = RecoveryAction::CheckQuorum;
+            let command = RecoverCommand { expected, ..RecoverCommand::default() };
+            Box::pin(recover(machine, region, trace, &command))
+                .await
+                .map_err(WorldError::prepared)?;
+            Survivor::open(machine, &configured).map_err(WorldError::prepared)?
+        };
+        let running = shared.running().nodes.clone();
         let reached: BTreeSet<NodeId> =
             running.values().map(|node| node.own().node).chain([own]).collect();
         let registered = BTreeMap::new();

@@ -2,15 +2,21 @@
 //! permanent, most checks need only compare two times: from a fixed time after an acknowledgement,
 //! the token must be refused.
 
-use std::{collections::BTreeSet, sync::Mutex, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Mutex,
+    time::Duration,
+};
 
-use exequatur_verify::jose::from_base64url;
+use exequatur_core::issuer::STAND_IN_PATH;
+use exequatur_verify::jose::{UnverifiedJws, from_base64url};
 use serde_json::Value;
 
 use super::{
     history::{Operation, OperationKind},
     invariants::{OF_ANSWERS, TokenObservation, lists, logged_out, not_revoked, revoked_at_home},
     lock,
+    loss::Loss,
     provider::Login,
     trace::Trace,
 };
@@ -57,6 +63,8 @@ pub(crate) struct Tokens {
     stolen: Mutex<BTreeSet<String>>,
     /// All logouts.
     ended: Mutex<Vec<LogoutRecord>>,
+    /// The tokens of a region that its recovery ends, each with what the region has lost.
+    recovered: Mutex<BTreeMap<TokenIndex, Loss>>,
     /// The refusals of tokens that were not revoked, in a world where a recorded loss may explain
     /// them at the end. In other worlds, each is a violation at once.
     unexplained: Option<Mutex<Vec<(TokenIndex, Duration, String)>>>,
@@ -111,6 +119,34 @@ impl Tokens {
         if let Some(unexplained) = &self.unexplained {
             lock(unexplained).retain(|(index, at, _)| *at < since || !concerned.contains(index));
         }
+    }
+
+    /// Records that a recovery ends the tokens of a region from `at` on, and those that other regions have
+    /// issued for its border grants. Those of its stand-in must stay active. Returns the region's own.
+    pub(super) fn end_by_recovery(
+        &self,
+        region: usize,
+        loss: Loss,
+        at: Duration,
+    ) -> Vec<TokenIndex> {
+        let is_abroad = |token: &Token| token.person.0 == region && !is_of_stand_in(&token.text);
+        self.asked(&self.matching(|token| token.home == region || is_abroad(token)), at);
+        let own = self.matching(|token| token.home == region);
+        lock(&self.recovered).extend(own.iter().map(|index| (*index, loss)));
+        own
+    }
+
+    /// Returns the loss after which a recovery has ended a token of its region.
+    pub(super) fn ending_loss(&self, index: TokenIndex) -> Option<Loss> {
+        lock(&self.recovered).get(&index).copied()
+    }
+
+    /// Forgets the logouts that these machines had saved, and had not reported as agreed. They may be lost
+    /// with the database.
+    pub(super) fn forget_pending_logouts(&self, machines: &[usize]) {
+        lock(&self.ended).retain(|ended| {
+            ended.how == RevocationExtent::Everywhere || !machines.contains(&ended.by)
+        });
     }
 
     /// Returns the tokens that a region has issued, and those of its users in other regions.
@@ -428,6 +464,12 @@ impl Tokens {
     }
 }
 
+/// Returns whether a stand-in has issued a token.
+fn is_of_stand_in(token: &str) -> bool {
+    UnverifiedJws::parse(token)
+        .is_ok_and(|jws| jws.issuer().is_some_and(|issuer| issuer.contains(STAND_IN_PATH)))
+}
+
 /// Returns the id of the key that signed a token.
 fn key_of(token: &str) -> Option<String> {
     let header: Value = serde_json::from_slice(&from_base64url(token.split('.').next()?)?).ok()?;
@@ -535,6 +577,19 @@ mod tests {
         tokens.asked(&[token], second(3));
         assert_eq!(read(true, 4), ["I-R8"]);
         assert_eq!(read(false, 5), ["I-R8", "I-R4"]);
+    }
+
+    #[test]
+    fn a_recovery_excuses_only_earlier_tokens_of_its_region() {
+        let (tokens, trace) = (Tokens::default(), Trace::default());
+        let issued = |home| tokens.issued(home, (home, 0), String::new(), "t".to_owned(), 2);
+        let [own, foreign] = [0, 1].map(issued);
+        assert_eq!(tokens.end_by_recovery(0, Loss::Database, second(5)), [own]);
+        let later = issued(0);
+        for (token, violations) in [(own, 0), (foreign, 1), (later, 2)] {
+            tokens.judged(token, 0, false, second(6), second(6), &trace);
+            assert_eq!(trace.violations().len(), violations);
+        }
     }
 
     #[test]

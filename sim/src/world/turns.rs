@@ -125,6 +125,7 @@ impl World {
             }
             Fault::OldDisk { region } => self.put_old_disk(region)?,
             Fault::FlippedBit { region, at } => self.flip_bit(region, at)?,
+            Fault::Destroyed { region, loss } => self.destroy(region, loss)?,
             Fault::Ordered { region, order } => lock(&self.shared.orders).push((region, order)),
         }
         Ok(())
@@ -156,6 +157,8 @@ impl World {
             // The node has stopped because of the fault, and starts again from the contents of the
             // disk.
             Fault::SyncFails { .. } => {}
+            // Operators have replaced what was lost.
+            Fault::Destroyed { .. } => {}
             // An order that was not carried out in time is dropped.
             Fault::Ordered { region, .. } => {
                 lock(&self.shared.orders).retain(|(of, _)| *of != region);
@@ -286,7 +289,7 @@ impl World {
         }
     }
 
-    fn machines(&self, region: usize) -> Vec<usize> {
+    pub(super) fn machines(&self, region: usize) -> Vec<usize> {
         let homes = self.shared.homes.iter().enumerate();
         homes.filter(|(_, home)| **home == region).map(|(machine, _)| machine).collect()
     }
@@ -300,7 +303,7 @@ impl World {
         }
     }
 
-    fn crash(&mut self, region: usize) {
+    pub(super) fn crash(&mut self, region: usize) {
         let name = self.name(region);
         if !self.simulation.is_host_running(name) {
             return;
@@ -313,7 +316,7 @@ impl World {
         }
     }
 
-    fn start(&mut self, region: usize) {
+    pub(super) fn start(&mut self, region: usize) {
         let name = self.name(region);
         let is_lost = self.shared.homes.get(region).is_some_and(|home| self.lost.contains(home));
         if !is_lost && !self.simulation.is_host_running(name) {

@@ -12,7 +12,7 @@ use exequatur_cluster::consensus::{
     control::{ClusterStatus, NodeState},
 };
 use exequatur_core::fixed::Digest;
-use exequatur_ledger::LogName;
+use exequatur_ledger::{LogName, membership::NodeId};
 
 use super::{
     WorldState,
@@ -51,8 +51,8 @@ pub(crate) struct Watch {
     reached: BTreeMap<(usize, u64), RaftProgress>,
     /// The entries that leaders have committed so far.
     committed: CommitTimes,
-    /// The last state of each region's node, with the number of its start.
-    views: BTreeMap<usize, (u64, Arc<LedgerView>)>,
+    /// The last state of each region's node, with the number of its start and its id.
+    views: BTreeMap<usize, (u64, NodeId, Arc<LedgerView>)>,
     /// The checks of each disk, by region and number of the start.
     disks: BTreeMap<(usize, u64), DiskChecks>,
     /// The end of the last time with a leader that was too long ago.
@@ -90,8 +90,10 @@ impl Watch {
         }
         let now = RaftProgress::from_status(&status);
         let before = self.reached.insert((region, start), now).unwrap_or_default();
-        let last = self.views.insert(region, (start, Arc::clone(&view)));
-        let last = last.filter(|(of, _)| *of != start).map(|(_, view)| view);
+        let last = self.views.insert(region, (start, status.node, Arc::clone(&view)));
+        // A new node on the same machine has applied nothing that it could forget.
+        let last = last.filter(|(of, node, _)| *of != start && *node == status.node);
+        let last = last.map(|(_, _, view)| view);
         self.committed.note(&status, at);
         let committed = &self.committed;
         for (invariant, seen) in [

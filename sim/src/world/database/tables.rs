@@ -62,6 +62,13 @@ pub(super) struct Writer {
 }
 
 impl Tables {
+    /// Returns the newest log that continues `log`, or else that one.
+    pub(super) fn newest_log(&self, log: LogId) -> LogId {
+        let next = |log| self.logs.iter().find(|(_, next)| next.predecessor == Some(log));
+        let chain = std::iter::successors(Some(log), |log| next(*log).map(|(id, _)| *id));
+        chain.last().unwrap_or(log)
+    }
+
     pub(super) fn append(
         &mut self,
         writer: Writer,

@@ -39,6 +39,19 @@ pub(crate) fn losses(seed: u64, layout: Layout, until: Duration) -> Vec<PlannedF
     table.sorted()
 }
 
+/// Returns the faults that accompany a permanent loss. Old and damaged disks would make alarms true that a
+/// recovery must not raise, and a recorded loss has the times of its node's clock.
+pub(crate) fn around_recovery(seed: u64, layout: Layout, until: Duration) -> Vec<PlannedFault> {
+    let mut planned = losses(seed, layout, until);
+    planned.retain(|planned| {
+        !matches!(
+            planned.fault,
+            Fault::OldDisk { .. } | Fault::FlippedBit { .. } | Fault::Clock { .. }
+        )
+    });
+    planned
+}
+
 /// Draws the faults of one loss.
 fn loss(draws: &mut SmallRng, regions: usize, machines: usize) -> Vec<Fault> {
     let region = if draws.random() { 0 } else { draws.random_range(0..regions) };

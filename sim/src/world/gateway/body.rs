@@ -22,6 +22,12 @@ pub(in crate::world) fn error_in(body: &[u8]) -> String {
     member(body, "error_id").unwrap_or_default()
 }
 
+/// Returns `sub` of the token in a response of the token endpoint.
+pub(in crate::world) fn subject_in(body: &[u8]) -> Option<String> {
+    let jws = UnverifiedJws::parse(&token_in(body)).ok()?;
+    jws.payload().get("sub")?.as_str().map(str::to_owned)
+}
+
 /// Returns the path of a token's status list, and the token's index in the list.
 pub(super) fn place_in_list(token: &str) -> Option<(String, u64)> {
     let jws = UnverifiedJws::parse(token).ok()?;

@@ -11,6 +11,9 @@ pub(crate) static IS: Invariant = Invariant {
     source: "`federation/docs/ledger.md`, `ActivateKey`",
 };
 
+/// The error id of a region that does not know the key of a token.
+pub(in super::super) const ERROR: &str = "region_key_unknown";
+
 /// Returns whether a region's new keys may be used before another region knows them, according to a
 /// node's ledger: the other region is out of service, or the new key replaces a revoked one, for
 /// which a majority is enough.
@@ -29,6 +32,5 @@ pub(in super::super) fn may_skip_acknowledgement(
 
 /// `error` is the error id in a region's response to an introspection request.
 pub(in super::super) fn check(region: &str, token: TokenIndex, error: &str) -> Option<String> {
-    (error == "region_key_unknown")
-        .then(|| format!("{region} does not know the key of token {token}"))
+    (error == ERROR).then(|| format!("{region} does not know the key of token {token}"))
 }

@@ -6,10 +6,12 @@ pub(super) mod advice;
 pub(super) mod anchored;
 pub(super) mod announced;
 pub(super) mod approved;
+pub(super) mod block_holds;
 pub(super) mod bridged;
 pub(super) mod effective;
 pub(super) mod elected;
 pub(super) mod evacuated;
+pub(super) mod evidence_kept;
 pub(super) mod final_heads;
 pub(super) mod ids;
 pub(super) mod keys_known;
@@ -19,6 +21,9 @@ pub(super) mod lists;
 pub(super) mod log_order;
 pub(super) mod logged_out;
 pub(super) mod logout_holds;
+pub(super) mod newest_revision;
+pub(super) mod no_false_alarm;
+pub(super) mod no_gap;
 pub(super) mod not_early;
 pub(super) mod not_revoked;
 pub(super) mod old_disk;
@@ -27,6 +32,7 @@ pub(super) mod one_record;
 pub(super) mod one_refresh;
 pub(super) mod one_token_a_grant;
 pub(super) mod ready;
+pub(super) mod recovered;
 pub(super) mod recovery;
 pub(super) mod refusal_is_final;
 pub(super) mod remembered;
@@ -37,7 +43,9 @@ pub(super) mod returned;
 pub(super) mod revoked_at_home;
 pub(super) mod revoked_everywhere;
 pub(super) mod same_ledger;
+pub(super) mod same_subject;
 pub(super) mod saved_again;
+pub(super) mod tokens_end;
 pub(super) mod unrecorded_ends;
 pub(super) mod withdrawn;
 
@@ -60,7 +68,7 @@ pub(crate) struct Invariant {
 /// one.
 type Check = fn(&TokenObservation<'_>) -> Option<String>;
 
-pub(crate) const ALL: [&Invariant; 39] = [
+pub(crate) const ALL: [&Invariant; 47] = [
     &revoked_at_home::IS,
     &refusal_is_final::IS,
     &revoked_everywhere::IS,
@@ -100,6 +108,14 @@ pub(crate) const ALL: [&Invariant; 39] = [
     &logout_holds::IS,
     &advice::IS,
     &evacuated::IS,
+    &recovered::IS,
+    &no_gap::IS,
+    &same_subject::IS,
+    &block_holds::IS,
+    &tokens_end::IS,
+    &newest_revision::IS,
+    &no_false_alarm::IS,
+    &evidence_kept::IS,
 ];
 
 /// A region's answer about a token, with the known facts.

@@ -36,6 +36,10 @@ const READS_FOR: Duration = Duration::from_secs(2);
 /// The time for which an operator waits, if the step is no command.
 const WAITS_FOR: Duration = Duration::from_secs(6);
 
+/// The words by which a message names a command.
+pub(super) const RECOVER: &str = "exequatur recover";
+const EVACUATE: &str = "exequatur region evacuate";
+
 /// What `status` shows.
 struct Shown {
     verdict: Verdict,
@@ -92,6 +96,49 @@ impl Operators {
                 None => sleep(WAITS_FOR).await,
             }
         }
+    }
+
+    /// Runs `status` on any machine while `lost` is not recovered, and takes its step. Returns whether that
+    /// names `recover` for this region.
+    pub(super) async fn follow_status(
+        &self,
+        lost: usize,
+        draws: &mut SmallRng,
+    ) -> Result<bool, WorldError> {
+        let trace = &self.shared.trace;
+        let mut place = self.draw_machine(draws.random_range(0..self.all_regions()), draws);
+        // A `status` elsewhere never leads to a third one.
+        for _ in 0..2 {
+            let machine = self.machine(place)?;
+            let shown = Box::pin(machine.status()).await;
+            let Ok(Shown { verdict: Verdict { degraded, next: Some(step) }, overview }) = shown
+            else {
+                let why = shown.err().map(|error| machine.repeatable(&error.to_string()));
+                trace.note(format_args!("{} status: no step, error: {why:?}", machine.host));
+                break;
+            };
+            let text = machine.repeatable(&step.to_string());
+            trace.note(format_args!("{} status: {degraded:?}, next: {text}", machine.host));
+            let is_about_lost = match &step.place {
+                Place::Here => machine.home == lost,
+                Place::Machine { region, .. } | Place::Region { region } => region == name(lost),
+                Place::AnyRegionBut { .. } => false,
+            };
+            place = self.resolve(&step.place, place, &overview, draws);
+            if step.action == Action::Status {
+                continue;
+            }
+            // Lost nodes cannot be started, so the operator takes the alternative.
+            if is_about_lost && step.action == Action::StartNodes && text.contains(EVACUATE) {
+                let there = self.draw_machine(self.stand_in(lost), draws);
+                self.evacuate(lost, there, StandIn::Preferred, None).await?;
+                break;
+            }
+            Box::pin(self.take(&step, place)).await?;
+            return Ok(is_about_lost && text.contains(RECOVER));
+        }
+        sleep(READS_FOR).await;
+        Ok(false)
     }
 
     /// Runs `status` on a machine and, while it finds nothing, in each other region, which has operators too.
@@ -185,7 +232,7 @@ impl Operators {
                     &machine.send(&BeginAuditLog {}).await,
                 );
             }
-            // The faults have ended, so everything that a person could start or repair is on its way. The
+            // Everything that a person could start or repair is on its way, or is part of a recovery. The
             // other steps change nothing, or need a further region or a release that no world has.
             Action::Wait
             | Action::StartNodes

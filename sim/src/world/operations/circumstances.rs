@@ -7,6 +7,7 @@ use super::journal::Journal;
 use crate::world::{
     LOOK_EVERY,
     faults::{Fault, PlannedFault},
+    loss::Loss,
 };
 
 /// The time for which a fault may still show after its end, until connections are open again.
@@ -109,6 +110,8 @@ impl Circumstances<'_> {
             | Fault::DatabaseReadOnly { region }
             | Fault::DeviceFails { region }
             | Fault::DeviceHangs { region } => self.home(region) == self.home(machine),
+            Fault::Destroyed { region, loss: Loss::OneDisk } => region == machine,
+            Fault::Destroyed { region, .. } => self.home(region) == self.home(machine),
             // These stop a node, which the journal shows, or do not count as a loss.
             Fault::Crash { .. }
             | Fault::CrashAll

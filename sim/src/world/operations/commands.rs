@@ -135,6 +135,15 @@ impl Operators {
                 (false, _) => 50 + dice % 25,
             };
         }
+        if let Some(losses) = &self.state.losses {
+            if self.running(region).is_empty() {
+                region = self.stand_in(region);
+            }
+            // The operator who recovers decides about evacuations and returns.
+            if (50..86).contains(&dice) {
+                return self.block(losses, self.draw_machine(region, draws)).await;
+            }
+        }
         let count = self.all_regions();
         let other = (region + draws.random_range(1..count)) % count;
         let here = self.draw_machine(region, draws);
@@ -239,14 +248,20 @@ impl Operators {
         let deed = if matches!(source, Source::Revision(_)) { Deed::Rollback } else { Deed::Apply };
         self.with_promises(region, |promises| promises.begin(&rules));
         let mut removed = Vec::new();
+        // Nobody knows what an apply undoes of a revision that is lost.
+        let follows_lost =
+            self.state.losses.as_ref().is_some_and(|losses| losses.lacks_revision(region));
         let apply = async {
-            let outcome = machine.apply(source).await?;
+            let outcome = machine.apply(source, follows_lost).await?;
             let is_confirmed = outcome.pending.is_empty();
             let is_announced =
                 !outcome.pending.iter().any(|remark| remark.starts_with("the ledger"));
             self.with_promises(region, |promises| {
                 promises.revisions.insert(outcome.revision, rules);
                 promises.confirmed_at = is_confirmed.then(elapsed);
+                if is_confirmed {
+                    promises.confirmed_revision = outcome.revision;
+                }
                 if is_announced {
                     removed = promises.withdraw(Withdrawal { since: elapsed(), is_confirmed });
                 }

@@ -7,6 +7,9 @@
 //! 4. The clients of every world check that all regions have recovered.
 //! 5. In some worlds, operators [remove](removal) a region.
 //!
+//! In a world with a permanent loss, the [recovery] of a region takes the place of stage 2, and runs beside the
+//! commands. Stage 5 is left out.
+//!
 //! All the time, [probes] show who serves each region's users. The invariants judge by the [journal] of
 //! commands and probes, and by the [circumstances] that the plan of faults gives.
 
@@ -16,6 +19,8 @@ mod commands;
 mod incidents;
 mod journal;
 mod probes;
+mod recovery;
+mod recovery_checks;
 mod removal;
 mod rules;
 
@@ -46,6 +51,7 @@ use self::{
     commands::StandIn,
     journal::Journal,
     probes::{EndedLogin, ROUND_EVERY},
+    recovery_checks::Losses,
     rules::Promises,
 };
 use super::{
@@ -58,6 +64,7 @@ use super::{
         ready,
     },
     lock,
+    loss::Loss,
     region::{Layout, OnStale, Region},
     sites::neighbour,
     time::elapsed,
@@ -73,6 +80,8 @@ pub(super) struct Operations {
     layout: Layout,
     on_stale: OnStale,
     incident: Option<Incident>,
+    /// The state of a world with a permanent loss.
+    losses: Option<Losses>,
     journal: Mutex<Journal>,
     /// The promises of each region's applies.
     promises: Mutex<BTreeMap<usize, Promises>>,
@@ -96,11 +105,17 @@ pub(super) struct Operators {
 }
 
 impl Operations {
-    pub(super) fn new(layout: Layout, on_stale: OnStale, incident: Option<Incident>) -> Self {
+    pub(super) fn new(
+        layout: Layout,
+        on_stale: OnStale,
+        incident: Option<Incident>,
+        loss: Option<Loss>,
+    ) -> Self {
         Self {
             layout,
             on_stale,
             incident,
+            losses: loss.map(Losses::new),
             journal: Mutex::default(),
             promises: Mutex::default(),
             ended_logins: Mutex::default(),
@@ -183,6 +198,9 @@ impl Operations {
     /// Checks at the end of the world what each command has done to users.
     pub(super) fn examine(&self, shared: &WorldState) {
         self.with_circumstances(shared, |world| {
+            if let Some(losses) = &self.losses {
+                losses.check_stand_in(world, &shared.trace);
+            }
             for found in
                 (0..world.journal.commands.len()).filter_map(|index| effective::check(index, world))
             {
@@ -215,8 +233,12 @@ impl Operators {
             done = Box::pin(self.cause_trouble(draws)) => done?,
             Err(error) = logouts, if self.state.incident.is_none() => return Err(error),
         }
-        self.end_faults(|_| true);
+        self.end_faults(|planned| !planned.fault.is_permanent());
         Box::pin(self.follow_advice(draws)).await?;
+        if let Some(losses) = &self.state.losses {
+            self.end_faults(|_| true);
+            Box::pin(self.check_recovery(losses, draws)).await?;
+        }
         self.state.is_repaired.store(true, Ordering::Relaxed);
         while self.state.checked.load(Ordering::Relaxed) < self.shared.regions {
             sleep(LOOK_EVERY).await;
@@ -226,6 +248,7 @@ impl Operators {
         }
         let removes = match self.state.incident {
             Some(incident) => incident == Incident::RegionRemoved,
+            None if self.state.losses.is_some() => false,
             None => self.shared.regions == 3 && draws.random_ratio(1, 4),
         };
         if removes {
@@ -243,6 +266,9 @@ impl Operators {
             lock(&self.shared.faults).iter_mut().filter(|planned| planned.until >= self.until)
         {
             planned.until = Duration::MAX;
+        }
+        if let Some(losses) = &self.state.losses {
+            return Box::pin(self.lose_and_recover(losses, draws)).await;
         }
         // A second operator causes races, but leaves fewer commands whose effect can be told apart.
         let count = if draws.random_ratio(1, 3) { 2 } else { 1 };

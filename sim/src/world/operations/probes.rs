@@ -57,7 +57,7 @@ impl Operators {
     }
 
     /// Asks a machine of `region` or of its stand-in for a token.
-    async fn exchange(
+    pub(super) async fn exchange(
         &self,
         region: usize,
         machine: usize,
@@ -84,7 +84,12 @@ impl Operators {
         let mut why = "no node runs".to_owned();
         for machine in machines.iter().cycle().skip(turn).take(machines.len()) {
             why = match self.exchange(region, *machine, Access::PLAIN, login).await? {
-                Ok(Answer { status: 200, .. }) => return Ok(Ok(*machine)),
+                Ok(Answer { status: 200, body, .. }) => {
+                    if let Some(losses) = &self.state.losses {
+                        self.check_subject(losses, region, *machine, &body);
+                    }
+                    return Ok(Ok(*machine));
+                }
                 Ok(Answer { body, .. }) => error_in(&body),
                 Err(error) => error.kind().to_string(),
             };
@@ -161,6 +166,9 @@ impl Operators {
         // A token costs more than a refusal.
         if let Some(access) = granted.filter(|_| turn.is_multiple_of(4)) {
             self.try_granted(region, machine, access, login).await?;
+        }
+        if let Some(losses) = &self.state.losses {
+            self.try_block(losses, region, machine, turn).await?;
         }
         let ended = {
             let all = lock(&self.state.ended_logins);
@@ -350,7 +358,7 @@ impl Operators {
 }
 
 /// Returns another item in each turn.
-fn in_turn<T>(mut items: impl Iterator<Item = T> + Clone, turn: usize) -> Option<T> {
+pub(super) fn in_turn<T>(mut items: impl Iterator<Item = T> + Clone, turn: usize) -> Option<T> {
     let place = turn.checked_rem(items.clone().count())?;
     items.nth(place)
 }

@@ -62,6 +62,8 @@ pub(super) struct Promises {
     pub(super) withdrawn: BTreeMap<Access, Withdrawal>,
     /// The time at which the apply of `latest` has exited with 0.
     pub(super) confirmed_at: Option<Duration>,
+    /// The number of the last revision whose apply has exited with 0.
+    pub(super) confirmed_revision: u64,
     /// `true` if the stand-in may serve an older copy on purpose, until an apply exits with 0.
     may_have_older_copy: bool,
 }
@@ -181,6 +183,7 @@ impl Default for Promises {
             latest,
             withdrawn: BTreeMap::new(),
             confirmed_at: None,
+            confirmed_revision: 1,
             may_have_older_copy: false,
         }
     }
@@ -195,6 +198,11 @@ impl Promises {
         // After a rollback, the next change must differ from those that it has undone.
         self.latest = Rules { changes: rules.changes.max(self.latest.changes), ..rules.clone() };
         self.confirmed_at = None;
+    }
+
+    /// Forgets the revisions that may be lost with the database. Other rules may get their numbers.
+    pub(super) fn forget_unconfirmed_revisions(&mut self) {
+        self.revisions.retain(|number, _| *number <= self.confirmed_revision);
     }
 
     /// Notes that the stand-in's operator may accept an older copy. It has what only an apply with the exit code

@@ -210,7 +210,7 @@ fn write_journal(
             backup: backup.or_else(|| earlier?.recovery.backup.clone()),
             revision: None,
             lost_nodes: plan.lost_nodes.clone(),
-            ends_tokens: plan.ends_tokens,
+            ends_tokens: ends_tokens(plan),
         },
         replaces_identity: plan.replaces_identity,
         identities: findings.identities.clone(),
@@ -222,6 +222,11 @@ fn write_journal(
     };
     journal.write(&configured.state)?;
     Ok(journal)
+}
+
+fn ends_tokens(plan: &RecoveryPlan) -> bool {
+    failpoint!("recovery-ends-no-tokens", false);
+    plan.ends_tokens
 }
 
 impl Restoration<'_> {

@@ -20,7 +20,7 @@ use exequatur_membership::{
     Joining, LoadedConfig, MemberMachine, NodeCondition, addresses, examine_node, location,
     log_binding, saved_document, with_own_identity,
 };
-use exequatur_platform::clock::within;
+use exequatur_platform::{clock::within, failpoint};
 use exequatur_policy::{
     change::ActiveBlocks, federation::FederationDocument, revision::Fingerprint,
 };
@@ -664,7 +664,7 @@ impl<'a> Survey<'a> {
         bundles
             .extend(self.stored.revision.take().map(|known| (RevisionOrigin::Database, Ok(known))));
         let signers = self.signers();
-        let mut checked = Vec::new();
+        let mut checked: Vec<(RevisionOrigin, CheckedRevision)> = Vec::new();
         for (origin, bundle) in bundles {
             match bundle.and_then(|bundle| bundle.check(self.region, &signers)) {
                 Ok(revision) => checked.push((origin, revision)),
@@ -673,6 +673,14 @@ impl<'a> Survey<'a> {
                 }
             }
         }
+        failpoint!(
+            "recovery-keeps-backup",
+            checked
+                .iter()
+                .filter(|(origin, _)| *origin == RevisionOrigin::Backup)
+                .cloned()
+                .collect()
+        );
         checked
     }
 }
