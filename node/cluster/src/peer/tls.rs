@@ -31,6 +31,7 @@ use super::{
     directory::Directory,
     inquiry::INQUIRY_PROTOCOL,
     join::{self, JOIN_PROTOCOL},
+    kept_open::KeptOpen,
     name::{PeerName, Usage},
     transport::{Accepted, PeerAcceptor, PeerConnectError, PeerConnector, SecuredConnection},
     verifier::{AnyNode, DialledNodeVerifier},
@@ -87,7 +88,7 @@ impl TlsConnector {
         &self,
         node: NodeId,
         protocol: &[u8],
-    ) -> Result<SecuredConnection<TlsStream<TcpStream>>, PeerConnectError> {
+    ) -> Result<SecuredConnection<TlsStream<KeptOpen>>, PeerConnectError> {
         let credentials = self.credentials.load();
         let client = Client {
             directory: &self.directory,
@@ -108,7 +109,7 @@ pub async fn connect_for_inquiry(
     directory: &Directory,
     clock: &Arc<dyn Clock>,
     node: NodeId,
-) -> Result<SecuredConnection<TlsStream<TcpStream>>, PeerConnectError> {
+) -> Result<SecuredConnection<TlsStream<KeptOpen>>, PeerConnectError> {
     connect_anonymously(directory, clock, node, INQUIRY_PROTOCOL).await
 }
 
@@ -117,7 +118,7 @@ pub(super) async fn connect_anonymously(
     clock: &Arc<dyn Clock>,
     node: NodeId,
     protocol: &[u8],
-) -> Result<SecuredConnection<TlsStream<TcpStream>>, PeerConnectError> {
+) -> Result<SecuredConnection<TlsStream<KeptOpen>>, PeerConnectError> {
     let authorities =
         Authorities::new(&directory.federation, &directory.regions.load()).map_err(|error| {
             PeerConnectError::Tls { node, source: rustls::Error::General(error.to_string()) }
@@ -156,7 +157,7 @@ impl Client<'_> {
         &self,
         node: NodeId,
         protocol: &[u8],
-    ) -> Result<SecuredConnection<TlsStream<TcpStream>>, PeerConnectError> {
+    ) -> Result<SecuredConnection<TlsStream<KeptOpen>>, PeerConnectError> {
         let entry = self.directory.entry(node).ok_or(PeerConnectError::Unknown { node })?;
         let number = self.directory.regions.number(&entry.region);
         let region = number.ok_or(PeerConnectError::Unknown { node })?;
@@ -171,7 +172,7 @@ impl Client<'_> {
         let server_name = ServerName::try_from(UNUSED_SERVER_NAME)
             .map_err(|error| unreachable(io::Error::other(error)))?;
         let io = tokio_rustls::TlsConnector::from(Arc::new(config))
-            .connect(server_name, stream)
+            .connect(server_name, KeptOpen(stream))
             .await
             .map_err(unreachable)?;
         let (_, tls) = io.get_ref();
@@ -185,7 +186,7 @@ impl Client<'_> {
 }
 
 impl PeerConnector for TlsConnector {
-    type Io = TlsStream<TcpStream>;
+    type Io = TlsStream<KeptOpen>;
 
     async fn connect(&self, node: NodeId) -> Result<SecuredConnection<Self::Io>, PeerConnectError> {
         self.open(node, PEER_PROTOCOL).await

@@ -1,5 +1,10 @@
 //! Tests of the call by which a machine without a certificate asks for a report.
 
+use tokio::{
+    io::copy,
+    net::{TcpListener, TcpStream},
+};
+
 use super::wire::{two, whoami};
 use crate::peer::{
     Directory, connect_for_inquiry,
@@ -68,4 +73,29 @@ async fn an_inquiry_that_is_too_large_is_not_answered() {
     let request = vec![0; REQUEST_BYTES_MAX + 1];
     assert!(send_inquiry(secured.io, &request).await.unwrap_or_default().is_empty());
     until("counted", || serving.meters.handshake_failures.get() == 1).await;
+}
+
+#[tokio::test]
+async fn the_answer_passes_a_proxy_that_closes_both_directions_at_the_first_end() {
+    let (mut world, _client, _server, serving) = two().await;
+    let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    world.settle(2, proxy.local_addr().unwrap());
+    let directory = directory(&world).await;
+    let relay = async {
+        let (mut near, _) = proxy.accept().await.unwrap();
+        let mut far = TcpStream::connect(serving.address).await.unwrap();
+        let (mut from_near, mut to_near) = near.split();
+        let (mut from_far, mut to_far) = far.split();
+        tokio::select! {
+            biased;
+            _ = copy(&mut from_near, &mut to_far) => {}
+            _ = copy(&mut from_far, &mut to_near) => {}
+        }
+    };
+    let ask = async {
+        let secured = connect_for_inquiry(&directory, &clock(), node_id(2)).await.unwrap();
+        send_inquiry(secured.io, b"question").await.unwrap()
+    };
+    let ((), answer) = tokio::join!(relay, ask);
+    assert!(answer.ends_with(b"question"));
 }
