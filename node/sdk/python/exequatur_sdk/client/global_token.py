@@ -25,6 +25,8 @@ WRONG_SUBJECTS = 3
 """The number of subjects in a row for which an entry of the file must name the wrong region before it is paused."""
 WRONG_PAUSE_SECONDS = 60
 """The time for which such an entry is not used."""
+SENT_ON = ("region_out_of_service", "stand_in_not_asked")
+"""The refusals by which a region and its stand-in send a client to each other."""
 _ABSENT = object()
 
 
@@ -119,6 +121,16 @@ class GlobalToken:
     def exchange_for_service(self, resource: str, scope: str | None) -> Token:
         """Returns a token for a service of the home region."""
         form = {"resource": resource, "scope": scope, **self.__form}
+        try:
+            return self._ask_who_serves(form)
+        except Unavailable as error:
+            if error.id not in SENT_ON or not self.home.stand_ins:
+                raise
+        # The region may have returned between two requests, so that each side has named the other.
+        self.home.is_away = False
+        return self._ask_who_serves(form)
+
+    def _ask_who_serves(self, form: Mapping[str, str | None]) -> Token:
         # During an outage, the home region gets the question whether it serves, and no token.
         stand_in = self.home.serving_stand_in() if self.home.is_away else None
         if stand_in is None:

@@ -16,6 +16,8 @@ const SILENCE_MS = 3_000;
 const WRONG_SUBJECTS = 3;
 /** The time for which such an entry is not used. */
 const WRONG_PAUSE_SECONDS = 60;
+/** The refusals by which a region and its stand-in send a client to each other. */
+const SENT_ON: unknown[] = ['region_out_of_service', 'stand_in_not_asked'];
 
 /** The content of the file that `exequatur config export` writes. */
 export interface Federation {
@@ -144,6 +146,18 @@ export class GlobalToken {
   /** Returns a token for a service of the home region. */
   async exchangeForService(resource: string, scope: string | undefined): Promise<Token> {
     const parameters = { resource, scope, ...this.#parameters };
+    try {
+      return await this.#askWhoServes(parameters);
+    } catch (error) {
+      const isSentOn = error instanceof Unavailable && SENT_ON.includes(error.id);
+      if (!isSentOn || this.home.standIns.length === 0) throw error;
+    }
+    // The region may have returned between two requests, so that each side has named the other.
+    this.home.isAway = false;
+    return this.#askWhoServes(parameters);
+  }
+
+  async #askWhoServes(parameters: Record<string, string | undefined>): Promise<Token> {
     // During an outage, the home region gets the question whether it serves, and no token.
     let standIn = this.home.isAway ? await this.home.servingStandIn() : undefined;
     if (!standIn) {
