@@ -1,13 +1,14 @@
 //! The users of the API. Their application does what the documentation says:
 //!
-//! - It asks the stand-in's `/in-service` before it sends a global token anywhere (`client.sh` in
-//!   `node/docs/tutorial.md`).
+//! - It chooses between the region and its stand-in as the client libraries do (`GlobalToken` in
+//!   `node/sdk`), which exist only for Python and TypeScript.
 //! - It exchanges the global token again when the API answers 401 (`node/docs/gateways.md`).
 //!
-//! It repeats nothing else, so that every failure is counted. Calls are due at fixed times, whether
-//! or not earlier ones were answered.
+//! It repeats nothing else, not even after `Retry-After`, so that every failure is counted. Calls are
+//! due at fixed times, whether or not earlier ones were answered.
 
 use std::{
+    pin::pin,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
@@ -22,7 +23,7 @@ use reqwest::{
 use serde::Deserialize;
 use tokio::{
     task::JoinSet,
-    time::{Instant, sleep_until},
+    time::{Instant, sleep_until, timeout},
 };
 
 use super::{
@@ -42,6 +43,14 @@ use crate::{
 const EVERY: Duration = Duration::from_millis(250);
 /// Maximum time to wait for an answer, as in the client libraries.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+/// The time without an answer of the home region after which the libraries ask its stand-in.
+const SILENCE: Duration = Duration::from_secs(3);
+/// The time that the libraries give the home region to say whether it serves.
+const QUESTION_WITHIN: Duration = Duration::from_secs(2);
+/// The time after which they ask a home region again that was silent.
+const SILENT_PAUSE: Duration = Duration::from_secs(5);
+/// The refusals by which the region and its stand-in send a client to each other.
+const SENT_ON: [&str; 2] = ["region_out_of_service", "stand_in_not_asked"];
 
 /// The users, and what they have observed.
 #[derive(Clone)]
@@ -58,9 +67,22 @@ struct Parts {
     began: Instant,
     /// The token of the returning user.
     kept: Mutex<Option<Token>>,
+    outage: Mutex<Outage>,
     calls: Mutex<Calls>,
     /// The token requests, and the gateway's questions, by the region that issues the token.
     requests: Mutex<ClientObservations>,
+}
+
+/// What the application remembers of its home region.
+#[derive(Default)]
+struct Outage {
+    is_away: bool,
+    silent_until: Option<Instant>,
+}
+
+#[derive(Deserialize)]
+struct Refusal {
+    error_id: String,
 }
 
 #[derive(Clone)]
@@ -96,6 +118,7 @@ impl Users {
             parties: lab.parties.clone(),
             began,
             kept: Mutex::default(),
+            outage: Mutex::default(),
             calls: Mutex::default(),
             requests: Mutex::default(),
         })))
@@ -165,22 +188,28 @@ impl Users {
 
     async fn ask_api(&self, token: &Token) -> Response {
         let request = self.0.http.get(&self.0.api).bearer_auth(&token.text);
-        self.send_counted(token.side, Class::Introspect, request).await
+        let sent = Instant::now();
+        let response = send(request).await;
+        self.count(token.side, Class::Introspect, sent, &response);
+        response
     }
 
     async fn exchange(&self, user: User) -> Result<Token, String> {
-        let Parts { parties: Parties { provider, client }, region, .. } = &*self.0;
-        let question = send(self.request(Side::StandIn, Method::GET, "/in-service")).await;
-        let is_away = matches!(question, Ok((StatusCode::NO_CONTENT, _)));
-        let side = if is_away { Side::StandIn } else { Side::Home };
+        let Parts { parties: Parties { provider, .. }, region, .. } = &*self.0;
         let global = match user {
             User::New => provider.mint(region),
             User::Returning => provider.mint_for(RETURNING_USER, region, provider.now()),
         };
         let form = exchange_body(RESOURCE, &global.map_err(|error| error.to_string())?);
-        let request = self.token_request(side, client, form);
-        let response = self.send_counted(side, Class::Issue, request).await;
-        let body = body_of(if is_away { "the stand-in" } else { "the home region" }, response)?;
+        let sent = Instant::now();
+        let (mut side, mut response) = self.ask_who_serves(&form).await;
+        if is_sent_on(&response) {
+            lock(&self.0.outage).is_away = false;
+            (side, response) = self.ask_who_serves(&form).await;
+        }
+        self.count(side, Class::Issue, sent, &response);
+        let server = if side == Side::Home { "the home region" } else { "the stand-in" };
+        let body = body_of(server, response)?;
         let issued: TokenResponse =
             serde_json::from_str(&body).map_err(|_| "the answer has no token".to_owned())?;
         let renew_at = Instant::now() + Duration::from_secs(issued.expires_in) / 2;
@@ -189,6 +218,49 @@ impl Users {
             *lock(&self.0.kept) = Some(token.clone());
         }
         Ok(token)
+    }
+
+    /// Sends a token request to the home region, or to its stand-in while only that serves.
+    async fn ask_who_serves(&self, form: &str) -> (Side, Response) {
+        let ask = |side| send(self.token_request(side, &self.0.parties.client, form.to_owned()));
+        let was_away = lock(&self.0.outage).is_away;
+        if !(was_away && self.is_stood_in_for().await) {
+            let mut asking = pin!(ask(Side::Home));
+            let early = timeout(SILENCE, &mut asking).await.ok();
+            if early.is_some() || !self.is_stood_in_for().await {
+                let response = match early {
+                    Some(response) => response,
+                    None => asking.await,
+                };
+                let status = response.as_ref().ok().map(|(status, _)| *status);
+                if status == Some(StatusCode::OK) {
+                    lock(&self.0.outage).is_away = false;
+                }
+                let is_outage = status.is_none_or(|status| status.is_server_error());
+                if !(is_outage && self.is_stood_in_for().await) {
+                    return (Side::Home, response);
+                }
+            }
+            lock(&self.0.outage).is_away = true;
+        }
+        (Side::StandIn, ask(Side::StandIn).await)
+    }
+
+    /// Returns whether the stand-in says that it serves, and the home region does not.
+    async fn is_stood_in_for(&self) -> bool {
+        let ask = |side| send(self.request(side, Method::GET, "/in-service"));
+        if !matches!(ask(Side::StandIn).await, Ok((StatusCode::NO_CONTENT, _))) {
+            return false;
+        }
+        let silent_until = lock(&self.0.outage).silent_until;
+        if silent_until.is_some_and(|until| Instant::now() < until) {
+            return true;
+        }
+        let Ok(response) = timeout(QUESTION_WITHIN, ask(Side::Home)).await else {
+            lock(&self.0.outage).silent_until = Some(Instant::now() + SILENT_PAUSE);
+            return true;
+        };
+        response.ok().is_none_or(|(status, _)| status.is_server_error())
     }
 
     fn token_request(&self, side: Side, client: &SecretClient, form: String) -> RequestBuilder {
@@ -207,10 +279,8 @@ impl Users {
         self.0.http.request(method, format!("https://{address}{below}{path}")).header(HOST, host)
     }
 
-    async fn send_counted(&self, side: Side, class: Class, request: RequestBuilder) -> Response {
-        let sent = Instant::now();
-        let response = send(request).await;
-        let outcome = match &response {
+    fn count(&self, side: Side, class: Class, sent: Instant, response: &Response) {
+        let outcome = match response {
             Ok((StatusCode::OK, _)) => Outcome::Served,
             Ok(_) => Outcome::Refused,
             Err(error) if error.is_connect() => Outcome::Unreachable,
@@ -220,8 +290,12 @@ impl Users {
         let operation =
             Operation { region, class, due: sent - self.0.began, took: sent.elapsed(), outcome };
         lock(&self.0.requests).operations.push(operation);
-        response
     }
+}
+
+fn is_sent_on(response: &Response) -> bool {
+    let Ok((StatusCode::SERVICE_UNAVAILABLE, body)) = response else { return false };
+    serde_json::from_str(body).is_ok_and(|Refusal { error_id }| SENT_ON.contains(&&*error_id))
 }
 
 pub(super) async fn send(request: RequestBuilder) -> Response {
@@ -231,10 +305,6 @@ pub(super) async fn send(request: RequestBuilder) -> Response {
 
 /// Returns the body of a response with status 200, or else what `server` did.
 pub(super) fn body_of(server: &str, response: Response) -> Result<String, String> {
-    #[derive(Deserialize)]
-    struct Refusal {
-        error_id: String,
-    }
     match response {
         Ok((StatusCode::OK, body)) => Ok(body),
         Ok((status, body)) => Err(match serde_json::from_str(&body) {
