@@ -174,9 +174,9 @@ fn reason(losses: &[RecordedLoss]) -> Option<String> {
         logs.push(format!("the rest in {others} more"));
     }
     Some(format!(
-        "the region {total} ({}). It has ended its stored logins, and the tokens of the affected \
-         machines. See `exequatur audit verify --anchored --log {latest}`, and likewise for each other \
-         log. When you know the cause, `exequatur audit acknowledge-lost-records` ends this warning",
+        "when you know the cause, `exequatur audit acknowledge-lost-records` ends this warning: the \
+         region {total} ({}). It has ended its stored logins, and the tokens of the affected machines. \
+         See `exequatur audit verify --anchored --log {latest}`, and likewise for each other log",
         logs.join(", ")
     ))
 }
