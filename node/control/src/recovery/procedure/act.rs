@@ -214,6 +214,7 @@ fn write_journal(
         },
         replaces_identity: plan.replaces_identity,
         identities: findings.identities.clone(),
+        interim_nodes: plan.interim_nodes.clone(),
         document: findings.document.as_ref().map(FederationDocument::canonical),
         former_directory: match earlier {
             Some(earlier) => earlier.former_directory.clone(),
@@ -242,6 +243,10 @@ impl Restoration<'_> {
         for known in &self.findings.foreign_nodes {
             let node = known.node.id().bits();
             store.register(StoredRegistration { node, document: known.seal() }).await?;
+        }
+        // They never ran, so only the database knows them.
+        for node in &self.plan.interim_nodes {
+            store.register(StoredRegistration { node: node.bits(), document: Vec::new() }).await?;
         }
         let epoch = self.findings.foreign_nodes.iter().map(|known| known.node.epoch).max();
         if let Some(epoch) = epoch.filter(|_| self.plan.replaces_node) {

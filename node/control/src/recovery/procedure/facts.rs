@@ -15,7 +15,7 @@ pub struct RegionFacts {
     pub node: NodeFact,
     /// Its id, if it is one of the region.
     pub own_node: Option<NodeId>,
-    /// The region's other nodes, by the database, the backup and the ledger.
+    /// The region's other nodes, by the database, the backup, this machine's ledger and the reports.
     pub other_nodes: BTreeSet<NodeId>,
     /// Those of them that answer at their address, or that another region hears.
     pub answering: BTreeSet<NodeId>,
@@ -31,6 +31,8 @@ pub struct RegionFacts {
     pub has_identity: bool,
     /// True if the key store opens secrets, and the backup has no further ones.
     pub has_secrets: bool,
+    /// True if there are sealed secrets, and the key store does not open them.
+    pub has_unreadable_secrets: bool,
     /// The backup, if one is given.
     pub backup: Option<BackupFacts>,
     /// True if an invite is given.
@@ -49,6 +51,8 @@ pub struct RegionFacts {
     pub pending_fingerprint: Option<String>,
     /// A recovery on this machine that was interrupted.
     pub unfinished: Option<Recovery>,
+    /// The nodes that its earlier attempts have made and given up again.
+    pub interim_nodes: BTreeSet<NodeId>,
     /// What was found and cannot be used, as sentences.
     pub unusable: Vec<String>,
 }

@@ -17,8 +17,8 @@ use exequatur_ledger::{
     membership::{NodeId, RegionInvite, Registration, fingerprint},
 };
 use exequatur_membership::{
-    Joining, LoadedConfig, MemberMachine, NodeCondition, addresses, examine_node, location,
-    log_binding, saved_document, with_own_identity,
+    Joining, LoadedConfig, MemberMachine, NodeCondition, Survivor, addresses, examine_node,
+    location, log_binding, saved_document, with_own_identity,
 };
 use exequatur_platform::{clock::within, failpoint};
 use exequatur_policy::{
@@ -209,6 +209,8 @@ impl<'a> Survey<'a> {
             }
         }
 
+        let has_unreadable_secrets = sealed.is_stored && sealed.opened.is_none();
+        let interim_nodes = journal.as_ref().map(|journal| journal.interim_nodes.clone());
         let backup_facts = backup.map(|backup| BackupFacts {
             age: backup.summary().made_at.map(|at| machine.seams().clock.now().since(at)),
             has_database: backup.summary().database_bytes.is_some(),
@@ -226,6 +228,8 @@ impl<'a> Survey<'a> {
             is_database_in_use: in_use,
             database_claim: request.database,
             has_secrets,
+            has_unreadable_secrets,
+            interim_nodes: interim_nodes.unwrap_or_default(),
             backup: backup_facts,
             has_invite: request.invite.is_some(),
             unfinished: journal.as_ref().map(|journal| journal.recovery.clone()),
@@ -247,6 +251,10 @@ impl<'a> Survey<'a> {
         let mut survey =
             Self { request, region, signer, ours, stored, nodes, announced: None, found };
         survey.find_federation(sealed.is_stored)?;
+        if !has_database && matches!(node.condition, NodeCondition::Sound { has_started: true, .. })
+        {
+            survey.read_own_ledger(machine, &own)?;
+        }
 
         let is_own = |key: &IdentityKey| node.ticket.is_some_and(|ticket| ticket.verify(key));
         survey.found.facts.own_node = node.id.filter(|id| {
@@ -361,7 +369,9 @@ impl<'a> Survey<'a> {
         for known in &self.nodes {
             let id = known.node.id();
             let region = known.node.region();
-            if self.stored.removed.contains(&id.bits()) {
+            if self.stored.removed.contains(&id.bits())
+                || self.found.facts.interim_nodes.contains(&id)
+            {
                 continue;
             }
             if region == number {
@@ -371,6 +381,20 @@ impl<'a> Survey<'a> {
             }
         }
         self.found.foreign_nodes = foreign.into_values().collect();
+    }
+
+    /// Adds the region's nodes that this machine's ledger has, for which an empty database has no
+    /// registrations. The ledger has no addresses.
+    fn read_own_ledger(
+        &mut self,
+        machine: &impl MemberMachine,
+        own: &LoadedConfig,
+    ) -> Result<(), RecoveryFailure> {
+        let number = self.number();
+        let survivor = Survivor::open(machine, own)?;
+        let members = survivor.ledger().members().filter(|(_, row)| row.region == number);
+        self.found.facts.other_nodes.extend(members.map(|(node, _)| node));
+        Ok(())
     }
 
     /// Finds out whether a recovery waits for its first start. A dump may have been made while one did, so a

@@ -11,7 +11,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use exequatur_ledger::IdentityKey;
+use exequatur_ledger::{IdentityKey, membership::NodeId};
 use exequatur_platform::private_file::{self, PrivateFileError, Replacement};
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +30,9 @@ pub(super) struct Journal {
     pub(super) replaces_identity: bool,
     /// The identity keys that the region had.
     pub(super) identities: BTreeSet<IdentityKey>,
+    /// The nodes that earlier attempts have made.
+    #[serde(default)]
+    pub(super) interim_nodes: BTreeSet<NodeId>,
     /// The canonical text of the federation document.
     pub(super) document: Option<String>,
     /// The directory of the machine's former node, which has its copies of notes.

@@ -19,6 +19,9 @@ pub struct RecoveryPlan {
     /// The nodes that never run again.
     #[serde(skip)]
     pub lost_nodes: BTreeSet<NodeId>,
+    /// The nodes that interrupted attempts have made. They never ran, and stand for no lost machine.
+    #[serde(skip)]
+    pub interim_nodes: BTreeSet<NodeId>,
     /// True if this machine gets a new node.
     pub replaces_node: bool,
     /// True if the region gets a new identity key.
@@ -153,7 +156,7 @@ pub fn decide(facts: &RegionFacts) -> Result<RecoveryPlan, PlanRefusal> {
         return Ok(nothing_lost(facts));
     }
     if facts.may_rejoin() {
-        return Ok(rejoin());
+        return Ok(rejoin(facts));
     }
     if facts.is_database_in_use || !facts.answering.is_empty() {
         return Err(machine_runs(facts));
@@ -241,15 +244,21 @@ fn nothing_lost(facts: &RegionFacts) -> RecoveryPlan {
 }
 
 const RUN: &str = "`exequatur run` here";
-const NEW_NODE: &str = "make a new node, and keep what is left of the old one as `NAME.before-N`";
 
-fn rejoin() -> RecoveryPlan {
+fn new_node(facts: &RegionFacts) -> String {
+    if facts.node == NodeFact::Missing {
+        return "make a new node".to_owned();
+    }
+    "make a new node, and keep what is left of the old one as `NAME.before-N`".to_owned()
+}
+
+fn rejoin(facts: &RegionFacts) -> RecoveryPlan {
     RecoveryPlan {
         action: RecoveryAction::Rejoin,
         lost: [LostPart::Machines].into(),
         replaces_node: true,
         losses: vec!["this machine's node; other machines of the region run".to_owned()],
-        steps: vec![NEW_NODE.to_owned(), "join the other machines".to_owned()],
+        steps: vec![new_node(facts), "join the other machines".to_owned()],
         next: vec![RUN.to_owned()],
         ..RecoveryPlan::default()
     }
@@ -284,9 +293,14 @@ fn losses(facts: &RegionFacts) -> RecoveryPlan {
     let had = |part| facts.unfinished.as_ref().is_some_and(|earlier| earlier.lost.contains(&part));
     let replaces_identity = !facts.has_identity;
     let replaces_node = replaces_identity || !facts.has_sound_node() || had(LostPart::Machines);
+    let mut interim_nodes = facts.interim_nodes.clone();
+    if let Some(earlier) = facts.unfinished.as_ref().filter(|_| had(LostPart::Machines)) {
+        interim_nodes.extend(facts.own_node.filter(|own| !earlier.lost_nodes.contains(own)));
+    }
     let mut lost_nodes = BTreeSet::new();
     if replaces_node {
-        lost_nodes.extend(facts.other_nodes.iter().copied().chain(facts.own_node));
+        let nodes = facts.other_nodes.iter().copied().chain(facts.own_node);
+        lost_nodes.extend(nodes.filter(|node| !interim_nodes.contains(node)));
     }
     // What has taken whole machines may have taken the database too, and it may have been restored since.
     // That is unlikely only if the region's one machine has lost no more than its directory.
@@ -302,10 +316,13 @@ fn losses(facts: &RegionFacts) -> RecoveryPlan {
             DatabaseClaim::Intact => false,
             DatabaseClaim::Restored => true,
         };
+    // The sealed secrets are in the database, and their loss with it says nothing of the key store.
+    let lacks_wrapping_key =
+        facts.has_unreadable_secrets || !(facts.has_secrets || is_database_lost);
     let parts = [
         (LostPart::Machines, replaces_node),
         (LostPart::Database, is_database_lost),
-        (LostPart::KeyStore, replaces_identity || !facts.has_secrets || had(LostPart::KeyStore)),
+        (LostPart::KeyStore, replaces_identity || lacks_wrapping_key || had(LostPart::KeyStore)),
         (LostPart::Ledger, replaces_node && facts.federation.is_none()),
     ];
     lost_nodes
@@ -314,6 +331,7 @@ fn losses(facts: &RegionFacts) -> RecoveryPlan {
         action: RecoveryAction::Restore,
         lost: parts.into_iter().filter(|(_, is_lost)| *is_lost).map(|(part, _)| part).collect(),
         lost_nodes,
+        interim_nodes,
         replaces_node,
         replaces_identity,
         ends_tokens: is_database_lost || replaces_identity,
@@ -398,6 +416,10 @@ fn describe_losses(facts: &RegionFacts, plan: &mut RecoveryPlan) {
         };
         plan.losses.push(text);
     }
+    if !facts.has_secrets && !plan.lost.contains(&LostPart::KeyStore) {
+        plan.losses
+            .push("sealed secrets that were in the database, which the backup has".to_owned());
+    }
     if facts.unfinished.is_some() {
         plan.advice.push("this finishes a recovery that was interrupted".to_owned());
     }
@@ -416,7 +438,7 @@ fn describe_steps(facts: &RegionFacts, plan: &mut RecoveryPlan) {
         steps.push("make new keys, and seal the secrets with the key store".to_owned());
     }
     if plan.replaces_node {
-        steps.push(NEW_NODE.to_owned());
+        steps.push(new_node(facts));
         let ledger = match (&facts.federation, plan.replaces_identity) {
             (None, _) => "found the ledger again, with the revocations in the database",
             (Some(_), false) => "join the ledger of the other regions",

@@ -52,6 +52,7 @@ const EMPTY: Change = |facts| facts.has_database = false;
 const RESTORED: Change = |facts| facts.database_claim = DatabaseClaim::Restored;
 const INTACT: Change = |facts| facts.database_claim = DatabaseClaim::Intact;
 const NO_SECRETS: Change = |facts| facts.has_secrets = false;
+const UNREADABLE: Change = |facts| facts.has_unreadable_secrets = true;
 const NO_IDENTITY: Change = |facts| facts.has_identity = false;
 const BACKUP: Change = |facts| facts.backup = Some(BackupFacts::default());
 const INVITE: Change = |facts| facts.has_invite = true;
@@ -92,7 +93,7 @@ fn files(facts: &mut RegionFacts) -> &mut FilesFacts {
 fn the_losses_decide_the_action_and_whether_tokens_end() {
     use RecoveryAction::{CheckQuorum, Nothing, Rejoin, Reseal, Restore};
     type Case = (&'static [Change], RecoveryAction, &'static [LostPart], bool);
-    let cases: [Case; 17] = [
+    let cases: [Case; 20] = [
         (&[], CheckQuorum, &[], false),
         (&[RECOVERED, RESTORED], Nothing, &[], false),
         (&[RECOVERED, BACKUP], Nothing, &[], false),
@@ -107,6 +108,9 @@ fn the_losses_decide_the_action_and_whether_tokens_end() {
         (&[NO_SECRETS, BACKUP, RUNS], Reseal, &[KeyStore], false),
         (&[NO_SECRETS, BACKUP, IN_USE], Reseal, &[KeyStore], false),
         (&[NO_SECRETS, BACKUP], Restore, &[KeyStore], false),
+        (&[NO_SECRETS, BACKUP, EMPTY], Restore, &[Database], true),
+        (&[NO_SECRETS, BACKUP, RESTORED], Restore, &[Database], true),
+        (&[NO_SECRETS, UNREADABLE, BACKUP, RESTORED], Restore, &[Database, KeyStore], true),
         (&[NO_IDENTITY, BACKUP, INTACT], Restore, &[Machines, KeyStore, Ledger], true),
         (&[NO_IDENTITY, BACKUP, FEDERATED, INVITE], Restore, &[Machines, Database, KeyStore], true),
         (&[INTERRUPTED], Restore, &[Machines, Database, Ledger], true),
@@ -120,8 +124,30 @@ fn the_losses_decide_the_action_and_whether_tokens_end() {
             "row {row}"
         );
     }
-    assert_eq!(decide(&facts(&[INTERRUPTED])).unwrap().lost_nodes, [node(1), node(9)].into());
     assert!(decide(&facts(&[RESTORED, SEVERAL])).unwrap().lost_nodes.is_empty());
+}
+
+#[test]
+fn the_nodes_of_interrupted_attempts_are_no_lost_machines() {
+    let mut facts = facts(&[INTERRUPTED]);
+    facts.interim_nodes.insert(node(5));
+    let plan = decide(&facts).unwrap();
+    assert_eq!(plan.lost_nodes, [node(9)].into());
+    assert_eq!(plan.interim_nodes, [node(1), node(5)].into());
+
+    // This attempt was interrupted before it had moved the former node.
+    facts.own_node = Some(node(9));
+    let plan = decide(&facts).unwrap();
+    assert_eq!(plan.lost_nodes, [node(9)].into());
+    assert_eq!(plan.interim_nodes, [node(5)].into());
+}
+
+#[test]
+fn only_a_machine_with_an_old_node_keeps_one() {
+    let keeps =
+        |changes: &[Change]| decide(&facts(changes)).unwrap().steps.concat().contains("before-N");
+    assert!(keeps(&[WIPED]) && keeps(&[WIPED, SEVERAL, IN_USE]));
+    assert!(!keeps(&[NEW_MACHINE]) && !keeps(&[NEW_MACHINE, IN_USE]));
 }
 
 #[test]
