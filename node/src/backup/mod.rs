@@ -15,12 +15,17 @@ use std::{
 
 use clap::{Args, Subcommand};
 use exequatur_control::recovery::backup::{BackupSource, BackupSummary, Draft};
+use exequatur_issuance::secrets::row_key;
 use exequatur_keystore::{
     Secrets,
     recovery::{SharedKey, Shares},
 };
 use exequatur_membership::{LoadedConfig, location, log_binding, node_id, saved_document};
-use exequatur_platform::{entropy::Entropy, private_file, seams::Seams};
+use exequatur_platform::{
+    entropy::Entropy,
+    private_file::{self, PrivateFileError, Replacement},
+    seams::Seams,
+};
 use exequatur_server::node::rfc3339;
 use exequatur_store::{Location, Note, NoteFiles, OpenMode, SqliteSnapshot, open, save_note};
 
@@ -126,6 +131,12 @@ impl BackUp {
         };
         unfinished.0.clear();
         announce(&configured, &draft)?;
+        if let Err(error) = keep_copy(&configured, &draft, &secrets) {
+            warn(&format!(
+                "only the database knows of this backup and its shares until the node runs: {}",
+                error.message
+            ));
+        }
 
         if draft.forged_revocations() > 0 {
             warn(&format!(
@@ -260,6 +271,20 @@ fn announce(configured: &LoadedConfig, draft: &Draft) -> Result<(), CliError> {
          {cause}\nrun the command again with other file names"
     );
     Err(CliError::new(Exit::Degraded, text))
+}
+
+/// Saves this machine's copy of the note `backup`, in the form of [`NoteFiles`]. Only a running node does that
+/// otherwise, and without the copy an older database would bring back shares that were replaced.
+fn keep_copy(configured: &LoadedConfig, draft: &Draft, secrets: &Secrets) -> Result<(), CliError> {
+    let note = row_key(secrets)?.open_note(draft.note().0);
+    let note =
+        note.ok_or_else(|| CliError::new(Exit::Local, "the note `backup` is not authentic"))?;
+    let bytes = [note.revision.to_be_bytes().as_slice(), &note.value].concat();
+    match Replacement::begin(&configured.node_directory().join("backup")) {
+        // The node runs, and so keeps the copy itself.
+        Err(PrivateFileError::Busy { .. }) => Ok(()),
+        begun => Ok(begun?.commit(&bytes)?),
+    }
 }
 
 /// Writes what a backup has.

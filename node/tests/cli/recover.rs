@@ -60,6 +60,12 @@ fn used(text: &str) -> Region {
     region
 }
 
+fn lose_database(region: &Region) {
+    for name in names(region).iter().filter(|name| name.starts_with("region.db")) {
+        fs::remove_file(region.path(name)).unwrap();
+    }
+}
+
 fn names(region: &Region) -> BTreeSet<String> {
     let entries = fs::read_dir(region.path("")).unwrap();
     entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
@@ -217,6 +223,35 @@ mod long {
         recovered(&saved.run(&next, &RECOVER));
         assert_eq!(fs::read_to_string(next.path("region.toml")).unwrap(), REGION);
         next.serve().terminate();
+    }
+
+    #[test]
+    fn replaced_shares_do_not_return_with_an_older_backup() {
+        let region = used(REGION);
+        let older = Saved::new(&region);
+        let newer = Saved::new(&region);
+        lose_database(&region);
+        recovered(&older.run(&region, &RECOVER));
+        region.serve().terminate();
+        fs::remove_file(&newer.arguments[0]).unwrap();
+        region.run(&["backup", &newer.arguments[0]]).done();
+        newer.assert_fits(&region);
+    }
+
+    #[test]
+    fn a_recovery_from_a_file_asks_for_new_shares_and_the_timer_goes_on() {
+        const ASKS: &str = "`exequatur backup FILE --shares FIRST SECOND`";
+        const WARNS: &str = "the shares that the recovery has used";
+        let saved = Saved::new(&used(REGION));
+        let next = Region::new();
+        assert!(
+            recovered(&saved.run(&next, &RECOVER))["plan"]["advice"].to_string().contains(ASKS)
+        );
+        next.run(&["backup", &next.path("timer").display().to_string()]).done();
+        let _node = next.serve();
+        wait_until("the warning", || next.run(&["status"]).out.contains(WARNS));
+        Saved::new(&next);
+        wait_until("its end", || !next.run(&["status"]).out.contains(WARNS));
     }
 
     /// The failpoints exist only in debug builds.

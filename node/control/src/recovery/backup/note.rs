@@ -4,7 +4,7 @@ use exequatur_core::time::UnixTime;
 use exequatur_exchange::seal::{ReaderKey, Versions};
 use exequatur_keystore::Secrets;
 use exequatur_platform::entropy::{Entropy, draw};
-use exequatur_store::{BACKUP_NOTE, Store, StoreError};
+use exequatur_store::{BACKUP_NOTE, RECOVERY_NOTE, Store, StoreError};
 use exequatur_verify::jose::sha256;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
@@ -14,6 +14,7 @@ use super::{
     contents::{Bytes, secret_names},
     envelope::WriterKey,
 };
+use crate::recovery::RecoveryNote;
 
 /// The age in seconds from which the last backup is too old: a daily one has failed twice.
 pub const BACKUP_AGE_MAX: u64 = 2 * 24 * 3_600;
@@ -25,6 +26,9 @@ pub struct LastBackup {
     pub made_at: UnixTime,
     /// The names of the region's secrets that it lacks.
     pub lacking_secrets: Vec<String>,
+    /// True if its shares have opened the backup of the region's last recovery. They were together on one
+    /// machine then, and operators may have replaced them after that backup.
+    pub has_used_shares: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -76,8 +80,9 @@ impl LastBackup {
     /// # Errors
     /// The database does not answer, or this release cannot read the note.
     pub async fn read(store: &dyn Store, secrets: &Secrets) -> Result<Option<Self>, StoreError> {
-        let note = store.notes().await?.into_iter().find(|note| note.name == BACKUP_NOTE);
-        let Some(note) = note else { return Ok(None) };
+        let notes = store.notes().await?;
+        let find = |name: &[u8]| notes.iter().find(|note| note.name == name);
+        let Some(note) = find(BACKUP_NOTE) else { return Ok(None) };
         let note: BackupNote = serde_json::from_slice(&note.value).map_err(|_| {
             StoreError::Damaged { what: "this release cannot read the note `backup`" }
         })?;
@@ -87,7 +92,12 @@ impl LastBackup {
             newest.map(|newest| secrets.compare(&newest.sealed).missing).unwrap_or_default();
         let mut lacking_secrets = [secret_names(secrets), later].concat();
         lacking_secrets.retain(|name| !note.secrets.contains(name));
-        Ok(Some(Self { made_at: note.made_at, lacking_secrets }))
+        // The condition `recovery` reports a note that cannot be read.
+        let recovered = find(RECOVERY_NOTE)
+            .and_then(|row| serde_json::from_slice::<RecoveryNote>(&row.value).ok());
+        let used = recovered.and_then(|recovered| recovered.recovery.backup);
+        let has_used_shares = used.is_some_and(|used| used.id == note.shares);
+        Ok(Some(Self { made_at: note.made_at, lacking_secrets, has_used_shares }))
     }
 
     /// Returns why the region needs another backup, if it does.
@@ -97,9 +107,12 @@ impl LastBackup {
             format!("lacks {}, which a rotation has made since", self.lacking_secrets.join(", "))
         } else if now.since(self.made_at) > BACKUP_AGE_MAX {
             format!("is more than {} days old", BACKUP_AGE_MAX / 86_400)
+        } else if self.has_used_shares {
+            "opens with the shares that the recovery has used".to_owned()
         } else {
             return None;
         };
-        Some(format!("the last backup {cause}: run `exequatur backup FILE`"))
+        let shares = if self.has_used_shares { " --shares FIRST SECOND" } else { "" };
+        Some(format!("the last backup {cause}: run `exequatur backup FILE{shares}`"))
     }
 }

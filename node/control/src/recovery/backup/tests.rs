@@ -307,7 +307,7 @@ async fn a_database_without_the_revision_in_force_gives_no_backup() {
 
 #[test]
 fn age_and_a_later_secret_outdate_a_backup() {
-    let mut last = LastBackup { made_at: NOW, lacking_secrets: Vec::new() };
+    let mut last = LastBackup { made_at: NOW, lacking_secrets: Vec::new(), has_used_shares: false };
     let after = |seconds| UnixTime::from_seconds(NOW.seconds() + seconds);
     assert_eq!(last.fault(after(BACKUP_AGE_MAX)), None);
     assert!(last.fault(after(BACKUP_AGE_MAX + 1)).unwrap().contains("more than 2 days old"));

@@ -547,6 +547,13 @@ fn describe_costs(facts: &RegionFacts, plan: &mut RecoveryPlan) {
                 .into(),
         );
     }
+    if facts.backup.as_ref().is_some_and(|backup| backup.age.is_some()) {
+        plan.advice.push(
+            "the two shares have been together on this machine, and may have been replaced since the \
+             backup: afterwards, make new ones with `exequatur backup FILE --shares FIRST SECOND`"
+                .into(),
+        );
+    }
     if is_alone && !facts.knows_federation {
         costs.push(
             "nothing shows that the region belongs to a federation, so it continues alone. If it does, \
