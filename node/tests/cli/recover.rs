@@ -254,6 +254,28 @@ mod long {
         wait_until("its end", || !next.run(&["status"]).out.contains(WARNS));
     }
 
+    #[test]
+    fn a_block_survives_the_loss_of_the_database_and_then_of_the_machine() {
+        let region = used(REGION);
+        let mut node = region.serve();
+        region
+            .run(&["revoke", "client", "orders-gateway", "--mode", "block", "--for", "30d"])
+            .done();
+        node.terminate();
+        lose_database(&region);
+        recovered(&region.run(&RECOVER));
+        let mut node = region.serve();
+        wait_until("the end of the recovery", || {
+            let note = fs::read(region.path("cluster/last-recovery")).unwrap_or_default();
+            String::from_utf8_lossy(&note).contains("finished")
+        });
+        node.terminate();
+        let next = Region::new();
+        recovered(&Saved::new(&region).run(&next, &RECOVER));
+        let _node = next.serve();
+        wait_until("the block", || next.run(&["revoke", "show"]).out.contains("orders-gateway"));
+    }
+
     /// The failpoints exist only in debug builds.
     #[cfg(debug_assertions)]
     #[test]

@@ -322,7 +322,7 @@ fn newest_note(
 }
 
 /// Returns all rows of the outbox that have not expired at `now`, in every state.
-pub(super) async fn read_outbox(
+pub(in crate::recovery) async fn read_outbox(
     store: &dyn Store,
     now: UnixTime,
 ) -> Result<Vec<StoredRow>, StoreError> {

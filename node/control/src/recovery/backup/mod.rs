@@ -26,6 +26,7 @@ mod restore;
 mod tests;
 
 pub use contents::BackupSummary;
+pub(super) use draft::read_outbox;
 pub use draft::{BackupSource, Draft};
 pub use error::BackupError;
 pub use note::{BACKUP_AGE_MAX, LastBackup};

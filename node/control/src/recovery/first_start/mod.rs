@@ -10,11 +10,12 @@
 //!    issued for it, whether or not the database knows of it. Cut-offs of clients would also end the
 //!    tokens of the stand-in.
 //! 3. Any node removes the lost nodes from the ledger. Their votes only count against a quorum, so the
-//!    removal cannot cost one.
+//!    removal cannot cost one. With its last record, it saves the [blocks] that only the ledger has.
 //!
 //! Each step can be repeated after a crash. No node issues a token before the note says that the second
 //! step is done, so repeating it ends none.
 
+mod blocks;
 mod note;
 #[cfg(test)]
 mod tests;
@@ -31,7 +32,7 @@ use exequatur_platform::{
     clock::{Clock, every},
     telemetry::health::Condition,
 };
-use exequatur_store::Store;
+use exequatur_store::{OutboxRow, Store, StoreError};
 use exequatur_verify::{jose::sha256, status_list::ListId};
 use futures_util::future::{BoxFuture, try_join_all};
 use tokio::time::Instant;
@@ -41,6 +42,7 @@ pub use self::note::{
     FoundRecovery, LostPart, RecoveredRevision, Recovery, RecoveryNote, RecoveryNoteError,
     RevisionOrigin, UsedBackup, leave_recovery_note, read_recovery_note,
 };
+use super::backup::read_outbox;
 use crate::LedgerReader;
 
 /// The action in the audit records of a recovery.
@@ -87,6 +89,8 @@ enum Delay {
     Claimed,
     #[error("cannot use its note in the database: {0}")]
     Note(#[from] RecoveryNoteError),
+    #[error("cannot read the revocations in the database: {0}")]
+    Outbox(#[from] StoreError),
     #[error("cannot record it: {0}")]
     Record(#[from] RecordError),
     #[error("cannot record the lost audit logs: {0}")]
@@ -179,7 +183,8 @@ impl RecoveryFinisher {
                 target: Some(note.recovery.describe_loss()),
                 outcome: "done",
             };
-            self.record_once(&note.recovery, "acted", acted).await?;
+            let rows = self.lacking_blocks(&note.recovery).await?;
+            self.record_once(&note.recovery, "acted", acted, rows).await?;
             self.save(&mut note, Stage::Finished(cutoff)).await?;
         }
         let remaining =
@@ -222,7 +227,7 @@ impl RecoveryFinisher {
             target: Some(note.recovery.describe_loss()),
             reason: Some(note.recovery.describe_details()),
         };
-        self.record_once(&note.recovery, "acting", acting).await?;
+        self.record_once(&note.recovery, "acting", acting, Vec::new()).await?;
         let cutoff =
             if note.recovery.ends_tokens { Some(self.end_tokens(note).await?) } else { None };
         self.save(note, Stage::InForce(cutoff)).await
@@ -270,6 +275,15 @@ impl RecoveryFinisher {
         Ok(())
     }
 
+    /// The node must have caught up with the ledger.
+    async fn lacking_blocks(&self, recovery: &Recovery) -> Result<Vec<OutboxRow>, Delay> {
+        if !recovery.lost.contains(&LostPart::Database) {
+            return Ok(Vec::new());
+        }
+        let stored = read_outbox(self.store.as_ref(), recovery.at).await?;
+        Ok(blocks::lacking_rows(&self.node.ledger(), self.node.own().region, &stored, recovery.at))
+    }
+
     async fn save(&self, note: &mut RecoveryNote, stage: Stage) -> Result<(), Delay> {
         if note.advance(self.store.as_ref(), stage).await? { Ok(()) } else { Err(Delay::Claimed) }
     }
@@ -281,6 +295,7 @@ impl RecoveryFinisher {
         recovery: &Recovery,
         step: &str,
         event: Event,
+        rows: Vec<OutboxRow>,
     ) -> Result<(), Delay> {
         let now = self.clock.now();
         let record = AuditRecord::new(now, None, event);
@@ -288,7 +303,7 @@ impl RecoveryFinisher {
         let name = format!("recovery\0{step}\0{}", recovery.describe_details());
         let expires_at = now.plus(TOKENS_CUTOFF_LIFETIME);
         item.append.replays.push(ReplayEntry { key: sha256(name.as_bytes()), expires_at });
-        match self.audit.record(item).await {
+        match self.audit.record(item.leaving(rows)).await {
             Ok(_) | Err(RecordError::Replayed { .. }) => Ok(()),
             Err(error) => Err(error.into()),
         }

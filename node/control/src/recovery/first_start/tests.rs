@@ -8,7 +8,7 @@ use exequatur_ledger::{
     BlockId, LedgerPosition, Outcome, RegionState, SetRegionState, membership::NodeId,
 };
 use exequatur_platform::{seams::Seams, telemetry::health::Health};
-use exequatur_store::{LogId, RowMac, StatusList};
+use exequatur_store::{LogId, OutboxKey, OutboxState, RowMac, StatusList, StoredRow};
 
 use super::*;
 use crate::bench::{Region, node_id};
@@ -288,4 +288,38 @@ async fn old_rows_of_the_outbox_are_overtaken_only_by_later_entries() {
     assert_eq!(overtaken(), [false, true, true, false]);
     assert_eq!(home.propose(Command::Revoke(lift(2))).await, Outcome::Applied);
     assert_eq!(overtaken(), [true, true, true, false]);
+}
+
+#[tokio::test]
+async fn the_database_gets_the_blocks_and_lifts_that_only_the_ledger_has() {
+    let (home, recovery) = recovered(true).await;
+    let revoke = |client, mode| Revoke {
+        owner: home.number,
+        target: Target::Client(client),
+        mode,
+        expires_at: recovery.at.plus(TOKENS_CUTOFF_LIFETIME),
+    };
+    let block = |client, number| revoke(client, Mode::Block(BlockId { number }));
+    let lift = |client, number| revoke(client, Mode::Lift(BlockId { number }));
+    for entry in [block(1, 1), block(2, 1), block(2, 2), lift(2, 2), block(3, 1), lift(3, 1)] {
+        assert_eq!(home.propose(Command::Revoke(entry)).await, Outcome::Applied);
+    }
+    let lacking = |stored: &[Revoke]| {
+        let stored = stored.iter().map(|revoke| StoredRow {
+            key: OutboxKey { receipt: [0; 16], position: 0 },
+            revoke: *revoke,
+            mac: RowMac::default(),
+            state: OutboxState::Committed { index: 1 },
+            holder: 0,
+        });
+        let stored: Vec<StoredRow> = stored.collect();
+        let rows = blocks::lacking_rows(&home.ledger(), home.number, &stored, recovery.at);
+        rows.iter().map(|row| row.revoke).collect::<Vec<_>>()
+    };
+    assert_eq!(lacking(&[block(1, 1), block(2, 1)]), [block(2, 2), lift(2, 2)]);
+    assert_eq!(lacking(&[block(2, 2), lift(2, 2), block(3, 1)]), [block(1, 1), lift(3, 1)]);
+
+    NewNode::joined(&home, 1).await.start().poll().await;
+    let saved = read_outbox(home.store.as_ref(), recovery.at).await.unwrap();
+    assert_eq!(saved.iter().map(|row| row.revoke).collect::<Vec<_>>(), [block(1, 1)]);
 }
