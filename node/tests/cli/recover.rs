@@ -276,6 +276,33 @@ mod long {
         wait_until("the block", || next.run(&["revoke", "show"]).out.contains("orders-gateway"));
     }
 
+    #[test]
+    fn no_earlier_key_for_tokens_returns_with_a_copy_of_the_key_store() {
+        let kids = |region: &Region, purpose: &str| -> BTreeSet<String> {
+            let listed = region.run(&["keys", "list"]).done();
+            let rows = listed.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
+            let rows = rows.filter(|row| row.get(1) == Some(&purpose));
+            rows.map(|row| row[2].to_owned()).collect()
+        };
+        let region = used(REGION);
+        let saved = Saved::new(&region);
+        let next = Region::new();
+        for name in ["keys.sealed", "passphrase"] {
+            fs::copy(region.path(name), next.path(name)).unwrap();
+        }
+        let mut node = region.serve();
+        wait_until("the keys", || !kids(&region, "audit").is_empty());
+        let [tokens, audit] = ["access_token", "audit"].map(|purpose| kids(&region, purpose));
+        node.terminate();
+        let plan = recovered(&saved.run(&next, &RECOVER))["plan"].clone();
+        assert_eq!(plan["replaces_identity"], false);
+        assert!(plan["costs"].to_string().contains("which keys were revoked"), "{plan}");
+        let _node = next.serve();
+        wait_until("the same key for audit logs", || kids(&next, "audit") == audit);
+        let new = kids(&next, "access_token");
+        assert!(!tokens.is_empty() && !new.is_empty() && new.is_disjoint(&tokens), "{new:?}");
+    }
+
     /// The failpoints exist only in debug builds.
     #[cfg(debug_assertions)]
     #[test]

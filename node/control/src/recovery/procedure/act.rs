@@ -7,9 +7,10 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use exequatur_issuance::secrets::row_key;
-use exequatur_keystore::{KeyStore, Secrets};
-use exequatur_ledger::IdentityKey;
+use exequatur_core::time::UnixTime;
+use exequatur_issuance::{keyring::thumbprint, secrets::row_key};
+use exequatur_keystore::{KeyStore, Purpose, Secrets};
+use exequatur_ledger::{IdentityKey, KeyPurpose};
 use exequatur_membership::{
     FoundingGuard, InitialisedNode, LoadedConfig, MemberMachine, location, log_binding,
     retire_node, retired_directory, take_database,
@@ -17,7 +18,8 @@ use exequatur_membership::{
 use exequatur_platform::{failpoint, telemetry::health::Health};
 use exequatur_policy::federation::FederationDocument;
 use exequatur_store::{
-    AuthenticatedStore, HEAD_NOTE, Note, NoteFiles, NoteStore as _, Store, StoredRegistration,
+    AuthenticatedStore, HEAD_NOTE, Note, NoteFiles, NoteStore as _, REVOKED_KEYS_NOTE, Store,
+    StoredRegistration,
 };
 
 use super::{
@@ -230,6 +232,39 @@ fn ends_tokens(plan: &RecoveryPlan) -> bool {
     plan.ends_tokens
 }
 
+/// Lists all keys for tokens as revoked. A node publishes no such key, and creates others. Their tokens end
+/// anyway, while the keys of audit logs must go on verifying evidence.
+async fn revoke_token_keys(
+    keys: &dyn KeyStore,
+    store: &dyn Store,
+    now: UnixTime,
+) -> Result<(), RecoveryFailure> {
+    let note = store.notes().await?.into_iter().find(|note| note.name == REVOKED_KEYS_NOTE);
+    let (before, mut value) = note.map(|note| (note.revision, note.value)).unwrap_or_default();
+    for purpose in Purpose::ALL {
+        // Delegated keys exist only in the memory of a node.
+        let is_stored = purpose != Purpose::AccessTokenDelegated;
+        if !is_stored || purpose.in_ledger().is_none_or(KeyPurpose::signs_heads) {
+            continue;
+        }
+        for key in keys.held(purpose)? {
+            let kid =
+                thumbprint(key.signer.key_id().as_str()).ok_or("a key's id is no thumbprint")?;
+            if !value.as_chunks::<32>().0.contains(&kid.0) {
+                value.extend(kid.0);
+            }
+        }
+    }
+    // The time is beyond the revision of any copy that a lost machine could write back.
+    let revision = now.seconds().max(before.saturating_add(1));
+    let note = Note { name: REVOKED_KEYS_NOTE.to_vec(), revision, value };
+    if store.replace_note(note, before).await? {
+        return Ok(());
+    }
+    Err("another process has changed the revoked keys: stop all nodes, and run the command again"
+        .into())
+}
+
 impl Restoration<'_> {
     async fn fill(
         &mut self,
@@ -274,6 +309,9 @@ impl Restoration<'_> {
             Arc::new(AuthenticatedStore::new(Arc::clone(store), key, copies, condition));
         authenticated.begin_start();
         authenticated.notes().await?;
+        if self.plan.revokes_token_keys() {
+            revoke_token_keys(self.keys, authenticated.as_ref(), seams.clock.now()).await?;
+        }
         let sealed = SealedStore::new(
             Arc::<AuthenticatedStore>::clone(&authenticated),
             Arc::clone(&seams.entropy),

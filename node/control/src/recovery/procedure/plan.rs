@@ -42,6 +42,16 @@ pub struct RecoveryPlan {
     pub next: Vec<String>,
 }
 
+impl RecoveryPlan {
+    /// Returns whether the keys for tokens stay in the key store although nothing shows which of them were
+    /// revoked, so that all of them must be.
+    pub(super) fn revokes_token_keys(&self) -> bool {
+        !self.replaces_identity
+            && self.lost.contains(&LostPart::Database)
+            && self.lost.contains(&LostPart::Ledger)
+    }
+}
+
 /// The kind of a recovery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -551,6 +561,14 @@ fn describe_costs(facts: &RegionFacts, plan: &mut RecoveryPlan) {
         plan.advice.push(
             "the two shares have been together on this machine, and may have been replaced since the \
              backup: afterwards, make new ones with `exequatur backup FILE --shares FIRST SECOND`"
+                .into(),
+        );
+    }
+    if plan.revokes_token_keys() {
+        costs.push(
+            "nothing shows which keys were revoked last, so the node replaces all that sign tokens, \
+             responses and status lists. The keys `identity`, `audit` and `witness` stay: repeat \
+             `exequatur keys revoke` if one for audit logs was revoked"
                 .into(),
         );
     }
