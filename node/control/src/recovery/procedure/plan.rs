@@ -510,7 +510,13 @@ fn describe_costs(facts: &RegionFacts, plan: &mut RecoveryPlan) {
         } else {
             "blocks stay in the ledger. Revocations that had not reached it are gone".into()
         });
+        costs.push(undone_withdrawals(facts));
         if facts.federation.is_some() {
+            costs.push(
+                "a border or stand-in whose approval was withdrawn since then may be approved again: \
+                 check `exequatur status`, and withdraw it again"
+                    .into(),
+            );
             costs.push(
                 "approvals that neither the database nor a backup has need `exequatur approve` again, \
                  as `exequatur status` will say"
@@ -580,6 +586,19 @@ fn describe_costs(facts: &RegionFacts, plan: &mut RecoveryPlan) {
         );
     }
     plan.costs = costs;
+}
+
+/// Names what an older database undoes. Only its own lost records would show those commands.
+fn undone_withdrawals(facts: &RegionFacts) -> String {
+    let age = facts.backup.as_ref().and_then(|backup| backup.age);
+    let since = match age.filter(|_| !facts.has_database) {
+        Some(age) => format!("the backup was made, {} ago", format_duration(age)),
+        None => "the last commit that the database has".to_owned(),
+    };
+    format!(
+        "personal data that was erased may be back, and holds may be gone or back: repeat each \
+         `exequatur subject erase`, and each hold and release, since {since}"
+    )
 }
 
 fn describe_next(facts: &RegionFacts, plan: &mut RecoveryPlan) {
