@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use exequatur_core::region::RegionNumber;
 use exequatur_exchange::seal::{DigestKey, KeyVersion, ReaderKey, SealKeys, Versions};
-use exequatur_keystore::Secrets;
+use exequatur_keystore::{Secret32, Secrets};
 use exequatur_store::RowKey;
 
 use crate::key_plan::RegionKeysError;
@@ -19,6 +19,8 @@ pub const DIGEST: &str = "digest";
 pub const TRAILER: &str = "trailer";
 const FIRST_DIGEST: &str = "digest1";
 const FIRST_TRAILER: &str = "trailer1";
+/// The end of the name that [marks a version as lost](mark_lost).
+const LOST: &str = "-lost";
 /// The secrets that `init` creates and that a node needs to start.
 pub const SECRETS: [&str; 3] = [PAIRWISE, FIRST_DIGEST, FIRST_TRAILER];
 
@@ -63,9 +65,19 @@ pub fn revision_key(secrets: &Secrets) -> Result<Versions<ReaderKey>, RegionKeys
 /// Returns the full name of the next version of a secret, or `None` if it has the maximum version.
 #[must_use]
 pub fn next_version(secrets: &Secrets, name: &str) -> Option<String> {
-    let newest = all_versions(secrets, name, |_| ()).into_keys().next_back();
-    let next = newest.map_or(1, |version| version.number().saturating_add(1));
+    let is_used = |version: &u16| {
+        ["", LOST].iter().any(|end| secrets.get(&format!("{name}{version}{end}")).is_some())
+    };
+    let next = (1..=VERSIONS_MAX).rfind(is_used).map_or(1, |version| version.saturating_add(1));
     (next <= VERSIONS_MAX).then(|| format!("{name}{next}"))
+}
+
+/// Marks a version such as `digest2` as lost, so that no other secret gets its name. Stand-ins, tokens and later
+/// backups may still have the lost one. The mark is kept among the secrets, so that every backup has it, and
+/// its value is no key.
+pub fn mark_lost(secrets: &mut Secrets, version: &str) {
+    let name = version.strip_suffix(LOST).unwrap_or(version);
+    secrets.add(&format!("{name}{LOST}"), Secret32::from_bytes([0; 32]));
 }
 
 /// Returns all versions of a secret, each converted by `key`.

@@ -315,6 +315,17 @@ mod long {
         assert!(!tokens.is_empty() && !new.is_empty() && new.is_disjoint(&tokens), "{new:?}");
     }
 
+    #[test]
+    fn the_number_of_a_lost_secret_is_not_used_again() {
+        let region = used(REGION);
+        let saved = Saved::new(&region);
+        assert!(region.run(&["keys", "rotate", "digest"]).done().contains("digest2"));
+        fs::remove_file(region.path("keys.sealed")).unwrap();
+        let costs = recovered(&saved.run(&region, &RECOVER))["plan"]["costs"].to_string();
+        assert!(costs.contains("secrets digest2") && costs.contains("have no effect"), "{costs}");
+        assert!(region.run(&["keys", "rotate", "digest"]).done().contains("digest3"));
+    }
+
     /// The failpoints exist only in debug builds.
     #[cfg(debug_assertions)]
     #[test]

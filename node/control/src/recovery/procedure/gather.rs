@@ -10,7 +10,10 @@ use std::{
 
 use exequatur_cluster::peer::{Directory, Regions};
 use exequatur_core::region::{RegionId, RegionNumber};
-use exequatur_issuance::{key_plan::IDENTITY_ALGORITHM, secrets::row_key};
+use exequatur_issuance::{
+    key_plan::IDENTITY_ALGORITHM,
+    secrets::{mark_lost, row_key},
+};
 use exequatur_keystore::{KeyStore, Purpose, Secrets, Signer};
 use exequatur_ledger::{
     IdentityKey, LedgerId, PolicyVersion, RegionState,
@@ -173,6 +176,11 @@ impl<'a> Survey<'a> {
             let secrets = secrets.get_or_insert_default();
             has_secrets &= secrets.get(name).is_some();
             secrets.add(name, secret.clone());
+        }
+        if let Some(secrets) = secrets.as_mut().filter(|_| sealed.opened.is_none()) {
+            for name in &sealed.beyond_backup {
+                mark_lost(secrets, name);
+            }
         }
         let own = match &keys {
             Some(keys) => with_own_identity(files.clone(), keys.as_ref())?,

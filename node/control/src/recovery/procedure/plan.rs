@@ -527,12 +527,14 @@ fn describe_costs(facts: &RegionFacts, plan: &mut RecoveryPlan) {
     if let Some(backup) = facts.backup.as_ref().filter(|backup| !backup.lacks_secrets.is_empty()) {
         costs.push(format!(
             "the backup lacks the later secrets {}: what they have sealed cannot be read, and \
-             revocations of users since then must be repeated. A newer backup avoids that",
+             blocks and revocations of users since then have no effect and must be repeated, although \
+             `exequatur revoke show` may list them. A newer backup avoids that",
             list(&backup.lacks_secrets)
         ));
     } else if !facts.has_secrets && is_database_lost {
         costs.push(
-            "if a secret was rotated after the backup, revocations of users since then must be repeated"
+            "if a secret was rotated after the backup, blocks and revocations of users since then have \
+             no effect and must be repeated, although `exequatur revoke show` may list them"
                 .into(),
         );
     }
