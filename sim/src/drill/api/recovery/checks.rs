@@ -130,7 +130,8 @@ impl ApiStage {
         }
     }
 
-    /// Checks members and agreements. Then acknowledges the loss of records, and checks the health.
+    /// Checks members and agreements. Then acknowledges the loss of records, replaces the shares, and checks
+    /// the health.
     pub(super) async fn check_federation(&mut self, before: &Before) -> Result<(), LabError> {
         self.expect_soon(Fault::WrongMembers, |lab| check_members(lab, before)).await;
         self.expect_soon(Fault::AgreementNotRenewed, check_agreements).await;
@@ -146,6 +147,8 @@ impl ApiStage {
             }
         }
         self.require_command(HOME, &["audit", "acknowledge-lost-records"])?;
+        let new_shares = ["backup", "later.backup", "--shares", "third.share", "fourth.share"];
+        self.require_command(HOME, &new_shares)?;
         self.expect_soon(Fault::Unhealthy, |lab| check_health(lab, before)).await;
         Ok(())
     }
