@@ -565,21 +565,6 @@ fn describe_costs(facts: &RegionFacts, plan: &mut RecoveryPlan) {
                 .into(),
         );
     }
-    if facts.backup.as_ref().is_some_and(|backup| backup.age.is_some()) {
-        plan.advice.push(
-            "the two shares have been together on this machine, and may have been replaced since the \
-             backup: afterwards, make new ones with `exequatur backup FILE --shares FIRST SECOND`"
-                .into(),
-        );
-    }
-    if plan.revokes_token_keys() {
-        costs.push(
-            "nothing shows which keys were revoked last, so the node replaces all that sign tokens, \
-             responses and status lists. The keys `identity`, `audit` and `witness` stay: repeat \
-             `exequatur keys revoke` if one for audit logs was revoked"
-                .into(),
-        );
-    }
     if is_alone && !facts.knows_federation {
         costs.push(
             "nothing shows that the region belongs to a federation, so it continues alone. If it does, \
@@ -588,6 +573,26 @@ fn describe_costs(facts: &RegionFacts, plan: &mut RecoveryPlan) {
         );
     }
     plan.costs = costs;
+    describe_doubtful_keys(facts, plan);
+}
+
+/// Names the shares and keys that operators may have given up after the backup.
+fn describe_doubtful_keys(facts: &RegionFacts, plan: &mut RecoveryPlan) {
+    if facts.backup.as_ref().is_some_and(|backup| backup.age.is_some()) {
+        plan.advice.push(
+            "the two shares have been together on this machine, and may have been replaced since the \
+             backup: afterwards, make new ones with `exequatur backup FILE --shares FIRST SECOND`"
+                .into(),
+        );
+    }
+    if plan.revokes_token_keys() {
+        plan.costs.push(
+            "nothing shows which keys were revoked last, so the node replaces all that sign tokens, \
+             responses and status lists. The keys `identity`, `audit` and `witness` stay: repeat \
+             `exequatur keys revoke` if one for audit logs was revoked"
+                .into(),
+        );
+    }
 }
 
 /// Names what an older database undoes. Only its own lost records would show those commands.
