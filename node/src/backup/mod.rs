@@ -273,18 +273,13 @@ fn announce(configured: &LoadedConfig, draft: &Draft) -> Result<(), CliError> {
     Err(CliError::new(Exit::Degraded, text))
 }
 
-/// Saves this machine's copy of the note `backup`, in the form of [`NoteFiles`]. Only a running node does that
-/// otherwise, and without the copy an older database would bring back shares that were replaced.
+/// Saves this machine's copy of the note `backup`. Only a running node does that otherwise,
+/// and without the copy an older database would bring back shares that were replaced.
 fn keep_copy(configured: &LoadedConfig, draft: &Draft, secrets: &Secrets) -> Result<(), CliError> {
     let note = row_key(secrets)?.open_note(draft.note().0);
     let note =
         note.ok_or_else(|| CliError::new(Exit::Local, "the note `backup` is not authentic"))?;
-    let bytes = [note.revision.to_be_bytes().as_slice(), &note.value].concat();
-    match Replacement::begin(&configured.node_directory().join("backup")) {
-        // The node runs, and so keeps the copy itself.
-        Err(PrivateFileError::Busy { .. }) => Ok(()),
-        begun => Ok(begun?.commit(&bytes)?),
-    }
+    Ok(NoteFiles::save(&configured.node_directory(), &note)?)
 }
 
 /// Writes what a backup has.

@@ -75,6 +75,21 @@ impl NoteFiles {
         COPIES.into_iter().map(|(_, file)| file)
     }
 
+    /// Saves a note in a node's directory, for a command that has changed it. Nothing is saved if the note
+    /// has no file, or if the node is writing that file: it then runs, and keeps the copy itself.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn save(directory: &Path, note: &Note) -> Result<(), PrivateFileError> {
+        let Some((_, file)) = COPIES.iter().find(|(name, _)| *name == note.name) else {
+            return Ok(());
+        };
+        match write_file(&directory.join(file), note) {
+            Err(PrivateFileError::Busy { .. }) => Ok(()),
+            written => written,
+        }
+    }
+
     /// Returns the notes that the files had when they were opened.
     pub fn at_start(&self) -> impl Iterator<Item = &Note> {
         self.0.iter().filter_map(|file| file.at_start.as_ref())
@@ -89,6 +104,11 @@ impl NoteFiles {
             let _ = blocking::run(blocking, move || file.write(&note)).await;
         }
     }
+}
+
+fn write_file(path: &Path, note: &Note) -> Result<(), PrivateFileError> {
+    let bytes = [note.revision.to_be_bytes().as_slice(), &note.value].concat();
+    Replacement::begin(path)?.commit(&bytes)
 }
 
 impl NoteFile {
@@ -119,8 +139,7 @@ impl NoteFile {
         if !self.lacks(note) {
             return;
         }
-        let bytes = [note.revision.to_be_bytes().as_slice(), &note.value].concat();
-        let written = Replacement::begin(&self.path).and_then(|file| file.commit(&bytes));
+        let written = write_file(&self.path, note);
         match &written {
             Ok(()) => self.next.store(note.revision.saturating_add(1), Ordering::Release),
             Err(error) if !*has_failed => tracing::error!(
