@@ -247,11 +247,12 @@ impl FilesPlan {
 
     /// Writes the command that applies the plan. It repeats `options`.
     fn write_next_step(&self, options: &str, out: &mut dyn Write) -> io::Result<()> {
-        let NodePlan { id, restores, overwrites, undoes_rollback, irreversible, .. } = &self.plan;
+        let NodePlan { id, overwrites, undoes_rollback, irreversible, .. } = &self.plan;
         if !self.plan.has_changes {
             return Ok(());
         }
-        let restore = if restores.is_empty() { "" } else { " --restore-credentials" };
+        let restore =
+            if self.plan.may_restore_credentials() { " --restore-credentials" } else { "" };
         let allow = if irreversible.is_empty() { "" } else { " --allow-irreversible" };
         if overwrites.is_empty() && undoes_rollback.is_none() {
             return writeln!(
@@ -325,9 +326,14 @@ pub(super) fn write_plan(plan: &NodePlan, out: &mut dyn Write) -> io::Result<()>
         (Some(revision), true) => writeln!(out, "compared with revision {revision}:")?,
         (None, _) => writeln!(out, "the node has no revision in force, so everything is new:")?,
     }
-    if plan.has_changes {
+    let is_unknown = plan.undoes_lost.is_some()
+        || plan.irreversible.contains(&exequatur_policy::change::IrreversibleChange::unknown());
+    if is_unknown && plan.difference.is_empty() {
+        writeln!(out, "the differences from the revision in force are unknown")?;
+    } else if plan.has_changes {
         write_text(&plan.difference, out)?;
     }
+    plan.undoes_lost.iter().try_for_each(|lost| writeln!(out, "{lost}"))?;
     if let Some(address) = plan.opens_peer_port {
         writeln!(out, "this node begins to accept other nodes at {address}")?;
     }

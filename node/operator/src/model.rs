@@ -180,6 +180,9 @@ pub struct Plan {
     pub removed_clients: Vec<String>,
     /// The credentials that come back, each with the revision that has removed it.
     pub restores: Vec<(String, u64)>,
+    /// Present if the source undoes lost revisions, so that unknown credentials may come back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undoes_lost: Option<LostRevisions>,
     /// The changes that a rollback would not undo.
     #[serde(default)]
     pub irreversible: Vec<IrreversibleChange>,
@@ -203,6 +206,53 @@ pub struct Plan {
     pub ends_trial: bool,
     /// Findings that prevent nothing.
     pub warnings: Vec<String>,
+}
+
+impl Plan {
+    /// Returns whether it needs the consent to restore credentials.
+    #[must_use]
+    pub const fn may_restore_credentials(&self) -> bool {
+        !self.restores.is_empty() || self.undoes_lost.is_some()
+    }
+
+    /// Returns the flags of `exequatur apply` that it needs.
+    #[must_use]
+    pub fn consent_flags(&self) -> Vec<&'static str> {
+        let flags = [
+            ("--overwrite", !self.overwrites.is_empty() || self.undoes_rollback.is_some()),
+            ("--restore-credentials", self.may_restore_credentials()),
+            ("--allow-irreversible", !self.irreversible.is_empty()),
+        ];
+        flags.into_iter().filter(|(_, is_needed)| *is_needed).map(|(flag, _)| flag).collect()
+    }
+}
+
+/// Revisions that the ledger has announced, and of which nothing shows what they have removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LostRevisions {
+    /// The earlier revision that the source equals. Without one, the ledger shows that a lost revision may
+    /// have withdrawn something.
+    pub equals: Option<u64>,
+    /// The last of the lost revisions.
+    pub last: u64,
+}
+
+impl std::fmt::Display for LostRevisions {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let last = self.last;
+        match self.equals {
+            Some(number) => write!(
+                f,
+                "these files are those of revision {number}; what revisions up to {last} have removed \
+                 comes back, clients and their credentials too"
+            ),
+            None => write!(
+                f,
+                "a lost revision may have withdrawn something; what revisions up to {last} have removed \
+                 comes back if these files have it, clients and their credentials too"
+            ),
+        }
+    }
 }
 
 /// What is in force after a request.

@@ -119,7 +119,13 @@ pub(super) fn check_request(request: &ApplyRequest, checked: &ComparedPlan) -> R
 
 /// Checks that a plan undoes no revision and restores no credential without consent.
 fn check_history(plan: &Plan, consent: Consent) -> Result<(), String> {
-    let Plan { restores, overwrites, undoes_rollback, .. } = plan;
+    let Plan { restores, overwrites, undoes_rollback, undoes_lost, .. } = plan;
+    if let (Some(lost), false) = (undoes_lost, consent.restore_credentials) {
+        return Err(format!(
+            "{lost}: use the newest files, or check these and add {}",
+            plan.consent_flags().join(" ")
+        ));
+    }
     if let (Some(rollback), false) = (undoes_rollback, consent.overwrite) {
         return Err(format!(
             "these files would undo the rollback of revision {rollback}, which has withdrawn them: \

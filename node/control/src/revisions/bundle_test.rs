@@ -174,7 +174,13 @@ async fn other_files_need_the_consent_that_an_apply_needs() {
     let blind = OfflinePlan::new(&first, &files, Some(&standing)).unwrap();
     assert!(!blind.is_announced && blind.number == 4);
     assert_eq!(blind.plan.irreversible, [IrreversibleChange::unknown()]);
-    let refusal = blind.check(Consent::default(), "recover").unwrap_err();
+    let irreversible = Consent { allow_irreversible: true, ..Consent::default() };
+    let refusal = blind.check(irreversible, "recover").unwrap_err();
+    for words in ["those of revision 1; what revisions up to 3", "--restore-credentials"] {
+        assert!(refusal.contains(words), "{refusal}");
+    }
+    let restoring = Consent { restore_credentials: true, ..Consent::default() };
+    let refusal = blind.check(restoring, "recover").unwrap_err();
     assert!(refusal.contains("`exequatur recover --allow-irreversible`"), "{refusal}");
 
     let plan = OfflinePlan::new(&third, &files, Some(&standing)).unwrap();
@@ -187,4 +193,18 @@ async fn other_files_need_the_consent_that_an_apply_needs() {
     consent.restore_credentials = true;
     assert_eq!(install(&region, &plan, consent).await, Ok(AS_THEY_ARE));
     assert_eq!(region.start("").await.serves(), Some(4));
+}
+
+#[tokio::test]
+async fn unknown_files_may_restore_credentials_if_a_lost_revision_has_withdrawn_something() {
+    let (region, [first, _, _]) = Box::pin(stopped()).await;
+    let undoes = |tables: &str, minimum| {
+        let standing = RegionStanding { minimum_revision: Some(minimum), ..standing(&region) };
+        let offline = OfflinePlan::new(&first, &region.compile(tables), Some(&standing)).unwrap();
+        offline.plan.undoes_lost.map(|lost| (lost.equals, lost.last))
+    };
+    let edited = format!("{CLIENT}{}", service("other"));
+    assert_eq!(undoes(&edited, 2), Some((None, 3)));
+    assert_eq!(undoes(&edited, 1), None);
+    assert_eq!(undoes(&service("new"), 2), None, "these files are the lost revision");
 }

@@ -19,6 +19,7 @@ use super::{
     },
     plan::{
         add_differences, add_undone, ends_service, gap_warning, is_vouched_for, last_withdrawal,
+        undone_lost,
     },
 };
 use crate::{recovery::RegionStanding, sealed_store::SealedStore};
@@ -91,6 +92,8 @@ impl OfflinePlan {
         if has_changes && is_unknown && !is_known {
             plan.irreversible.push(IrreversibleChange::unknown());
         }
+        let minimum = standing.and_then(|standing| standing.minimum_revision);
+        plan.undoes_lost = lost.and_then(|lost| undone_lost(lost, minimum, base.history(), new));
         let history = History(base.history());
         if has_changes {
             add_undone(&mut plan, history, values, None);
@@ -103,7 +106,6 @@ impl OfflinePlan {
         let kept = last_withdrawal(announced, in_force, &configured).ok();
         let last_withdrawal = if equal.is_some() {
             // The stand-in's copies stay as valid as the ledger says they are.
-            let minimum = standing.and_then(|standing| standing.minimum_revision);
             kept.and(minimum).filter(|minimum| *minimum < number)
         } else {
             kept.filter(|(before, _)| before + 1 == number).map(|(_, last)| last)

@@ -14,7 +14,7 @@ use exequatur_ledger::{CutRow, Feature, Ledger, PolicyVersion};
 use exequatur_membership::LoadedConfig;
 use exequatur_operator::{
     AdminError, RecordedAction,
-    model::{Plan, RevisionList, SecretUses, Source},
+    model::{LostRevisions, Plan, RevisionList, SecretUses, Source},
 };
 use exequatur_platform::error_chain::with_causes;
 use exequatur_policy::{
@@ -346,6 +346,10 @@ impl Revisions {
         if (in_force.is_none() || self.is_behind_ledger) && !is_vouched_for {
             plan.irreversible.push(IrreversibleChange::unknown());
         }
+        let known = latest.map_or(0, |header| header.number);
+        let lost = self.announced().filter(|own| self.is_behind_ledger && own.version > known);
+        let minimum = self.parts.ledger.ledger().minimum_revision(self.parts.ledger.own().region);
+        plan.undoes_lost = lost.and_then(|lost| undone_lost(lost, minimum, &revisions, new));
         plan.warnings.extend(gap.as_deref().map(gap_warning));
         plan.warnings.extend(self.outlook_warnings(&new.policy));
         if digests_differ {
@@ -461,6 +465,23 @@ pub(super) fn is_vouched_for(
     configs: &[&CompiledConfig],
 ) -> bool {
     announced.is_none_or(|own| configs.iter().any(|config| config.has_digest(&own.digest.0)))
+}
+
+/// Returns the lost revisions that `new` undoes, if anything shows that. `lost` is the revision in force, which
+/// `history` lacks, and `minimum` is the ledger's minimum revision.
+pub(super) fn undone_lost(
+    lost: PolicyVersion,
+    minimum: Option<u64>,
+    history: &[RevisionHeader],
+    new: &CompiledConfig,
+) -> Option<LostRevisions> {
+    let values = Fingerprint(new.policy.values.digest());
+    let equals = history.iter().rfind(|header| header.values == values).map(|header| header.number);
+    // The first revision is a minimum without having withdrawn anything.
+    let known = history.last().map_or(1, |header| header.number);
+    let has_withdrawn = minimum.is_some_and(|minimum| minimum > known);
+    let is_undone = !new.has_digest(&lost.digest.0) && (equals.is_some() || has_withdrawn);
+    is_undone.then_some(LostRevisions { equals, last: lost.version })
 }
 
 /// Returns the warning for a history with a gap.

@@ -157,6 +157,14 @@ async fn a_machine_whose_database_has_lost_the_head_refuses_clients_and_certific
     let error = machine.revisions().roles().unwrap_err();
     assert!(error.message.contains("lacks the revision in force"), "{error}");
 
+    // The files of revision 1 would bring back whatever the lost one has removed.
+    let stale = ApplyRequest::new(region.files(&with_help_desk()));
+    let stale = ApplyRequest { allow_irreversible: true, ..stale };
+    let error = machine.send(&socket(), stale).await.unwrap_err();
+    for words in ["those of revision 1; what revisions up to 2", "--restore-credentials"] {
+        assert!(error.message.contains(words), "{error}");
+    }
+
     // The ledger has the number 2 already.
     assert_eq!(machine.apply(&socket(), ROLES).await.unwrap().revision, 3);
     assert!(machine.operator(LEAD).is_some() && machine.operator(HELP_DESK).is_none());
