@@ -236,6 +236,27 @@ impl AgreementKeeper {
         homes
     }
 
+    /// Settles what the `words` of an admission leave open about stand-ins. They follow from the document, and
+    /// only the ledger shows which stand-in serves.
+    pub(super) fn describe_service(
+        &self,
+        document: &FederationDocument,
+        change: &DocumentChange,
+        words: &mut [String],
+    ) {
+        let name = change.region();
+        let Some(home) = document.regions.get(name) else { return };
+        let ledger = self.federation.ledger();
+        let serving =
+            ledger.serving_stand_in(home.number).filter(|number| ledger.is_active(*number));
+        let serving = serving.and_then(|number| document.region(number)).map(|(other, _)| other);
+        for stand_in in &home.roles.stand_ins {
+            for sentence in &mut *words {
+                settle(sentence, name.as_str(), stand_in.as_str(), serving == Some(stand_in));
+            }
+        }
+    }
+
     /// Returns the proposal that a region leaves the federation.
     ///
     /// # Errors
@@ -261,7 +282,36 @@ impl AgreementKeeper {
     }
 }
 
+/// Rewrites a sentence that depends on whether `stand_in` serves the users of `home`, and leaves any other.
+fn settle(sentence: &mut String, home: &str, stand_in: &str, serves: bool) {
+    let condition = format!("if {stand_in} serves its users now, ");
+    let Some(effect) = sentence.strip_prefix(&condition) else { return };
+    *sentence = if serves {
+        format!("{stand_in} stands in for {home} now, and {effect}")
+    } else {
+        format!("{stand_in} does not stand in for {home} now, and this does not change that")
+    };
+}
+
 /// Says what a change costs that ends the stand-in which serves the users of `home`.
 pub(super) fn describe_outage(home: &RegionId) -> String {
     format!("the users of {home} LOSE SERVICE: this ends the stand-in that issues their tokens now")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::settle;
+
+    #[test]
+    fn an_admission_promises_no_stand_in_that_has_ended() {
+        let open = "if us serves its users now, it goes on until eu returns";
+        let settled = |stand_in, serves| {
+            let mut sentence = open.to_owned();
+            settle(&mut sentence, "eu", stand_in, serves);
+            sentence
+        };
+        assert_eq!(settled("us", true), "us stands in for eu now, and it goes on until eu returns");
+        assert!(settled("us", false).starts_with("us does not stand in for eu now"));
+        assert_eq!(settled("ap", false), open);
+    }
 }

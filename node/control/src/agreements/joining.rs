@@ -210,6 +210,7 @@ impl AgreementKeeper {
             return agreements.key_proposal(&facts, region, fingerprint, renewal);
         };
         let mut proposal = agreements.open_change(&facts, &change).proposal;
+        self.describe_service(&facts.compiled.federation, &change, &mut proposal.words);
         proposal.words.extend(agreements.describe_renewal(facts.compiled, &change, renewal));
         Some(proposal)
     }

@@ -47,6 +47,7 @@ impl AgreementKeeper {
                 };
                 let compiled = &view.configured.compiled;
                 proposal.words.extend(agreements.describe_renewal(compiled, change, renewal));
+                self.describe_service(document, change, &mut proposal.words);
                 ends_service_of = self.ends_service_of(document, change);
             }
             proposal.words.extend(ends_service_of.iter().map(describe_outage));
@@ -162,6 +163,7 @@ impl AgreementKeeper {
             self.check_revision(&next).await.map_err(AdminError::refused)?;
         }
         let Proposal { id, mut words, .. } = self.agreements().open_change(&facts, change).proposal;
+        self.describe_service(document, change, &mut words);
         words.extend(self.agreements().describe_renewal(facts.compiled, change, renewal));
         words.extend(self.ends_service_of(document, change).iter().map(describe_outage));
         let is_removal = matches!(change, DocumentChange::Remove(_));

@@ -242,7 +242,9 @@ fn a_stand_in_serves_through_a_restore_a_revocation_and_a_new_identity_key() {
         assert!(ahead.contains("has not seen its request yet"), "{ahead}");
         let said = world.lab.sites[US].exequatur(&approve);
         assert!(said.out.contains("us-east renews for the new key"), "{said:?}");
-        assert!(said.out.contains("it goes on until eu-central returns"), "{said:?}");
+        let promise =
+            "us-east stands in for eu-central now, and it goes on until eu-central returns";
+        assert!(said.out.contains(promise), "{said:?}");
         wait_until("the new identity key", || identity(US) != before);
     });
     // What the stand-in holds is in its database.
