@@ -31,6 +31,7 @@ fn leave_note(lab: &Lab) {
         backup: None,
         revision: None,
         lost_nodes: BTreeSet::new(),
+        lost_machines: None,
         ends_tokens: true,
     };
     runtime().block_on(async {

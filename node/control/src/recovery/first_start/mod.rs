@@ -332,9 +332,8 @@ fn remaining_steps(
     now: UnixTime,
 ) -> Option<String> {
     let machines = ledger.members().filter(|(_, row)| row.region == own.region).count();
-    let lost = recovery.lost_nodes.len();
     let mut steps = Vec::new();
-    if machines < lost {
+    if let Some(lost) = recovery.lost_machines.filter(|lost| machines < *lost) {
         steps.push(format!(
             "It has lost {lost} machines and has {machines} now: run `exequatur init` on each further \
              one, and start its node."

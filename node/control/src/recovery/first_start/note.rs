@@ -39,6 +39,10 @@ pub struct Recovery {
     pub revision: Option<RecoveredRevision>,
     /// The region's nodes that never run again.
     pub lost_nodes: BTreeSet<NodeId>,
+    /// The number of lost machines, if another region has reported the members. An old backup also names
+    /// nodes that were replaced long ago, so `lost_nodes` does not show it.
+    #[serde(default)]
+    pub lost_machines: Option<usize>,
     /// True if the database may lack tokens, revocations or used single-use values, so that all earlier
     /// tokens of the region must end.
     pub ends_tokens: bool,
@@ -183,6 +187,7 @@ impl Recovery {
         if !earlier.is_finished() {
             self.lost.extend(&earlier.recovery.lost);
             self.lost_nodes.extend(&earlier.recovery.lost_nodes);
+            self.lost_machines = self.lost_machines.max(earlier.recovery.lost_machines);
         }
         let is_open = matches!(earlier.stage, Stage::Left | Stage::Claimed(_));
         let is_undone =

@@ -119,6 +119,7 @@ fn recovery(region: &Region) -> Recovery {
         }),
         // The ledger has never had the second one.
         lost_nodes: [0, 9].map(|place| node_id(region.number, place)).into(),
+        lost_machines: Some(2),
         ends_tokens: true,
     }
 }
@@ -322,4 +323,19 @@ async fn the_database_gets_the_blocks_and_lifts_that_only_the_ledger_has() {
     NewNode::joined(&home, 1).await.start().poll().await;
     let saved = read_outbox(home.store.as_ref(), recovery.at).await.unwrap();
     assert_eq!(saved.iter().map(|row| row.revoke).collect::<Vec<_>>(), [block(1, 1)]);
+}
+
+#[tokio::test]
+async fn only_machines_that_the_ledger_had_are_missed() {
+    let home = Region::new().await;
+    let node = NewNode::joined(&home, 1).await;
+    let machines = home.ledger().members().count();
+    let lost_nodes = (10..30).map(|place| node_id(home.number, place)).collect();
+    let recovery = Recovery { lost_nodes, ..recovery(&home) };
+    let steps = |lost_machines| {
+        let recovery = Recovery { lost_machines, ..recovery.clone() };
+        super::remaining_steps(&recovery, &home.ledger(), node.own(), recovery.at)
+    };
+    assert_eq!([steps(None), steps(Some(machines))], [None, None]);
+    assert!(steps(Some(machines + 1)).unwrap().contains("`exequatur init`"));
 }

@@ -212,6 +212,7 @@ fn write_journal(
             backup: backup.or_else(|| earlier?.recovery.backup.clone()),
             revision: None,
             lost_nodes: plan.lost_nodes.clone(),
+            lost_machines: findings.facts.members.filter(|_| plan.replaces_node),
             ends_tokens: ends_tokens(plan),
         },
         replaces_identity: plan.replaces_identity,

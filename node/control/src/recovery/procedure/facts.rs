@@ -17,7 +17,9 @@ pub struct RegionFacts {
     pub own_node: Option<NodeId>,
     /// The region's other nodes, by the database, the backup, this machine's ledger and the reports.
     pub other_nodes: BTreeSet<NodeId>,
-    /// Those of them that answer at their address, or that another region hears.
+    /// The number of the region's members in the ledger, if another region has reported them.
+    pub members: Option<usize>,
+    /// Those of the other nodes that answer at their address, or that another region hears.
     pub answering: BTreeSet<NodeId>,
     /// True if the machine has `listen.peer`.
     pub has_peers: bool,

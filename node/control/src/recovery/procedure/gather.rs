@@ -544,6 +544,7 @@ impl<'a> Survey<'a> {
         let facts = &mut found.facts;
         let is_replaced = found.journal.as_ref().is_some_and(|journal| journal.replaces_identity);
         facts.has_identity = self.ours.is_some() && self.ours == identity && !is_replaced;
+        facts.members = Some(best.members.len());
         let members = reports.iter().flat_map(|(_, report)| &report.members);
         for member in members.filter(|member| Some(member.node) != facts.own_node) {
             facts.other_nodes.insert(member.node);

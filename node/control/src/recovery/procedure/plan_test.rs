@@ -75,6 +75,7 @@ const INTERRUPTED: Change = |facts| {
         backup: None,
         revision: None,
         lost_nodes: [node(9)].into(),
+        lost_machines: None,
         ends_tokens: true,
     });
 };
