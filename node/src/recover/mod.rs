@@ -375,7 +375,11 @@ impl<'a> RecoverOutput<'a> {
     fn write_plan(&self, out: &mut dyn Write) -> io::Result<()> {
         let RecoveryPlan { losses, steps, costs, advice, .. } = self.plan;
         if losses.is_empty() {
-            writeln!(out, "nothing is lost of {}'s keys, database and node here", self.region)?;
+            writeln!(
+                out,
+                "nothing is lost of {}'s keys, database and node, as far as this machine can see",
+                self.region
+            )?;
         }
         write_list("lost:", losses, out)?;
         if self.writes_region_file {

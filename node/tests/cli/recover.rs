@@ -203,6 +203,29 @@ mod long {
     }
 
     #[test]
+    fn a_machine_sees_that_its_database_was_restored() {
+        let region = initialised(REGION);
+        let names = ["region.db", "region.db-wal", "region.db-shm"];
+        let dump = names.map(|name| fs::read(region.path(name)).ok());
+        let mut node = region.serve();
+        let copies = ["cluster/head", "state/revision.json"];
+        wait_until("the copies", || copies.iter().all(|copy| region.path(copy).exists()));
+        node.terminate();
+        for (name, bytes) in names.into_iter().zip(dump) {
+            match bytes {
+                Some(bytes) => fs::write(region.path(name), bytes).unwrap(),
+                None => drop(fs::remove_file(region.path(name))),
+            }
+        }
+        let plan = recovered(&region.run(&RECOVER))["plan"].clone();
+        assert_eq!(plan["ends_tokens"], true);
+        assert!(plan["losses"].to_string().contains("later copy of its note `head`"), "{plan}");
+        assert_eq!(region.run(&RECOVER).json()["recovered"], false);
+        region.serve().terminate();
+        assert!(region.run(&["recover"]).done().starts_with("nothing is lost"));
+    }
+
+    #[test]
     fn a_wiped_directory_ends_nothing() {
         let region = used(REGION);
         fs::remove_dir_all(region.path("cluster")).unwrap();

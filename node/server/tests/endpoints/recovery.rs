@@ -32,6 +32,7 @@ fn leave_note(lab: &Lab) {
         revision: None,
         lost_nodes: BTreeSet::new(),
         lost_machines: None,
+        next: Vec::new(),
         ends_tokens: true,
     };
     runtime().block_on(async {

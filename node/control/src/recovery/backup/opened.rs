@@ -7,11 +7,11 @@ use exequatur_keystore::{
     recovery::{DOCUMENT_BYTES_MAX, SharedKey},
 };
 use exequatur_policy::{federation::FederationDocument, revision::RevisionContent};
-use exequatur_store::StoredRegistration;
+use exequatur_store::{Note, StoredRegistration};
 
 use super::{
     BackupError, BackupSummary,
-    contents::Contents,
+    contents::{Contents, SavedNote},
     envelope::{ChunkReader, Part},
 };
 
@@ -107,6 +107,11 @@ impl Backup {
         let all = self.contents.registrations.iter();
         all.map(|(node, document)| StoredRegistration { node: *node, document: document.0.clone() })
             .collect()
+    }
+
+    /// Returns the note with this name, without its code.
+    pub(crate) fn note(&self, name: &[u8]) -> Option<Note> {
+        self.contents.notes.iter().find(|note| note.name.as_bytes() == name).map(SavedNote::to_note)
     }
 
     /// Returns the files of the revision that was in force.

@@ -46,6 +46,9 @@ pub struct Recovery {
     /// True if the database may lack tokens, revocations or used single-use values, so that all earlier
     /// tokens of the region must end.
     pub ends_tokens: bool,
+    /// What remained for operators, so that a repeated command names it again.
+    #[serde(default)]
+    pub next: Vec<String>,
 }
 
 /// A part of a region that can be lost.

@@ -120,6 +120,7 @@ fn recovery(region: &Region) -> Recovery {
         // The ledger has never had the second one.
         lost_nodes: [0, 9].map(|place| node_id(region.number, place)).into(),
         lost_machines: Some(2),
+        next: Vec::new(),
         ends_tokens: true,
     }
 }

@@ -214,6 +214,7 @@ fn write_journal(
             lost_nodes: plan.lost_nodes.clone(),
             lost_machines: findings.facts.members.filter(|_| plan.replaces_node),
             ends_tokens: ends_tokens(plan),
+            next: plan.next.clone(),
         },
         replaces_identity: plan.replaces_identity,
         identities: findings.identities.clone(),

@@ -43,12 +43,22 @@ pub struct RegionFacts {
     pub federation: Option<FederationFacts>,
     /// True if anything shows whether it has one.
     pub knows_federation: bool,
+    /// True if anything shows that it was at feature level 2, at which no node of release 0.2 runs.
+    pub had_level_2: bool,
     /// The newest revision that was found.
     pub revision: Option<RevisionFacts>,
     /// The number of a revision that the ledger has announced, and that was not found.
     pub lost_revision: Option<u64>,
     /// True if the database has the note of a recovery that ends the tokens, and no node has run since.
     pub awaits_first_start: bool,
+    /// The next steps of a recovery after which no node has run.
+    pub remaining: Vec<String>,
+    /// True if this machine's ledger has the region out of service.
+    pub was_out_of_service: bool,
+    /// What shows that the database lacks commits, as clauses.
+    pub database_gaps: Vec<String>,
+    /// True if the region has a federation, and no source has the address of another region's node.
+    pub lacks_addresses: bool,
     /// The fingerprint of a request to join that is not approved yet.
     pub pending_fingerprint: Option<String>,
     /// A recovery on this machine that was interrupted.
@@ -75,7 +85,7 @@ pub enum NodeFact {
     Stopped,
 }
 
-/// What the operator knows of the database. No machine can see that it lacks its last commits.
+/// What the operator knows of the database. A machine cannot always see that it lacks its last commits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DatabaseClaim {
     /// The operator says nothing.
@@ -147,4 +157,6 @@ pub struct FilesFacts {
     pub is_announced: bool,
     /// Why they cannot follow, or which consent that needs.
     pub objection: Option<String>,
+    /// The flags with which `exequatur apply` takes them.
+    pub flags: Vec<&'static str>,
 }

@@ -12,11 +12,11 @@ use exequatur_cluster::peer::{Directory, Regions};
 use exequatur_core::region::{RegionId, RegionNumber};
 use exequatur_issuance::{
     key_plan::IDENTITY_ALGORITHM,
-    secrets::{mark_lost, row_key},
+    secrets::{mark_lost, revision_key, row_key},
 };
 use exequatur_keystore::{KeyStore, Purpose, Secrets, Signer};
 use exequatur_ledger::{
-    IdentityKey, LedgerId, PolicyVersion, RegionState,
+    IdentityKey, LedgerId, LogName, PolicyVersion, RegionState,
     membership::{NodeId, RegionInvite, Registration, fingerprint},
 };
 use exequatur_membership::{
@@ -25,9 +25,13 @@ use exequatur_membership::{
 };
 use exequatur_platform::{clock::within, failpoint};
 use exequatur_policy::{
-    change::ActiveBlocks, federation::FederationDocument, revision::Fingerprint,
+    agreement::Agreements, change::ActiveBlocks, federation::FederationDocument,
+    revision::Fingerprint,
 };
-use exequatur_store::{HEAD_NOTE, Note, NoteFiles, OpenError, RECOVERY_NOTE, RegionNodes, Store};
+use exequatur_store::{
+    AGREEMENTS_NOTE, HEAD_NOTE, Note, NoteFiles, OpenError, RECOVERY_NOTE, RegionNodes, Store,
+    StoredLog,
+};
 use futures_util::future::join_all;
 
 use super::{
@@ -41,6 +45,7 @@ use super::{
 use crate::{
     BundleError, CheckedRevision, Consent, OfflinePlan, RevisionBundle, SavedRevision, SealedStore,
     SealingKeys,
+    agreements::note_id,
     recovery::{
         Inquirer, NodeFault, RecoveryNote, RegionAnswer, RegionReport, RegionStanding,
         RevisionOrigin, ask_regions, backup::Backup,
@@ -51,6 +56,8 @@ use crate::{
 const REPORT_MAX: Duration = Duration::from_secs(10);
 /// The time limit for a connection to a node of this region. It allows for one lost packet.
 const CONNECTION_MAX: Duration = Duration::from_secs(4);
+/// The feature level at which every node gives reports.
+const REPORTS_LEVEL: u16 = 2;
 /// The command that messages about consent name.
 pub(super) const COMMAND: &str = "recover";
 
@@ -100,6 +107,10 @@ struct Stored {
     documents: Vec<FederationDocument>,
     revision: Option<RevisionBundle>,
     recovery: Option<Note>,
+    agreements: Option<Note>,
+    /// The revision of each note by its name, unless the notes were not read.
+    notes: Option<BTreeMap<Vec<u8>, u64>>,
+    logs: Vec<StoredLog>,
     unusable: Vec<String>,
 }
 
@@ -127,6 +138,9 @@ pub async fn gather(
     request: RecoveryRequest<'_>,
 ) -> Result<Findings, RecoveryFailure> {
     let mut survey = Box::pin(Survey::read(machine, storage, request)).await?;
+    if survey.found.facts.is_whole() {
+        survey.find_lost_revision();
+    }
     let facts = &survey.found.facts;
     if facts.node == NodeFact::Running
         || facts.is_whole()
@@ -139,6 +153,9 @@ pub async fn gather(
     reports.sort_by_key(|(_, report)| (report.is_fresh, report.epoch, report.document.version));
     survey.take_reports(&reports);
     survey.find_revision(&reports)?;
+    let Findings { facts, foreign_nodes, .. } = &mut survey.found;
+    facts.lacks_addresses =
+        facts.federation.is_some() && reports.is_empty() && foreign_nodes.is_empty();
     Ok(survey.found)
 }
 
@@ -229,7 +246,12 @@ impl<'a> Survey<'a> {
                 sealed.beyond_backup
             },
         });
+        let in_backup = backup.and_then(|backup| backup.note(AGREEMENTS_NOTE));
+        let had_level_2 = secrets.as_ref().is_some_and(|secrets| {
+            stored.agreements.iter().chain(&in_backup).any(|note| may_have_level_2(note, secrets))
+        });
         let facts = RegionFacts {
+            had_level_2,
             region: region.to_string(),
             has_peers: files.compiled.settings.listen.peer.is_some(),
             has_database,
@@ -259,8 +281,7 @@ impl<'a> Survey<'a> {
         let mut survey =
             Self { request, region, signer, ours, stored, nodes, announced: None, found };
         survey.find_federation(sealed.is_stored)?;
-        if !has_database && matches!(node.condition, NodeCondition::Sound { has_started: true, .. })
-        {
+        if matches!(node.condition, NodeCondition::Sound { has_started: true, .. }) {
             survey.read_own_ledger(machine, &own)?;
         }
 
@@ -278,6 +299,7 @@ impl<'a> Survey<'a> {
             NodeCondition::Sound { ledger, has_started, announced } => {
                 survey.announced = announced;
                 survey.read_own_notes(machine)?;
+                survey.weigh_gaps();
                 // An operator who repeats the command does not mean the node that it has just made.
                 let is_given_up =
                     request.new_node && (has_started || !survey.found.facts.awaits_first_start);
@@ -391,8 +413,8 @@ impl<'a> Survey<'a> {
         self.found.foreign_nodes = foreign.into_values().collect();
     }
 
-    /// Adds the region's nodes that this machine's ledger has, for which an empty database has no
-    /// registrations. The ledger has no addresses.
+    /// Compares the database with this machine's ledger, and adds the region's nodes for which an empty
+    /// database has no registrations. The ledger has no addresses.
     fn read_own_ledger(
         &mut self,
         machine: &impl MemberMachine,
@@ -400,9 +422,51 @@ impl<'a> Survey<'a> {
     ) -> Result<(), RecoveryFailure> {
         let number = self.number();
         let survivor = Survivor::open(machine, own)?;
-        let members = survivor.ledger().members().filter(|(_, row)| row.region == number);
-        self.found.facts.other_nodes.extend(members.map(|(node, _)| node));
+        let ledger = survivor.ledger();
+        let facts = &mut self.found.facts;
+        if !facts.has_database {
+            let members = ledger.members().filter(|(_, row)| row.region == number);
+            facts.other_nodes.extend(members.map(|(node, _)| node));
+        }
+        facts.was_out_of_service = ledger.region(number).is_some_and(|row| !row.serves());
+        facts.had_level_2 |= ledger.level() >= REPORTS_LEVEL;
+        if let Some(own) = self.stored.open_log(survivor.node()) {
+            let row = ledger.log(LogName { region: number, log: own.log.0 });
+            let anchored = row.map_or(0, |row| row.anchor.head.size);
+            let size = own.edge.size();
+            if size < anchored {
+                facts.database_gaps.push(format!(
+                    "it has {size} records of this node's audit log, and the ledger has anchored {anchored}"
+                ));
+            }
+        }
         Ok(())
+    }
+
+    /// Drops the signs of lost commits that are dealt with, and adds the lack of addresses that a backup or an
+    /// invite can mend.
+    fn weigh_gaps(&mut self) {
+        let number = self.number();
+        let Findings { facts, foreign_nodes, .. } = &mut self.found;
+        // Nodes that run notice a loss themselves, and may have written since the database was read.
+        let is_idle = facts.has_database && !facts.is_database_in_use;
+        if !is_idle || facts.awaits_first_start {
+            facts.database_gaps.clear();
+        }
+        let has_addresses = self.stored.nodes.iter().any(|known| known.node.region() != number);
+        if is_idle && !has_addresses && !foreign_nodes.is_empty() {
+            facts.database_gaps.push("it has no address of another region".to_owned());
+        }
+    }
+
+    /// Finds out whether this machine's ledger has announced a later revision than the database has.
+    fn find_lost_revision(&mut self) {
+        let signers = self.signers();
+        let stored = self.stored.revision.take();
+        let stored = stored.and_then(|bundle| bundle.check(self.region, &signers).ok());
+        let announced = self.announced.map(|own| own.version);
+        self.found.facts.lost_revision = announced
+            .filter(|version| stored.is_some_and(|known| known.header().number < *version));
     }
 
     /// Finds out whether a recovery waits for its first start. A dump may have been made while one did, so a
@@ -414,8 +478,21 @@ impl<'a> Survey<'a> {
         let note = self.stored.recovery.as_ref();
         let note = note.filter(|note| copy.is_none_or(|copy| copy.revision <= note.revision));
         let note = note.and_then(|note| serde_json::from_slice::<RecoveryNote>(&note.value).ok());
-        self.found.facts.awaits_first_start =
-            note.is_some_and(|note| note.is_untouched() && note.recovery.ends_tokens);
+        let facts = &mut self.found.facts;
+        if let Some(note) = note.filter(RecoveryNote::is_untouched) {
+            facts.awaits_first_start = note.recovery.ends_tokens;
+            facts.remaining = note.recovery.next;
+        }
+        let Some(stored) = &self.stored.notes else { return Ok(()) };
+        // A node saves its copy only after the database has committed the note.
+        for copy in copies.at_start() {
+            if stored.get(&copy.name).copied().unwrap_or_default() < copy.revision {
+                let name = String::from_utf8_lossy(&copy.name);
+                facts
+                    .database_gaps
+                    .push(format!("this machine has a later copy of its note `{name}`"));
+            }
+        }
         Ok(())
     }
 
@@ -473,9 +550,14 @@ impl<'a> Survey<'a> {
         self.found.facts.answering = answering;
         let mut reports = Vec::new();
         let mut lines = Vec::new();
-        let mut failed = answers.values().filter_map(|answer| answer.as_ref().err());
+        // Anyone on the way can send that alert, so it does not count for a node that a later release has made.
+        let is_later = |node: NodeId| {
+            let mut own = self.nodes.iter().filter(|known| known.node.id() == node);
+            own.any(|known| known.node.ticket.description.levels.highest >= REPORTS_LEVEL)
+        };
+        let mut failed = answers.values().filter_map(|answer| answer.as_ref().err()).flatten();
         let has_older_release =
-            failed.any(|faults| faults.values().any(|fault| *fault == NodeFault::OlderRelease));
+            failed.any(|(node, fault)| *fault == NodeFault::OlderRelease && !is_later(*node));
         for (region, answer) in answers {
             match answer {
                 Ok(report) => reports.push((region, report)),
@@ -625,9 +707,12 @@ impl<'a> Survey<'a> {
             Ok(offline) if !offline.plan.has_changes => None,
             Ok(offline) => {
                 let OfflinePlan { number, is_announced, .. } = offline;
-                let objection = offline.check(consent, COMMAND).err();
+                // After a lost revision the recovery goes on without the files, and then only `apply` takes them.
+                let command = if lost.is_some() { "apply" } else { COMMAND };
+                let objection = offline.check(consent, command).err();
+                let flags = offline.plan.consent_flags();
                 self.found.offline = Some(offline);
-                Some(FilesFacts { number, is_earlier, is_announced, objection })
+                Some(FilesFacts { number, is_earlier, is_announced, objection, flags })
             }
             Err(objection) => {
                 Some(FilesFacts { is_earlier, objection: Some(objection), ..FilesFacts::default() })
@@ -718,7 +803,26 @@ impl<'a> Survey<'a> {
     }
 }
 
+/// Returns false if the note `agreements` opens, and shows that no machine had seen feature level 2.
+fn may_have_level_2(note: &Note, secrets: &Secrets) -> bool {
+    let key = revision_key(secrets).ok();
+    let bytes = key.and_then(|key| key.open_stored(&note_id(note.revision).0, &note.value).ok());
+    let agreements = bytes.and_then(|bytes| serde_json::from_slice::<Agreements>(&bytes).ok());
+    agreements.is_none_or(|agreements| agreements.has_level_2())
+}
+
 impl Stored {
+    /// Returns the audit log that a node would continue, unless its loss is recorded. Earlier logs stay shorter
+    /// than their anchors after a recovery, so they show nothing.
+    fn open_log(&self, node: NodeId) -> Option<&StoredLog> {
+        let first = self.logs.iter().find(|stored| stored.log.0 == node.bits());
+        let chain = std::iter::successors(first, |earlier| {
+            self.logs.iter().find(|stored| stored.predecessor == Some(earlier.log))
+        });
+        // A writer of the database could make a circle.
+        chain.take(self.logs.len()).last().filter(|stored| stored.loss.is_none())
+    }
+
     /// Reads the database itself, because an `AuthenticatedStore` would repair what it reads.
     async fn read(
         &mut self,
@@ -730,6 +834,7 @@ impl Stored {
         self.removed =
             rows.iter().filter(|row| row.document.is_empty()).map(|row| row.node).collect();
         self.epoch = store.outbox_epoch().await?;
+        self.logs = store.audit_logs().await?;
         let digests: BTreeSet<[u8; 32]> =
             self.nodes.iter().map(|known| known.node.policy.0).collect();
         for digest in digests {
@@ -739,8 +844,10 @@ impl Stored {
         let Some(secrets) = secrets else { return Ok(()) };
         let key = row_key(secrets)?;
         let notes = store.notes().await?;
+        self.notes = Some(notes.iter().map(|note| (note.name.clone(), note.revision)).collect());
         let find = |name: &[u8]| notes.iter().find(|note| note.name == name);
         self.recovery = find(RECOVERY_NOTE).and_then(|note| key.open_note(note));
+        self.agreements = find(AGREEMENTS_NOTE).and_then(|note| key.open_note(note));
         let Some(head) = find(HEAD_NOTE) else { return Ok(()) };
         let Some(head) = key.open_note(head) else {
             self.unusable

@@ -134,6 +134,12 @@ pub enum PlanRefusal {
     )]
     NoAnswer { region: String, faults: String },
     #[error(
+        "this machine knows no address of another region, because only the database had them: name a \
+         backup, or run `exequatur region invite {region}` in another region, and add `--invite \
+         {region}.invite` here"
+    )]
+    NoAddress { region: String },
+    #[error(
         "the other regions have no quorum, so they could not admit a new node: start their voters. If \
          most voters are permanently lost, stop the nodes that remain, and run `exequatur recover` \
          on each of those first"
@@ -200,7 +206,14 @@ impl RegionFacts {
             && self.has_secrets
             && self.has_database
             && !is_restored
+            && self.database_gaps.is_empty()
             && self.unfinished.is_none()
+    }
+
+    /// Returns whether the other regions seem to run release 0.2. Nothing authenticates that, so it is believed
+    /// only if it can be true.
+    fn meets_older_release(&self) -> bool {
+        !self.had_level_2 && self.federation.as_ref().is_some_and(|known| known.has_older_release)
     }
 
     /// Returns whether this machine has lost nothing.
@@ -244,16 +257,33 @@ fn nothing_lost(facts: &RegionFacts) -> RecoveryPlan {
     };
     if !facts.awaits_first_start {
         plan.advice.push(
-            "no machine can see that a database lacks its last commits: if it was restored from a dump \
-             or a snapshot, add --database-restored"
+            "a machine cannot always see that a database lacks its last commits: if it was restored from \
+             a dump or a snapshot, add --database-restored"
                 .to_owned(),
         );
     }
+    if let Some(number) = facts.lost_revision {
+        plan.losses.push(format!("revision {number}, which this machine's ledger has announced"));
+    }
     plan.next.extend(facts.pending_fingerprint.iter().map(|key| facts.approval(key)));
+    if facts.remaining.is_empty() {
+        plan.next.extend(facts.lost_revision.map(|_| APPLY.to_owned()));
+        if facts.was_out_of_service && facts.federation.is_some() {
+            let region = &facts.region;
+            plan.next.push(format!(
+                "`exequatur region return {region}` in another region, if {region} is still out of service"
+            ));
+        }
+    } else {
+        plan.advice
+            .push("the region is recovered already, and no node has finished that".to_owned());
+        plan.next.extend(facts.remaining.iter().filter(|step| *step != RUN).cloned());
+    }
     plan
 }
 
 const RUN: &str = "`exequatur run` here";
+const APPLY: &str = "`exequatur apply` with the newest files";
 
 fn new_node(facts: &RegionFacts) -> String {
     if facts.node == NodeFact::Missing {
@@ -321,6 +351,7 @@ fn losses(facts: &RegionFacts) -> RecoveryPlan {
             || facts.backup.is_some());
     let is_database_lost = !facts.has_database
         || had(LostPart::Database)
+        || !facts.database_gaps.is_empty()
         || match facts.database_claim {
             DatabaseClaim::Unknown => is_suspect,
             DatabaseClaim::Intact => false,
@@ -366,12 +397,15 @@ fn check_federation(
     }
     // A region can be lost in the middle of an update. The others should not have to restart their last
     // voters first, so the plan says what is unknown instead.
-    if federation.has_older_release {
+    if facts.meets_older_release() {
         return Ok(());
     }
     // A node that stays has the ledger, and the others may need its vote. A database that is intact has
     // the present addresses and the revision in force.
     let needs_others = plan.replaces_node && (plan.ends_tokens || !facts.other_nodes.is_empty());
+    if needs_others && facts.lacks_addresses {
+        return Err(PlanRefusal::NoAddress { region });
+    }
     if needs_others && !federation.has_report {
         return Err(PlanRefusal::NoAnswer { region, faults: federation.faults.join("\n") });
     }
@@ -410,6 +444,9 @@ fn describe_losses(facts: &RegionFacts, plan: &mut RecoveryPlan) {
             LostPart::Machines if plan.lost_nodes.is_empty() => "the region's nodes".to_owned(),
             LostPart::Machines => format!("the region's nodes: {}", list(&plan.lost_nodes)),
             LostPart::Database if !facts.has_database => "the database, which is empty".to_owned(),
+            LostPart::Database if !facts.database_gaps.is_empty() => {
+                format!("commits of the database: {}", facts.database_gaps.join("; "))
+            }
             LostPart::Database if facts.database_claim == DatabaseClaim::Restored => {
                 "the last commits of the database".to_owned()
             }
@@ -557,7 +594,7 @@ fn describe_costs(facts: &RegionFacts, plan: &mut RecoveryPlan) {
         ),
         (None, _) => {}
     }
-    if facts.federation.as_ref().is_some_and(|federation| federation.has_older_release) {
+    if facts.meets_older_release() {
         costs.push(
             "the other regions seem to run release 0.2, which gives no report: nothing shows whether they \
              have a quorum or still hear a node of this region, or whether there was a later revision. \
@@ -612,16 +649,30 @@ fn describe_next(facts: &RegionFacts, plan: &mut RecoveryPlan) {
     let region = &facts.region;
     plan.next.push(RUN.to_owned());
     if facts.lost_revision.is_some() && plan.revision != RevisionChoice::Files {
-        plan.next.push("`exequatur apply` with the newest files".to_owned());
+        let files = facts.revision.as_ref().and_then(|revision| revision.files.as_ref());
+        plan.next.push(match files.filter(|files| !files.flags.is_empty()) {
+            Some(files) => {
+                format!("{APPLY} (those of this machine need {})", files.flags.join(" "))
+            }
+            None => APPLY.to_owned(),
+        });
     }
     if !facts.other_nodes.is_empty() && facts.has_peers {
         let old = if plan.replaces_node { " (`exequatur recover` on an old one)" } else { "" };
         plan.next
             .push(format!("`exequatur init`{old} and `exequatur run` on each further machine"));
     }
-    if facts.federation.as_ref().is_some_and(|federation| federation.has_older_release) {
+    if facts.meets_older_release() {
         plan.next.push(format!(
             "`exequatur region return {region}` in another region, if {region} is evacuated"
+        ));
+    }
+    if facts.lacks_addresses {
+        // The others go on calling the node, and each call brings the addresses of its region.
+        plan.advice.push(format!(
+            "this machine knows no address of another region, and learns them only when they call it at \
+             its former address. If that has changed, name a backup, or add --invite with an invite from \
+             `exequatur region invite {region}` in another region. That also works afterwards"
         ));
     }
     let Some(federation) = facts.federation.as_ref().filter(|known| known.has_report) else {

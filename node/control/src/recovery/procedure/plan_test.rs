@@ -76,6 +76,7 @@ const INTERRUPTED: Change = |facts| {
         revision: None,
         lost_nodes: [node(9)].into(),
         lost_machines: None,
+        next: Vec::new(),
         ends_tokens: true,
     });
 };
@@ -212,4 +213,48 @@ fn regions_that_give_no_reports_cost_certainty_and_waive_nothing_else() {
     assert!(matches!(heard, Err(PlanRefusal::MachineRuns { .. })), "{heard:?}");
     let keyless = decide(&facts(&[NO_IDENTITY, BACKUP, SILENT, OLDER]));
     assert!(matches!(keyless, Err(PlanRefusal::NeedsInvite { .. })), "{keyless:?}");
+}
+
+#[test]
+fn an_alert_of_release_0_2_waives_nothing_at_feature_level_2() {
+    let mut facts = facts(&[NEW_MACHINE, SILENT, OLDER]);
+    facts.had_level_2 = true;
+    assert!(matches!(decide(&facts), Err(PlanRefusal::NoAnswer { .. })));
+}
+
+#[test]
+fn a_lost_revision_leaves_an_apply_that_a_repetition_names_again() {
+    let mut first = facts(&[RESTORED, FEDERATED, OTHER_FILES, LATER_ANNOUNCED, NO_CONSENT]);
+    files(&mut first).flags = vec!["--restore-credentials", "--allow-irreversible"];
+    let next = decide(&first).unwrap().next;
+    assert!(next[1].contains("need --restore-credentials --allow-irreversible"), "{next:?}");
+
+    let mut repeated = facts(&[RECOVERED, SILENT]);
+    repeated.remaining.clone_from(&next);
+    assert_eq!(decide(&repeated).unwrap().next, next);
+
+    // A node has run since, so its ledger shows what remains.
+    let mut later = facts(&[SILENT, LATER_ANNOUNCED]);
+    later.was_out_of_service = true;
+    let plan = decide(&later).unwrap();
+    assert!(plan.losses.concat().contains("revision 5"), "{plan:?}");
+    assert!(plan.next[1].contains("exequatur apply") && plan.next[2].contains("region return eu"));
+}
+
+#[test]
+fn without_addresses_only_a_node_that_stays_can_wait_for_calls() {
+    const UNKNOWN: Change = |facts| facts.lacks_addresses = true;
+    let advice = decide(&facts(&[EMPTY, SILENT, UNKNOWN])).unwrap().advice.concat();
+    assert!(advice.contains("former address") && advice.contains("--invite"), "{advice}");
+    let new = decide(&facts(&[WIPED, EMPTY, SILENT, UNKNOWN]));
+    assert!(matches!(new, Err(PlanRefusal::NoAddress { .. })), "{new:?}");
+}
+
+#[test]
+fn a_sign_of_lost_commits_outweighs_the_operator() {
+    let mut facts = facts(&[INTACT]);
+    facts.database_gaps.push("it has 3 records".to_owned());
+    let plan = decide(&facts).unwrap();
+    assert!(plan.ends_tokens && !plan.replaces_node, "{plan:?}");
+    assert!(plan.losses.concat().contains("it has 3 records"), "{plan:?}");
 }
