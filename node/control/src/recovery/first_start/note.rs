@@ -192,10 +192,8 @@ impl Recovery {
             self.lost_nodes.extend(&earlier.recovery.lost_nodes);
             self.lost_machines = self.lost_machines.max(earlier.recovery.lost_machines);
         }
-        let is_open = matches!(earlier.stage, Stage::Left | Stage::Claimed(_));
-        let is_undone =
-            self.lost.contains(&LostPart::Ledger) && earlier.recovery.is_recent(self.at);
-        self.ends_tokens |= earlier.recovery.ends_tokens && (is_open || is_undone);
+        self.ends_tokens |=
+            earlier.ends_tokens_again(self.lost.contains(&LostPart::Ledger), self.at);
         self
     }
 
@@ -252,6 +250,15 @@ impl RecoveryNote {
     #[must_use]
     pub const fn is_finished(&self) -> bool {
         matches!(self.stage, Stage::Finished(_))
+    }
+
+    /// Returns whether a further recovery at `now` must end the tokens for this one: no node has ended them
+    /// yet, or their end is lost with the ledger while some of them may not have expired.
+    pub(crate) fn ends_tokens_again(&self, loses_ledger: bool, now: UnixTime) -> bool {
+        let is_open = matches!(self.stage, Stage::Left | Stage::Claimed(_));
+        let had_lost_ledger = !self.is_finished() && self.recovery.lost.contains(&LostPart::Ledger);
+        let is_undone = (loses_ledger || had_lost_ledger) && self.recovery.is_recent(now);
+        self.recovery.ends_tokens && (is_open || is_undone)
     }
 
     /// Returns whether no node has begun with it.

@@ -323,7 +323,15 @@ impl Restoration<'_> {
         failpoint!("recover-revision-installed");
         self.renew_agreements(&sealed).await?;
         self.journal.recovery.at = seams.clock.now();
-        leave_recovery_note(&authenticated, &self.journal.recovery).await?;
+        let note = leave_recovery_note(&authenticated, &self.journal.recovery).await?;
+        // The former node's copy of an earlier note may be later than the one that the plan has read.
+        if note.recovery.ends_tokens && !self.plan.ends_tokens {
+            self.warnings.push(
+                "all tokens that the region has issued end, because this machine knows of an earlier \
+                 recovery that the database lacks"
+                    .to_owned(),
+            );
+        }
         Ok(())
     }
 

@@ -59,6 +59,8 @@ pub struct RegionFacts {
     pub database_gaps: Vec<String>,
     /// True if the region has a federation, and no source has the address of another region's node.
     pub lacks_addresses: bool,
+    /// Whether the last recovery obliges this one to end the tokens.
+    pub earlier_cutoff: EarlierCutoff,
     /// The fingerprint of a request to join that is not approved yet.
     pub pending_fingerprint: Option<String>,
     /// A recovery on this machine that was interrupted.
@@ -67,6 +69,18 @@ pub struct RegionFacts {
     pub interim_nodes: BTreeSet<NodeId>,
     /// What was found and cannot be used, as sentences.
     pub unusable: Vec<String>,
+}
+
+/// The end of the tokens that an earlier recovery has ordered.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum EarlierCutoff {
+    /// There is none, or its tokens have expired.
+    #[default]
+    None,
+    /// Only the ledger has it, so its tokens would be valid again in a new one.
+    InLedger,
+    /// It is not known to be in force.
+    Pending,
 }
 
 /// The state of this machine's node.

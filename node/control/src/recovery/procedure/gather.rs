@@ -9,7 +9,10 @@ use std::{
 };
 
 use exequatur_cluster::peer::{Directory, Regions};
-use exequatur_core::region::{RegionId, RegionNumber};
+use exequatur_core::{
+    region::{RegionId, RegionNumber},
+    time::UnixTime,
+};
 use exequatur_issuance::{
     key_plan::IDENTITY_ALGORITHM,
     secrets::{mark_lost, revision_key, row_key},
@@ -37,8 +40,8 @@ use futures_util::future::join_all;
 use super::{
     RecoveryFailure, RegionStorage,
     facts::{
-        BackupFacts, DatabaseClaim, FederationFacts, FilesFacts, NodeFact, RegionFacts,
-        RevisionFacts,
+        BackupFacts, DatabaseClaim, EarlierCutoff, FederationFacts, FilesFacts, NodeFact,
+        RegionFacts, RevisionFacts,
     },
     journal::Journal,
 };
@@ -262,6 +265,7 @@ impl<'a> Survey<'a> {
             interim_nodes: interim_nodes.unwrap_or_default(),
             backup: backup_facts,
             has_invite: request.invite.is_some(),
+            earlier_cutoff: stored.earlier_cutoff(machine.seams().clock.now()),
             unfinished: journal.as_ref().map(|journal| journal.recovery.clone()),
             unusable: stored.unusable.clone(),
             ..RegionFacts::default()
@@ -821,6 +825,15 @@ impl Stored {
         });
         // A writer of the database could make a circle.
         chain.take(self.logs.len()).last().filter(|stored| stored.loss.is_none())
+    }
+
+    fn earlier_cutoff(&self, now: UnixTime) -> EarlierCutoff {
+        let note = self.recovery.as_ref();
+        match note.and_then(|note| serde_json::from_slice::<RecoveryNote>(&note.value).ok()) {
+            Some(note) if note.ends_tokens_again(false, now) => EarlierCutoff::Pending,
+            Some(note) if note.ends_tokens_again(true, now) => EarlierCutoff::InLedger,
+            Some(_) | None => EarlierCutoff::None,
+        }
     }
 
     /// Reads the database itself, because an `AuthenticatedStore` would repair what it reads.

@@ -6,7 +6,9 @@ use exequatur_ledger::membership::NodeId;
 use exequatur_operator::status::text::format_duration;
 use serde::Serialize;
 
-use super::facts::{DatabaseClaim, FederationFacts, NodeFact, RegionFacts, RevisionFacts};
+use super::facts::{
+    DatabaseClaim, EarlierCutoff, FederationFacts, NodeFact, RegionFacts, RevisionFacts,
+};
 use crate::recovery::{LostPart, RevisionOrigin};
 
 /// What a recovery would do.
@@ -184,6 +186,7 @@ pub fn decide(facts: &RegionFacts) -> Result<RecoveryPlan, PlanRefusal> {
     if let Some(federation) = &facts.federation {
         check_federation(facts, federation, &plan)?;
     }
+    repeat_earlier_cutoff(facts, &mut plan);
     plan.revision = choose_revision(facts, &plan)?;
     describe_losses(facts, &mut plan);
     describe_steps(facts, &mut plan);
@@ -377,6 +380,22 @@ fn losses(facts: &RegionFacts) -> RecoveryPlan {
         replaces_identity,
         ends_tokens: is_database_lost || replaces_identity,
         ..RecoveryPlan::default()
+    }
+}
+
+/// Ends the tokens if those that an earlier recovery has ended would otherwise be valid. A new ledger cannot
+/// tell them from the later ones.
+fn repeat_earlier_cutoff(facts: &RegionFacts, plan: &mut RecoveryPlan) {
+    let why = match facts.earlier_cutoff {
+        EarlierCutoff::Pending => "an earlier recovery has not finished ending them",
+        EarlierCutoff::InLedger if plan.lost.contains(&LostPart::Ledger) => {
+            "only the lost ledger knew which of them a recent recovery has ended"
+        }
+        EarlierCutoff::InLedger | EarlierCutoff::None => return,
+    };
+    if !plan.ends_tokens {
+        plan.ends_tokens = true;
+        plan.advice.push(format!("the tokens end although the database is intact, because {why}"));
     }
 }
 

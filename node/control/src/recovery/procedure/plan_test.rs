@@ -145,6 +145,21 @@ fn the_nodes_of_interrupted_attempts_are_no_lost_machines() {
 }
 
 #[test]
+fn the_plan_names_the_end_of_tokens_that_an_earlier_recovery_demands() {
+    let cases: [(&[Change], EarlierCutoff, bool); 4] = [
+        (&[NEW_MACHINE, INTACT], EarlierCutoff::None, false),
+        (&[NEW_MACHINE, INTACT], EarlierCutoff::InLedger, true),
+        (&[NEW_MACHINE, INTACT, FEDERATED], EarlierCutoff::InLedger, false),
+        (&[NEW_MACHINE, INTACT, FEDERATED], EarlierCutoff::Pending, true),
+    ];
+    for (changes, earlier_cutoff, ends) in cases {
+        let plan = decide(&RegionFacts { earlier_cutoff, ..facts(changes) }).unwrap();
+        assert_eq!(plan.ends_tokens, ends, "{plan:?}");
+        assert_eq!(plan.costs.concat().contains("all tokens"), ends, "{plan:?}");
+    }
+}
+
+#[test]
 fn only_a_machine_with_an_old_node_keeps_one() {
     let keeps =
         |changes: &[Change]| decide(&facts(changes)).unwrap().steps.concat().contains("before-N");
