@@ -1,7 +1,7 @@
 //! The handle on the audit log. It waits until a record is durable, or returns the reason why the
 //! record is not.
 
-use std::{ops::Deref, time::Duration};
+use std::{collections::BTreeMap, ops::Deref, time::Duration};
 
 use exequatur_audit::{AuditRecord, Halt};
 use exequatur_core::{refusal, time::UnixTime};
@@ -240,7 +240,7 @@ pub(super) enum Command {
     /// An operator accepts the losses. The answer is false if the node is not halted.
     AcceptLosses(oneshot::Sender<Result<bool, AuditFault>>),
     /// The region was recovered, and its database may lack whole logs.
-    RecordRecoveredLosses(oneshot::Sender<Result<(), AuditFault>>),
+    RecordRecoveredLosses(BTreeMap<u64, u64>, oneshot::Sender<Result<(), AuditFault>>),
     /// An operator acknowledges the recorded losses. The answer has those that were still reported.
     AcknowledgeLosses(oneshot::Sender<Result<Vec<RecordedLoss>, AuditFault>>),
 }
@@ -400,15 +400,19 @@ impl AuditLog {
 
     /// Records what the logs of other nodes have lost before a recovery, and makes all machines refuse the
     /// single-use values that were made until now. Call this once the node has the ledger's anchors.
+    /// `sizes` has the number of records that logs are known to have had besides, by the number of the log.
     ///
     /// # Errors
     /// The database fails. The call can be repeated.
-    pub async fn record_recovered_losses(&self) -> Result<(), AuditFault> {
+    pub async fn record_recovered_losses(
+        &self,
+        sizes: BTreeMap<u64, u64>,
+    ) -> Result<(), AuditFault> {
         if let Some(trouble) = self.fault() {
             return Err(trouble);
         }
         let (answer, answered) = oneshot::channel();
-        let command = Command::RecordRecoveredLosses(answer);
+        let command = Command::RecordRecoveredLosses(sizes, answer);
         self.commands.send(command).await.map_err(|_| AuditFault::Stopped)?;
         answered.await.map_err(|_| AuditFault::Stopped)?
     }

@@ -423,7 +423,10 @@ async fn only_a_loss_from_before_a_recovery_neither_halts_nor_cuts_off_clients()
             recovered_at: Some(UnixTime::from_seconds(100)),
         };
         writer.begin(parts, Continuity::Whole, false).await.unwrap();
-        run_with_writer(writer, async { log.record_recovered_losses().await.unwrap() }).await;
+        run_with_writer(writer, async {
+            log.record_recovered_losses(BTreeMap::new()).await.unwrap()
+        })
+        .await;
         assert_eq!(log.head().size, records, "{anchored_at} {on_loss:?}");
         assert_eq!(log.halted().is_some(), records == 0);
         assert_eq!(*cut_off.lock().unwrap(), targets);

@@ -1,6 +1,6 @@
 //! Connects the [end of a recovery](RecoveryFinisher) to the parts of the node.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use exequatur_cluster::consensus::{Consensus, control::ControlError};
 use exequatur_control::{LedgerReader, RecoveryFinisher, RecoveryNode};
@@ -54,8 +54,8 @@ impl RecoveryNode for RecoveringNode {
         Box::pin(self.consensus.decide(command))
     }
 
-    fn record_losses(&self) -> BoxFuture<'_, Result<(), AuditFault>> {
-        Box::pin(self.audit.record_recovered_losses())
+    fn record_losses(&self, sizes: BTreeMap<u64, u64>) -> BoxFuture<'_, Result<(), AuditFault>> {
+        Box::pin(self.audit.record_recovered_losses(sizes))
     }
 
     fn begin_serving(&self) -> bool {

@@ -34,6 +34,8 @@ fn leave_note(lab: &Lab) {
         lost_machines: None,
         next: Vec::new(),
         ends_tokens: true,
+        // The database has lost this log as a whole, and no ledger knows it.
+        log_sizes: [(9, 40)].into(),
     };
     runtime().block_on(async {
         let secrets = StoredSecrets::read(&configured).await.unwrap().open(keys.as_ref()).unwrap();
@@ -107,4 +109,8 @@ fn a_recovery_ends_earlier_tokens_once_and_needs_no_new_origin() {
     assert_eq!(acting.len(), 1);
     assert_eq!(acting[0]["operator"], "login:alice");
     assert_eq!(log.with_event("log_continued").len(), 1);
+    let lost = log.with_event("records_lost");
+    assert_eq!(lost.len(), 1);
+    assert_eq!(lost[0]["of_log"], "0000000000000009");
+    assert_eq!(lost[0]["lost_records"], 40);
 }

@@ -54,6 +54,8 @@ pub(super) struct Contents {
     /// The epoch of the ledger to whose entries the states of the revocations refer.
     pub(super) epoch: u32,
     pub(super) revocations: Vec<Revocation>,
+    /// The number of each audit log with the number of its records.
+    pub(super) logs: Vec<(u64, u64)>,
 }
 
 /// The revision in force.

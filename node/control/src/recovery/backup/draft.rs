@@ -140,6 +140,8 @@ impl Draft {
             contents.registrations.push((registration.node, Bytes(registration.document)));
         }
         contents.objects = objects.kept.into_iter().collect();
+        let logs = store.audit_logs().await?;
+        contents.logs = logs.iter().map(|stored| (stored.log.0, stored.edge.size())).collect();
 
         // The states of the rows must be those of one epoch.
         let mut outbox = loop {

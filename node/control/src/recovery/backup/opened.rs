@@ -1,6 +1,9 @@
 //! Opens a backup.
 
-use std::io::{BufRead, Read, Write};
+use std::{
+    collections::BTreeMap,
+    io::{BufRead, Read, Write},
+};
 
 use exequatur_keystore::{
     Secret32, Secrets,
@@ -112,6 +115,12 @@ impl Backup {
     /// Returns the note with this name, without its code.
     pub(crate) fn note(&self, name: &[u8]) -> Option<Note> {
         self.contents.notes.iter().find(|note| note.name.as_bytes() == name).map(SavedNote::to_note)
+    }
+
+    /// Returns the number of records that each audit log had, by the number of the log.
+    #[must_use]
+    pub fn log_sizes(&self) -> BTreeMap<u64, u64> {
+        self.contents.logs.iter().copied().collect()
     }
 
     /// Returns the files of the revision that was in force.

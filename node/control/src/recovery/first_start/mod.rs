@@ -20,7 +20,7 @@ mod note;
 #[cfg(test)]
 mod tests;
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
 use exequatur_audit::{AuditRecord, Event};
 use exequatur_cluster::consensus::control::ControlError;
@@ -58,8 +58,8 @@ pub trait RecoveryNode: LedgerReader {
     fn decide(&self, command: Command) -> BoxFuture<'_, Result<(), ControlError>>;
 
     /// Records the audit logs that the database lacks, and makes all machines refuse earlier single-use
-    /// values.
-    fn record_losses(&self) -> BoxFuture<'_, Result<(), AuditFault>>;
+    /// values. `sizes` are [those of the backup](Recovery::log_sizes).
+    fn record_losses(&self, sizes: BTreeMap<u64, u64>) -> BoxFuture<'_, Result<(), AuditFault>>;
 
     /// Lets the node answer requests about tokens. Returns false, and does nothing, if the node has not
     /// caught up with the ledger since its start.
@@ -243,7 +243,7 @@ impl RecoveryFinisher {
     }
 
     async fn end_tokens(&self, note: &RecoveryNote) -> Result<Cutoff, Delay> {
-        self.node.record_losses().await?;
+        self.node.record_losses(note.recovery.log_sizes.clone()).await?;
         let region = self.node.own().region;
         let expires_at = self.clock.now().plus(TOKENS_CUTOFF_LIFETIME);
         let lists = note.lists.iter().map(|list| {

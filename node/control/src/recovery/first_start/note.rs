@@ -4,7 +4,7 @@
 //! in place of an older one. If an old note reaches a node without a copy, the region ends its tokens
 //! once more. It removes no other nodes, because the note names each of them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_core::time::UnixTime;
 use exequatur_exchange::revocation::TOKENS_CUTOFF_LIFETIME;
@@ -49,6 +49,10 @@ pub struct Recovery {
     /// What remained for operators, so that a repeated command names it again.
     #[serde(default)]
     pub next: Vec<String>,
+    /// The number of records that each audit log had in the backup, by the number of the log. If the ledger
+    /// is lost, nothing else shows that the database lacks records.
+    #[serde(default)]
+    pub log_sizes: BTreeMap<u64, u64>,
 }
 
 /// A part of a region that can be lost.
@@ -191,10 +195,19 @@ impl Recovery {
             self.lost.extend(&earlier.recovery.lost);
             self.lost_nodes.extend(&earlier.recovery.lost_nodes);
             self.lost_machines = self.lost_machines.max(earlier.recovery.lost_machines);
+            self.add_log_sizes(&earlier.recovery.log_sizes);
         }
         self.ends_tokens |=
             earlier.ends_tokens_again(self.lost.contains(&LostPart::Ledger), self.at);
         self
+    }
+
+    /// Keeps the greater size of each log.
+    pub(crate) fn add_log_sizes(&mut self, sizes: &BTreeMap<u64, u64>) {
+        for (log, size) in sizes {
+            let known = self.log_sizes.entry(*log).or_default();
+            *known = (*size).max(*known);
+        }
     }
 
     /// Returns what was lost, as the target of the audit records.
@@ -233,8 +246,13 @@ impl Recovery {
         );
         let nodes = list(self.lost_nodes.iter().map(NodeId::to_string));
         let tokens = if self.ends_tokens { "end" } else { "stay valid" };
+        let records = if self.lost.contains(&LostPart::Database) {
+            "; audit logs may lack their last records, also without a record of that loss"
+        } else {
+            ""
+        };
         format!(
-            "confirmed at {}; {backup}; {revision}; lost nodes: {nodes}; earlier tokens {tokens}",
+            "confirmed at {}; {backup}; {revision}; lost nodes: {nodes}; earlier tokens {tokens}{records}",
             self.at.seconds()
         )
     }

@@ -56,7 +56,8 @@ impl RecoveryNode for NewNode {
         })
     }
 
-    fn record_losses(&self) -> BoxFuture<'_, Result<(), AuditFault>> {
+    fn record_losses(&self, sizes: BTreeMap<u64, u64>) -> BoxFuture<'_, Result<(), AuditFault>> {
+        assert_eq!(sizes, BTreeMap::from([(1, 40)]));
         self.recorded_losses.fetch_add(1, Ordering::SeqCst);
         Box::pin(async { Ok(()) })
     }
@@ -122,6 +123,7 @@ fn recovery(region: &Region) -> Recovery {
         lost_machines: Some(2),
         next: Vec::new(),
         ends_tokens: true,
+        log_sizes: [(1, 40)].into(),
     }
 }
 

@@ -31,7 +31,8 @@ use super::{
 use crate::{
     BundleError, RenewalError, RevisionBundle, SavedRevision, SealedStore, SealingKeys,
     recovery::{
-        LostPart, RecoveredRevision, Recovery, RevisionOrigin, UsedBackup, leave_recovery_note,
+        LostPart, RecoveredRevision, Recovery, RevisionOrigin, UsedBackup, backup::Backup,
+        leave_recovery_note,
     },
     renew_own_agreements,
 };
@@ -197,14 +198,14 @@ fn write_journal(
     operator: &str,
 ) -> Result<Journal, RecoveryFailure> {
     let configured = &findings.configured;
-    let summary = request.backup.map(|backup| backup.summary());
+    let summary = request.backup.map(Backup::summary);
     let backup = summary.and_then(|summary| {
         Some(UsedBackup { id: summary.shares.clone(), made_at: summary.made_at? })
     });
     let earlier = findings.journal.as_ref();
     // The notes in the directory of another installation must not become authentic ones of this region.
     let has_notes = plan.replaces_node && findings.facts.own_node.is_some();
-    let journal = Journal {
+    let mut journal = Journal {
         recovery: Recovery {
             operator: operator.to_owned(),
             at: machine.seams().clock.now(),
@@ -215,6 +216,7 @@ fn write_journal(
             lost_machines: findings.facts.members.filter(|_| plan.replaces_node),
             ends_tokens: ends_tokens(plan),
             next: plan.next.clone(),
+            log_sizes: request.backup.map(Backup::log_sizes).unwrap_or_default(),
         },
         replaces_identity: plan.replaces_identity,
         identities: findings.identities.clone(),
@@ -225,6 +227,9 @@ fn write_journal(
             None => has_notes.then(|| retired_directory(configured)),
         },
     };
+    if let Some(earlier) = earlier {
+        journal.recovery.add_log_sizes(&earlier.recovery.log_sizes);
+    }
     journal.write(&configured.state)?;
     Ok(journal)
 }

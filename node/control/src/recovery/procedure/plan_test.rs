@@ -78,6 +78,7 @@ const INTERRUPTED: Change = |facts| {
         lost_machines: None,
         next: Vec::new(),
         ends_tokens: true,
+        log_sizes: std::collections::BTreeMap::new(),
     });
 };
 const OTHER_FILES: Change = |facts| {

@@ -240,14 +240,24 @@ impl AuditWriter {
 
     /// Refuses the single-use values from before a recovery, and records the gaps of the other logs. Their
     /// writers have ended, so there is no reason to wait for them.
-    pub(super) async fn record_recovered_losses(&mut self) -> Result<(), AuditFault> {
+    pub(super) async fn record_recovered_losses(
+        &mut self,
+        sizes: BTreeMap<u64, u64>,
+    ) -> Result<(), AuditFault> {
         let losses = self.losses()?;
         self.compare().await?;
         self.announce_loss(losses.clock.now()).await?;
         if self.halt.is_some() {
             return Ok(());
         }
-        self.close_others((losses.settings)().on_loss, Grace::None).await
+        let mut look = self.survey_logs().await?;
+        for (log, size) in sizes {
+            match look.logs.iter_mut().find(|(stored, _)| stored.log == LogId(log)) {
+                Some((_, known)) => *known = size.max(*known),
+                None => look.logs.push((StoredLog::empty(LogId(log)), size)),
+            }
+        }
+        self.close_surveyed(look, (losses.settings)().on_loss, Grace::None).await
     }
 
     /// Looks at the logs of the region's other nodes, if that is due.
@@ -264,7 +274,17 @@ impl AuditWriter {
 
     /// Closes the logs that have no writer, and records their gaps or halts for them.
     async fn close_others(&mut self, on_loss: OnLoss, grace: Grace) -> Result<(), AuditFault> {
-        let (look, mut suspension) = (self.survey_logs().await?, None);
+        let look = self.survey_logs().await?;
+        self.close_surveyed(look, on_loss, grace).await
+    }
+
+    async fn close_surveyed(
+        &mut self,
+        look: LogSurvey,
+        on_loss: OnLoss,
+        grace: Grace,
+    ) -> Result<(), AuditFault> {
+        let mut suspension = None;
         let losses = self.losses()?;
         for (stored, gap) in self.others.observe(&look, grace) {
             let is_confirmed =

@@ -241,8 +241,8 @@ impl AuditWriter {
                 drop(answer.send(accepted.clone()));
                 accepted.map(drop)
             }
-            Command::RecordRecoveredLosses(answer) => {
-                let recorded = self.record_recovered_losses().await;
+            Command::RecordRecoveredLosses(sizes, answer) => {
+                let recorded = self.record_recovered_losses(sizes).await;
                 drop(answer.send(recorded.clone()));
                 recorded
             }
