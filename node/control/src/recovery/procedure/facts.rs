@@ -29,6 +29,8 @@ pub struct RegionFacts {
     pub is_database_in_use: bool,
     /// What the operator says of it.
     pub database_claim: DatabaseClaim,
+    /// What proves that it lacks commits, as sentences.
+    pub missing_commits: Vec<String>,
     /// True if the key store has the identity key by which the region is known.
     pub has_identity: bool,
     /// True if the key store opens secrets, and the backup has no further ones.

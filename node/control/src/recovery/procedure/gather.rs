@@ -44,6 +44,7 @@ use super::{
         RegionFacts, RevisionFacts,
     },
     journal::Journal,
+    staleness::shorter_logs,
 };
 use crate::{
     BundleError, CheckedRevision, Consent, OfflinePlan, RevisionBundle, SavedRevision, SealedStore,
@@ -113,7 +114,8 @@ struct Stored {
     agreements: Option<Note>,
     /// The revision of each note by its name, unless the notes were not read.
     notes: Option<BTreeMap<Vec<u8>, u64>>,
-    logs: Vec<StoredLog>,
+    /// The audit logs, if the database could be read.
+    logs: Option<Vec<StoredLog>>,
     unusable: Vec<String>,
 }
 
@@ -155,6 +157,7 @@ pub async fn gather(
     let mut reports = Box::pin(survey.ask_others(machine)).await?;
     reports.sort_by_key(|(_, report)| (report.is_fresh, report.epoch, report.document.version));
     survey.take_reports(&reports);
+    survey.compare_logs(&reports);
     survey.find_revision(&reports)?;
     let Findings { facts, foreign_nodes, .. } = &mut survey.found;
     facts.lacks_addresses =
@@ -237,6 +240,14 @@ impl<'a> Survey<'a> {
             }
         }
 
+        let mut missing_commits = Vec::new();
+        if let Some((opened, backup)) = sealed.opened.as_ref().zip(backup) {
+            let later = backup.secrets().iter().filter(|(name, _)| opened.get(name).is_none());
+            missing_commits
+                .extend(later.map(|(name, _)| {
+                    format!("it lacks the secret `{name}`, which the backup has")
+                }));
+        }
         let has_unreadable_secrets = sealed.is_stored && sealed.opened.is_none();
         let interim_nodes = journal.as_ref().map(|journal| journal.interim_nodes.clone());
         let backup_facts = backup.map(|backup| BackupFacts {
@@ -260,6 +271,7 @@ impl<'a> Survey<'a> {
             has_database,
             is_database_in_use: in_use,
             database_claim: request.database,
+            missing_commits,
             has_secrets,
             has_unreadable_secrets,
             interim_nodes: interim_nodes.unwrap_or_default(),
@@ -671,6 +683,18 @@ impl<'a> Survey<'a> {
         })
     }
 
+    /// Notes the audit records that the backup or the ledger shows, and that the database lacks.
+    fn compare_logs(&mut self, reports: &[(RegionId, RegionReport)]) {
+        let Some(logs) = &self.stored.logs else { return };
+        let missing = &mut self.found.facts.missing_commits;
+        if let Some(backup) = self.request.backup {
+            missing.extend(shorter_logs(logs, &backup.log_sizes(), "the backup"));
+        }
+        if let Some((_, best)) = reports.last() {
+            missing.extend(shorter_logs(logs, &best.logs, "the ledger"));
+        }
+    }
+
     /// Chooses the newest revision, and compares the files with it.
     fn find_revision(
         &mut self,
@@ -704,6 +728,14 @@ impl<'a> Survey<'a> {
         }
         let newest = bundle.check(self.region, &self.signers())?;
         let number = newest.header().number;
+        let stored = candidates.iter().find(|(origin, _)| *origin == RevisionOrigin::Database);
+        let latest = announced.map_or(number, |own| own.version.max(number));
+        if let Some(stored) =
+            stored.map(|(_, known)| known.header().number).filter(|stored| *stored < latest)
+        {
+            let line = format!("it has revision {stored}, and the region had revision {latest}");
+            self.found.facts.missing_commits.push(line);
+        }
         let lost = announced.filter(|own| own.version >= number && !is_announced(&newest));
         let values = Fingerprint(files.compiled.policy.values.digest());
         let is_earlier = newest.history().iter().any(|header| header.values == values);
@@ -819,12 +851,13 @@ impl Stored {
     /// Returns the audit log that a node would continue, unless its loss is recorded. Earlier logs stay shorter
     /// than their anchors after a recovery, so they show nothing.
     fn open_log(&self, node: NodeId) -> Option<&StoredLog> {
-        let first = self.logs.iter().find(|stored| stored.log.0 == node.bits());
+        let logs = self.logs.as_ref()?;
+        let first = logs.iter().find(|stored| stored.log.0 == node.bits());
         let chain = std::iter::successors(first, |earlier| {
-            self.logs.iter().find(|stored| stored.predecessor == Some(earlier.log))
+            logs.iter().find(|stored| stored.predecessor == Some(earlier.log))
         });
         // A writer of the database could make a circle.
-        chain.take(self.logs.len()).last().filter(|stored| stored.loss.is_none())
+        chain.take(logs.len()).last().filter(|stored| stored.loss.is_none())
     }
 
     fn earlier_cutoff(&self, now: UnixTime) -> EarlierCutoff {
@@ -847,7 +880,7 @@ impl Stored {
         self.removed =
             rows.iter().filter(|row| row.document.is_empty()).map(|row| row.node).collect();
         self.epoch = store.outbox_epoch().await?;
-        self.logs = store.audit_logs().await?;
+        self.logs = Some(store.audit_logs().await?);
         let digests: BTreeSet<[u8; 32]> =
             self.nodes.iter().map(|known| known.node.policy.0).collect();
         for digest in digests {

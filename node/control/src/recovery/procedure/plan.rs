@@ -126,6 +126,11 @@ pub enum PlanRefusal {
          FILE --shares FIRST SECOND --invite {region}.invite` here"
     )]
     Revoked { region: String },
+    #[error(
+        "the database is not intact, because {evidence}: check that `[store]` names the region's present \
+         database. If it was restored, replace --database-intact by --database-restored"
+    )]
+    NotIntact { evidence: String },
     #[error("the region belongs to a federation, so this machine needs `listen.peer`: set it")]
     NoPeerPort,
     #[error(
@@ -183,6 +188,12 @@ pub fn decide(facts: &RegionFacts) -> Result<RecoveryPlan, PlanRefusal> {
         return Err(PlanRefusal::NeedsBackup);
     }
     let mut plan = losses(facts);
+    if facts.database_claim == DatabaseClaim::Intact
+        && !plan.lost.contains(&LostPart::Database)
+        && !facts.missing_commits.is_empty()
+    {
+        return Err(PlanRefusal::NotIntact { evidence: facts.missing_commits.join("; ") });
+    }
     if let Some(federation) = &facts.federation {
         check_federation(facts, federation, &plan)?;
     }

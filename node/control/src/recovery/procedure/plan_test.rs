@@ -161,6 +161,14 @@ fn the_plan_names_the_end_of_tokens_that_an_earlier_recovery_demands() {
 }
 
 #[test]
+fn a_database_that_lacks_commits_is_not_taken_as_intact() {
+    const STALE: Change = |facts| facts.missing_commits.push("it lacks `digest2`".to_owned());
+    let refusal = decide(&facts(&[NEW_MACHINE, BACKUP, INTACT, STALE])).unwrap_err().to_string();
+    assert!(refusal.contains("`digest2`") && refusal.contains("--database-restored"), "{refusal}");
+    assert!(decide(&facts(&[NEW_MACHINE, BACKUP, RESTORED, STALE])).unwrap().ends_tokens);
+}
+
+#[test]
 fn only_a_machine_with_an_old_node_keeps_one() {
     let keeps =
         |changes: &[Change]| decide(&facts(changes)).unwrap().steps.concat().contains("before-N");
