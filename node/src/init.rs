@@ -26,6 +26,7 @@ use super::{
     CliError, Exit, Files, Format, Output,
     config::{InvitedFile, check_authorities, check_written_from, open_invite},
     files::{HERE, INSTALLED, unreadable},
+    former_node::check_node_is_known,
     joining::{printable, recovered_revision, refused},
     keys::key_store,
     operator::{person, warn},
@@ -145,6 +146,10 @@ impl Init {
             return self.add_keys(&configured, &seams, output);
         }
         check_folders(&configured)?;
+        // Both options may replace the node.
+        if !others_lost && invite.is_none() {
+            runtime.block_on(Box::pin(check_node_is_known(&configured)))?;
+        }
         let mut beginning =
             runtime.block_on(FoundingGuard::new(&configured, &host, others_lost))?;
         if let Some(invite) = invite {
@@ -169,6 +174,8 @@ impl Init {
         let described = recovered.as_ref().unwrap_or(&configured);
         let made = runtime.block_on(beginning.initialise_node(described, &host, store.as_ref()));
         let made = made.inspect_err(|_| mention())?;
+        // Only a node with a log in the database can read that it is removed.
+        runtime.block_on(Box::pin(check_node_is_known(&configured))).inspect_err(|_| mention())?;
         let request = made.joining.map(|joining| Request::send(&joining, &host, &runtime));
         let request = request.transpose().inspect_err(|_| mention())?;
         let made = InitOutput {

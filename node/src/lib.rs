@@ -14,6 +14,7 @@ mod drill;
 mod editor;
 mod fetcher;
 pub mod files;
+mod former_node;
 mod help;
 mod in_force;
 mod init;

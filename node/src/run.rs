@@ -22,6 +22,7 @@ use tracing_subscriber::filter::LevelFilter;
 use super::{
     CliError, Exit, Files,
     files::compile_own,
+    former_node::check_node_is_known,
     joining::{Admission, wait_for_admission},
     keys::doctor::probe_command,
 };
@@ -109,7 +110,8 @@ impl Run {
             let after = Duration::from_secs(self.after.unwrap_or_default());
             // The sender is dropped if the process receives a signal to stop.
             let (_wanted, unwanted) = oneshot::channel();
-            let starting = spawn_blocking(move || start(configured, seams, after, unwanted));
+            let own = configured.clone();
+            let starting = spawn_blocking(move || start(own, seams, after, unwanted));
             let node = tokio::select! {
                 started = starting => match started {
                     Ok(Some(Ok(node))) => node,
@@ -122,7 +124,10 @@ impl Run {
                         tracing::warn!(error, "the node still cannot start: restarting");
                         return Ok(NextStep::Restart(Duration::ZERO));
                     }
-                    Ok(Some(Err(error))) => return Err(CliError::local(&error)),
+                    Ok(Some(Err(error))) => {
+                        Box::pin(check_node_is_known(&configured)).await?;
+                        return Err(CliError::local(&error));
+                    }
                     Ok(None) => return Ok(NextStep::End),
                     Err(panicked) => return Err(CliError::local(&panicked)),
                 },

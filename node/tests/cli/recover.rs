@@ -111,6 +111,26 @@ fn the_plan_names_the_erasures_that_an_older_database_undoes() {
 }
 
 #[test]
+fn a_node_that_its_database_does_not_know_is_sent_to_recover() {
+    let region = used(REGION);
+    let assert_sent = |expected: &str| {
+        for command in [&["run", "--log-level", "off"][..], &["init"]] {
+            let answer = region.run(command);
+            let said = answer.failed(1);
+            assert!(said.contains(expected) && said.contains("`exequatur recover`"), "{said}");
+            assert!(!said.contains("exequatur init"), "{said}");
+        }
+    };
+    let other = initialised(REGION);
+    for name in ["region.db", "region.db-wal", "region.db-shm"] {
+        let _ = fs::remove_file(region.path(name)); // An orderly stop leaves only the first.
+    }
+    assert_sent("is empty");
+    fs::copy(other.path("region.db"), region.path("region.db")).unwrap();
+    assert_sent("does not know it");
+}
+
+#[test]
 fn a_foreign_backup_and_a_single_share_are_refused() {
     let saved = Saved::new(&initialised(REGION));
     let twin = initialised(REGION);
