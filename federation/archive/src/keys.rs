@@ -34,6 +34,9 @@ pub struct KeyRow {
     /// What the ledger had of the log when the keys were printed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub anchored: Option<AnchoredSize>,
+    /// A time at which the ledger did not have the log yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub began_after: Option<UnixTime>,
 }
 
 /// The size that a log had anchored at some time.
@@ -53,6 +56,8 @@ pub struct Keys {
     former_witnesses: BTreeMap<String, Vec<VerifierKey>>,
     revoked: Vec<VerifierKey>,
     anchored: Vec<(LogPath, AnchoredSize)>,
+    /// The earliest `began_after` of each log. A row without one makes it `None`.
+    began_after: BTreeMap<LogPath, Option<UnixTime>>,
 }
 
 /// The reason why keys cannot be used.
@@ -119,6 +124,8 @@ impl Keys {
                 (Some(log), false) => {
                     let log = LogPath { region, log };
                     keys.anchored.extend(row.anchored.map(|size| (log.clone(), size)));
+                    let earliest = keys.began_after.entry(log.clone()).or_insert(row.began_after);
+                    *earliest = row.began_after.min(*earliest);
                     keys.logs.entry(log).or_default().push(key);
                 }
                 (Some(_), true) => return Err(KeysError::Malformed { region, role: "witness" }),
@@ -131,6 +138,11 @@ impl Keys {
 
     pub(crate) fn logs(&self) -> BTreeSet<&LogPath> {
         self.logs.keys().collect()
+    }
+
+    /// Returns a time at which a log did not exist yet, by every row that names it.
+    pub(crate) fn began_after(&self, log: &LogPath) -> Option<UnixTime> {
+        self.began_after.get(log).copied().flatten()
     }
 
     pub(crate) fn anchored_size(&self, log: &LogPath) -> u64 {

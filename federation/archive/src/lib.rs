@@ -11,5 +11,6 @@ mod verify;
 pub use keys::{AnchoredSize, KeyList, KeyRow, Keys, KeysError};
 pub use layout::{CHECKPOINT, FILE_BYTES_MAX, FilePart, HEADS, LogPath, README, Tile};
 pub use verify::{
-    Fault, Findings, LogFindings, ProvenRecord, RecordedLoss, Repository, Verifier, VerifyError,
+    Fault, Findings, LaterLog, LogFindings, ProvenRecord, RecordedLoss, Repository, Verifier,
+    VerifyError,
 };

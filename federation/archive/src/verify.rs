@@ -62,12 +62,27 @@ pub struct Findings {
     /// The logs.
     pub logs: Vec<LogFindings>,
     /// Logs that the keys name for a region of the bundle, and that the bundle lacks, and logs that
-    /// have no checkpoint.
+    /// have no checkpoint. Those in `later_logs` are not among them.
     pub missing_logs: Vec<LogPath>,
+    /// Logs that the bundle lacks, and that began after its end, as the keys say.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub later_logs: Vec<LaterLog>,
     /// The regions that the keys name, and of which the bundle has no log.
     pub other_regions: BTreeSet<String>,
     /// The number of files that belong to no checkpoint, and were not verified.
     pub unverified_files: u64,
+}
+
+/// A log that began after the end of a bundle.
+#[derive(Clone, Debug, Serialize)]
+pub struct LaterLog {
+    /// The log.
+    #[serde(flatten)]
+    pub path: LogPath,
+    /// A time at which it did not exist yet.
+    pub began_after: UnixTime,
+    /// The time up to which the bundle reaches in the log's region.
+    pub bundle_until: UnixTime,
 }
 
 /// What a bundle proves of a log.
@@ -230,8 +245,17 @@ impl Verifier<'_> {
         for named in self.keys.iter().flat_map(|keys| keys.logs()) {
             if logs.keys().all(|log| log.region != named.region) {
                 findings.other_regions.insert(named.region.clone());
-            } else if !logs.contains_key(named) {
-                missing.insert(named.clone());
+            } else if !logs.contains_key(named) && !missing.contains(named) {
+                let began_after = self.keys.and_then(|keys| keys.began_after(named));
+                match began_after.zip(findings.end_in(&named.region)) {
+                    Some((began_after, bundle_until)) if began_after > bundle_until => {
+                        let path = named.clone();
+                        findings.later_logs.push(LaterLog { path, began_after, bundle_until });
+                    }
+                    Some(_) | None => {
+                        missing.insert(named.clone());
+                    }
+                }
             }
         }
         findings.missing_logs.extend(missing);
@@ -314,6 +338,13 @@ impl Verifier<'_> {
 }
 
 impl Findings {
+    /// Returns the latest end of a region's logs, or `None` if that of one is unknown.
+    fn end_in(&self, region: &str) -> Option<UnixTime> {
+        let logs = self.logs.iter().filter(|log| log.path.region == region);
+        let ends: Option<Vec<UnixTime>> = logs.map(LogFindings::end).collect();
+        ends?.into_iter().max()
+    }
+
     /// Sorts the records that each log lacks into those that its region has named as deleted, and others.
     fn explain_absences(&mut self) {
         let mut named = BTreeMap::<LogPath, RangeSet<u64>>::new();
@@ -342,6 +373,13 @@ impl Findings {
 }
 
 impl LogFindings {
+    /// Returns the time of the latest cosignature, or without witnesses that of the checkpoint's last record.
+    /// An earlier record does not count, or leaving out records would make a bundle older.
+    fn end(&self) -> Option<UnixTime> {
+        let has_last = self.proven.last().is_some_and(|records| records.end == self.size);
+        self.cosigners.values().copied().max().or_else(|| self.last_at.filter(|_| has_last))
+    }
+
     /// Returns whether records are absent between proven ones, or between the earlier checkpoint and them.
     fn has_gap(&self) -> bool {
         let Some((first, last)) = self.proven.first().zip(self.proven.last()) else { return false };

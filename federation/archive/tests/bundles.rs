@@ -101,6 +101,7 @@ fn row(region: &str, log: Option<&str>, name: &str) -> KeyRow {
         log: log.map(str::to_owned),
         key: key(name).2,
         anchored: None,
+        began_after: None,
     }
 }
 
@@ -230,6 +231,28 @@ fn an_older_checkpoint_does_not_hide_the_later_head_of_an_archive() {
     assert_eq!(verify(&files).unwrap().logs[0].size, 300);
     files.insert(format!("{LOG}/heads/301"), files[&format!("{LOG}/checkpoint")].clone());
     assert_eq!(verify(&files).unwrap_err(), "`heads/301` is malformed");
+}
+
+#[test]
+fn a_log_is_not_missing_if_it_began_after_the_end_of_the_bundle() {
+    let counts = |files: &Files, mut rows: Vec<KeyRow>, times: &[Option<u64>]| {
+        let next = row("eu", Some("0000000000000008"), ORIGIN);
+        rows.extend(times.iter().map(|time| KeyRow { began_after: time.map(at), ..next.clone() }));
+        let found = verify_with(files, rows, &[]).unwrap();
+        (found.later_logs.len(), found.missing_logs.len(), found.has_gaps())
+    };
+    let (later, missing) = ((1, 0, false), (0, 1, true));
+    // The witnesses have cosigned at 9.
+    let files = SHORT.bundle(0..5, 5);
+    assert_eq!(counts(&files, rows(), &[Some(10)]), later);
+    for times in [&[Some(9)][..], &[None], &[Some(10), None], &[Some(3), Some(10)]] {
+        assert_eq!(counts(&files, rows(), times), missing, "{times:?}");
+    }
+    let alone = || vec![row("eu", LOG.strip_prefix("eu/"), ORIGIN)];
+    assert_eq!(counts(&SHORT.bundle(0..300, 300), alone(), &[Some(300)]), later);
+    let mut shortened = SHORT.bundle(0..300, 300);
+    shortened.retain(|path, _| !path.contains("entries/001"));
+    assert_eq!(counts(&shortened, alone(), &[Some(280)]), missing);
 }
 
 #[test]

@@ -275,6 +275,10 @@ mod long {
 
     /// Founds the ledger again, and checks that the new keys verify the logs of both ledgers.
     fn found_again_and_verify(audited: &Audited) {
+        let end = audited.verify("all").json()["logs"][0]["last_at"].as_u64().unwrap();
+        wait_until("a later second than that of the last record", || {
+            std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() > end
+        });
         audited
             .shell("find . -depth \\( -name cluster -o -name cluster.anchor \\) -exec rm -r {} +");
         audited.run("init").done();
@@ -283,8 +287,10 @@ mod long {
         node.terminate();
         audited.run("audit export --out both.tar").done();
         assert_eq!(audited.verify("both.tar").json()["logs"].as_array().unwrap().len(), 2);
-        // The earlier bundle is proven, and lacks the new log.
-        assert!(audited.verify("all").failed(4).contains("lacks a log"));
+        // The earlier bundle is proven, and ends before the new log.
+        let old = audited.verify("all");
+        assert_eq!(old.code, Some(0), "{}", old.err);
+        assert_eq!(old.json()["later_logs"][0]["bundle_until"], end);
 
         let earlier = audited.log.file_name().unwrap().to_str().unwrap();
         audited.run(&format!("audit verify all --keys keys.json --log {earlier}")).done();

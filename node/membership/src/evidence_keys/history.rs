@@ -34,8 +34,27 @@ pub(super) struct RegionKeyHistory {
     pub(super) was_witness: bool,
     /// The numbers of the logs.
     pub(super) logs: BTreeSet<FixedBytes<8>>,
+    /// When logs were first anchored, by the number of the log in hexadecimal digits.
+    #[serde(default)]
+    pub(super) starts: BTreeMap<String, LogStart>,
     /// The keys by their public key: `ed25519:` or `p256:`, and the key in base64url.
     pub(super) keys: BTreeMap<String, EvidenceKey>,
+}
+
+/// Two replicated times between which a log was first anchored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub(super) struct LogStart {
+    /// The latest time at which a node has seen the ledger without the log, if one has.
+    pub(super) absent_at: Option<UnixTime>,
+    /// The time of the earliest anchor that a node has seen.
+    pub(super) anchored_at: UnixTime,
+}
+
+impl LogStart {
+    /// A ledger that has lost the log and anchors it again must not make it younger.
+    fn began_after(self) -> Option<UnixTime> {
+        self.absent_at.map(|absent_at| absent_at.min(self.anchored_at))
+    }
 }
 
 /// The state of a region under one federation document.
@@ -108,14 +127,22 @@ impl KeyHistory {
         let mut list = KeyList::default();
         for OwnedKey { region, public, key } in self.owned_keys() {
             let RegionSighting { name, is_revoked, is_witness, .. } = &region.last_seen;
-            let row = |log, key| KeyRow { region: name.clone(), log, key, anchored: None };
+            let row = |log, key| KeyRow {
+                region: name.clone(),
+                log,
+                key,
+                anchored: None,
+                began_after: None,
+            };
             if key.purpose == KeyPurpose::Audit {
                 let is_trusted = !key.is_revoked && (!*is_revoked || cleared.contains(name));
                 let rows = if is_trusted { &mut list.keys } else { &mut list.revoked };
                 for number in &region.logs {
                     let log = LogName { region: region.number, log: u64::from_be_bytes(number.0) };
                     let verifier = log_verifier_key(&region.cluster, log, &public);
-                    rows.push(row(Some(number.to_string()), verifier));
+                    let start = region.starts.get(&number.to_string());
+                    let began_after = start.and_then(|start| start.began_after());
+                    rows.push(KeyRow { began_after, ..row(Some(number.to_string()), verifier) });
                 }
             } else if region.was_witness {
                 let rows = if key.is_revoked || *is_revoked {
@@ -144,11 +171,22 @@ impl KeyHistory {
         owners.max_by_key(|owner| owner.is_revoked)
     }
 
-    /// Returns what a ledger shows now, of the regions that have a name in `names`.
-    pub(super) fn of_ledger(ledger: &Ledger, names: &BTreeMap<RegionNumber, String>) -> Self {
+    /// Returns what a ledger shows now, of the regions that have a name in `names`. `before` is an earlier
+    /// state of the ledger, which dates the logs that it lacks.
+    pub(super) fn of_ledger(
+        ledger: &Ledger,
+        before: Option<&Ledger>,
+        names: &BTreeMap<RegionNumber, String>,
+    ) -> Self {
         let Some(id) = ledger.id() else { return Self::default() };
+        let before = before.filter(|before| before.id() == Some(id));
         let regions = ledger.regions().filter_map(|(number, row)| {
             let logs = ledger.logs().filter(|(log, _)| log.region == number);
+            let starts = ledger.logs().filter(|(log, _)| log.region == number).map(|(log, row)| {
+                let absent_at = before.filter(|before| before.log(log).is_none()).map(Ledger::time);
+                let start = LogStart { absent_at, anchored_at: row.anchor.anchored_at };
+                (FixedBytes(log.log.to_be_bytes()).to_string(), start)
+            });
             let keys =
                 ledger.keys().filter(|(of, _, row)| *of == number && row.purpose.signs_heads());
             let keys = keys.filter_map(|(_, _, row)| {
@@ -171,6 +209,7 @@ impl KeyHistory {
                 },
                 was_witness: row.entry.witness,
                 logs: logs.map(|(log, _)| FixedBytes(log.log.to_be_bytes())).collect(),
+                starts: starts.collect(),
                 keys: keys.collect(),
             })
         });
@@ -228,6 +267,7 @@ impl KeyHistory {
             last_seen: RegionSighting { name: name.to_owned(), ..RegionSighting::default() },
             was_witness: false,
             logs: BTreeSet::from([FixedBytes(log.log.to_be_bytes())]),
+            starts: BTreeMap::new(),
             keys: BTreeMap::from([(public.to_string(), key)]),
         };
         self.add(&Self { regions: vec![region] });
@@ -282,6 +322,17 @@ impl RegionKeyHistory {
         }
         for log in &other.logs {
             is_changed |= self.logs.insert(*log);
+        }
+        for (log, start) in &other.starts {
+            let known = self.starts.get(log).copied();
+            let joined = known.map_or(*start, |known| LogStart {
+                absent_at: known.absent_at.max(start.absent_at),
+                anchored_at: known.anchored_at.min(start.anchored_at),
+            });
+            if known != Some(joined) {
+                self.starts.insert(log.clone(), joined);
+                is_changed = true;
+            }
         }
         for (text, key) in &other.keys {
             let known = self.keys.get(text).copied();

@@ -12,8 +12,9 @@ mod tests;
 
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
-use exequatur_cluster::consensus::Consensus;
+use exequatur_cluster::consensus::{Consensus, SharedLedger};
 use exequatur_core::{fixed::FixedBytes, region::RegionId};
+use exequatur_ledger::Ledger;
 use exequatur_platform::{clock::within, error_chain::with_causes};
 use exequatur_store::{EVIDENCE_KEYS_NOTE, Note, REVOKED_KEYS_NOTE, RowKey, Store, StoreError};
 use tokio::{
@@ -185,12 +186,38 @@ impl KeyHistoryKeeper {
 
     /// Saves each key and log that the ledger shows. This method never returns.
     pub async fn run(self) -> Infallible {
+        let (dated, new_logs) = watch::channel(KeyHistory::default());
+        tokio::select! {
+            biased;
+            never = self.date_new_logs(&dated) => never,
+            never = Box::pin(self.keep(new_logs)) => never,
+        }
+    }
+
+    /// Notes the last time at which the ledger lacked each new log. It follows every change, and does not wait
+    /// for the database, because a new node anchors its own log right after it has joined.
+    async fn date_new_logs(&self, dated: &watch::Sender<KeyHistory>) -> Infallible {
+        let mut applied = self.consensus.shared().applied();
+        let mut before = self.consensus.ledger();
+        loop {
+            SharedLedger::follow(&mut applied).await;
+            let ledger = self.consensus.ledger();
+            if ledger.logs().any(|(log, _)| before.log(log).is_none()) {
+                let found = self.history_of(&ledger, Some(&before));
+                dated.send_if_modified(|history| history.add(&found));
+            }
+            before = ledger;
+        }
+    }
+
+    async fn keep(&self, mut new_logs: watch::Receiver<KeyHistory>) -> Infallible {
         // What the ledger drops during an outage of the database waits here.
         let mut seen = KeyHistory::default();
         let mut saved_at: Option<Instant> = None;
         let mut has_failed = false;
         loop {
-            let is_new = seen.add(&self.in_ledger());
+            let mut is_new = seen.add(&self.in_ledger());
+            is_new |= seen.add(&new_logs.borrow_and_update());
             if is_new || has_failed || saved_at.is_none_or(|at| at.elapsed() >= COMPARE_EVERY) {
                 let late = StoreError::Unavailable { code: "no answer in time".to_owned() };
                 let saved = within(DATABASE_MAX, self.save(&mut seen)).await;
@@ -206,7 +233,11 @@ impl KeyHistoryKeeper {
                 has_failed = saved.is_err();
                 saved_at = Some(Instant::now());
             }
-            sleep(LOOK_EVERY).await;
+            tokio::select! {
+                biased;
+                Ok(()) = new_logs.changed() => {}
+                () = sleep(LOOK_EVERY) => {}
+            }
         }
     }
 
@@ -226,11 +257,15 @@ impl KeyHistoryKeeper {
     }
 
     fn in_ledger(&self) -> KeyHistory {
+        self.history_of(&self.consensus.ledger(), None)
+    }
+
+    fn history_of(&self, ledger: &Ledger, before: Option<&Ledger>) -> KeyHistory {
         let KnownDocuments { applied, next } = self.documents.borrow().clone();
         // A number is never given to another region, so any version of the document has the right name.
         let documents = next.iter().chain([&applied]);
         let names: BTreeMap<_, _> =
             documents.flat_map(|known| known.document.region_names()).collect();
-        KeyHistory::of_ledger(&self.consensus.view().ledger, &names)
+        KeyHistory::of_ledger(ledger, before, &names)
     }
 }

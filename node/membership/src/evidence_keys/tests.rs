@@ -5,7 +5,7 @@ use exequatur_ledger::{IdentityKey, KeyPurpose, membership::ClusterId};
 use exequatur_verify::jose::sha256;
 
 use super::{
-    history::{EvidenceKey, RegionKeyHistory, RegionSighting, thumbprint},
+    history::{EvidenceKey, LogStart, RegionKeyHistory, RegionSighting, thumbprint},
     *,
 };
 
@@ -32,6 +32,7 @@ fn region(number: u16, version: u64) -> RegionKeyHistory {
         last_seen: RegionSighting { epoch: 0, version, is_revoked: false, is_witness: true, name },
         was_witness: true,
         logs: [FixedBytes(u64::from(number).to_be_bytes())].into(),
+        starts: BTreeMap::new(),
         keys: [
             (public(number).to_string(), key(KeyPurpose::Audit)),
             (public(number + 3).to_string(), key(KeyPurpose::Witness)),
@@ -57,6 +58,28 @@ fn joined(regions: &[RegionKeyHistory]) -> KeyHistory {
     assert_eq!(forwards, backwards);
     assert!(!forwards.add(&backwards));
     forwards
+}
+
+#[test]
+fn a_log_is_dated_by_its_last_absence_before_its_first_anchor() {
+    let began_after = |sightings: &[(Option<u64>, u64)]| {
+        let seen = |&(absent_at, anchored_at): &(Option<u64>, u64)| {
+            let start = LogStart {
+                absent_at: absent_at.map(UnixTime::from_seconds),
+                anchored_at: UnixTime::from_seconds(anchored_at),
+            };
+            RegionKeyHistory {
+                starts: [("0000000000000001".to_owned(), start)].into(),
+                ..region(1, 1)
+            }
+        };
+        let regions: Vec<RegionKeyHistory> = sightings.iter().map(seen).collect();
+        let list = joined(&regions).key_list(&CLUSTER, &[]);
+        list.keys.iter().find_map(|row| row.began_after).map(UnixTime::seconds)
+    };
+    assert_eq!(began_after(&[(None, 50)]), None);
+    assert_eq!(began_after(&[(Some(10), 60), (Some(49), 50), (None, 70)]), Some(49));
+    assert_eq!(began_after(&[(None, 50), (Some(900), 901)]), Some(50));
 }
 
 /// Names the rows of `keys`, `former_witnesses` and `revoked`.

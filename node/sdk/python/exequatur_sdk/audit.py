@@ -111,6 +111,7 @@ class Key:
 
     def __init__(self, region: str, log: str | None, text: str, is_former: bool = False):
         self.region, self.log, self.is_former = region, log, is_former
+        self.began_after = 0  # a time at which the log did not exist yet
         self.name, identifier, encoded = text.split("+", 2)
         data = _base64(encoded)
         self.id = sha256(self.name.encode() + b"\n" + data).digest()[:4]
@@ -152,7 +153,11 @@ def read_keys(paths: Sequence[str]) -> list[Key]:
                     region, log = item["region"], item["log"]
                     if not isinstance(region, str) or not (log is None or (_LOG.fullmatch(log) and not is_former)):
                         raise ValueError("not a region and a log")
-                    rows.append(Key(region, log, item["key"], is_former))
+                    rows.append(key := Key(region, log, item["key"], is_former))
+                    if (began_after := item.get("began_after")) is not None:
+                        if type(began_after) is not int or began_after < 0:
+                            raise ValueError("not a time")
+                        key.began_after = began_after
         except (AttributeError, KeyError, RecursionError, Refused, TypeError, ValueError) as error:
             raise ValueError(f"{path} is not a list of keys") from error
     revoked = {(key.region, key.public) for key in found["revoked"]}
@@ -317,19 +322,22 @@ def _proven(log: _Log, names: list[str], earlier: Sequence[Checkpoint], pruned: 
             log.tile(0, index)
         without_leaves = size - sum(log.width(0, index) for level, index in tiles if level == 0)
     proven: _Spans = []
-    losses = []
+    losses, last_at = [], None
     for (level, index), kind in sorted(tiles.items()):
         if level >= 0:
             log.tile(level, index)
             continue
         for number, record in log.records(kind, index):
+            if number == size - 1:
+                last_at = record["at"]
             if record["event"] in _LOSSES:
                 of_log = record.get(_LOSSES[record["event"]])
                 losses.append({"record": number, "of_log": of_log if type(of_log) in (int, str) else None})
             elif record["event"] == "records_pruned" and (spans := _pruned(record)):
                 pruned.setdefault(record["of_log"], []).extend(spans)
             proven.append((proven.pop()[0] if proven and proven[-1][1] == number else number, number + 1))
-    return {"continues": continues, "proven": proven, "losses": losses, "without_leaves": without_leaves}, len(tiles)
+    found = {"continues": continues, "proven": proven, "losses": losses, "without_leaves": without_leaves}
+    return found | {"last_at": last_at}, len(tiles)
 
 
 def verify(bundle: Bundle, keys: list[Key], earlier: list[Checkpoint], quorum: int | None) -> tuple[_Json, bool]:
@@ -343,6 +351,7 @@ def verify(bundle: Bundle, keys: list[Key], earlier: list[Checkpoint], quorum: i
     _require(folders, "the bundle has no log")
     logs, origins, incomplete = [], set(), False
     pruned: dict[str, dict[str, _Spans]] = {}  # by the region and the log
+    ends: dict[str, list[Any]] = {}  # by the region: the end of each log, or None if it is unknown
     unverified = len(bundle.files) - ("README" in bundle.files)
     for folder, names in folders.items():
         region, number = folder.split("/")
@@ -353,6 +362,7 @@ def verify(bundle: Bundle, keys: list[Key], earlier: list[Checkpoint], quorum: i
             content, tiles = _proven(log, names, own, pruned.setdefault(region, {}))
         except Refused as error:
             raise Refused(f"{folder}: {error}") from error
+        ends.setdefault(region, []).append(max(head["cosigners"].values(), default=content.pop("last_at")))
         logs.append(head | content)
         origins.add(log.checkpoint.origin)
         unverified -= tiles + 1
@@ -368,8 +378,18 @@ def verify(bundle: Bundle, keys: list[Key], earlier: list[Checkpoint], quorum: i
     regions = {report["region"] for report in logs}
     named = sorted({(key.region, key.log) for key in keys if key.log and key.region in regions})
     named = sorted({*named, *(tuple(folder.split("/")) for folder in unsigned)})
-    missing = [{"region": region, "log": number} for region, number in named if f"{region}/{number}" not in folders]
-    return {"logs": logs, "missing_logs": missing, "unverified_files": unverified}, incomplete or bool(missing)
+    missing, later = [], []
+    for region, number in named:
+        if (folder := f"{region}/{number}") in folders:
+            continue
+        path = {"region": region, "log": number}
+        began_after = min((key.began_after for key in keys if (key.region, key.log) == (region, number)), default=0)
+        if folder not in unsigned and None not in ends[region] and began_after > max(0, *ends[region]):
+            later.append(path | {"began_after": began_after, "bundle_until": max(ends[region])})
+        else:
+            missing.append(path)
+    result = {"logs": logs, "missing_logs": missing, "unverified_files": unverified}
+    return result | ({"later_logs": later} if later else {}), incomplete or bool(missing)
 
 
 class _Parser(argparse.ArgumentParser):

@@ -158,6 +158,19 @@ class Audit(unittest.TestCase):
         report = self.check(4, build(), keys=[*KEYS, Signer("eu", "f" * 16), Signer("us", LOG)])
         self.assertEqual(report["missing_logs"], [{"region": "eu", "log": "f" * 16}])
 
+    def test_a_log_that_began_after_the_bundle_is_not_missing(self):
+        def later(time):
+            signer = Signer("eu", "f" * 16)
+            signer.listed["began_after"] = time
+            return signer
+
+        report = self.check(0, build(), keys=[*KEYS, later(78)])
+        self.assertEqual(report["later_logs"], [{"region": "eu", "log": "f" * 16, "began_after": 78, "bundle_until": 77}])
+        self.check(4, build(), keys=[*KEYS, later(77)])
+        self.check(4, build(), keys=[*KEYS, later(78), Signer("eu", "f" * 16)])
+        self.check(0, build(), keys=[KEYS[0], later(600)])
+        self.check(4, build(without=["entries/002.p/88"]), keys=[KEYS[0], later(550)])
+
     def test_an_earlier_checkpoint_is_continued(self):
         for size in (1, 256, 300, 599):
             log = self.check(0, build(), earlier=checkpoint(ENTRIES[:size]))["logs"][0]

@@ -84,6 +84,9 @@ impl Trust {
                 findings
                     .missing_logs
                     .retain(|log| only.as_ref().is_none_or(|only| *only == log.log));
+                findings
+                    .later_logs
+                    .retain(|log| only.as_ref().is_none_or(|only| *only == log.path.log));
                 Ok(Verdict {
                     not_checked: not_checked.unwrap_or_default(),
                     ..Verdict::new(findings)
@@ -149,6 +152,14 @@ impl Verdict {
             }
         }
         lacking.extend(findings.missing_logs.iter().map(|log| format!("{log}: the whole log")));
+        lacking.extend(findings.later_logs.iter().map(|log| {
+            format!(
+                "{}: the whole log, which began after {}; the bundle reaches until {}",
+                log.path,
+                rfc3339(log.began_after),
+                rfc3339(log.bundle_until)
+            )
+        }));
         lacking.extend(findings.other_regions.iter().map(|name| format!("the logs of {name}")));
         lacking
             .push("records after the checkpoints, and the personal part of each record".to_owned());
@@ -156,6 +167,14 @@ impl Verdict {
             unprovable.push(UNWITNESSED);
         }
         Self { findings, proven, not_in_the_file: lacking, unprovable, not_checked: Vec::new() }
+    }
+
+    /// Counts the later logs as missing. A report claims a whole period, which may reach beyond the bundle.
+    pub(super) fn demanding_later_logs(self) -> Self {
+        let mut findings = self.findings;
+        let later = std::mem::take(&mut findings.later_logs);
+        findings.missing_logs.extend(later.into_iter().map(|log| log.path));
+        Self { not_checked: self.not_checked, ..Self::new(findings) }
     }
 
     pub(super) fn write(&self, out: &mut dyn Write) -> io::Result<()> {

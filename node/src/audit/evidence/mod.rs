@@ -64,7 +64,7 @@ impl Evidence {
         let mut collector = Collector::new(period(self.from, self.to)?);
         let verdict =
             self.trust.verify(&self.bundle, None, &[], &mut |record| collector.add(record))?;
-        let report = collector.finish(verdict, system_seams().clock.now());
+        let report = collector.finish(verdict.demanding_later_logs(), system_seams().clock.now());
         if let Some(path) = &self.out {
             write(path, report.to_html()?.as_bytes())?;
         }

@@ -112,6 +112,18 @@ fn subject_at_stand_in(world: &World, stand_in: usize, home: usize) -> Value {
     payload_of(answer.member("access_token"))["sub"].clone()
 }
 
+/// Verifies a bundle with the keys that a node exports now, and demands the exit code 0.
+fn verify_bundle(site: &Site, bundle: &str) -> Result<Value, String> {
+    let keys = site.node.json(&["audit", "export", "keys"]).map_err(|error| error.to_string())?;
+    site.node.write("verifier-keys.json", &keys.to_string()).unwrap();
+    let keys = site.path("verifier-keys.json").display().to_string();
+    let said = site.exequatur(&["audit", "verify", bundle, "--keys", &keys, "--output", "json"]);
+    if said.code != Some(0) {
+        return Err(format!("{said:?}"));
+    }
+    Ok(serde_json::from_str(&said.done()).unwrap())
+}
+
 /// Recovers the first region without its keys, starts it, and approves it once in each other region.
 fn recover_by_invite(lab: &mut Lab, backup: &Backup) -> Value {
     let uninvited = [&["recover", "--yes"][..], &backup.arguments()].concat();
@@ -139,6 +151,15 @@ fn assert_returns(kept_files: &[&str], recover: impl FnOnce(&mut Lab, &Backup) -
         let keys = keys_of_logs(&world.lab, EU);
         let regions: BTreeSet<_> = keys.iter().map(|(region, _)| region.clone()).collect();
         (regions.len() == 3).then_some(keys)
+    });
+    let bundle = world.lab.sites[AP].path("before.tar").display().to_string();
+    retry("a bundle that verifies", || {
+        let _ = fs::remove_file(&bundle); // Only an earlier attempt has left one.
+        let said = world.lab.sites[EU].exequatur(&["audit", "export", "--out", &bundle]);
+        if said.code != Some(0) {
+            return Err(format!("{said:?}"));
+        }
+        verify_bundle(&world.lab.sites[US], &bundle).map(drop)
     });
     let old_node = world.lab.sites[EU].id().unwrap().to_owned();
     let old_file = world.lab.sites[EU].node.read("region.toml").unwrap();
@@ -171,6 +192,10 @@ fn assert_returns(kept_files: &[&str], recover: impl FnOnce(&mut Lab, &Backup) -
     for node in [EU, US] {
         let keys = keys_of_logs(&world.lab, node);
         assert!(keys.is_superset(&evidence_keys), "{keys:?} lacks some of {evidence_keys:?}");
+        retry("the old bundle with keys that name the new log", || {
+            let verdict = verify_bundle(&world.lab.sites[node], &bundle)?;
+            if verdict["later_logs"].is_array() { Ok(()) } else { Err(verdict.to_string()) }
+        });
     }
 
     // No operator approves a border or a stand-in again.

@@ -15,7 +15,7 @@ use tokio::{task::block_in_place, time::Instant};
 use super::{
     super::{AFTER, ApiStage, HOME, MACHINES, OTHER, STEP_EVERY, STEP_WITHIN, THIRD, until},
     Fault,
-    operator::{DEGRADED, describe},
+    operator::describe,
     page::{PROMPTS, machine_name},
 };
 use crate::lab::{Lab, LabError};
@@ -260,8 +260,7 @@ fn verify_bundle(lab: &Lab, bundle: &Path, machine: usize) -> Result<Proof, Stri
     let path = bundle.display().to_string();
     let verify = ["audit", "verify", &path, "--keys", "keys.json", "--output", "json"];
     let output = node.output(&verify).map_err(|error| error.to_string())?;
-    // The keys also name the logs that began after the export, which the command reports as missing.
-    let has_verified = matches!(output.code, Some(0 | DEGRADED));
+    let has_verified = output.code == Some(0);
     match serde_json::from_str(&output.out) {
         Ok(Verification { logs }) if has_verified => {
             let entry = |ProvenLog { log, root, proven, cosigners }: ProvenLog| {
