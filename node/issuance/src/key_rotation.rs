@@ -33,7 +33,7 @@ use tokio::{
 
 use crate::{
     audit::AuditLog,
-    key_lease::KeyLease,
+    key_lease::{HeldLease, KeyLease},
     key_plan::running_plan,
     keyring::{DueKey, HeldKeys, KeyChange, KeyRing, RotationPlan, thumbprint},
     revoked_keys::RevokedKeys,
@@ -66,6 +66,37 @@ const ROLLOUT_MAX: Duration = Duration::from_secs(10);
 /// The maximum time of a request between its decision and its signature.
 const IN_FLIGHT_GRACE: Duration = Duration::from_millis(500);
 
+/// The interval at which an operator's rotation looks whether the ledger has a key.
+const PUBLICATION_INTERVAL: Duration = Duration::from_millis(50);
+
+/// An operator's turn to create a key. Give it to [`KeyRotator::end_turn`].
+#[must_use]
+pub struct RotationTurn {
+    held: HeldLease,
+    purpose: KeyPurpose,
+}
+
+/// The reason why an operator cannot create a key now.
+#[derive(Debug, thiserror::Error)]
+pub enum TurnError {
+    /// Another rotation has the lease.
+    #[error(
+        "no key was created, because the region creates another one right now: `exequatur keys list` shows \
+         it in some seconds. Run the command again if you still need one. If a machine has failed \
+         meanwhile, that works in six minutes"
+    )]
+    Busy,
+    /// The ledger lacks the newest key, which a further one would displace.
+    #[error(
+        "no key was created, because the ledger does not have the last one yet, {0}: run the command again \
+         when `exequatur keys list` shows it. `exequatur status` says whether the ledger has a quorum"
+    )]
+    Unpublished(String),
+    /// The database or the key store fails.
+    #[error("no key was created: {0}")]
+    Failed(String),
+}
+
 /// Rotates the region's signing keys.
 pub struct KeyRotator {
     /// The keys that the node signs with.
@@ -77,10 +108,10 @@ pub struct KeyRotator {
     /// The key store that has them.
     pub store: Arc<dyn KeyStore>,
     settings: watch::Receiver<Arc<NodeSettings>>,
-    /// The queue of requests for a successor. Only [`Self::run`] reads it and accesses the key
-    /// store, so that an older state never replaces a newer one.
+    /// The queue of requests for a successor. Only [`Self::run`] reads it.
     replacements: (mpsc::Sender<Replacement>, Mutex<mpsc::Receiver<Replacement>>),
-    /// The revision of the key store whose keys are known.
+    /// The revision of the key store whose keys are known. It is locked while they are read, so that an
+    /// older state never replaces a newer one.
     known: Mutex<Option<Revision>>,
     unanswered: Arc<AtomicUsize>,
     seams: Seams,
@@ -242,6 +273,54 @@ impl KeyRotator {
                 tracing::error!(error, "a key is being retired without a successor");
             }
             Err(_) => tracing::warn!("a key is being retired before all nodes have its successor"),
+        }
+    }
+
+    /// Takes the lease for an operator's rotation. Nodes publish only the newest keys of a purpose, so this
+    /// also waits up to `patience` until the ledger has the last one.
+    ///
+    /// # Errors
+    /// Another rotation is not finished, or the database or the key store fails.
+    pub async fn begin_turn(
+        &self,
+        purpose: KeyPurpose,
+        patience: Duration,
+    ) -> Result<RotationTurn, TurnError> {
+        let held = self.lease.acquire(ROUTINE_PATIENCE).await;
+        let held = held.map_err(|error| TurnError::Failed(with_causes(&error)))?;
+        let held = held.ok_or(TurnError::Busy)?;
+        match self.await_publication(purpose, patience).await {
+            Ok(()) => Ok(RotationTurn { held, purpose }),
+            Err(error) => {
+                self.lease.release(held).await;
+                Err(error)
+            }
+        }
+    }
+
+    /// Frees the lease once the ledger has the new key, or after `patience`. Until then, operators on other
+    /// machines learn that a key is being created.
+    pub async fn end_turn(&self, turn: RotationTurn, patience: Duration) {
+        if let Err(error) = self.await_publication(turn.purpose, patience).await {
+            tracing::debug!(%error, "a further rotation would be refused");
+        }
+        self.lease.release(turn.held).await;
+    }
+
+    async fn await_publication(
+        &self,
+        purpose: KeyPurpose,
+        patience: Duration,
+    ) -> Result<(), TurnError> {
+        self.read().await.map_err(|error| TurnError::Failed(with_causes(&error)))?;
+        let began = tokio::time::Instant::now();
+        loop {
+            let newest = self.keys.list().into_iter().rfind(|(of, _, _)| *of == purpose);
+            let Some((_, kid, None)) = newest else { return Ok(()) };
+            if began.elapsed() >= patience {
+                return Err(TurnError::Unpublished(kid.to_string()));
+            }
+            tokio::time::sleep(PUBLICATION_INTERVAL).await;
         }
     }
 

@@ -97,6 +97,26 @@ async fn machines_that_start_together_make_one_key() {
 }
 
 #[tokio::test]
+async fn operators_on_several_machines_make_one_key_until_the_ledger_has_it() {
+    let region = Region::new(1).await;
+    let (first, others) = region.rotators.split_first().unwrap();
+    let turn = first.begin_turn(KeyPurpose::Response, Duration::ZERO).await.unwrap();
+    for other in others {
+        let refused = other.begin_turn(KeyPurpose::Response, Duration::ZERO).await;
+        assert!(matches!(refused, Err(TurnError::Busy)));
+    }
+    region.clock.pass(Duration::from_secs(1));
+    let made = first.store.create(PURPOSE, Algorithm::Es256, region.clock.now()).unwrap();
+    first.end_turn(turn, Duration::ZERO).await;
+    for other in others {
+        let refused = other.begin_turn(KeyPurpose::Response, Duration::ZERO).await;
+        assert!(
+            matches!(refused, Err(TurnError::Unpublished(kid)) if kid == made.key_id().as_str())
+        );
+    }
+}
+
+#[tokio::test]
 async fn machine_with_an_outdated_plan_makes_no_second_key() {
     let region = Region::new(1).await;
     let plans: Vec<_> = region.rotators.iter().map(KeyRotator::rotation_plan).collect();

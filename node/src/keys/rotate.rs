@@ -23,7 +23,8 @@ use crate::{
 The node creates a key, records the operator's action, and publishes the key within five seconds. The
 command exits with code 4 if the node does not publish it: restart that node. With --address, this
 needs the role `admin`. If the node of this machine is stopped, the command creates the key itself.
-A running node refuses the command if the ledger or the JWK set has no room for the key.
+A running node refuses the command if the ledger or the JWK set has no room for the key,
+while the region creates another key, and until the ledger has the last one of this purpose.
 
 A key signs only after it was published for 15 minutes, when every cached JWK set contains it, and
 all other nodes have acknowledged it. For access tokens there is always a spare key that was

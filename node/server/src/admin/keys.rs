@@ -3,12 +3,13 @@
 //! The functions that use the key store are public, because a command runs them itself while the node is
 //! stopped. The states of all regions' keys are in the [status](super::status::GetStatus).
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use exequatur_cluster::consensus::Consensus;
 use exequatur_core::time::UnixTime;
 use exequatur_issuance::{
     key_plan::key_plan,
+    key_rotation::{KeyRotator, TurnError},
     secrets::{DIGEST, TRAILER, VERSIONS_MAX, next_version},
 };
 use exequatur_keystore::{KeyStore, KeyStoreError, Purpose, Secret32};
@@ -36,11 +37,15 @@ use tokio::{
 use super::parts::AdminParts;
 use crate::{facade::ActiveFacade, node::rfc3339};
 
+/// The time for which a rotation waits until the ledger has a key. That takes about a second.
+const PUBLICATION_MAX: Duration = Duration::from_secs(4);
+
 pub(super) fn routes(api: &mut Api<AdminParts>) {
     api.with(|parts| parts.facade.clone()).read(get_published_keys);
     api.with(|parts| parts.key_store.for_readers()).read(describe_key);
     api.with(|parts| {
-        (parts.key_store.clone(), parts.configured.clone(), Arc::clone(&parts.consensus))
+        let rotator = Arc::clone(&parts.revoker.key_rotator);
+        (parts.key_store.clone(), parts.configured.clone(), Arc::clone(&parts.consensus), rotator)
     })
     .record(rotate_key);
     api.with(|parts| (parts.key_store.clone(), parts.configured.clone())).record(rotate_secret);
@@ -225,17 +230,28 @@ pub struct NewKey {
 }
 
 async fn rotate_key(
-    (key_store, configured, consensus): (KeyStoreAccess, Configured, Arc<Consensus>),
+    (key_store, configured, consensus, rotator): (
+        KeyStoreAccess,
+        Configured,
+        Arc<Consensus>,
+        Arc<KeyRotator>,
+    ),
     request: Recorded<RotateKey>,
 ) -> Result<NewKey, AdminError> {
     let (RotateKey { purpose }, action) = request.into_parts();
     let region = consensus.own().region;
     consensus.ledger().check_room_for_key(region, purpose).map_err(AdminError::refused)?;
+    let turn = rotator.begin_turn(purpose, PUBLICATION_MAX).await.map_err(|error| match error {
+        TurnError::Busy | TurnError::Unpublished(_) => AdminError::refused(error),
+        TurnError::Failed(_) => AdminError::local(error),
+    })?;
     let configured = Arc::clone(&configured.borrow());
     let now = key_store.seams.clock.now();
     let make =
         move |store: &dyn KeyStore| make_key(store, &configured.compiled.settings, purpose, now);
-    let made = key_store.run(make).await?;
+    let made = key_store.run(make).await;
+    rotator.end_turn(turn, PUBLICATION_MAX).await;
+    let made = made?;
     action.set_target(format!("{} {}", purpose.as_str(), made.kid));
     Ok(made)
 }
