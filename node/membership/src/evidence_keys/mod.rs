@@ -12,7 +12,7 @@ mod tests;
 
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
-use exequatur_cluster::consensus::{Consensus, SharedLedger};
+use exequatur_cluster::consensus::Consensus;
 use exequatur_core::{fixed::FixedBytes, region::RegionId};
 use exequatur_ledger::Ledger;
 use exequatur_platform::{clock::within, error_chain::with_causes};
@@ -199,8 +199,7 @@ impl KeyHistoryKeeper {
     async fn date_new_logs(&self, dated: &watch::Sender<KeyHistory>) -> Infallible {
         let mut applied = self.consensus.shared().applied();
         let mut before = self.consensus.ledger();
-        loop {
-            SharedLedger::follow(&mut applied).await;
+        while applied.changed().await.is_ok() {
             let ledger = self.consensus.ledger();
             if ledger.logs().any(|(log, _)| before.log(log).is_none()) {
                 let found = self.history_of(&ledger, Some(&before));
@@ -208,6 +207,7 @@ impl KeyHistoryKeeper {
             }
             before = ledger;
         }
+        std::future::pending().await
     }
 
     async fn keep(&self, mut new_logs: watch::Receiver<KeyHistory>) -> Infallible {
