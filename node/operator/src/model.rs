@@ -237,8 +237,8 @@ pub struct LostRevisions {
     pub last: u64,
 }
 
-impl std::fmt::Display for LostRevisions {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+impl fmt::Display for LostRevisions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let last = self.last;
         match self.equals {
             Some(number) => write!(

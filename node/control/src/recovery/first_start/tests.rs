@@ -337,7 +337,7 @@ async fn only_machines_that_the_ledger_had_are_missed() {
     let recovery = Recovery { lost_nodes, ..recovery(&home) };
     let steps = |lost_machines| {
         let recovery = Recovery { lost_machines, ..recovery.clone() };
-        super::remaining_steps(&recovery, &home.ledger(), node.own(), recovery.at)
+        remaining_steps(&recovery, &home.ledger(), node.own(), recovery.at)
     };
     assert_eq!([steps(None), steps(Some(machines))], [None, None]);
     assert!(steps(Some(machines + 1)).unwrap().contains("`exequatur init`"));
