@@ -20,6 +20,7 @@ use super::stand_in::{check_duty, is_for_home};
 use crate::facade::{
     call::{Call, audit_refusal},
     message::refused::{RequestRefusal, internal_fault},
+    state::Facade,
 };
 
 /// The maximum time for looking up the tokens of a login.
@@ -83,7 +84,7 @@ impl Notice<'_> {
         let is_committed = sent?;
         call.shared.metrics.revocations.inc();
         self.check_released(call).and(forwarded)?;
-        if is_committed || !needs_ledger(call) {
+        if is_committed || !needs_ledger(call.facade) {
             Ok(())
         } else {
             Err(refusal::REVOCATION_PENDING.into())
@@ -97,7 +98,9 @@ impl Notice<'_> {
         outbox: &Outbox,
     ) -> Result<(), RequestRefusal> {
         let view = call.shared.revocations.current();
-        if !needs_ledger(call) || self.revocations.iter().all(|revoke| view.has_committed(revoke)) {
+        if !needs_ledger(call.facade)
+            || self.revocations.iter().all(|revoke| view.has_committed(revoke))
+        {
             return Ok(());
         }
         // Another machine may have got the first request a moment ago.
@@ -218,7 +221,34 @@ impl Notice<'_> {
 
 /// Returns whether a success must wait for the ledger. Until that has a logout, other regions have a
 /// fresh view without it, and a stand-in would serve the user if this region were lost.
-fn needs_ledger(call: &Call<'_>) -> bool {
+///
+/// A new or recovered node listens while it still receives the ledger. Its copy is empty at first, and
+/// then lacks the regions that joined later, so that copy alone cannot show that there are no others.
+fn needs_ledger(facade: &Facade) -> bool {
     failpoint!("logout-answered-early", false);
-    call.shared.revocations.current().has_other_regions()
+    let revocations = &facade.shared.revocations;
+    let has_ledger = revocations.ledger().load().ledger.region(facade.seal.region).is_some();
+    !has_ledger
+        || facade.policy.region_numbers.len() > 1
+        || revocations.current().has_other_regions()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::facade::tests::lab::{Lab, policy};
+
+    #[tokio::test]
+    async fn a_node_with_an_empty_ledger_does_not_take_its_region_for_the_only_one() {
+        let mut lab = Lab::start().await;
+        assert!(!lab.facade.shared.revocations.current().has_other_regions());
+        assert!(needs_ledger(&lab.facade));
+
+        // The document from an old backup may lack the other regions too.
+        let mut alone = policy();
+        let own = alone.region_number;
+        alone.region_numbers.retain(|_, number| *number == own);
+        lab.install(alone, None);
+        assert!(needs_ledger(&lab.facade));
+    }
 }

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use exequatur_core::{refusal, region::RegionNumber};
 use exequatur_ledger::LogoutDuty;
 use exequatur_platform::failpoint;
-use exequatur_policy::trust::Upstream;
+use exequatur_policy::{
+    freshness::{DataScope, Freshness, judge},
+    trust::Upstream,
+};
 use exequatur_revocation::Outbox;
 use exequatur_verify::jose::UnverifiedJws;
 
@@ -61,6 +64,9 @@ pub(super) async fn check_duty(call: &Call<'_>, outbox: &Outbox) -> Result<(), R
 struct HomeFacts {
     /// The duty by the ledger of that moment. It may be newer than the ledger at the token's arrival.
     duty: LogoutDuty,
+    /// True if that ledger is fresh. Only then does it show that there is no duty: the ledger of a new or
+    /// recovered node is empty at first, and names no stand-in.
+    is_fresh: bool,
     /// True if the token was judged for that region's users.
     was_tried: bool,
     has_copy: bool,
@@ -73,8 +79,14 @@ struct HomeFacts {
 impl HomeFacts {
     /// Returns why the provider must send the token again, if it must.
     fn omission(self) -> Option<&'static str> {
-        if self.duty != LogoutDuty::Apply || self.was_tried {
+        if self.was_tried || self.duty == LogoutDuty::LeaveToHome {
             None
+        } else if self.duty == LogoutDuty::None {
+            let may_stand_in = self.has_copy || self.lacks_copy || self.lacks_revision;
+            (may_stand_in && !self.is_fresh).then_some(
+                "this machine has no fresh view of the ledger, and cannot tell whether it is the \
+                 stand-in: see `exequatur status`",
+            )
         } else if self.has_copy {
             Some("this machine has only just learned that it is the stand-in")
         } else if self.lacks_revision {
@@ -95,9 +107,14 @@ pub(super) fn check_copies(facade: &Facade, tried: &[RegionNumber]) -> Result<()
     if is_for_home(facade) {
         return Ok(());
     }
-    for (name, home) in &facade.policy.region_numbers {
+    // The age is read first, so that the ledger is at least as new as it says.
+    let view = facade.shared.view_age.facts();
+    let is_fresh = judge(&facade.policy.freshness, DataScope::Border, &view) == Freshness::Fresh;
+    let regions = facade.policy.region_numbers.iter();
+    for (name, home) in regions.filter(|(_, number)| **number != facade.policy.region_number) {
         let facts = HomeFacts {
             duty: duty(facade, *home),
+            is_fresh,
             was_tried: tried.contains(home),
             has_copy: facade.stand_ins.iter().any(|copy| copy.policy.region_number == *home),
             lacks_copy: facade.lacks_copy(),
@@ -159,10 +176,14 @@ pub(super) fn channels<'f>(call: &Call<'f>) -> Option<&'f LogoutChannels> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::Ordering;
+
     use super::*;
+    use crate::facade::tests::lab::{Lab, policy};
 
     const WITHOUT_TABLE: HomeFacts = HomeFacts {
         duty: LogoutDuty::Apply,
+        is_fresh: true,
         was_tried: false,
         has_copy: false,
         lacks_copy: false,
@@ -183,5 +204,38 @@ mod tests {
                 assert_eq!(HomeFacts { duty, ..behind }.omission(), None);
             }
         }
+    }
+
+    #[test]
+    fn only_a_fresh_ledger_shows_that_a_stand_in_has_no_duty() {
+        let stale = HomeFacts { duty: LogoutDuty::None, is_fresh: false, ..WITHOUT_TABLE };
+        assert_eq!(stale.omission(), None, "the file names no region to stand in for");
+        for unsure in [
+            HomeFacts { has_copy: true, ..stale },
+            HomeFacts { lacks_copy: true, ..stale },
+            HomeFacts { lacks_revision: true, ..stale },
+        ] {
+            assert!(unsure.omission().is_some());
+            assert_eq!(HomeFacts { was_tried: true, ..unsure }.omission(), None);
+            assert_eq!(HomeFacts { is_fresh: true, ..unsure }.omission(), None);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_node_with_an_empty_ledger_asks_for_the_token_again_until_its_view_is_fresh() {
+        let refused =
+            |lab: &Lab| check_copies(&lab.facade, &[]).err().map(|refused| refused.refusal.id);
+        let mut lab = Lab::start().await;
+        lab.facade.shared.lacks_revision.store(true, Ordering::Relaxed);
+        let mut alone = policy();
+        let own = alone.region_number;
+        alone.region_numbers.retain(|_, number| *number == own);
+        lab.install(alone, None);
+        assert_eq!(refused(&lab), None, "the only region is nobody's stand-in");
+
+        lab.install(policy(), None);
+        assert_eq!(refused(&lab), Some(refusal::STAND_IN_OUTDATED));
+        lab.confirm();
+        assert_eq!(refused(&lab), None);
     }
 }
