@@ -155,7 +155,7 @@ impl AgreementKeeper {
         loop {
             // One limit for all revisions that follow each other, so that they cannot put the minimum off.
             let began = Instant::now();
-            while let Some(announcement) = self.due_announcement() {
+            while let Some(announcement) = self.next_announcement() {
                 if self.raises_minimum(&announcement) && self.awaits_copies(began) {
                     self.pause_for_copies().await;
                     continue;
@@ -170,6 +170,12 @@ impl AgreementKeeper {
                 _ = due.tick() => {}
             }
         }
+    }
+
+    /// Returns the announcement that is due, once this machine is a member. Until then it can deliver no
+    /// copy, so the wait for one must not begin, and its ledger may lack the minimum that would rise.
+    pub(super) fn next_announcement(&self) -> Option<AnnounceConfig> {
+        self.federation.is_member().then(|| self.due_announcement()).flatten()
     }
 
     /// Returns the announcement of the revision that this machine serves, unless the ledger needs none.
@@ -201,13 +207,21 @@ impl AgreementKeeper {
     /// Returns whether a stand-in lacks its copy, and is still worth the wait that `began` then.
     fn awaits_copies(&self, began: Instant) -> bool {
         let agreements = self.agreements();
-        let mut stand_ins =
-            agreements.links.iter().filter(|(_, link)| link.outgoing().stand_in.is_some());
-        let lacks_copy = stand_ins.any(|(region, link)| {
+        let is_in_time = |region: &RegionId| {
             let fails = lock(&self.contacts).get(region).is_some_and(|last| last.outcome.is_err());
-            let limit = if fails { UNREACHABLE_MAX } else { DELIVERY_MAX };
-            began.elapsed() < limit && self.confirmed_copy(region, link).is_none()
+            began.elapsed() < if fails { UNREACHABLE_MAX } else { DELIVERY_MAX }
+        };
+        let mut approved =
+            agreements.links.iter().filter(|(_, link)| link.outgoing().stand_in.is_some());
+        let approved_lacks_copy = approved.any(|(region, link)| {
+            is_in_time(region) && self.confirmed_copy(region, link).is_none()
         });
+        // After a new identity key, a stand-in serves before its renewed approval has arrived here.
+        let deliveries = self.deliveries(&self.configured().compiled, false);
+        let serving_lacks_copy = deliveries.iter().any(|delivery| {
+            delivery.is_serving && delivery.confirmation.is_none() && is_in_time(&delivery.stand_in)
+        });
+        let lacks_copy = approved_lacks_copy || serving_lacks_copy;
         // One lost or late answer does not show that a node is away. If the minimum rose now, that node
         // would refuse requests until it has read the copy.
         lacks_copy || (began.elapsed() < DELIVERY_MAX && self.partly_confirmed().is_some())

@@ -165,6 +165,44 @@ async fn the_minimum_rises_with_withdrawals_only_and_after_the_copy() {
 }
 
 #[tokio::test]
+async fn the_minimum_waits_for_a_serving_stand_in_whose_approval_is_on_its_way() {
+    let pair = Box::pin(Pair::new(2)).await;
+    pair.evacuate().await;
+    // As after a new identity key, the home region has no statement of its stand-in.
+    pair.stand_in.node.is_cut_off.store(true, Ordering::SeqCst);
+    let forgotten = pair.home.control.agreements().change(|agreements, _| {
+        agreements.links.get_mut(&pair.us.name).unwrap().received = None;
+        Ok(())
+    });
+    Box::pin(forgotten).await.unwrap();
+    let renewed = async {
+        until("revision 2", || pair.eu.announced() == Some(2)).await;
+        pair.stand_in.node.is_cut_off.store(false, Ordering::SeqCst);
+        pair.stand_in.control.agreements().tell_again(&pair.eu.name);
+    };
+    let (outcome, ()) =
+        pair.without_a_gap(Box::pin(async { tokio::join!(pair.apply(""), renewed) })).await;
+    assert_eq!(outcome.pending, Vec::<String>::new());
+    assert_eq!((pair.minimum(), pair.held()), (Some(2), Some(2)));
+}
+
+#[tokio::test]
+async fn a_machine_that_still_joins_does_not_begin_to_raise_the_minimum() {
+    let pair = Box::pin(Pair::new(2)).await;
+    pair.cut(true);
+    let agreements = pair.home.control.agreements();
+    let joins = async {
+        until("a due minimum", || agreements.next_announcement().is_some()).await;
+        pair.home.node.is_joining.store(true, Ordering::SeqCst);
+        assert!(agreements.next_announcement().is_none());
+        pair.home.node.is_joining.store(false, Ordering::SeqCst);
+        pair.cut(false);
+    };
+    Box::pin(async { tokio::join!(pair.apply(""), joins) }).await;
+    until("the minimum", || pair.minimum() == Some(2)).await;
+}
+
+#[tokio::test]
 async fn a_node_of_a_serving_stand_in_that_misses_a_withdrawal_is_asked_again() {
     let pair = Box::pin(Pair::new(2)).await;
     pair.evacuate().await;
