@@ -845,13 +845,18 @@ impl Overview {
     }
 
     /// Returns the stand-in for a region's users: the one that serves them, or else the one that
-    /// [would help](Self::helpful_stand_in), or else the first. The choice does not depend on the region
-    /// that is asked, because two regions must request the same.
+    /// [would help](Self::helpful_stand_in), or else the first in service, or else the first. The
+    /// choice does not depend on the region that is asked, because two regions must request the same.
     #[must_use]
     pub fn preferred_stand_in(&self, home: &str) -> Option<RegionId> {
         let RegionOverview { served_by, stand_ins, .. } = self.region(home)?;
         let helpful = self.helpful_stand_in(home);
-        RegionId::new(served_by.as_ref().or(helpful).or(stand_ins.first())?).ok()
+        let in_service = stand_ins.iter().find(|other| self.is_in_service(other));
+        RegionId::new(served_by.as_ref().or(helpful).or(in_service).or(stand_ins.first())?).ok()
+    }
+
+    pub(crate) fn is_in_service(&self, region: &str) -> bool {
+        self.region(region).is_some_and(|region| region.serves)
     }
 }
 

@@ -123,11 +123,50 @@ impl Advisor<'_> {
         if home.is_silent_by_drill() && ends_drill_by_itself(home) {
             return Some(wait(format!("when the drill of {name} has ended")));
         }
-        self.older_copy(home).or_else(|| {
+        self.older_copy(home).or_else(|| self.return_of_stand_in(home)).or_else(|| {
             home.silent_seconds?;
-            let note = format!("or, if they cannot be started: exequatur region evacuate {name}");
+            let note = if self.can_be_evacuated(home) {
+                let place = self.hint_of_place();
+                format!("or, if they cannot be started: exequatur region evacuate {name}{place}")
+            } else {
+                "or, if they are lost, run there: exequatur recover".to_owned()
+            };
             Some(start(home).noting(note))
         })
+    }
+
+    /// A stand-in of a lost region is out of service itself, and can take over only after its return.
+    fn return_of_stand_in(&self, home: &RegionOverview) -> Option<NextStep> {
+        let stand_ins = home.stand_ins.iter().filter_map(|other| self.overview.region(other));
+        stand_ins
+            .filter(|stand_in| self.deciding_region(stand_in).is_some())
+            .find_map(|stand_in| self.for_return(stand_in))
+    }
+
+    /// Returns whether `region evacuate` accepts a region: another one is in service, and so is the
+    /// stand-in that the command chooses.
+    fn can_be_evacuated(&self, home: &RegionOverview) -> bool {
+        let stand_in = self.overview.preferred_stand_in(&home.region);
+        self.others(home).any(|other| other.serves)
+            && stand_in.is_none_or(|stand_in| self.overview.is_in_service(stand_in.as_str()))
+    }
+
+    /// Returns the words after a command about another region, which a region out of service refuses.
+    fn hint_of_place(&self) -> &'static str {
+        if self.overview.is_in_service(&self.status.region) {
+            ""
+        } else {
+            ", in a region that is in service"
+        }
+    }
+
+    fn others(&self, home: &RegionOverview) -> impl Iterator<Item = &RegionOverview> {
+        self.overview.regions.iter().filter(move |other| other.region != home.region)
+    }
+
+    /// Returns another region that can record and make a request about `home`.
+    fn deciding_region(&self, home: &RegionOverview) -> Option<&RegionOverview> {
+        self.others(home).filter(|other| can_decide(other)).min_by_key(|other| other.is_tiebreaker)
     }
 
     /// Returns the evacuation of a lost region, at a place where one operator is enough.
@@ -291,8 +330,12 @@ impl Advisor<'_> {
         let mut requests = home.requests.iter();
         let is_asked =
             requests.any(|request| request.state == RegionState::Active && request.by != region);
+        let is_anywhere = self.others(home).all(|other| other.is_tiebreaker || can_decide(other));
         let place = match is_asked {
-            false => Place::AnyRegionBut { region: region.clone() },
+            false => self.deciding_region(home).filter(|_| !is_anywhere).map_or_else(
+                || Place::AnyRegionBut { region: region.clone() },
+                |other| self.region(&other.region),
+            ),
             // At feature level 1, a region without a stand-in agrees only by its operator.
             true if self.status.level < Feature::AutomaticFailover.level() => self.region(&region),
             true => return Some(wait(format!("when {region} has agreed to its return"))),
@@ -331,9 +374,12 @@ impl Advisor<'_> {
         }
         let Some((node, _)) = home.nodes.iter().find(|(_, answer)| answer.is_some()) else {
             let is_ready = |other: &&String| self.overview.stand_in_faults(other, name).is_empty();
-            let unasked = home.stand_ins.iter().find(is_ready).filter(|_| home.served_by.is_none());
+            // Other regions cannot give a stand-in to a region that is in a drill.
+            let is_open = home.served_by.is_none() && home.drills.is_empty();
+            let unasked = home.stand_ins.iter().find(is_ready).filter(|_| is_open);
+            let place = self.hint_of_place();
             let note = unasked.map(|other| {
-                format!("or let {other} serve its users: exequatur region evacuate {name}")
+                format!("or let {other} serve its users: exequatur region evacuate {name}{place}")
             });
             // A region without nodes has just been admitted, and needs no recovery.
             let recovery = (!home.nodes.is_empty()).then(|| {
@@ -503,6 +549,11 @@ impl Advisor<'_> {
 
 fn can_issue(region: &RegionOverview) -> bool {
     region.nodes.values().flatten().any(|node| node.abilities().issues)
+}
+
+/// Returns whether a region accepts a command about another one.
+fn can_decide(region: &RegionOverview) -> bool {
+    region.serves && can_issue(region)
 }
 
 /// Returns whether a region is in a drill whose end is worth waiting for. Only its own nodes can end the

@@ -139,6 +139,13 @@ impl Scene {
         self.region("eu").served_by = stand_in.map(str::to_owned);
     }
 
+    /// Lets `eu` be silent while its stand-in is out of service.
+    fn lose_without_stand_in(&mut self) {
+        self.lose(LossCause::Silent);
+        self.region("us").serves = false;
+        self.stand_in_has(&[StandInFault::OutOfService]);
+    }
+
     fn copy(&mut self, state: CopyState) {
         let copy = CopyOverview {
             revision: 4,
@@ -276,6 +283,35 @@ const CASES: &[Case] = &[
             scene.region("eu").stand_ins.clear();
         },
         steps: &[("us-1", "status  (after you have started the nodes of eu, or, if they cannot")],
+    },
+    Case {
+        name: "a region is silent, and its stand-in could return",
+        change: Scene::lose_without_stand_in,
+        steps: &[("us-1", "region return us  (in ap)"), ("ap-1", "region return us")],
+    },
+    Case {
+        name: "a region is silent, and its stand-in cannot return",
+        change: |scene| {
+            scene.lose_without_stand_in();
+            scene.fail("us-1", "audit_log", "");
+        },
+        steps: &[(
+            "ap-1",
+            "status  (after you have started the nodes of eu, or, if they are lost, run there: \
+             exequatur recover)",
+        )],
+    },
+    Case {
+        name: "a region without a stand-in is silent, and another one is out of service",
+        change: |scene| {
+            scene.lose_without_stand_in();
+            scene.region("eu").stand_ins.clear();
+        },
+        steps: &[(
+            "us-1",
+            "status  (after you have started the nodes of eu, or, if they cannot be started: \
+             exequatur region evacuate eu, in a region that is in service)",
+        )],
     },
     Case {
         name: "the nodes are about to evacuate",
@@ -593,6 +629,14 @@ fn a_status_elsewhere_never_leads_to_a_third_one() {
             }
         }
     }
+}
+
+#[test]
+fn an_evacuation_prefers_a_stand_in_that_is_in_service() {
+    let mut scene = Scene::seen_by("ap-1", Scene::lose_without_stand_in);
+    scene.region("eu").stand_ins.push("ap".to_owned());
+    scene.region("eu").stand_in_faults.insert("ap".to_owned(), [StandInFault::NoCopy].into());
+    assert_eq!(scene.overview.preferred_stand_in("eu").unwrap().as_str(), "ap");
 }
 
 #[test]
