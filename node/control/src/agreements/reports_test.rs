@@ -1,4 +1,5 @@
 use std::{
+    collections::BTreeMap,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -7,7 +8,11 @@ use exequatur_cluster::{
     identity::sign_for_ledger,
     peer::transport::{PeerConnectError, SecuredConnection},
 };
-use exequatur_core::{fixed::FixedBytes, region::RegionNumber, time::UnixTime};
+use exequatur_core::{
+    fixed::FixedBytes,
+    region::{RegionId, RegionNumber},
+    time::UnixTime,
+};
 use exequatur_ledger::{
     Command, Outcome, RegionState, RevokeRegion, SetRegionState,
     membership::{CertifiedNode, Inquiry, InquiryRefusal, InviteProof, NewRegion, NodeId},
@@ -26,7 +31,7 @@ use crate::{
     Inquirer, NodeFault, RegionAnswer, RegionReport, ReportedMember, RevisionBundle,
     SealedRevision,
     bench::{Machine, Region, node_id, service, until},
-    recovery::inquiry::InquiryAnswer,
+    recovery::inquiry::{InquiryAnswer, compare_reports},
 };
 
 const CHANNEL: FixedBytes<32> = FixedBytes([7; 32]);
@@ -215,6 +220,48 @@ async fn an_open_invite_counts_and_gets_no_revision_once_the_stand_in_is_ended()
     assert_eq!(pair.us.propose(Command::SetRegionState(end)).await, Outcome::Applied);
     let report = send(&pair.stand_in, &open).await.unwrap();
     assert!(report.revision.is_none() && report.withholds_revision);
+}
+
+/// Returns what remains of the stand-in's report and of that of a third region, in this order.
+fn compared(pair: &Pair, honest: &RegionReport, third: RegionReport) -> [RegionAnswer; 2] {
+    let name = RegionId::new("ap-south").unwrap();
+    let mut answers =
+        BTreeMap::from([(pair.us.name.clone(), Ok(honest.clone())), (name.clone(), Ok(third))]);
+    compare_reports(&mut answers, [honest.node]);
+    [&pair.us.name, &name].map(|region| answers.remove(region).unwrap())
+}
+
+#[tokio::test]
+async fn one_region_cannot_outbid_the_document_or_the_ledger_of_another() {
+    let pair = Box::pin(Pair::new(2)).await;
+    let honest = Box::pin(ask(&pair, &pair.eu, false)).await.unwrap();
+    assert!(compared(&pair, &honest, honest.clone()).iter().all(Result::is_ok));
+
+    let mut forged = honest.clone();
+    forged.document.version += 1;
+    let later_epoch = RegionReport { epoch: honest.epoch + 1, ..honest.clone() };
+    for lie in [forged.clone(), later_epoch] {
+        for answer in compared(&pair, &honest, lie) {
+            let faults = answer.unwrap_err();
+            assert!(matches!(faults[&honest.node], NodeFault::Contradicted { .. }), "{faults:?}");
+        }
+    }
+    // A region that is cut off may have another document, and a fresh report comes before its one.
+    let stale = RegionReport { is_fresh: false, ..forged };
+    assert!(compared(&pair, &honest, stale).iter().all(Result::is_ok));
+}
+
+#[tokio::test]
+async fn a_node_of_another_region_cannot_be_reported_as_a_lost_member() {
+    let pair = Box::pin(Pair::new(2)).await;
+    let honest = Box::pin(ask(&pair, &pair.eu, false)).await.unwrap();
+    for is_heard in [false, true] {
+        let mut lie = honest.clone();
+        lie.members.push(ReportedMember { node: honest.node, name: None, is_heard });
+        let expected = if is_heard { lie.members.clone() } else { honest.members.clone() };
+        let [_, third] = compared(&pair, &honest, lie);
+        assert_eq!(third.unwrap().members, expected);
+    }
 }
 
 mod long {

@@ -4,6 +4,7 @@
 //! the CA that its federation document has for that node's region.
 //! [`exequatur_ledger::membership::Inquiry`] has the rules by which the node answers.
 
+mod comparison;
 mod report;
 mod sealed_revision;
 
@@ -24,6 +25,7 @@ use exequatur_platform::{clock::within, error_chain::with_causes};
 use exequatur_policy::{federation::FederationDocument, url::sanitise};
 use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 
+pub(crate) use comparison::compare_reports;
 pub(crate) use report::InquiryAnswer;
 pub use report::{RegionReport, RegionStanding, ReportedMember};
 pub use sealed_revision::SealedRevision;
@@ -70,10 +72,18 @@ pub enum NodeFault {
     Invalid(String),
     #[error("the region's identity key cannot sign the request: {0}")]
     Unsigned(String),
+    /// Two regions claim a quorum, and report different ledgers or federation documents.
+    #[error(
+        "it reports epoch {epoch} and version {version} of the federation document, and the regions that \
+         claim a quorum do not agree on the ledger or the document: repeat the command. If that lasts, \
+         compare `exequatur status` in them, because one may be lying"
+    )]
+    Contradicted { epoch: u32, version: u64 },
 }
 
 /// Asks all nodes of all other regions of the document at once, and returns an answer for each of these
-/// regions. That is its first fresh report, or else its first one. Takes at most the inquirer's `limit`.
+/// regions. That is its first fresh report, or else its first one. No report counts if two fresh ones differ
+/// in the ledger or the document. Takes at most the inquirer's `limit`.
 pub async fn ask_regions(
     machine: &impl MemberMachine,
     inquirer: &Inquirer<'_>,
@@ -129,7 +139,9 @@ impl Inquirer<'_> {
                 asked.push(async move { (name.clone(), self.ask_region(nodes, connect).await) });
             }
         }
-        join_all(asked).await.into_iter().collect()
+        let mut answers: BTreeMap<_, _> = join_all(asked).await.into_iter().collect();
+        compare_reports(&mut answers, registered.keys().copied());
+        answers
     }
 
     async fn ask_region<Io, F>(

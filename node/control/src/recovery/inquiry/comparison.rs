@@ -1,0 +1,39 @@
+//! Compares the reports of several regions. Each is the word of one region, and nothing in it is signed by the
+//! others.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use exequatur_core::region::RegionId;
+use exequatur_ledger::membership::NodeId;
+
+use super::{NodeFault, RegionAnswer};
+
+/// Takes out of the answers what another region contradicts. `asked` are the nodes that the machine has
+/// known of the other regions.
+pub(crate) fn compare_reports(
+    answers: &mut BTreeMap<RegionId, RegionAnswer>,
+    asked: impl IntoIterator<Item = NodeId>,
+) {
+    let mut foreign: BTreeSet<NodeId> = asked.into_iter().collect();
+    let mut confirmed = BTreeSet::new();
+    for report in answers.values().flatten() {
+        foreign.extend(report.nodes.iter().map(|known| known.node.id()));
+        if report.is_fresh {
+            confirmed.insert((report.ledger(), report.document.policy()));
+        }
+    }
+    for answer in answers.values_mut() {
+        let Ok(report) = answer else { continue };
+        if confirmed.len() > 1 {
+            // The later document cannot win: a region could then choose the keys of all others, by
+            // inventing a high version.
+            let fault =
+                NodeFault::Contradicted { epoch: report.epoch, version: report.document.version };
+            *answer = Err(BTreeMap::from([(report.node, fault)]));
+        } else {
+            // A recovery removes the registrations of silent members for good, which must not cut the region
+            // off from a third one. A member that is heard stays, so that no region can hide it.
+            report.members.retain(|member| member.is_heard || !foreign.contains(&member.node));
+        }
+    }
+}
