@@ -7,6 +7,7 @@
 use std::{
     collections::BTreeSet,
     fs::{self, DirBuilder, File},
+    io::ErrorKind,
     os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
 };
@@ -74,13 +75,33 @@ impl Journal {
 /// Checks that no recovery was interrupted on the machine with this state directory.
 ///
 /// # Errors
-/// One was. The text names the next step.
+/// One was, or the directory cannot be read. The text names the next step.
 pub fn check_no_unfinished_recovery(state: &Path) -> Result<(), &'static str> {
-    if state.join(FILE).exists() {
-        return Err(
-            "a recovery on this machine is not finished: run `exequatur recover` again, with \
-                    the same arguments",
-        );
+    match fs::symlink_metadata(state.join(FILE)) {
+        Ok(_) => Err(
+            "a recovery on this machine is not finished: run `exequatur recover` again, with the same \
+             arguments",
+        ),
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            Ok(())
+        }
+        Err(_) => Err(
+            "the state directory cannot be read, and may have an unfinished recovery: run the command \
+             as the node's user, and check the directory's permissions",
+        ),
     }
-    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_that_cannot_be_read_is_not_taken_as_empty() {
+        assert_eq!(check_no_unfinished_recovery(Path::new("/dev/null")), Ok(()));
+        // Permissions would not stop a test that runs as root.
+        let too_long = "x".repeat(5_000);
+        let refusal = check_no_unfinished_recovery(Path::new(&too_long)).unwrap_err();
+        assert!(refusal.contains("cannot be read"), "{refusal}");
+    }
 }
