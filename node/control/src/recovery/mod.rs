@@ -15,8 +15,8 @@ pub use inquiry::{
     SealedRevision, ask_regions,
 };
 pub use procedure::{
-    BackupFacts, DatabaseClaim, FederationFacts, FilesFacts, Findings, FoundSecrets, NodeFact,
-    PlanRefusal, Recovered, RecoveryAction, RecoveryFailure, RecoveryPlan, RecoveryRequest,
-    RegionFacts, RegionStorage, RevisionChoice, RevisionFacts, act, check_no_unfinished_recovery,
-    decide, gather, reseal,
+    BackupFacts, DatabaseClaim, EarlierCutoff, FederationFacts, FilesFacts, Findings, FoundSecrets,
+    NodeFact, PlanRefusal, Recovered, RecoveryAction, RecoveryFailure, RecoveryPlan,
+    RecoveryRequest, RegionFacts, RegionStorage, RevisionChoice, RevisionFacts, act,
+    check_no_unfinished_recovery, decide, gather, reseal,
 };

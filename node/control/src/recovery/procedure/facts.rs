@@ -29,7 +29,7 @@ pub struct RegionFacts {
     pub is_database_in_use: bool,
     /// What the operator says of it.
     pub database_claim: DatabaseClaim,
-    /// What proves that it lacks commits, as sentences.
+    /// What proves that it lacks commits for which no recovery has accounted, as clauses.
     pub missing_commits: Vec<String>,
     /// True if the key store has the identity key by which the region is known.
     pub has_identity: bool,
@@ -57,8 +57,6 @@ pub struct RegionFacts {
     pub remaining: Vec<String>,
     /// True if this machine's ledger has the region out of service.
     pub was_out_of_service: bool,
-    /// What shows that the database lacks commits, as clauses.
-    pub database_gaps: Vec<String>,
     /// True if the region has a federation, and no source has the address of another region's node.
     pub lacks_addresses: bool,
     /// Whether the last recovery obliges this one to end the tokens.

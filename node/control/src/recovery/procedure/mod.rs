@@ -10,7 +10,6 @@ mod journal;
 mod plan;
 #[cfg(test)]
 mod plan_test;
-mod staleness;
 
 use std::{collections::BTreeSet, error::Error, sync::Arc};
 

@@ -187,13 +187,14 @@ pub fn decide(facts: &RegionFacts) -> Result<RecoveryPlan, PlanRefusal> {
     if !facts.has_secrets && facts.backup.is_none() {
         return Err(PlanRefusal::NeedsBackup);
     }
-    let mut plan = losses(facts);
+    // An interrupted attempt that has given the database up is finished with the same arguments.
     if facts.database_claim == DatabaseClaim::Intact
-        && !plan.lost.contains(&LostPart::Database)
         && !facts.missing_commits.is_empty()
+        && !facts.had_lost(LostPart::Database)
     {
         return Err(PlanRefusal::NotIntact { evidence: facts.missing_commits.join("; ") });
     }
+    let mut plan = losses(facts);
     if let Some(federation) = &facts.federation {
         check_federation(facts, federation, &plan)?;
     }
@@ -207,8 +208,13 @@ pub fn decide(facts: &RegionFacts) -> Result<RecoveryPlan, PlanRefusal> {
 }
 
 impl RegionFacts {
-    const fn has_sound_node(&self) -> bool {
+    pub(super) const fn has_sound_node(&self) -> bool {
         matches!(self.node, NodeFact::New | NodeFact::Stopped)
+    }
+
+    /// Returns whether an interrupted recovery has found this part lost.
+    fn had_lost(&self, part: LostPart) -> bool {
+        self.unfinished.as_ref().is_some_and(|earlier| earlier.lost.contains(&part))
     }
 
     /// Returns whether the key store and the database need no work.
@@ -220,7 +226,7 @@ impl RegionFacts {
             && self.has_secrets
             && self.has_database
             && !is_restored
-            && self.database_gaps.is_empty()
+            && self.missing_commits.is_empty()
             && self.unfinished.is_none()
     }
 
@@ -344,7 +350,7 @@ fn machine_runs(facts: &RegionFacts) -> PlanRefusal {
 }
 
 fn losses(facts: &RegionFacts) -> RecoveryPlan {
-    let had = |part| facts.unfinished.as_ref().is_some_and(|earlier| earlier.lost.contains(&part));
+    let had = |part| facts.had_lost(part);
     let replaces_identity = !facts.has_identity;
     let replaces_node = replaces_identity || !facts.has_sound_node() || had(LostPart::Machines);
     let mut interim_nodes = facts.interim_nodes.clone();
@@ -365,7 +371,7 @@ fn losses(facts: &RegionFacts) -> RecoveryPlan {
             || facts.backup.is_some());
     let is_database_lost = !facts.has_database
         || had(LostPart::Database)
-        || !facts.database_gaps.is_empty()
+        || !facts.missing_commits.is_empty()
         || match facts.database_claim {
             DatabaseClaim::Unknown => is_suspect,
             DatabaseClaim::Intact => false,
@@ -474,8 +480,8 @@ fn describe_losses(facts: &RegionFacts, plan: &mut RecoveryPlan) {
             LostPart::Machines if plan.lost_nodes.is_empty() => "the region's nodes".to_owned(),
             LostPart::Machines => format!("the region's nodes: {}", list(&plan.lost_nodes)),
             LostPart::Database if !facts.has_database => "the database, which is empty".to_owned(),
-            LostPart::Database if !facts.database_gaps.is_empty() => {
-                format!("commits of the database: {}", facts.database_gaps.join("; "))
+            LostPart::Database if !facts.missing_commits.is_empty() => {
+                format!("commits of the database: {}", facts.missing_commits.join("; "))
             }
             LostPart::Database if facts.database_claim == DatabaseClaim::Restored => {
                 "the last commits of the database".to_owned()

@@ -163,9 +163,19 @@ fn the_plan_names_the_end_of_tokens_that_an_earlier_recovery_demands() {
 #[test]
 fn a_database_that_lacks_commits_is_not_taken_as_intact() {
     const STALE: Change = |facts| facts.missing_commits.push("it lacks `digest2`".to_owned());
-    let refusal = decide(&facts(&[NEW_MACHINE, BACKUP, INTACT, STALE])).unwrap_err().to_string();
-    assert!(refusal.contains("`digest2`") && refusal.contains("--database-restored"), "{refusal}");
-    assert!(decide(&facts(&[NEW_MACHINE, BACKUP, RESTORED, STALE])).unwrap().ends_tokens);
+    let machines: [Change; 3] = [|_| {}, WIPED, NEW_MACHINE];
+    for machine in machines {
+        let refusal = decide(&facts(&[machine, INTACT, STALE])).unwrap_err().to_string();
+        assert!(
+            refusal.contains("`digest2`") && refusal.contains("--database-restored"),
+            "{refusal}"
+        );
+        assert!(decide(&facts(&[machine, RESTORED, STALE])).unwrap().ends_tokens);
+        let plan = decide(&facts(&[machine, STALE])).unwrap();
+        assert!(plan.ends_tokens && plan.losses.concat().contains("`digest2`"), "{plan:?}");
+    }
+    assert!(!decide(&facts(&[STALE])).unwrap().replaces_node);
+    assert!(decide(&facts(&[INTERRUPTED, INTACT, STALE])).unwrap().ends_tokens);
 }
 
 #[test]
@@ -272,13 +282,4 @@ fn without_addresses_only_a_node_that_stays_can_wait_for_calls() {
     assert!(advice.contains("former address") && advice.contains("--invite"), "{advice}");
     let new = decide(&facts(&[WIPED, EMPTY, SILENT, UNKNOWN]));
     assert!(matches!(new, Err(PlanRefusal::NoAddress { .. })), "{new:?}");
-}
-
-#[test]
-fn a_sign_of_lost_commits_outweighs_the_operator() {
-    let mut facts = facts(&[INTACT]);
-    facts.database_gaps.push("it has 3 records".to_owned());
-    let plan = decide(&facts).unwrap();
-    assert!(plan.ends_tokens && !plan.replaces_node, "{plan:?}");
-    assert!(plan.losses.concat().contains("it has 3 records"), "{plan:?}");
 }
