@@ -326,8 +326,8 @@ pub(super) fn write_plan(plan: &NodePlan, out: &mut dyn Write) -> io::Result<()>
         (Some(revision), true) => writeln!(out, "compared with revision {revision}:")?,
         (None, _) => writeln!(out, "the node has no revision in force, so everything is new:")?,
     }
-    let is_unknown = plan.undoes_lost.is_some()
-        || plan.irreversible.contains(&exequatur_policy::change::IrreversibleChange::unknown());
+    let is_unknown =
+        plan.undoes_lost.is_some() || plan.irreversible.contains(&IrreversibleChange::unknown());
     if is_unknown && plan.difference.is_empty() {
         writeln!(out, "the differences from the revision in force are unknown")?;
     } else if plan.has_changes {

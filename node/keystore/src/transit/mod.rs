@@ -256,8 +256,8 @@ impl TransitKeyStore {
         let Some(info) = self.engine.read_expected(WRAPPING_KEY)? else { return Ok(false) };
         let key = self.path(WRAPPING_KEY);
         if let Some(attribute) = info.exposure() {
-            let remedy = "if you have a backup of the secrets, delete the key and run `exequatur keys \
-                          restore`. Otherwise restore an earlier snapshot of Vault";
+            let remedy = "if you have a backup, delete the key and run `exequatur recover FILE --shares \
+                          FIRST SECOND`. Otherwise restore an earlier snapshot of Vault";
             return Err(TransitError::Exposed { key, attribute, remedy: remedy.to_owned() }.into());
         }
         if info.key_type != WRAPPING_TYPE {
@@ -419,8 +419,8 @@ impl SecretWrapper for TransitKeyStore {
 /// Returns the next step for a key that can no longer be trusted.
 fn remedy(purpose: Option<Purpose>, kid: &KeyId) -> String {
     if purpose == Some(Purpose::Identity) {
-        return "move the region to a new mount with `exequatur keys \
-                restore` and `exequatur init`"
+        return "move the region to a new mount with `exequatur recover FILE --shares \
+                FIRST SECOND`"
             .to_owned();
     }
     format!("run `exequatur keys revoke -- {kid}`")
