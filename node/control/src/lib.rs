@@ -34,7 +34,6 @@ pub use recovery::{
     FoundRecovery, Inquirer, LostPart, NodeFault, RecoveredRevision, Recovery, RecoveryFinisher,
     RecoveryNode, RecoveryNote, RecoveryNoteError, RegionAnswer, RegionReport, RegionStanding,
     ReportedMember, RevisionOrigin, SealedRevision, UsedBackup, ask_regions, leave_recovery_note,
-    read_recovery_note,
 };
 pub use region::RegionControl;
 pub use reserved_files::{ReservedFiles, real_path, reserved_names};

@@ -8,7 +8,6 @@ mod procedure;
 pub use first_start::{
     FoundRecovery, LostPart, RecoveredRevision, Recovery, RecoveryFinisher, RecoveryNode,
     RecoveryNote, RecoveryNoteError, RevisionOrigin, UsedBackup, leave_recovery_note,
-    read_recovery_note,
 };
 pub use inquiry::{
     Inquirer, NodeFault, RegionAnswer, RegionReport, RegionStanding, ReportedMember,

@@ -40,7 +40,7 @@ use tokio::time::Instant;
 use self::note::{Cutoff, Stage};
 pub use self::note::{
     FoundRecovery, LostPart, RecoveredRevision, Recovery, RecoveryNote, RecoveryNoteError,
-    RevisionOrigin, UsedBackup, leave_recovery_note, read_recovery_note,
+    RevisionOrigin, UsedBackup, leave_recovery_note,
 };
 use super::backup::read_outbox;
 use crate::LedgerReader;

@@ -305,17 +305,7 @@ impl RecoveryNote {
     }
 }
 
-/// Returns the note of the region's last recovery, or `None` if the database has no authentic one. It
-/// repairs false notes, as every read of an [`AuthenticatedStore`] does.
-///
-/// # Errors
-/// The database fails, or the note is that of another release.
-pub async fn read_recovery_note(
-    store: &AuthenticatedStore,
-) -> Result<Option<RecoveryNote>, RecoveryNoteError> {
-    read(store).await
-}
-
+/// Returns the note of the region's last recovery, or `None` if the store has none.
 pub(super) async fn read(store: &dyn Store) -> Result<Option<RecoveryNote>, RecoveryNoteError> {
     let notes = store.notes().await?;
     let Some(note) = notes.into_iter().find(|note| note.name == RECOVERY_NOTE) else {
