@@ -24,13 +24,17 @@ impl Survey<'_> {
         let mut documents: Vec<FederationDocument> = Vec::new();
         documents.extend(backup.and_then(Backup::document).cloned());
         documents.extend(saved_document(&files.node_directory())?);
-        let texts = journal.and_then(|journal| journal.document.as_ref()).into_iter();
-        for text in texts.chain(invite.map(|invite| &invite.invitation.federation)) {
-            documents.push(FederationDocument::parse(text)?);
+        let before_invite = documents.len();
+        if let Some(invite) = invite {
+            documents.push(FederationDocument::parse(&invite.invitation.federation)?);
         }
         let mut identities: BTreeSet<IdentityKey> =
             documents.iter().filter_map(|document| self.identity_in(document)).collect();
         identities.extend(journal.iter().flat_map(|journal| journal.identities.iter().copied()));
+        // The journal's document may be a reported one, so it vouches for no key.
+        if let Some(text) = journal.and_then(|journal| journal.document.as_ref()) {
+            documents.insert(before_invite, FederationDocument::parse(text)?);
+        }
         let has_signed =
             |key: &IdentityKey| self.stored.nodes.iter().any(|known| known.verify(key));
         let is_unknown = identities.is_empty() && self.stored.nodes.is_empty();

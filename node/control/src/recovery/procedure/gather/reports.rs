@@ -128,7 +128,12 @@ impl Survey<'_> {
     /// Replaces what the machine has known by what the other regions know. The best report is the last.
     pub(super) fn take_reports(&mut self, reports: &[(RegionId, RegionReport)]) {
         let Some((_, best)) = reports.last() else { return };
-        let identity = self.identity_in(&best.document);
+        let known = self.found.document.take();
+        let is_outdated = !best.is_fresh
+            && known.as_ref().is_some_and(|known| known.version > best.document.version);
+        let document = choose_document(known, &best.document, best.is_fresh);
+        // A report that may be the later one can show that the key was replaced, also without a quorum.
+        let identity = self.identity_in(if is_outdated { &document } else { &best.document });
         if let Some(backup) = self.request.backup
             && !self.is_same_installation(backup, reports)
             && let Some(facts) = &mut self.found.facts.backup
@@ -137,12 +142,14 @@ impl Survey<'_> {
                 Some("it has neither the identity key nor the ledger of the federation".into());
         }
         let found = &mut self.found;
-        found.identities.extend(identity);
-        found.document = Some(best.document.clone());
-        if best.nodes.is_empty() {
+        // One region may lack the node of a third. A report without a quorum may have removed ones.
+        let confirmed = reports.iter().filter(|(_, report)| report.is_fresh);
+        let reported = confirmed.flat_map(|(_, report)| &report.nodes).chain(&best.nodes);
+        let nodes = unite_nodes(&document, reported);
+        if nodes.is_empty() {
             found.foreign_nodes.retain(|known| known.node.ledger() == best.ledger());
         } else {
-            found.foreign_nodes.clone_from(&best.nodes);
+            found.foreign_nodes = nodes;
         }
         let facts = &mut found.facts;
         let is_replaced = found.journal.as_ref().is_some_and(|journal| journal.replaces_identity);
@@ -159,7 +166,7 @@ impl Survey<'_> {
             ));
         }
         let keeping = reports.iter().find(|(_, report)| report.revision.is_some());
-        let others = best.document.regions.keys().filter(|name| *name != self.region);
+        let others = document.regions.keys().filter(|name| *name != self.region);
         facts.federation = Some(FederationFacts {
             others: others.map(ToString::to_string).collect(),
             faults: Vec::new(),
@@ -170,6 +177,7 @@ impl Survey<'_> {
             is_revoked: best.standing.is_revoked,
             stand_in: keeping.map(|(name, _)| name.to_string()),
         });
+        found.document = Some(document);
     }
 
     /// Returns false if a backup has nothing in common with the federation. One of release 0.2 has too little
@@ -191,5 +199,49 @@ impl Survey<'_> {
             clusters.contains(&report.cluster)
                 || self.identity_in(&report.document) == self.identity_in(document)
         })
+    }
+}
+
+/// Returns the document to continue with. One that no quorum has confirmed may be out of date or invented,
+/// and a plan that needs no quorum would save it.
+fn choose_document(
+    known: Option<FederationDocument>,
+    reported: &FederationDocument,
+    is_confirmed: bool,
+) -> FederationDocument {
+    known.filter(|_| !is_confirmed).unwrap_or_else(|| reported.clone())
+}
+
+/// Returns the latest registration of each node, among those that a key in `document` has signed.
+fn unite_nodes<'a>(
+    document: &FederationDocument,
+    reported: impl Iterator<Item = &'a Registration>,
+) -> Vec<Registration> {
+    let identities = document.identities();
+    let mut signed: Vec<&Registration> = reported
+        .filter(|known| identities.get(&known.node.region()).is_some_and(|key| known.verify(key)))
+        .collect();
+    signed.sort_by_key(|known| (known.node.epoch, known.node.registered_at));
+    let mut latest = BTreeMap::new();
+    for known in signed {
+        latest.insert(known.node.id(), known);
+    }
+    latest.into_values().cloned().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_confirmed_report_replaces_the_document() {
+        let text = include_str!("../../../../../../region-configs/federation.json");
+        let known = FederationDocument::parse(text).unwrap();
+        let mut reported = known.clone();
+        reported.version += 1;
+        for (is_confirmed, expected) in [(false, known.version), (true, reported.version)] {
+            let chosen = choose_document(Some(known.clone()), &reported, is_confirmed);
+            assert_eq!(chosen.version, expected);
+        }
     }
 }
