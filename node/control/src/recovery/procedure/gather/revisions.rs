@@ -136,7 +136,16 @@ impl Survey<'_> {
                 ));
             }
         }
-        let saved = SavedRevision::read(&self.request.files.state);
+        let state = &self.request.files.state;
+        let saved = SavedRevision::read(state);
+        let path = SavedRevision::path(state);
+        if saved.is_none() && path.try_exists().unwrap_or(true) {
+            self.found.facts.unusable.push(format!(
+                "this machine's copy of a revision cannot be read, and may be a later one: check the \
+                 owner, the permissions and the content of `{}` first",
+                path.display()
+            ));
+        }
         bundles.extend(saved.map(|saved| (RevisionOrigin::StateCopy, Ok(saved.into()))));
         if let Some(backup) = self.request.backup
             && let Some(content) = backup.revision_content().cloned()
