@@ -1,9 +1,15 @@
 //! `recover` in a region without others.
 
-use std::{collections::BTreeSet, fs, process::Command};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::PathBuf,
+    process::Command,
+};
 
 use exequatur_platform::failpoints::RECOVERY_STEPS;
 use exequatur_testkit::wait::wait_until;
+use exequatur_verify::jose::sha256;
 use serde_json::{Value, json};
 
 use crate::{
@@ -31,6 +37,10 @@ impl Saved {
     fn run(&self, region: &Region, command: &[&str]) -> Answer {
         let saved = self.arguments.iter().map(String::as_str);
         region.run(&command.iter().copied().chain(saved).collect::<Vec<_>>())
+    }
+
+    fn arguments(&self) -> Vec<&str> {
+        self.arguments.iter().map(String::as_str).collect()
     }
 
     /// Checks that the region has the secrets of this backup, so that users keep their `sub`.
@@ -69,6 +79,38 @@ fn lose_database(region: &Region) {
 fn names(region: &Region) -> BTreeSet<String> {
     let entries = fs::read_dir(region.path("")).unwrap();
     entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
+}
+
+/// Returns all that is below the region's folder, with the digest of each regular file.
+fn digests(region: &Region) -> BTreeMap<PathBuf, Option<[u8; 32]>> {
+    let mut found = BTreeMap::new();
+    let mut folders = vec![region.path("")];
+    while let Some(folder) = folders.pop() {
+        for entry in fs::read_dir(folder).unwrap() {
+            let path = entry.unwrap().path();
+            // Any reader of SQLite may leave its index and an empty log, which have no data.
+            let is_empty_log =
+                path.ends_with("region.db-wal") && fs::read(&path).unwrap().is_empty();
+            if is_empty_log || path.ends_with("region.db-shm") {
+                continue;
+            }
+            if path.is_dir() {
+                folders.push(path.clone());
+            }
+            let digest = path.is_file().then(|| sha256(&fs::read(&path).unwrap()));
+            found.insert(path, digest);
+        }
+    }
+    found
+}
+
+/// Checks that `recover --yes` fails with this code and text, and leaves the region's folder as it was.
+#[track_caller]
+fn assert_changes_nothing(region: &Region, arguments: &[&str], code: i32, expected: &str) {
+    let before = digests(region);
+    let answer = region.run(&[&["recover", "--yes"][..], arguments].concat());
+    assert!(answer.failed(code).contains(expected), "{expected}: {}", answer.err);
+    assert_eq!(digests(region), before, "{expected}");
 }
 
 #[track_caller]
@@ -131,15 +173,51 @@ fn a_node_that_its_database_does_not_know_is_sent_to_recover() {
 }
 
 #[test]
-fn a_foreign_backup_and_a_single_share_are_refused() {
+fn a_foreign_backup_changes_nothing() {
     let saved = Saved::new(&initialised(REGION));
-    let twin = initialised(REGION);
-    assert!(saved.run(&twin, &["recover", "--yes"]).failed(3).contains("another installation"));
+    assert_changes_nothing(&initialised(REGION), &saved.arguments(), 3, "another installation");
     let other = Region::with(&REGION.replacen("eu-central", "us-east", 1));
-    assert!(saved.run(&other, &["recover", "--yes"]).failed(1).contains("made in the region"));
-    let [file, _, first, _] = saved.arguments.as_slice() else { panic!("four arguments") };
-    let single = twin.run(&["recover", file, "--shares", first, first]);
-    assert!(single.failed(1).contains("the same one"));
+    assert_changes_nothing(&other, &saved.arguments(), 1, "made in the region");
+}
+
+#[test]
+fn a_damaged_backup_or_a_single_share_changes_nothing() {
+    let region = initialised(REGION);
+    let saved = Saved::new(&region);
+    // With a sound backup, the command would have work to do.
+    lose_database(&region);
+    let [file, _, first, second] = saved.arguments.as_slice() else { panic!("four arguments") };
+    assert_changes_nothing(&region, &[file, "--shares", first, first], 1, "the same one");
+    assert_changes_nothing(&region, &[file, "--shares", first], 1, "2 values required");
+    let config = region.config();
+    assert_changes_nothing(&region, &[&config, "--shares", first, second], 1, "not written by");
+    let mut bytes = fs::read(file).unwrap();
+    fs::write(file, &bytes[..bytes.len() / 2]).unwrap();
+    assert_changes_nothing(&region, &saved.arguments(), 1, "it is incomplete");
+    *bytes.last_mut().unwrap() ^= 1;
+    fs::write(file, bytes).unwrap();
+    assert_changes_nothing(&region, &saved.arguments(), 1, "it is damaged");
+}
+
+#[test]
+fn a_wrong_key_store_gets_no_new_keys_without_a_backup() {
+    let region = initialised(REGION);
+    let other = initialised(REGION);
+    region.file("region.toml", &REGION.replace("keys.sealed", "wrong.sealed"));
+    assert_changes_nothing(&region, &[], 3, "check that `[keys]`");
+    fs::copy(other.path("keys.sealed"), region.path("wrong.sealed")).unwrap();
+    fs::copy(other.path("passphrase"), region.path("passphrase")).unwrap();
+    assert_changes_nothing(&region, &[], 3, "check that `[keys]`");
+}
+
+#[test]
+fn the_plan_names_a_copy_of_the_revision_that_cannot_be_read() {
+    let region = initialised(REGION);
+    let plan = || region.run(&["recover", "--database-restored", "--dry-run"]).done();
+    assert!(!plan().contains("revision.json"));
+    fs::create_dir_all(region.path("state")).unwrap();
+    region.file("state/revision.json", "{");
+    assert!(plan().contains("copy of a revision cannot be read"));
 }
 
 #[test]
@@ -255,14 +333,32 @@ mod long {
     }
 
     #[test]
+    fn nothing_changes_beside_a_node_that_runs() {
+        let region = used(REGION);
+        let saved = Saved::new(&region);
+        let mut node = region.serve();
+        // The node itself must not write meanwhile, and its threads stop a moment after the signal.
+        node.pause();
+        wait_until("all threads to stop", || {
+            let threads = fs::read_dir(format!("/proc/{}/task", node.pid())).unwrap();
+            threads.map(|thread| thread.unwrap().path().join("status")).all(|status| {
+                fs::read_to_string(status).is_ok_and(|text| text.contains("T (stopped)"))
+            })
+        });
+        assert_changes_nothing(&region, &[], 3, "runs: stop it");
+        assert_changes_nothing(&region, &saved.arguments(), 3, "runs: stop it");
+        node.resume();
+        node.terminate();
+    }
+
+    #[test]
     fn a_machine_that_runs_keeps_its_database() {
         let text = on(&database("recover_running"));
         let region = used(&text);
         let saved = Saved::new(&region);
         let next = Region::with(&text);
         let mut node = region.serve();
-        assert!(saved.run(&next, &RECOVER).failed(3).contains("still runs"));
-        assert_eq!(names(&next), ["region.toml".to_owned()].into());
+        assert_changes_nothing(&next, &saved.arguments(), 3, "still runs");
         node.terminate();
         recovered(&saved.run(&next, &RECOVER));
         next.serve().terminate();
