@@ -2,9 +2,12 @@
 
 use std::{
     collections::BTreeSet,
+    fs,
     sync::atomic::{AtomicBool, Ordering},
     thread,
 };
+
+use exequatur_testkit::wait::retry;
 
 use super::super::{
     lab::{
@@ -15,6 +18,7 @@ use super::super::{
     },
     revocation::World,
 };
+use super::lost_region::verify_bundle;
 
 const HOME: &str = REGIONS[0].name;
 
@@ -108,6 +112,15 @@ fn a_region_leaves_when_the_others_approve_and_its_number_is_not_used_again() {
     });
     let log_keys = keys_of_gone(&world.lab, "keys", true);
     let witness_keys = keys_of_gone(&world.lab, "keys", false);
+    let bundle = world.lab.sites[0].path("of-gone.tar").display().to_string();
+    retry("a bundle that verifies", || {
+        let _ = fs::remove_file(&bundle); // Only an earlier attempt has left one.
+        let said = world.lab.sites[2].exequatur(&["audit", "export", "--out", &bundle]);
+        if said.code != Some(0) {
+            return Err(format!("{said:?}"));
+        }
+        verify_bundle(&world.lab.sites[0], &bundle).map(drop)
+    });
     assert!(world.lab.sites[0].exequatur(&remove).refused(3).contains("exequatur node remove"));
     world.lab.sites[2].exequatur(&["region", "evacuate", gone]).done();
     world.lab.stop(2);
@@ -127,6 +140,7 @@ fn a_region_leaves_when_the_others_approve_and_its_number_is_not_used_again() {
     assert!(keys_of_gone(lab, "keys", true).is_superset(&log_keys));
     assert!(keys_of_gone(lab, "former_witnesses", false).is_superset(&witness_keys));
     assert!(keys_of_gone(lab, "keys", false).is_empty());
+    verify_bundle(&lab.sites[0], &bundle).unwrap();
     let invite =
         ["region", "invite", gone, "--jurisdiction", "SG", "--issuer", "https://ap.example"];
     assert_eq!(lab.sites[0].node.json(&invite).unwrap()["number"], 4);

@@ -113,7 +113,7 @@ fn subject_at_stand_in(world: &World, stand_in: usize, home: usize) -> Value {
 }
 
 /// Verifies a bundle with the keys that a node exports now, and demands the exit code 0.
-fn verify_bundle(site: &Site, bundle: &str) -> Result<Value, String> {
+pub(super) fn verify_bundle(site: &Site, bundle: &str) -> Result<Value, String> {
     let keys = site.node.json(&["audit", "export", "keys"]).map_err(|error| error.to_string())?;
     site.node.write("verifier-keys.json", &keys.to_string()).unwrap();
     let keys = site.path("verifier-keys.json").display().to_string();
