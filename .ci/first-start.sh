@@ -11,8 +11,11 @@ shopt -s inherit_errexit
 readonly SHARED=/run/first-start REGION=/etc/exequatur/region.toml
 
 # Prints a fenced block of a page: block PAGE LANGUAGE TEXT prints the first one that contains the text.
+# A block in a list loses its indentation.
 block() {
     awk -v fence="\`\`\`$2" -v text="$3" '
+        !open { match($0, /^ */); indent = RLENGTH }
+        { $0 = substr($0, indent + 1) }
         $0 == fence { open = 1; lines = ""; next }
         open && $0 == "```" { if (index(lines, text)) { printf "%s", lines; found = 1; exit } open = 0 }
         open { lines = lines $0 "\n" }
@@ -109,8 +112,18 @@ check_service() {
     [[ -d /var/lib/exequatur/cluster && -s /var/lib/exequatur-anchor/node ]]
     [[ -z $(find /etc/exequatur -user exequatur) ]]
     refused 'Read-only file system' in_service touch /etc/exequatur/rules
-    in_service touch /var/backups/exequatur/backup
-    [[ $(stat --format '%U %a' /var/backups/exequatur) == 'exequatur 700' ]]
+}
+
+# The commands of backup.md work for the service's user, also with the mounts of the service.
+check_backup() {
+    local folder=/var/backups/exequatur text commands said
+    [[ $(stat --format '%U %a' "$folder") == 'exequatur 700' ]]
+    for text in 'backup first.backup' 'backup verify first.backup' '--operator timer'; do
+        commands=$(block backup.md sh "$text")
+        in_service env --chdir "$folder" EXEQUATUR_OPERATOR=alice bash -euo pipefail -c "$commands"
+    done
+    said=$(as_node exequatur backup verify "$folder"/[0-9]*.backup --shares "$folder"/{first,second}.share)
+    [[ $said == *'the whole file opens'* && $said != *'not compared'* ]]
 }
 
 check_audit() {
@@ -155,6 +168,7 @@ inside() {
     block postgresql.md toml '[cluster]' >>"$REGION"
     step postgresql.md sh 'exequatur init'
     check_service
+    check_backup
     check_audit
     check_folders_outside_the_unit
     touch /first-start.passed
