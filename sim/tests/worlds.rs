@@ -227,6 +227,7 @@ mod long {
             "lost records acknowledged",
             "I-L1: a refused start names recover",
             "I-L1: status names recover",
+            "I-L1: shares replaced",
             "I-L2: served during a recovery",
             "I-L3: sub kept",
             "I-L4: refused after a recovery",

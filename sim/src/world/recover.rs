@@ -61,6 +61,8 @@ pub(super) struct RecoverOutput {
     /// `true` if a stand-in has answered with the revision that it keeps.
     pub(super) has_reached_stand_in: bool,
     pub(super) replaces_node: bool,
+    /// `true` if shares have opened a backup for it.
+    pub(super) has_used_shares: bool,
     /// The fingerprint that the other regions must approve.
     pub(super) fingerprint: Option<String>,
 }
@@ -217,6 +219,7 @@ pub(super) async fn recover(
         revision: recovered.revision.as_ref().map(|revision| revision.number),
         has_reached_stand_in: federation.is_some_and(|known| known.stand_in.is_some()),
         replaces_node: plan.replaces_node,
+        has_used_shares: backup.is_some(),
         fingerprint: recovered.node.joining.as_ref().map(Joining::fingerprint),
         next: recovered.next,
     })

@@ -38,6 +38,10 @@ use crate::world::{
 
 /// The pause between two looks for alarms.
 const ALARMS_EVERY: Duration = Duration::from_secs(4);
+/// The time in which the condition `backup` must follow the database, which a node reads every 5 s.
+const WARNED_WITHIN: Duration = Duration::from_secs(15);
+/// The pause between two looks at that condition.
+const WARNING_EVERY: Duration = Duration::from_secs(1);
 /// The length of a block. It outlasts every world.
 const BLOCKED_FOR: Ttl = Ttl::from_seconds(86_400);
 /// The first of the users who are blocked. No other client knows them.
@@ -61,6 +65,8 @@ struct Seen {
     may_lack_commits: bool,
     /// `true` once `recover` has succeeded.
     is_recovered: bool,
+    /// `true` if shares have opened a backup for it.
+    has_used_shares: bool,
     /// `true` from the time at which it has asked for an `apply`, until one has succeeded.
     is_revision_lost: bool,
     /// `true` once the nodes of all machines belong to the ledger again.
@@ -152,6 +158,7 @@ impl Operators {
         let trace = &self.shared.trace;
         let loss = losses.loss;
         losses.seen().is_recovered = true;
+        losses.seen().has_used_shares = output.has_used_shares;
         if ends_tokens {
             losses.seen().ended = self.shared.tokens.end_by_recovery(region, loss, elapsed());
         }
@@ -331,6 +338,8 @@ impl Operators {
             "does not serve its users"
         } else if next.is_none() {
             "cannot make a backup for its earlier shares"
+        } else if let Some(lack) = Box::pin(self.replace_shares(losses, region, draws)).await? {
+            lack
         } else {
             let [_, completed] = losses.loss.names();
             trace.count(completed);
@@ -339,6 +348,54 @@ impl Operators {
         let seen = format!("after its recovery, {} {lack}", name(region));
         trace.violated(&recovered::IS, elapsed(), seen);
         Ok(())
+    }
+
+    /// Makes new shares after a recovery from a backup, as the condition `backup` advises. That is only a
+    /// warning, so `status` does not name it as its step. Returns what the region does wrong.
+    async fn replace_shares(
+        &self,
+        losses: &Losses,
+        region: usize,
+        draws: &mut SmallRng,
+    ) -> Result<Option<&'static str>, WorldError> {
+        let has_used_shares = losses.seen().has_used_shares;
+        if has_used_shares {
+            if !Box::pin(self.wait_for_shares_warning(region, true)).await? {
+                return Ok(Some("does not ask for new shares"));
+            }
+            if Box::pin(self.make_backup(region, None, draws)).await?.is_none() {
+                return Ok(Some("cannot make a backup with new shares"));
+            }
+            self.shared.trace.count("I-L1: shares replaced");
+        }
+        let is_content = Box::pin(self.wait_for_shares_warning(region, false)).await?;
+        Ok((!is_content).then_some("warns of shares that no recovery has used"))
+    }
+
+    /// Waits until all machines of a region ask for new shares, or none does. Returns whether that is in time.
+    async fn wait_for_shares_warning(
+        &self,
+        region: usize,
+        is_expected: bool,
+    ) -> Result<bool, WorldError> {
+        let deadline = elapsed() + WARNED_WITHIN;
+        for place in self.machines_of(region) {
+            loop {
+                let overview = self.machine(place)?.send(&GetOverview {}).await;
+                let is_shown = overview.ok().map(|overview| {
+                    let mut faults = overview.faults.iter();
+                    faults.any(|fault| fault.name == "backup" && fault.reason.contains("--shares"))
+                });
+                if is_shown == Some(is_expected) {
+                    break;
+                }
+                if elapsed() > deadline {
+                    return Ok(false);
+                }
+                sleep(WARNING_EVERY).await;
+            }
+        }
+        Ok(true)
     }
 
     /// Introspects each token that the recovery must have ended, in every region that may judge it.
