@@ -3,7 +3,7 @@
 use std::{os::unix::process::CommandExt as _, pin::Pin, sync::Arc, time::Duration};
 
 use clap::{Args, ValueEnum};
-use exequatur_membership::{LoadedConfig, RegionSource};
+use exequatur_membership::{ClusterError, IdentityError, LoadedConfig, RegionSource};
 use exequatur_platform::{
     error_chain::with_causes,
     seams::Seams,
@@ -125,7 +125,12 @@ impl Run {
                         return Ok(NextStep::Restart(Duration::ZERO));
                     }
                     Ok(Some(Err(error))) => {
-                        Box::pin(check_node_is_known(&configured)).await?;
+                        // No database knows another region's node, whose directory must go back.
+                        let is_foreign = matches!(&error, StartError::Cluster(cause)
+                            if matches!(**cause, ClusterError::Identity(IdentityError::OtherMembership)));
+                        if !is_foreign {
+                            Box::pin(check_node_is_known(&configured)).await?;
+                        }
                         return Err(CliError::local(&error));
                     }
                     Ok(None) => return Ok(NextStep::End),
