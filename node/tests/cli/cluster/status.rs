@@ -99,6 +99,7 @@ fn json_output_has_stable_names() {
         "drill": null, "regions": [], "faults": [], "agreements": [], "configuration": null,
         "transmitters": [], "logout_clients": [],
         "borders": [], "signing_keys": [], "last_drill": null, "next": null, "next_step": null,
+        "backup": null,
     });
     assert_eq!(shown, expected);
 }
