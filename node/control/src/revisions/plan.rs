@@ -480,7 +480,12 @@ pub(super) fn undone_lost(
     // The first revision is a minimum without having withdrawn anything.
     let known = history.last().map_or(1, |header| header.number);
     let has_withdrawn = minimum.is_some_and(|minimum| minimum > known);
-    let is_undone = !new.has_digest(&lost.digest.0) && (equals.is_some() || has_withdrawn);
+    let is_undone = if new.has_digest(&lost.digest.0) {
+        // The digest does not cover `[roles]`, so the lost revision may have removed an operator.
+        equals.is_some() && new.settings.roles.is_some()
+    } else {
+        equals.is_some() || has_withdrawn
+    };
     is_undone.then_some(LostRevisions { equals, last: lost.version })
 }
 
