@@ -5,7 +5,7 @@ use std::{
     process::Command,
 };
 
-use exequatur_testkit::wait::wait_for;
+use exequatur_testkit::{keys::Key, wait::wait_for};
 use serde_json::json;
 
 use crate::{
@@ -124,7 +124,14 @@ mod long {
 
     #[test]
     fn a_rotated_secret_outdates_the_last_backup_until_the_next_one() {
-        let region = initialised();
+        // `status` exits with 0 only while the region has the keys of its provider.
+        let provider = "issuer = \"provider\"\njwks_file = \"keys.json\"";
+        let region = Region::with(
+            &REGION.replace("issuer = \"https://login.example.com/realms/global\"", provider),
+        );
+        region
+            .file("keys.json", &json!({"keys": [Key::ec().published("k1", "ES256")]}).to_string());
+        region.run(&["init"]).done();
         let _node = region.serve();
         let status_says = |text: &str| {
             wait_for(text, || {
