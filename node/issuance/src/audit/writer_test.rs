@@ -424,7 +424,7 @@ async fn only_a_loss_from_before_a_recovery_neither_halts_nor_cuts_off_clients()
         };
         writer.begin(parts, Continuity::Whole, false).await.unwrap();
         run_with_writer(writer, async {
-            log.record_recovered_losses(BTreeMap::new()).await.unwrap()
+            log.record_recovered_losses(BTreeMap::new()).await.unwrap();
         })
         .await;
         assert_eq!(log.head().size, records, "{anchored_at} {on_loss:?}");
