@@ -186,7 +186,12 @@ fn assert_returns(kept_files: &[&str], recover: impl FnOnce(&mut Lab, &Backup) -
 
     assert_eq!(subject_of(&world.exchange(EU, "ada")), subject_of(&of_eu));
     assert_eq!(world.try_exchange(EU, "ada", 0).json["expires_in"], 602);
-    assert_eq!(world.try_exchange(EU, "grace", 0).error_id(), "login_revoked");
+    // The answer is 503 while the node sends the block again that it has copied from the ledger.
+    let blocked = wait_for("a decision about the blocked user", || {
+        Some(world.try_exchange(EU, "grace", 0))
+            .filter(|answer| answer.error_id() != "revocation_undecided")
+    });
+    assert_eq!(blocked.error_id(), "login_revoked");
     assert!(!world.is_active(EU, &of_eu));
     wait_until_replaced(&mut world.lab, US, &old_node, result["node"].as_str().unwrap());
     for node in [EU, US] {

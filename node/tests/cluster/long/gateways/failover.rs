@@ -171,6 +171,8 @@ fn require_failover_of(names: &[&'static str]) {
     let after = scene.token(HOME);
     for gateway in &gateways {
         gateway.serves(&after, &scene.service);
+        // HAProxy asks the stand-in first for up to a second more, and that accepts its own tokens.
+        wait_until("the gateway's return to the region", || gateway.ask(&during).status != 200);
         gateway.refuses(&during, 401, "invalid_token");
     }
     scene.world.lab.finish();
