@@ -93,9 +93,12 @@ fn the_commands_of_the_guide_lead_to_a_region() {
             said += &vault.run(&text);
         }
     }
-    for expected in
-        ["recorded the ceremony", "it is not exportable", "secrets: digest1", "restored digest1"]
-    {
+    for expected in [
+        "recorded the ceremony",
+        "it is not exportable",
+        "secrets: digest1",
+        "eu-central continues on this machine",
+    ] {
         assert!(said.contains(expected), "{expected}: {said}");
     }
 }
