@@ -67,6 +67,9 @@ struct HomeFacts {
     /// True if that ledger is fresh. Only then does it show that there is no duty: the ledger of a new or
     /// recovered node is empty at first, and names no stand-in.
     is_fresh: bool,
+    /// True if this region is in service by that ledger. A new identity key ends its role as a stand-in
+    /// until the home region has heard from it, and it is out of service meanwhile.
+    is_in_service: bool,
     /// True if the token was judged for that region's users.
     was_tried: bool,
     has_copy: bool,
@@ -81,6 +84,11 @@ impl HomeFacts {
     fn omission(self) -> Option<&'static str> {
         if self.was_tried || self.duty == LogoutDuty::LeaveToHome {
             None
+        } else if self.duty == LogoutDuty::None && self.has_copy && !self.is_in_service {
+            Some(
+                "this region is out of service, and that one has not named it as its stand-in again: \
+                 see `exequatur status`",
+            )
         } else if self.duty == LogoutDuty::None {
             let may_stand_in = self.has_copy || self.lacks_copy || self.lacks_revision;
             (may_stand_in && !self.is_fresh).then_some(
@@ -110,11 +118,14 @@ pub(super) fn check_copies(facade: &Facade, tried: &[RegionNumber]) -> Result<()
     // The age is read first, so that the ledger is at least as new as it says.
     let view = facade.shared.view_age.facts();
     let is_fresh = judge(&facade.policy.freshness, DataScope::Border, &view) == Freshness::Fresh;
+    let is_in_service =
+        facade.shared.revocations.ledger().load().ledger.serves(facade.policy.region_number);
     let regions = facade.policy.region_numbers.iter();
     for (name, home) in regions.filter(|(_, number)| **number != facade.policy.region_number) {
         let facts = HomeFacts {
             duty: duty(facade, *home),
             is_fresh,
+            is_in_service,
             was_tried: tried.contains(home),
             has_copy: facade.stand_ins.iter().any(|copy| copy.policy.region_number == *home),
             lacks_copy: facade.lacks_copy(),
@@ -184,6 +195,7 @@ mod tests {
     const WITHOUT_TABLE: HomeFacts = HomeFacts {
         duty: LogoutDuty::Apply,
         is_fresh: true,
+        is_in_service: true,
         was_tried: false,
         has_copy: false,
         lacks_copy: false,
@@ -219,6 +231,13 @@ mod tests {
             assert_eq!(HomeFacts { was_tried: true, ..unsure }.omission(), None);
             assert_eq!(HomeFacts { is_fresh: true, ..unsure }.omission(), None);
         }
+    }
+
+    #[test]
+    fn a_recovered_stand_in_acknowledges_no_logout_before_it_has_its_role_again() {
+        let away = HomeFacts { duty: LogoutDuty::None, is_in_service: false, ..WITHOUT_TABLE };
+        assert_eq!(away.omission(), None, "it has no copy of that region");
+        assert!(HomeFacts { has_copy: true, ..away }.omission().is_some());
     }
 
     #[tokio::test]
