@@ -91,8 +91,9 @@ impl ApiStage {
         Ok(Before { nodes: block_in_place(|| home_nodes(&self.lab))?, warnings })
     }
 
-    /// Exports a bundle as soon as it has records of every machine. Returns what it proves.
-    pub(super) async fn export_bundle(&self, bundle: &Path) -> Result<Proof, LabError> {
+    /// Exports a bundle as soon as it has records of every machine. Returns what it proves, with the exit
+    /// code `code`.
+    pub(super) async fn export_bundle(&self, bundle: &Path, code: i32) -> Result<Proof, LabError> {
         let path = bundle.display().to_string();
         let export = ["audit", "export", "--out", &path];
         until("a bundle with the logs of all machines", || {
@@ -101,7 +102,7 @@ impl ApiStage {
             if !bundle.exists() {
                 return Err(describe(HOME, &export, &output));
             }
-            let proof = verify_bundle(&self.lab, bundle, THIRD)?;
+            let proof = verify_bundle(&self.lab, bundle, THIRD, code)?;
             let with_records = proof.values().filter(|(_, records, _)| !records.is_empty());
             if with_records.count() < MACHINES.len() {
                 return Err(format!("it proves only {proof:?}"));
@@ -112,9 +113,9 @@ impl ApiStage {
     }
 
     /// Verifies a bundle with the keys that the recovered region and another one export now.
-    pub(super) fn check_bundle(&mut self, bundle: &Path, expected: &Proof) {
+    pub(super) fn check_bundle(&mut self, bundle: &Path, expected: &Proof, code: i32) {
         for machine in [HOME, OTHER] {
-            let reason = match block_in_place(|| verify_bundle(&self.lab, bundle, machine)) {
+            let reason = match block_in_place(|| verify_bundle(&self.lab, bundle, machine, code)) {
                 Ok(proof) if proof == *expected => {
                     let name = machine_name(machine);
                     self.transcribe(&format!(
@@ -253,14 +254,14 @@ fn check_health(lab: &Lab, before: &Before) -> Result<(), String> {
 }
 
 /// Returns what a bundle proves with the keys that a machine exports.
-fn verify_bundle(lab: &Lab, bundle: &Path, machine: usize) -> Result<Proof, String> {
+fn verify_bundle(lab: &Lab, bundle: &Path, machine: usize, code: i32) -> Result<Proof, String> {
     let node = lab.node(machine);
     let keys = node.json(&["audit", "export", "keys"]).map_err(|error| error.to_string())?;
     node.write("keys.json", &keys.to_string()).map_err(|error| error.to_string())?;
     let path = bundle.display().to_string();
     let verify = ["audit", "verify", &path, "--keys", "keys.json", "--output", "json"];
     let output = node.output(&verify).map_err(|error| error.to_string())?;
-    let has_verified = output.code == Some(0);
+    let has_verified = output.code == Some(code);
     match serde_json::from_str(&output.out) {
         Ok(Verification { logs }) if has_verified => {
             let entry = |ProvenLog { log, root, proven, cosigners }: ProvenLog| {
