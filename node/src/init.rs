@@ -269,14 +269,16 @@ impl Ceremony {
         witnesses: &[String],
         seams: &Seams,
     ) -> Result<Option<Self>, CliError> {
-        let (settings, directory) = (&configured.compiled.settings, &configured.state);
+        let settings = &configured.compiled.settings;
+        let directory = &configured.state;
         let region = &configured.compiled.policy.region;
         let is_due =
             !made.is_empty() || !witnesses.is_empty() || !CeremonyRecord::exists(region, directory);
         if !is_due || matches!(settings.keys.provider, KeyProvider::Software { .. }) {
             return Ok(None);
         }
-        let (store, now) = (key_store(configured)?, seams.clock.now());
+        let store = key_store(configured)?;
+        let now = seams.clock.now();
         let read =
             CeremonyRecord::read(region, store.as_ref(), made, now, person().as_ref(), witnesses)?;
         let (record, sha256) = read.keep(directory).map_err(|error| {

@@ -241,7 +241,8 @@ fn a_log_is_not_missing_if_it_began_after_the_end_of_the_bundle() {
         let found = verify_with(files, rows, &[]).unwrap();
         (found.later_logs.len(), found.missing_logs.len(), found.has_gaps())
     };
-    let (later, missing) = ((1, 0, false), (0, 1, true));
+    let later = (1, 0, false);
+    let missing = (0, 1, true);
     // The witnesses have cosigned at 9.
     let files = SHORT.bundle(0..5, 5);
     assert_eq!(counts(&files, rows(), &[Some(10)]), later);

@@ -117,7 +117,9 @@ impl Quorum {
     }
 
     fn examine(&self, files: &Files, output: &mut Output<'_>) -> Result<bool, CliError> {
-        let (configured, seams, runtime) = (files.load_or_copy()?, system_seams(), runtime()?);
+        let configured = files.load_or_copy()?;
+        let seams = system_seams();
+        let runtime = runtime()?;
         let keys = open_key_store(&configured, &seams)?;
         let host = Host::new(seams);
         let configured = with_own_identity(configured, keys.as_ref())?;

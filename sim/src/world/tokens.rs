@@ -487,7 +487,8 @@ mod tests {
     /// Returns the invariants that are violated if region `at` accepts a revoked token of region 0.
     /// The request is sent at second `asked`.
     fn accepted(how: RevocationExtent, at: usize, asked: u64) -> Vec<&'static str> {
-        let (tokens, trace) = (Tokens::default(), Trace::default());
+        let tokens = Tokens::default();
+        let trace = Trace::default();
         let token = tokens.issued(0, (0, 0), String::new(), "t".to_owned(), 2);
         tokens.revoked(token, 0, how, second(9), second(10));
         tokens.judged(token, at, true, second(asked), second(asked + 1), &trace);
@@ -508,7 +509,8 @@ mod tests {
     #[test]
     fn home_logout_blocks_foreign_tokens_within_the_bound() {
         let due = |region, how, asked| {
-            let (tokens, trace) = (Tokens::default(), Trace::default());
+            let tokens = Tokens::default();
+            let trace = Trace::default();
             let person = (0, 7);
             let (sent, answered) = (second(9), second(10));
             tokens.logged_out(LogoutRecord {
@@ -533,7 +535,8 @@ mod tests {
 
     #[test]
     fn foreign_token_ends_within_its_home_bound() {
-        let (tokens, trace) = (Tokens::default(), Trace::default());
+        let tokens = Tokens::default();
+        let trace = Trace::default();
         let token = tokens.issued(1, (0, 0), String::new(), "t".to_owned(), 2);
         tokens.asked(&[token], second(9));
         tokens.revoked(token, 0, RevocationExtent::Everywhere, second(9), second(10));
@@ -545,7 +548,8 @@ mod tests {
 
     #[test]
     fn derived_token_ends_with_its_parent() {
-        let (tokens, trace) = (Tokens::default(), Trace::default());
+        let tokens = Tokens::default();
+        let trace = Trace::default();
         let issued = |home| tokens.issued(home, (0, 0), String::new(), "t".to_owned(), 2);
         let [first, second_one, abroad] = [issued(0), issued(0), issued(1)];
         tokens.derived(second_one, first);
@@ -566,7 +570,8 @@ mod tests {
 
     #[test]
     fn a_mark_in_a_list_stays_and_follows_a_revocation() {
-        let (tokens, trace) = (Tokens::default(), Trace::default());
+        let tokens = Tokens::default();
+        let trace = Trace::default();
         let token = tokens.issued(0, (0, 0), String::new(), "t".to_owned(), 1);
         let read = |marked, asked| {
             tokens.listed(token, marked, second(asked), second(asked), &trace);
@@ -581,7 +586,8 @@ mod tests {
 
     #[test]
     fn a_recovery_excuses_only_earlier_tokens_of_its_region() {
-        let (tokens, trace) = (Tokens::default(), Trace::default());
+        let tokens = Tokens::default();
+        let trace = Trace::default();
         let issued = |home| tokens.issued(home, (home, 0), String::new(), "t".to_owned(), 2);
         let [own, foreign] = [0, 1].map(issued);
         assert_eq!(tokens.end_by_recovery(0, Loss::Database, second(5)), [own]);
@@ -594,7 +600,8 @@ mod tests {
 
     #[test]
     fn refused_token_is_never_accepted_again() {
-        let (tokens, trace) = (Tokens::default(), Trace::default());
+        let tokens = Tokens::default();
+        let trace = Trace::default();
         let token = tokens.issued(0, (0, 0), String::new(), "t".to_owned(), 2);
         tokens.asked(&[token], second(1));
         tokens.judged(token, 1, false, second(1), second(2), &trace);

@@ -73,7 +73,7 @@ impl OfflinePlan {
         let mut plan = Plan { revision: Some(latest.number), has_changes, ..Plan::default() };
         if let Some(old) = old.as_ref().map(|old| &old.compiled) {
             Succession { old, new }.check().map_err(|refusal| refusal.to_string())?;
-            // Without the ledger, nothing shows that nobody is blocked.
+            // Without the ledger, the number of blocked users is unknown.
             let assumed = ActiveBlocks {
                 has_subjects: true,
                 clients: old.policy.client_numbers.clone(),

@@ -8,7 +8,7 @@
 //! also has the whole database. Of PostgreSQL it leaves out:
 //!
 //! - The audit logs and the positions of streams in them, which are as large as the database.
-//! - Tokens and status lists. A list without its tokens would call tokens valid that nobody can find to
+//! - Tokens and status lists. A list without its tokens would call tokens valid that the region cannot find to
 //!   revoke. The ids of lists are 64 random bits, so a new one repeats none.
 //! - The notes of machines and of lost records, which describe what is gone.
 //!

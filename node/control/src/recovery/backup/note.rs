@@ -36,7 +36,7 @@ pub(super) struct BackupNote {
     /// The id of the shares.
     shares: String,
     public: Bytes,
-    /// The writer's secret, encrypted as revisions are. Whoever reads the database must not get it.
+    /// The writer's secret, encrypted as revisions are. A reader of the database must not get it.
     writer: Bytes,
     made_at: UnixTime,
     secrets: Vec<String>,
