@@ -49,11 +49,13 @@ pub enum EventKind {
     KeyMade,
     /// A key was destroyed.
     KeyDestroyed,
+    /// A node shows that its log has not ended, and names the logs of its region.
+    Heartbeat,
 }
 
 impl EventKind {
     /// All kinds.
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 24] = [
         Self::TokenAuthorized,
         Self::SigningFailed,
         Self::TokenWithheld,
@@ -77,6 +79,7 @@ impl EventKind {
         Self::NodeStarted,
         Self::KeyMade,
         Self::KeyDestroyed,
+        Self::Heartbeat,
     ];
 
     /// Returns the name in audit records and configuration files.
@@ -106,6 +109,7 @@ impl EventKind {
             Self::NodeStarted => "node_started",
             Self::KeyMade => "key_made",
             Self::KeyDestroyed => "key_destroyed",
+            Self::Heartbeat => "heartbeat",
         }
     }
 

@@ -8,6 +8,7 @@
 mod event_kind;
 mod exported;
 mod growth;
+mod heartbeat;
 mod incident;
 mod leaf;
 mod loss;
@@ -21,6 +22,7 @@ mod tree;
 pub use event_kind::EventKind;
 pub use exported::{ExportedEvent, PublicRecord};
 pub use growth::Growth;
+pub use heartbeat::{Heartbeat, LogEnd, ORDER_MARGIN, RegionLog};
 pub use incident::Incident;
 pub use leaf::{LeafError, PersonalPart, Salts, SealedRecord, seal};
 pub use loss::{Continuity, Gap, Halt, Loss, LossCause, LossEvidence};

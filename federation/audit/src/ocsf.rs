@@ -178,6 +178,7 @@ fn classify_event(event: &ExportedEvent) -> (Class, u32, u32, u32) {
         EventKind::NodeStarted => (ApplicationLifecycle, START, INFORMATIONAL, SUCCESS),
         EventKind::DrillEnded
         | EventKind::RecordsPruned
+        | EventKind::Heartbeat
         | EventKind::RevisionApplied
         | EventKind::RulesWithdrawn => (ApplicationLifecycle, OTHER, INFORMATIONAL, SUCCESS),
         EventKind::LogContinued | EventKind::RecordsLost => {

@@ -8,7 +8,7 @@ use exequatur_core::{fixed::FixedBytes, region::RegionId, time::UnixTime};
 use exequatur_verify::jose::KeyId;
 use serde::Serialize;
 
-use super::{Loss, PersonName, PersonalData, Pruning};
+use super::{Heartbeat, Loss, PersonName, PersonalData, Pruning};
 
 /// The usual size of the public part as JSON.
 const RECORD_BYTES: usize = 768;
@@ -216,6 +216,8 @@ pub enum Event {
     },
     /// Records are about to be deleted, because their period has ended.
     RecordsPruned(Pruning),
+    /// The log has not ended, and these are the logs of its region.
+    Heartbeat(Heartbeat),
     /// A drill has ended.
     DrillEnded {
         /// The name of the drill.

@@ -109,7 +109,8 @@ impl EventKind {
             | Self::RefusedCounted
             | Self::TokenRevoked
             | Self::LoginEnded
-            | Self::ProviderRevoked => RecordClass::Request,
+            | Self::ProviderRevoked
+            | Self::Heartbeat => RecordClass::Request,
             Self::OperatorRevoked
             | Self::OperatorActing
             | Self::OperatorActed

@@ -52,6 +52,7 @@ pub(crate) fn kind(event: &Event) -> EventKind {
         Event::NodeStarted { .. } => EventKind::NodeStarted,
         Event::KeyMade { .. } => EventKind::KeyMade,
         Event::KeyDestroyed { .. } => EventKind::KeyDestroyed,
+        Event::Heartbeat(_) => EventKind::Heartbeat,
     }
 }
 
@@ -191,6 +192,13 @@ fn node_events() -> Vec<Event> {
             records: vec![0..17, 18..256],
             requests_before: UnixTime::from_seconds(2),
             changes_before: UnixTime::from_seconds(1),
+        }),
+        Event::Heartbeat(exequatur_audit::Heartbeat {
+            known_at: UnixTime::from_seconds(2),
+            logs: vec![exequatur_audit::RegionLog {
+                log: "2316b439ae664495".to_owned(),
+                ended: None,
+            }],
         }),
         Event::DrillEnded { drill: "hsm", why: "over", figures: serde_json::Value::Null },
         Event::RevisionApplied {
