@@ -23,6 +23,7 @@ mod notes;
 mod open;
 mod outbox;
 mod postgres;
+mod proof;
 mod reader;
 mod retention;
 mod row_mac;
@@ -68,6 +69,7 @@ pub use outbox::{
     OutboxState, StoredRow,
 };
 pub use postgres::{FoundingLock, Hold, RegionNodes};
+pub use proof::{ProofError, TrustedHeads, prove_edge, prove_records, prove_tiles};
 pub use reader::{DatabaseLogs, LogReader, LogRecord, LogSummary, PersonalState};
 pub use retention::{HOLDS_NOTE, PersonIndex, PersonRecords, RetentionStore};
 pub use row_mac::{RowKey, RowMac};

@@ -343,6 +343,15 @@ impl AuditLog {
         self.state.borrow().head
     }
 
+    /// Returns the current head of a log if this node writes it and is not halted. A halted writer
+    /// continues whatever the database has.
+    #[must_use]
+    pub fn authentic_head(&self, log: LogId) -> Option<Head> {
+        let state = self.state.borrow();
+        let is_halted = state.halt.is_some_and(|halt| halt.log == log.0);
+        (state.history.log == log && !is_halted).then_some(state.head)
+    }
+
     /// Returns the reason why nothing can be recorded now, or `None` if the log works.
     #[must_use]
     pub fn fault(&self) -> Option<AuditFault> {

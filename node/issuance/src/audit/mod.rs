@@ -17,6 +17,7 @@
 #[expect(clippy::unwrap_used, reason = "a double for tests")]
 pub mod faulty;
 mod head_keeper;
+mod heads;
 mod kept;
 mod log;
 mod other_logs;
@@ -31,6 +32,7 @@ mod writer_test;
 
 pub use exequatur_store::{IssuedToken, OutboxRow, ReplayEntry, StoredToken};
 pub use head_keeper::HeadKeeper;
+pub use heads::NodeHeads;
 pub use log::{
     AuditFault, AuditItem, AuditLog, LogHistory, RECORD_BYTES_MAX, RecordError, RecordedValue,
     SavedRecord,
