@@ -16,6 +16,8 @@ pub enum Feature {
     ExactLogoutTimes,
     /// The database has the digests of a live token only in encrypted form.
     SealedLiveTokens,
+    /// The row of an audit log has the region's HMAC of the log's right edge.
+    AuthenticatedLogEnds,
     /// An `[[upstream]]` can have the settings that came with 0.3, such as `security_events.rate`.
     UpstreamSettings,
     /// The terms of a transfer have the classes of login that it accepts.
@@ -49,6 +51,7 @@ impl Feature {
             Self::CutOffsAheadOfReplicatedTime
             | Self::ExactLogoutTimes
             | Self::SealedLiveTokens
+            | Self::AuthenticatedLogEnds
             | Self::UpstreamSettings
             | Self::LoginsInTerms
             | Self::AutomaticFailover

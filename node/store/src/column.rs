@@ -136,10 +136,13 @@ type NullableInteger = Option<i64>;
 pub(super) fn to_log(row: LogColumns) -> Result<(StoredLog, i64), StoreError> {
     let (log, predecessor, size, frontier, mac, timeline, claims, by, seq, last, epoch) = row;
     let id = |column: i64| LogId(column.cast_unsigned());
+    let (edge, end_mac) = to_end(size, &frontier)?;
     let stored = StoredLog {
         log: id(log),
         predecessor: predecessor.map(id),
-        edge: to_frontier(size, &frontier)?,
+        edge,
+        end_mac,
+        is_authentic: false,
         mac: RowMac::from_column(&mac.unwrap_or_default()),
         timeline,
         claims: claims.cast_unsigned(),
@@ -167,8 +170,24 @@ pub(super) fn to_final_head(row: (i64, i64, Vec<u8>)) -> Result<FinalHead, Store
     })
 }
 
+/// Converts the end of a log to the column `frontier` of `audit_log`.
+pub(super) fn from_end(edge: &Frontier, mac: Option<RowMac>) -> Vec<u8> {
+    let mut bytes = edge.to_bytes();
+    bytes.extend(mac.into_iter().flat_map(|mac| mac.0));
+    bytes
+}
+
+/// Converts the columns `size` and `frontier` of `audit_log` to a right edge and its HMAC.
+pub(super) fn to_end(size: i64, bytes: &[u8]) -> Result<(Frontier, Option<RowMac>), StoreError> {
+    // An edge has 8 bytes and hashes of 32 bytes each, so the length shows whether 16 more follow.
+    match bytes.split_last_chunk::<16>().filter(|(edge, _)| edge.len() % 32 == 8) {
+        Some((edge, mac)) => Ok((to_frontier(size, edge)?, Some(RowMac(*mac)))),
+        None => Ok((to_frontier(size, bytes)?, None)),
+    }
+}
+
 /// Converts the two columns of a log's right edge, which must agree on its size.
-pub(super) fn to_frontier(size: i64, bytes: &[u8]) -> Result<Frontier, StoreError> {
+fn to_frontier(size: i64, bytes: &[u8]) -> Result<Frontier, StoreError> {
     let frontier = Frontier::from_bytes(bytes)
         .map_err(|_| StoreError::damaged("the right edge of the audit tree is malformed"))?;
     if u64::try_from(size) != Ok(frontier.size()) {

@@ -3,15 +3,21 @@
 //! The row of a log names the timeline on which its writer last found all its records. A writer
 //! that stops in order clears it. So a log with another timeline than the server's has a writer that
 //! never looked after a failover, and may lack records.
+//!
+//! From feature level 2 on, the column `frontier` has the region's HMAC behind the right edge. Nodes of
+//! 0.2.0 share the schema until then, so the HMAC has no column of its own.
 
 use std::{
     collections::BTreeSet,
-    sync::atomic::{AtomicI64, AtomicU64, Ordering},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicI64, AtomicU64, Ordering},
+    },
 };
 
 use exequatur_audit::Frontier;
 use exequatur_core::time::UnixTime;
-use exequatur_platform::failpoint;
+use exequatur_platform::{failpoint, sync::lock};
 use futures_util::future::BoxFuture;
 use sqlx::AssertSqlSafe;
 
@@ -24,7 +30,7 @@ use super::{
     },
     column::{self, LogColumns},
 };
-use crate::RowMac;
+use crate::{RowKey, RowMac};
 
 /// Selects logs with the time of their last record, and the epoch of their writer.
 const LOGS: &str = "SELECT log, predecessor, size, frontier, mac, timeline, claims, loss_log, \
@@ -69,6 +75,10 @@ pub trait AuditLogStore: Send + Sync {
         stored: &'a StoredLog,
         loss: Option<RecordId>,
     ) -> BoxFuture<'a, Result<(), StoreError>>;
+
+    /// Sets the key with which later batches save [`StoredLog::end_mac`]. Without a key, a batch with
+    /// records removes that HMAC, and a batch without records leaves it.
+    fn set_end_key(&self, key: Option<Arc<RowKey>>);
 }
 
 /// An audit log of the region.
@@ -80,6 +90,11 @@ pub struct StoredLog {
     pub predecessor: Option<LogId>,
     /// The right edge of its tree.
     pub edge: Frontier,
+    /// The HMAC of `log` and `edge`, if the row has one.
+    pub end_mac: Option<RowMac>,
+    /// True if an [`AuthenticatedStore`](crate::AuthenticatedStore) has verified `end_mac`: a node of
+    /// the region has written this tree. The log may have been longer since.
+    pub is_authentic: bool,
     /// The code over `log` and `predecessor`, if it has one.
     pub mac: RowMac,
     /// The timeline on which its writer last found all records; `None` if it has no writer.
@@ -179,6 +194,7 @@ pub(super) struct OwnLog {
     started: AtomicI64,
     /// The number of claims after the writer's last one. A batch is saved only with the present one.
     claims: AtomicI64,
+    end_key: Mutex<Option<Arc<RowKey>>>,
 }
 
 impl StoredLog {
@@ -189,6 +205,8 @@ impl StoredLog {
             log,
             predecessor: None,
             edge: Frontier::empty(),
+            end_mac: None,
+            is_authentic: false,
             mac: RowMac::default(),
             timeline: None,
             claims: 0,
@@ -217,7 +235,13 @@ impl ClaimStage {
 impl OwnLog {
     pub(super) const fn new(log: LogId, epoch: i64, started: i64, claims: i64) -> Self {
         let (started, claims) = (AtomicI64::new(started), AtomicI64::new(claims));
-        Self { log: AtomicU64::new(log.0), epoch, started, claims }
+        Self { log: AtomicU64::new(log.0), epoch, started, claims, end_key: Mutex::new(None) }
+    }
+
+    /// Returns the column `frontier` after a batch, or `None` if the batch leaves it as it is.
+    pub(super) fn end_column(&self, base: &Frontier, next: &Frontier) -> Option<Vec<u8>> {
+        let mac = lock(&self.end_key).as_ref().map(|key| key.end_mac(self.id(), next));
+        (mac.is_some() || next.size() != base.size()).then(|| column::from_end(next, mac))
     }
 
     pub(super) fn id(&self) -> LogId {
@@ -291,7 +315,7 @@ impl<B: Backend> AuditLogStore for B {
             if claim.stage != ClaimStage::Repairing {
                 own.started.store(server.started, Ordering::Release);
             }
-            column::to_frontier(size, &frontier)
+            Ok(column::to_end(size, &frontier)?.0)
         })
     }
 
@@ -320,5 +344,9 @@ impl<B: Backend> AuditLogStore for B {
             ];
             self.change(text, values).await.map(drop)
         })
+    }
+
+    fn set_end_key(&self, key: Option<Arc<RowKey>>) {
+        *lock(&self.own().end_key) = key;
     }
 }

@@ -25,8 +25,8 @@ use exequatur_ledger::FinalHead;
 use exequatur_store::{
     AppendItem, AppendResult, Claim, ISSUED_PAGE, IssuedToken, LEAVES_PAGE, LogId, OUTBOX_PAGE,
     OutboxChanges, OutboxKey, OutboxMoment, OutboxQuery, OutboxState, PAGE_RECORDS_MAX,
-    PurgeCounts, RegionNodes, RetentionStore, ServerIdentity, StatusList, Store, StoreError,
-    StoredEdge, StoredRecord, StoredRegistration, StoredRow, TokenData,
+    PurgeCounts, RegionNodes, RetentionStore, RowKey, ServerIdentity, StatusList, Store,
+    StoreError, StoredEdge, StoredRecord, StoredRegistration, StoredRow, TokenData,
 };
 use futures_util::future::BoxFuture;
 
@@ -131,7 +131,7 @@ impl Database {
         drop(tables);
         let session = Arc::new(Session { is_cut_off: Arc::clone(is_cut_off) });
         lock(&self.sessions).push(Arc::downgrade(&session));
-        Connection { database: Arc::clone(self), writer, session }
+        Connection { database: Arc::clone(self), writer, end_key: Mutex::default(), session }
     }
 
     /// Opens a log, or the newest one that continues it, for a command. That disturbs no writer, and does not
@@ -147,7 +147,12 @@ impl Database {
         let writer =
             Writer { log, epoch: stored.epoch, claims: stored.claims, server: tables.server };
         let session = Arc::new(Session { is_cut_off: Arc::clone(is_cut_off) });
-        Some(Connection { database: Arc::clone(self), writer: Mutex::new(writer), session })
+        Some(Connection {
+            database: Arc::clone(self),
+            writer: Mutex::new(writer),
+            end_key: Mutex::default(),
+            session,
+        })
     }
 
     /// Ends the sessions of the machine with this flag, as a server does whose client has lost its power.
@@ -167,12 +172,17 @@ impl Database {
 pub(crate) struct Connection {
     database: Arc<Database>,
     writer: Mutex<Writer>,
+    end_key: Mutex<Option<Arc<RowKey>>>,
     session: Arc<Session>,
 }
 
 impl Connection {
     fn writer(&self) -> Writer {
         *lock(&self.writer)
+    }
+
+    fn end_key(&self) -> Option<Arc<RowKey>> {
+        lock(&self.end_key).clone()
     }
 
     /// Runs one transaction. Fails if the server is down or cannot be reached.
@@ -213,9 +223,10 @@ impl Store for Connection {
         base: &'a Frontier,
         batch: Vec<AppendItem>,
     ) -> BoxFuture<'a, Result<AppendResult, StoreError>> {
+        let end_key = self.end_key();
         self.change(move |tables| {
-            let batch = self.database.delay(self.writer(), base, batch)?;
-            tables.append(self.writer(), base, &batch)
+            let batch = self.database.delay(self.writer(), base, batch, end_key.clone())?;
+            tables.append(self.writer(), base, &batch, end_key.as_deref())
         })
     }
 

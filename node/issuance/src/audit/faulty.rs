@@ -128,6 +128,10 @@ impl AuditLogStore for FaultyStore {
     ) -> BoxFuture<'a, Result<(), StoreError>> {
         self.real.close_log(stored, loss)
     }
+
+    fn set_end_key(&self, key: Option<Arc<exequatur_store::RowKey>>) {
+        self.real.set_end_key(key);
+    }
 }
 
 impl StreamStore for FaultyStore {

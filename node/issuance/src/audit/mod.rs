@@ -45,6 +45,6 @@ pub use sealer::{Sealer, SealerParts};
 pub use stream::{StreamCopier, StreamParts, StreamReport, audit_streams};
 pub use witness::Witness;
 pub use writer::{
-    AuditWriter, BATCH_MAX, Federation, LossParts, LossSettings, PersonalKeys, QUEUE_MAX,
+    AuditWriter, BATCH_MAX, EndParts, Federation, LossParts, LossSettings, PersonalKeys, QUEUE_MAX,
     RecordedLoss, RevocationCallback, WriterError, open_log,
 };

@@ -42,7 +42,7 @@ fn item(n: u32) -> AuditItem {
     }
 }
 
-fn keys() -> PersonalKeys {
+pub(super) fn keys() -> PersonalKeys {
     PersonalKeys::only(ReaderKey::new(&[7; 32]))
 }
 

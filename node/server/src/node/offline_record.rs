@@ -8,13 +8,16 @@ use exequatur_cluster::consensus::DataDirectory;
 use exequatur_issuance::{
     audit::{RecordError, WriterError, open_log},
     key_plan::RegionKeysError,
-    secrets::own_keys,
+    secrets::{own_keys, row_key},
 };
 use exequatur_keystore::Secrets;
 use exequatur_membership::{IdentityError, LoadedConfig, location, log_binding, node_id, resolve};
-use exequatur_platform::seams::Seams;
+use exequatur_platform::{private_file::PrivateFileError, seams::Seams, telemetry::health::Health};
 use exequatur_policy::operator::{Action, Person};
-use exequatur_store::{OpenError, OpenMode, StoreError, open};
+use exequatur_store::{
+    AuditLogStore as _, AuthenticatedStore, EndMark, Head, NoteFiles, OpenError, OpenMode,
+    Store as _, StoreError, StoredEdge, open,
+};
 
 /// The reason why an action has no record.
 #[derive(Debug, thiserror::Error)]
@@ -26,6 +29,8 @@ pub enum OfflineRecordError {
     Identity(#[from] IdentityError),
     #[error(transparent)]
     Keys(#[from] RegionKeysError),
+    #[error("cannot read the files of the node in `cluster.directory`")]
+    NoteFiles(#[from] PrivateFileError),
     #[error(transparent)]
     Open(#[from] OpenError),
     #[error(transparent)]
@@ -44,6 +49,9 @@ pub fn is_node_running(configured: &LoadedConfig) -> Result<bool, OfflineRecordE
 
 /// Appends the record of an action to the log of this machine's node, and waits until it is
 /// durable. Call this only while the node is stopped: it takes the log over from its writer.
+///
+/// The new end of the log is authenticated only if the old one is, so that a command never makes forged
+/// records acceptable to the node.
 pub async fn record_offline(
     configured: &LoadedConfig,
     secrets: &Secrets,
@@ -62,14 +70,32 @@ pub async fn record_offline(
     let personal = own_keys(secrets)?;
     let place = location(&configured.compiled.settings, &configured.directory);
     let binding = log_binding(&configured.compiled.policy.region, node_id(configured)?);
-    let store = open(&place, &binding, OpenMode::Write).await?;
+    let files = NoteFiles::open(&configured.node_directory(), &seams.blocking)?;
+    let key = row_key(secrets)?;
+    let database = open(&place, &binding, OpenMode::Write).await?;
+    let condition = Health::new().condition("database_rows");
+    let store = Arc::new(AuthenticatedStore::new(database, key, files, condition));
     let recorded = Box::pin(async {
         let entropy = Arc::clone(&seams.entropy);
-        let (log, writer) = open_log(Arc::clone(&store), entropy, personal).await?;
-        tokio::select! {
-            saved = log.record_only(&record) => Ok(saved.map(drop)?),
+        let (log, writer) =
+            open_log(Arc::<AuthenticatedStore>::clone(&store), entropy, personal).await?;
+        let stored = store.log_state().await?.stored;
+        let is_proven = log.head() == Head::from(&stored.edge) && store.proves_end(&stored).await?;
+        let has_level = stored.is_authentic || store.end_mark() == EndMark::AllLogs;
+        store.authenticate_ends(is_proven && has_level);
+        let saved: Result<(), OfflineRecordError> = tokio::select! {
+            saved = log.record_only(&record) => saved.map(drop).map_err(Into::into),
             ended = writer.run() => Err(ended.map_or_else(Into::into, |()| RecordError::Unavailable.into())),
+        };
+        saved?;
+        if is_proven && !has_level {
+            // The command cannot ask the ledger for the level. Every level knows this kind of proof.
+            let edge = store.audit_tail().await?;
+            if Head::from(&edge) == log.head() {
+                store.keep_audit_edge(StoredEdge::new(stored.log, edge), 0).await?;
+            }
         }
+        Ok::<(), OfflineRecordError>(())
     });
     let recorded = recorded.await;
     store.close().await;

@@ -7,11 +7,12 @@ use exequatur_cluster::consensus::Consensus;
 use exequatur_control::{FoundRecovery, SealingKeys};
 use exequatur_core::time::UnixTime;
 use exequatur_issuance::{
-    audit::{AuditLog, AuditWriter, OutboxRow, PersonalKeys, open_log},
+    audit::{AuditLog, AuditWriter, EndParts, OutboxRow, PersonalKeys, open_log},
     keyring::Signers,
     secrets::row_key,
     stored_tokens::StoredTokens,
 };
+use exequatur_ledger::Feature;
 use exequatur_membership::{
     ClusterPart, LoadedConfig, location, log_binding, loss_parts, own_address, resolve,
 };
@@ -156,7 +157,7 @@ pub(super) async fn open_region<M: Machine>(
         cluster.registry.begin(store.as_ref(), consensus, address).await?;
         let (personal, seams) = (early.prepared.own.seal.own.clone(), machine.seams());
         DatabaseParts::read(
-            &store,
+            &authenticated,
             personal,
             consensus,
             signers,
@@ -204,7 +205,7 @@ impl DatabaseParts {
     /// Also returns whether the database may be a restored one: it lacks what this node has written,
     /// which the audit writer reports as a loss, or the node has written nothing yet.
     async fn read(
-        store: &Arc<dyn Store>,
+        authenticated: &Arc<AuthenticatedStore>,
         keys: PersonalKeys,
         consensus: &Arc<Consensus>,
         signers: &Signers,
@@ -212,6 +213,8 @@ impl DatabaseParts {
         seams: &Seams,
         (settings, health): (&RevisionSettings, &Health),
     ) -> Result<(Self, bool), StartError> {
+        let store: Arc<dyn Store> = Arc::<AuthenticatedStore>::clone(authenticated);
+        let store = &store;
         let configured = Arc::clone(&settings.configured.borrow());
         let LoadedConfig { compiled, directory, .. } = &*configured;
         let recovery = FoundRecovery::read(store.as_ref(), seams.clock.now()).await?;
@@ -231,7 +234,7 @@ impl DatabaseParts {
         .await?;
         let (view, resumed) = (Arc::clone(&revocations), outbox.clone());
         let revokes = |rows: Vec<OutboxRow>| rows.into_iter().map(|row| (row.key, row.revoke));
-        let mut writer = writer
+        let writer = writer
             .metered(metrics.audit.clone(), Arc::clone(&seams.clock))
             .on_revoked(Box::new(move |rows| view.hold(revokes(rows))))
             .on_recovered_revocations(Box::new(move |rows| {
@@ -241,6 +244,12 @@ impl DatabaseParts {
             AnchorTask::open(consensus, signers, store, &audit, seams).await?;
         let files = resolve(directory, &compiled.settings.cluster.directory);
         let earlier = EarlierLists::read(&files).map_err(StartError::ListsFile)?;
+        let raft = Arc::clone(consensus);
+        let mut writer = writer.authenticating(EndParts {
+            store: Arc::clone(authenticated),
+            has_feature: Box::new(move || raft.ledger().has_feature(Feature::AuthenticatedLogEnds)),
+            has_run: earlier.has_run(),
+        });
         let revisions = settings.configured.subscribe();
         let parts = loss_parts(revisions, consensus, &outbox, health, seams, recovered_at);
         let own = store.log_state().await?.stored;

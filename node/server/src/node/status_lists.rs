@@ -39,6 +39,11 @@ impl EarlierLists {
         }
     }
 
+    /// Returns whether the node has completed a start with this directory.
+    pub(super) const fn has_run(&self) -> bool {
+        !self.0.is_empty()
+    }
+
     /// Saves the lists that the database lacks, so that their tokens can be marked as revoked.
     /// Returns true if there were any.
     pub(super) async fn restore(

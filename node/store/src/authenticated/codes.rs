@@ -1,5 +1,6 @@
 //! The columns that the code of each table covers. Each code covers the primary key of its row.
 
+use exequatur_audit::Frontier;
 use exequatur_ledger::Revoke;
 
 use crate::{
@@ -49,6 +50,12 @@ impl RowKey {
     #[must_use]
     pub fn outbox_mac(&self, key: OutboxKey, revoke: &Revoke) -> RowMac {
         self.mac("outbox", &[&key.receipt, &key.position.to_be_bytes(), &revoke.to_bytes()])
+    }
+
+    /// Returns the HMAC that follows the right edge in the row of a log.
+    #[must_use]
+    pub fn end_mac(&self, log: LogId, edge: &Frontier) -> RowMac {
+        self.mac("audit_log.frontier", &[&log.0.to_be_bytes(), &edge.to_bytes()])
     }
 
     /// Returns the note as it is saved: its code follows its value.

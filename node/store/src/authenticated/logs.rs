@@ -1,20 +1,63 @@
-//! Authenticates the continuations of logs, and the rows that are saved again.
+//! Authenticates the ends and continuations of logs, and the rows that are saved again.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use exequatur_audit::Frontier;
 use exequatur_platform::sync::lock;
 use futures_util::future::BoxFuture;
 
-use super::AuthenticatedStore;
+use super::{AuthenticatedStore, EndMark};
 use crate::{
-    AuditLogState, AuditLogStore, LogClaim, OutboxKey, RecordId, Restoration, RestoreOutcome,
-    StoreError, StoredLog,
+    AuditLogState, AuditLogStore, LogClaim, LogId, OutboxKey, RecordId, Restoration,
+    RestoreOutcome, RowKey, Store as _, StoreError, StoredLog,
 };
+
+impl AuthenticatedStore {
+    /// Sets whether later batches save the HMAC of the log's end. It covers all earlier records too, so
+    /// the caller must know that a node has written those. Nodes of feature level 1 cannot read such a row.
+    pub fn authenticate_ends(&self, is_on: bool) {
+        self.database.set_end_key(is_on.then(|| Arc::new(self.codes.0.clone())));
+    }
+
+    /// Returns whether the database proves that a node has written every record of a log that was read
+    /// from this store: the log is empty, or its end has an HMAC in `audit_log` or in `audit_edge`.
+    ///
+    /// # Errors
+    /// The database fails.
+    pub async fn proves_end(&self, stored: &StoredLog) -> Result<bool, StoreError> {
+        if stored.is_authentic || stored.edge.size() == 0 {
+            return Ok(true);
+        }
+        Ok(self.audit_edges(stored.log).await?.iter().any(|kept| kept.edge == stored.edge))
+    }
+
+    /// Returns the logs of this node whose ends must be proven.
+    #[must_use]
+    pub fn end_mark(&self) -> EndMark {
+        self.files.end_mark()
+    }
+
+    /// Raises the mark in the node's directory. A failure is only logged: call this method again.
+    pub async fn raise_end_mark(&self, mark: EndMark) {
+        self.files.raise_end_mark(mark).await;
+    }
+
+    /// Verifies the HMAC of a log's end, and drops a predecessor that no node has named.
+    fn checked_log(&self, mut stored: StoredLog) -> StoredLog {
+        let expected = || self.codes.0.end_mac(stored.log, &stored.edge);
+        stored.is_authentic = stored.end_mac.is_some_and(|mac| expected().matches(&mac));
+        let is_true = |before: &LogId| self.codes.log(stored.log, *before).matches(&stored.mac);
+        stored.predecessor = stored.predecessor.filter(is_true);
+        stored
+    }
+}
 
 impl AuditLogStore for AuthenticatedStore {
     fn audit_logs(&self) -> BoxFuture<'_, Result<Vec<StoredLog>, StoreError>> {
-        self.database.audit_logs()
+        Box::pin(async move {
+            let logs = self.database.audit_logs().await?;
+            Ok(logs.into_iter().map(|stored| self.checked_log(stored)).collect())
+        })
     }
 
     fn log_state(&self) -> BoxFuture<'_, Result<AuditLogState, StoreError>> {
@@ -23,7 +66,7 @@ impl AuditLogStore for AuthenticatedStore {
             let mut timelines = lock(&self.timelines);
             timelines.latest = state.server.timeline;
             timelines.of_notes = timelines.of_notes.or(state.server.timeline);
-            Ok(state)
+            Ok(AuditLogState { stored: self.checked_log(state.stored), ..state })
         })
     }
 
@@ -57,5 +100,9 @@ impl AuditLogStore for AuthenticatedStore {
         loss: Option<RecordId>,
     ) -> BoxFuture<'a, Result<(), StoreError>> {
         self.database.close_log(stored, loss)
+    }
+
+    fn set_end_key(&self, key: Option<Arc<RowKey>>) {
+        self.database.set_end_key(key);
     }
 }

@@ -7,7 +7,7 @@
 //! | `outbox`, `status_list`, `audit_edge` | is left out |
 //! | a token in `audit_segment` | counts as revoked |
 //! | `audit_stream` | makes the stream copy the log again |
-//! | `audit_log` | prevents the start, if it continues this node's log |
+//! | `audit_log` | prevents the start, if it continues this node's log; halts the writer, if it has a false end |
 //! | `config_object` | is refused by its reader, which knows its digest |
 //! | `region_note` | is replaced by the last true one, and so is an older or a missing one |
 //!
@@ -42,7 +42,7 @@ use super::{
 };
 use crate::{LiveTokenKey, RowKey};
 
-pub use note_files::NoteFiles;
+pub use note_files::{EndMark, NoteFiles};
 
 /// The number of outcomes of revocations that are remembered for rows that are saved again.
 const SETTLED_MAX: usize = 65_536;

@@ -3,6 +3,8 @@
 //! backups, ends no hold, loses no key of an audit log, and repeats no recovery, after a restart. The
 //! notes of single machines only inform, and have no copy.
 //!
+//! One more file has the [`EndMark`] as its revision. It has no row, because it concerns one machine.
+//!
 //! ```text
 //! revision u64 | value
 //! ```
@@ -38,11 +40,39 @@ const COPIES: [(&[u8], &str); 7] = [
     (REVOKED_KEYS_NOTE, "revoked-keys"),
 ];
 
+/// The name and the file of the [`EndMark`].
+const END_MARK: (&[u8], &str) = (b"log end", "log-end");
+
 /// The maximum size of a file. The agreements have up to 64 KiB several times for each of 63 regions.
 const BYTES_MAX: usize = 64 * 1_024 * 1_024;
 
 /// The files with the latest such notes that a node has seen.
-pub struct NoteFiles(Vec<Arc<NoteFile>>);
+pub struct NoteFiles {
+    copies: Vec<Arc<NoteFile>>,
+    end_mark: Arc<NoteFile>,
+}
+
+/// The audit logs of a node in which an end without an HMAC is forged. The mark is in the node's
+/// directory, because a writer of the database could remove a row together with the HMAC. It only rises.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EndMark {
+    /// The node may have written its log at feature level 1.
+    NoLog,
+    /// The node's first log had forged records before the node first ran, at any feature level.
+    FirstLog,
+    /// The node has saved an HMAC, so the federation has reached feature level 2.
+    AllLogs,
+}
+
+impl EndMark {
+    const fn revision(self) -> u64 {
+        match self {
+            Self::NoLog => 0,
+            Self::FirstLog => 1,
+            Self::AllLogs => 2,
+        }
+    }
+}
 
 struct NoteFile {
     name: &'static [u8],
@@ -64,15 +94,17 @@ impl NoteFiles {
         directory: &Path,
         blocking: &Arc<dyn BlockingExecutor>,
     ) -> Result<Self, PrivateFileError> {
-        let open = |(name, file)| {
+        let open = |(name, file): (&'static [u8], &'static str)| {
             NoteFile::open(name, directory.join(file), Arc::clone(blocking)).map(Arc::new)
         };
-        COPIES.into_iter().map(open).collect::<Result<_, _>>().map(Self)
+        let end_mark = open(END_MARK)?;
+        let copies = COPIES.into_iter().map(open).collect::<Result<_, _>>()?;
+        Ok(Self { copies, end_mark })
     }
 
     /// Returns the names of the files. A directory that replaces the node's must take them over.
     pub fn names() -> impl Iterator<Item = &'static str> {
-        COPIES.into_iter().map(|(_, file)| file)
+        COPIES.into_iter().chain([END_MARK]).map(|(_, file)| file)
     }
 
     /// Saves a note in a node's directory, for a command that has changed it. Nothing is saved if the note
@@ -92,17 +124,35 @@ impl NoteFiles {
 
     /// Returns the notes that the files had when they were opened.
     pub fn at_start(&self) -> impl Iterator<Item = &Note> {
-        self.0.iter().filter_map(|file| file.at_start.as_ref())
+        self.copies.iter().filter_map(|file| file.at_start.as_ref())
     }
 
     /// Saves a note that has a file, and is later than the one in it. A failure is only logged, because a
     /// full disk must not prevent a rollback. The next read of the notes tries again.
     pub(super) async fn keep(&self, note: &Note) {
-        if let Some(file) = self.0.iter().find(|file| file.name == note.name && file.lacks(note)) {
-            let (blocking, file, note) =
-                (Arc::clone(&file.blocking), Arc::clone(file), note.clone());
-            let _ = blocking::run(blocking, move || file.write(&note)).await;
+        if let Some(file) = self.copies.iter().find(|file| file.name == note.name) {
+            keep_in(file, note).await;
         }
+    }
+
+    pub(super) fn end_mark(&self) -> EndMark {
+        let next = self.end_mark.next.load(Ordering::Acquire);
+        let mut marks = [EndMark::AllLogs, EndMark::FirstLog].into_iter();
+        marks.find(|mark| mark.revision() < next).unwrap_or(EndMark::NoLog)
+    }
+
+    pub(super) async fn raise_end_mark(&self, mark: EndMark) {
+        let note = Note { name: END_MARK.0.to_vec(), revision: mark.revision(), value: Vec::new() };
+        keep_in(&self.end_mark, &note).await;
+    }
+}
+
+async fn keep_in(file: &Arc<NoteFile>, note: &Note) {
+    if file.lacks(note) {
+        let blocking = Arc::clone(&file.blocking);
+        let file = Arc::clone(file);
+        let note = note.clone();
+        let _ = blocking::run(blocking, move || file.write(&note)).await;
     }
 }
 

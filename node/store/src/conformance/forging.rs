@@ -1,8 +1,9 @@
 //! Tests that a node obeys no row which a writer without the region's key has forged, altered,
 //! moved or repeated, and that such rows hide no true ones.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
+use exequatur_audit::Frontier;
 use exequatur_ledger::trailer::Trailer;
 use exequatur_platform::{blocking::BlockingPool, telemetry::health::Health};
 use tempfile::TempDir;
@@ -12,10 +13,10 @@ use super::{
     outbox::{claim, key, leaving, outstanding, row},
 };
 use crate::{
-    AGREEMENTS_NOTE, AuthenticatedStore, EVIDENCE_KEYS_NOTE, HEAD_NOTE, HOLDS_NOTE, IssuedToken,
-    LogId, Note, NoteFiles, NoteStore as _, OUTBOX_PAGE, REVOKED_KEYS_NOTE, RowKey,
-    STATUS_LISTS_MAX, StatusList, Store, StoreError, StoredRow, StreamPosition, StreamStore as _,
-    format::write_tokens,
+    AGREEMENTS_NOTE, AppendItem, AuditLogStore as _, AuthenticatedStore, EVIDENCE_KEYS_NOTE,
+    EndMark, HEAD_NOTE, HOLDS_NOTE, IssuedToken, LogId, Note, NoteFiles, NoteStore as _,
+    OUTBOX_PAGE, REVOKED_KEYS_NOTE, Restoration, RowKey, STATUS_LISTS_MAX, StatusList, Store,
+    StoreError, StoredEdge, StoredRow, StreamPosition, StreamStore as _, format::write_tokens,
 };
 
 /// A node that has just started.
@@ -54,6 +55,96 @@ fn positions(rows: &[StoredRow]) -> Vec<u32> {
 
 fn head(revision: u64, value: &str) -> Note {
     Note { name: HEAD_NOTE.to_vec(), revision, value: value.into() }
+}
+
+/// Returns whether the column is exactly the right edge, which 0.2.0 demands of every log in its database.
+async fn has_level_1_format(fixture: &Fixture, edge: &Frontier) -> bool {
+    let length = fixture.texts("SELECT CAST(length(frontier) AS TEXT) FROM audit_log").await;
+    length == [edge.to_bytes().len().to_string()]
+}
+
+async fn is_authentic(store: &dyn Store) -> bool {
+    let stored = store.log_state().await.unwrap().stored;
+    assert!(store.audit_logs().await.unwrap().contains(&stored));
+    stored.is_authentic
+}
+
+pub(super) async fn the_end_of_a_log_is_authenticated_from_any_batch_on(fixture: &Fixture) {
+    let database = fixture.created().await;
+    let store = &Node::new(&database).store;
+    for (n, batch) in [(0, vec![item(9)]), (1, vec![AppendItem::default()]), (2, Vec::new())] {
+        store.authenticate_ends(false);
+        append(store, vec![item(n)]).await;
+        assert!(has_level_1_format(fixture, &store.audit_tail().await.unwrap()).await);
+        assert!(!is_authentic(store).await);
+
+        store.authenticate_ends(true);
+        append(store, batch).await;
+        assert!(is_authentic(store).await && !is_authentic(&*database).await);
+        append(store, vec![item(n + 3)]).await;
+        assert!(is_authentic(store).await);
+    }
+    let stale = store.append(&Frontier::empty(), vec![item(7)]).await;
+    assert_eq!(stale.unwrap_err(), StoreError::Behind);
+
+    let base = super::fixture::claim(store).await;
+    let restoration = Restoration { base, items: vec![item(8)], unused: BTreeSet::new() };
+    store.restore(restoration).await.unwrap();
+    store.close_log(&store.log_state().await.unwrap().stored, None).await.unwrap();
+    assert!(is_authentic(store).await);
+
+    // A recovery saves revocations without the key.
+    store.authenticate_ends(false);
+    append(store, vec![AppendItem::default()]).await;
+    append(store, Vec::new()).await;
+    assert!(is_authentic(store).await);
+}
+
+pub(super) async fn the_hmac_of_an_end_fits_no_other_tree_or_log(fixture: &Fixture) {
+    let database = fixture.created().await;
+    let store = &Node::new(&database).store;
+    let is_proven = async || {
+        let stored = store.log_state().await.unwrap().stored;
+        store.proves_end(&stored).await.unwrap()
+    };
+    assert!(is_proven().await, "an empty log");
+    store.authenticate_ends(true);
+    append(store, vec![item(0)]).await;
+    assert!(is_proven().await);
+    let stored = store.log_state().await.unwrap().stored;
+    let key = RowKey::new(&[1; 32]);
+    assert_eq!(stored.end_mac, Some(key.end_mac(stored.log, &stored.edge)));
+    assert_ne!(stored.end_mac, Some(key.end_mac(LogId(77), &stored.edge)));
+
+    database.set_end_key(Some(Arc::new(RowKey::new(&[2; 32]))));
+    append(&*database, vec![item(1)]).await;
+    assert!(!is_proven().await, "another key");
+    let edge = StoredEdge::new(store.log(), store.audit_tail().await.unwrap());
+    database.keep_audit_edge(edge.clone(), 0).await.unwrap();
+    assert!(!is_proven().await, "a forged edge");
+    store.keep_audit_edge(edge, 0).await.unwrap();
+    assert!(is_proven().await && !is_authentic(store).await);
+    append(&*database, vec![item(2)]).await;
+    assert!(!is_proven().await, "records behind the edge");
+
+    fixture.execute("UPDATE audit_log SET predecessor = 77").await;
+    assert_eq!(store.log_state().await.unwrap().stored.predecessor, None);
+}
+
+pub(super) async fn the_end_mark_outlasts_a_restart_and_only_rises(fixture: &Fixture) {
+    let database = fixture.created().await;
+    let mut node = Node::new(&database);
+    assert_eq!(node.store.end_mark(), EndMark::NoLog);
+    for (raised, expected) in [
+        (EndMark::FirstLog, EndMark::FirstLog),
+        (EndMark::AllLogs, EndMark::AllLogs),
+        (EndMark::FirstLog, EndMark::AllLogs),
+    ] {
+        node.store.raise_end_mark(raised).await;
+        node = node.restart(&database);
+        assert_eq!(node.store.end_mark(), expected);
+    }
+    assert!(node.store.notes().await.unwrap().is_empty(), "the mark is no note of the region");
 }
 
 pub(super) async fn forged_outbox_rows_are_skipped(fixture: &Fixture) {

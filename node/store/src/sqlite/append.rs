@@ -204,11 +204,11 @@ impl SqliteStore {
         next: &Frontier,
     ) -> Result<(), StoreError> {
         let done = sqlx::query(
-            "UPDATE audit_log SET size = ?1, frontier = ?2 \
+            "UPDATE audit_log SET size = ?1, frontier = coalesce(?2, frontier) \
              WHERE log = ?3 AND writer_epoch = ?4 AND size = ?5",
         )
         .bind(column::from_seq(next.size()))
-        .bind(next.to_bytes())
+        .bind(self.own.end_column(base, next))
         .bind(self.own.id().0.cast_signed())
         .bind(self.own.epoch)
         .bind(column::from_seq(base.size()))

@@ -3,12 +3,17 @@
 
 use std::{fs, process::Command};
 
-use exequatur_store::{IssuedToken, format::write_tokens};
+use exequatur_audit::{Salts, seal};
+use exequatur_core::region::RegionId;
+use exequatur_store::{
+    AppendItem, Binding, IssuedToken, Location, LogId, OpenMode, format::write_tokens, open,
+};
 use exequatur_testkit::{
     Lab,
     http::HttpRequest,
     jwt::payload_of,
     lab::LISTS,
+    node::runtime,
     region::{ISSUER, PAYROLL, Variation},
 };
 use exequatur_verify::{
@@ -155,6 +160,93 @@ fn a_token_whose_row_names_another_person_is_marked() {
     };
     assert!(is_marked(&token) && !is_marked(&another));
     assert!(reports(&lab, "audit_segment"));
+}
+
+/// Appends a made-up `records_pruned` to the only log of a stopped node. The rows and the tree agree, and
+/// the end has no HMAC. Returns the log, and the number of the record.
+fn forge_tail(lab: &Lab) -> (u64, u64) {
+    let log = sql(lab, &["SELECT log FROM audit_log"]).parse::<i64>().unwrap().cast_unsigned();
+    let region = sql(lab, &["SELECT name FROM region"]);
+    let binding = Binding::for_node(RegionId::new(region.as_str()).unwrap(), LogId(log));
+    let location = Location::Sqlite { path: lab.directory().join("region.db") };
+    let json = serde_json::json!({
+        "at": 1, "event": "records_pruned", "of_log": format!("{log:016x}"), "records": [[0, 1]],
+        "requests_before": 1, "changes_before": 1,
+    });
+    let salts = Salts { record: [1; 32], personal: [2; 32] };
+    let record = Some(seal(json.to_string().into_bytes(), None, &salts));
+    runtime().block_on(async {
+        let store = open(&location, &binding, OpenMode::Write).await.unwrap();
+        let base = store.audit_tail().await.unwrap();
+        store.append(&base, vec![AppendItem { record, ..AppendItem::default() }]).await.unwrap();
+        store.close().await;
+        (log, base.size())
+    })
+}
+
+/// Returns the HMAC behind the right edge of the only log in hexadecimal digits, or nothing.
+fn end_hmac(lab: &Lab) -> String {
+    sql(lab, &["SELECT hex(substr(frontier, -16)) FROM audit_log WHERE length(frontier) % 32 = 24"])
+}
+
+fn wait_for_halt(lab: &Lab) {
+    wait_until("a halt for a changed log", || {
+        readiness(lab).json.to_string().contains("has other records than it had before")
+    });
+}
+
+#[test]
+fn a_forged_tail_halts_the_node_and_is_never_anchored() {
+    for (repeats_hmac, disguise) in [
+        (false, "timeline = NULL"),
+        (true, "timeline = 7, loss_log = 1, loss_seq = 0, predecessor = 1"),
+    ] {
+        let mut lab = Lab::start();
+        let token = lab.issued();
+        lab.stop();
+        let hmac = end_hmac(&lab);
+        assert_eq!(hmac.len(), 32);
+        let (log, forged) = forge_tail(&lab);
+        let edge = sql(&lab, &["SELECT hex(frontier) FROM audit_log"]);
+        let hmac = if repeats_hmac { hmac.as_str() } else { "" };
+        sql(&lab, &[&format!("UPDATE audit_log SET frontier = x'{edge}{hmac}', {disguise}")]);
+        lab.run();
+        wait_for_halt(&lab);
+        // The halted node records this behind the forged record.
+        wait_until("a revocation", || lab.send(&lab.revoke(&token)).status == 200);
+        lab.stop();
+        lab.run();
+        wait_for_halt(&lab);
+        wait_until("a refusal", || lab.send(&exchange(&lab)).error_id() == "audit_halted");
+
+        program::succeed(&lab, &["audit", "new-origin"]);
+        assert!(gets_token(&lab));
+        let consensus = lab.consensus();
+        wait_until("an anchor of the next log", || {
+            consensus.ledger().logs().any(|(name, _)| name.log != log)
+        });
+        let ledger = consensus.ledger();
+        assert!(ledger.logs().all(|(name, row)| name.log != log || row.anchor.head.size <= forged));
+        let edges = format!(
+            "SELECT count(*) FROM audit_edge WHERE log = {} AND size > {forged}",
+            log.cast_signed()
+        );
+        assert_eq!(sql(&lab, &[&edges]), "0");
+        drop(consensus);
+        assert_eq!(lab.stop().with_event("log_continued")[0]["cause"], "changed");
+    }
+}
+
+#[test]
+fn records_that_are_forged_before_the_first_start_halt_the_node() {
+    let mut lab = Lab::prepare(Variation::default());
+    lab.initialise();
+    forge_tail(&lab);
+    for _ in 0..2 {
+        lab.run();
+        wait_for_halt(&lab);
+        lab.stop();
+    }
 }
 
 #[test]

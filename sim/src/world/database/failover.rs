@@ -2,18 +2,21 @@
 //! the answer to a commit is lost, and a batch arrives after its writer has given up.
 
 use std::sync::{
-    Mutex,
+    Arc, Mutex,
     atomic::{AtomicBool, Ordering},
 };
 
 use exequatur_audit::Frontier;
-use exequatur_store::{AppendItem, LogId, ServerIdentity, StoreError};
+use exequatur_store::{AppendItem, LogId, RowKey, ServerIdentity, StoreError};
 use futures_util::future::BoxFuture;
 
 use super::{
     Connection, Database, lock,
     tables::{Log, Tables, Writer},
 };
+
+/// A batch with its sender, the right edge before it, and the key for the end after it.
+type LateBatch = (Writer, Frontier, Vec<AppendItem>, Option<Arc<RowKey>>);
 
 /// The state of the servers behind the database's name.
 #[derive(Debug, Default)]
@@ -23,8 +26,8 @@ pub(super) struct Replication {
     is_read_only: AtomicBool,
     loses_answers: AtomicBool,
     delays_batches: AtomicBool,
-    /// The batches that are on their way, each with its sender and the right edge before it.
-    late: Mutex<Vec<(Writer, Frontier, Vec<AppendItem>)>>,
+    /// The batches that are on their way.
+    late: Mutex<Vec<LateBatch>>,
 }
 
 impl Database {
@@ -70,11 +73,12 @@ impl Database {
         writer: Writer,
         base: &Frontier,
         batch: Vec<AppendItem>,
+        end_key: Option<Arc<RowKey>>,
     ) -> Result<Vec<AppendItem>, StoreError> {
         if !self.replication.delays_batches.load(Ordering::Relaxed) {
             return Ok(batch);
         }
-        lock(&self.replication.late).push((writer, base.clone(), batch));
+        lock(&self.replication.late).push((writer, base.clone(), batch, end_key));
         Err(StoreError::Unavailable { code: "the connection was closed".to_owned() })
     }
 
@@ -82,9 +86,10 @@ impl Database {
     /// read the log's end.
     pub(super) fn deliver_late(&self, tables: &mut Tables, log: LogId) {
         let mut late = lock(&self.replication.late);
-        for (writer, base, batch) in late.extract_if(.., |(writer, ..)| writer.log == log) {
+        for (writer, base, batch, end_key) in late.extract_if(.., |(writer, ..)| writer.log == log)
+        {
             // Nobody waits for the answer.
-            drop(tables.append(writer, &base, &batch));
+            drop(tables.append(writer, &base, &batch, end_key.as_deref()));
         }
     }
 }

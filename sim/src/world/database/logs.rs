@@ -1,9 +1,11 @@
 //! The rows of audit logs in the simulated database.
 
+use std::sync::Arc;
+
 use exequatur_audit::Frontier;
 use exequatur_store::{
     AuditLogState, AuditLogStore, ClaimStage, LogClaim, LogId, RecordId, Restoration,
-    RestoreOutcome, StoreError, StoredLog,
+    RestoreOutcome, RowKey, StoreError, StoredLog,
 };
 use futures_util::future::BoxFuture;
 
@@ -14,6 +16,8 @@ fn stored(id: LogId, log: &Log) -> StoredLog {
         log: id,
         predecessor: log.predecessor,
         edge: log.edge.clone(),
+        end_mac: log.end_mac,
+        is_authentic: false,
         mac: log.mac,
         timeline: log.timeline,
         claims: log.claims,
@@ -69,7 +73,8 @@ impl AuditLogStore for Connection {
         &self,
         restoration: Restoration,
     ) -> BoxFuture<'_, Result<RestoreOutcome, StoreError>> {
-        self.change(move |tables| tables.restore(self.writer(), restoration))
+        let end_key = self.end_key();
+        self.change(move |tables| tables.restore(self.writer(), restoration, end_key.as_deref()))
     }
 
     fn close_log<'a>(
@@ -84,5 +89,9 @@ impl AuditLogStore for Connection {
             }
             Ok(())
         })
+    }
+
+    fn set_end_key(&self, key: Option<Arc<RowKey>>) {
+        *lock(&self.end_key) = key;
     }
 }

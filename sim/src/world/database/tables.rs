@@ -7,7 +7,7 @@ use exequatur_core::time::UnixTime;
 use exequatur_ledger::FinalHead;
 use exequatur_store::{
     AdmittedBatch, AppendItem, AppendResult, IssuedToken, LogId, Note, OutboxKey, PurgeCounts,
-    RecordId, Restoration, RestoreOutcome, RowMac, ServerIdentity, StatusList, StoreError,
+    RecordId, Restoration, RestoreOutcome, RowKey, RowMac, ServerIdentity, StatusList, StoreError,
     StoredEdge, StoredRecord, StoredToken, StreamPosition, admit, admit_again,
 };
 
@@ -40,6 +40,7 @@ pub(super) struct Log {
     /// Raised by each process that opens the log for writing.
     pub(super) epoch: u64,
     pub(super) edge: Frontier,
+    pub(super) end_mac: Option<RowMac>,
     pub(super) records: Vec<StoredRecord>,
     pub(super) edges: BTreeMap<u64, StoredEdge>,
     /// The final heads by size, with the times until which they are kept.
@@ -74,24 +75,28 @@ impl Tables {
         writer: Writer,
         base: &Frontier,
         batch: &[AppendItem],
+        end_key: Option<&RowKey>,
     ) -> Result<AppendResult, StoreError> {
         self.check(writer, base)?;
         let keys = batch.iter().flat_map(|item| &item.replays).map(|replay| replay.key);
         let known = keys.filter(|key| self.replays.contains_key(key)).collect();
-        Ok(self.write(writer.log, admit(base, batch, &known)))
+        Ok(self.write(writer.log, admit(base, batch, &known), end_key))
     }
 
     pub(super) fn restore(
         &mut self,
         writer: Writer,
         Restoration { base, items, mut unused }: Restoration,
+        end_key: Option<&RowKey>,
     ) -> Result<RestoreOutcome, StoreError> {
         self.check(Writer { server: self.server, ..writer }, &base)?;
         unused.retain(|key| self.replays.contains_key(key));
         if !unused.is_empty() {
             return Ok(RestoreOutcome::Used(unused));
         }
-        Ok(RestoreOutcome::Saved(self.write(writer.log, admit_again(&base, &items)).frontier))
+        Ok(RestoreOutcome::Saved(
+            self.write(writer.log, admit_again(&base, &items), end_key).frontier,
+        ))
     }
 
     fn check(&self, writer: Writer, base: &Frontier) -> Result<(), StoreError> {
@@ -105,7 +110,12 @@ impl Tables {
     }
 
     /// Saves all rows of a batch. Rows of the outbox and stored tokens that exist stay as they are.
-    fn write(&mut self, log: LogId, admitted: AdmittedBatch<'_>) -> AppendResult {
+    fn write(
+        &mut self,
+        log: LogId,
+        admitted: AdmittedBatch<'_>,
+        end_key: Option<&RowKey>,
+    ) -> AppendResult {
         self.changes += 1;
         for row in admitted.outbox() {
             self.outbox.entry(row.key).or_insert_with(|| Row::new(row, self.changes));
@@ -120,6 +130,9 @@ impl Tables {
         let records = items.iter().filter_map(|it| Some((it.recorded_at, it.record.clone()?)));
         for (seq, (recorded_at, sealed)) in (stored.edge.size()..).zip(records) {
             stored.records.push(StoredRecord { seq, recorded_at, sealed, tip: None });
+        }
+        if end_key.is_some() || stored.edge != appended.frontier {
+            stored.end_mac = end_key.map(|key| key.end_mac(log, &appended.frontier));
         }
         stored.edge = appended.frontier.clone();
         for key in taken_back {

@@ -37,6 +37,7 @@ use super::{
         other_logs::{Grace, LogSurvey},
     },
     AuditWriter,
+    ends::{Authorship, EndState},
     loss_alarm::{LossAlarm, RecordedLoss},
     repair::timed,
 };
@@ -127,6 +128,14 @@ impl AuditWriter {
         let AuditLogState { server, stored, .. } = timed(self.store.log_state()).await?;
         self.at_start = Some((stored.clone(), parts.clock.now()));
         self.losses = Some(Arc::new(parts));
+        if self.kept.edge() != &stored.edge {
+            // The row has changed since the log was opened. Only the one that is checked may be continued.
+            self.restart_at(stored.edge.clone());
+            self.publish();
+        }
+        if let Some(end) = &mut self.end {
+            end.observe(&stored);
+        }
         if let Some(before) = stored.predecessor.filter(|_| stored.edge.size() == 0)
             && continuity == Continuity::Whole
         {
@@ -163,7 +172,8 @@ impl AuditWriter {
             lacks_rows: true,
             last_recorded_at: stored.last_recorded_at,
         };
-        if let Some(gap) = evidence.gap(look.now) {
+        let authorship = self.authorship(stored, self.anchor(log)?).await?;
+        if let Some(gap) = authorship.correct(&evidence).gap(look.now) {
             let first = self.loss_item(stored, gap, continued).await?;
             self.add(first);
         }
@@ -178,7 +188,8 @@ impl AuditWriter {
         displaced: Vec<KeptItem>,
     ) -> Result<(), AuditFault> {
         let losses = self.losses()?;
-        let Some(gap) = evidence.gap(losses.clock.now()) else { return Ok(()) };
+        let authorship = self.authorship(stored, self.anchor(stored.log)?).await?;
+        let Some(gap) = authorship.correct(evidence).gap(losses.clock.now()) else { return Ok(()) };
         failpoint!("loss-not-recorded", {
             self.restart_at(stored.edge.clone());
             Ok(())
@@ -194,6 +205,17 @@ impl AuditWriter {
             HaltedLog { why, displaced: Vec::new() }
         });
         halted.displaced.extend(displaced);
+        let was_trusted = self.end.as_ref().is_some_and(EndState::is_trusted);
+        if was_trusted && authorship == Authorship::Forged {
+            // An earlier halt for a loss must not hide the change from the record of the next log.
+            halted.why = why;
+        }
+        if let Some(end) = &mut self.end {
+            // An HMAC on the next batch would also cover the records before it, and end the halt at the
+            // next start. After a mere loss it is needed, or that start would find a changed log.
+            let is_intact = authorship == Authorship::Proven && gap.cause != LossCause::Changed;
+            end.set_trusted(was_trusted && is_intact);
+        }
         // Revocations are still recorded, behind the records that the database has.
         self.restart_at(stored.edge.clone());
         Ok(())
@@ -337,6 +359,9 @@ impl AuditWriter {
         let next = LogId(u64::from_be_bytes(draw(self.entropy.as_ref())?));
         (self.predecessor, self.log, self.halt) = (Some(stored.log), next, None);
         self.restart_at(Frontier::empty());
+        if let Some(end) = &mut self.end {
+            end.set_trusted(true);
+        }
         self.add(first);
         self.kept.extend(displaced);
         Ok(())
@@ -374,7 +399,7 @@ impl AuditWriter {
             .chain(clients.map(|number| Target::Client(*number)));
         let until = now.plus(TOKENS_CUTOFF_LIFETIME);
         let rows = losses.federation.cut_off(targets.map(|target| (target, until)).collect())?;
-        let anchor = losses.federation.anchors().remove(&stored.log).map(|(head, _)| head);
+        let anchor = self.anchor(stored.log)?;
         let edges = timed(self.store.audit_edges(stored.log)).await?.into_iter();
         let intact = edges.map(|kept| kept.edge).rfind(|edge| edge.size() <= stored.edge.size());
         let loss = Loss {
@@ -443,6 +468,11 @@ impl AuditWriter {
     ) -> Result<Vec<KeptItem>, AuditFault> {
         let item = AuditItem::from_record(&AuditRecord::new(now, None, event));
         self.seal(vec![item.map_err(|_| AuditFault::Encoding)?.leaving(rows)])
+    }
+
+    /// Returns the anchored head of a log.
+    fn anchor(&self, log: LogId) -> Result<Option<Head>, AuditFault> {
+        Ok(self.losses()?.federation.anchors().remove(&log).map(|(head, _)| head))
     }
 
     /// Returns the parts that handle a loss. A writer that is no part of a node has none, and writes

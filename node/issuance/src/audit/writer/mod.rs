@@ -8,6 +8,7 @@
 //! confirm lost records. It also stops if another process writes the log, because this node then no
 //! longer knows every revocation.
 
+mod ends;
 mod last_loss;
 mod loss;
 mod loss_alarm;
@@ -34,15 +35,17 @@ use tokio::{
 };
 use zeroize::Zeroizing;
 
+pub use self::{
+    ends::EndParts,
+    loss::{Federation, LossParts, LossSettings},
+    loss_alarm::RecordedLoss,
+};
 use self::{
+    ends::EndState,
     last_loss::LastLoss,
     loss::HaltedLog,
     loss_alarm::LossAlarm,
     repair::{CHECK_INTERVAL, timed},
-};
-pub use self::{
-    loss::{Federation, LossParts, LossSettings},
-    loss_alarm::RecordedLoss,
 };
 use super::{
     OutboxRow,
@@ -83,6 +86,7 @@ pub struct AuditWriter {
     on_revoked: Option<RevocationCallback>,
     on_found: Option<RevocationCallback>,
     losses: Option<Arc<LossParts>>,
+    end: Option<EndState>,
 
     log: LogId,
     predecessor: Option<LogId>,
@@ -148,6 +152,7 @@ pub async fn open_log(
         on_revoked: None,
         on_found: None,
         losses: None,
+        end: None,
         log: stored.log,
         predecessor: stored.predecessor,
         doubtful: Vec::new(),
@@ -345,6 +350,9 @@ impl AuditWriter {
     ) -> Result<Vec<AppendOutcome>, AuditFault> {
         let oldest_value = items.iter().filter_map(|item| item.oldest_value).min();
         let mut items = self.seal(items)?;
+        if let Some(end) = &mut self.end {
+            end.follow_level();
+        }
         let mut appended = self.append(&items).await;
         if matches!(appended, Err(AuditFault::Store(StoreError::Behind))) {
             // The server is another one, or has another end of the log.
@@ -369,6 +377,9 @@ impl AuditWriter {
         self.kept.acknowledge(items, frontier);
         self.has_appended = true;
         self.publish();
+        if let Some(end) = &mut self.end {
+            end.acknowledge().await;
+        }
         Ok(outcomes)
     }
 

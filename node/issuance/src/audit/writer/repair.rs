@@ -39,6 +39,7 @@ impl AuditWriter {
     /// Does the periodic work: compares the log, ages the kept batches, and looks at other logs.
     pub(super) async fn check(&mut self) -> Result<(), AuditFault> {
         self.report_losses().await;
+        self.authenticate_end().await?;
         if !self.store.is_shared() {
             return Ok(());
         }
@@ -58,6 +59,9 @@ impl AuditWriter {
     /// Repairs the log if the database has another end, or is another server.
     pub(super) async fn compare(&mut self) -> Result<(), AuditFault> {
         let AuditLogState { server, stored, is_claimed } = timed(self.store.log_state()).await?;
+        if let Some(end) = &mut self.end {
+            end.observe(&stored);
+        }
         let is_open = !self.vouches() || stored.timeline == server.timeline;
         if server == self.server && is_claimed && is_open && stored.edge == *self.kept.edge() {
             return Ok(());

@@ -1,0 +1,323 @@
+//! Keeps the node from continuing, and so from anchoring, records that no node has written.
+//!
+//! A running writer has the log's right edge in memory. A starting one takes it from the database, where
+//! anybody with write access can add records. So from feature level 2 on each batch saves the region's
+//! HMAC of the edge, and the writer halts on an end that nothing proves.
+//!
+//! The node raises the [`EndMark`] in its directory only after the database has an HMAC. So a node that
+//! was killed while the level rose still accepts the records that it wrote at level 1.
+
+use std::sync::Arc;
+
+use exequatur_audit::{Continuity, LossEvidence};
+use exequatur_store::{AppendItem, AuthenticatedStore, EndMark, Head, StoreError, StoredLog};
+
+use super::{super::log::AuditFault, AuditWriter, repair::timed};
+
+/// What a writer needs to authenticate the end of its log.
+pub struct EndParts {
+    /// The store with which the writer was opened.
+    pub store: Arc<AuthenticatedStore>,
+    /// Returns whether the ledger has [`exequatur_ledger::Feature::AuthenticatedLogEnds`].
+    pub has_feature: Box<dyn Fn() -> bool + Send + Sync>,
+    /// False if the node's directory shows no earlier start.
+    pub has_run: bool,
+}
+
+/// Who has written the records that the database has of a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Authorship {
+    /// An HMAC or the anchor proves that a node has written all of them.
+    Proven,
+    /// Nothing proves it, but they may be from feature level 1, or can never be anchored.
+    Unknown,
+    /// They lack a proof that the node's records would have.
+    Forged,
+}
+
+/// What a writer knows about the HMAC of its log's end.
+pub(super) struct EndState {
+    parts: EndParts,
+    /// True once the node knows that every node can read the HMAC.
+    has_level: bool,
+    /// False while a halted writer continues records that it cannot vouch for.
+    is_trusted: bool,
+    /// True if the database had the HMAC when the writer last wrote or read the row.
+    is_saved: bool,
+}
+
+impl Authorship {
+    /// Returns the evidence of a changed log if the end is forged. A failover is no excuse then: the
+    /// forger can also set the columns that show one.
+    pub(super) fn correct(self, evidence: &LossEvidence) -> LossEvidence {
+        if self != Self::Forged {
+            return *evidence;
+        }
+        LossEvidence { continuity: Continuity::Different, has_failed_over: false, ..*evidence }
+    }
+}
+
+impl EndState {
+    /// Notes what the row of the writer's log has.
+    pub(super) fn observe(&mut self, stored: &StoredLog) {
+        self.is_saved = stored.is_authentic;
+        self.follow_level();
+    }
+
+    /// Begins to save the HMAC if the level has risen. The ledger of a starting node may be behind, so
+    /// an earlier HMAC shows the level too.
+    pub(super) fn follow_level(&mut self) {
+        let EndParts { store, has_feature, .. } = &self.parts;
+        if !self.has_level
+            && (self.is_saved || store.end_mark() == EndMark::AllLogs || has_feature())
+        {
+            self.has_level = true;
+            store.authenticate_ends(self.is_on());
+        }
+    }
+
+    /// Notes that a batch was saved.
+    pub(super) async fn acknowledge(&mut self) {
+        if self.is_on() && !self.is_saved {
+            self.is_saved = true;
+            self.parts.store.raise_end_mark(EndMark::AllLogs).await;
+        }
+    }
+
+    pub(super) const fn is_trusted(&self) -> bool {
+        self.is_trusted
+    }
+
+    /// Sets whether the writer vouches for all records before its next batch.
+    pub(super) fn set_trusted(&mut self, is_trusted: bool) {
+        self.is_trusted = is_trusted;
+        self.is_saved = false;
+        self.parts.store.authenticate_ends(self.is_on());
+    }
+
+    const fn is_on(&self) -> bool {
+        self.has_level && self.is_trusted
+    }
+}
+
+impl AuditWriter {
+    /// Lets the writer authenticate the end of its log, and check it in [`begin`](Self::begin).
+    #[must_use]
+    pub fn authenticating(self, parts: EndParts) -> Self {
+        let end = EndState { parts, has_level: false, is_trusted: true, is_saved: false };
+        Self { end: Some(end), ..self }
+    }
+
+    /// Finds out who has written one of this node's logs. `anchor` is its anchored head.
+    pub(super) async fn authorship(
+        &self,
+        stored: &StoredLog,
+        anchor: Option<Head>,
+    ) -> Result<Authorship, AuditFault> {
+        let Some(end) = &self.end else { return Ok(Authorship::Unknown) };
+        let store = &end.parts.store;
+        if anchor == Some(Head::from(&stored.edge)) || timed(store.proves_end(stored)).await? {
+            return Ok(Authorship::Proven);
+        }
+        if anchor.is_some_and(|anchor| stored.edge.size() < anchor.size) {
+            // This may be a backup from level 1. The record of the loss says how much of it is proven.
+            return Ok(Authorship::Unknown);
+        }
+        let is_forged = match store.end_mark() {
+            EndMark::AllLogs => true,
+            EndMark::FirstLog => stored.predecessor.is_none(),
+            EndMark::NoLog if end.parts.has_run || anchor.is_some() => false,
+            // Before the first start only commands write the log, and they save an edge after their
+            // record. A start that was interrupted has saved the empty edge before its records.
+            EndMark::NoLog => {
+                let edges = timed(self.store.audit_edges(stored.log)).await?;
+                edges.iter().all(|kept| kept.edge.size() > 0)
+            }
+        };
+        if !is_forged {
+            return Ok(Authorship::Unknown);
+        }
+        // The next start is no first one, and must halt too.
+        store.raise_end_mark(EndMark::FirstLog).await;
+        Ok(Authorship::Forged)
+    }
+
+    /// Saves the HMAC of an idle log: after the level has risen, or a failover has lost the HMAC.
+    pub(super) async fn authenticate_end(&mut self) -> Result<(), AuditFault> {
+        let Some(end) = &mut self.end else { return Ok(()) };
+        end.follow_level();
+        if !end.is_on() {
+            return Ok(());
+        }
+        if !end.is_saved {
+            // An item without a record changes nothing else. An empty batch would test the space.
+            let batch = vec![AppendItem::default()];
+            let appended = timed(self.store.append(self.kept.edge(), batch)).await;
+            if matches!(appended, Err(AuditFault::Store(StoreError::Behind))) {
+                return self.repair().await;
+            }
+            appended?;
+        }
+        end.is_saved = true;
+        // This also repeats a write of the file that has failed.
+        end.parts.store.raise_end_mark(EndMark::AllLogs).await;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        collections::BTreeMap,
+        sync::atomic::{AtomicBool, Ordering},
+    };
+
+    use exequatur_audit::LossCause;
+    use exequatur_core::time::{Ttl, UnixTime};
+    use exequatur_ledger::Target;
+    use exequatur_platform::{entropy::EntropyError, seams::Seams, telemetry::health::Health};
+    use exequatur_policy::config::OnLoss;
+    use exequatur_store::{AuditLogStore as _, LogId, NoteFiles, OutboxRow, RowKey, Store};
+    use tempfile::TempDir;
+
+    use super::*;
+    use crate::audit::{
+        AuditItem, Federation, LossParts, LossSettings, faulty::FaultyStore, open_log,
+        writer_test::keys,
+    };
+
+    /// A ledger that has no quorum.
+    struct NoAnchors;
+
+    impl Federation for NoAnchors {
+        fn anchors(&self) -> BTreeMap<LogId, (Head, UnixTime)> {
+            BTreeMap::new()
+        }
+
+        fn cut_off(&self, _: Vec<(Target, UnixTime)>) -> Result<Vec<OutboxRow>, EntropyError> {
+            Ok(Vec::new())
+        }
+    }
+
+    struct Machine {
+        database: Arc<dyn Store>,
+        directory: TempDir,
+        has_feature: Arc<AtomicBool>,
+    }
+
+    impl Machine {
+        async fn new(has_feature: bool) -> Self {
+            let database: Arc<FaultyStore> = FaultyStore::new().await;
+            let directory = tempfile::tempdir().unwrap();
+            Self { database, directory, has_feature: Arc::new(has_feature.into()) }
+        }
+
+        fn store(&self) -> Arc<AuthenticatedStore> {
+            let files = NoteFiles::open(self.directory.path(), &Seams::system().blocking).unwrap();
+            let condition = Health::new().condition("database_rows");
+            let database = Arc::clone(&self.database);
+            Arc::new(AuthenticatedStore::new(database, RowKey::new(&[1; 32]), files, condition))
+        }
+
+        /// Starts a writer. Dropping it kills the node.
+        async fn start(&self, lacks_start: bool) -> AuditWriter {
+            let store = self.store();
+            store.authenticate_ends(false);
+            let Seams { clock, entropy, .. } = Seams::system();
+            let opened = open_log(Arc::<AuthenticatedStore>::clone(&store), entropy, keys()).await;
+            let level = Arc::clone(&self.has_feature);
+            let has_feature = Box::new(move || level.load(Ordering::Relaxed));
+            let parts = EndParts { store, has_feature, has_run: true };
+            let mut writer = opened.unwrap().1.authenticating(parts);
+            let parts = LossParts {
+                federation: Box::new(NoAnchors),
+                clock,
+                settings: Box::new(|| LossSettings {
+                    on_loss: OnLoss::Halt,
+                    keep: Ttl::from_seconds(3_600),
+                    refreshing_clients: Vec::new(),
+                }),
+                condition: Health::new().condition("audit_loss"),
+                recovered_at: None,
+            };
+            writer.begin(parts, Continuity::Whole, lacks_start).await.unwrap();
+            writer
+        }
+
+        async fn is_authentic(&self) -> bool {
+            self.store().log_state().await.unwrap().stored.is_authentic
+        }
+    }
+
+    async fn record(writer: &mut AuditWriter) {
+        let item = AuditItem { record: Some(b"{}".to_vec()), ..AuditItem::default() };
+        writer.save_items(vec![item]).await.unwrap();
+    }
+
+    /// Appends a record without the key.
+    async fn forge(machine: &Machine) {
+        let salts = exequatur_audit::Salts { record: [1; 32], personal: [2; 32] };
+        let record = Some(exequatur_audit::seal(b"{}".to_vec(), None, &salts));
+        let database = &machine.database;
+        database.set_end_key(None);
+        let base = database.audit_tail().await.unwrap();
+        database.append(&base, vec![AppendItem { record, ..AppendItem::default() }]).await.unwrap();
+    }
+
+    fn cause(writer: &AuditWriter) -> Option<LossCause> {
+        writer.state.borrow().halt.map(|halt| halt.gap.cause)
+    }
+
+    #[tokio::test]
+    async fn a_tail_of_level_1_is_accepted_until_it_has_its_hmac() {
+        let machine = Machine::new(false).await;
+        let mut writer = machine.start(false).await;
+        record(&mut writer).await;
+        writer.check().await.unwrap();
+        assert_eq!(machine.database.log_state().await.unwrap().stored.end_mac, None);
+
+        machine.has_feature.store(true, Ordering::Relaxed);
+        // The first of these nodes is killed before it has saved the HMAC.
+        assert_eq!(cause(&machine.start(false).await), None);
+        let mut writer = machine.start(false).await;
+        assert_eq!(cause(&writer), None);
+        writer.check().await.unwrap();
+        assert!(machine.is_authentic().await, "an idle log");
+
+        // A starting node may not have applied the level yet.
+        machine.has_feature.store(false, Ordering::Relaxed);
+        record(&mut machine.start(false).await).await;
+        assert!(machine.is_authentic().await);
+        forge(&machine).await;
+        assert_eq!(cause(&machine.start(false).await), Some(LossCause::Changed));
+    }
+
+    #[tokio::test]
+    async fn a_halted_writer_never_authenticates_a_forged_tail() {
+        let machine = Machine::new(true).await;
+        record(&mut machine.start(false).await).await;
+        forge(&machine).await;
+        for lacks_start in [true, false] {
+            let mut writer = machine.start(lacks_start).await;
+            assert_eq!(cause(&writer), Some(LossCause::Changed));
+            record(&mut writer).await;
+            writer.check().await.unwrap();
+            assert!(!machine.is_authentic().await);
+        }
+        let mut writer = machine.start(false).await;
+        assert_eq!(writer.accept_losses().await, Ok(true));
+        assert!(machine.is_authentic().await, "the next log");
+        assert_eq!(cause(&machine.start(false).await), None);
+    }
+
+    #[tokio::test]
+    async fn records_during_a_halt_for_a_loss_do_not_count_as_forged() {
+        let machine = Machine::new(true).await;
+        record(&mut machine.start(false).await).await;
+        for _ in 0..2 {
+            let mut writer = machine.start(true).await;
+            assert_eq!(cause(&writer), Some(LossCause::Unknown));
+            record(&mut writer).await;
+        }
+    }
+}
