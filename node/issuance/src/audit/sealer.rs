@@ -5,6 +5,9 @@
 //! the writer, which knows whether it can save the missing records again. The
 //! tree's right edge is saved in the database before its head is proposed, so that the next proof
 //! can start from it whether or not the proposal succeeded.
+//!
+//! The leaves come from the database. So the sealer saves and signs a tree only if it is the beginning
+//! of the one that the writer has in memory.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -22,7 +25,10 @@ use exequatur_platform::{
     clock::{Clock, next_tick},
     failpoint,
 };
-use exequatur_store::{DatabaseLogs, LEAVES_PAGE, LogId, Store, StoreError, StoredEdge, advance};
+use exequatur_store::{
+    DatabaseLogs, LEAVES_PAGE, LogId, ProofError, Store, StoreError, StoredEdge, advance,
+    prove_edge,
+};
 use tokio::time::{timeout, timeout_at};
 
 use super::AuditLog;
@@ -153,7 +159,9 @@ impl Sealer {
     /// Anchors the records since the last anchor.
     async fn seal(&mut self) -> Result<(), SealError> {
         let before = self.anchored_edge().await?;
-        let head = self.parts.log.head();
+        // The writer may have halted since the anchor became due. Its head is then that of the database.
+        let log = LogId(self.name.log);
+        let Some(head) = self.parts.log.authentic_head(log) else { return Ok(()) };
         let grown = head.size.checked_sub(before.size()).ok_or(SealError::Contradiction)?;
         let grown = grown.min(STEP_RECORDS_MAX);
         let Some(ledger) = self.parts.consensus.ledger().id() else { return Ok(()) };
@@ -165,11 +173,14 @@ impl Sealer {
         }
         let growth = before.grow(&self.leaves(before.size(), grown).await?);
         let edge = &growth.edge;
-        if edge.size() == head.size && edge.root() != head.root {
-            return Err(SealError::Contradiction);
+        // This reads nothing unless the log has grown by more than one step.
+        match prove_edge(&DatabaseLogs(self.parts.store.as_ref()), log, edge, &head).await {
+            Ok(()) => {}
+            Err(ProofError::Mismatch { .. }) => return Err(SealError::Contradiction),
+            Err(ProofError::Store(error)) => return Err(error.into()),
         }
         failpoint!("audit-edge");
-        let kept = StoredEdge::new(LogId(self.name.log), edge.clone());
+        let kept = StoredEdge::new(log, edge.clone());
         self.parts.store.keep_audit_edge(kept, before.size()).await?;
         failpoint!("audit-anchor");
         self.edges.retain(|kept| kept.size() >= before.size() && kept.size() != edge.size());
