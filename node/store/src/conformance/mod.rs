@@ -14,6 +14,7 @@ mod opening;
 mod outbox;
 mod packing;
 mod panics;
+mod proving;
 mod restoring;
 mod retention;
 mod schema;
@@ -117,6 +118,12 @@ on_both! {
         stored_data_is_listed_and_deleted;
     panics:
         a_panic_of_the_driver_is_an_error_and_the_next_statement_works;
+    proving:
+        records_are_proven_against_any_later_head,
+        a_changed_record_is_not_proven,
+        a_changed_base_is_not_proven,
+        missing_rows_are_not_proven,
+        deleted_records_are_left_out_and_prove_the_others;
     notes:
         one_of_two_concurrent_note_writers_succeeds;
     streams:

@@ -19,7 +19,7 @@ use crate::{
 const CHANGE: u32 = 300;
 
 /// Returns a log of four tiles and six more records, and the tree after each record.
-async fn packed(fixture: &Fixture) -> (Arc<dyn Store>, Vec<Frontier>) {
+pub(super) async fn packed(fixture: &Fixture) -> (Arc<dyn Store>, Vec<Frontier>) {
     let store = fixture.created().await;
     let record = |n: u32| {
         let event = if n == CHANGE { "key_made" } else { "refused" };
@@ -43,7 +43,7 @@ async fn packed(fixture: &Fixture) -> (Arc<dyn Store>, Vec<Frontier>) {
 }
 
 /// Returns rules by which personal parts and requests from before a second are due, and no change is.
-fn before(second: u64) -> Retention {
+pub(super) fn before(second: u64) -> Retention {
     Retention { now: at(second), changes: Ttl::from_seconds(9_000), ..Retention::default() }
 }
 
