@@ -170,7 +170,8 @@ fn forge_tail(lab: &Lab) -> (u64, u64) {
     let binding = Binding::for_node(RegionId::new(region.as_str()).unwrap(), LogId(log));
     let location = Location::Sqlite { path: lab.directory().join("region.db") };
     let json = serde_json::json!({
-        "at": 1, "event": "records_pruned", "of_log": format!("{log:016x}"), "records": [[0, 1]],
+        "at": 1, "event": "records_pruned", "of_log": format!("{log:016x}"),
+        "records": [{"start": 0, "end": 1}],
         "requests_before": 1, "changes_before": 1,
     });
     let salts = Salts { record: [1; 32], personal: [2; 32] };
