@@ -170,7 +170,7 @@ groups:
 
       - alert: ExequaturDegraded
         expr: >-
-          exequatur_condition_degraded{condition!~"audit_loss|backup"} == 1
+          exequatur_condition_degraded{condition!~"audit_checkpoints|audit_loss|backup"} == 1
           unless (exequatur_condition_degraded{condition="stand_ins"} and on (instance) exequatur:drill:in_time{drill!="leader_loss"})
           unless (exequatur_condition_degraded{condition="issuance"} and on (instance) exequatur:drill:in_time{drill!="leader_loss", other_region=""})
           unless (exequatur_condition_degraded{condition=~"consensus|regions"} and on (instance) exequatur:drill:in_time{drill="silent_region_loss"})
@@ -328,6 +328,23 @@ groups:
         annotations:
           summary: "the room for logouts is {{ $value | humanizePercentage }} full"
           runbook: operations.md#the-room-for-logouts-is-nearly-full
+
+      - alert: ExequaturCheckpointsLate
+        expr: exequatur_audit_checkpoint_wait_seconds > 60 unless on (instance) exequatur:drill:silent_here
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "audit records of {{ $labels.instance }} have no checkpoint, so they are neither archived nor deleted"
+          runbook: operations.md#checkpoints-are-late-or-lack-cosignatures
+
+      # Archives and deletions go on. The cause is in other regions, and has an alert of its own.
+      - alert: ExequaturCheckpointsLackCosignatures
+        expr: exequatur_audit_checkpoint_lacking_cosignatures > 0 unless on (instance) exequatur:drill:in_time
+        for: 15m
+        labels: { severity: info }
+        annotations:
+          summary: "the checkpoints of {{ $labels.instance }} have fewer cosignatures than verifiers demand by default"
+          runbook: operations.md#checkpoints-are-late-or-lack-cosignatures
 
       - alert: ExequaturAuditStreamLate
         expr: exequatur_audit_stream_lag_seconds > 300

@@ -38,6 +38,7 @@ mod cluster {
         mod between_regions;
         pub(super) mod borders;
         mod certificates;
+        mod checkpoints;
         mod copies;
         mod database;
         mod disk_full;

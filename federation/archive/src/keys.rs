@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_core::time::UnixTime;
-use exequatur_ledger::VerifierKey;
+use exequatur_ledger::{VerifierKey, default_quorum};
 use serde::{Deserialize, Serialize};
 
 use crate::{Fault, LogPath};
@@ -157,7 +157,7 @@ impl Keys {
     }
 
     /// Checks that a log has signed a checkpoint, and that enough witnesses have cosigned it: `quorum`,
-    /// or else a majority of the present ones.
+    /// or else the [`default_quorum`] of the present ones.
     pub(crate) fn verify(
         &self,
         log: &LogPath,
@@ -189,7 +189,7 @@ impl Keys {
         });
         let times: BTreeMap<_, _> = times.collect();
         let witnesses = others.iter().map(|(region, _)| *region).collect::<BTreeSet<_>>().len();
-        let quorum = quorum.unwrap_or((witnesses / 2 + 1).min(witnesses));
+        let quorum = quorum.unwrap_or(default_quorum(witnesses));
         if times.len() < quorum {
             return Err(Fault::NoQuorum { cosigners: times.len(), quorum });
         }

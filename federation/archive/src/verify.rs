@@ -37,7 +37,8 @@ pub trait Repository {
 pub struct Verifier<'a> {
     /// The keys. Without them no signature is verified, which only the writer of a bundle can use.
     pub keys: Option<&'a Keys>,
-    /// The number of cosignatures that a checkpoint needs; by default a majority of the witnesses.
+    /// The number of cosignatures that a checkpoint needs; by default half of the other witnesses,
+    /// rounded up.
     pub quorum: Option<usize>,
     /// Earlier checkpoints, as signed notes. Their logs must continue them.
     pub earlier: &'a [String],
@@ -175,7 +176,11 @@ pub enum Fault {
     Revoked,
     #[error("its checkpoint has a wrong signature")]
     WrongSignature,
-    #[error("its checkpoint has {cosigners} of the {quorum} cosignatures that it needs")]
+    #[error(
+        "its checkpoint has {cosigners} of the {quorum} cosignatures that it needs: ask for a later \
+         export, because a witness that returns cosigns the newest checkpoint. `--quorum {cosigners}` \
+         accepts this one, with less proof that the region has shown no other log to others"
+    )]
     NoQuorum { cosigners: usize, quorum: usize },
     #[error("the partial tiles do not give the root of the checkpoint")]
     Root,

@@ -341,6 +341,18 @@ fn count_cosigners(
 }
 
 #[test]
+fn one_of_two_witnesses_is_enough_unless_the_auditor_demands_more() {
+    let keys = rows().into_iter().filter(|row| row.region != "sa").collect();
+    let lists = [KeyList { keys, ..KeyList::default() }];
+    assert_eq!(count_cosigners(&lists, &["us"], None), Ok(1));
+    let refused = count_cosigners(&lists, &["us"], Some(2)).unwrap_err();
+    assert!(refused.contains("1 of the 2") && refused.contains("`--quorum 1`"), "{refused}");
+    let refused = count_cosigners(&lists, &[], None).unwrap_err();
+    assert!(refused.contains("0 of the 1") && refused.contains("`--quorum 0`"), "{refused}");
+    assert_eq!(count_cosigners(&lists, &[], Some(0)), Ok(0));
+}
+
+#[test]
 fn former_witnesses_are_not_needed_and_count_only_for_a_chosen_quorum() {
     let (former_witnesses, keys): (Vec<_>, Vec<_>) =
         rows().into_iter().partition(|row| matches!(row.region.as_str(), "ap" | "sa"));
@@ -358,5 +370,11 @@ fn a_revoked_key_verifies_nothing_although_an_earlier_list_has_it() {
         count_cosigners(&[earlier, later], &["us", "ap"], None).unwrap_err()
     };
     assert!(verify_without(row("eu", LOG.strip_prefix("eu/"), ORIGIN)).contains("is revoked"));
-    assert!(verify_without(row("us", None, "us")).contains("1 of the 2"));
+    let both = [row("us", None, "us"), row("ap", None, "ap")].to_vec();
+    let lists = [KeyList { keys: rows(), revoked: both, ..KeyList::default() }];
+    assert!(count_cosigners(&lists, &["us", "ap"], None).unwrap_err().contains("0 of the 1"));
+    let earlier = KeyList { keys: rows(), ..KeyList::default() };
+    let later = KeyList { revoked: vec![row("us", None, "us")], ..KeyList::default() };
+    let refused = count_cosigners(&[earlier, later], &["us", "ap"], Some(2)).unwrap_err();
+    assert!(refused.contains("1 of the 2"), "{refused}");
 }

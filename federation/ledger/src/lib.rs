@@ -69,7 +69,10 @@ pub use key_room::{KeyRoom, NoRoomForKey};
 pub use ledger::{Checks, Ledger};
 pub use logout_duty::LogoutDuty;
 pub use loss::{ANSWER_MAX, ASK_EVERY_MAX, Contacts, Loss, LossCause, Outage, Round};
-pub use note::{FinalHead, VerifierKey, log_verifier_key, read_checkpoint, witness_verifier_key};
+pub use note::{
+    Cosigning, FinalHead, VerifierKey, default_quorum, log_verifier_key, read_checkpoint,
+    witness_verifier_key,
+};
 pub use outcome::{Objection, Outcome, Rejection};
 pub use proposal::{Header, LedgerId, PROPOSAL_BYTES_MAX, Proposal};
 pub use recovery::RecoveryFault;

@@ -8,8 +8,11 @@ use exequatur_core::{fixed::FixedBytes, region::RegionNumber, time::UnixTime};
 use exequatur_verify::jose::{base64_padded, from_base64_padded, sha256};
 use tlog_tiles::Checkpoint;
 
-use super::{IdentityKey, KeyThumbprint, Ledger, LogName, TreeHead, checkpoint_body};
-use crate::{membership::ClusterId, state::MarkedHead};
+use super::{IdentityKey, KeyPurpose, KeyThumbprint, Ledger, LogName, TreeHead, checkpoint_body};
+use crate::{
+    membership::ClusterId,
+    state::{KeyState, MarkedHead},
+};
 
 /// The types of signatures (C2SP signed-note).
 const ED25519_CHECKPOINT: &[u8] = &[0x01];
@@ -24,7 +27,7 @@ enum Role {
     Witness,
 }
 
-/// A final head of an audit log.
+/// A final head of an audit log: one that the ledger has committed, as a checkpoint for auditors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FinalHead {
     /// The number of records that it covers.
@@ -33,6 +36,57 @@ pub struct FinalHead {
     pub anchored_at: UnixTime,
     /// The signed note, with the signature of the log and the cosignatures.
     pub note: String,
+}
+
+/// How far the witnesses have cosigned the marked head of a log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Cosigning {
+    /// The number of records that the head covers.
+    pub size: u64,
+    /// The number of other regions that are witnesses and are not revoked, in service or not.
+    pub witnesses: usize,
+    /// The number of those that have cosigned the head with a key that is not revoked.
+    pub cosigners: usize,
+    /// The number of those that are in service, and have not cosigned it.
+    pub awaited: usize,
+}
+
+/// Returns the number of cosignatures that verifiers demand by default: half of the other witnesses,
+/// rounded up. With the log's own region, that is a majority of these regions.
+#[must_use]
+pub const fn default_quorum(witnesses: usize) -> usize {
+    witnesses.div_ceil(2)
+}
+
+impl FinalHead {
+    /// Returns the number of cosignatures in the note. They are not verified.
+    #[must_use]
+    pub fn cosignatures(&self) -> usize {
+        let origin = self.note.split('\n').next().unwrap_or_default();
+        signature_lines(&self.note).filter(|(name, _)| *name != origin).count()
+    }
+
+    /// Adds the cosignatures of an earlier note of the same head, by regions that this note lacks. The
+    /// ledger can have fewer than it had: it drops old keys, and a node that starts applies its entries
+    /// again. A note of another head adds nothing.
+    pub fn keep_cosignatures_of(&mut self, earlier: &str) {
+        let body = |note: &str| note.split_once("\n\n").map(|(body, _)| body.to_owned());
+        if body(earlier) != body(&self.note) {
+            return;
+        }
+        for (name, line) in signature_lines(earlier) {
+            if signature_lines(&self.note).all(|(present, _)| present != name) {
+                self.note.push_str(line);
+                self.note.push('\n');
+            }
+        }
+    }
+}
+
+/// Returns the name of each signer of a note, with its line.
+fn signature_lines(note: &str) -> impl Iterator<Item = (&str, &str)> {
+    let lines = note.split_once("\n\n").map_or("", |(_, lines)| lines).split('\n');
+    lines.filter_map(|line| Some((line.strip_prefix("\u{2014} ")?.split_once(' ')?.0, line)))
 }
 
 /// A key that verifies the checkpoints of one log, or the cosignatures of one witness.
@@ -185,20 +239,42 @@ fn signature(name: &str, role: Role, key: &IdentityKey, signature: &[u8]) -> Str
 }
 
 impl Ledger {
-    /// Returns the marked head of a log if it is final: enough witnesses have cosigned it, or no other
-    /// region is a witness.
+    /// Returns how far the witnesses have cosigned the marked head of a log, or `None` if the ledger has
+    /// no such log.
     #[must_use]
-    pub fn final_marked_head(&self, log: LogName) -> Option<&MarkedHead> {
-        let is_witnessed =
-            self.regions().any(|(region, it)| it.entry.witness && region != log.region);
-        self.log(log).filter(|row| row.is_settled() || !is_witnessed).map(|row| &row.marked)
+    pub fn cosigning(&self, log: LogName) -> Option<Cosigning> {
+        let marked = &self.log(log)?.marked;
+        let mut found = Cosigning { size: marked.anchor.head.size, ..Cosigning::default() };
+        let others = self.regions().filter(|(region, _)| *region != log.region);
+        for (region, row) in others.filter(|(_, row)| row.entry.witness && !row.revoked) {
+            let key = marked.cosigners.get(&region).and_then(|by| self.key(region, by.kid));
+            found.witnesses += 1;
+            found.cosigners +=
+                usize::from(key.is_some_and(|key| !matches!(key.state, KeyState::Revoked(_))));
+            found.awaited += usize::from(row.serves() && !marked.cosigners.contains_key(&region));
+        }
+        Some(found)
     }
 
-    /// Returns the marked head of a log as a signed note, once it is final. Later cosignatures are
-    /// added to it until another head is marked.
+    /// Returns the number of regions whose cosignatures a verifier expects on the logs of a region: the
+    /// other witnesses that have published a key. A region that is only invited has none.
+    #[must_use]
+    pub fn witnesses_of(&self, own: RegionNumber) -> usize {
+        let has_key = |region: RegionNumber| {
+            self.keys().any(|(of, _, key)| {
+                of == region && key.purpose == KeyPurpose::Witness && key.is_current()
+            })
+        };
+        let others = self.regions().filter(|(region, _)| *region != own);
+        others.filter(|(region, row)| row.entry.witness && !row.revoked && has_key(*region)).count()
+    }
+
+    /// Returns the marked head of a log as a signed note, with the cosignatures that it has now, which
+    /// may be none. Later ones are added until another head is marked. [`Self::cosigning`] tells whether
+    /// more are to come.
     #[must_use]
     pub fn final_head(&self, log: LogName) -> Option<FinalHead> {
-        let (cluster, marked) = (self.id()?.cluster, self.final_marked_head(log)?);
+        let (cluster, marked) = (self.id()?.cluster, &self.log(log)?.marked);
         let key = |region: RegionNumber, kid: KeyThumbprint| -> Option<IdentityKey> {
             self.key(region, kid)?.key.to_identity()
         };
@@ -251,6 +327,26 @@ mod tests {
             assert_eq!(VerifierKey::parse(published), Some(VerifierKey { name, role, key }));
             assert_eq!(VerifierKey::parse(&published.replacen('.', ",", 1)), None);
         }
+    }
+
+    #[test]
+    fn a_note_that_is_saved_again_keeps_its_cosignatures() {
+        let note = |body: &str, signers: &[&str]| {
+            let lines = signers.iter().map(|signer| format!("\u{2014} {signer}\n"));
+            format!("log\n{body}\n\n{}", lines.collect::<String>())
+        };
+        let new = note("5", &["log A", "log B", "us C"]);
+        let mut head = FinalHead { size: 5, anchored_at: UnixTime::default(), note: new.clone() };
+        head.keep_cosignatures_of(&note("4", &["log A", "ap D"]));
+        assert_eq!((&head.note, head.cosignatures()), (&new, 1));
+        head.keep_cosignatures_of(&note("5", &["log A", "ap D", "us E"]));
+        assert_eq!(head.note, note("5", &["log A", "log B", "us C", "ap D"]));
+        assert_eq!(head.cosignatures(), 2);
+    }
+
+    #[test]
+    fn the_default_quorum_is_a_majority_with_the_own_region() {
+        assert_eq!([0, 1, 2, 3, 4].map(default_quorum), [0, 1, 1, 2, 2]);
     }
 
     #[test]

@@ -625,6 +625,11 @@ pub struct NodeSummary {
     pub hears: BTreeSet<String>,
     /// The number of its audit records that the ledger does not vouch for yet.
     pub unanchored_records: u64,
+    /// The number of its audit records that its newest checkpoint covers, or `None` if it knows of no
+    /// checkpoint. A node of 0.2.0 does not say.
+    pub checkpoint_records: Option<u64>,
+    /// The number of that checkpoint's cosignatures.
+    pub checkpoint_cosignatures: u64,
     /// The number of its revocations that the ledger does not have yet.
     pub pending_revocations: u64,
     /// The age of its view of revocations, or `None` if that is not confirmed since its start.

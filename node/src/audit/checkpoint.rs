@@ -10,10 +10,10 @@ use super::{
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A checkpoint has the number of records of a log and the root of their hash tree. It is final when a
-majority of the witnesses of other regions has cosigned it, or if there are none. Each record is
-covered by a final checkpoint within 20 seconds, while that majority is in service. The database has
-all of them for 90 days, and then one of each hour.
+A checkpoint has the number of records of a log and the root of their hash tree. It is final when the
+ledger has committed it, and has the cosignatures of the witnesses that have answered. While the ledger
+has a quorum, each record is covered by a final checkpoint within 20 seconds, or within a minute if too
+few witnesses answer. The database has all of them for 90 days, and then one of each hour.
 
 The output is a signed note (c2sp.org/tlog-checkpoint and c2sp.org/tlog-cosignature). Other
 programs can verify it with the keys that `exequatur audit export keys` prints in any region.
@@ -40,8 +40,8 @@ impl Checkpoint {
                 None => "the log has no final checkpoint yet".to_owned(),
             };
             let text = format_args!(
-                "{missing}: `exequatur status` shows how many records are anchored and \
-                 witnessed"
+                "{missing}: one takes up to a minute, and needs a leader of the ledger. See \
+                 `exequatur status --verbose`"
             );
             return Err(CliError::new(Exit::Local, text));
         };

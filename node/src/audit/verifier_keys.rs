@@ -16,7 +16,7 @@ node, whose region keeps the keys of every log that it has seen: also replaced k
 removed regions and of earlier ledgers. Ask a node of another region than the one whose
 checkpoints you verify.
 
-A checkpoint is final with the cosignatures of more than half of the witnesses of other regions.
+By default, a verifier demands the cosignatures of half of the other witnesses, rounded up.
 Revoked keys and those of former witnesses are listed apart. The JSON form also has the present
 size of each log in this node's ledger.
 

@@ -77,6 +77,7 @@ impl Status {
             summary::write(out, &status, &overview)?;
             if self.verbose {
                 table::write_ledger(out, &status, &names, now)?;
+                table::write_checkpoints(out, &overview, &names)?;
             }
             table::write_verdict(out, &status, &overview, &degraded, now)?;
             next.iter().try_for_each(|next| writeln!(out, "next: {next}"))

@@ -77,6 +77,31 @@ pub(super) fn write_ledger(
     writeln!(out)
 }
 
+/// Writes how far the audit log of each machine that has answered has a checkpoint.
+pub(super) fn write_checkpoints(
+    out: &mut dyn Write,
+    overview: &Overview,
+    names: &MachineNames,
+) -> io::Result<()> {
+    let mut has_lines = false;
+    for region in &overview.regions {
+        for (node, summary) in &region.nodes {
+            let Some(summary) = summary else { continue };
+            let Some(records) = summary.checkpoint_records else { continue };
+            writeln!(
+                out,
+                "checkpoint of {} ({}): {}, {}",
+                names.label(node),
+                printable(&region.region),
+                count_with_noun(records, "record"),
+                count_with_noun(summary.checkpoint_cosignatures, "cosignature"),
+            )?;
+            has_lines = true;
+        }
+    }
+    if has_lines { writeln!(out) } else { Ok(()) }
+}
+
 /// Writes what follows from the loss of each region, and what is degraded.
 pub(super) fn write_verdict(
     out: &mut dyn Write,

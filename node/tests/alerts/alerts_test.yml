@@ -31,6 +31,8 @@ tests:
       - { series: 'exequatur_revocations_rejected_total{instance="eu1"}', values: "0 1x29" }
       - { series: 'exequatur_status_list_failures_total{instance="eu1"}', values: "0+1x30" }
       - { series: 'exequatur_ledger_logouts_used_ratio{instance="eu1"}', values: "0.8x30" }
+      - { series: 'exequatur_audit_checkpoint_wait_seconds{instance="eu1"}', values: "0+60x30" }
+      - { series: 'exequatur_audit_checkpoint_lacking_cosignatures{instance="eu1"}', values: "1x30" }
       - { series: 'exequatur_audit_stream_lag_seconds{instance="eu1", stream="soc"}', values: "0+60x30" }
       - { series: 'exequatur_evacuation_needed{instance="eu1", home="ap-southeast", stand_in="eu-central"}', values: "1x30" }
       - { series: 'exequatur_stand_in_ready{instance="eu1", home="eu-central", stand_in="us-east"}', values: "0x30" }
@@ -70,6 +72,8 @@ tests:
           - { labels: '{alertname="ExequaturRevocationsRejected"}', value: 1 }
           - { labels: '{alertname="ExequaturStatusListsFail"}', value: 1 }
           - { labels: '{alertname="ExequaturLedgerNearlyFull"}', value: 1 }
+          - { labels: '{alertname="ExequaturCheckpointsLate"}', value: 1 }
+          - { labels: '{alertname="ExequaturCheckpointsLackCosignatures"}', value: 1 }
           - { labels: '{alertname="ExequaturAuditStreamLate"}', value: 1 }
 
   - name: a node that is down is still known by its name
@@ -118,6 +122,18 @@ tests:
         eval_time: 30m
         exp_samples:
           - { labels: '{alertname="ExequaturBackupOutdated", region="eu-central"}', value: 1 }
+
+  - name: checkpoints that go on without witnesses raise only the notice
+    interval: 1m
+    input_series:
+      - { series: 'exequatur_audit_checkpoint_wait_seconds{instance="eu1"}', values: "50x25 65 10 65 20 65" }
+      - { series: 'exequatur_audit_checkpoint_lacking_cosignatures{instance="eu1"}', values: "1x30" }
+      - { series: 'exequatur_condition_degraded{instance="eu1", condition="audit_checkpoints"}', values: "1x30" }
+    promql_expr_test:
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="ExequaturCheckpointsLackCosignatures", severity="info"}', value: 1 }
 
   - name: a healthy node
     interval: 1m

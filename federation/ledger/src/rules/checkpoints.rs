@@ -137,8 +137,9 @@ fn with_cosigner(
     row
 }
 
-/// Returns the number of cosignatures that make a head final. It is a majority of the other witness
-/// regions, so that any two final heads of a log have a witness in common.
+/// Returns the number of cosignatures that settle a head. It is a majority of the other witness
+/// regions, so that any two settled heads of a log have a witness in common. A checkpoint does not
+/// depend on it: see [`Ledger::final_head`](crate::Ledger::final_head).
 fn cosignature_quorum(case: &Case<'_>, own: RegionNumber) -> usize {
     let witnesses = case.state.regions.values();
     let others = witnesses.filter(|row| row.entry.witness && row.entry.region != own).count();

@@ -375,10 +375,4 @@ impl LogRow {
     pub fn must_anchor_again(&self, at: UnixTime) -> bool {
         self.anchor.head != self.marked.anchor.head && self.is_mark_due(at)
     }
-
-    /// Returns whether enough witnesses have cosigned the marked head.
-    #[must_use]
-    pub fn is_settled(&self) -> bool {
-        self.settled == Some(self.marked.anchor.head)
-    }
 }

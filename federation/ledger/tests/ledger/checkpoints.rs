@@ -2,9 +2,9 @@
 
 use exequatur_core::fixed::{Digest, FixedBytes, List};
 use exequatur_ledger::{
-    AnchorCheckpoint, Command, Cosign, Cosignature, KeyPurpose, KeyThumbprint, LOGS_PER_REGION_MAX,
-    LogName, Objection, Outcome, RevokeKey, TreeHead, checkpoint_body, cosignature_message,
-    read_checkpoint, witness_verifier_key,
+    AnchorCheckpoint, Command, Cosign, Cosignature, Cosigning, KeyPurpose, KeyThumbprint,
+    LOGS_PER_REGION_MAX, LogName, Objection, Outcome, RevokeKey, TreeHead, checkpoint_body,
+    cosignature_message, read_checkpoint, witness_verifier_key,
 };
 use exequatur_verify::jose::from_base64url;
 use tlog_tiles::{Error, Hash, HashReader, prove_tree, record_hash, stored_hashes, tree_hash};
@@ -259,12 +259,16 @@ fn a_final_head_is_a_signed_note_with_every_cosignature() {
     let mut world = with_audit_keys(4);
     let (log, tree) = (name(1, 1), Log::with_records(5, 1));
     anchored(&mut world, 1, &tree, 0);
-    for (number, signatures) in [(2, None), (3, Some(3)), (4, Some(4))] {
+    assert_eq!(world.ledger.final_head(log).unwrap().cosignatures(), 0);
+    for (number, signatures) in [(2, Some(2)), (3, Some(3)), (4, Some(4))] {
         let cosigned = cosign(number, vec![cosignature(number, log, tree.head())]);
         assert_eq!(world.propose(number, cosigned), Outcome::Applied);
         let head = world.ledger.final_head(log);
         let counted = head.map(|head| head.note.matches("\n— ").count());
         assert_eq!(counted, signatures, "region {number}");
+        let cosigners = usize::from(number) - 1;
+        let expected = Cosigning { size: 5, witnesses: 3, cosigners, awaited: 3 - cosigners };
+        assert_eq!(world.ledger.cosigning(log), Some(expected));
     }
     let head = world.ledger.final_head(log).unwrap();
     assert_eq!((head.size, head.anchored_at), (5, at(NOW)));
@@ -286,12 +290,15 @@ fn a_final_head_is_a_signed_note_with_every_cosignature() {
     assert!(rest.starts_with(&format!("{id}+")), "{verifier}");
     assert_eq!(signature[4..12], NOW.to_be_bytes());
     assert_eq!(signature[12..], cosignature(2, log, tree.head()).signature.0);
-    // The next marked head is not final yet.
+    // The next marked head begins without cosignatures.
     world.now += 10;
     let mut newer = tree;
     newer.grow(1, 1);
     anchored(&mut world, 1, &newer, 5);
-    assert_eq!(world.ledger.final_head(log), None);
+    let head = world.ledger.final_head(log).unwrap();
+    assert_eq!((head.size, head.cosignatures()), (6, 0));
+    assert_eq!(world.ledger.witnesses_of(region(1)), 3);
+    assert_eq!(World::new(4, 1).ledger.witnesses_of(region(1)), 0, "no region has a key");
 }
 
 #[test]

@@ -1,20 +1,31 @@
 //! Saves the final heads of this node's audit log in the region's database, as signed notes with
 //! their cosignatures. The ledger has only the newest one.
+//!
+//! Archives and deletions wait for these checkpoints, so they must go on whenever the ledger has a
+//! quorum, also without any witness. But exports and archives take the newest checkpoint, and an archive
+//! cannot replace it. So a head waits for its cosignatures as long as they are likely to come.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use exequatur_cluster::consensus::{Consensus, SharedLedger};
 use exequatur_core::time::{Ttl, UnixTime};
-use exequatur_ledger::LogName;
+use exequatur_ledger::{Cosigning, LogName, default_quorum};
 use exequatur_platform::error_chain::with_causes;
 use exequatur_store::{Store, StoreError};
+use tokio::time::{Instant, timeout};
 
 use super::AuditLog;
 
 /// The time for which every final head is kept. Afterwards, the first one of each hour remains.
 const ALL_KEPT: Ttl = Ttl::from_seconds(90 * 86_400);
-/// The time before another attempt while the database fails.
+/// The time before another attempt while the database fails, or a head waits for cosignatures.
 const PAUSE: Duration = Duration::from_secs(1);
+/// The time for which a head that verifiers accept by default waits for the other witnesses in service.
+/// A witness looks for heads once a second, and its last machine has its turn after four seconds.
+const WAIT_FOR_ALL: Duration = Duration::from_secs(5);
+/// The time for which heads that verifiers refuse by default wait for the witnesses in service. It spans
+/// several marked heads, so that a witness that is slow or has just started can cosign any of them.
+const WAIT_FOR_QUORUM: Duration = Duration::from_secs(40);
 
 /// Saves the final heads of this node's audit log.
 pub struct HeadKeeper {
@@ -27,18 +38,20 @@ pub struct HeadKeeper {
 }
 
 impl HeadKeeper {
-    /// Saves each final head, and again when it has more cosignatures. This method never returns.
+    /// Saves the marked head when it is due, and again when it has more cosignatures. This method never
+    /// returns.
     pub async fn run(self) -> Infallible {
         let mut history = self.log.history();
         let mut applied = self.consensus.published();
         let (mut saved, mut logged) = (None, false);
+        let mut wait = Wait::default();
         loop {
             if self.log.history() != history {
                 // The database may have lost the head.
                 (history, saved) = (self.log.history(), None);
             }
             let name = LogName { region: self.consensus.own().region, log: self.store.log().0 };
-            match self.save(name, &mut saved).await {
+            match self.save(name, &mut saved, &mut wait).await {
                 Ok(()) => logged = false,
                 Err(error) => {
                     if !logged {
@@ -52,19 +65,40 @@ impl HeadKeeper {
                     continue;
                 }
             }
-            SharedLedger::follow(&mut applied).await;
+            if wait.looked_at.is_some() {
+                // The wait must also end if the ledger rests.
+                let _ = timeout(PAUSE, SharedLedger::follow(&mut applied)).await;
+            } else {
+                SharedLedger::follow(&mut applied).await;
+            }
         }
     }
 
-    /// Saves the final head of the ledger if it differs from `saved`, the one that was saved last.
-    async fn save(&self, name: LogName, saved: &mut Option<SavedHead>) -> Result<(), StoreError> {
+    /// Saves the marked head of the ledger if it is due, and differs from `saved`, the one that was saved
+    /// last.
+    async fn save(
+        &self,
+        name: LogName,
+        saved: &mut Option<SavedHead>,
+        wait: &mut Wait,
+    ) -> Result<(), StoreError> {
         let view = self.consensus.view();
-        let Some(marked) = view.ledger.final_marked_head(name) else { return Ok(()) };
-        let (size, cosigners) = (marked.anchor.head.size, marked.cosigners.len());
-        if saved.is_some_and(|saved| (saved.size, saved.cosigners) == (size, cosigners)) {
-            return Ok(());
+        let Some(cosigning) = view.ledger.cosigning(name) else { return Ok(()) };
+        let Cosigning { size, cosigners, .. } = cosigning;
+        if let Some(same) = saved.filter(|saved| saved.size == size) {
+            if same.cosigners >= cosigners {
+                return Ok(());
+            }
+        } else {
+            let waited = wait.advance(Instant::now(), self.consensus.present_leader().is_some());
+            if !is_due(cosigning, waited) {
+                return Ok(());
+            }
         }
-        let Some(head) = view.ledger.final_head(name) else { return Ok(()) };
+        let Some(mut head) = view.ledger.final_head(name) else { return Ok(()) };
+        if let Some(earlier) = self.store.final_head(self.store.log(), size.checked_sub(1)).await? {
+            head.keep_cosignatures_of(&earlier.note);
+        }
         let before = match saved {
             Some(saved) => Some(saved.anchored_at),
             None => {
@@ -74,8 +108,35 @@ impl HeadKeeper {
         let anchored_at = head.anchored_at;
         self.store.keep_final_head(head, expires_at(before, anchored_at)).await?;
         *saved = Some(SavedHead { size, cosigners, anchored_at });
+        *wait = Wait::default();
         Ok(())
     }
+}
+
+/// The time for which the heads since the last saved one have waited for cosignatures. It does not begin
+/// again with each marked head, or a log that grows would wait forever.
+#[derive(Debug, Default)]
+struct Wait {
+    length: Duration,
+    /// The time of the last look, or `None` if no head waits.
+    looked_at: Option<Instant>,
+}
+
+impl Wait {
+    /// Adds the time since the last look, and returns the sum. Only time in which a cosignature could
+    /// have arrived counts: not without a leader, and not while this process stood still.
+    fn advance(&mut self, now: Instant, has_leader: bool) -> Duration {
+        if let Some(last) = self.looked_at.replace(now).filter(|_| has_leader) {
+            self.length += now.duration_since(last).min(PAUSE * 2);
+        }
+        self.length
+    }
+}
+
+/// Returns whether a marked head is saved with the cosignatures that it has.
+fn is_due(head: Cosigning, waited: Duration) -> bool {
+    let is_accepted = head.cosigners >= default_quorum(head.witnesses);
+    head.awaited == 0 || waited >= if is_accepted { WAIT_FOR_ALL } else { WAIT_FOR_QUORUM }
 }
 
 /// The head that was saved last.
@@ -99,6 +160,37 @@ fn expires_at(before: Option<UnixTime>, at: UnixTime) -> UnixTime {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_head_waits_only_for_witnesses_in_service_and_never_forever() {
+        for (case, witnesses, cosigners, awaited, seconds) in [
+            ("a region alone", 0, 0, 0, 0),
+            ("all have cosigned", 2, 2, 0, 0),
+            ("one of three regions, or of two with a tiebreaker, is lost", 2, 1, 1, 5),
+            ("it is evacuated", 2, 1, 0, 0),
+            ("the only witness is lost, or lacks its key store", 1, 0, 1, 40),
+            ("it is evacuated", 1, 0, 0, 0),
+            ("the witnesses are slow, or have just started", 2, 0, 2, 40),
+            ("too few of many have cosigned", 4, 1, 3, 40),
+            ("two of five regions are lost", 4, 2, 2, 5),
+        ] {
+            let head = Cosigning { size: 9, witnesses, cosigners, awaited };
+            let first = (0..100).find(|waited| is_due(head, Duration::from_secs(*waited)));
+            assert_eq!(first, Some(seconds), "{case}");
+        }
+    }
+
+    #[test]
+    fn time_without_a_leader_and_pauses_do_not_count_as_waiting() {
+        let start = Instant::now();
+        let mut wait = Wait::default();
+        for (second, has_leader, waited) in
+            [(0, true, 0), (1, true, 1), (2, false, 1), (3, true, 2), (500, true, 4)]
+        {
+            let now = start + Duration::from_secs(second);
+            assert_eq!(wait.advance(now, has_leader).as_secs(), waited, "{second}");
+        }
+    }
 
     #[test]
     fn the_first_head_of_each_hour_is_kept_and_the_others_for_90_days() {

@@ -1,6 +1,6 @@
 //! Cosigns the heads of other regions' audit logs (C2SP tlog-cosignature) if the region is one of
-//! the federation's witnesses. Once a majority of witnesses has cosigned a head, no one can show a
-//! different log. The ledger checked the consistency of each head when it applied it, and marks those
+//! the federation's witnesses. A cosignature shows auditors that this region's ledger has the
+//! head. The ledger checked the consistency of each head when it applied it, and marks those
 //! that witnesses cosign ([`Ledger::heads_to_cosign`](exequatur_ledger::Ledger::heads_to_cosign)).
 
 use std::{convert::Infallible, sync::Arc, time::Duration};

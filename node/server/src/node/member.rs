@@ -21,6 +21,7 @@ use super::{
     anchoring::AnchorTask,
     background_tasks::TaskParts,
     backup_watch::BackupWatch,
+    checkpoint_watch::watch_checkpoints,
     failover,
     key_store_watch::{KEY_STORE, KeyStoreWatch},
     overview::FederationWatch,
@@ -133,6 +134,7 @@ impl Member {
         parts.forever(DrillWatch::beside(&runner, Arc::clone(&state.metrics)).run());
         parts.forever(runner.run());
         parts.forever(federation.run());
+        parts.forever(watch_checkpoints(serving.clone(), Arc::clone(consensus)));
         parts.forever(agreements.run());
         let page = StatusPage::new(Arc::clone(&state.clock), Arc::clone(&state.metrics));
         parts.forever(

@@ -7,6 +7,7 @@ mod anchoring;
 mod background_tasks;
 mod backup_watch;
 mod ceremony;
+mod checkpoint_watch;
 mod configuration;
 mod facade;
 mod failover;

@@ -91,11 +91,15 @@ impl FederationWatch {
         let anchored = ledger.log(log).map_or(0, |row| row.anchor.head.size);
         let failed = health.faults().into_iter().filter(|fault| !fault.is_met);
         let can_serve = |status| matches!(status, StandInStatus::Ready | StandInStatus::Serving);
+        let checkpoint = &state.metrics.checkpoints;
+        let covered = checkpoint.records.get().unsigned_abs();
         let mut summary = NodeSummary {
             revision: active.settings.announcement.borrow().and_then(|it| it.revision),
             failed: failed.map(|fault| (fault.name, fault.seconds)).collect(),
             is_disk_full: self.consensus.disk_shortage().is_some(),
             unanchored_records: state.audit.head().size.saturating_sub(anchored),
+            checkpoint_records: (covered > 0).then_some(covered),
+            checkpoint_cosignatures: checkpoint.cosignatures.get().unsigned_abs(),
             pending_revocations: state.metrics.revocations_pending.get().unsigned_abs(),
             view_age_ms: state.view_age.facts().age().and_then(|it| it.as_millis().try_into().ok()),
             outage: outage(&state.audit, health),

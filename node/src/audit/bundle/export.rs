@@ -98,7 +98,7 @@ impl Bundle {
                 writeln!(
                     out,
                     "left out: the last {count} of log {log}, which no checkpoint covers. A checkpoint needs \
-                     20 s, and a majority of the other regions in service"
+                     up to a minute, and a leader of the ledger"
                 )?;
             }
             Ok(())
@@ -145,8 +145,8 @@ impl Bundle {
         })?;
         bundle.finish().map_err(|error| unwritten(path, &error))?;
         if exported.is_empty() {
-            let text = "no log has a final checkpoint yet: `exequatur status` shows how many \
-                        records are anchored and witnessed";
+            let text = "no log has a final checkpoint yet: one takes up to a minute, and needs a \
+                        leader of the ledger. See `exequatur status --verbose`";
             return Err(CliError::new(Exit::Local, text));
         }
         let findings = Verifier::default().verify(&BundleFiles::open(path)?, &mut |_| {});

@@ -31,6 +31,9 @@ const UNPROVABLE: [&str; 2] = [
 ];
 /// What a log without cosignatures does not show.
 const UNWITNESSED: &str = "that a region without cosignatures has shown no other log to others";
+/// What a log does not show if at most half of the witnesses have cosigned it.
+const FEW_WITNESSES: &str = "that a region and the few that have cosigned its log have not shown \
+                             another log to others: `--quorum` demands more cosignatures";
 
 /// What an auditor trusts.
 #[derive(Debug, Args)]
@@ -39,9 +42,9 @@ pub(super) struct Trust {
     /// Repeat the option to add the keys of earlier years.
     #[arg(long, value_name = "FILE")]
     keys: Vec<PathBuf>,
-    /// The number of witnesses that must have cosigned each log. The default is a majority of the present
-    /// ones in the keys: two of two. A log that ended before they joined has fewer. With this option,
-    /// former witnesses count too.
+    /// The number of other regions that must have cosigned each log. The default is half of the present
+    /// witnesses in the keys, rounded up: one of two. A log has fewer if it ended before they joined, or
+    /// while they were away. With this option, former witnesses count too.
     #[arg(long, value_name = "N", requires = "keys")]
     quorum: Option<usize>,
 }
@@ -166,6 +169,9 @@ impl Verdict {
         if findings.logs.iter().any(|log| log.cosigners.is_empty()) {
             unprovable.push(UNWITNESSED);
         }
+        if findings.logs.iter().any(|log| (1..=log.witnesses / 2).contains(&log.cosigners.len())) {
+            unprovable.push(FEW_WITNESSES);
+        }
         Self { findings, proven, not_in_the_file: lacking, unprovable, not_checked: Vec::new() }
     }
 
@@ -209,11 +215,16 @@ impl Verdict {
 
 fn describe_checkpoint(log: &LogFindings) -> String {
     let signed = format!("the region has signed a log of {}", count_with_noun(log.size, "record"));
+    let all = count_with_noun(log.witnesses, "region");
     let Some(latest) = log.cosigners.values().max() else {
-        return format!("{signed}; no witness has cosigned it");
+        return match log.witnesses {
+            0 => format!("{signed}; no witness has cosigned it"),
+            _ => format!("{signed}; cosigned by 0 of {all}"),
+        };
     };
-    let (count, all, latest) = (log.cosigners.len(), log.witnesses, rfc3339(*latest));
-    format!("{signed}; {count} of {all} witnesses had cosigned it by {latest}")
+    let names = log.cosigners.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
+    let count = log.cosigners.len();
+    format!("{signed}; cosigned by {count} of {all}: {names}, last at {}", rfc3339(*latest))
 }
 
 /// Names the records that a bundle has of a log, if there are any.

@@ -5,6 +5,7 @@
 //! allocation.
 
 mod audit_streams;
+mod checkpoints;
 mod conditions;
 mod connections;
 mod drills;
@@ -26,6 +27,7 @@ use prometheus_client::registry::{Metric, Registry};
 
 use self::audit_streams::StreamFamilies;
 pub use self::audit_streams::StreamMeters;
+pub use self::checkpoints::CheckpointMeters;
 pub use self::conditions::ConditionMeters;
 use self::connections::ConnectionFamilies;
 pub use self::connections::ConnectionMeters;
@@ -58,6 +60,8 @@ pub struct Metrics {
     pub regions: RegionMeters,
     /// Stand-ins, evacuations and borders.
     pub failover: FailoverMeters,
+    /// The newest checkpoint of the node's audit log.
+    pub checkpoints: CheckpointMeters,
     /// The drills of all regions.
     pub drills: DrillMeters,
     /// The age of the region's last backup in seconds, or -1 if the node knows of none.
@@ -153,6 +157,7 @@ impl Metrics {
             conditions: ConditionMeters::register(r),
             regions: RegionMeters::register(r),
             failover: FailoverMeters::register(r),
+            checkpoints: CheckpointMeters::register(r),
             drills: DrillMeters::register(r),
             backup_age: add(r, "backup_age_seconds", "The age of the region's last backup, or -1"),
             backup_lacking_secrets: add(

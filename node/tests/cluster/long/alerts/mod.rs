@@ -75,6 +75,8 @@ fn each_alert_fires_for_a_fault_of_running_nodes() {
     drill.step(&["ExequaturDrillOverdue"], Drill::lose_leader_for_longer_than_its_drill);
     drill.start_node(FORGETFUL);
     drill.lab().settle();
+    drill.step(&["ExequaturCheckpointsLackCosignatures"], Drill::silence_witnesses);
+    drill.restart_witnesses(&[]);
     drill.step(&["ExequaturHandlerPanicked"], Drill::cause_internal_fault);
     drill.step(&["ExequaturConnectionsRefused"], Drill::use_up_connections);
     let locked = [
@@ -109,6 +111,7 @@ fn each_alert_fires_for_a_fault_of_running_nodes() {
         "ExequaturDegraded",
         "ExequaturViewStale",
         "ExequaturRevocationsPending",
+        "ExequaturCheckpointsLate",
     ];
     drill.step(&alone, Drill::lose_two_regions);
     drill.step(&["ExequaturInvariantViolated"], Drill::start_without_the_block);
@@ -194,6 +197,29 @@ impl Drill {
             self.lab().sites[FORGETFUL].exequatur(&start).code == Some(0)
         });
         self.lab().kill(FORGETFUL);
+    }
+
+    /// The other regions stay in service, and cosign nothing, as if their key stores were down.
+    fn silence_witnesses(&mut self) {
+        self.restart_witnesses(&[("FAILPOINTS", "heads-not-cosigned=return")]);
+        self.token(HOME);
+        self.wait_for_late_checkpoint();
+    }
+
+    fn restart_witnesses(&mut self, variables: &[(&str, &str)]) {
+        for node in [FORGETFUL, EXPIRING] {
+            self.lab().stop(node);
+            self.lab().run_with(node, variables);
+            self.start_node(node);
+            self.lab().settle();
+        }
+    }
+
+    /// The alerts of checkpoints need more time than one wait of a test has.
+    fn wait_for_late_checkpoint(&self) {
+        wait_until("a record that waits for its checkpoint", || {
+            self.read().highest("exequatur_audit_checkpoint_wait_seconds") >= 25.0
+        });
     }
 
     fn cause_internal_fault(&mut self) {
@@ -302,6 +328,7 @@ impl Drill {
         self.catch_up(FORGETFUL);
         self.lab().stop(FORGETFUL);
         self.revoke_until(&token, "revocation_pending_here");
+        self.wait_for_late_checkpoint();
     }
 
     /// The node skips the entries that follow its snapshot.
