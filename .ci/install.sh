@@ -13,7 +13,7 @@
 # - python: .venv with the pinned packages of node/tests/third-party/python
 # - schemathesis: target/schemathesis with the tester of node/docs/openapi.yaml, for `make test-long`
 # - previous-release: the program of the previous release in target/previous, for `make test-long`
-# - vault, minio, envoy, go: Vault and MinIO from conda-forge in target, Envoy in .venv, and Go with x/mod from Debian.
+# - vault, minio, envoy, go: Vault, MinIO and Go from conda-forge in target, and Envoy in .venv.
 #   Only `make interop` needs them
 # - javascript: node_modules with the locked packages of node/tests/third-party/js and of the TypeScript SDK,
 #   which is compiled
@@ -22,6 +22,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 readonly PYTHON_DIR=node/tests/third-party/python
 readonly JAVASCRIPT_DIRS=(node/tests/third-party/js node/sdk/typescript)
+readonly GO=1.26.3
 readonly VAULT=2.0.1
 readonly MINIO=(minio-server==2025.01.20.14.49.07 minio-client==2025.08.13.08.35.41)
 # Ends the wait for an apt that hangs.
@@ -224,7 +225,8 @@ install_from_conda() {
 }
 
 install_go() {
-    [[ -x /usr/bin/go && -d /usr/share/gocode/src/golang.org/x/mod ]] || apt_install golang-go golang-golang-x-mod-dev
+    install_from_conda target/go "go-nocgo==$GO"
+    target/go/bin/go -C node/tests/third-party/go mod download
 }
 
 install_envoy() {

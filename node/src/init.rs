@@ -374,8 +374,8 @@ pub(super) fn write_keys(keys: &[String], out: &mut dyn Write) -> io::Result<()>
     keys.iter().try_for_each(|key| writeln!(out, "made {key}"))?;
     let without_ed25519 = format!("{} {} ", Purpose::Audit, Algorithm::Es256.as_str());
     if keys.iter().any(|key| key.starts_with(&without_ed25519)) {
-        let text =
-            "the key store has no Ed25519: only Exequatur can verify this region's audit logs";
+        let text = "the key store has no Ed25519, so audit logs are signed with P-256: other \
+                    programs can verify this region's checkpoints, but not its cosignatures";
         writeln!(out, "{text}")?;
     }
     Ok(())

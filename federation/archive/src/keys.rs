@@ -77,6 +77,17 @@ pub(crate) struct Cosigners {
     pub(crate) witnesses: usize,
 }
 
+impl KeyList {
+    /// Returns the P-256 keys of logs in `keys` once more, in the type for ECDSA that other programs read.
+    #[must_use]
+    pub fn ecdsa_keys(&self) -> Vec<KeyRow> {
+        let recode = |row: &KeyRow| {
+            Some(KeyRow { key: VerifierKey::parse(&row.key)?.to_ecdsa()?, ..row.clone() })
+        };
+        self.keys.iter().filter_map(recode).collect()
+    }
+}
+
 impl KeyRow {
     fn parse(&self) -> Result<VerifierKey, KeysError> {
         let key =

@@ -161,13 +161,19 @@ impl Tile {
         one == other || records(one).is_some_and(|one| Some(one) == records(other))
     }
 
-    /// Returns the records in a file of this tile, with `None` for each deleted one. Returns `None` if it
-    /// is malformed.
+    /// Returns a file of this tile as C2SP defines it, without compression. Clients expect gzip only if a
+    /// web server announces it.
+    #[must_use]
+    pub fn uncompressed(self, file: Vec<u8>) -> Vec<u8> {
+        if self.level.is_some() { file } else { decompress(&file).unwrap_or(file) }
+    }
+
+    /// Returns the records in a file of this tile, compressed or not, with `None` for each deleted one.
+    /// Returns `None` if it is malformed.
     pub(crate) fn read_records(self, file: &[u8]) -> Option<Vec<Option<SealedRecord>>> {
-        let (mut decoder, mut bundle) = (GzDecoder::new(file), Vec::new());
-        (&mut decoder).take(FILE_BYTES_MAX).read_to_end(&mut bundle).ok()?;
-        let entries = read_bundle(&bundle)?;
-        let is_whole = decoder.get_ref().is_empty() && entries.len() as u64 == self.width;
+        let decompressed = decompress(file);
+        let entries = read_bundle(decompressed.as_deref().unwrap_or(file))?;
+        let is_whole = entries.len() as u64 == self.width;
         let read = |entry: &[u8]| match entry {
             [] if self.is_thinned => Some(None),
             entry => SealedRecord::from_entry(entry).map(Some),
@@ -180,6 +186,15 @@ impl Tile {
         let (hashes, []) = file.as_chunks() else { return None };
         (hashes.len() as u64 == self.width).then(|| hashes.to_vec())
     }
+}
+
+/// Returns the content of a file that is exactly one gzip member. The first bytes do not tell: an
+/// uncompressed file whose first entry has 8,075 bytes begins like gzip.
+fn decompress(file: &[u8]) -> Option<Vec<u8>> {
+    let mut decoder = GzDecoder::new(file);
+    let mut content = Vec::new();
+    (&mut decoder).take(FILE_BYTES_MAX).read_to_end(&mut content).ok()?;
+    decoder.get_ref().is_empty().then_some(content)
 }
 
 impl fmt::Display for Tile {
@@ -220,6 +235,25 @@ mod tests {
             "tile/0/x018/x446/x744/x073/x709/x551/615",
         ] {
             assert_eq!(Tile::parse(path, size), None, "{path}");
+        }
+    }
+
+    #[test]
+    fn records_are_read_with_and_without_compression() {
+        let tile = Tile::new(None, 0, 1).unwrap();
+        // The length of the second entry and its first byte are the beginning of a gzip member.
+        for length in [100, 0x1f8b] {
+            let plain = write_bundle([vec![8; length]]).unwrap();
+            let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+            encoder.write_all(&plain).unwrap();
+            let compressed = encoder.finish().unwrap();
+            assert!(tile.read_records(&plain).is_some() && tile.is_same(&plain, &compressed));
+            assert_eq!(tile.uncompressed(compressed.clone()), plain);
+            assert_eq!(tile.uncompressed(plain.clone()), plain);
+            for mut file in [plain, compressed] {
+                file.push(0);
+                assert!(tile.read_records(&file).is_none());
+            }
         }
     }
 

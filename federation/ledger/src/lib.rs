@@ -14,6 +14,7 @@ mod copies;
 mod database_clock;
 mod drift;
 mod drill;
+mod ecdsa;
 mod entry;
 pub mod envelope;
 mod failover;

@@ -2,7 +2,8 @@
 //! signature of the log (tlog-checkpoint) and those of witnesses (tlog-cosignature).
 //!
 //! C2SP has no signature type for P-256 that covers both. A region whose key store lacks Ed25519 has
-//! signatures of types with names of their own, which other programs skip.
+//! signatures of types with names of their own, which other programs skip. Its checkpoints have the log's
+//! signature a second time, in the standard type for ECDSA.
 
 use exequatur_core::{fixed::FixedBytes, region::RegionNumber, time::UnixTime};
 use exequatur_verify::jose::{base64_padded, from_base64_padded, sha256};
@@ -10,6 +11,7 @@ use tlog_tiles::Checkpoint;
 
 use super::{IdentityKey, KeyPurpose, KeyThumbprint, Ledger, LogName, TreeHead, checkpoint_body};
 use crate::{
+    ecdsa,
     membership::ClusterId,
     state::{KeyState, MarkedHead},
 };
@@ -98,17 +100,29 @@ pub struct VerifierKey {
 }
 
 impl VerifierKey {
-    /// Reads the text of [`log_verifier_key`] or [`witness_verifier_key`].
+    /// Reads the text of [`log_verifier_key`], [`witness_verifier_key`] or [`Self::to_ecdsa`].
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (name, rest) = text.split_once('+')?;
         let encoded = from_base64_padded(rest.split_once('+')?.1)?;
+        if let Some(key) = ecdsa::read_key(&encoded) {
+            let key = Self { name: name.to_owned(), role: Role::Log, key };
+            return (key.to_ecdsa()? == text).then_some(key);
+        }
         let ed25519 = encoded.last_chunk().map(|x| IdentityKey::Ed25519(FixedBytes(*x)));
         let p256 = encoded.last_chunk().map(|point| IdentityKey::P256(FixedBytes(*point)));
         let keys = ed25519.into_iter().chain(p256);
         let mut kinds = keys.flat_map(|key| [(Role::Log, key), (Role::Witness, key)]);
         let (role, key) = kinds.find(|(role, key)| verifier_key(name, *role, key) == text)?;
         Some(Self { name: name.to_owned(), role, key })
+    }
+
+    /// Returns a log's P-256 key as a verifier key of the type `0x02` (C2SP signed-note), which other
+    /// programs read. Returns `None` for any other key.
+    #[must_use]
+    pub fn to_ecdsa(&self) -> Option<String> {
+        let (id, encoded) = ecdsa::encode_key(&self.key).filter(|_| self.role == Role::Log)?;
+        Some(format!("{}+{:08x}+{}", self.name, u32::from_be_bytes(id), base64_padded(&encoded)))
     }
 
     /// Returns true for the key of a witness, and false for that of a log.
@@ -126,9 +140,7 @@ impl VerifierKey {
     /// Returns whether a signed note is a checkpoint of this key's log, and has its signature.
     #[must_use]
     pub fn has_signed(&self, note: &str) -> bool {
-        self.find_signature(Role::Log, note).is_some_and(|(body, signature)| {
-            body.split('\n').next() == Some(&self.name) && self.verify(body, &signature)
-        })
+        self.check_log_signatures(note).contains(&Some(true))
     }
 
     /// Returns the time at which this witness has cosigned a signed note, if it has.
@@ -143,18 +155,39 @@ impl VerifierKey {
     /// Returns whether a signed note has a wrong signature under this key's name and id.
     #[must_use]
     pub fn is_forged_in(&self, note: &str) -> bool {
-        let is_valid = || self.has_signed(note) || self.cosigned_at(note).is_some();
-        self.find_signature(self.role, note).is_some() && !is_valid()
+        self.check_log_signatures(note).contains(&Some(false))
+            || self.find_signature(Role::Witness, note).is_some()
+                && self.cosigned_at(note).is_none()
+    }
+
+    /// Returns whether the log's signature is valid in the key's own type, and in that for ECDSA. A note
+    /// that lacks the line gives `None`.
+    fn check_log_signatures(&self, note: &str) -> [Option<bool>; 2] {
+        let is_valid = |body: &str, signature: &[u8]| {
+            body.split('\n').next() == Some(&self.name) && self.verify(body, signature)
+        };
+        let own = self.find_signature(Role::Log, note);
+        let standard = ecdsa::encode_key(&self.key).filter(|_| self.role == Role::Log);
+        let standard = standard.and_then(|(id, _)| self.find_line(id, note));
+        [
+            own.map(|(body, signature)| is_valid(body, &signature)),
+            standard.map(|(body, der)| {
+                ecdsa::from_der(&der).is_some_and(|signature| is_valid(body, &signature))
+            }),
+        ]
     }
 
     /// Returns the body of a note, and what follows this key's id in its first line of signatures.
     fn find_signature<'a>(&self, role: Role, note: &'a str) -> Option<(&'a str, Vec<u8>)> {
+        let id = key_id(&self.name, &encode_key(self.role, &self.key));
+        self.find_line(id, note).filter(|_| role == self.role)
+    }
+
+    /// Returns the body of a note, and what follows an id in the first line with that and this key's name.
+    fn find_line<'a>(&self, id: [u8; 4], note: &'a str) -> Option<(&'a str, Vec<u8>)> {
         let (body, lines) = note.split_at_checked(note.find("\n\n")? + 1)?;
-        let (start, id) = (
-            format!("\u{2014} {} ", self.name),
-            key_id(&self.name, &encode_key(self.role, &self.key)),
-        );
-        let signature = lines.split('\n').filter(|_| role == self.role).find_map(|line| {
+        let start = format!("\u{2014} {} ", self.name);
+        let signature = lines.split('\n').find_map(|line| {
             Some(from_base64_padded(line.strip_prefix(&start)?)?.strip_prefix(&id)?.to_vec())
         })?;
         Some((body, signature))
@@ -235,6 +268,17 @@ fn key_id(name: &str, encoded: &[u8]) -> [u8; 4] {
 
 fn signature(name: &str, role: Role, key: &IdentityKey, signature: &[u8]) -> String {
     let id = key_id(name, &encode_key(role, key));
+    signature_line(name, id, signature)
+}
+
+/// Returns the lines with the signature of a log: two for P-256, and else one.
+fn log_signature(origin: &str, key: &IdentityKey, by_log: &[u8; 64]) -> String {
+    let standard =
+        ecdsa::encode_key(key).map(|(id, _)| signature_line(origin, id, &ecdsa::to_der(by_log)));
+    signature(origin, Role::Log, key, by_log) + standard.as_deref().unwrap_or_default()
+}
+
+fn signature_line(name: &str, id: [u8; 4], signature: &[u8]) -> String {
     format!("\u{2014} {name} {}\n", base64_padded(&[id.as_slice(), signature].concat()))
 }
 
@@ -283,7 +327,7 @@ impl Ledger {
         note.push('\n');
         let signer = key(log.region, anchor.kid)?;
         let by_log = anchor.signature.bytes();
-        note.push_str(&signature(&origin(&cluster, log), Role::Log, &signer, by_log));
+        note.push_str(&log_signature(&origin(&cluster, log), &signer, by_log));
         for (region, cosigner) in cosigners {
             let Some(signer) = key(*region, cosigner.kid) else { continue };
             let at = cosigner.at.seconds().to_be_bytes();
@@ -347,6 +391,39 @@ mod tests {
     #[test]
     fn the_default_quorum_is_a_majority_with_the_own_region() {
         assert_eq!([0, 1, 2, 3, 4].map(default_quorum), [0, 1, 1, 2, 2]);
+    }
+
+    /// The key and the note are those of Go's `crypto/x509` and `crypto/ecdsa`.
+    #[test]
+    fn a_p256_checkpoint_has_the_standard_line_too_and_either_verifies() {
+        const KEY: &str = "example.com/log+4443bbe8+AjBZMBMGByqGSM49AgEGCCqGSM49AwEHA0IABENjPTysqxUEx5CgK/EQnSlnA3d2HT6qEp7izv3TrqGYEKV/92lvhKbq9xbTq4rycxxJcw5UCxGdeUp+aIHzK6Y=";
+        const BODY: &str = "example.com/log\n1\nAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=\n";
+        const LINE: &str = "— example.com/log REO76DBFAiEAm7hsC1CQwyTzS7mhrzEMsu7corXmCt+IxCiOQqY42rMCIAp5ZAl+UWuMJAUyL2st/z65iJRJh2qrL8iwo1BjWBJm\n";
+        const SIGNATURE: &str = "m7hsC1CQwyTzS7mhrzEMsu7corXmCt+IxCiOQqY42rMKeWQJflFrjCQFMi9rLf8+uYiUSYdqqy/IsKNQY1gSZg==";
+        let key = VerifierKey::parse(KEY).unwrap();
+        assert_eq!(key.to_ecdsa().as_deref(), Some(KEY));
+        let own_type = verifier_key(&key.name, Role::Log, &key.key);
+        assert_eq!(VerifierKey::parse(&own_type).as_ref(), Some(&key));
+        assert_eq!(VerifierKey { role: Role::Witness, ..key.clone() }.to_ecdsa(), None);
+
+        let mut signed: [u8; 64] = from_base64_padded(SIGNATURE).unwrap().try_into().unwrap();
+        let both = log_signature(&key.name, &key.key, &signed);
+        let own = both.strip_suffix(LINE).unwrap();
+        signed[5] ^= 1;
+        let wrong = log_signature(&key.name, &key.key, &signed);
+        let wrong: Vec<&str> = wrong.split_inclusive('\n').collect();
+        for (lines, has_signed, is_forged) in [
+            ([own, LINE], true, false),
+            ([own, ""], true, false),
+            (["", LINE], true, false),
+            ([own, wrong[1]], true, true),
+            ([wrong[0], LINE], true, true),
+            (["", wrong[1]], false, true),
+            (["", ""], false, false),
+        ] {
+            let note = format!("{BODY}\n{}", lines.concat());
+            assert_eq!((key.has_signed(&note), key.is_forged_in(&note)), (has_signed, is_forged));
+        }
     }
 
     #[test]

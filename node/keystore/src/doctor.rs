@@ -211,8 +211,8 @@ fn preferred_tried(examination: &mut Examination<'_>, trial: &Trial, algorithm: 
         Err(error) => examination.note(
             &name,
             format!(
-                "{error}; so the region signs heads of audit logs with ES256, which other programs \
-                 cannot verify"
+                "{error}; so the region signs heads of audit logs with ES256, and other programs \
+                 cannot verify its cosignatures"
             ),
         ),
     }

@@ -112,7 +112,7 @@ impl Purpose {
 
     /// Returns the algorithm of keys of this purpose in a key store that lacks the preferred one, or
     /// `None` if there is no other. Keys that sign heads of audit logs use Ed25519 if possible,
-    /// because other programs verify only that (C2SP tlog-cosignature).
+    /// because other programs verify only such cosignatures (C2SP tlog-cosignature).
     #[must_use]
     pub const fn fallback(self) -> Option<Algorithm> {
         match self {
@@ -316,6 +316,9 @@ pub trait KeyStore: Send + Sync {
         algorithm: Algorithm,
         now: UnixTime,
     ) -> Result<Arc<dyn Signer>, KeyStoreError> {
+        exequatur_platform::failpoint!("no-ed25519", {
+            self.create(purpose, purpose.fallback().unwrap_or(algorithm), now)
+        });
         match (self.create(purpose, algorithm, now), purpose.fallback()) {
             (Err(KeyStoreError::Unsupported { .. }), Some(other)) => {
                 self.create(purpose, other, now)

@@ -61,6 +61,9 @@ pub const LOG_QUEUE_IS_SHORT: &str = "log-queue-is-short";
 /// When set to `return`, a key in memory signs at once, even if other regions do not know it yet.
 pub const DELEGATED_AT_ONCE: &str = "delegated-at-once";
 
+/// When set to `return`, new keys for heads of audit logs are those of a key store without Ed25519.
+pub const NO_ED25519: &str = "no-ed25519";
+
 /// When set to `return`, the program reports the version 0.0.1.
 pub const EARLIER_BUILD: &str = "earlier-build";
 
@@ -201,6 +204,7 @@ mod tests {
             DELEGATED_AT_ONCE,
             EARLIER_BUILD,
             LEADER_LIES,
+            NO_ED25519,
             SNAPSHOTS_OFTEN,
             USED_LONG_AGO,
         ];

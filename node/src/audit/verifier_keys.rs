@@ -6,6 +6,7 @@ use exequatur_cluster::consensus::control::ClusterStatus;
 use exequatur_ledger::membership::ClusterId;
 use exequatur_server::admin::{audit::GetKeyHistory, status::GetStatus};
 use exequatur_store::LogId;
+use serde::Serialize;
 
 use super::super::{CliError, Exit, Output, connection::Connection, run::system_seams};
 
@@ -18,7 +19,8 @@ checkpoints you verify.
 
 By default, a verifier demands the cosignatures of half of the other witnesses, rounded up.
 Revoked keys and those of former witnesses are listed apart. The JSON form also has the present
-size of each log in this node's ledger.
+size of each log in this node's ledger. A log with a P-256 key has it a second time, in the form that
+other programs read (`ecdsa_keys`).
 
 Example:
   exequatur audit export keys --output json")]
@@ -29,6 +31,15 @@ pub(crate) struct VerifierKeys {
     /// stolen. Keys that `exequatur keys revoke` has revoked stay revoked.
     #[arg(long, value_name = "REGION")]
     trust_revoked_region: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct PrintedKeys<'a> {
+    #[serde(flatten)]
+    list: &'a KeyList,
+    /// They are a member of their own, because verifiers of 0.2.0 refuse a list with such a key in `keys`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    ecdsa_keys: Vec<KeyRow>,
 }
 
 impl VerifierKeys {
@@ -50,9 +61,14 @@ impl VerifierKeys {
             }
         }
         add_sizes(&mut listed, &status);
-        output.result(&listed, |out| {
+        let printed = PrintedKeys { list: &listed, ecdsa_keys: listed.ecdsa_keys() };
+        output.result(&printed, |out| {
             let sections = [
                 ("", &listed.keys),
+                (
+                    "\nThe P-256 keys of these logs, as other programs read them:\n",
+                    &printed.ecdsa_keys,
+                ),
                 (
                     "\nFormer witnesses, which count only with `--quorum`:\n",
                     &listed.former_witnesses,

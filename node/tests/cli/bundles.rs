@@ -3,20 +3,18 @@
 
 use std::{
     fs,
-    io::{Read as _, Write as _},
     net::SocketAddr,
     path::{Path, PathBuf},
     process::Command,
 };
 
 use exequatur_audit::{read_bundle, write_bundle};
-use exequatur_platform::net::loopback::free_port;
+use exequatur_platform::{failpoints::NO_ED25519, net::loopback::free_port};
 use exequatur_policy::{client::SecretHash, config::secret_hash_text};
 use exequatur_testkit::{
     http::{FORM, HttpRequest, basic},
     wait::wait_until,
 };
-use flate2::{Compression, read::GzDecoder, write::GzEncoder};
 use serde_json::{Value, json};
 
 use crate::{
@@ -68,8 +66,22 @@ impl Audited {
     }
 
     fn new() -> Self {
-        let mut audited = Self::with("");
+        let audited = Self::with("");
         audited.run("init").done();
+        Self::exported(audited)
+    }
+
+    /// The same with a key store that lacks Ed25519.
+    fn with_p256() -> Self {
+        let audited = Self::with("");
+        let mut init = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+        init.current_dir(audited.region.path("")).arg("init");
+        let said = answer(init.env("FAILPOINTS", format!("{NO_ED25519}=return"))).done();
+        assert!(said.contains("other programs can verify this region's checkpoints"), "{said}");
+        Self::exported(audited)
+    }
+
+    fn exported(mut audited: Self) -> Self {
         let mut node = audited.region.serve();
         audited.record(REFUSALS);
         node.terminate();
@@ -218,13 +230,11 @@ fn both_verifiers_refuse_the_same_changes(audited: &Audited) {
         bytes[middle] ^= 1;
         with(&file, &bytes);
     }
-    let (file, mut bundle) = (audited.log.join("tile/entries/001"), Vec::new());
-    GzDecoder::new(&*fs::read(&file).unwrap()).read_to_end(&mut bundle).unwrap();
+    let file = audited.log.join("tile/entries/001");
+    let bundle = fs::read(&file).unwrap();
     let mut entries = read_bundle(&bundle).unwrap();
     entries.swap(44, 200);
-    let mut swapped = GzEncoder::new(Vec::new(), Compression::fast());
-    swapped.write_all(&write_bundle(entries).unwrap()).unwrap();
-    assert!(with(&file, &swapped.finish().unwrap()).ends_with("record 300 was changed\n"));
+    assert!(with(&file, &write_bundle(entries).unwrap()).ends_with("record 300 was changed\n"));
 }
 
 fn other_tar_files_are_refused(audited: &Audited) {
@@ -326,15 +336,28 @@ mod interop {
     use super::*;
 
     #[test]
-    fn the_checksum_library_of_go_proves_every_record() {
-        let audited = Audited::new();
+    fn libraries_of_go_verify_an_ed25519_checkpoint_and_prove_every_record() {
+        go_proves_every_record(&Audited::new(), "keys");
+    }
+
+    #[test]
+    fn libraries_of_go_verify_a_p256_checkpoint_and_prove_every_record() {
+        let audited = Audited::with_p256();
+        audited.verify("all").done();
+        go_proves_every_record(&audited, "ecdsa_keys");
+    }
+
+    /// `member` is the part of the list of keys that has the log's key.
+    fn go_proves_every_record(audited: &Audited, member: &str) {
         let keys: Value =
             serde_json::from_slice(&fs::read(audited.region.path("keys.json")).unwrap()).unwrap();
-        let key = keys["keys"].as_array().unwrap().iter().find(|key| key["log"].is_string());
+        let key = keys[member].as_array().unwrap().iter().find(|key| key["log"].is_string());
         let mut go = programs::go("checkpoint.go");
         go.arg(&audited.log).arg(key.unwrap()["key"].as_str().unwrap());
         assert!(programs::run(&mut go)["records"].as_u64() > Some(REFUSALS));
         audited.shell(r#"cp "$LOG/tile/entries/000" "$LOG/tile/entries/001""#);
-        assert!(answer(&mut go).failed(1).contains("invalid transparency proof"));
+        assert!(answer(&mut go).failed(1).contains("hash mismatch for entry 256"));
+        audited.shell(r#"sed -i '2s/^/1/' "$LOG/checkpoint""#);
+        assert!(answer(&mut go).failed(1).contains("invalid signature"));
     }
 }

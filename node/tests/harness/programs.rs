@@ -68,11 +68,11 @@ pub(crate) fn bundle_verifier(folder: &Path) -> Command {
     command
 }
 
-/// A Go program, with the libraries of Debian.
+/// A Go program, with the modules that its `go.mod` pins. It runs in the folder of that file.
 pub(crate) fn go(program: &str) -> Command {
-    let mut command = Command::new(find_interop_program("/usr/bin/go"));
-    command.envs([("GO111MODULE", "off"), ("GOPATH", "/usr/share/gocode")]);
-    command.arg("run").arg(program_path("go", program));
+    let mut command = Command::new(find_interop_program("target/go/bin/go"));
+    command.current_dir(program_path("go", "")).env("CGO_ENABLED", "0").env_remove("GOROOT");
+    command.args(["run", program]);
     command
 }
 

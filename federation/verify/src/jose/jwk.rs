@@ -323,7 +323,10 @@ impl PublicKey {
     }
 
     /// Returns the key as `SubjectPublicKeyInfo` (RFC 5280 section 4.1).
-    pub(super) fn to_der(&self) -> Result<Vec<u8>, JwkError> {
+    ///
+    /// # Errors
+    /// The cryptographic library cannot encode the key.
+    pub fn to_der(&self) -> Result<Vec<u8>, JwkError> {
         let (Material::Ed25519 { parsed, .. }
         | Material::Ec { parsed, .. }
         | Material::Rsa { pkcs1: parsed, .. }) = &*self.0;

@@ -34,6 +34,9 @@ These are audit logs of Exequatur, as C2SP tiles. Verify them with public keys f
 
     exequatur audit verify BUNDLE --keys keys.json
 
+No file is compressed, so other clients of C2SP tlog-tiles read each folder REGION/LOG as it is,
+from a disk or from any web server.
+
 Records name no user, but they are pseudonymous personal data, and they name operators.
 ";
 
@@ -172,7 +175,9 @@ impl BundleWriter<'_> {
         self.progress.inc_length(tiles().count() as u64);
         for tile in tiles() {
             match reader.file(tile).await {
-                Ok(Some((tile, file))) => self.add(&format!("{log}/{tile}"), &file)?,
+                Ok(Some((tile, file))) => {
+                    self.add(&format!("{log}/{tile}"), &tile.uncompressed(file))?
+                }
                 Ok(None) => {}
                 Err(StoreError::Altered { .. }) => {
                     return Err(mismatch(&format!("records of `{log}/{tile}` are missing")));
