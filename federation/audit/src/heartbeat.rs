@@ -14,6 +14,10 @@ use crate::EventKind;
 /// no client gets a token whose record has taken longer.
 pub const ORDER_MARGIN: Ttl = Ttl::from_seconds(20);
 
+/// The longest time between two heartbeats, and the default. Other nodes archive and prune a log that has
+/// had no record for five minutes, because they take its node for dead.
+pub const HEARTBEAT_INTERVAL_MAX: Ttl = Ttl::from_seconds(240);
+
 /// The content of the event `heartbeat`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {

@@ -11,6 +11,8 @@ mod growth;
 mod heartbeat;
 mod incident;
 mod leaf;
+mod log_end;
+mod log_list;
 mod loss;
 mod ocsf;
 mod person;
@@ -22,9 +24,11 @@ mod tree;
 pub use event_kind::EventKind;
 pub use exported::{ExportedEvent, PublicRecord};
 pub use growth::Growth;
-pub use heartbeat::{Heartbeat, LogEnd, ORDER_MARGIN, RegionLog};
+pub use heartbeat::{HEARTBEAT_INTERVAL_MAX, Heartbeat, LogEnd, ORDER_MARGIN, RegionLog};
 pub use incident::Incident;
 pub use leaf::{LeafError, PersonalPart, Salts, SealedRecord, seal};
+pub use log_end::{EndEvidence, EndStep, Tail};
+pub use log_list::{LogList, LogSighting, StopCause, StoppedLog};
 pub use loss::{Continuity, Gap, Halt, Loss, LossCause, LossEvidence};
 pub use person::{
     Crossing, Guest, PersonName, PersonRole, PersonalActor, PersonalData, SearchCursor,
