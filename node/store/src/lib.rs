@@ -57,8 +57,8 @@ pub use logs::{
     ServerIdentity, StoredLog,
 };
 pub use notes::{
-    AGREEMENTS_NOTE, BACKUP_NOTE, EVIDENCE_KEYS_NOTE, HEAD_NOTE, KEY_LEASE_NOTE, Note, NoteStore,
-    RECOVERY_NOTE, REVOKED_KEYS_NOTE,
+    AGREEMENTS_NOTE, BACKUP_NOTE, EVIDENCE_KEYS_NOTE, HEAD_NOTE, KEY_LEASE_NOTE, LOG_LIST_NOTE,
+    Note, NoteStore, RECOVERY_NOTE, REVOKED_KEYS_NOTE,
 };
 pub use open::{
     Binding, Location, LogId, LoginFiles, OpenMode, SharingMode, add_secrets, check_free, copy,
@@ -181,6 +181,16 @@ pub trait Store: AuditLogStore + NoteStore + StreamStore + Send + Sync + 'static
     /// note changes.
     fn keep_final_head(
         &self,
+        head: FinalHead,
+        expires_at: UnixTime,
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.keep_final_head_of(self.log(), head, expires_at)
+    }
+
+    /// Does the same as [`keep_final_head`](Self::keep_final_head) for any log of the region.
+    fn keep_final_head_of(
+        &self,
+        of: LogId,
         head: FinalHead,
         expires_at: UnixTime,
     ) -> BoxFuture<'_, Result<(), StoreError>>;

@@ -79,6 +79,10 @@ pub trait AuditLogStore: Send + Sync {
     /// Sets the key with which later batches save [`StoredLog::end_mac`]. Without a key, a batch with
     /// records removes that HMAC, and a batch without records leaves it.
     fn set_end_key(&self, key: Option<Arc<RowKey>>);
+
+    /// Shuts out the process that writes another node's log, as a later writer would. Each of its
+    /// batches is saved before this call ends, or never.
+    fn fence_log(&self, of: LogId) -> BoxFuture<'_, Result<(), StoreError>>;
 }
 
 /// An audit log of the region.
@@ -317,6 +321,11 @@ impl<B: Backend> AuditLogStore for B {
             }
             Ok(column::to_end(size, &frontier)?.0)
         })
+    }
+
+    fn fence_log(&self, of: LogId) -> BoxFuture<'_, Result<(), StoreError>> {
+        const TEXT: &str = "UPDATE audit_log SET writer_epoch = writer_epoch + 1 WHERE log = $1";
+        Box::pin(async move { self.change(TEXT, vec![log(of)]).await.map(drop) })
     }
 
     fn restore(

@@ -21,6 +21,8 @@ pub const REVOKED_KEYS_NOTE: &[u8] = b"revoked keys";
 pub const KEY_LEASE_NOTE: &[u8] = b"key lease";
 /// The name of the note with the public keys of all audit logs that the region has seen.
 pub const EVIDENCE_KEYS_NOTE: &[u8] = b"evidence keys";
+/// The name of the note with the audit logs that the region has ever had, and their ends.
+pub const LOG_LIST_NOTE: &[u8] = b"audit logs";
 /// The name of the note with the key for the region's backups, and the time of the last one.
 pub const BACKUP_NOTE: &[u8] = b"backup";
 

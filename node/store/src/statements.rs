@@ -134,8 +134,9 @@ impl<B: Backend> Store for B {
         })
     }
 
-    fn keep_final_head(
+    fn keep_final_head_of(
         &self,
+        of: LogId,
         head: FinalHead,
         expires_at: UnixTime,
     ) -> BoxFuture<'_, Result<(), StoreError>> {
@@ -145,7 +146,7 @@ impl<B: Backend> Store for B {
                  ON CONFLICT (log, size) DO UPDATE SET note = excluded.note";
             let FinalHead { size, anchored_at, note } = head;
             let values = vec![
-                log(self.own_log()),
+                log(of),
                 seq(size),
                 time(anchored_at),
                 time(expires_at),

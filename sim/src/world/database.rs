@@ -282,12 +282,13 @@ impl Store for Connection {
         })
     }
 
-    fn keep_final_head(
+    fn keep_final_head_of(
         &self,
+        of: LogId,
         head: FinalHead,
         expires_at: UnixTime,
     ) -> BoxFuture<'_, Result<(), StoreError>> {
-        self.change_log(move |log| {
+        self.change_log(of, move |log| {
             let kept = log.final_heads.entry(head.size).or_insert((head.clone(), expires_at));
             kept.0.note = head.note;
         })

@@ -132,6 +132,10 @@ impl AuditLogStore for FaultyStore {
     fn set_end_key(&self, key: Option<Arc<exequatur_store::RowKey>>) {
         self.real.set_end_key(key);
     }
+
+    fn fence_log(&self, of: LogId) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.real.fence_log(of)
+    }
 }
 
 impl StreamStore for FaultyStore {
@@ -275,12 +279,13 @@ impl Store for FaultyStore {
         self.real.keep_audit_edge(kept, anchored)
     }
 
-    fn keep_final_head(
+    fn keep_final_head_of(
         &self,
+        of: LogId,
         head: FinalHead,
         expires_at: UnixTime,
     ) -> BoxFuture<'_, Result<(), StoreError>> {
-        self.real.keep_final_head(head, expires_at)
+        self.real.keep_final_head_of(of, head, expires_at)
     }
 
     fn final_head(

@@ -105,4 +105,8 @@ impl AuditLogStore for AuthenticatedStore {
     fn set_end_key(&self, key: Option<Arc<RowKey>>) {
         self.database.set_end_key(key);
     }
+
+    fn fence_log(&self, of: LogId) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.database.fence_log(of)
+    }
 }

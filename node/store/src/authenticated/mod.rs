@@ -291,12 +291,13 @@ impl Store for AuthenticatedStore {
         self.database.audit_leaves(from, limit)
     }
 
-    fn keep_final_head(
+    fn keep_final_head_of(
         &self,
+        of: LogId,
         head: FinalHead,
         expires_at: UnixTime,
     ) -> BoxFuture<'_, Result<(), StoreError>> {
-        self.database.keep_final_head(head, expires_at)
+        self.database.keep_final_head_of(of, head, expires_at)
     }
 
     fn final_head(

@@ -25,17 +25,18 @@ use exequatur_platform::{
 };
 
 use crate::{
-    AGREEMENTS_NOTE, BACKUP_NOTE, EVIDENCE_KEYS_NOTE, HEAD_NOTE, HOLDS_NOTE, Note, RECOVERY_NOTE,
-    REVOKED_KEYS_NOTE,
+    AGREEMENTS_NOTE, BACKUP_NOTE, EVIDENCE_KEYS_NOTE, HEAD_NOTE, HOLDS_NOTE, LOG_LIST_NOTE, Note,
+    RECOVERY_NOTE, REVOKED_KEYS_NOTE,
 };
 
 /// The notes that have a copy, each with the name of its file in the node's directory.
-const COPIES: [(&[u8], &str); 7] = [
+const COPIES: [(&[u8], &str); 8] = [
     (AGREEMENTS_NOTE, "agreements"),
     (BACKUP_NOTE, "backup"),
     (EVIDENCE_KEYS_NOTE, "evidence-keys"),
     (HEAD_NOTE, "head"),
     (HOLDS_NOTE, "holds"),
+    (LOG_LIST_NOTE, "audit-logs"),
     (RECOVERY_NOTE, "last-recovery"),
     (REVOKED_KEYS_NOTE, "revoked-keys"),
 ];

@@ -114,13 +114,14 @@ impl Connection {
         })
     }
 
-    /// Runs one transaction that writes to the connection's log.
+    /// Runs one transaction that writes to a log.
     pub(super) fn change_log<'a>(
         &'a self,
+        of: LogId,
         work: impl FnOnce(&mut Log) + Send + 'a,
     ) -> BoxFuture<'a, Result<(), StoreError>> {
-        self.change(|tables| {
-            work(tables.logs.entry(self.writer().log).or_default());
+        self.change(move |tables| {
+            work(tables.logs.entry(of).or_default());
             Ok(())
         })
     }

@@ -77,6 +77,15 @@ impl AuditLogStore for Connection {
         self.change(move |tables| tables.restore(self.writer(), restoration, end_key.as_deref()))
     }
 
+    fn fence_log(&self, of: LogId) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.change(move |tables| {
+            if let Some(log) = tables.logs.get_mut(&of) {
+                log.epoch += 1;
+            }
+            Ok(())
+        })
+    }
+
     fn close_log<'a>(
         &'a self,
         stored: &'a StoredLog,
