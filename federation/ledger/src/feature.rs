@@ -30,6 +30,8 @@ pub enum Feature {
     MinimumRevision,
     /// A region announces its drills in the ledger, and can fall silent in one.
     DrillNotices,
+    /// A revision can have `audit.heartbeat`, and name that event for a stream.
+    HeartbeatSettings,
     /// A revision can have the table `[roles]`.
     RolesInRevision,
     /// The federation document can have a tiebreaker, and a revision the key `region.tiebreaker`.
@@ -61,6 +63,7 @@ impl Feature {
             | Self::LargerKeyTable
             | Self::Readmission
             | Self::MinimumRevision
+            | Self::HeartbeatSettings
             | Self::DrillNotices
             | Self::RolesInRevision => 2,
         }

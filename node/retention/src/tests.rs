@@ -45,6 +45,7 @@ impl Lab {
             requests: DAY,
             changes: DAY,
             minimum: None,
+            heartbeat: None,
             on_loss,
             streams,
             archives,

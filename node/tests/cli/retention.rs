@@ -58,6 +58,8 @@ fn periods_that_contradict_each_other_are_refused() {
     for (keys, error) in [
         ("records.requests = \"30d\"", None),
         ("minimum = \"366d\"", None),
+        ("heartbeat = \"4m\"", None),
+        ("heartbeat = \"241s\"", Some("`audit.heartbeat` must be 1s to 4m")),
         ("keep = \"500d\"", Some("`audit.records.requests` is shorter than `audit.keep`")),
         ("records.changes = \"30d\"", Some("`audit.records.changes` is shorter")),
         (

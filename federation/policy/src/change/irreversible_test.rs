@@ -21,6 +21,7 @@ const REVERSIBLE: &str = "
     audit.archive.legal_basis.code audit.archive.legal_basis.note audit.archive.name
     audit.archive.s3 audit.archive.s3.ca_file audit.archive.s3.credentials_file
     audit.archive.s3.endpoint audit.archive.s3.region audit.archive.to audit.on_loss
+    audit.heartbeat
     audit.records audit.stream audit.stream.events audit.stream.format audit.stream.name
     audit.stream.to claim claim.action claim.action.coarsen claim.action.constant
     claim.action.countries claim.action.domains claim.action.map claim.action.prefixes

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use exequatur_audit::EventKind;
+use exequatur_audit::{EventKind, HEARTBEAT_INTERVAL_MAX};
 use exequatur_core::{slot::SlotName, time::Ttl};
 use exequatur_ledger::rotation::{ROTATIONS_PER_OVERLAP_MAX, shortest_period};
 use exequatur_verify::jose::Algorithm;
@@ -153,6 +153,9 @@ pub(super) struct AuditTable {
     /// The period for which the law demands that logs are kept. `exequatur subject erase` leaves younger
     /// records as they are, and no other period may be shorter.
     pub(super) minimum: Key<Period>,
+    /// Interval at which each node writes the record `heartbeat`; 1s to 4m, and 4m if not set. A period is
+    /// provably complete only once every node has written a record after it. Needs feature level 2.
+    pub(super) heartbeat: Key<Period>,
     /// What a node does when the database has lost audit records that no node can save again. It
     /// records the loss, ends the affected tokens and all stored logins, and issues ("continue").
     /// Or it issues nothing until `exequatur audit new-origin` does that.
@@ -327,6 +330,13 @@ pub(super) fn audit(
         }
         archives.push(new);
     }
+    let heartbeat = table.heartbeat.duration();
+    if let Some(interval) = &heartbeat
+        && !(1..=HEARTBEAT_INTERVAL_MAX.seconds()).contains(&interval.value.seconds())
+    {
+        report.error(&interval.location, "`audit.heartbeat` must be 1s to 4m", None);
+    }
+    let heartbeat = heartbeat.map(|interval| interval.value);
     let on_loss = table.on_loss.cloned()?;
     let records = table.records.at()?;
     let [keep, requests, changes, minimum] =
@@ -351,7 +361,7 @@ pub(super) fn audit(
     }
     let (keep, minimum) = (keep.value.min(requests.value), minimum.map(|it| it.value));
     let (requests, changes) = (requests.value, changes.value);
-    Some(Audit { keep, requests, changes, minimum, on_loss, streams, archives })
+    Some(Audit { keep, requests, changes, minimum, heartbeat, on_loss, streams, archives })
 }
 
 fn audit_stream(table: &At<StreamTable>, report: &mut Report<'_>) -> Option<AuditStream> {

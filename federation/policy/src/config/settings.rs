@@ -9,7 +9,7 @@ use std::{
     net::SocketAddr,
 };
 
-use exequatur_audit::EventKind;
+use exequatur_audit::{EventKind, HEARTBEAT_INTERVAL_MAX};
 use exequatur_core::{region::Jurisdiction, slot::SlotName, time::Ttl};
 use exequatur_verify::jose::Algorithm;
 use schemars::JsonSchema;
@@ -267,12 +267,31 @@ pub struct Audit {
     pub changes: Ttl,
     /// The time in which no personal data is erased on request.
     pub minimum: Option<Ttl>,
+    /// The interval of heartbeats, if the files have one.
+    pub heartbeat: Option<Ttl>,
     /// What the node does about records that the database has lost.
     pub on_loss: OnLoss,
     /// The copies of its events for other systems.
     pub streams: Vec<AuditStream>,
     /// The copies of the logs, with their proofs.
     pub archives: Vec<AuditArchive>,
+}
+
+impl Audit {
+    /// Returns the interval at which a node writes a heartbeat.
+    #[must_use]
+    pub fn heartbeat_interval(&self) -> Ttl {
+        self.heartbeat.unwrap_or(HEARTBEAT_INTERVAL_MAX)
+    }
+
+    /// Returns a setting about heartbeats, which a node of 0.2.0 cannot read.
+    #[must_use]
+    pub fn heartbeat_setting(&self) -> Option<&'static str> {
+        let mut events = self.streams.iter().filter_map(|stream| stream.events.as_ref());
+        let is_streamed = events.any(|events| events.contains(&EventKind::Heartbeat));
+        let in_stream = is_streamed.then_some("`heartbeat` in `audit.stream.events`");
+        self.heartbeat.map(|_| "`audit.heartbeat`").or(in_stream)
+    }
 }
 
 /// A copy of the region's audit logs.

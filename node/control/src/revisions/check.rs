@@ -79,6 +79,7 @@ impl Checker {
             (has_key.then_some("`region.tiebreaker`"), Feature::Tiebreakers),
             (failover, Feature::AutomaticFailover),
             (of_upstream, Feature::UpstreamSettings),
+            (compiled.settings.audit.heartbeat_setting(), Feature::HeartbeatSettings),
             (roles, Feature::RolesInRevision),
         ]
         .into_iter()

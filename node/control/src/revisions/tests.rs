@@ -295,6 +295,14 @@ async fn roles_wait_for_the_feature_level_at_which_every_node_can_read_them() {
     assert!(error.message.contains("`[roles]` needs feature level 2"), "{error}");
 }
 
+#[tokio::test]
+async fn the_interval_of_heartbeats_waits_for_feature_level_2() {
+    let [region, _] = Box::pin(Region::pair(1)).await;
+    let setting = "[audit]\nheartbeat = \"30s\"\n";
+    let error = region.start("").await.apply(&socket(), setting).await.unwrap_err();
+    assert!(error.message.contains("`audit.heartbeat` needs feature level 2"), "{error}");
+}
+
 /// Runs rounds of the watch, with so much time between them that each may apply.
 async fn watch_rounds(revisions: &mut Revisions, rounds: usize) {
     for _ in 0..rounds {
