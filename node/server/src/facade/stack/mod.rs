@@ -34,6 +34,8 @@ const IN_FLIGHT_MAX: usize = 1_024;
 /// The time limit for a response after the whole request has arrived: two fetches of 5 s from a
 /// provider, then an HSM's deadline of 2 s with one retry, and a slow disk.
 const REQUEST: Duration = Duration::from_secs(16);
+// Otherwise a request within its time limit could be refused because its record is late.
+const _: () = assert!(REQUEST.as_secs() < exequatur_audit::ORDER_MARGIN.seconds() as u64);
 
 /// The time that a client should wait after an overload. Load shedding usually ends quickly.
 const OVERLOAD_RETRY_AFTER_SECONDS: u32 = 1;

@@ -102,6 +102,24 @@ async fn token_is_withheld_if_view_goes_stale_during_signing() {
 }
 
 #[tokio::test]
+async fn token_is_withheld_if_its_record_is_later_than_the_order_margin() {
+    let lab = Lab::start().await;
+    lab.confirm();
+    let appends = lab.store.appends();
+    let suspend = async {
+        while lab.store.appends() == appends {
+            tokio::task::yield_now().await;
+        }
+        let margin = exequatur_audit::ORDER_MARGIN.seconds();
+        lab.clock.sleep(Duration::from_secs(u64::from(margin) + 1));
+        lab.confirm();
+    };
+    let (said, ()) = tokio::join!(lab.exchange(ORDERS), suspend);
+    assert_eq!(said.error(), (503, "audit_unavailable".to_owned()));
+    assert_eq!(lab.records("token_withheld").await.len(), 1);
+}
+
+#[tokio::test]
 async fn a_wall_clock_that_is_set_makes_the_view_stale_until_the_next_probe() {
     let lab = Lab::start().await;
     for set in [HandClock::set_forward, HandClock::set_back] {

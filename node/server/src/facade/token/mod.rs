@@ -9,7 +9,7 @@ mod parameters;
 #[cfg(test)]
 mod tests;
 
-use exequatur_audit::{AuditRecord, Event};
+use exequatur_audit::{AuditRecord, Event, ORDER_MARGIN};
 use exequatur_core::refusal::{self, Refusal};
 use exequatur_exchange::{
     authenticate::AuthenticatedClient,
@@ -160,7 +160,7 @@ async fn release(
     let stale = issued.authorization.check_freshness(policy, &call.view()).err();
     let closed = || gate.refusal(signed_by).or_else(|| gate.not_serving_refusal());
     if let Some(refusal) = stale.or_else(|| closed().map(Refusal::from)) {
-        return Err(withheld(call, &issued, refusal).await);
+        return Err(withheld(call, &issued.authorization, refusal).await);
     }
     failpoint!("token-leave");
     call.facade.count_issued(&client.client().id);
@@ -245,6 +245,13 @@ async fn record(
     match call.shared.audit.record_authorization(authorization, item).await {
         Ok(recorded) => {
             call.assertion_is_used();
+            // A verifier takes a record that is later by the margin as proof that no token follows with
+            // this time. The request's time limit misses a suspended machine, and a clock that is set.
+            if call.shared.clock.now() > call.now.plus(ORDER_MARGIN) {
+                let late = refusal::AUDIT_UNAVAILABLE
+                    .because("the record of the token was saved too long after the decision");
+                return Err(withheld(call, &recorded, late).await);
+            }
             Ok((recorded, opaque))
         }
         Err(RecordError::Replayed { key }) => {
@@ -284,17 +291,17 @@ async fn signing_failed(
     record_undelivered(call, event, authorization, refused).await
 }
 
-/// Records that a signed token was not delivered, because the view had become stale.
+/// Records that a token was not delivered, because the view had become stale or its record was late.
 async fn withheld(
     call: &Call<'_>,
-    issued: &SignedAuthorization,
+    authorization: &Authorization,
     refusal: Refusal,
 ) -> RequestRefusal {
     let event = Event::TokenWithheld {
-        token_id: issued.authorization.token.id.to_string(),
+        token_id: authorization.token.id.to_string(),
         error_id: refusal.id.as_str(),
     };
-    record_undelivered(call, event, &issued.authorization, refusal.into()).await
+    record_undelivered(call, event, authorization, refusal.into()).await
 }
 
 /// Records that a token was not delivered, although the log contains its authorization, and makes
