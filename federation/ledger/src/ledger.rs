@@ -253,6 +253,11 @@ impl Ledger {
         self.state.tombstones.contains_key(&node)
     }
 
+    /// Returns the ids of a region's members that have left.
+    pub fn former_members(&self, region: RegionNumber) -> impl Iterator<Item = NodeId> {
+        self.state.tombstones.iter().filter(move |(_, of)| **of == region).map(|(node, _)| *node)
+    }
+
     /// Returns a region.
     #[must_use]
     pub fn region(&self, region: RegionNumber) -> Option<&RegionRow> {

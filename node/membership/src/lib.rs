@@ -13,6 +13,7 @@ mod document_follower;
 pub mod evidence_keys;
 mod founding;
 mod health_exchange;
+pub mod heartbeat;
 mod identity;
 mod identity_history;
 mod key_store;

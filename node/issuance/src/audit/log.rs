@@ -389,7 +389,7 @@ impl AuditLog {
 
     /// Tells the writer that the log contradicted its anchor while it had this history. If a failover
     /// explains that, the writer repairs the log, and the report has no effect.
-    pub(super) fn report_contradiction(&self, history: LogHistory) {
+    pub fn report_contradiction(&self, history: LogHistory) {
         let _ = self.commands.try_send(Command::Contradiction(history));
     }
 

@@ -13,6 +13,7 @@
 //!
 //! A [`StreamCopier`] copies the events of the log for other systems.
 
+mod anchor;
 #[cfg(any(test, feature = "testing"))]
 #[expect(clippy::unwrap_used, reason = "a double for tests")]
 pub mod faulty;
@@ -30,6 +31,7 @@ mod writer;
 #[cfg(test)]
 mod writer_test;
 
+pub use anchor::sign_anchor;
 pub use exequatur_store::{IssuedToken, OutboxRow, ReplayEntry, StoredToken};
 pub use head_keeper::HeadKeeper;
 pub use heads::NodeHeads;
@@ -46,5 +48,5 @@ pub use stream::{StreamCopier, StreamParts, StreamReport, audit_streams};
 pub use witness::Witness;
 pub use writer::{
     AuditWriter, BATCH_MAX, EndParts, Federation, LossParts, LossSettings, PersonalKeys, QUEUE_MAX,
-    RecordedLoss, RevocationCallback, WriterError, open_log,
+    RecordedLoss, RevocationCallback, WriterError, logs_with_losses, open_log,
 };

@@ -14,13 +14,10 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 use exequatur_audit::{Continuity, Frontier, Growth, TILE_WIDTH};
 use exequatur_cluster::{
     consensus::{Answer, Consensus, ProposeError},
-    identity::{LedgerSignError, sign_for_ledger},
+    identity::LedgerSignError,
 };
-use exequatur_core::fixed::{FixedBytes, List};
-use exequatur_ledger::{
-    AnchorCheckpoint, Command, KeyPurpose, LedgerId, LogName, Objection, Outcome, Rejection,
-    TreeHead, checkpoint_body,
-};
+use exequatur_core::fixed::FixedBytes;
+use exequatur_ledger::{LedgerId, LogName, Objection, Outcome, Rejection, TreeHead};
 use exequatur_platform::{
     clock::{Clock, next_tick},
     failpoint,
@@ -31,8 +28,8 @@ use exequatur_store::{
 };
 use tokio::time::{timeout, timeout_at};
 
-use super::AuditLog;
-use crate::keyring::{Signers, thumbprint};
+use super::{AuditLog, sign_anchor};
+use crate::keyring::Signers;
 
 /// The maximum time that a record waits for its anchor while the federation responds.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -193,16 +190,9 @@ impl Sealer {
         ledger: LedgerId,
         Growth { edge, proof }: Growth,
     ) -> Result<(), SealError> {
-        let signer = self.parts.signers.for_purpose(KeyPurpose::Audit).ok_or(SealError::NoKey)?;
-        let kid = thumbprint(signer.key_id().as_str()).ok_or(SealError::NoKey)?;
         let head = TreeHead { size: edge.size(), root: FixedBytes(edge.root()) };
-        let body = checkpoint_body(&ledger.cluster, self.name, &head);
-        let signature = sign_for_ledger(signer.as_ref(), &body).await?;
-        // A proof has at most one hash for each level of the tree, and one more.
-        let proof = List::new(proof.into_iter().map(FixedBytes).collect()).unwrap_or_default();
-        let log = self.name.log;
-        let command = AnchorCheckpoint { log, head, kid, signature, proof };
-        let command = Command::AnchorCheckpoint(command);
+        let command = sign_anchor(&self.parts.signers, ledger, self.name, head, proof).await?;
+        let command = command.ok_or(SealError::NoKey)?;
         match self.parts.consensus.propose(command).await? {
             // The ledger refuses a head that does not continue the last anchor. Then this node has
             // not yet applied an anchor. If the anchor is its own, the next proof starts there. If

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use exequatur_archive::{KeyList, KeyRow};
 use exequatur_core::{fixed::FixedBytes, region::RegionNumber, time::UnixTime};
 use exequatur_ledger::{
-    IdentityKey, KeyPurpose, KeyState, KeyThumbprint, Ledger, LogName, VerifierKey,
+    IdentityKey, KeyPurpose, KeyState, KeyThumbprint, Ledger, LogName, TreeHead, VerifierKey,
     log_verifier_key, membership::ClusterId, read_checkpoint, witness_verifier_key,
 };
 use exequatur_store::LogId;
@@ -247,6 +247,21 @@ impl KeyHistory {
         self.regions
             .iter()
             .any(|region| region.last_seen.name == name && region.logs.contains(&log))
+    }
+
+    /// Returns the logs that the region `name` has had in any ledger.
+    pub(crate) fn logs_of(&self, name: &str) -> impl Iterator<Item = LogId> {
+        let regions = self.regions.iter().filter(move |region| region.last_seen.name == name);
+        regions.flat_map(|region| &region.logs).map(|log| LogId(u64::from_be_bytes(log.0)))
+    }
+
+    /// Returns the head in a checkpoint of `log`, if a trusted audit key of the region `name` has signed it.
+    pub(crate) fn signed_head(&self, name: &str, log: LogId, checkpoint: &str) -> Option<TreeHead> {
+        let (_, head) = read_checkpoint(checkpoint)?;
+        let mut keys = self.clone();
+        keys.regions.iter_mut().for_each(|region| region.logs.clear());
+        keys.add_signed_log(name, checkpoint);
+        keys.has_log(name, log).then_some(head)
     }
 
     /// Adds the log of a checkpoint, if a trusted audit key of the region `name` has signed it.

@@ -23,6 +23,7 @@ use super::{
     backup_watch::BackupWatch,
     checkpoint_watch::watch_checkpoints,
     failover,
+    heartbeat::HeartbeatParts,
     key_store_watch::{KEY_STORE, KeyStoreWatch},
     overview::FederationWatch,
     recovery, reports,
@@ -36,6 +37,7 @@ pub(super) struct Member {
     /// The federation's conditions for issuing tokens.
     issuance_gate: IssuanceGate,
     anchoring: AnchorTask,
+    heartbeat: HeartbeatParts,
     sender: OutboxSender,
     admin: Vec<AdminListener>,
     registry: Arc<Registry>,
@@ -58,12 +60,13 @@ impl Member {
     pub(super) fn new(
         issuance_gate: IssuanceGate,
         anchoring: AnchorTask,
+        heartbeat: HeartbeatParts,
         sender: OutboxSender,
         admin: Vec<AdminListener>,
         cluster: &ClusterPart,
     ) -> Self {
         let registry = Arc::clone(&cluster.registry);
-        Self { issuance_gate, anchoring, sender, admin, registry }
+        Self { issuance_gate, anchoring, heartbeat, sender, admin, registry }
     }
 
     /// Returns the event about the operators' CA of the start, if operators connect over TCP.
@@ -122,6 +125,7 @@ impl Member {
             backups,
         );
         parts.forever(admin.key_history.clone().run());
+        parts.forever(self.heartbeat.connect(serving, admin.key_history.clone()).run());
         let runner = DrillRunner {
             region: Arc::<NodeView>::clone(&admin.view),
             drills: Arc::clone(drills),

@@ -12,6 +12,7 @@ mod configuration;
 mod facade;
 mod failover;
 mod file_access;
+mod heartbeat;
 mod installer;
 mod inventory;
 mod key_store_watch;
@@ -261,8 +262,11 @@ impl<M: Machine> Node<M> {
         let state = early.shared_state(&opened, &store, view_age, consensus, metrics, &seams);
         builder.trusted_files.record_in(&state.audit);
         let publisher = early.publisher(&state, &signers, &live, &seams);
+        let recovered_at = opened.recovery.ends_tokens_before;
+        let heartbeat = heartbeat::HeartbeatParts { signers: signers.clone(), recovered_at };
         let DatabaseParts { writer, sender, anchoring, .. } = opened;
-        let member = Member::new(issuance_gate.clone(), anchoring, sender, admin, &cluster);
+        let member =
+            Member::new(issuance_gate.clone(), anchoring, heartbeat, sender, admin, &cluster);
         let (audit, database) = (state.audit.clone(), Arc::clone(&store));
         let rotator = KeyRotator::new(ring, audit, database, keys, live.node.subscribe(), &seams);
         let parts = active::FacadeParts { shared: state.clone(), signers, issuance_gate };

@@ -1,7 +1,8 @@
 //! Reports the region's recorded losses on every machine, until an operator acknowledges them.
 //!
 //! The losses are in a note, so a restart ends no report, and one acknowledgement ends all of them. The
-//! note only informs: the evidence of a loss is its record in the audit log. Each loss is one entry:
+//! evidence of a loss is its record in the audit log, but the end of a log that the note names never counts
+//! as whole. Each loss is one entry:
 //!
 //! ```text
 //! log u64 | lost records u64 | acknowledged u8
@@ -51,6 +52,14 @@ impl RecordedLoss {
             is_acknowledged: rest.first() == Some(&1),
         })
     }
+}
+
+/// Returns the logs for which the region has recorded a loss, acknowledged or not, from its notes.
+#[must_use]
+pub fn logs_with_losses(notes: &[Note]) -> Vec<LogId> {
+    let notes = notes.iter().filter(|note| note.name == NOTE);
+    let entries = notes.flat_map(|note| note.value.chunks(ENTRY_BYTES));
+    entries.filter_map(RecordedLoss::from_bytes).map(|loss| loss.log).collect()
 }
 
 /// Keeps the note, and shows it in a health check.

@@ -38,7 +38,7 @@ use zeroize::Zeroizing;
 pub use self::{
     ends::EndParts,
     loss::{Federation, LossParts, LossSettings},
-    loss_alarm::RecordedLoss,
+    loss_alarm::{RecordedLoss, logs_with_losses},
 };
 use self::{
     ends::EndState,

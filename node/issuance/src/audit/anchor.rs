@@ -1,0 +1,31 @@
+//! Makes the command that anchors a head of one of the region's logs.
+
+use exequatur_cluster::identity::{LedgerSignError, sign_for_ledger};
+use exequatur_core::fixed::{FixedBytes, List};
+use exequatur_ledger::{
+    AnchorCheckpoint, Command, KeyPurpose, LedgerId, LogName, TreeHead, checkpoint_body,
+};
+
+use crate::keyring::{Signers, thumbprint};
+
+/// Signs a head with the region's audit key. `proof` shows that it continues the log's last anchor (RFC
+/// 6962 section 2.1.2). Returns `None` if the node has no audit key.
+///
+/// # Errors
+/// The key store fails.
+pub async fn sign_anchor(
+    signers: &Signers,
+    ledger: LedgerId,
+    name: LogName,
+    head: TreeHead,
+    proof: Vec<[u8; 32]>,
+) -> Result<Option<Command>, LedgerSignError> {
+    let Some(signer) = signers.for_purpose(KeyPurpose::Audit) else { return Ok(None) };
+    let Some(kid) = thumbprint(signer.key_id().as_str()) else { return Ok(None) };
+    let body = checkpoint_body(&ledger.cluster, name, &head);
+    let signature = sign_for_ledger(signer.as_ref(), &body).await?;
+    // A proof has at most one hash for each level of the tree, and one more.
+    let proof = List::new(proof.into_iter().map(FixedBytes).collect()).unwrap_or_default();
+    let command = AnchorCheckpoint { log: name.log, head, kid, signature, proof };
+    Ok(Some(Command::AnchorCheckpoint(command)))
+}

@@ -1,0 +1,169 @@
+//! What the writer of heartbeats needs of the ledger.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use exequatur_cluster::{
+    consensus::{Answer, Consensus, ProposeError},
+    identity::LedgerSignError,
+};
+use exequatur_core::{
+    fixed::FixedBytes,
+    time::{Ttl, UnixTime},
+};
+use exequatur_issuance::{audit::sign_anchor, keyring::Signers};
+use exequatur_ledger::{FinalHead, LogName, Objection, Outcome, Rejection, TreeHead};
+use exequatur_platform::clock::Clock;
+use exequatur_revocation::ViewAge;
+use exequatur_store::{Head, LogId};
+use futures_util::future::BoxFuture;
+
+use crate::evidence_keys::{KeyHistory, KeyHistoryError, KeyHistoryKeeper};
+
+/// The time for which the last checkpoint of a log waits for the witnesses in service. An archive cannot
+/// replace a checkpoint that it has.
+const COSIGNING_MAX: Ttl = Ttl::from_seconds(60);
+
+/// The ledger's part about the logs of the node's region.
+pub trait RegionLedger: Send + Sync {
+    /// Returns the region's nodes and anchors.
+    fn logs(&self) -> LedgerLogs;
+
+    /// Returns the history of keys, which has the logs of earlier ledgers.
+    fn history(&self) -> BoxFuture<'_, Result<KeyHistory, KeyHistoryError>>;
+
+    /// Anchors a head of any log of the region. `proof` shows that it continues the last anchor.
+    fn anchor(
+        &self,
+        log: LogId,
+        head: Head,
+        proof: Vec<[u8; 32]>,
+    ) -> BoxFuture<'_, Result<(), AnchorError>>;
+
+    /// Returns whether witnesses cosign the last anchor of a log only if it is anchored again now.
+    fn must_anchor_again(&self, log: LogId) -> bool;
+
+    /// Returns the newest checkpoint of a log that may be saved.
+    fn final_head(&self, log: LogId) -> Option<FinalHead>;
+}
+
+/// One state of the ledger.
+#[derive(Clone, Debug, Default)]
+pub struct LedgerLogs {
+    /// The time, by the node's clock, up to which the state is known to be current.
+    pub known_at: Option<UnixTime>,
+    /// The bits of this node's id.
+    pub node: u64,
+    /// Those of the region's nodes.
+    pub members: BTreeSet<u64>,
+    /// Those of the region's nodes that have left.
+    pub removed: BTreeSet<u64>,
+    /// The anchored heads of the region's logs.
+    pub anchors: BTreeMap<LogId, Head>,
+}
+
+/// The reason why a head was not anchored.
+#[derive(Debug, thiserror::Error)]
+pub enum AnchorError {
+    /// The node has no ledger yet, or no audit key.
+    #[error("there is no audit key: create one with `exequatur keys rotate audit`")]
+    NoKey,
+    /// The ledger has refused the command.
+    #[error("the ledger rejected the anchor: {0}")]
+    Refused(Objection),
+    /// The leader has refused the command.
+    #[error("the leader rejected the anchor: {0}")]
+    Rejected(Rejection),
+    /// The command got no answer.
+    #[error(transparent)]
+    Proposal(#[from] ProposeError),
+    /// The key store has failed.
+    #[error(transparent)]
+    Sign(#[from] LedgerSignError),
+}
+
+/// The ledger of a running node.
+pub struct NodeLedger {
+    /// Raft.
+    pub consensus: Arc<Consensus>,
+    /// Says up to when the node has heard from the ledger.
+    pub age: Arc<ViewAge>,
+    /// The signers. The one for audit keys signs the heads.
+    pub signers: Signers,
+    /// The history of keys.
+    pub keys: KeyHistoryKeeper,
+    /// The node's clock.
+    pub clock: Arc<dyn Clock>,
+}
+
+impl NodeLedger {
+    fn name(&self, log: LogId) -> LogName {
+        LogName { region: self.consensus.own().region, log: log.0 }
+    }
+}
+
+impl RegionLedger for NodeLedger {
+    fn logs(&self) -> LedgerLogs {
+        // INVARIANT: read the age before the ledger, which is then at least as current.
+        let known_at = self.age.facts().as_of();
+        let ledger = self.consensus.ledger();
+        let own = self.consensus.own();
+        let members = ledger.members().filter(|(_, row)| row.region == own.region);
+        let anchors = ledger.logs().filter(|(name, _)| name.region == own.region);
+        let anchors = anchors.map(|(name, row)| {
+            (LogId(name.log), Head { size: row.anchor.head.size, root: row.anchor.head.root.0 })
+        });
+        LedgerLogs {
+            known_at,
+            node: own.node.bits(),
+            members: members.map(|(node, _)| node.bits()).collect(),
+            removed: ledger.former_members(own.region).map(|node| node.bits()).collect(),
+            anchors: anchors.collect(),
+        }
+    }
+
+    fn history(&self) -> BoxFuture<'_, Result<KeyHistory, KeyHistoryError>> {
+        Box::pin(self.keys.current())
+    }
+
+    fn anchor(
+        &self,
+        log: LogId,
+        head: Head,
+        proof: Vec<[u8; 32]>,
+    ) -> BoxFuture<'_, Result<(), AnchorError>> {
+        Box::pin(async move {
+            let ledger = self.consensus.ledger().id().ok_or(AnchorError::NoKey)?;
+            let head = TreeHead { size: head.size, root: FixedBytes(head.root) };
+            let command = sign_anchor(&self.signers, ledger, self.name(log), head, proof).await?;
+            match self.consensus.propose(command.ok_or(AnchorError::NoKey)?).await? {
+                Answer::Decided { outcome: Outcome::Refused(objection), .. } => {
+                    Err(AnchorError::Refused(objection))
+                }
+                Answer::Decided { .. } => Ok(()),
+                Answer::Rejected(rejection) => Err(AnchorError::Rejected(rejection)),
+            }
+        })
+    }
+
+    fn must_anchor_again(&self, log: LogId) -> bool {
+        let now = self.clock.now();
+        self.consensus.ledger().log(self.name(log)).is_some_and(|row| row.must_anchor_again(now))
+    }
+
+    fn final_head(&self, log: LogId) -> Option<FinalHead> {
+        let ledger = self.consensus.ledger();
+        let name = self.name(log);
+        let marked = &ledger.log(name)?.marked;
+        let mut others = ledger.regions().filter(|(region, _)| *region != name.region);
+        let is_awaited = others.any(|(region, row)| {
+            row.entry.witness && row.serves() && !marked.cosigners.contains_key(&region)
+        });
+        if is_awaited && self.clock.now() < marked.at.plus(COSIGNING_MAX) {
+            return None;
+        }
+        ledger.final_head(name)
+    }
+}

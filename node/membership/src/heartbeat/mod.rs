@@ -1,0 +1,260 @@
+//! Writes the node's heartbeats, and ends the logs that no node writes any more.
+//!
+//! A verifier takes a [`Heartbeat`] as the list of all logs of the region, and an end in it as the last
+//! word about a log. So both come only from the ledger, from notes and rows with an HMAC, and from proven
+//! records. The list with the ends is in a note. All machines then say the same, also after the records
+//! from which an end was decided are deleted.
+
+mod ending;
+mod ledger;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+
+use exequatur_audit::{AuditRecord, Event, Heartbeat, LogList, LogSighting};
+use exequatur_core::{region::RegionId, time::UnixTime};
+use exequatur_issuance::audit::{AuditLog, logs_with_losses};
+use exequatur_platform::{
+    clock::{Clock, within},
+    error_chain::with_causes,
+};
+use exequatur_store::{Head, LOG_LIST_NOTE, LogId, Note, Store, StoreError};
+use tokio::time::{Instant, sleep, sleep_until};
+
+pub use self::ledger::{AnchorError, LedgerLogs, NodeLedger, RegionLedger};
+use crate::evidence_keys::{KeyHistory, KeyHistoryError};
+
+/// The interval at which the settings are read.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest time between two looks for logs that have stopped.
+const SURVEY_INTERVAL: Duration = Duration::from_secs(60);
+/// The time between two attempts to end a log.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// The time limit for reading the list. A heartbeat does not wait longer, because other nodes take a
+/// log for abandoned after five minutes without a record.
+const SURVEY_MAX: Duration = Duration::from_secs(10);
+
+/// Writes the heartbeats of a node.
+pub struct HeartbeatWriter {
+    /// The node's region.
+    pub region: RegionId,
+    /// The ledger.
+    pub ledger: Arc<dyn RegionLedger>,
+    /// The node's [`AuthenticatedStore`](exequatur_store::AuthenticatedStore).
+    pub store: Arc<dyn Store>,
+    /// The node's log.
+    pub log: AuditLog,
+    /// The node's clock.
+    pub clock: Arc<dyn Clock>,
+    /// Returns `audit.heartbeat` of the revision in force.
+    pub interval: Box<dyn Fn() -> Duration + Send + Sync>,
+    /// The time of the region's last recovery, if the database may have lost commits before it.
+    pub recovered_at: Option<UnixTime>,
+}
+
+/// The reason why the list of logs cannot be read, or a log cannot be ended now.
+#[derive(Debug, thiserror::Error)]
+enum ListError {
+    #[error("this release cannot read the note `audit logs`: use the release that has written it")]
+    Format(#[from] serde_json::Error),
+    #[error("the region's database does not answer within {} s", SURVEY_MAX.as_secs())]
+    Deadline,
+    #[error(transparent)]
+    Anchor(#[from] AnchorError),
+    #[error(transparent)]
+    History(#[from] KeyHistoryError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// The facts of one look at the region's logs.
+struct Survey {
+    sighting: LogSighting,
+    anchors: BTreeMap<LogId, Head>,
+    history: KeyHistory,
+}
+
+impl HeartbeatWriter {
+    /// Runs as long as the node does. This method never returns.
+    pub async fn run(self) -> Infallible {
+        // Ending a log waits for the ledger, and a node that is cut off must still write heartbeats.
+        tokio::select! {
+            biased;
+            never = Box::pin(self.keep_beating()) => never,
+            never = Box::pin(self.keep_ending()) => never,
+        }
+    }
+
+    async fn keep_beating(&self) -> Infallible {
+        let mut last = Heartbeat { known_at: UnixTime::default(), logs: Vec::new() };
+        let mut began = Instant::now();
+        loop {
+            self.wait(began, Duration::MAX).await;
+            began = Instant::now();
+            self.beat(&mut last).await;
+        }
+    }
+
+    async fn keep_ending(&self) -> Infallible {
+        let mut is_done = true;
+        let mut has_failed = false;
+        loop {
+            if is_done {
+                self.wait(Instant::now(), SURVEY_INTERVAL).await;
+            } else {
+                sleep(RETRY_INTERVAL).await;
+            }
+            let ended = Box::pin(self.end_stopped_logs()).await;
+            // A series of failures is logged only once.
+            if let Err(error) = &ended
+                && !has_failed
+            {
+                tracing::warn!(
+                    error = with_causes(error),
+                    "cannot update the list of the region's audit logs: the node tries again"
+                );
+            }
+            has_failed = ended.is_err();
+            is_done = ended.unwrap_or(false);
+        }
+    }
+
+    /// Waits until the interval in force has passed since `began`, or `max` has.
+    async fn wait(&self, began: Instant, max: Duration) {
+        loop {
+            let due = began + (self.interval)().min(max);
+            if Instant::now() >= due {
+                return;
+            }
+            sleep_until(due.min(Instant::now() + LOOK_INTERVAL)).await;
+        }
+    }
+
+    /// Writes a heartbeat. If the list cannot be read, it repeats `last`, which stays true as of its
+    /// `known_at`.
+    async fn beat(&self, last: &mut Heartbeat) {
+        let reading = within(SURVEY_MAX, Box::pin(self.read_heartbeat(last.known_at))).await;
+        match reading.unwrap_or(Err(ListError::Deadline)) {
+            Ok(heartbeat) => *last = heartbeat,
+            // The task that ends logs warns of the same fault.
+            Err(error) => {
+                tracing::debug!(%error, "cannot read the list of the region's audit logs")
+            }
+        }
+        // A heartbeat behind a loss would prove a period that lacks records.
+        if self.log.halted().is_some() {
+            return;
+        }
+        let now = self.clock.now();
+        // The clock may have been set back.
+        last.known_at = last.known_at.min(now);
+        let record = AuditRecord::new(now, None, Event::Heartbeat(last.clone()));
+        if let Err(error) = self.log.record_only(&record).await {
+            tracing::warn!(%error, "cannot write a heartbeat to the audit log: the node tries again");
+        }
+    }
+
+    async fn read_heartbeat(&self, known_at: UnixTime) -> Result<Heartbeat, ListError> {
+        let Survey { mut sighting, .. } = self.survey().await?;
+        if sighting.known_at == UnixTime::default() {
+            sighting.known_at = known_at;
+        }
+        let (mut list, _) = self.read_list().await?;
+        list.update(&sighting);
+        Ok(list.heartbeat(sighting.known_at))
+    }
+
+    /// Updates the note, and takes the next steps for each log that has stopped. Returns false if steps
+    /// remain. A log that fails holds back no other.
+    async fn end_stopped_logs(&self) -> Result<bool, ListError> {
+        let history = self.log.history();
+        let survey = self.survey().await?;
+        let list = self.change_list(|list| list.update(&survey.sighting)).await?;
+        if list.has_ended(history.log.0) && self.log.halted().is_none() {
+            // The database has lost the log that continues this one. Verifiers ignore what is added.
+            self.log.report_contradiction(history);
+        }
+        let mut is_done = true;
+        let mut fault = None;
+        for stopped in list.stopped(&survey.sighting) {
+            match Box::pin(self.end_log(stopped, &survey)).await {
+                Ok(Some(end)) => {
+                    self.change_list(|list| list.end(stopped.log, end)).await?;
+                    let log = LogId(stopped.log);
+                    let may_lack_records = end.lost_from.is_some();
+                    tracing::info!(%log, records = end.records, may_lack_records,
+                        "an audit log of the region has ended");
+                }
+                Ok(None) => is_done = false,
+                Err(error) => fault = fault.or(Some(error)),
+            }
+        }
+        for log in survey.anchors.keys() {
+            if list.has_ended(log.0) {
+                self.add_cosignatures(*log).await?;
+            }
+        }
+        fault.map_or(Ok(is_done), Err)
+    }
+
+    async fn survey(&self) -> Result<Survey, ListError> {
+        let LedgerLogs { known_at, node, members, removed, anchors } = self.ledger.logs();
+        let history = self.ledger.history().await?;
+        let rows = self.store.audit_logs().await?;
+        // The store returns a predecessor only if its row has the HMAC for it.
+        let predecessors: BTreeMap<LogId, LogId> =
+            rows.iter().filter_map(|stored| Some((stored.log, stored.predecessor?))).collect();
+        let losses = logs_with_losses(&self.store.small_notes().await?);
+        let authentic = rows.iter().filter(|stored| stored.is_authentic);
+        let sighting = LogSighting {
+            now: self.clock.now(),
+            known_at: known_at.unwrap_or_default(),
+            node,
+            // INVARIANT: read this after the rows, or the node could disown a log that it has just begun.
+            own_log: self.store.log().0,
+            members,
+            removed,
+            anchored: anchors.iter().map(|(log, head)| (log.0, head.size)).collect(),
+            earlier: history.logs_of(self.region.as_str()).map(|log| log.0).collect(),
+            predecessors: predecessors.iter().map(|(log, before)| (log.0, before.0)).collect(),
+            authentic_sizes: authentic.map(|stored| (stored.log.0, stored.edge.size())).collect(),
+            losses: losses.into_iter().map(|log| log.0).collect(),
+        };
+        Ok(Survey { sighting, anchors, history })
+    }
+
+    /// Returns the list, and the revision of its note.
+    async fn read_list(&self) -> Result<(LogList, u64), ListError> {
+        let notes = self.store.small_notes().await?;
+        match notes.iter().find(|note| note.name == LOG_LIST_NOTE) {
+            Some(note) => Ok((serde_json::from_slice(&note.value)?, note.revision)),
+            None => Ok((LogList::default(), 0)),
+        }
+    }
+
+    /// Changes the note, and returns the list that it has afterwards.
+    async fn change_list(
+        &self,
+        change: impl Fn(&mut LogList) + Send,
+    ) -> Result<LogList, ListError> {
+        loop {
+            let (stored, before) = self.read_list().await?;
+            let mut list = stored.clone();
+            change(&mut list);
+            if list == stored {
+                return Ok(list);
+            }
+            // A restored database has an older note than other machines remember. With the time as the
+            // revision, no two notes have the same one.
+            let revision = self.clock.now().seconds().max(before.saturating_add(1));
+            let value = serde_json::to_vec(&list)?;
+            let note = Note { name: LOG_LIST_NOTE.to_vec(), revision, value };
+            if self.store.replace_note(note, before).await? {
+                return Ok(list);
+            }
+            // Another node was first, or somebody keeps changing the row.
+            sleep(LOOK_INTERVAL).await;
+        }
+    }
+}

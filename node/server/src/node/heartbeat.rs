@@ -1,0 +1,47 @@
+//! Connects the [writer of heartbeats](HeartbeatWriter) to the parts of the node.
+
+use std::{sync::Arc, time::Duration};
+
+use exequatur_core::time::UnixTime;
+use exequatur_issuance::keyring::Signers;
+use exequatur_membership::{
+    evidence_keys::KeyHistoryKeeper,
+    heartbeat::{HeartbeatWriter, NodeLedger},
+};
+
+use super::background_tasks::TaskParts;
+
+/// What the writer needs from the start of the node.
+pub(super) struct HeartbeatParts {
+    pub(super) signers: Signers,
+    /// See [`HeartbeatWriter::recovered_at`].
+    pub(super) recovered_at: Option<UnixTime>,
+}
+
+impl HeartbeatParts {
+    pub(super) fn connect(self, serving: &TaskParts, keys: KeyHistoryKeeper) -> HeartbeatWriter {
+        let TaskParts { active, state, store, .. } = serving;
+        let region = keys.region.clone();
+        let ledger = NodeLedger {
+            consensus: Arc::clone(&keys.consensus),
+            age: Arc::clone(&state.view_age),
+            signers: self.signers,
+            keys,
+            clock: Arc::clone(&state.clock),
+        };
+        let revisions = active.settings.configured.subscribe();
+        let interval = move || {
+            let interval = revisions.borrow().compiled.settings.audit.heartbeat_interval();
+            Duration::from_secs(interval.seconds().into())
+        };
+        HeartbeatWriter {
+            region,
+            ledger: Arc::new(ledger),
+            store: Arc::clone(store),
+            log: state.audit.clone(),
+            clock: Arc::clone(&state.clock),
+            interval: Box::new(interval),
+            recovered_at: self.recovered_at,
+        }
+    }
+}
