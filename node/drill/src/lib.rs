@@ -20,7 +20,7 @@ pub use live::{
     ClientFigures, FailureFigures, Figures, GatewayFigures, InterruptedFeature, LiveReport,
     MachineFigures, NODE_LOST, Observation, PROMISES, ProbeFigures, RequestFigures, SilenceFigures,
 };
-pub use records::{DrillRecords, drill_records};
+pub use records::{DrillRecords, DrillRecordsError, REPORT_AGE_MAX, drill_records};
 pub use report::{
     Availability, Class, Control, Criterion, DataLoss, Line, Objective, Percentiles, Report,
     ReportFiles, Verdict, milliseconds_at, rounded,

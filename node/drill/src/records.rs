@@ -1,17 +1,26 @@
 //! Selects the audit records from which the report of a drill is made.
 //!
 //! An operator who runs drills needs these records, and may not read the audit log. So a node hands out
-//! only what this module selects.
+//! only what this module selects. Another region signs the report, so each record is proven against the
+//! head that the node's writer has in memory, and none may be hidden.
 
-use exequatur_audit::EventKind;
+use std::ops::Range;
+
+use exequatur_audit::{EventKind, RecordFacts, TILE_WIDTH};
 use exequatur_core::time::{Ttl, UnixTime};
-use exequatur_store::{LogId, LogReader, PAGE_RECORDS_MAX, StoreError, read_records};
+use exequatur_issuance::audit::AuditLog;
+use exequatur_store::{
+    DatabaseLogs, LogId, ProofError, RecordedDeletions, Store, StoreError, TrustedHeads,
+    prove_records,
+};
 use serde_json::{Map, Value};
 
 /// The time since the end of a drill for which its figures are found.
-const AGE_MAX: Ttl = Ttl::from_seconds(7 * 86_400);
-/// The number of pages in one step of the search, which then takes well under a second.
-const STEP_PAGES: usize = 64;
+pub const REPORT_AGE_MAX: Ttl = Ttl::from_seconds(7 * 86_400);
+/// The number of records that share one proof.
+const PAGE_RECORDS: u64 = 8 * TILE_WIDTH;
+/// The number of pages in one step of the search, which then takes about a second.
+const STEP_PAGES: usize = 8;
 /// The action with which an operator begins a drill.
 const BEGIN_DRILL: &str = "begin_drill";
 /// The members of a record that a report needs.
@@ -26,25 +35,70 @@ pub struct DrillRecords {
     pub next: Option<u64>,
 }
 
-/// Searches some records of a log, backwards from the one before `before`, or else from its end.
+/// The reason why the records of drills cannot be found.
+#[derive(Debug, thiserror::Error)]
+pub enum DrillRecordsError {
+    /// The writer has no head that it can vouch for.
+    #[error("the audit log is halted, so its records cannot be proven: see `exequatur status`")]
+    Halted,
+    /// The database has only the hashes of records that no node has deleted.
+    #[error(
+        "the database lacks record {} of the audit log {log}, and no node has recorded its deletion: \
+         run `exequatur audit verify`",
+        records.start
+    )]
+    Hidden {
+        /// The log.
+        log: LogId,
+        /// The first of these records.
+        records: Range<u64>,
+    },
+    /// The database fails, or its rows were changed.
+    #[error(transparent)]
+    Proof(#[from] ProofError),
+}
+
+impl From<StoreError> for DrillRecordsError {
+    fn from(error: StoreError) -> Self {
+        Self::Proof(ProofError::Store(error))
+    }
+}
+
+/// Searches some records of this node's log, backwards from the one before `before`, or else from its end.
+/// The search ends at a record from before `since`. Keep `deletions` for the next step.
 ///
 /// # Errors
-/// The log cannot be read.
+/// The log cannot be read, is halted, or was changed.
 pub async fn drill_records(
-    logs: &dyn LogReader,
-    log: LogId,
+    store: &dyn Store,
+    audit: &AuditLog,
+    heads: &dyn TrustedHeads,
+    deletions: &mut RecordedDeletions,
     before: Option<u64>,
-    now: UnixTime,
-) -> Result<DrillRecords, StoreError> {
-    let since = now.minus(AGE_MAX);
-    let mut end = logs.tail(log).await?.size().min(before.unwrap_or(u64::MAX));
+    since: UnixTime,
+) -> Result<DrillRecords, DrillRecordsError> {
+    // An anchor would not do: the records after it could belong to a later drill.
+    let log = audit.history().log;
+    let head = audit.authentic_head(log).ok_or(DrillRecordsError::Halted)?;
+    let mut end = head.size.min(before.unwrap_or(u64::MAX));
     let mut records = Vec::new();
     for _ in 0..STEP_PAGES {
-        let start = end.saturating_sub(PAGE_RECORDS_MAX.into());
-        let page = read_records(logs, log, start..end).await?;
-        let recent = page.iter().rev().take_while(|record| record.recorded_at >= since);
-        records.extend(recent.filter_map(|record| select(&record.sealed.record)));
-        if start == 0 || page.first().is_none_or(|first| first.recorded_at < since) {
+        let start = end.saturating_sub(1) / PAGE_RECORDS * PAGE_RECORDS;
+        let mut page = prove_records(&DatabaseLogs(store), log, start..end, &head).await?;
+        // The time is the record's own, because the column `times` is not in the tree.
+        let newest_old = page.iter().rev().find_map(|(seq, sealed)| {
+            (RecordFacts::read(&sealed.record, UnixTime::default()).at < since).then_some(*seq)
+        });
+        let recent = newest_old.map_or(start, |seq| seq + 1)..end;
+        page.retain(|(seq, _)| recent.contains(seq));
+        if !recent.is_empty() {
+            let hidden = deletions.hidden(store, heads, log, recent, &page).await?;
+            if let Some(records) = hidden.into_iter().next() {
+                return Err(DrillRecordsError::Hidden { log, records });
+            }
+        }
+        records.extend(page.iter().rev().filter_map(|(_, sealed)| select(&sealed.record)));
+        if start == 0 || newest_old.is_some() {
             return Ok(DrillRecords { records, next: None });
         }
         end = start;
@@ -69,9 +123,67 @@ fn select(record: &[u8]) -> Option<Value> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use exequatur_audit::{AuditRecord, Event};
+    use exequatur_exchange::seal::ReaderKey;
+    use exequatur_issuance::audit::{
+        PersonalKeys,
+        faulty::{FaultyStore, WriterHead},
+        open_log,
+    };
+    use exequatur_platform::entropy::SystemEntropy;
     use serde_json::json;
 
     use super::*;
+
+    /// Returns the times of the records from the second 1,000 on that concern drills.
+    async fn search(store: &dyn Store, audit: &AuditLog) -> Result<Vec<u64>, DrillRecordsError> {
+        let heads = WriterHead(audit.clone());
+        let mut deletions = RecordedDeletions::default();
+        let since = UnixTime::from_seconds(1_000);
+        let found = drill_records(store, audit, &heads, &mut deletions, None, since).await?;
+        Ok(found.records.iter().map(|record| record["at"].as_u64().unwrap()).collect())
+    }
+
+    #[tokio::test]
+    async fn a_writer_of_the_database_can_neither_change_nor_hide_a_record() {
+        let database = FaultyStore::new().await;
+        let store = Arc::clone(&database) as Arc<dyn Store>;
+        let keys = PersonalKeys::only(ReaderKey::new(&[7; 32]));
+        let entropy = Arc::new(SystemEntropy::default());
+        let (audit, writer) = open_log(Arc::clone(&store), entropy, keys).await.unwrap();
+        let test = async {
+            for seq in 0..260 {
+                let action = if [5, 20, 30].contains(&seq) { BEGIN_DRILL } else { "revoke" };
+                let operator = "unix:0".to_owned();
+                let event = Event::OperatorActing { operator, action, target: None, reason: None };
+                let record = AuditRecord::new(UnixTime::from_seconds(990 + seq), None, event);
+                audit.record_only(&record).await.unwrap();
+            }
+            let log = store.log();
+            assert_eq!(search(store.as_ref(), &audit).await.unwrap(), [1_020, 1_010]);
+
+            let forged = br#"{"at":1020,"event":"drill_ended"}"#.to_vec();
+            let genuine = database.forge(log, 30, forged).await;
+            let found = search(store.as_ref(), &audit).await;
+            let is_mismatch =
+                matches!(found, Err(DrillRecordsError::Proof(ProofError::Mismatch { .. })));
+            assert!(is_mismatch, "{found:?}");
+            database.forge(log, 30, genuine).await;
+
+            database.execute("UPDATE audit_segment SET newest = 0, times = zeroblob(8)").await;
+            assert_eq!(search(store.as_ref(), &audit).await.unwrap(), [1_020, 1_010]);
+
+            database.hide(log, 30..31).await;
+            let found = search(store.as_ref(), &audit).await;
+            assert!(matches!(found, Err(DrillRecordsError::Hidden { .. })), "{found:?}");
+        };
+        tokio::select! {
+            () = test => {}
+            ended = writer.run() => panic!("the writer ended: {ended:?}"),
+        }
+    }
 
     #[test]
     fn only_what_concerns_drills_is_selected() {

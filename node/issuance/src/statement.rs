@@ -1,10 +1,16 @@
 //! Signed statements for auditors. The ledger says which region the key in a statement belongs to.
 
+use std::{collections::BTreeMap, num::NonZeroU64};
+
 use exequatur_audit::Incident;
 use exequatur_core::{fixed::FixedBytes, time::UnixTime};
 use exequatur_keystore::Signer;
-use exequatur_store::{Deletions, Head, LogId, LogReader, LogRecord, VerifyError, verify_each};
+use exequatur_store::{
+    DatabaseLogs, Deletions, Head, LogId, LogReader, LogRecord, Store, StoreError, TrustedHeads,
+    VerifyError, provable_head, provable_heads, verify_each,
+};
 use exequatur_verify::jose::KeyId;
+use rangemap::RangeSet;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -42,14 +48,74 @@ pub struct IncidentReport {
     pub root: String,
     /// The number of records that were deleted after their period. Their tokens are not counted.
     pub deleted_records: u64,
+    /// The number of records after `records` that the log has or had. They are not anchored yet, or are
+    /// lost, and their tokens are not counted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub later_records: Option<NonZeroU64>,
     /// The tokens.
     #[serde(flatten)]
     pub incident: Incident,
 }
 
+/// The reason why a node makes no [`IncidentReport`].
+#[derive(Debug, thiserror::Error)]
+pub enum IncidentError {
+    /// The node knows no head of the log.
+    #[error(
+        "no record of log {0} is anchored, so none can be proven: try again when `exequatur status` \
+         shows a leader"
+    )]
+    Unanchored(LogId),
+    /// The log cannot be read, or was changed.
+    #[error(transparent)]
+    Verify(#[from] VerifyError),
+}
+
+impl From<StoreError> for IncidentError {
+    fn from(error: StoreError) -> Self {
+        Self::Verify(error.into())
+    }
+}
+
+/// The tokens of a log, before its deletions are checked.
+struct Count {
+    log: LogId,
+    head: Head,
+    incident: Incident,
+    deletions: Deletions,
+    deleted: RangeSet<u64>,
+}
+
 impl IncidentReport {
+    /// Counts the tokens of a key among the records that this node can prove. Only such a report may be
+    /// signed: a writer of the database can make a log that agrees with itself.
+    ///
+    /// # Errors
+    /// The log cannot be read, was changed, or has no trusted head.
+    pub async fn prove(
+        store: &dyn Store,
+        heads: &dyn TrustedHeads,
+        log: LogId,
+        kid: KeyId,
+        iss: String,
+        iat: UnixTime,
+    ) -> Result<Self, IncidentError> {
+        let logs = DatabaseLogs(store);
+        let stored = logs.tail(log).await?.size();
+        let trusted = heads.newest(log);
+        let head = provable_head(store, log, trusted).await?;
+        let head = head.ok_or(IncidentError::Unanchored(log))?;
+        let count = Count::read(&logs, log, kid, Some(head)).await?;
+        // A node may have deleted records meanwhile, so these heads are taken after the reading.
+        let anchors = provable_heads(store, heads).await?;
+        let report = count.into_report(&logs, Some(&anchors), iss, iat).await?;
+        let size = trusted.map_or(stored, |trusted| trusted.size.max(stored));
+        Ok(Self { later_records: NonZeroU64::new(size.saturating_sub(head.size)), ..report })
+    }
+
     /// Verifies a whole log, and counts the tokens of a key. With `until`, the log must begin with that
-    /// tree, and only its records count: the result can then be compared with an earlier report.
+    /// tree, and only its records count: the result can then be compared with a node's report. Without
+    /// it, the log is compared only with itself.
     ///
     /// # Errors
     /// The log cannot be read, or was changed.
@@ -61,6 +127,17 @@ impl IncidentReport {
         iss: String,
         iat: UnixTime,
     ) -> Result<Self, VerifyError> {
+        Count::read(logs, log, kid, until).await?.into_report(logs, None, iss, iat).await
+    }
+}
+
+impl Count {
+    async fn read(
+        logs: &dyn LogReader,
+        log: LogId,
+        kid: KeyId,
+        until: Option<Head>,
+    ) -> Result<Self, VerifyError> {
         let end = until.map_or(u64::MAX, |head| head.size);
         let mut incident = Incident::new(kid);
         let mut deletions = Deletions::new(log);
@@ -69,14 +146,34 @@ impl IncidentReport {
                 // The node writes only JSON, so a log with other records does not match its tree.
                 incident.note(&serde_json::from_slice(&record.sealed.record).unwrap_or_default());
             }
-            deletions.note(record, u64::MAX);
+            deletions.note(record, end);
         };
         let verified = verify_each(logs, log, until.as_ref(), note).await?;
-        let deleted_records = deletions.check(logs, &verified.deleted, None).await?;
-        let head = until.unwrap_or(verified.head);
-        let root = FixedBytes(head.root).to_string();
-        let log = log.to_string();
-        Ok(Self { iss, iat, log, records: head.size, root, deleted_records, incident })
+        let mut deleted = verified.deleted;
+        if end < u64::MAX {
+            deleted.remove(end..u64::MAX);
+        }
+        Ok(Self { log, head: until.unwrap_or(verified.head), incident, deletions, deleted })
+    }
+
+    async fn into_report(
+        self,
+        logs: &dyn LogReader,
+        anchors: Option<&BTreeMap<LogId, Head>>,
+        iss: String,
+        iat: UnixTime,
+    ) -> Result<IncidentReport, VerifyError> {
+        let deleted_records = self.deletions.check(logs, &self.deleted, anchors).await?;
+        Ok(IncidentReport {
+            iss,
+            iat,
+            log: self.log.to_string(),
+            records: self.head.size,
+            root: FixedBytes(self.head.root).to_string(),
+            deleted_records,
+            later_records: None,
+            incident: self.incident,
+        })
     }
 }
 
@@ -93,5 +190,64 @@ impl<'a, T: Serialize> Statement<'a, T> {
     #[must_use]
     pub fn new(content: &'a T, signer: &dyn Signer) -> Self {
         Self { content, key: signer.public_key().to_jwk(signer.algorithm()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use exequatur_exchange::seal::ReaderKey;
+    use exequatur_platform::entropy::SystemEntropy;
+
+    use super::*;
+    use crate::audit::{AuditItem, PersonalKeys, faulty::FaultyStore, open_log};
+
+    /// Returns a database with a record of each text, and the head after each record.
+    async fn written(texts: &[&str]) -> (Arc<FaultyStore>, Vec<Head>) {
+        let store = FaultyStore::new().await;
+        let keys = PersonalKeys::only(ReaderKey::new(&[7; 32]));
+        let entropy = Arc::new(SystemEntropy::default());
+        let (log, writer) =
+            open_log(Arc::clone(&store) as Arc<dyn Store>, entropy, keys).await.unwrap();
+        let writing = async {
+            let mut heads = Vec::new();
+            for text in texts {
+                let record = Some(text.as_bytes().to_vec());
+                log.record(AuditItem { record, ..AuditItem::default() }).await.unwrap();
+                heads.push(log.head());
+            }
+            heads
+        };
+        tokio::select! {
+            heads = writing => (store, heads),
+            ended = writer.run() => panic!("the writer ended: {ended:?}"),
+        }
+    }
+
+    async fn prove(store: &dyn Store, head: Option<Head>) -> Result<IncidentReport, IncidentError> {
+        let log = store.log();
+        let heads: BTreeMap<_, _> = head.map(|head| (log, head)).into_iter().collect();
+        let kid = KeyId::new("key");
+        IncidentReport::prove(store, &heads, log, kid, String::new(), UnixTime::default()).await
+    }
+
+    #[tokio::test]
+    async fn a_log_that_only_agrees_with_itself_gets_no_report() {
+        let (_, genuine) = written(&["{}", r#"{"event":"token_authorized"}"#]).await;
+        let (rewritten, _) = written(&["{}", "{}"]).await;
+        let refused = prove(&*rewritten, Some(genuine[1])).await;
+        assert!(matches!(refused, Err(IncidentError::Verify(_))), "{refused:?}");
+        let refused = prove(&*rewritten, None).await;
+        assert!(matches!(refused, Err(IncidentError::Unanchored(_))), "{refused:?}");
+    }
+
+    #[tokio::test]
+    async fn a_report_ends_at_the_trusted_head_and_says_so() {
+        let (store, heads) = written(&["{}"; 3]).await;
+        for (head, expected) in [(heads[0], (1, NonZeroU64::new(2))), (heads[2], (3, None))] {
+            let report = prove(&*store, Some(head)).await.unwrap();
+            assert_eq!((report.records, report.later_records), expected);
+        }
     }
 }

@@ -20,7 +20,7 @@ use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_issuance::audit::{AuditLog, RecordError};
 use exequatur_platform::clock::Clock;
 use exequatur_policy::config::Audit;
-use exequatur_store::{LogId, Store, StoreError};
+use exequatur_store::{LogId, Store, StoreError, TrustedHeads};
 
 pub use self::{holds::HoldError, persons::PersonalReader};
 
@@ -33,6 +33,8 @@ pub struct Custodian {
     pub store: Arc<dyn Store>,
     /// The log in which actions are recorded.
     pub audit: AuditLog,
+    /// The heads against which records are proven before they are deleted.
+    pub heads: Arc<dyn TrustedHeads>,
     /// The clock for those records.
     pub clock: Arc<dyn Clock>,
     /// The keys for personal parts.

@@ -1,15 +1,23 @@
 //! Deletes the records whose period has ended.
 //!
 //! The record `records_pruned` is what distinguishes a deletion from an attack. So a node names only
-//! records that it has compared with a tree of its region, and deletes them only when a final checkpoint
-//! covers that record. Otherwise a writer of the database could backdate a record to have it deleted.
+//! records that it has proven against the anchor of their log, and deletes them only when that record is
+//! anchored too. Otherwise a writer of the database could backdate a record to have it deleted. The columns
+//! of a row only say which tiles are read: the time that decides is the one in the proven record.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use exequatur_archiver::Archiver;
-use exequatur_audit::{Event, Frontier, Pruning, RecordFacts, Retention, TILE_HEIGHT, TILE_WIDTH};
+use exequatur_audit::{
+    Entry, Event, Frontier, ORDER_MARGIN, Pruning, RecordFacts, Retention, TILE_HEIGHT, TILE_WIDTH,
+    TileContent,
+};
 use exequatur_core::time::{Ttl, UnixTime};
-use exequatur_store::{DatabaseLogs, LogId, RecordId, StoreError, advance};
+use exequatur_issuance::audit::stream_position;
+use exequatur_store::{
+    DatabaseLogs, Head, LogId, ProofError, ProvenTile, RecordId, StoreError, StoredLog, advance,
+    provable_head, prove_edge,
+};
 use rangemap::RangeSet;
 use tokio::time::sleep;
 
@@ -36,7 +44,7 @@ impl Custodian {
         for stored in self.store.audit_logs().await? {
             let is_abandoned = stored.last_recorded_at < rules.now.minus(ABANDONED_AFTER);
             if stored.log == self.store.log() || is_abandoned {
-                match self.prune_log(stored.log, &rules, archives).await {
+                match self.prune_log(&stored, &rules, archives).await {
                     Ok(records) => deleted += records,
                     Err(error) => fault = fault.or(Some(error)),
                 }
@@ -47,65 +55,110 @@ impl Custodian {
 
     async fn prune_log(
         &self,
-        log: LogId,
+        stored: &StoredLog,
         rules: &Retention,
         archives: &Archiver,
     ) -> Result<u64, RetentionError> {
-        let (rows, mut deleted) = (self.store.retention(), 0);
-        let mut end = self.store.final_head(log, None).await?.map_or(0, |head| head.size);
-        if rows.due_tiles(log, end, rules).await?.is_empty() {
+        let store = self.store.as_ref();
+        let rows = store.retention();
+        let log = stored.log;
+        if rows.due_tiles(log, stored.edge.size(), rules).await?.is_empty() {
             return Ok(0);
         }
-        end = end.min(archives.archived(log).await?);
+        let Some(head) = self.anchor(log).await? else { return Ok(0) };
+        let mut end = head.size.min(archives.archived(log).await?);
         for stream in &self.settings.streams {
             // A stream that is younger than a log's last writer never copies that log.
-            let position = self.store.stream_position(&stream.name, log).await?;
+            let position = stream_position(store, &stream.name, log).await?;
             end = position.map_or(end, |position| end.min(position.next));
         }
+        let mut deleted = 0;
+        // A tile stays due if it keeps a record for the sake of its predecessor.
+        let mut visited = BTreeSet::new();
         loop {
-            let tiles = rows.due_tiles(log, end, rules).await?;
-            if tiles.is_empty() {
+            let mut due = rows.due_tiles(log, end, rules).await?;
+            due.retain(|first| visited.insert(*first));
+            if due.is_empty() {
                 return Ok(deleted);
             }
-            let records = self.select(log, &tiles, rules).await?;
+            // The number of a row comes from the database too.
+            if due.iter().any(|first| !first.is_multiple_of(TILE_WIDTH)) {
+                return Err(RetentionError::Mismatch(log));
+            }
+            let (tiles, records) = self.select(log, &due, &head, rules).await?;
             self.announce(log, &records, rules).await?;
-            for seq in tiles {
-                rows.delete_records(RecordId { log, seq }, &records, rules, &self.persons).await?;
+            for tile in tiles {
+                rows.delete_records(tile, &records, rules, &self.persons).await?;
             }
             deleted += records.iter().map(|range| range.end - range.start).sum::<u64>();
         }
     }
 
-    /// Returns the records of these tiles that are due, after it has verified the tiles.
+    /// Returns the head up to which a log may be pruned.
+    async fn anchor(&self, log: LogId) -> Result<Option<Head>, StoreError> {
+        let anchor = self.heads.anchored().remove(&log);
+        if log == self.store.log() {
+            return Ok(anchor);
+        }
+        // The periods also apply to a log that has lost its end, or is older than the ledger.
+        provable_head(self.store.as_ref(), log, anchor).await
+    }
+
+    /// Proves tiles, by their first records in ascending order. Returns them with their records that are due.
     async fn select(
         &self,
         log: LogId,
-        tiles: &[u64],
+        firsts: &[u64],
+        head: &Head,
         rules: &Retention,
-    ) -> Result<RangeSet<u64>, RetentionError> {
-        let (store, mut due, mut tree) = (self.store.as_ref(), RangeSet::new(), Frontier::empty());
-        for &first in tiles {
-            advance(&DatabaseLogs(store), log, &mut tree, first).await?;
-            let content = store.tile(log, first / TILE_WIDTH).await?.content;
-            tree.push_subtree(content.root().ok_or(RetentionError::Mismatch(log))?, TILE_HEIGHT);
-            for (seq, entry) in (first..).zip(content.entries().unwrap_or_default()) {
-                let facts =
-                    entry.record().map(|it| RecordFacts::read(&it.record, UnixTime::default()));
-                if facts.is_some_and(|facts| rules.deletes(&facts)) {
+    ) -> Result<(Vec<ProvenTile>, RangeSet<u64>), RetentionError> {
+        // All tiles go into one tree, so they share one proof and need not stay in memory.
+        let mut tree = Frontier::empty();
+        let mut tiles = Vec::new();
+        let mut due = RangeSet::new();
+        let mut predecessor_at = None;
+        for &first in firsts {
+            if tree.size() < first {
+                let (_, before) = self.add_tile(log, first - TILE_WIDTH, &mut tree).await?;
+                let last = before.entries().and_then(|entries| entries.last());
+                predecessor_at = last.and_then(facts).map(|facts| facts.at);
+            }
+            let (tile, content) = self.add_tile(log, first, &mut tree).await?;
+            tiles.push(tile);
+            let Some(entries) = content.entries() else {
+                predecessor_at = None;
+                continue;
+            };
+            for (seq, entry) in (first..).zip(entries) {
+                let facts = facts(entry);
+                if facts.as_ref().is_some_and(|facts| may_delete(facts, predecessor_at, rules)) {
                     due.insert(seq..seq + 1);
                 }
+                predecessor_at = facts.map(|facts| facts.at);
             }
         }
-        let trusted =
-            store.audit_edges(log).await?.pop().ok_or(RetentionError::Mismatch(log))?.edge;
-        match advance(&DatabaseLogs(store), log, &mut tree, trusted.size()).await {
-            Ok(()) if tree == trusted => Ok(due),
-            Ok(()) | Err(StoreError::Deleted { .. }) => Err(RetentionError::Mismatch(log)),
-            Err(error) => Err(error.into()),
+        match prove_edge(&DatabaseLogs(self.store.as_ref()), log, &tree, head).await {
+            Ok(()) => Ok((tiles, due)),
+            Err(ProofError::Mismatch { .. }) => Err(RetentionError::Mismatch(log)),
+            Err(ProofError::Store(error)) => Err(error.into()),
         }
     }
 
-    /// Records that records are deleted, and waits for a final checkpoint.
+    /// Reads a full tile, and extends a tree to its end. The tile is proven once the tree is.
+    async fn add_tile(
+        &self,
+        log: LogId,
+        first: u64,
+        tree: &mut Frontier,
+    ) -> Result<(ProvenTile, TileContent), RetentionError> {
+        advance(&DatabaseLogs(self.store.as_ref()), log, tree, first).await?;
+        let content = self.store.tile(log, first / TILE_WIDTH).await?.content;
+        let root = content.root().ok_or(RetentionError::Mismatch(log))?;
+        tree.push_subtree(root, TILE_HEIGHT);
+        Ok((ProvenTile { first: RecordId { log, seq: first }, root }, content))
+    }
+
+    /// Records that records are deleted, and waits until that is anchored and in a saved checkpoint.
     async fn announce(
         &self,
         log: LogId,
@@ -127,7 +180,11 @@ impl Custodian {
         }
         let last = self.audit.head().size.saturating_sub(1);
         for _ in 0..LOOKS_MAX {
-            let is_final = self.store.final_head(history.log, Some(last)).await?.is_some();
+            // Anyone can write the row of a checkpoint, so it is the anchor that counts. But a bundle can
+            // show the record only with a checkpoint.
+            let anchor = self.heads.anchored().remove(&history.log);
+            let is_final = anchor.is_some_and(|head| head.size > last)
+                && self.store.final_head(history.log, Some(last)).await?.is_some();
             // After a repair of the log, that number may be another record's.
             if self.audit.history() != history {
                 break;
@@ -139,4 +196,18 @@ impl Custodian {
         }
         Err(RetentionError::NotFinal)
     }
+}
+
+fn facts(entry: &Entry) -> Option<RecordFacts> {
+    entry.record().map(|sealed| RecordFacts::read(&sealed.record, UnixTime::default()))
+}
+
+/// Returns whether a record is due, and verifiers will accept its deletion. `predecessor_at` is the time of
+/// the record before it, unless that was deleted.
+///
+/// Verifiers cannot see the time of a deleted record, so they judge a deletion by the record before it. If
+/// a clock was wrong, that one may be much younger. The record then stays as long as its predecessor does.
+fn may_delete(record: &RecordFacts, predecessor_at: Option<UnixTime>, rules: &Retention) -> bool {
+    let cutoff = rules.now.minus(rules.requests).max(rules.now.minus(rules.changes));
+    rules.deletes(record) && predecessor_at.is_none_or(|at| at < cutoff.plus(ORDER_MARGIN))
 }

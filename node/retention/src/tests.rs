@@ -1,9 +1,11 @@
 //! Tests with a real database and writer. The tests of the program have archives and several regions.
 
+use std::{collections::BTreeMap, sync::Mutex};
+
 use exequatur_archiver::Archiver;
 use exequatur_audit::{
-    AuthorizedToken, Frontier, Guest, Hold, PersonName, PersonRole, PersonalActor, PersonalData,
-    Retained, SubjectPage, SubjectQuery,
+    AuthorizedToken, Guest, Hold, PersonName, PersonRole, PersonalActor, PersonalData, Retained,
+    SubjectPage, SubjectQuery,
 };
 use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_exchange::seal::{ReaderKey, Versions};
@@ -13,7 +15,7 @@ use exequatur_operator::{AdminError, Intent, RecordedAction, Recorder};
 use exequatur_platform::{entropy::SystemEntropy, seams::Seams};
 use exequatur_policy::config::{AuditStream, OnLoss, StreamFormat, StreamTarget};
 use exequatur_policy::operator::Operator;
-use exequatur_store::{DatabaseLogs, StoredEdge, StreamPosition, read_records, verify};
+use exequatur_store::{DatabaseLogs, Head, StreamPosition, read_records, verify};
 use tokio::task::JoinSet;
 
 use super::*;
@@ -25,19 +27,40 @@ const fn at(seconds: u64) -> UnixTime {
     UnixTime::from_seconds(seconds)
 }
 
-struct Lab(Custodian, #[expect(dead_code, reason = "it ends the writer")] JoinSet<()>);
+struct Lab(
+    Custodian,
+    Arc<FaultyStore>,
+    Arc<Anchors>,
+    #[expect(dead_code, reason = "it ends the writer")] JoinSet<()>,
+);
+
+/// Stands for the ledger.
+#[derive(Default)]
+struct Anchors(Mutex<BTreeMap<LogId, Head>>);
+
+impl TrustedHeads for Anchors {
+    fn anchored(&self) -> BTreeMap<LogId, Head> {
+        self.0.lock().unwrap().clone()
+    }
+}
 
 impl Lab {
     /// Returns a log of two tiles and a bit. Record `n` is from the second `n`, and of the user `n % 100`.
     async fn new() -> Self {
-        let (store, seams): (Arc<dyn Store>, _) = (FaultyStore::new().await, Seams::system());
+        Self::with(token).await
+    }
+
+    async fn with(record: impl Fn(u64) -> AuditRecord) -> Self {
+        let database = FaultyStore::new().await;
+        let store = Arc::clone(&database) as Arc<dyn Store>;
+        let seams = Seams::system();
         let keys = Versions::only(ReaderKey::new(&[2; 32]));
         let (audit, writer) =
             open_log(Arc::clone(&store), seams.entropy, keys.clone()).await.unwrap();
         let mut tasks = JoinSet::new();
         tasks.spawn(async move { writer.run().await.unwrap() });
         for n in 0..520 {
-            audit.record_only(&token(n)).await.unwrap();
+            audit.record_only(&record(n)).await.unwrap();
         }
         let (streams, archives, on_loss) = (Vec::new(), Vec::new(), OnLoss::Continue);
         let settings = Audit {
@@ -51,34 +74,49 @@ impl Lab {
             archives,
         };
         let (persons, past) = (PersonalReader::new(keys), Some(at(600).plus(DAY)));
-        assert_eq!(store.retention().pack(at(600), &persons).await, Ok(2));
-        let lab =
-            Self(Custodian { store, audit, clock: seams.clock, persons, settings, past }, tasks);
+        assert_eq!(store.retention().pack(at(9_000), &persons).await, Ok(2));
+        let anchors = Arc::new(Anchors::default());
+        let heads = Arc::clone(&anchors) as Arc<dyn TrustedHeads>;
+        let custodian =
+            Custodian { store, audit, heads, clock: seams.clock, persons, settings, past };
+        let lab = Self(custodian, database, anchors, tasks);
         lab.finalise().await;
         lab
     }
 
     /// Does what the sealer and the witnesses do.
     async fn finalise(&self) {
-        let store = &self.0.store;
-        let edge = store.audit_tail().await.unwrap();
-        let head = FinalHead { size: edge.size(), anchored_at: at(0), note: String::new() };
-        store.keep_audit_edge(StoredEdge::new(store.log(), edge), 0).await.unwrap();
-        store.keep_final_head(head, at(0)).await.unwrap();
+        let anchor = self.0.audit.head();
+        self.2.0.lock().unwrap().insert(self.0.store.log(), anchor);
+        self.save_checkpoint(anchor.size).await;
+    }
+
+    async fn save_checkpoint(&self, size: u64) {
+        let head = FinalHead { size, anchored_at: at(0), note: String::new() };
+        self.0.store.keep_final_head(head, at(0)).await.unwrap();
     }
 
     /// Prunes, and checks that nothing is deleted before its record is final.
     async fn prune(&self) -> Result<u64, RetentionError> {
+        self.prune_until(self.finalise()).await
+    }
+
+    /// Prunes, and runs `then` once the deletion is recorded.
+    async fn prune_until(&self, then: impl Future<Output = ()>) -> Result<u64, RetentionError> {
         let Custodian { store, audit, clock, .. } = &self.0;
         let (region, directory) = (RegionId::new("eu").unwrap(), ".".into());
         let (store, clock) = (Arc::clone(store), Arc::clone(clock));
         let archives =
             Archiver { archives: Vec::new(), store, region, directory, proxy: None, clock };
-        let (before, size, mut log) = (self.deleted().await, audit.head().size, audit.clone());
+        // A test may have changed the log, so the verification may fail.
+        let deleted = async || verify(self.0.store.as_ref(), None).await.map(|log| log.deleted);
+        let before = deleted().await;
+        let size = audit.head().size;
+        let mut log = audit.clone();
         let witnesses = async {
             while log.head().size == size && log.changed().await {}
-            assert_eq!(self.deleted().await, before);
-            self.finalise().await;
+            assert_eq!(deleted().await, before);
+            then.await;
             std::future::pending().await
         };
         tokio::select! {
@@ -201,13 +239,57 @@ async fn nothing_goes_while_the_clocks_differ_or_the_log_is_not_the_regions() {
     assert!(matches!(erased, Err(RetentionError::Clock)));
 
     lab.0.past = past;
-    let mut other = Frontier::empty();
-    (0..520).for_each(|_| other.push([1; 32]));
-    lab.0.store.keep_audit_edge(StoredEdge::new(lab.0.store.log(), other), 0).await.unwrap();
+    let other = Head { size: 520, root: [1; 32] };
+    lab.2.0.lock().unwrap().insert(lab.0.store.log(), other);
     let recorded = lab.later_records().await;
     assert!(matches!(lab.prune().await, Err(RetentionError::Mismatch(_))));
     assert_eq!((lab.deleted().await, lab.later_records().await), (Vec::new(), recorded));
     assert!(!lab.later_records().await.contains("records_pruned"));
+}
+
+#[tokio::test]
+async fn a_backdated_record_is_not_deleted_and_false_columns_delete_nothing() {
+    let mut lab = Lab::new().await;
+    let log = lab.0.store.log();
+    lab.0.past = Some(at(100).plus(DAY));
+    lab.1
+        .execute("UPDATE audit_tile SET requests_since = 0, newest = 0, times = zeroblob(2048)")
+        .await;
+    let genuine = lab.1.forge(log, 300, br#"{"at":1,"event":"refused"}"#.to_vec()).await;
+    assert!(matches!(lab.prune().await, Err(RetentionError::Mismatch(_))));
+    lab.1.forge(log, 300, genuine).await;
+    assert_eq!(lab.prune().await.unwrap(), 100);
+    let left = read_records(&DatabaseLogs(lab.0.store.as_ref()), log, 0..520).await.unwrap();
+    assert_eq!(Vec::from_iter(left.iter().map(|record| record.seq)), Vec::from_iter(100..520));
+}
+
+#[tokio::test]
+async fn a_forged_checkpoint_does_not_replace_the_anchor() {
+    let lab = Lab::new().await;
+    lab.save_checkpoint(1_000_000).await;
+    let unanchored = async {
+        // The looks of the node and this reader take turns, so the node has seen the forged row.
+        for _ in 0..20 {
+            assert_eq!(lab.deleted().await, []);
+        }
+        lab.finalise().await;
+    };
+    assert_eq!(lab.prune_until(unanchored).await.unwrap(), 512);
+
+    let lab = Lab::new().await;
+    lab.2.0.lock().unwrap().clear();
+    assert_eq!(lab.prune().await.unwrap(), 0, "only anchored records are deleted");
+}
+
+#[tokio::test]
+async fn a_record_stays_as_long_as_its_predecessor_is_too_young() {
+    // The clock was ahead for two records, of which one ends a tile.
+    let mut lab = Lab::with(|n| token(if n == 9 || n == 255 { 5_000 } else { n })).await;
+    assert_eq!(lab.prune().await.unwrap(), 508);
+    assert_eq!(lab.deleted().await, [(0, 9), (11, 255), (257, 512)]);
+    assert_eq!(lab.prune().await.unwrap(), 0);
+    lab.0.past = Some(at(5_001).plus(DAY));
+    assert_eq!((lab.prune().await.unwrap(), lab.deleted().await), (4, vec![(0, 512)]));
 }
 
 #[tokio::test]

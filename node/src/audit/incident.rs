@@ -1,9 +1,9 @@
 //! `exequatur audit incident`: writes a signed report of the tokens that were issued under one key.
 
-use std::path::PathBuf;
+use std::{num::NonZeroU64, path::PathBuf};
 
 use clap::Args;
-use exequatur_core::{fixed::Digest, oauth::TYP_INCIDENT, time::UnixTime};
+use exequatur_core::{fixed::Digest, time::UnixTime};
 use exequatur_issuance::statement::IncidentReport;
 use exequatur_ledger::KeyThumbprint;
 use exequatur_server::admin::audit::SignIncidentReport;
@@ -32,7 +32,9 @@ issued, when the last one expires, and the size and root of the log. It names no
 report is a JWT signed with the region's audit key, and `exequatur audit verify` verifies it in any
 region. Each node has its own log (`exequatur audit show --logs`): make a report for each.
 
-With --address and --write, the node counts and signs, and the command counts again to check it.
+With --write, the node proves the records, counts and signs, so it must run. The command counts
+again to check it. The log of another node is counted as far as it is anchored. Without --write, the
+command compares the log only with itself, which does not reveal a log that was rewritten.
 
 Example:
   exequatur audit incident gSGjfSNd8JqmXZTS9Qg2rLrdZqQ6WmVnRiTGUVQhAfM --write incident.jwt")]
@@ -53,20 +55,14 @@ struct Position {
     iat: UnixTime,
     records: u64,
     root: Digest,
+    later_records: Option<NonZeroU64>,
 }
 
 impl Incident {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         self.write.as_deref().map(refuse_existing).transpose()?;
-        let node = self.log.connection();
         let report = match &self.write {
             None => self.summarise(None, system_seams().clock.now())?,
-            Some(path) if node.is_local() => {
-                let report = self.summarise(None, system_seams().clock.now())?;
-                let signed = statement::sign(&node.files().load_or_copy()?, TYP_INCIDENT, &report)?;
-                write(path, signed.as_bytes())?;
-                report
-            }
             Some(path) => {
                 let signed = self.ask_for_statement()?;
                 let report = self.check_statement(&signed)?;
@@ -77,10 +73,16 @@ impl Incident {
         output.result(&report, |out| {
             writeln!(out, "tokens issued under the key: {}", report.incident.tokens())?;
             for (client, tokens) in report.incident.clients() {
-                writeln!(out, "  {tokens:>8}  {client}")?;
+                writeln!(out, "  {tokens:>8}  {}", client.escape_debug())?;
             }
             if let deleted @ 1.. = report.deleted_records {
                 writeln!(out, "not counted: the tokens among {deleted} records that were deleted")?;
+            }
+            if let Some(later) = report.later_records {
+                writeln!(out, "not counted: the tokens among {later} later records that are lost or not anchored yet")?;
+            }
+            if self.write.is_none() {
+                writeln!(out, "not proven: the log was compared only with itself. With --write, the node proves it")?;
             }
             match report.incident.valid_until() {
                 Some(until) if until > report.iat => {
@@ -126,9 +128,11 @@ impl Incident {
         let mut said = jws.payload().clone();
         said.remove("key");
         let said = Value::Object(said);
-        let Position { iat, records, root } =
+        let Position { iat, records, root, later_records } =
             Position::deserialize(&said).map_err(|_| differs())?;
         let report = self.summarise(Some(Head { size: records, root: root.0 }), iat)?;
+        // Only the node knows how far the log reached when it counted.
+        let report = IncidentReport { later_records, ..report };
         let (region, _) = self.log.region_and_issuer()?;
         let is_same =
             json!(report) == said && signing_region(self.log.connection(), key)? == region;

@@ -25,14 +25,14 @@ mod verify;
 
 use clap::{Args, Subcommand};
 
-pub(super) use self::source::Log;
+use self::source::Log;
 use super::{CliError, Output};
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 On a machine of the region, `show`, `export`, `verify` and `incident` read the database, also while the
 node is stopped. With --address they fetch the records from that node, and check them here. That
-needs the role `auditor`.
+needs the role `auditor`. Only a running node signs the report of `incident`.
 
 Exit codes: 0 done, 1 error here, or the log was changed, 2 the node cannot be reached or cannot do
 it now, 3 refused, or a statement or bundle is not genuine, 4 records are lost or missing.")]

@@ -29,11 +29,6 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// Selects the log of a node.
-    pub(crate) fn own(connection: &Connection) -> Self {
-        Self { connection: connection.clone(), log: None }
-    }
-
     pub(super) const fn connection(&self) -> &Connection {
         &self.connection
     }

@@ -5,33 +5,11 @@ use exequatur_core::{
     fixed::FixedBytes,
     oauth::{TYP_EVIDENCE, TYP_INCIDENT},
 };
-use exequatur_issuance::statement::Statement;
-use exequatur_keystore::Purpose;
 use exequatur_ledger::KeyThumbprint;
-use exequatur_membership::LoadedConfig;
-use exequatur_verify::jose::{PublicKey, SigningInput, UnverifiedJws};
-use serde::Serialize;
+use exequatur_verify::jose::{PublicKey, UnverifiedJws};
 use serde_json::Value;
 
-use super::super::{CliError, Exit, keys::key_store, run::runtime};
-
-/// Signs a statement.
-pub(super) fn sign<T: Serialize>(
-    configured: &LoadedConfig,
-    typ: &str,
-    statement: &T,
-) -> Result<String, CliError> {
-    let purpose = Purpose::Audit;
-    let mut held = key_store(configured)?.held(purpose)?;
-    let signer = held.pop().map(|newest| newest.signer).ok_or_else(|| {
-        let text = format_args!("the key store has no key for `{purpose}`: run `exequatur init`");
-        CliError::new(Exit::Local, text)
-    })?;
-    let said = Statement::new(statement, signer.as_ref());
-    let input = SigningInput::new(signer.algorithm(), typ, signer.key_id(), &said)?;
-    let signature = runtime()?.block_on(signer.sign(input.as_bytes()))?;
-    Ok(input.with_signature(&signature).as_str().to_owned())
-}
+use super::super::{CliError, Exit};
 
 /// Verifies a statement's signature with the key in it, and returns both. The caller must check
 /// whose key it is.

@@ -12,11 +12,11 @@ use exequatur_core::{
     region::RegionId,
     time::{Ttl, UnixTime},
 };
-use exequatur_drill::{DrillRecords, Figures, NODE_LOST, Observation, Verdict, drill_records};
+use exequatur_drill::{Figures, NODE_LOST, Observation, Verdict};
 use exequatur_operator::model::{Overview, RegionOverview};
 use exequatur_policy::{drill::Drill, operator::Action};
 use exequatur_server::admin::{
-    drills::{AttestReport, DrillRecordPage, GetDrillRecords},
+    drills::{AttestReport, GetDrillRecords},
     revisions::GetFederationDocument,
     status::{GetOverview, GetStatus},
 };
@@ -27,7 +27,6 @@ use serde_json::Value;
 
 use super::super::{
     CliError, Exit, Output,
-    audit::Log,
     connection::{Change, Connection, region},
     run::system_seams,
 };
@@ -39,17 +38,18 @@ const RECORDED_WITHIN: Ttl = Ttl::from_seconds(120);
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Run this command at the node that began the drill, within seven days. The figures come from its
-audit log. A region that stayed in service records the digest of `report.json` and signs it
-(`report.jwt`). Every region can verify the signature. There is no report until the last drill has
-ended and the region has returned. If its node was stopped or killed, the report says `aborted`. The
-report of a lone region has no signature.
+audit log. The node must run, because it proves that these records are the ones that it wrote. A
+region that stayed in service records the digest of `report.json` and signs it (`report.jwt`). Every
+region can verify the signature. There is no report until the last drill has ended and the region
+has returned. If its node was stopped or killed, the report says `aborted`. The report of a lone
+region has no signature.
 
 A line of a clients' file is a request that a client sent:
   {\"client\": \"orders-gateway\", \"at\": 1800000000.5, \"served\": true}
 
 Exit codes: 0 the verdict is `pass`, and the report is signed if there is another region, 1 error
-here or no report yet, 2 a region cannot be reached, 3 refused by the rules, 4 the report is written
-and signed, but its verdict is `fail`, `invalid` or `aborted`.
+here or no report yet, 2 a region cannot be reached, 3 refused by the rules, or the audit log was
+changed, 4 the report is written and signed, but its verdict is `fail`, `invalid` or `aborted`.
 
 Examples:
   exequatur drill report --out drills/2026-03-region-loss
@@ -121,13 +121,8 @@ impl Search {
     }
 
     /// Returns the figures of the drill that `command` began. Those of the drill before it can be recorded
-    /// after the command. `is_stopped` is true if the node does not run at `now`.
-    fn finish(
-        self,
-        command: Option<Record>,
-        is_stopped: bool,
-        now: UnixTime,
-    ) -> Result<Figures, CliError> {
+    /// after the command.
+    fn finish(self, command: Option<Record>, now: UnixTime) -> Result<Figures, CliError> {
         let is_last =
             |figures: &Figures| command.as_ref().is_none_or(|it| figures.began_at >= it.at);
         if let Some(figures) = self.figures.into_iter().find(is_last) {
@@ -143,7 +138,7 @@ impl Search {
             {
                 self.started_at.is_some_and(|at| at.plus(RECORDED_WITHIN) < now)
             } else {
-                is_stopped || self.started_at.is_some()
+                self.started_at.is_some()
             };
         let text = format!(
             "the drill that began at {} has no figures: wait until it has ended (`exequatur status`) \
@@ -176,20 +171,16 @@ impl Report {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let change = Change::at(&self.connection);
         let now = system_seams().clock.now();
-        let is_stopped = self.connection.is_stopped();
         let (region, federation) = self.names()?;
         if self.signed_by.as_ref().is_some_and(|signer| signer.as_str() == region) {
             let text = format_args!("--signed-by: `{region}` was in the drill: name another one");
             return Err(CliError::new(Exit::Local, text));
         }
         let mut search = Search::default();
-        let command = self.find_command(&mut search, now)?;
+        let command = self.find_command(&mut search)?;
         let commanded_at = command.as_ref().map(|command| command.at);
-        let found = search.finish(command, is_stopped, now);
-        if !is_stopped {
-            RegionDrills::ask(change.connection())?
-                .check_report(found.as_ref().ok(), commanded_at)?;
-        }
+        let found = search.finish(command, now);
+        RegionDrills::ask(change.connection())?.check_report(found.as_ref().ok(), commanded_at)?;
         let mut figures = Figures { region, ..found? };
         figures.add(&self.observations()?);
         let began_at = rfc3339(figures.began_at);
@@ -227,28 +218,18 @@ impl Report {
         shown
     }
 
-    /// Searches the node's log backwards, until the command that began the last drill.
-    fn find_command(&self, search: &mut Search, now: UnixTime) -> Result<Option<Record>, CliError> {
+    /// Searches the node's log backwards, until the command that began the last drill. Only the node
+    /// knows the head of its log, so the command never reads the database itself.
+    fn find_command(&self, search: &mut Search) -> Result<Option<Record>, CliError> {
         let mut before = None;
         loop {
-            let step = self.read_step(before, now)?;
+            let step = self.connection.send(&GetDrillRecords { before })?;
             let command = step.records.iter().find_map(|record| search.read(record));
             if command.is_some() || step.next.is_none() {
                 return Ok(command);
             }
             before = step.next;
         }
-    }
-
-    /// Reads the database of this machine, whose node may be stopped, or asks the node at the address.
-    fn read_step(&self, before: Option<u64>, now: UnixTime) -> Result<DrillRecords, CliError> {
-        if self.connection.is_local() {
-            return Log::own(&self.connection)
-                .read(async |logs, log| Ok(drill_records(logs, log, before, now).await?));
-        }
-        let DrillRecordPage { records, next } =
-            self.connection.send(&GetDrillRecords { before })?;
-        Ok(DrillRecords { records, next })
     }
 
     /// Returns the names of the node's region and of its federation. No revision changes them.
@@ -386,7 +367,7 @@ mod tests {
             let mut search = Search::default();
             let commanded = log.iter().rev().find_map(|it| search.read(it));
             let found = search
-                .finish(commanded, false, UnixTime::default())
+                .finish(commanded, UnixTime::default())
                 .ok()
                 .map(|figures| figures.began_at.seconds());
             assert_eq!(found, expected, "{log:?}");
@@ -396,13 +377,13 @@ mod tests {
     #[test]
     fn a_drill_is_aborted_once_its_node_can_record_no_figures() {
         let lost = "region_loss 900 s, stand-in us-east";
-        for (target, started_at, is_stopped, expected) in [
-            (lost, None, false, None),
-            (lost, Some(990), false, Some(("region-loss", 900, Some("us-east")))),
-            ("evacuation 5 s", None, true, Some(("evacuation", 5, None))),
-            ("leader_loss 5 s", None, true, None),
-            ("leader_loss 5 s", Some(990), false, None),
-            ("leader_loss 5 s", Some(20), false, Some(("leader-loss", 5, None))),
+        for (target, started_at, expected) in [
+            (lost, None, None),
+            (lost, Some(990), Some(("region-loss", 900, Some("us-east")))),
+            ("evacuation 5 s", Some(990), Some(("evacuation", 5, None))),
+            ("leader_loss 5 s", None, None),
+            ("leader_loss 5 s", Some(990), None),
+            ("leader_loss 5 s", Some(20), Some(("leader-loss", 5, None))),
         ] {
             let mut log = vec![
                 json!({"at": 5, "event": "node_started"}),
@@ -413,7 +394,7 @@ mod tests {
             log.extend(started_at.map(|at| json!({"at": at, "event": "node_started"})));
             let mut search = Search::default();
             let command = log.iter().rev().find_map(|it| search.read(it));
-            let found = search.finish(command, is_stopped, UnixTime::from_seconds(1_000)).ok();
+            let found = search.finish(command, UnixTime::from_seconds(1_000)).ok();
             let found =
                 found.as_ref().map(|it| (it.drill.as_str(), it.planned_s, it.stand_in.as_deref()));
             assert_eq!(found, expected, "{log:?}");

@@ -24,6 +24,7 @@ mod open;
 mod outbox;
 mod postgres;
 mod proof;
+mod provable;
 mod reader;
 mod retention;
 mod row_mac;
@@ -58,7 +59,7 @@ pub use logs::{
 };
 pub use notes::{
     AGREEMENTS_NOTE, BACKUP_NOTE, EVIDENCE_KEYS_NOTE, HEAD_NOTE, KEY_LEASE_NOTE, LOG_LIST_NOTE,
-    Note, NoteStore, RECOVERY_NOTE, REVOKED_KEYS_NOTE,
+    Note, NoteStore, RECOVERY_NOTE, REVOKED_KEYS_NOTE, STREAMS_NOTE,
 };
 pub use open::{
     Binding, Location, LogId, LoginFiles, OpenMode, SharingMode, add_secrets, check_free, copy,
@@ -70,8 +71,9 @@ pub use outbox::{
 };
 pub use postgres::{FoundingLock, Hold, RegionNodes};
 pub use proof::{ProofError, TrustedHeads, prove_edge, prove_records, prove_tiles};
+pub use provable::{RecordedDeletions, provable_head, provable_heads};
 pub use reader::{DatabaseLogs, LogReader, LogRecord, LogSummary, PersonalState};
-pub use retention::{HOLDS_NOTE, PersonIndex, PersonRecords, RetentionStore};
+pub use retention::{HOLDS_NOTE, PersonIndex, PersonRecords, ProvenTile, RetentionStore};
 pub use row_mac::{RowKey, RowMac};
 pub use secrets::SealedSecrets;
 pub use segment::{format, tip};

@@ -25,6 +25,8 @@ pub const EVIDENCE_KEYS_NOTE: &[u8] = b"evidence keys";
 pub const LOG_LIST_NOTE: &[u8] = b"audit logs";
 /// The name of the note with the key for the region's backups, and the time of the last one.
 pub const BACKUP_NOTE: &[u8] = b"backup";
+/// The name of the note with the record at which each audit stream has begun in each log.
+pub const STREAMS_NOTE: &[u8] = b"streams";
 
 /// Saves the first revision of a note.
 pub(crate) const BEGIN: &str =

@@ -42,6 +42,15 @@ pub struct PersonRecords {
     pub next: SearchCursor,
 }
 
+/// A full tile whose content was proven against a trusted head.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProvenTile {
+    /// Its first record.
+    pub first: RecordId,
+    /// The root of its 256 leaves.
+    pub root: [u8; 32],
+}
+
 /// The part of the database that ends the life of records. The tree of a log never changes.
 ///
 /// Each method that takes `rules` fails with [`StoreError::HoldsChanged`] as soon as the note
@@ -82,9 +91,12 @@ pub trait RetentionStore: Send + Sync {
 
     /// Replaces those of `records` that a tile has by their hashes. The tile is due again only if it
     /// still has records that are.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::Altered`] and deletes nothing if the row no longer has the proven root.
     fn delete_records<'a>(
         &'a self,
-        tile: RecordId,
+        tile: ProvenTile,
         records: &'a RangeSet<u64>,
         rules: &'a Retention,
         persons: &'a dyn PersonIndex,
@@ -150,13 +162,13 @@ impl<B: Backend> RetentionStore for B {
 
     fn delete_records<'a>(
         &'a self,
-        tile: RecordId,
+        tile: ProvenTile,
         records: &'a RangeSet<u64>,
         rules: &'a Retention,
         persons: &'a dyn PersonIndex,
     ) -> BoxFuture<'a, Result<(), StoreError>> {
         let rewriter = Rewriter { backend: self, rules, persons };
-        Box::pin(async move { rewriter.delete_records(tile.log, tile.seq, records).await })
+        Box::pin(async move { rewriter.delete_records(tile, records).await })
     }
 
     fn find_person<'a>(

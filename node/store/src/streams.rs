@@ -3,15 +3,15 @@
 
 use std::ops::Range;
 
-use exequatur_audit::{LogTile, PublicRecord};
+use exequatur_audit::LogTile;
 use exequatur_core::time::UnixTime;
 use futures_util::future::BoxFuture;
 
 use super::{
-    LogId, PAGE_RECORDS_MAX, StoreError, StoredRecord,
-    backend::{Backend, Value, log, page, seq, time},
+    LogId, StoreError,
+    backend::{Backend, Value, log, page, seq},
     column,
-    segment::{Parts, read_page, read_tile, records_between},
+    segment::{read_tile, records_between},
 };
 use crate::RowMac;
 
@@ -36,16 +36,6 @@ impl StreamPosition {
 
 /// The part of the database that audit streams and bundles use. It has no access to personal data.
 pub trait StreamStore: Send + Sync {
-    /// Returns the public parts of records of any log of the region in order and without a gap,
-    /// starting with a position: at most [`PAGE_RECORDS_MAX`].
-    ///
-    /// # Errors
-    /// As for [`Store::audit_page`](crate::Store::audit_page).
-    fn public_records(
-        &self,
-        from: StreamPosition,
-    ) -> BoxFuture<'_, Result<Vec<PublicRecord>, StoreError>>;
-
     /// Returns the tile of a log that begins with the record `256 * index`, without personal parts. It is
     /// not verified.
     ///
@@ -76,30 +66,9 @@ pub trait StreamStore: Send + Sync {
         from: Option<u64>,
         to: StreamPosition,
     ) -> BoxFuture<'a, Result<bool, StoreError>>;
-
-    /// Returns the positions of a stream in logs of other nodes and in earlier logs of this node,
-    /// if the row of the next record is from before `before`. Nothing copies these logs any longer.
-    fn abandoned_streams<'a>(
-        &'a self,
-        stream: &'a str,
-        before: UnixTime,
-    ) -> BoxFuture<'a, Result<Vec<StreamPosition>, StoreError>>;
 }
 
 impl<B: Backend> StreamStore for B {
-    fn public_records(
-        &self,
-        from: StreamPosition,
-    ) -> BoxFuture<'_, Result<Vec<PublicRecord>, StoreError>> {
-        let public = move |StoredRecord { seq, sealed, .. }| PublicRecord {
-            log: from.log.0,
-            seq,
-            leaf: sealed.leaf,
-            json: sealed.record,
-        };
-        Box::pin(read_page(self, from.log, (from.next, PAGE_RECORDS_MAX), Parts::Public, public))
-    }
-
     fn tile(&self, log: LogId, index: u64) -> BoxFuture<'_, Result<LogTile, StoreError>> {
         Box::pin(read_tile(self, log, index))
     }
@@ -140,24 +109,6 @@ impl<B: Backend> StreamStore for B {
             let text = if from.is_some() { MOVE } else { BEGIN };
             Ok(self.change(text, values).await? == 1)
         })
-    }
-
-    fn abandoned_streams<'a>(
-        &'a self,
-        stream: &'a str,
-        before: UnixTime,
-    ) -> BoxFuture<'a, Result<Vec<StreamPosition>, StoreError>> {
-        Box::pin(page(
-            self,
-            "SELECT log, next_seq, mac FROM audit_stream WHERE stream = $1 AND log <> $2 \
-             AND coalesce((SELECT newest FROM audit_tile WHERE audit_tile.log = audit_stream.log \
-             AND first_seq = next_seq - next_seq % 256), \
-             (SELECT min(newest) FROM audit_segment WHERE audit_segment.log = audit_stream.log \
-             AND first_seq > next_seq - 256 AND first_seq <= next_seq \
-             AND first_seq + records > next_seq)) < $3",
-            vec![name(stream), log(self.own_log()), time(before)],
-            to_position,
-        ))
     }
 }
 

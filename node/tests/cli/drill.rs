@@ -35,7 +35,11 @@ fn without_a_drill_there_is_no_report() {
     let region = Region::new();
     region.run(&["init"]).done();
     let folder = region.path("report").display().to_string();
-    let answer = region.run(&["drill", "report", "--out", &folder]);
+    let report = ["drill", "report", "--out", &folder];
+    // Only a running node can prove its records.
+    region.run(&report).failed(2);
+    let _node = region.serve();
+    let answer = region.run(&report);
     assert!(answer.failed(1).contains("has no figures of a drill of the last 7 days"));
     assert!(!region.path("report").exists());
 }

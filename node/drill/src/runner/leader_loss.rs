@@ -1,13 +1,15 @@
 //! The figures of a drill in which the leader is lost. Its node stops as in a power failure, so it
 //! collects them after its return.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use exequatur_audit::EventKind;
 use exequatur_core::time::{Ttl, UnixTime};
+use exequatur_issuance::audit::NodeHeads;
 use exequatur_policy::{drill::DrillPlan, operator::Action};
-use exequatur_store::{DatabaseLogs, PAGE_RECORDS_MAX, read_records};
+use exequatur_store::RecordedDeletions;
 use serde::Deserialize;
+use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
 use super::{
@@ -15,7 +17,7 @@ use super::{
     observations::{Counts, DrillObservations},
     seconds,
 };
-use crate::Figures;
+use crate::{DrillRecordsError, Figures, drill_records};
 
 /// The time for which the operator's command is searched in the audit log, in addition to the
 /// duration of the drill.
@@ -34,12 +36,19 @@ impl DrillRunner {
     /// Records the figures of the drill that has stopped this node, if there was one.
     pub(super) async fn record_return(&self) {
         let Some(plan) = self.drills.survived() else { return };
-        let Some(CommandRecord { at, operator, .. }) = self.command(plan).await else {
-            tracing::error!(
-                "the audit log has no record of the beginning of the drill, so there is no report: \
-                 repeat the drill"
-            );
-            return;
+        let CommandRecord { at, operator, .. } = match self.command(plan).await {
+            Ok(Some(command)) => command,
+            Ok(None) => {
+                tracing::error!(
+                    "the audit log has no record of the beginning of the drill, so there is no report: \
+                     repeat the drill"
+                );
+                return;
+            }
+            Err(error) => {
+                tracing::error!(%error, "cannot find the beginning of the drill, so there is no report");
+                return;
+            }
         };
         let is_back = timeout(BACK_MAX, self.follows()).await.is_ok();
         // The clock of this process started when the node stopped.
@@ -75,31 +84,27 @@ impl DrillRunner {
     }
 
     /// Finds the operator's command in the audit log of this node.
-    async fn command(&self, plan: &DrillPlan) -> Option<CommandRecord> {
-        let store = &self.store;
+    async fn command(&self, plan: &DrillPlan) -> Result<Option<CommandRecord>, DrillRecordsError> {
+        let store = self.store.as_ref();
         let oldest = self.clock.now().minus(plan.length).minus(SEARCHED);
-        let mut end = store.audit_tail().await.ok()?.size();
-        while end > 0 {
-            let start = end.saturating_sub(PAGE_RECORDS_MAX.into());
-            let page =
-                read_records(&DatabaseLogs(store.as_ref()), store.log(), start..end).await.ok()?;
-            let mut recent = page.iter().rev().take_while(|record| record.recorded_at >= oldest);
-            if let Some(found) = recent.find_map(|record| parse_begin_record(&record.sealed.record))
-            {
-                return Some(found);
+        let heads = NodeHeads { consensus: Arc::clone(&self.consensus), log: self.audit.clone() };
+        let mut deletions = RecordedDeletions::default();
+        let mut before = None;
+        loop {
+            let step =
+                drill_records(store, &self.audit, &heads, &mut deletions, before, oldest).await?;
+            let found = step.records.iter().find_map(parse_begin_record);
+            if found.is_some() || step.next.is_none() {
+                return Ok(found);
             }
-            if page.first().is_none_or(|first| first.recorded_at < oldest) {
-                return None;
-            }
-            end = start;
+            before = step.next;
         }
-        None
     }
 }
 
 /// Reads a record, if an operator has begun a drill with it.
-fn parse_begin_record(record: &[u8]) -> Option<CommandRecord> {
-    let read = serde_json::from_slice::<CommandRecord>(record).ok()?;
+fn parse_begin_record(record: &Value) -> Option<CommandRecord> {
+    let read = CommandRecord::deserialize(record).ok()?;
     let is_one = read.event == EventKind::OperatorActing.as_str()
         && read.action == Action::BeginDrill.as_str();
     is_one.then_some(read)
@@ -123,8 +128,7 @@ mod tests {
             };
             let mut record = serde_json::to_value(event).unwrap();
             record["at"] = 1_800_000_000_u64.into();
-            parse_begin_record(record.to_string().as_bytes())
-                .map(|it| (it.operator, it.at.seconds()))
+            parse_begin_record(&record).map(|it| (it.operator, it.at.seconds()))
         };
         assert_eq!(read(Action::BeginDrill), Some(("unix:0".to_owned(), 1_800_000_000)));
         assert_eq!(read(Action::Attest), None);

@@ -1,7 +1,7 @@
 //! A SQLite store for tests that counts transactions and fails on request.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     ops::Range,
     sync::{
         Arc, Mutex,
@@ -9,25 +9,50 @@ use std::{
     },
 };
 
-use exequatur_audit::{Frontier, LogTile, PublicRecord};
+use exequatur_audit::{Frontier, LogTile, PersonName, Retention, SealedRecord, TILE_WIDTH};
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_ledger::FinalHead;
 use exequatur_store::{
-    AppendItem, AppendResult, AuditLogState, AuditLogStore, Binding, Claim, IssuedToken, Location,
-    LogClaim, LogId, Note, NoteStore, OpenMode, OutboxChanges, OutboxKey, OutboxMoment,
-    OutboxQuery, OutboxState, PurgeCounts, RecordId, Restoration, RestoreOutcome, RetentionStore,
-    SealedSecrets, StatusList, Store, StoreError, StoredEdge, StoredLog, StoredRecord,
-    StoredRegistration, StoredRow, StreamPosition, StreamStore, TokenData, create, open,
+    AppendItem, AppendResult, AuditLogState, AuditLogStore, Binding, Claim, Head, IssuedToken,
+    Location, LogClaim, LogId, Note, NoteStore, OpenMode, OutboxChanges, OutboxKey, OutboxMoment,
+    OutboxQuery, OutboxState, PersonIndex, ProvenTile, PurgeCounts, RecordId, Restoration,
+    RestoreOutcome, RetentionStore, SealedSecrets, StatusList, Store, StoreError, StoredEdge,
+    StoredLog, StoredRecord, StoredRegistration, StoredRow, StreamPosition, StreamStore, TokenData,
+    TrustedHeads, create, format, open,
 };
 use futures_util::future::BoxFuture;
+use sqlx::{AssertSqlSafe, Connection as _, SqliteConnection, sqlite::SqliteConnectOptions};
 use tempfile::TempDir;
+
+use super::AuditLog;
+
+/// The heads of a node whose records are anchored as soon as they are saved.
+pub struct WriterHead(pub AuditLog);
+
+impl TrustedHeads for WriterHead {
+    fn anchored(&self) -> BTreeMap<LogId, Head> {
+        [(self.0.history().log, self.0.head())].into()
+    }
+}
+
+/// Stands for a writer of the database, who has no key for personal parts.
+struct NoPersons;
+
+impl PersonIndex for NoPersons {
+    fn names(&self, _: &SealedRecord) -> Option<Vec<PersonName>> {
+        None
+    }
+
+    fn tag(&self, _: &PersonName, _: RecordId) -> [u8; 4] {
+        [0; 4]
+    }
+}
 
 /// A store that wraps a SQLite database in a temporary directory.
 pub struct FaultyStore {
     real: Arc<dyn Store>,
     log: LogId,
     faults: Mutex<VecDeque<Fault>>,
-    altered: Mutex<Range<u64>>,
     appends: AtomicUsize,
     is_shared: AtomicBool,
     directory: Arc<TempDir>,
@@ -58,7 +83,6 @@ impl FaultyStore {
             real,
             log,
             faults: Mutex::default(),
-            altered: Mutex::default(),
             appends: AtomicUsize::new(0),
             is_shared: AtomicBool::new(false),
             directory: Arc::new(directory),
@@ -72,7 +96,6 @@ impl FaultyStore {
             real: Arc::clone(&self.real),
             log,
             faults: Mutex::default(),
-            altered: Mutex::default(),
             appends: AtomicUsize::new(0),
             is_shared: AtomicBool::new(true),
             directory: Arc::clone(&self.directory),
@@ -84,9 +107,52 @@ impl FaultyStore {
         self.faults.lock().unwrap().extend(faults);
     }
 
-    /// Makes these records unreadable for streams.
-    pub fn alter(&self, records: Range<u64>) {
-        *self.altered.lock().unwrap() = records;
+    /// Runs an SQL statement, as a writer of the database does.
+    pub async fn execute(&self, statement: &str) {
+        let mut connection = self.connect().await;
+        sqlx::query(AssertSqlSafe(statement.to_owned())).execute(&mut connection).await.unwrap();
+    }
+
+    /// Replaces the public part of a record, as a writer of the database does, and returns the one that
+    /// it had. The record's tile must have no deleted records.
+    pub async fn forge(&self, log: LogId, seq: u64, mut json: Vec<u8>) -> Vec<u8> {
+        let mut connection = self.connect().await;
+        let row = format!(
+            "log = {} AND first_seq <= {seq} AND first_seq + records > {seq}",
+            log.0.cast_signed()
+        );
+        for table in ["audit_segment", "audit_tile"] {
+            let select =
+                AssertSqlSafe(format!("SELECT first_seq, entries FROM {table} WHERE {row}"));
+            let found: Option<(i64, Vec<u8>)> =
+                sqlx::query_as(select).fetch_optional(&mut connection).await.unwrap();
+            let Some((first, column)) = found else { continue };
+            let mut records = format::read_entries(&column).unwrap();
+            let place = usize::try_from(seq - first.cast_unsigned()).unwrap();
+            std::mem::swap(&mut records.get_mut(place).unwrap().record, &mut json);
+            let records: Vec<&SealedRecord> = records.iter().collect();
+            let column = format::write_entries(&records).unwrap();
+            let update = AssertSqlSafe(format!("UPDATE {table} SET entries = $1 WHERE {row}"));
+            sqlx::query(update).bind(column).execute(&mut connection).await.unwrap();
+        }
+        json
+    }
+
+    /// Replaces records of a full tile by their hashes, as a writer of the database does.
+    pub async fn hide(&self, log: LogId, records: Range<u64>) {
+        let index = records.start / TILE_WIDTH;
+        let seq = index * TILE_WIDTH;
+        let rows = self.real.retention();
+        rows.pack(UnixTime::from_seconds(u32::MAX.into()), &NoPersons).await.unwrap();
+        let root = self.real.tile(log, index).await.unwrap().content.root().unwrap();
+        let tile = ProvenTile { first: RecordId { log, seq }, root };
+        let records = std::iter::once(records).collect();
+        rows.delete_records(tile, &records, &Retention::default(), &NoPersons).await.unwrap();
+    }
+
+    async fn connect(&self) -> SqliteConnection {
+        let options = SqliteConnectOptions::new().filename(self.directory.path().join("region.db"));
+        SqliteConnection::connect_with(&options).await.unwrap()
     }
 
     /// Makes the store report that other nodes use it too.
@@ -139,20 +205,6 @@ impl AuditLogStore for FaultyStore {
 }
 
 impl StreamStore for FaultyStore {
-    fn public_records(
-        &self,
-        from: StreamPosition,
-    ) -> BoxFuture<'_, Result<Vec<PublicRecord>, StoreError>> {
-        let records = self.altered.lock().unwrap().clone();
-        Box::pin(async move {
-            if records.contains(&from.next) {
-                return Err(StoreError::Altered { records });
-            }
-            let page = self.real.public_records(from).await?.into_iter();
-            Ok(page.take_while(|record| !records.contains(&record.seq)).collect())
-        })
-    }
-
     fn tile(&self, log: LogId, index: u64) -> BoxFuture<'_, Result<LogTile, StoreError>> {
         self.real.tile(log, index)
     }
@@ -180,14 +232,6 @@ impl StreamStore for FaultyStore {
         to: StreamPosition,
     ) -> BoxFuture<'a, Result<bool, StoreError>> {
         self.real.move_stream(stream, from, to)
-    }
-
-    fn abandoned_streams<'a>(
-        &'a self,
-        stream: &'a str,
-        before: UnixTime,
-    ) -> BoxFuture<'a, Result<Vec<StreamPosition>, StoreError>> {
-        self.real.abandoned_streams(stream, before)
     }
 }
 

@@ -44,7 +44,7 @@ pub use refusals::{
     COUNT_INTERVAL, CountedRefusals, CounterKey, KINDS_MAX, RECORDS_MAX, RefusalCount,
 };
 pub use sealer::{Sealer, SealerParts};
-pub use stream::{StreamCopier, StreamParts, StreamReport, audit_streams};
+pub use stream::{StreamCopier, StreamParts, StreamReport, audit_streams, stream_position};
 pub use witness::Witness;
 pub use writer::{
     AuditWriter, BATCH_MAX, EndParts, Federation, LossParts, LossSettings, PersonalKeys, QUEUE_MAX,

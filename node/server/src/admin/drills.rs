@@ -4,15 +4,16 @@ use std::sync::Arc;
 
 use exequatur_cluster::consensus::{Consensus, StandInQuestion, control::ControlError};
 use exequatur_core::{fixed::Digest, region::RegionId};
-use exequatur_drill::drill_records;
+use exequatur_drill::DrillRecordsError;
 use exequatur_issuance::{audit::AuditLog, drills::Drills};
 use exequatur_operator::{
-    AdminError, AdminRequest, Api, Authorized, Done, Lane, Recorded, RecordedRequest, Route,
+    AdminError, AdminRequest, Api, Authorized, Cause, Done, Lane, Recorded, RecordedRequest, Route,
 };
 use exequatur_policy::{
     drill::{Drill, DrillPlan, ProbeCall},
     operator::{Action, Permission},
 };
+use exequatur_store::ProofError;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -217,9 +218,14 @@ async fn get_drill_records(
     logs: Arc<AuditLogs>,
     request: Authorized<GetDrillRecords>,
 ) -> Result<DrillRecordPage, AdminError> {
-    let reader = logs.reader();
-    let search = drill_records(&reader, logs.own_log(), request.before, logs.clock.now());
-    let found = logs.in_turn(search).await.map_err(AdminError::local)?;
+    let found = logs.drill_records(request.before).await.map_err(|error| match error {
+        DrillRecordsError::Halted => AdminError::new(Cause::AuditUnavailable, error),
+        DrillRecordsError::Proof(ProofError::Store(_)) => AdminError::local(error),
+        DrillRecordsError::Hidden { .. }
+        | DrillRecordsError::Proof(ProofError::Mismatch { .. }) => AdminError::refused(
+            format_args!("the node makes no report of a log that was changed: {error}"),
+        ),
+    })?;
     Ok(DrillRecordPage { records: found.records, next: found.next })
 }
 

@@ -89,9 +89,10 @@ impl Neighbours {
         digest: &Digest,
     ) -> Result<String, ControlError> {
         let facade = self.facade.load();
-        let SharedState { audit, store, clock, .. } = &facade.shared;
+        let SharedState { audit, clock, .. } = &facade.shared;
+        let halted = || local_error("the audit log of the region that was asked is halted");
         if audit.halted().is_some() {
-            return Err(local_error("the audit log of the region that was asked is halted"));
+            return Err(halted());
         }
         if !self.may_sign(from, clock.monotonic()) {
             return Err(local_error(&format!(
@@ -109,14 +110,16 @@ impl Neighbours {
         };
         let record = AuditRecord::new(now, None, event);
         audit.record_only(&record).await.map_err(|error| failed(&error))?;
-        let tail = store.audit_tail().await.map_err(|error| failed(&error))?;
+        // The tree is the writer's: a writer of the database could choose the one in the row.
+        let log = audit.history().log;
+        let head = audit.authentic_head(log).ok_or_else(halted)?;
         let evidence = Evidence {
             iss: facade.policy().issuer.clone(),
             iat: now,
             sha256: digest.to_string(),
-            log: store.log().to_string(),
-            records: tail.size(),
-            root: FixedBytes(tail.root()).to_string(),
+            log: log.to_string(),
+            records: head.size,
+            root: FixedBytes(head.root).to_string(),
             requested_by: name.to_string(),
         };
         let signed = facade.issuer.sign_evidence(&evidence).await;

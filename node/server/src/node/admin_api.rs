@@ -70,6 +70,8 @@ pub(super) fn connect(
         ),
         logs: Arc::new(AuditLogs::new(
             Arc::clone(&serving.store),
+            state.audit.clone(),
+            Arc::clone(&serving.heads),
             active.facade.clone(),
             Arc::clone(&state.clock),
         )),

@@ -16,7 +16,7 @@ use exequatur_platform::{
 use exequatur_policy::{machine::MachineName, trust::Upstream};
 use exequatur_retention::PersonalReader;
 use exequatur_revocation::ViewReport;
-use exequatur_store::Store;
+use exequatur_store::{Store, TrustedHeads};
 
 use super::{
     active::ActiveRevision,
@@ -34,6 +34,8 @@ pub(super) struct TaskParts {
     pub(super) active: Arc<ActiveRevision>,
     pub(super) state: SharedState,
     pub(super) store: Arc<dyn Store>,
+    /// The heads against which rows of the audit logs are proven.
+    pub(super) heads: Arc<dyn TrustedHeads>,
     pub(super) key_rotator: Arc<KeyRotator>,
     pub(super) health: Arc<Health>,
     pub(super) drills: Arc<Drills>,
@@ -158,6 +160,7 @@ fn copy_audit_log(serving: &TaskParts, configured: &LoadedConfig) -> Tasks {
     let log = StreamParts {
         store: Arc::clone(store),
         log: state.audit.clone(),
+        heads: Arc::clone(&serving.heads),
         region: configured.compiled.policy.region.clone(),
         clock: Arc::clone(&seams.clock),
         blocking: Arc::clone(&seams.blocking),

@@ -44,7 +44,7 @@ use std::{net::SocketAddr, process::Command, sync::Arc, time::Duration};
 use axum::Router;
 use exequatur_cluster::consensus::Consensus;
 use exequatur_issuance::{
-    audit::{AuditWriter, RecordError, WriterError},
+    audit::{AuditWriter, NodeHeads, RecordError, WriterError},
     drills::Drills,
     key_rotation::KeyRotator,
     library_watch::watch_library,
@@ -272,11 +272,13 @@ impl<M: Machine> Node<M> {
         let parts = active::FacadeParts { shared: state.clone(), signers, issuance_gate };
         let secrets = Arc::clone(&prepared.secrets);
         let documents = Arc::clone(&cluster.documents);
+        let heads = NodeHeads { consensus: Arc::clone(consensus), log: state.audit.clone() };
         let serving = TaskParts {
             name: machine_name(settings, machine.as_ref()),
             active: Arc::new(ActiveRevision::new(prepared, live, parts, builder, documents)),
             state,
             store,
+            heads: Arc::new(heads),
             key_rotator: Arc::new(rotator),
             health: Arc::new(health),
             drills,

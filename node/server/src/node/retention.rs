@@ -24,6 +24,7 @@ impl TaskParts {
         Ok(Custodian {
             store: Arc::clone(&self.store),
             audit: self.state.audit.clone(),
+            heads: Arc::clone(&self.heads),
             clock: Arc::clone(&self.seams.clock),
             persons: PersonalReader::new(facade.personal_keys().clone()),
             settings: self.active.settings.configured.borrow().compiled.settings.audit.clone(),

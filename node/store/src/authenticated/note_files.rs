@@ -1,7 +1,7 @@
 //! The node's own copies of the notes from which it takes orders. With them, an old or missing row in
 //! the database brings back no earlier revision, withdrawn approval, revoked key or replaced key for
-//! backups, ends no hold, loses no key of an audit log, and repeats no recovery, after a restart. The
-//! notes of single machines only inform, and have no copy.
+//! backups, ends no hold, loses no key of an audit log, makes no stream skip records, and repeats no
+//! recovery, after a restart. The notes of single machines only inform, and have no copy.
 //!
 //! One more file has the [`EndMark`] as its revision. It has no row, because it concerns one machine.
 //!
@@ -26,11 +26,11 @@ use exequatur_platform::{
 
 use crate::{
     AGREEMENTS_NOTE, BACKUP_NOTE, EVIDENCE_KEYS_NOTE, HEAD_NOTE, HOLDS_NOTE, LOG_LIST_NOTE, Note,
-    RECOVERY_NOTE, REVOKED_KEYS_NOTE,
+    RECOVERY_NOTE, REVOKED_KEYS_NOTE, STREAMS_NOTE,
 };
 
 /// The notes that have a copy, each with the name of its file in the node's directory.
-const COPIES: [(&[u8], &str); 8] = [
+const COPIES: [(&[u8], &str); 9] = [
     (AGREEMENTS_NOTE, "agreements"),
     (BACKUP_NOTE, "backup"),
     (EVIDENCE_KEYS_NOTE, "evidence-keys"),
@@ -39,6 +39,7 @@ const COPIES: [(&[u8], &str); 8] = [
     (LOG_LIST_NOTE, "audit-logs"),
     (RECOVERY_NOTE, "last-recovery"),
     (REVOKED_KEYS_NOTE, "revoked-keys"),
+    (STREAMS_NOTE, "streams"),
 ];
 
 /// The name and the file of the [`EndMark`].

@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 use super::{AuthenticatedStore, alarm::NOTES};
 use crate::{
-    BACKUP_NOTE, EVIDENCE_KEYS_NOTE, HEAD_NOTE, LOG_LIST_NOTE, Note, NoteStore, SealedSecrets,
-    StoreError,
+    BACKUP_NOTE, EVIDENCE_KEYS_NOTE, HEAD_NOTE, LOG_LIST_NOTE, Note, NoteStore, STREAMS_NOTE,
+    SealedSecrets, StoreError,
 };
 
 /// The timelines of the database server, as far as the node knows them.
@@ -81,9 +81,9 @@ impl AuthenticatedStore {
     /// Returns whether a row that is missing or true may differ from the known note without an alarm.
     /// The keys of audit logs grow without an operator, so every restored backup has fewer, and nodes
     /// add again what the row lacks. The note of the last backup changes daily, and the list of logs
-    /// hourly, so the same goes for them.
+    /// hourly, so the same goes for them, and for the note of the streams, which grows with each new log.
     fn may_lag(&self, name: &[u8], row: Option<&Note>) -> bool {
-        [EVIDENCE_KEYS_NOTE, BACKUP_NOTE, LOG_LIST_NOTE].contains(&name)
+        [EVIDENCE_KEYS_NOTE, BACKUP_NOTE, LOG_LIST_NOTE, STREAMS_NOTE].contains(&name)
             && row.is_none_or(|row| self.codes.0.open_note(row).is_some())
     }
 

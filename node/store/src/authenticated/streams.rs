@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use exequatur_audit::{LogTile, PublicRecord};
+use exequatur_audit::LogTile;
 use exequatur_core::time::UnixTime;
 use futures_util::future::BoxFuture;
 
@@ -28,13 +28,6 @@ impl AuthenticatedStore {
 }
 
 impl StreamStore for AuthenticatedStore {
-    fn public_records(
-        &self,
-        from: StreamPosition,
-    ) -> BoxFuture<'_, Result<Vec<PublicRecord>, StoreError>> {
-        self.database.public_records(from)
-    }
-
     fn tile(&self, log: LogId, index: u64) -> BoxFuture<'_, Result<LogTile, StoreError>> {
         self.database.tile(log, index)
     }
@@ -68,19 +61,5 @@ impl StreamStore for AuthenticatedStore {
     ) -> BoxFuture<'a, Result<bool, StoreError>> {
         let to = StreamPosition { mac: self.codes.stream(stream, to), ..to };
         self.database.move_stream(stream, from, to)
-    }
-
-    fn abandoned_streams<'a>(
-        &'a self,
-        stream: &'a str,
-        before: UnixTime,
-    ) -> BoxFuture<'a, Result<Vec<StreamPosition>, StoreError>> {
-        Box::pin(async move {
-            let mut positions = self.database.abandoned_streams(stream, before).await?;
-            for position in &mut positions {
-                *position = self.checked_position(stream, *position).await?;
-            }
-            Ok(positions)
-        })
     }
 }

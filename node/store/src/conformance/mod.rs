@@ -110,6 +110,8 @@ on_both! {
         altered_segments_stay_and_hold_back_no_other_tile;
     retention:
         deleted_records_leave_the_tree_and_the_others,
+        a_tile_that_changes_after_its_proof_stays,
+        false_times_erase_nothing_early,
         a_hold_that_begins_meanwhile_stops_the_change,
         held_rows_are_read_again_only_when_the_holds_change,
         a_person_is_found_and_erased_while_records_are_packed,
@@ -127,9 +129,7 @@ on_both! {
     notes:
         one_of_two_concurrent_note_writers_succeeds;
     streams:
-        a_stream_reads_the_public_parts_of_records,
-        a_stream_moves_only_from_its_position,
-        log_without_a_stream_copier_is_found;
+        a_stream_moves_only_from_its_position;
     forging:
         forged_outbox_rows_are_skipped,
         page_of_forged_rows_hides_no_valid_row,

@@ -10,9 +10,7 @@ use super::fixture::{
     Fixture, MAC, Persons, append, at, continue_log, erase_before, fill, indexes_found, issuing,
     item, once, replayed,
 };
-use crate::{
-    AppendItem, AppendOutcome, IssuedToken, LogId, Store, StoredRecord, StreamPosition, verify,
-};
+use crate::{AppendItem, AppendOutcome, IssuedToken, Store, StoredRecord, verify};
 
 /// A second at which all records and tokens of the fixture are old.
 const LATE: u64 = 10_000;
@@ -53,7 +51,7 @@ pub(super) async fn packing_changes_nothing_that_is_read(fixture: &Fixture) {
     fill(&*store, 0..600).await;
     erase_before(&*store, 1_007).await;
     let read = async || {
-        let public = store.public_records(StreamPosition::new(store.log(), 250)).await.unwrap();
+        let public = store.tile(store.log(), 1).await.unwrap();
         let leaves = store.audit_leaves(3, 590).await.unwrap();
         (records(&*store).await, public, leaves, verify(&*store, None).await.unwrap())
     };
@@ -92,12 +90,9 @@ pub(super) async fn a_live_token_holds_back_only_its_own_tile(fixture: &Fixture)
 pub(super) async fn the_log_of_another_node_is_packed_five_minutes_later(fixture: &Fixture) {
     let store = fixture.created().await;
     fill(&*store, 0..256).await;
-    let position = StreamPosition { log: LogId(1), next: 9, mac: MAC };
-    store.move_stream("soc", None, position).await.unwrap();
     continue_log(&*store, u64::MAX, MAC).await.unwrap();
     assert_eq!(store.retention().pack(at(1_255 + 300), &Persons).await.unwrap(), 0);
     assert_eq!(store.retention().pack(at(1_256 + 300), &Persons).await.unwrap(), 1);
-    assert_eq!(store.abandoned_streams("soc", at(LATE)).await.unwrap(), [position]);
 }
 
 pub(super) async fn tiles_and_periods_are_read_from_both_tables(fixture: &Fixture) {

@@ -11,7 +11,7 @@ use tokio::{runtime::Handle, task::block_in_place};
 
 use super::fixture::{Fixture, Persons, append, at, fill, item, person, storing};
 use crate::{
-    AppendItem, DatabaseLogs, HOLDS_NOTE, Head, Note, RecordId, Store, StoreError, StreamPosition,
+    AppendItem, DatabaseLogs, HOLDS_NOTE, Head, Note, ProvenTile, RecordId, Store, StoreError,
     VerifyError, advance, read_records, verify,
 };
 
@@ -47,6 +47,12 @@ pub(super) fn before(second: u64) -> Retention {
     Retention { now: at(second), changes: Ttl::from_seconds(9_000), ..Retention::default() }
 }
 
+async fn proven_tile(store: &dyn Store, seq: u64) -> ProvenTile {
+    let log = store.log();
+    let root = store.tile(log, seq / 256).await.unwrap().content.root().unwrap();
+    ProvenTile { first: RecordId { log, seq }, root }
+}
+
 async fn hold(store: &dyn Store, revision: u64, seconds: Option<Range<u64>>) -> Holds {
     let note = Note { name: HOLDS_NOTE.into(), revision, value: Vec::new() };
     assert!(store.write_note(note).await.unwrap());
@@ -75,7 +81,8 @@ pub(super) async fn deleted_records_leave_the_tree_and_the_others(fixture: &Fixt
     assert_eq!(rows.due_tiles(log, 1_023, &rules).await.unwrap(), [0, 256, 512]);
     let records = RangeSet::from([0..300, 301..800]);
     for seq in rows.due_tiles(log, 1_024, &rules).await.unwrap() {
-        rows.delete_records(RecordId { log, seq }, &records, &rules, &Persons).await.unwrap();
+        let tile = proven_tile(&*store, seq).await;
+        rows.delete_records(tile, &records, &rules, &Persons).await.unwrap();
     }
     assert_eq!(rows.due_tiles(log, 1_024, &rules).await.unwrap(), [0; 0]);
     assert_eq!(rows.due_tiles(log, 1_024, &before(10_301)).await.unwrap(), [256, 768]);
@@ -84,7 +91,7 @@ pub(super) async fn deleted_records_leave_the_tree_and_the_others(fixture: &Fixt
     let left = read_records(&DatabaseLogs(&*store), log, 0..802).await.unwrap();
     let left: Vec<_> = left.iter().map(|it| (it.seq, it.recorded_at, it.verify())).collect();
     assert_eq!(left, [300, 800, 801].map(|seq| (seq, at(1_000 + seq), Ok(()))));
-    let page = store.public_records(StreamPosition::new(log, 260)).await;
+    let page = store.audit_page(260, 512).await;
     assert_eq!(page, Err(StoreError::Deleted { records: 260..300 }));
     assert_eq!(find(&*store, 0, async || {}).await, ([300, 800, 900, 1_000].into(), 0));
 
@@ -103,6 +110,32 @@ pub(super) async fn deleted_records_leave_the_tree_and_the_others(fixture: &Fixt
     assert!(matches!(verify(&*store, None).await, Err(VerifyError::Replaced { .. })));
 }
 
+pub(super) async fn a_tile_that_changes_after_its_proof_stays(fixture: &Fixture) {
+    let (store, _) = packed(fixture).await;
+    let tile = proven_tile(&*store, 0).await;
+    let swap = "UPDATE audit_tile SET entries = (SELECT entries FROM audit_tile WHERE first_seq = 512) \
+                WHERE first_seq = 0";
+    fixture.execute(swap).await;
+    let all = std::iter::once(0..256).collect();
+    let deleted = store.retention().delete_records(tile, &all, &before(9_000), &Persons).await;
+    assert_eq!(deleted, Err(StoreError::Altered { records: 0..256 }));
+    assert_eq!(store.audit_page(0, 256).await.unwrap().len(), 256);
+}
+
+pub(super) async fn false_times_erase_nothing_early(fixture: &Fixture) {
+    let (store, _) = packed(fixture).await;
+    // The second tile becomes unreadable, so its personal parts could only go all at once.
+    for forgery in [
+        "SET newest = 0, personal_since = 0, requests_since = 0",
+        "SET times = substr(times, 2) WHERE first_seq = 256",
+    ] {
+        fixture.execute(&format!("UPDATE audit_tile {forgery}")).await;
+    }
+    assert_eq!(store.retention().erase_expired(&before(900), &Persons).await, Ok(0));
+    let kept = fixture.texts("SELECT '' || count(personal) FROM audit_tile").await;
+    assert_eq!(kept, ["4"]);
+}
+
 pub(super) async fn a_hold_that_begins_meanwhile_stops_the_change(fixture: &Fixture) {
     let (store, _) = packed(fixture).await;
     let (log, rows, rules, holder) =
@@ -112,7 +145,8 @@ pub(super) async fn a_hold_that_begins_meanwhile_stops_the_change(fixture: &Fixt
         block_in_place(|| Handle::current().block_on(holder.write_note(note))).unwrap();
     })
     .unwrap();
-    let (tile, all) = (RecordId { log, seq: 0 }, std::iter::once(0..256).collect());
+    let tile = proven_tile(&*store, 0).await;
+    let all = std::iter::once(0..256).collect();
     let changed = Err(StoreError::HoldsChanged);
     assert_eq!(rows.delete_records(tile, &all, &rules, &Persons).await, changed);
     assert_eq!(rows.erase_parts(log, &[1].into(), &rules, &Persons).await, changed);

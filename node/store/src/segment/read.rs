@@ -32,6 +32,7 @@ pub(crate) enum Table {
 }
 
 /// The content of a row.
+#[derive(Clone)]
 pub(super) struct RowContent {
     /// The records that were not deleted.
     pub(super) records: Vec<StoredRecord>,

@@ -19,7 +19,7 @@ use super::{
     too_long,
 };
 use crate::{
-    HOLDS_NOTE, LogId, OpenMode, PersonIndex, RecordId, StoreError, StoredRecord,
+    HOLDS_NOTE, LogId, OpenMode, PersonIndex, ProvenTile, RecordId, StoreError, StoredRecord,
     backend::{
         Backend,
         Value::{self, Bytes, Number, Optional, OptionalBytes},
@@ -76,6 +76,14 @@ fn select(table: Table, condition: &str) -> String {
 
 fn facts(record: &StoredRecord) -> RecordFacts {
     RecordFacts::read(&record.sealed.record, record.recorded_at)
+}
+
+/// Returns the time of the latest event in a column `entries`, or 0 if it is unreadable.
+fn latest_event(entries: Blob) -> i64 {
+    let records = entries.and_then(|column| format::read_entries(&column)).unwrap_or_default();
+    let times =
+        records.iter().map(|sealed| RecordFacts::read(&sealed.record, UnixTime::default()).at);
+    times.max().map_or(0, column::from_time)
 }
 
 /// Erases the personal parts of the selected records, and returns their number.
@@ -142,10 +150,10 @@ impl<B: Backend> Rewriter<'_, B> {
     /// Implements [`RetentionStore::delete_records`](crate::RetentionStore::delete_records).
     pub(crate) async fn delete_records(
         &self,
-        of: LogId,
-        first_seq: u64,
+        tile: ProvenTile,
         records: &RangeSet<u64>,
     ) -> Result<(), StoreError> {
+        let RecordId { log: of, seq: first_seq } = tile.first;
         let altered = || StoreError::Altered { records: first_seq..first_seq + TILE_WIDTH };
         let place = vec![log(of), seq(first_seq)];
         let heads =
@@ -155,13 +163,20 @@ impl<B: Backend> Rewriter<'_, B> {
             let text = select(Table::Tiles, "log = $1 AND first_seq = $2");
             let row = self.read(Table::Tiles, text, place.clone()).await?.pop();
             let Some((place, Some(mut content))) = row else { return Err(altered()) };
-            let Hashes::Leaves(leaves) = &mut content.hashes else { return Ok(()) };
-            let deleted = content.records.extract_if(.., |record| records.contains(&record.seq));
-            leaves.extend(deleted.map(|it| (format::position(it.seq), it.sealed.leaf)));
+            if content.clone().into_tile().root() != Some(tile.root) {
+                return Err(altered());
+            }
+            // A tile that has only its root is written too, which corrects false columns `…_since`.
+            if let Hashes::Leaves(leaves) = &mut content.hashes {
+                let deleted =
+                    content.records.extract_if(.., |record| records.contains(&record.seq));
+                leaves.extend(
+                    deleted.map(|record| (format::position(record.seq), record.sealed.leaf)),
+                );
+            }
             // Only leaves prove that the log continues a head which ends within the tile.
             if content.records.is_empty() && heads.is_empty() {
-                let root = content.into_tile().root().ok_or_else(altered)?;
-                content = RowContent { records: Vec::new(), hashes: Hashes::Root(root) };
+                content.hashes = Hashes::Root(tile.root);
             }
             if self.write(&place, &content, true).await? {
                 return Ok(());
@@ -189,9 +204,13 @@ impl<B: Backend> Rewriter<'_, B> {
             personal,
             hashes,
         ): Columns| {
+            let content = decode((first_seq, count, tip, entries.clone(), times, personal, hashes));
+            // The column `newest` decides when an unreadable row is erased, so it must not be older than
+            // the records that can still be read.
+            let newest = if content.is_some() { newest } else { newest.max(latest_event(entries)) };
             let place =
                 Place { table, log: LogId(log.cast_unsigned()), first_seq, tip, revision, newest };
-            (place, decode((first_seq, count, tip, entries, times, personal, hashes)))
+            (place, content)
         };
         Ok(rows.into_iter().map(read).collect())
     }

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, future::ready};
 use exequatur_audit::{PersonName, RecordFacts, Retention, SearchCursor};
 use exequatur_core::time::UnixTime;
 use exequatur_store::{
-    LogId, PersonIndex, PersonRecords, RecordId, RetentionStore, StoreError, StoredToken,
+    LogId, PersonIndex, PersonRecords, ProvenTile, RetentionStore, StoreError, StoredToken,
 };
 use futures_util::future::BoxFuture;
 use rangemap::RangeSet;
@@ -50,7 +50,7 @@ impl RetentionStore for Connection {
 
     fn delete_records(
         &self,
-        _: RecordId,
+        _: ProvenTile,
         _: &RangeSet<u64>,
         _: &Retention,
         _: &dyn PersonIndex,

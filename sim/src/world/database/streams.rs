@@ -2,31 +2,14 @@
 
 use std::ops::Range;
 
-use exequatur_audit::{Frontier, LogTile, PublicRecord, SealedRecord, TILE_WIDTH};
+use exequatur_audit::{Frontier, LogTile, SealedRecord, TILE_WIDTH};
 use exequatur_core::time::UnixTime;
-use exequatur_store::{LogId, PAGE_RECORDS_MAX, StoreError, StreamPosition, StreamStore};
+use exequatur_store::{LogId, StoreError, StreamPosition, StreamStore};
 use futures_util::future::BoxFuture;
 
-use super::{Connection, rows};
+use super::Connection;
 
 impl StreamStore for Connection {
-    fn public_records(
-        &self,
-        from: StreamPosition,
-    ) -> BoxFuture<'_, Result<Vec<PublicRecord>, StoreError>> {
-        self.transact(move |tables| {
-            let log = tables.logs.get(&from.log).map(|log| log.records.as_slice());
-            let page = log.unwrap_or_default().iter().filter(|record| record.seq >= from.next);
-            let public = page.take(rows(PAGE_RECORDS_MAX)).map(|stored| PublicRecord {
-                log: from.log.0,
-                seq: stored.seq,
-                leaf: stored.sealed.leaf,
-                json: stored.sealed.record.clone(),
-            });
-            Ok(public.collect())
-        })
-    }
-
     fn tile(&self, log: LogId, index: u64) -> BoxFuture<'_, Result<LogTile, StoreError>> {
         self.transact(move |tables| {
             let (mut base, mut records) = (Frontier::empty(), Vec::new());
@@ -77,14 +60,5 @@ impl StreamStore for Connection {
             }
             Ok(moves)
         })
-    }
-
-    fn abandoned_streams<'a>(
-        &'a self,
-        _: &'a str,
-        _: UnixTime,
-    ) -> BoxFuture<'a, Result<Vec<StreamPosition>, StoreError>> {
-        // No region of a world has a stream.
-        Box::pin(std::future::ready(Ok(Vec::new())))
     }
 }

@@ -3,15 +3,22 @@
 //! The log in the database is the queue: a stream reads committed records, writes them, and then
 //! saves its position. So a record is copied at least once, and twice if the node is stopped in
 //! between. No request waits for a stream.
+//!
+//! A stream sends only what it has proven against a trusted head, so a writer of the database can neither
+//! make up an event nor hide one. The position stays before a record that cannot be proven, until its row
+//! is put back. Later tiles are copied meanwhile, so that one false row does not silence the stream.
 
 mod destination;
+mod position;
 mod report;
 #[cfg(test)]
 mod stream_test;
 
 use std::{
+    collections::BTreeMap,
     convert::Infallible,
     io,
+    ops::Range,
     path::Path,
     sync::{
         Arc, Mutex,
@@ -20,8 +27,11 @@ use std::{
     time::Duration,
 };
 
-use exequatur_audit::{ExportedEvent, PublicRecord};
-use exequatur_core::{region::RegionId, time::Ttl};
+use exequatur_audit::{ExportedEvent, PublicRecord, RecordFacts, SealedRecord, TILE_WIDTH};
+use exequatur_core::{
+    region::RegionId,
+    time::{Ttl, UnixTime},
+};
 use exequatur_platform::{
     blocking::{self, BlockingExecutor, JobError},
     clock::Clock,
@@ -30,19 +40,28 @@ use exequatur_platform::{
     telemetry::metrics::{Metrics, StreamMeters},
 };
 use exequatur_policy::config::{AuditStream, StreamFormat};
-use exequatur_store::{PAGE_RECORDS_MAX, Store, StoreError, StreamPosition};
+use exequatur_store::{
+    DatabaseLogs, Head, LogId, ProofError, RecordedDeletions, Store, StoreError, StreamPosition,
+    TrustedHeads, provable_head, provable_heads, prove_records,
+};
+use rangemap::RangeSet;
 use tokio::time::{sleep, timeout};
 
 use super::AuditLog;
 use destination::Destination;
+use position::note_beginning;
 
+pub use position::stream_position;
 pub use report::StreamReport;
 
 /// The interval at which new records are copied and the position is saved.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The number of records that share one proof. A proof reads a dozen more tiles if the stream has a long
+/// backlog, and none if the page ends at the head.
+const PAGE_RECORDS: u64 = 8 * TILE_WIDTH;
 /// The pause between two pages, so that a stream with a backlog leaves the database to requests. It
 /// still copies 10,000 records a second.
-const PAGE_PAUSE: Duration = Duration::from_millis(50);
+const PAGE_PAUSE: Duration = Duration::from_millis(200);
 /// The pause after a failure.
 const RETRY: Duration = Duration::from_secs(5);
 /// The interval of `stream_alive` events. A receiver can raise an alarm if they stop.
@@ -57,6 +76,8 @@ pub struct StreamParts {
     pub store: Arc<dyn Store>,
     /// The log, whose head says when there are new records.
     pub log: AuditLog,
+    /// The heads against which records are proven.
+    pub heads: Arc<dyn TrustedHeads>,
     /// The region, which every event names.
     pub region: RegionId,
     /// The clock.
@@ -79,6 +100,22 @@ pub struct StreamCopier {
     position: Option<StreamPosition>,
     /// The time of the next `stream_alive` event.
     alive_at: Duration,
+    /// The records that this process has copied or rightly left out, also those after a fault.
+    copied: BTreeMap<LogId, RangeSet<u64>>,
+    /// The first records of each log that the last attempt could not prove.
+    unproven: BTreeMap<LogId, Range<u64>>,
+    deletions: RecordedDeletions,
+}
+
+/// One attempt to copy a log to its end.
+struct Pass {
+    log: LogId,
+    /// The number of the first record that was not tried yet.
+    next: u64,
+    /// The number of records of a page. After a mismatch it is that of one tile.
+    page_records: u64,
+    /// The first records that could not be proven.
+    unproven: Option<Range<u64>>,
 }
 
 /// The progress of a stream, as the report shows it.
@@ -99,6 +136,8 @@ struct Fault {
     text: String,
     /// The error of the destination, if a write has failed.
     write: Option<io::ErrorKind>,
+    /// True if records cannot be proven.
+    is_unproven: bool,
 }
 
 /// The reason why records were not copied.
@@ -110,6 +149,12 @@ enum StreamError {
     Moved,
     #[error(transparent)]
     Store(#[from] StoreError),
+    #[error(
+        "has not copied record {} of log {log}: the database lacks it, or its rows do not match the \
+         log's tree. Run `exequatur audit verify --log {log}`",
+        records.start
+    )]
+    Unproven { log: LogId, records: Range<u64> },
     #[error("cannot write to its destination")]
     Write(#[source] io::Error),
 }
@@ -136,6 +181,9 @@ pub fn audit_streams(
         first,
         position: None,
         alive_at: parts.clock.monotonic(),
+        copied: BTreeMap::new(),
+        unproven: BTreeMap::new(),
+        deletions: RecordedDeletions::default(),
     };
     let copiers: Vec<StreamCopier> = streams.iter().map(copier).collect();
     let progress = copiers.iter().map(|copier| Arc::clone(&copier.progress)).collect();
@@ -152,7 +200,12 @@ impl StreamCopier {
                 Ok(()) => self.wait().await,
                 // The next attempt reads the position again.
                 Err(StreamError::Moved) => {}
-                Err(StreamError::BrokeOff(_) | StreamError::Store(_) | StreamError::Write(_)) => {
+                Err(
+                    StreamError::BrokeOff(_)
+                    | StreamError::Store(_)
+                    | StreamError::Unproven { .. }
+                    | StreamError::Write(_),
+                ) => {
                     sleep(RETRY).await;
                 }
             }
@@ -190,102 +243,171 @@ impl StreamCopier {
         self.progress.next.store(from.next, Ordering::Relaxed);
         let position = self.copy_from(from).await?;
         self.position = Some(position);
-        let (now, log) = (self.parts.clock.monotonic(), position.log);
-        if now < self.alive_at {
-            return Ok(());
+        let now = self.parts.clock.monotonic();
+        if now >= self.alive_at {
+            let at = self.parts.clock.now();
+            self.copy_abandoned(position.log, at.minus(ABANDONED_AFTER)).await?;
+            let region = &self.parts.region;
+            let alive = ExportedEvent::stream_alive(region, position.log.0, position.next, at);
+            self.write(self.line(&alive).into_bytes()).await?;
+            self.alive_at = now + ALIVE_EVERY;
         }
-        let at = self.parts.clock.now();
-        let before = at.minus(ABANDONED_AFTER);
-        for other in self.parts.store.abandoned_streams(&self.settings.name, before).await? {
-            self.copy_from(other).await?;
+        match self.unproven.first_key_value() {
+            Some((&log, records)) => Err(StreamError::Unproven { log, records: records.clone() }),
+            None => Ok(()),
         }
-        let alive = ExportedEvent::stream_alive(&self.parts.region, log.0, position.next, at);
-        self.write(self.line(&alive).into_bytes()).await?;
-        self.alive_at = now + ALIVE_EVERY;
-        Ok(())
     }
 
     /// Returns the position in this node's log.
     async fn begin(&self) -> Result<StreamPosition, StreamError> {
-        let StreamParts { store, .. } = &self.parts;
-        let (stream, log) = (&self.settings.name, store.log());
-        if let Some(position) = store.stream_position(stream, log).await? {
-            return Ok(position);
-        }
+        let store = self.parts.store.as_ref();
+        let stream = &self.settings.name;
+        let log = store.log();
+        let saved = stream_position(store, stream, log).await?;
         let first = if log == self.first.log { self.first } else { StreamPosition::new(log, 0) };
-        match store.move_stream(stream, None, first).await? {
-            true => Ok(first),
-            false => Err(StreamError::Moved),
+        let position = saved.unwrap_or(first);
+        // A stream of 0.2.0 has a position and no note.
+        note_beginning(store, stream, position).await?;
+        if saved.is_none() && !store.move_stream(stream, None, first).await? {
+            return Err(StreamError::Moved);
         }
+        Ok(position)
     }
 
-    /// Copies the records of a log from a position to the end. Returns the new position.
-    async fn copy_from(&self, from: StreamPosition) -> Result<StreamPosition, StreamError> {
-        let StreamParts { store, log, clock, .. } = &self.parts;
-        let (mut saved, mut at) = (from, from);
+    /// Copies the rest of each other log in which the stream's next record is from before a time. Nothing
+    /// else copies such a log any longer.
+    async fn copy_abandoned(&mut self, own: LogId, before: UnixTime) -> Result<(), StreamError> {
+        let store = Arc::clone(&self.parts.store);
+        let mut heads = provable_heads(store.as_ref(), self.parts.heads.as_ref()).await?;
+        heads.remove(&own);
+        self.unproven.retain(|log, _| *log == own);
+        for (log, head) in heads {
+            let position = stream_position(store.as_ref(), &self.settings.name, log).await?;
+            let Some(position) = position.filter(|position| position.next < head.size) else {
+                continue;
+            };
+            // The time is the record's own: a false column could make the log look busy for ever.
+            let next = position.next..position.next + 1;
+            let proven = self.prove(log, next, &head).await?.unwrap_or_default();
+            let is_recent = proven.first().is_some_and(|(_, sealed)| {
+                RecordFacts::read(&sealed.record, UnixTime::default()).at >= before
+            });
+            if !is_recent {
+                self.copy_from(position).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies the records of a log from a position to its head. Returns the new position, which is before
+    /// the first record that could not be proven.
+    async fn copy_from(&mut self, from: StreamPosition) -> Result<StreamPosition, StreamError> {
+        let StreamParts { store, log, clock, .. } = self.parts.clone();
+        let mut pass =
+            Pass { log: from.log, next: from.next, page_records: PAGE_RECORDS, unproven: None };
+        let mut saved = from;
         let mut save_at = clock.monotonic() + INTERVAL;
         loop {
             while log.is_busy() {
                 sleep(PAGE_PAUSE).await;
             }
-            let is_last = self.copy_page(&mut at).await?;
-            if at != saved && (is_last || clock.monotonic() >= save_at) {
+            let is_last = self.copy_page(&mut pass).await?;
+            let run = self.copied.get(&from.log).and_then(|copied| copied.get(&saved.next));
+            let at = run.map(|run| StreamPosition::new(from.log, run.end));
+            if let Some(at) = at.filter(|_| is_last || clock.monotonic() >= save_at) {
                 if !store.move_stream(&self.settings.name, Some(saved.next), at).await? {
                     return Err(StreamError::Moved);
                 }
-                (saved, save_at) = (at, clock.monotonic() + INTERVAL);
+                saved = at;
+                save_at = clock.monotonic() + INTERVAL;
                 if at.log == store.log() {
                     self.progress.next.store(at.next, Ordering::Relaxed);
                 }
             }
             if is_last {
-                return Ok(at);
+                break;
             }
             sleep(PAGE_PAUSE).await;
         }
+        self.unproven.remove(&from.log);
+        if let Some(records) = pass.unproven {
+            // A proof reads both tables of records, and cannot tell which one has the false row.
+            store.report_row("audit_segment");
+            self.unproven.insert(from.log, records);
+        }
+        Ok(saved)
     }
 
-    /// Copies a page of records, and moves the position behind it. Returns true if the page is not
-    /// full. Records that cannot be read are skipped, so that they do not hold back all later ones.
-    async fn copy_page(&self, at: &mut StreamPosition) -> Result<bool, StreamError> {
-        let records = match self.parts.store.public_records(*at).await {
-            Err(StoreError::Altered { records }) => {
-                tracing::error!(log = %at.log, from = records.start, count = records.end - records.start,
-                    "audit records cannot be read and are not copied: run `exequatur audit verify`");
-                self.parts.store.report_row("audit_segment");
-                at.next = records.end;
-                return Ok(true);
-            }
-            // Only a stream that was removed for a time, or whose position was lost, is so far behind.
-            Err(StoreError::Deleted { records }) => {
-                tracing::warn!(log = %at.log, from = records.start, count = records.end - records.start,
-                    "audit records were deleted and are not copied");
-                at.next = records.end;
+    /// Proves and copies the next page of records that were not copied yet. Returns true if the pass has
+    /// reached the head.
+    async fn copy_page(&mut self, pass: &mut Pass) -> Result<bool, StreamError> {
+        let store = Arc::clone(&self.parts.store);
+        let heads = Arc::clone(&self.parts.heads);
+        let log = pass.log;
+        let head = provable_head(store.as_ref(), log, heads.newest(log)).await?;
+        let Some(head) = head.filter(|head| pass.next < head.size) else { return Ok(true) };
+        let rest = pass.next..head.size;
+        let Some(gap) = self.copied.entry(log).or_default().gaps(&rest).next() else {
+            return Ok(true);
+        };
+        let page = gap.start..gap.end.min((gap.start + 1).next_multiple_of(pass.page_records));
+        match self.prove(log, page.clone(), &head).await? {
+            // A second attempt holds back as few records as possible. It also takes the head anew: the
+            // database may have failed over in between, which is no forgery.
+            None if pass.page_records > TILE_WIDTH => {
+                pass.page_records = TILE_WIDTH;
                 return Ok(false);
             }
-            records => records?,
-        };
-        if let Some(last) = records.last() {
-            at.next = last.seq.saturating_add(1);
-            self.write(self.lines(&records)).await?;
+            None => {
+                pass.unproven.get_or_insert_with(|| page.clone());
+            }
+            Some(proven) => {
+                // Records are deleted before they are copied only if the stream was removed for a time,
+                // or has lost its position.
+                let hidden = self
+                    .deletions
+                    .hidden(store.as_ref(), heads.as_ref(), log, page.clone(), &proven)
+                    .await?;
+                let lacking = page.end - page.start - proven.len() as u64;
+                if lacking > 0 && hidden.is_empty() {
+                    tracing::warn!(%log, from = page.start, count = lacking,
+                        "audit records were deleted after their period and are not copied");
+                }
+                self.write(self.lines(log, proven)).await?;
+                self.copied.entry(log).or_default().extend(hidden.gaps(&page));
+                pass.unproven = pass.unproven.take().or_else(|| hidden.iter().next().cloned());
+            }
         }
-        Ok(records.len() < PAGE_RECORDS_MAX as usize)
+        pass.next = page.end;
+        Ok(page.end == head.size)
+    }
+
+    /// Returns the records of a range that the database has, or `None` if its rows do not match the head.
+    async fn prove(
+        &self,
+        log: LogId,
+        records: Range<u64>,
+        head: &Head,
+    ) -> Result<Option<Vec<(u64, SealedRecord)>>, StoreError> {
+        match prove_records(&DatabaseLogs(self.parts.store.as_ref()), log, records, head).await {
+            Ok(proven) => Ok(Some(proven)),
+            Err(ProofError::Mismatch { .. }) => Ok(None),
+            Err(ProofError::Store(error)) => Err(error),
+        }
     }
 
     /// Returns the lines for the selected events among these records.
-    fn lines(&self, records: &[PublicRecord]) -> Vec<u8> {
+    fn lines(&self, log: LogId, records: Vec<(u64, SealedRecord)>) -> Vec<u8> {
         let mut lines = Vec::new();
-        for record in records {
-            match ExportedEvent::from_record(&self.parts.region, record) {
+        for (seq, sealed) in records {
+            let record = PublicRecord { log: log.0, seq, leaf: sealed.leaf, json: sealed.record };
+            match ExportedEvent::from_record(&self.parts.region, &record) {
                 Ok(event) if self.selects(&event) => {
                     lines.extend_from_slice(self.line(&event).as_bytes());
                 }
                 Ok(_) => {}
-                Err(_) => tracing::error!(
-                    log = format!("{:016x}", record.log),
-                    record = record.seq,
-                    "an audit record was changed and is not copied: run `exequatur audit verify`"
-                ),
+                Err(_) => tracing::error!(%log, record = seq,
+                    "an audit record is not a JSON object and is not copied"),
             }
         }
         lines
@@ -323,6 +445,7 @@ impl Progress {
         let now = error.map(|error| Fault {
             text: with_causes(error),
             write: if let StreamError::Write(cause) = error { Some(cause.kind()) } else { None },
+            is_unproven: matches!(error, StreamError::Unproven { .. }),
         });
         let mut fault = lock(&self.fault);
         let stream = &self.stream;

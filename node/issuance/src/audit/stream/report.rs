@@ -57,7 +57,7 @@ impl StreamReport {
         }
     }
 
-    /// Updates the metrics, and describes the streams that are late or cannot write.
+    /// Updates the metrics, and describes the streams that are late, cannot write, or cannot prove records.
     pub(super) fn poll(&mut self) -> Vec<String> {
         let (size, now) = (self.log.head().size, self.clock.monotonic());
         self.streams.iter_mut().filter_map(|stream| stream.poll(size, now)).collect()
@@ -81,6 +81,10 @@ impl WatchedStream {
             fault.as_ref().map_or("it is slower than the log", |Fault { text, .. }| text.as_str());
         let write = fault.as_ref().and_then(|fault| fault.write);
         let advice = if write == Some(ErrorKind::ReadOnlyFilesystem) { READ_ONLY } else { "" };
+        // The stream copies later records meanwhile, so "behind" would be misleading.
+        if fault.as_ref().is_some_and(|fault| fault.is_unproven) {
+            return Some(format!("the audit stream `{stream}` {why}"));
+        }
         if delay >= DELAY_MAX {
             return Some(format!(
                 "the audit stream `{stream}` is more than 5 min behind: {why}{advice}"

@@ -2,24 +2,30 @@
 
 use std::{fs, path::PathBuf};
 
-use exequatur_audit::EventKind;
+use exequatur_audit::{AuditRecord, Event, EventKind, Pruning};
 use exequatur_exchange::seal::ReaderKey;
 use exequatur_platform::{
     blocking::BlockingPool, clock::testing::HandClock, entropy::SystemEntropy,
 };
 use exequatur_policy::config::StreamTarget;
+use exequatur_store::{ClaimStage, LogClaim, RowMac, StoredEdge};
 use futures_util::future::join_all;
 use serde_json::Value;
 use tempfile::TempDir;
 
 use super::{
-    super::{AuditItem, AuditWriter, PersonalKeys, faulty::FaultyStore, open_log},
+    super::{
+        AuditItem, AuditWriter, PersonalKeys,
+        faulty::{FaultyStore, WriterHead},
+        open_log,
+    },
     *,
 };
 
 /// A log with a stream into a file.
 struct Lab {
     directory: TempDir,
+    database: Arc<FaultyStore>,
     clock: Arc<HandClock>,
     parts: StreamParts,
     settings: AuditStream,
@@ -27,6 +33,7 @@ struct Lab {
 
 impl Lab {
     async fn new(store: &Arc<FaultyStore>) -> (Self, AuditWriter) {
+        let database = Arc::clone(store);
         let store = Arc::clone(store) as Arc<dyn Store>;
         let keys = PersonalKeys::only(ReaderKey::new(&[7; 32]));
         let entropy = Arc::new(SystemEntropy::default());
@@ -34,6 +41,7 @@ impl Lab {
         let clock = Arc::new(HandClock::default());
         let parts = StreamParts {
             store,
+            heads: Arc::new(WriterHead(log.clone())),
             log,
             region: RegionId::new("eu-central").unwrap(),
             clock: Arc::clone(&clock) as Arc<dyn Clock>,
@@ -46,7 +54,7 @@ impl Lab {
             format: StreamFormat::Json,
             events: None,
         };
-        (Self { directory: tempfile::tempdir().unwrap(), clock, parts, settings }, writer)
+        (Self { directory: tempfile::tempdir().unwrap(), database, clock, parts, settings }, writer)
     }
 
     fn stream(&self) -> (StreamCopier, StreamReport) {
@@ -62,6 +70,12 @@ impl Lab {
             self.parts.log.record(item)
         }));
         assert!(recorded.await.iter().all(Result::is_ok));
+    }
+
+    async fn fill(&self, count: usize) {
+        for names in vec!["refused"; count].chunks(256) {
+            self.record(names).await;
+        }
     }
 
     fn file(&self) -> PathBuf {
@@ -149,21 +163,120 @@ async fn only_a_failed_write_is_reported_before_the_stream_is_late() {
 }
 
 #[tokio::test]
-async fn records_that_cannot_be_read_do_not_hold_back_the_later_ones() {
-    let store = FaultyStore::new().await;
-    let (lab, writer) = Lab::new(&store).await;
-    let (mut copier, _) = lab.stream();
-    store.alter(2..4);
-    let test = async {
-        lab.record(&["key_made"; 6]).await;
-        for _ in ["before", "across", "behind"] {
-            copier.copy().await.unwrap();
+async fn a_changed_record_is_not_sent_and_follows_when_it_is_put_back() {
+    with_lab(async |lab| {
+        let (mut copier, mut report) = lab.stream();
+        let log = lab.parts.store.log();
+        lab.fill(600).await;
+        let forged = br#"{"at":1782000000,"event":"key_destroyed"}"#.to_vec();
+        let genuine = lab.database.forge(log, 3, forged).await;
+        for _ in ["first attempt", "second attempt"] {
+            let error = copier.copy().await.unwrap_err();
+            copier.progress.note(Some(&error));
+            assert_eq!(lab.copied(), Vec::from_iter(256..600), "later tiles are copied once");
         }
-    };
-    tokio::select! {
-        () = test => assert_eq!(lab.copied(), [0, 1, 4, 5]),
-        ended = writer.run() => panic!("the writer ended: {ended:?}"),
-    }
+        let fault = report.poll().concat();
+        assert!(fault.contains(&format!("`soc` has not copied record 0 of log {log}")), "{fault}");
+        let position = lab.parts.store.stream_position("soc", log).await.unwrap().unwrap();
+        assert_eq!(position.next, 0, "a restart does not skip the records");
+
+        lab.database.forge(log, 3, genuine).await;
+        copier.copy().await.unwrap();
+        assert_eq!(lab.copied(), Vec::from_iter((256..600).chain(0..256)));
+        assert!(!fs::read_to_string(lab.file()).unwrap().contains("key_destroyed"));
+        let position = lab.parts.store.stream_position("soc", log).await.unwrap().unwrap();
+        assert_eq!(position.next, 600);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_record_is_left_out_only_if_a_node_has_deleted_it() {
+    with_lab(async |lab| {
+        let (mut copier, _) = lab.stream();
+        let log = lab.parts.store.log();
+        lab.fill(300).await;
+        lab.database.hide(log, 5..7).await;
+        let error = copier.copy().await.unwrap_err();
+        assert!(
+            matches!(&error, StreamError::Unproven { records, .. } if *records == (5..7)),
+            "{error}"
+        );
+        assert_eq!(lab.copied(), Vec::from_iter((0..5).chain(7..300)));
+
+        let at = UnixTime::from_seconds(1_782_000_001);
+        let pruning = Pruning {
+            of_log: log.to_string(),
+            records: std::iter::once(5..7).collect(),
+            requests_before: at,
+            changes_before: at,
+        };
+        let record = AuditRecord::new(at, None, Event::RecordsPruned(pruning));
+        lab.parts.log.record_only(&record).await.unwrap();
+        copier.copy().await.unwrap();
+        assert_eq!(copier.position.unwrap().next, 301);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_deleted_position_makes_the_stream_skip_nothing() {
+    with_lab(async |lab| {
+        lab.record(&["key_made"; 2]).await;
+        lab.stream().0.copy().await.unwrap();
+        lab.record(&["key_made"; 2]).await;
+        lab.database.execute("DELETE FROM audit_stream").await;
+        lab.stream().0.copy().await.unwrap();
+        assert_eq!(lab.copied(), [2, 3]);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn an_ended_log_is_copied_up_to_its_proven_head_whatever_its_columns_say() {
+    with_lab(async |mut lab| {
+        let store = Arc::clone(&lab.parts.store);
+        let ended = store.log();
+        lab.stream().0.copy().await.unwrap();
+        lab.record(&["key_made"; 2]).await;
+        let edge = store.audit_tail().await.unwrap();
+        store.keep_audit_edge(StoredEdge::new(ended, edge), 0).await.unwrap();
+        lab.record(&["key_made"]).await;
+        let anchor = lab.parts.log.head();
+        lab.record(&["key_made"]).await;
+        let server = store.log_state().await.unwrap().server;
+        let stage = ClaimStage::Confirmed;
+        let claim =
+            LogClaim { log: LogId(2), predecessor: None, mac: RowMac::default(), server, stage };
+        store.claim_log(claim).await.unwrap();
+        lab.database.execute("UPDATE audit_segment SET newest = 9999999999").await;
+        lab.database.execute("DELETE FROM audit_stream").await;
+        lab.parts.store = lab.database.for_node(LogId(2));
+
+        let late = UnixTime::from_seconds(1_782_000_001);
+        let beyond_a_loss = Head { size: 9, ..anchor };
+        for (anchor, before, copied) in [
+            (anchor, UnixTime::from_seconds(1_782_000_000), 0),
+            (beyond_a_loss, late, 2),
+            (anchor, late, 3),
+        ] {
+            lab.parts.heads = Arc::new(BTreeMap::from([(ended, anchor)]));
+            lab.stream().0.copy_abandoned(LogId(2), before).await.unwrap();
+            assert_eq!(lab.copied(), Vec::from_iter(0..copied));
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_stream_without_a_filter_gets_heartbeats() {
+    with_lab(async |lab| {
+        let (mut copier, _) = lab.stream();
+        lab.record(&["heartbeat"]).await;
+        copier.copy().await.unwrap();
+        assert_eq!(lab.copied(), [0]);
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -10,9 +10,10 @@ mod keys;
 use std::{collections::BTreeSet, ops::Range, sync::Arc, time::Duration};
 
 use exequatur_core::{region::RegionId, time::UnixTime};
+use exequatur_drill::{DrillRecords, DrillRecordsError, REPORT_AGE_MAX, drill_records};
 use exequatur_issuance::{
-    audit::{PersonalReadError, read_personal_parts},
-    statement::IncidentReport,
+    audit::{AuditLog, PersonalReadError, read_personal_parts},
+    statement::{IncidentError, IncidentReport},
 };
 use exequatur_ledger::KeyThumbprint;
 use exequatur_operator::{
@@ -20,7 +21,9 @@ use exequatur_operator::{
 };
 use exequatur_platform::{clock::Clock, error_chain::with_causes};
 use exequatur_policy::operator::{Action, Permission};
-use exequatur_store::{DatabaseLogs, LogId, LogReader, Store, StoreError, VerifyError};
+use exequatur_store::{
+    DatabaseLogs, LogId, LogReader, RecordedDeletions, Store, StoreError, TrustedHeads, VerifyError,
+};
 use exequatur_verify::jose::{KeyId, base64url};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -60,6 +63,10 @@ pub(super) fn routes(api: &mut Api<AdminParts>) {
 /// The region's audit logs, as operators read them.
 pub(crate) struct AuditLogs {
     store: Arc<dyn Store>,
+    audit: AuditLog,
+    heads: Arc<dyn TrustedHeads>,
+    /// What the searches for drills have learnt about deleted records.
+    deletions: Mutex<RecordedDeletions>,
     facade: ActiveFacade,
     pub(super) clock: Arc<dyn Clock>,
     /// Is held while a request reads. Operators take turns, so that they cannot occupy the connections
@@ -74,12 +81,40 @@ struct PendingIncident {
     /// The monotonic time of the last request for it.
     asked_at: Duration,
     /// Reads the log. Dropping it stops the reading.
-    task: JoinSet<Result<IncidentReport, VerifyError>>,
+    task: JoinSet<Result<IncidentReport, IncidentError>>,
 }
 
 impl AuditLogs {
-    pub(crate) fn new(store: Arc<dyn Store>, facade: ActiveFacade, clock: Arc<dyn Clock>) -> Self {
-        Self { store, facade, clock, turn: Mutex::default(), incident: Mutex::default() }
+    pub(crate) fn new(
+        store: Arc<dyn Store>,
+        audit: AuditLog,
+        heads: Arc<dyn TrustedHeads>,
+        facade: ActiveFacade,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        Self {
+            store,
+            audit,
+            heads,
+            deletions: Mutex::default(),
+            facade,
+            clock,
+            turn: Mutex::default(),
+            incident: Mutex::default(),
+        }
+    }
+
+    /// Carries out one step of the search for drills in this node's log.
+    pub(super) async fn drill_records(
+        &self,
+        before: Option<u64>,
+    ) -> Result<DrillRecords, DrillRecordsError> {
+        let since = self.clock.now().minus(REPORT_AGE_MAX);
+        let mut deletions = self.deletions.lock().await;
+        let heads = self.heads.as_ref();
+        let search =
+            drill_records(self.store.as_ref(), &self.audit, heads, &mut deletions, before, since);
+        self.in_turn(search).await
     }
 
     /// Returns the number of the log that this node writes.
@@ -356,14 +391,13 @@ async fn sign_incident_report(
     };
     *slot = None;
     let report = ended.map_err(|_| AdminError::local("the reading of the log was interrupted"))?;
-    let report = report.map_err(|error| {
-        if let VerifyError::Store(error) = error {
-            return AdminError::local(error);
-        }
-        AdminError::refused(format_args!(
+    let report = report.map_err(|error| match error {
+        IncidentError::Unanchored(_) => AdminError::local(error),
+        IncidentError::Verify(VerifyError::Store(error)) => AdminError::local(error),
+        IncidentError::Verify(error) => AdminError::refused(format_args!(
             "the node signs no report of a log that was changed ({}): run `exequatur audit verify`",
             with_causes(&error)
-        ))
+        )),
     })?;
     let issuer = logs.facade.load().issuer();
     let signed = issuer.sign_incident(&report).await;
@@ -374,13 +408,14 @@ async fn sign_incident_report(
 impl PendingIncident {
     fn begin(logs: &AuditLogs, request: SignIncidentReport) -> Self {
         let store = Arc::clone(&logs.store);
+        let heads = Arc::clone(&logs.heads);
         let kid = KeyId::new(&base64url(request.kid.bytes()));
         let issuer = logs.facade.load().policy().issuer.clone();
         let now = logs.clock.now();
         let mut task = JoinSet::new();
         task.spawn(async move {
-            let reader = DatabaseLogs(store.as_ref());
-            IncidentReport::read(&reader, request.log.into(), kid, None, issuer, now).await
+            let log = request.log.into();
+            IncidentReport::prove(store.as_ref(), heads.as_ref(), log, kid, issuer, now).await
         });
         Self { request, asked_at: logs.clock.monotonic(), task }
     }

@@ -1,0 +1,158 @@
+//! What a node needs beside [`prove_records`]: the head against which a log can be proven, and whether the
+//! records that a proof leaves out were deleted by a node.
+
+use std::{collections::BTreeMap, ops::Range};
+
+use exequatur_audit::{Pruning, SealedRecord, TILE_WIDTH};
+use rangemap::RangeSet;
+
+use crate::{
+    DatabaseLogs, Head, LogId, LogReader as _, ProofError, Store, StoreError, TrustedHeads,
+    prove_records,
+};
+
+/// The number of records that share one proof in the search for `records_pruned`: about 4 MiB.
+const PAGE_RECORDS: u64 = 8 * TILE_WIDTH;
+
+/// Returns the head against which the rows of a log are proven, or `None` if there is none yet.
+///
+/// That is `trusted`, if the database has so many records. But a log that has lost its end never reaches
+/// its anchor again, and the ledger has no anchor of a log that ended before the ledger was founded. The
+/// head is then the newest tree in `audit_edge`, which `store` must authenticate. A writer of the database
+/// can bring back an older one. So the head proves its records, and not that the log has no others.
+///
+/// # Errors
+/// The database fails, or lacks the row of the log.
+pub async fn provable_head(
+    store: &dyn Store,
+    log: LogId,
+    trusted: Option<Head>,
+) -> Result<Option<Head>, StoreError> {
+    let size = DatabaseLogs(store).tail(log).await?.size();
+    head_within(store, log, size, trusted).await
+}
+
+/// Returns the [`provable_head`] of each log in the database that has one.
+///
+/// # Errors
+/// The database fails.
+pub async fn provable_heads(
+    store: &dyn Store,
+    heads: &dyn TrustedHeads,
+) -> Result<BTreeMap<LogId, Head>, StoreError> {
+    // INVARIANT: the heads are taken before the sizes are read, so a log that grows is never too short.
+    let mut trusted = heads.anchored();
+    trusted.extend(heads.newest(store.log()).map(|head| (store.log(), head)));
+    let mut provable = BTreeMap::new();
+    for stored in store.audit_logs().await? {
+        let log = stored.log;
+        let head = head_within(store, log, stored.edge.size(), trusted.remove(&log)).await?;
+        provable.extend(head.map(|head| (log, head)));
+    }
+    Ok(provable)
+}
+
+async fn head_within(
+    store: &dyn Store,
+    log: LogId,
+    size: u64,
+    trusted: Option<Head>,
+) -> Result<Option<Head>, StoreError> {
+    if trusted.is_some_and(|head| head.size <= size) {
+        return Ok(trusted);
+    }
+    let edges = store.audit_edges(log).await?;
+    Ok(edges.iter().rfind(|kept| kept.edge.size() <= size).map(|kept| Head::from(&kept.edge)))
+}
+
+/// The records that proven `records_pruned` name, in all logs of a region.
+///
+/// A hash proves as well as the record that it replaces, so a writer of the database could hide a record
+/// from a reader. The logs are searched only when a record is lacking, and no record is searched twice.
+#[derive(Debug, Default)]
+pub struct RecordedDeletions {
+    /// The deleted records, by the number of their log in hexadecimal digits.
+    named: BTreeMap<String, RangeSet<u64>>,
+    searched: BTreeMap<LogId, RangeSet<u64>>,
+}
+
+impl RecordedDeletions {
+    /// Returns the records of a range that are hidden: `proven` lacks them, and no node has deleted them.
+    /// `proven` is what [`prove_records`] has returned for the range, which must end within its head.
+    ///
+    /// # Errors
+    /// The database fails. The next call continues the search, also after this one was cancelled.
+    pub async fn hidden(
+        &mut self,
+        store: &dyn Store,
+        heads: &dyn TrustedHeads,
+        log: LogId,
+        records: Range<u64>,
+        proven: &[(u64, SealedRecord)],
+    ) -> Result<RangeSet<u64>, StoreError> {
+        let present: RangeSet<u64> = proven.iter().map(|(seq, _)| *seq..seq + 1).collect();
+        let lacking: RangeSet<u64> = present.gaps(&records).collect();
+        if self.unnamed(log, &lacking).is_empty() {
+            return Ok(RangeSet::new());
+        }
+        let mut logs = Vec::from_iter(provable_heads(store, heads).await?);
+        // Most deletions are recorded in the log itself.
+        logs.sort_by_key(|(other, _)| *other != log);
+        for (other, head) in logs {
+            let mut next = 0;
+            while let Some(page) = self.next_page(other, &(next..head.size))
+                && !self.unnamed(log, &lacking).is_empty()
+            {
+                next = page.end;
+                self.search(store, other, page, &head).await?;
+            }
+        }
+        Ok(self.unnamed(log, &lacking))
+    }
+
+    fn unnamed(&self, log: LogId, lacking: &RangeSet<u64>) -> RangeSet<u64> {
+        match self.named.get(&log.to_string()) {
+            Some(named) => lacking.iter().flat_map(|run| named.gaps(run)).collect(),
+            None => lacking.clone(),
+        }
+    }
+
+    /// Returns the first records of a range that were not searched yet.
+    fn next_page(&self, log: LogId, rest: &Range<u64>) -> Option<Range<u64>> {
+        if rest.is_empty() {
+            return None;
+        }
+        let gap = match self.searched.get(&log) {
+            Some(searched) => searched.gaps(rest).next()?,
+            None => rest.clone(),
+        };
+        Some(gap.start..gap.end.min((gap.start + 1).next_multiple_of(PAGE_RECORDS)))
+    }
+
+    async fn search(
+        &mut self,
+        store: &dyn Store,
+        log: LogId,
+        page: Range<u64>,
+        head: &Head,
+    ) -> Result<(), StoreError> {
+        let proven = match prove_records(&DatabaseLogs(store), log, page.clone(), head).await {
+            Ok(proven) => proven,
+            // These rows name nothing. They are read again next time, because they may be put back.
+            Err(ProofError::Mismatch { .. }) => return Ok(()),
+            Err(ProofError::Store(error)) => return Err(error),
+        };
+        // A `records_pruned` that is hidden now stays unknown, so the records that it names count as hidden.
+        self.searched.entry(log).or_default().insert(page);
+        for (seq, record) in proven {
+            let Some(Pruning { of_log, records, .. }) = Pruning::read(&record.record) else {
+                continue;
+            };
+            // A node of 0.2.0 may have anchored a forged record that names future ones.
+            let end = if of_log == log.to_string() { seq } else { u64::MAX };
+            let earlier = records.into_iter().filter(|run| run.end <= end);
+            self.named.entry(of_log).or_default().extend(earlier);
+        }
+        Ok(())
+    }
+}
