@@ -105,7 +105,8 @@ pub(super) async fn deleted_records_are_left_out_and_prove_the_others(fixture: &
     let rules = before(1_800);
     let records = RangeSet::from([0..300, 301..800]);
     for seq in [0, 256, 512, 768] {
-        let tile = RecordId { log, seq };
+        let root = store.tile(log, seq / 256).await.unwrap().content.root().unwrap();
+        let tile = crate::ProvenTile { first: RecordId { log, seq }, root };
         store.retention().delete_records(tile, &records, &rules, &Persons).await.unwrap();
     }
     let head = &trees[1_030];
