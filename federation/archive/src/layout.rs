@@ -115,6 +115,12 @@ impl Tile {
         Some(Self { is_thinned, ..tile }).filter(|tile| tile.to_string() == path)
     }
 
+    /// Returns true for a tile of hashes of level 1 or higher.
+    #[must_use]
+    pub fn is_above_leaves(self) -> bool {
+        self.level > Some(0)
+    }
+
     /// Returns the numbers of the records below the tile.
     #[must_use]
     pub fn records(self) -> Range<u64> {

@@ -3,14 +3,18 @@
 //!
 //! This crate opens no file: its caller lists and reads them.
 
+mod carried_keys;
+mod expiry;
 mod keys;
 mod layout;
 mod tree;
 mod verify;
 
+pub use carried_keys::{CarriedKeys, KEYS, day_of_keys};
+pub use expiry::{BEGUN, EDGES, Edge, head_of};
 pub use keys::{AnchoredSize, KeyList, KeyRow, Keys, KeysError};
 pub use layout::{CHECKPOINT, FILE_BYTES_MAX, FilePart, HEADS, LogPath, README, Tile};
 pub use verify::{
-    Fault, Findings, LaterLog, LogFindings, ProvenRecord, RecordedLoss, Repository, Verifier,
-    VerifyError,
+    Fault, Findings, LaterLog, LogFindings, ProvenRecord, RecordedLoss, RefusedLog, Repository,
+    Verifier, VerifyError,
 };

@@ -7,13 +7,17 @@ use std::{
     ops::Range,
 };
 
-use exequatur_audit::{Gap, Pruning, TILE_WIDTH};
+use exequatur_audit::{Gap, Pruning};
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_ledger::{TreeHead, read_checkpoint};
 use rangemap::RangeSet;
 use serde::{Deserialize, Serialize};
 
-use crate::{CHECKPOINT, FILE_BYTES_MAX, HEADS, Keys, LogPath, README, Tile, tree::Tree};
+use crate::{
+    CHECKPOINT, FILE_BYTES_MAX, HEADS, Keys, LogPath, README, Tile,
+    expiry::{LogFiles, expiring_regions, head_of},
+    tree::Tree,
+};
 
 /// The size of the largest log.
 const SIZE_MAX: u64 = 1 << 62;
@@ -62,6 +66,12 @@ pub struct ProvenRecord<'a> {
 pub struct Findings {
     /// The logs.
     pub logs: Vec<LogFindings>,
+    /// The logs that break a rule. Nothing in them counts.
+    pub refused: Vec<RefusedLog>,
+    /// Logs of which an archive has nothing that can be verified, as after their expiry. They are not
+    /// among `missing_logs`, and prove no period.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub expired_logs: Vec<LogPath>,
     /// Logs that the keys name for a region of the bundle, and that the bundle lacks, and logs that
     /// have no checkpoint. Those in `later_logs` are not among them.
     pub missing_logs: Vec<LogPath>,
@@ -72,6 +82,16 @@ pub struct Findings {
     pub other_regions: BTreeSet<String>,
     /// The number of files that belong to no checkpoint, and were not verified.
     pub unverified_files: u64,
+}
+
+/// A log that proves nothing.
+#[derive(Clone, Debug, Serialize)]
+pub struct RefusedLog {
+    /// The log.
+    #[serde(flatten)]
+    pub path: LogPath,
+    /// Its first fault.
+    pub reason: String,
 }
 
 /// A log that began after the end of a bundle.
@@ -112,6 +132,11 @@ pub struct LogFindings {
     pub absent: Vec<Range<u64>>,
     /// The number of records from before the first head of an archive, of which it has no leaves.
     pub without_leaves: u64,
+    /// The records before this number that an archive lacks count as expired, and are no gap.
+    pub expired_before: u64,
+    /// The size of the archive's newest head, if that has too few cosignatures and an older one counts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unwitnessed_size: Option<u64>,
     /// The time of the first proven record.
     pub first_at: Option<UnixTime>,
     /// The time of the last proven record.
@@ -194,6 +219,13 @@ pub enum Fault {
     Forked { earlier: u64 },
 }
 
+/// The head against which a log is verified.
+struct ChosenHead {
+    note: String,
+    head: TreeHead,
+    unwitnessed_size: Option<u64>,
+}
+
 /// The members that every record has.
 #[derive(Deserialize)]
 struct Heading<'a> {
@@ -212,6 +244,34 @@ impl Verifier<'_> {
         files: &dyn Repository,
         read: &mut dyn FnMut(ProvenRecord<'_>),
     ) -> Result<Findings, VerifyError> {
+        let (findings, first_fault) = self.judge(files, read)?;
+        first_fault.map_or(Ok(findings), Err)
+    }
+
+    /// Verifies each log alone, and lists those with a fault in [`Findings::refused`]. `read` may have seen
+    /// records of such a log, which count for nothing.
+    ///
+    /// # Errors
+    /// A file cannot be read, there is no log or none for an earlier checkpoint, or the only log has a fault.
+    pub fn verify_each(
+        &self,
+        files: &dyn Repository,
+        read: &mut dyn FnMut(ProvenRecord<'_>),
+    ) -> Result<Findings, VerifyError> {
+        match self.judge(files, read)? {
+            (findings, Some(fault)) if findings.logs.is_empty() && findings.refused.len() == 1 => {
+                Err(fault)
+            }
+            (findings, _) => Ok(findings),
+        }
+    }
+
+    /// Returns the findings, and the fault of the first log that is refused.
+    fn judge(
+        &self,
+        files: &dyn Repository,
+        read: &mut dyn FnMut(ProvenRecord<'_>),
+    ) -> Result<(Findings, Option<VerifyError>), VerifyError> {
         let (mut findings, mut logs) = (Findings::default(), BTreeMap::<_, Vec<&str>>::new());
         for path in files.paths().filter(|path| *path != README) {
             match LogPath::split(path) {
@@ -227,24 +287,49 @@ impl Verifier<'_> {
             findings.unverified_files += names.len() as u64;
             missing.insert(log);
         }
+        let expiring = expiring_regions(files);
+        let mut first_fault = None;
         for (log, names) in &logs {
-            let fail = |fault| VerifyError::Log { log: log.clone(), fault };
-            let (note, head) = read_newest_head(files, log, names).map_err(fail)?;
-            let tiles = names.iter().filter_map(|name| Tile::parse(name, head.size));
-            let all: BTreeSet<Tile> = tiles.collect();
-            let is_needed =
-                |it: &Tile| !it.is_thinned || !all.contains(&Tile { is_thinned: false, ..*it });
-            let tiles: BTreeSet<Tile> = all.iter().copied().filter(is_needed).collect();
-            let without_leaves = check_leaves(&tiles, names, head.size).map_err(fail)?;
-            findings.unverified_files += names.len().saturating_sub(tiles.len() + 1) as u64;
-            unmatched.remove(origin(&note));
-            let found = self.verify_log(files, log, (&note, &head), &tiles, read);
-            findings.logs.push(LogFindings { without_leaves, ..found.map_err(fail)? });
+            let may_expire = expiring.contains(log.region.as_str());
+            let judged = self.choose_head(files, log, names).and_then(|chosen| {
+                let ChosenHead { note, head, unwitnessed_size } = chosen;
+                let Some(remains) = LogFiles::survey(files, log, names, head.size, may_expire)?
+                else {
+                    return Ok(None);
+                };
+                let mut found =
+                    self.verify_log(&remains, log, (&note, &head), &remains.tiles, read)?;
+                found.without_leaves = remains.without_leaves;
+                found.expired_before = remains.expired_before;
+                found.unwitnessed_size = unwitnessed_size;
+                unmatched.remove(origin(&note));
+                Ok(Some((found, remains.stored + 1)))
+            });
+            let mut verified_files = 0;
+            match judged {
+                Ok(Some((found, count))) => {
+                    verified_files = count;
+                    findings.logs.push(found);
+                }
+                Ok(None) => {
+                    missing.insert(log.clone());
+                }
+                Err(fault @ Fault::Unread { .. }) => {
+                    return Err(VerifyError::Log { log: log.clone(), fault });
+                }
+                Err(fault) => {
+                    let reason = fault.to_string();
+                    findings.refused.push(RefusedLog { path: log.clone(), reason });
+                    first_fault.get_or_insert(VerifyError::Log { log: log.clone(), fault });
+                }
+            }
+            findings.unverified_files += names.len().saturating_sub(verified_files) as u64;
         }
-        if logs.is_empty() {
+        if findings.logs.is_empty() && first_fault.is_none() {
             return Err(VerifyError::Empty);
         }
-        if let Some(origin) = unmatched.pop_first() {
+        // The earlier checkpoint may be that of a refused log.
+        if let Some(origin) = unmatched.pop_first().filter(|_| first_fault.is_none()) {
             return Err(VerifyError::NoSuchOrigin { origin: origin.to_owned() });
         }
         for named in self.keys.iter().flat_map(|keys| keys.logs()) {
@@ -263,9 +348,43 @@ impl Verifier<'_> {
                 }
             }
         }
-        findings.missing_logs.extend(missing);
+        (findings.expired_logs, findings.missing_logs) =
+            missing.into_iter().partition(|log| expiring.contains(log.region.as_str()));
         findings.explain_absences();
-        Ok(findings)
+        Ok((findings, first_fault))
+    }
+
+    /// Reads the newest head that has enough cosignatures. In a locked archive, an attacker can replace
+    /// `checkpoint` by an older one, but cannot remove a later head.
+    fn choose_head(
+        &self,
+        files: &dyn Repository,
+        log: &LogPath,
+        names: &[&str],
+    ) -> Result<ChosenHead, Fault> {
+        let heads: BTreeSet<((u64, u64), &str)> =
+            names.iter().filter_map(|name| Some((head_of(name)?, *name))).collect();
+        let newest = heads.last().map(|((size, _), _)| *size);
+        let mut too_few = None;
+        for ((size, _), file) in heads.into_iter().rev() {
+            let (note, head) = read_head(files, log, file)?;
+            if head.size != size {
+                return Err(Fault::Malformed { file: file.to_owned() });
+            }
+            match self.keys.map(|keys| keys.verify(log, &note, self.quorum)).transpose() {
+                Ok(_) => {
+                    let unwitnessed_size = newest.filter(|newest| *newest > size);
+                    return Ok(ChosenHead { note, head, unwitnessed_size });
+                }
+                Err(fault @ Fault::NoQuorum { .. }) => too_few = too_few.or(Some(fault)),
+                Err(fault) => return Err(fault),
+            }
+        }
+        if let Some(fault) = too_few {
+            return Err(fault);
+        }
+        let (note, head) = read_head(files, log, CHECKPOINT)?;
+        Ok(ChosenHead { note, head, unwitnessed_size: None })
     }
 
     fn verify_log(
@@ -293,6 +412,8 @@ impl Verifier<'_> {
             deleted: Vec::new(),
             absent: Vec::new(),
             without_leaves: 0,
+            expired_before: 0,
+            unwitnessed_size: None,
             first_at: None,
             last_at: None,
             complete_until: seen_at.map(|at| at.minus(COVERED_AFTER)),
@@ -373,7 +494,9 @@ impl Findings {
     #[must_use]
     pub fn has_gaps(&self) -> bool {
         let is_incomplete = |log: &LogFindings| !log.losses.is_empty() || log.has_gap();
-        !self.missing_logs.is_empty() || self.logs.iter().any(is_incomplete)
+        !self.refused.is_empty()
+            || !self.missing_logs.is_empty()
+            || self.logs.iter().any(is_incomplete)
     }
 }
 
@@ -389,6 +512,7 @@ impl LogFindings {
     fn has_gap(&self) -> bool {
         let Some((first, last)) = self.proven.first().zip(self.proven.last()) else { return false };
         let start = if self.continues > 0 { self.continues.min(first.start) } else { first.start };
+        let start = start.max(self.expired_before);
         self.absent.iter().any(|it| it.end > start && it.start < last.start)
     }
 
@@ -425,41 +549,8 @@ impl LogFindings {
     }
 }
 
-/// Checks that an archive has the leaves of all records after its first head. Returns the number of
-/// earlier records whose leaves it lacks: the region may have deleted them before it began the archive.
-fn check_leaves(tiles: &BTreeSet<Tile>, names: &[&str], size: u64) -> Result<u64, Fault> {
-    let Some(first) = names.iter().filter_map(head_size).min() else { return Ok(0) };
-    let mut later = (first / TILE_WIDTH..).map_while(|index| Tile::new(Some(0), index, size));
-    if let Some(tile) = later.find(|tile| !tiles.contains(tile)) {
-        return Err(Fault::Missing { file: tile.to_string() });
-    }
-    let leaves = tiles.iter().filter(|tile| tile.level == Some(0));
-    Ok(size - leaves.map(|tile| tile.width).sum::<u64>())
-}
-
-/// Reads the name of a file below `heads/`.
-fn head_size(name: &&str) -> Option<u64> {
-    let digits = name.strip_prefix(HEADS)?;
-    digits.parse::<u64>().ok().filter(|size| size.to_string() == digits)
-}
-
 fn origin(note: &str) -> &str {
     note.split('\n').next().unwrap_or_default()
-}
-
-/// Reads the newest head. In a locked archive, an attacker can replace `checkpoint` by an older one, but
-/// cannot remove a later head.
-fn read_newest_head(
-    files: &dyn Repository,
-    log: &LogPath,
-    names: &[&str],
-) -> Result<(String, TreeHead), Fault> {
-    let Some(newest) = names.iter().filter_map(head_size).max() else {
-        return read_head(files, log, CHECKPOINT);
-    };
-    let file = format!("{HEADS}{newest}");
-    let read = read_head(files, log, &file)?;
-    if read.1.size == newest { Ok(read) } else { Err(Fault::Malformed { file }) }
 }
 
 fn read_head(
