@@ -48,6 +48,9 @@ file, and what nobody can prove. Exit code 3 if the bundle proves nothing. Exit 
 a loss, has a gap between its records, or lacks a log. Only `exequatur audit evidence` checks that
 it has all records of a period. With --log, only that log of the bundle is verified.
 
+Each log is judged alone: if one is refused, the others are still printed. An archive carries keys,
+which are compared with those of --keys. Without --keys they are used, and the exit code is 4 at best.
+
 `exequatur drill report` and `exequatur audit incident` write statements. For one of them, the
 command verifies the signature, and asks a node of any region whose key it is. The time in the
 statement is the region's own claim. Exit code 3 if it is not genuine, or is about another file.
@@ -125,7 +128,7 @@ impl Verify {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         match &self.path {
             None => self.verify_database(output),
-            Some(bundle) if self.trust.has_keys() => {
+            Some(bundle) if self.trust.has_keys() || bundle.is_dir() => {
                 let only = self.log.named();
                 let verdict = self.trust.verify(bundle, only, &self.checkpoint, &mut |_| {})?;
                 output.result(&verdict, |out| verdict.write(out))?;

@@ -12,12 +12,13 @@ use std::{
 
 use clap::Args;
 use exequatur_archive::{
-    Fault, Findings, KeyList, Keys, LogFindings, ProvenRecord, Verifier, VerifyError,
+    CarriedKeys, Fault, Findings, KeyList, Keys, LogFindings, ProvenRecord, Verifier, VerifyError,
 };
 use exequatur_ledger::read_checkpoint;
 use exequatur_platform::error_chain::with_causes;
 use exequatur_server::node::rfc3339;
 use exequatur_store::LogId;
+use exequatur_verify::jose::{base64url, sha256};
 use serde::Serialize;
 
 pub(super) use self::export::Bundle;
@@ -34,6 +35,9 @@ const UNWITNESSED: &str = "that a region without cosignatures has shown no other
 /// What a log does not show if at most half of the witnesses have cosigned it.
 const FEW_WITNESSES: &str = "that a region and the few that have cosigned its log have not shown \
                              another log to others: `--quorum` demands more cosignatures";
+
+/// The command that prints the keys.
+const COMMAND: &str = "`exequatur audit export keys --output json`";
 
 /// What an auditor trusts.
 #[derive(Debug, Args)]
@@ -60,6 +64,12 @@ pub(super) struct Verdict {
     /// The logs of the bundle that `--log` has left out.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     not_checked: Vec<String>,
+    /// How the keys in an archive differ from those of `--keys`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    key_differences: Vec<String>,
+    /// The archive's own keys with their fingerprints, if they were used for want of `--keys`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unconfirmed_keys: Option<Vec<String>>,
 }
 
 impl Trust {
@@ -68,7 +78,8 @@ impl Trust {
     }
 
     /// Verifies a bundle and that it continues earlier checkpoints, and shows each proven record to `read`.
-    /// `only` selects one of its logs.
+    /// `only` selects one of its logs. `read` may have seen records of a log that the verdict refuses.
+    /// Without `--keys`, the keys in the archive are used, and the verdict says so.
     pub(super) fn verify(
         &self,
         bundle: &Path,
@@ -76,13 +87,16 @@ impl Trust {
         earlier: &[PathBuf],
         read: &mut dyn FnMut(ProvenRecord<'_>),
     ) -> Result<Verdict, CliError> {
-        let (keys, quorum) = (self.read_keys()?, self.quorum);
+        let trusted = self.read_keys()?;
+        let mut files = BundleFiles::open(bundle)?;
+        let carried = CarriedKeys::read(&files).map_err(|error| CliError::unread(bundle, error))?;
+        let keys = self.choose_keys(&trusted, &carried)?;
+        let quorum = self.quorum;
         let earlier = earlier.iter().map(|path| read_note(path)).collect::<Result<Vec<_>, _>>()?;
         let verifier = Verifier { keys: Some(&keys), quorum, earlier: &earlier };
-        let mut files = BundleFiles::open(bundle)?;
         let only = only.map(|log| log.to_string());
         let not_checked = only.as_deref().map(|log| files.select(log)).transpose()?;
-        match verifier.verify(&files, read) {
+        match verifier.verify_each(&files, read) {
             Ok(mut findings) => {
                 findings
                     .missing_logs
@@ -90,8 +104,21 @@ impl Trust {
                 findings
                     .later_logs
                     .retain(|log| only.as_ref().is_none_or(|only| *only == log.path.log));
+                findings
+                    .expired_logs
+                    .retain(|log| only.as_ref().is_none_or(|only| *only == log.log));
+                let (key_differences, unconfirmed_keys) = if self.has_keys() {
+                    (carried.differences(&trusted), None)
+                } else {
+                    (
+                        Vec::new(),
+                        Some(carried.names().iter().map(|name| with_fingerprint(name)).collect()),
+                    )
+                };
                 Ok(Verdict {
                     not_checked: not_checked.unwrap_or_default(),
+                    key_differences,
+                    unconfirmed_keys,
                     ..Verdict::new(findings)
                 })
             }
@@ -100,8 +127,7 @@ impl Trust {
         }
     }
 
-    fn read_keys(&self) -> Result<Keys, CliError> {
-        const COMMAND: &str = "`exequatur audit export keys --output json`";
+    fn read_keys(&self) -> Result<Vec<KeyList>, CliError> {
         let mut lists = Vec::new();
         for path in &self.keys {
             let file = fs::read(path).map_err(|error| CliError::unread(path, error))?;
@@ -109,7 +135,20 @@ impl Trust {
                 |_| CliError::unread(path, format_args!("it is not the output of {COMMAND}"));
             lists.push(serde_json::from_slice::<KeyList>(&file).map_err(other)?);
         }
-        Keys::from_lists(&lists).map_err(|error| {
+        Ok(lists)
+    }
+
+    /// Returns the auditor's keys, or without any those of the archive. The two are never mixed.
+    fn choose_keys(&self, trusted: &[KeyList], carried: &CarriedKeys) -> Result<Keys, CliError> {
+        let lists = if self.has_keys() { trusted } else { carried.lists.as_slice() };
+        if lists.is_empty() {
+            let text = format_args!(
+                "a bundle needs public keys: add `--keys FILE` with the output of {COMMAND} in another \
+                 region"
+            );
+            return Err(CliError::new(Exit::Local, text));
+        }
+        Keys::from_lists(lists).map_err(|error| {
             CliError::new(Exit::Local, format_args!("{error}: get the keys again with {COMMAND}"))
         })
     }
@@ -144,7 +183,21 @@ impl Verdict {
                     log.path
                 ));
             }
-            if log.without_leaves > 0 {
+            if log.expired_before > 0 {
+                lacking.push(format!(
+                    "{}: what it lacks of {} counts as expired; nothing shows who has removed the files",
+                    log.path,
+                    name_records(&(0..log.expired_before))
+                ));
+            }
+            if let Some(size) = log.unwitnessed_size {
+                lacking.push(format!(
+                    "{}: enough cosignatures for {}; the newer heads have fewer, so these were not verified",
+                    log.path,
+                    name_records(&(log.size..size))
+                ));
+            }
+            if log.without_leaves > 0 && log.expired_before == 0 {
                 let count = count_with_noun(log.without_leaves, "record");
                 lacking
                     .push(format!("{}: the leaves of {count} from before the archive", log.path));
@@ -155,6 +208,9 @@ impl Verdict {
             }
         }
         lacking.extend(findings.missing_logs.iter().map(|log| format!("{log}: the whole log")));
+        lacking.extend(findings.expired_logs.iter().map(|log| {
+            format!("{log}: the whole log, which is absent from the archive and may have expired")
+        }));
         lacking.extend(findings.later_logs.iter().map(|log| {
             format!(
                 "{}: the whole log, which began after {}; the bundle reaches until {}",
@@ -172,7 +228,15 @@ impl Verdict {
         if findings.logs.iter().any(|log| (1..=log.witnesses / 2).contains(&log.cosigners.len())) {
             unprovable.push(FEW_WITNESSES);
         }
-        Self { findings, proven, not_in_the_file: lacking, unprovable, not_checked: Vec::new() }
+        Self {
+            findings,
+            proven,
+            not_in_the_file: lacking,
+            unprovable,
+            not_checked: Vec::new(),
+            key_differences: Vec::new(),
+            unconfirmed_keys: None,
+        }
     }
 
     /// Counts the later logs as missing. A report claims a whole period, which may reach beyond the bundle.
@@ -180,11 +244,32 @@ impl Verdict {
         let mut findings = self.findings;
         let later = std::mem::take(&mut findings.later_logs);
         findings.missing_logs.extend(later.into_iter().map(|log| log.path));
-        Self { not_checked: self.not_checked, ..Self::new(findings) }
+        findings.missing_logs.append(&mut findings.expired_logs);
+        Self {
+            not_checked: self.not_checked,
+            key_differences: self.key_differences,
+            unconfirmed_keys: self.unconfirmed_keys,
+            ..Self::new(findings)
+        }
     }
 
     pub(super) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
-        writeln!(out, "Proven:\n  {}", self.proven.join("\n  "))?;
+        if !self.findings.refused.is_empty() {
+            writeln!(out, "Refused:\n  {}", self.refusals().join("\n  "))?;
+        }
+        if let Some(keys) = &self.unconfirmed_keys {
+            writeln!(
+                out,
+                "The archive's own keys, which nobody has confirmed:\n  {}",
+                keys.join("\n  ")
+            )?;
+            writeln!(out, "True only if these keys are genuine:\n  {}", self.proven.join("\n  "))?;
+        } else {
+            writeln!(out, "Proven:\n  {}", self.proven.join("\n  "))?;
+        }
+        if !self.key_differences.is_empty() {
+            writeln!(out, "Keys that differ:\n  {}", self.key_differences.join("\n  "))?;
+        }
         writeln!(out, "Not in the file:\n  {}", self.not_in_the_file.join("\n  "))?;
         writeln!(out, "Nobody can prove:\n  {}", self.unprovable.join("\n  "))?;
         if !self.not_checked.is_empty() {
@@ -202,8 +287,34 @@ impl Verdict {
         }
     }
 
+    fn refusals(&self) -> Vec<String> {
+        self.findings
+            .refused
+            .iter()
+            .map(|log| format!("log {}: {}", log.path, log.reason))
+            .collect()
+    }
+
+    /// Fails if a log is refused, or if nobody has confirmed the keys.
+    fn check_trust(&self) -> Result<(), CliError> {
+        if !self.findings.refused.is_empty() {
+            let count = count_with_noun(self.findings.refused.len() as u64, "log");
+            let text = format_args!("nothing is proven of {count}: {}", self.refusals().join("; "));
+            return Err(CliError::new(Exit::Refused, text));
+        }
+        if self.unconfirmed_keys.is_some() {
+            let text = format_args!(
+                "nobody has confirmed the archive's keys, and whoever can write the archive can have made \
+                 both keys and logs: add `--keys FILE` with the output of {COMMAND} in another region"
+            );
+            return Err(CliError::new(Exit::Degraded, text));
+        }
+        Ok(())
+    }
+
     /// Fails if the bundle lacks what a reader would expect.
     pub(super) fn check_gaps(&self) -> Result<(), CliError> {
+        self.check_trust()?;
         if !self.findings.has_gaps() {
             return Ok(());
         }
@@ -211,6 +322,12 @@ impl Verdict {
                     the region's operators why. A log may also have begun after the export";
         Err(CliError::new(Exit::Degraded, text))
     }
+}
+
+/// Adds the SHA-256 of the verifier key, which is the last word of its name.
+fn with_fingerprint(name: &str) -> String {
+    let key = name.rsplit(' ').next().unwrap_or(name);
+    format!("{name} (SHA-256 {})", base64url(&sha256(key.as_bytes())))
 }
 
 fn describe_checkpoint(log: &LogFindings) -> String {

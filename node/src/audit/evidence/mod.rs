@@ -3,7 +3,7 @@
 mod figures;
 mod report;
 
-use std::path::PathBuf;
+use std::{collections::BTreeSet, path::PathBuf};
 
 use clap::Args;
 use exequatur_core::time::Ttl;
@@ -62,8 +62,23 @@ impl Evidence {
         }
         self.out.as_deref().map(refuse_existing).transpose()?;
         let mut collector = Collector::new(period(self.from, self.to)?);
-        let verdict =
+        let mut verdict =
             self.trust.verify(&self.bundle, None, &[], &mut |record| collector.add(record))?;
+        // The records of a log are counted before its end is verified. So count again without refused logs.
+        let mut left_out = BTreeSet::new();
+        while !verdict.findings.refused.iter().all(|log| left_out.contains(&log.path)) {
+            left_out.extend(verdict.findings.refused.iter().map(|log| log.path.clone()));
+            collector = Collector::new(period(self.from, self.to)?);
+            verdict = self.trust.verify(&self.bundle, None, &[], &mut |record| {
+                if !left_out.contains(record.log) {
+                    collector.add(record);
+                }
+            })?;
+        }
+        if left_out.len() != verdict.findings.refused.len() {
+            let text = "the bundle has changed while it was read: verify a copy of it";
+            return Err(CliError::new(Exit::Local, text));
+        }
         let report = collector.finish(verdict.demanding_later_logs(), system_seams().clock.now());
         if let Some(path) = &self.out {
             write(path, report.to_html()?.as_bytes())?;
