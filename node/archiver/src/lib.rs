@@ -1,33 +1,48 @@
 //! Copies a region's audit logs to a folder or a bucket, in the format of bundles. No request waits
 //! for an archive.
 //!
-//! The archive's own `checkpoint` says how far a log was copied. Tiles are written first, then
-//! `heads/SIZE`, and `checkpoint` last, so a copy that was interrupted is repeated. Only `checkpoint`
-//! is ever replaced. A tile is compared with the final head before it is written, because a bucket
-//! with object lock keeps a wrong one for years.
+//! Lifecycle rules delete an archive's files, so the database says how far each log was copied. Where it
+//! cannot, the archive's newest head does. If neither can, the node reports that and sends nothing: the
+//! records may have expired, and must not come back.
 
+mod copy;
 mod destination;
+mod heads;
+mod progress;
+#[cfg(test)]
+mod tests;
 
 use std::{collections::BTreeMap, convert::Infallible, path::PathBuf, sync::Arc, time::Duration};
 
-use exequatur_archive::{CHECKPOINT, FilePart, HEADS, LogPath, Tile, Verifier, VerifyError};
+use exequatur_archive::{BEGUN, CHECKPOINT, FilePart, KEYS, KeyList, LogPath, Tile, VerifyError};
 use exequatur_audit::LogTile;
 use exequatur_core::{region::RegionId, time::Ttl};
-use exequatur_ledger::{FinalHead, read_checkpoint};
 use exequatur_platform::{
     clock::Clock, error_chain::with_causes, sync::lock, telemetry::health::Condition,
 };
-use exequatur_policy::config::{ArchiveContent, AuditArchive, ProxySettings};
+use exequatur_policy::config::{ArchiveTarget, AuditArchive, ProxySettings};
 use exequatur_providers::Egress;
-use exequatur_store::{DatabaseLogs, LogId, LogReader, Store, StoreError};
-use futures_util::future::{join_all, try_join_all};
+use exequatur_store::{LogId, LogReader, ProofError, Store, StoreError, TrustedHeads};
+use exequatur_verify::jose::sha256;
+use futures_util::future::{BoxFuture, join_all};
 
-use self::destination::{Destination, DestinationError};
+use self::{
+    copy::{Found, LogCopy, create, look},
+    destination::{Destination, DestinationError},
+    heads::Prover,
+    progress::Progress,
+};
 
 /// The time without a record after which any node archives the log of another one.
 const ABANDONED_AFTER: Ttl = Ttl::from_seconds(300);
 /// The number of records that are verified and written together. It keeps the core for milliseconds.
 const STEP_RECORDS: u64 = 1_024;
+const DAY_SECONDS: u64 = 86_400;
+/// The content of the file [`BEGUN`].
+const BEGUN_TEXT: &str = "While this file exists, no file of this region has expired.\n";
+
+/// Returns the public keys that the region knows from authenticated sources, or why it cannot.
+pub type KeySource = Box<dyn Fn() -> BoxFuture<'static, Result<KeyList, String>> + Send + Sync>;
 
 /// The parts of a node that its archives use.
 pub struct Archiver {
@@ -43,6 +58,19 @@ pub struct Archiver {
     pub proxy: Option<ProxySettings>,
     /// The clock.
     pub clock: Arc<dyn Clock>,
+    /// The heads against which those in the database are proven.
+    pub heads: Arc<dyn TrustedHeads>,
+    /// The keys that verify heads, and that each archive gets.
+    pub keys: KeySource,
+}
+
+/// What a node has finished in an archive since it began to write there. It only saves requests.
+#[derive(Default)]
+struct Finished {
+    /// The path of the list of keys that was written last.
+    keys: Option<String>,
+    /// The note of each log for which nothing is left to do, and the position at that time.
+    notes: BTreeMap<LogId, (String, u64)>,
 }
 
 /// The reason why a log was not archived.
@@ -57,9 +85,35 @@ enum ArchiveError {
     )]
     Conflict(String),
     #[error(
-        "the database does not know the checkpoint `{0}`: verify the archive, and name another place in `to`"
+        "`{0}` is no head of this log, or its tiles are not there: verify the archive, and name another \
+         place in `to`"
     )]
     Unknown(String),
+    #[error(
+        "`{0}` is missing, although it cannot have expired yet: find out who has removed it. Put it back, \
+         or name another place in `to`"
+    )]
+    Missing(String),
+    #[error(
+        "neither the database nor the archive shows whether it has had log {log} from record {from} on. \
+         These records may have expired there, so the node does not send them: to archive all that the \
+         database has, name another place in `to`"
+    )]
+    Undecided { log: LogId, from: u64 },
+    #[error(
+        "no valid key of the region has signed the newest checkpoint of log {0} in the database: run \
+         `exequatur audit verify`, and find out who has written to the table `final_head`"
+    )]
+    Unsigned(LogId),
+    #[error(
+        "the database lacks record {record} of log {log}, and no proven record names it as deleted: run \
+         `exequatur audit verify`"
+    )]
+    Unexplained { log: LogId, record: u64 },
+    #[error(transparent)]
+    Proof(#[from] ProofError),
+    #[error("cannot read the region's public keys: {0}")]
+    Keys(String),
     #[error(
         "the database, its checkpoint and that of the archive do not match: run `exequatur audit \
          verify`, and verify the archive"
@@ -83,24 +137,16 @@ pub struct TileReader<'a> {
     last: Option<(u64, LogTile)>,
 }
 
-/// One log on its way into an archive.
-struct LogCopy<'a> {
-    store: &'a dyn Store,
-    to: &'a Destination,
-    log: LogId,
-    path: LogPath,
-    has_records: bool,
-}
-
 impl Archiver {
     /// Archives the logs as long as the node runs. An archive that fails degrades the node, and keeps
     /// it in rotation. Never returns.
     pub async fn run(self, condition: Condition) -> Infallible {
         let faults = std::sync::Mutex::new(BTreeMap::new());
         condition.ready();
-        let keep = async |archive: &AuditArchive| loop {
+        let keep = async |archive: &AuditArchive, mut finished: Finished| loop {
             let name = archive.name.clone();
-            let fault = self.archive(archive).await.err().map(|error| with_causes(&error));
+            let fault =
+                self.archive(archive, &mut finished).await.err().map(|error| with_causes(&error));
             {
                 let mut faults = lock(&faults);
                 if let Some(error) = fault {
@@ -122,14 +168,19 @@ impl Archiver {
             }
             tokio::time::sleep(Duration::from_secs(archive.every.seconds().into())).await;
         };
-        let _never: Vec<Infallible> = join_all(self.archives.iter().map(keep)).await;
+        let mut keeping = Vec::new();
+        for archive in &self.archives {
+            keeping.push(keep(archive, Finished::default()));
+        }
+        let _never: Vec<Infallible> = join_all(keeping).await;
         std::future::pending().await
     }
 
-    /// Returns the number of records at the beginning of a log that every archive has.
+    /// Returns the number of records at the beginning of a log that every archive has got. Only
+    /// the authenticated position counts, so it does not matter which files have expired since.
     ///
     /// # Errors
-    /// An archive or the database cannot be read.
+    /// An archive cannot be opened, or the database cannot be read.
     pub async fn archived(&self, log: LogId) -> Result<u64, UnreadArchive> {
         let mut least = u64::MAX;
         for archive in &self.archives {
@@ -140,16 +191,10 @@ impl Archiver {
     }
 
     async fn archived_in(&self, archive: &AuditArchive, log: LogId) -> Result<u64, ArchiveError> {
-        let path = format!("{}/{log}/{CHECKPOINT}", self.region);
-        let Some(note) = self.open(archive)?.read(&path).await? else { return Ok(0) };
-        let archived = read_checkpoint(&String::from_utf8_lossy(&note));
-        let size = archived.map_or(0, |(_, head)| head.size);
-        // Only a checkpoint that the database knows shows that the archive has this very log.
-        let known = self.store.final_head(log, Some(size.saturating_sub(1))).await?;
-        // A failover may have lost the last heads of a log that has no writer.
-        let is_ahead = archived.is_some() && log != self.store.log();
-        let is_known = known.map_or(is_ahead, |head| read_checkpoint(&head.note) == archived);
-        if is_known { Ok(size) } else { Err(ArchiveError::Unknown(path)) }
+        // A folder that is not mounted, or credentials that are gone, need an operator before anything is
+        // deleted.
+        self.open(archive)?;
+        Ok(Progress::records(&*self.store, &archive.to).read(log).await?)
     }
 
     fn open(&self, archive: &AuditArchive) -> Result<Destination, DestinationError> {
@@ -159,89 +204,101 @@ impl Archiver {
     }
 
     /// Archives this node's log, and those that no node writes. A log that fails holds back no other.
-    async fn archive(&self, archive: &AuditArchive) -> Result<(), ArchiveError> {
-        let (to, store) = (self.open(archive)?, &*self.store);
-        let (abandoned, mut outcome) = (self.clock.now().minus(ABANDONED_AFTER), Ok(()));
+    async fn archive(
+        &self,
+        archive: &AuditArchive,
+        finished: &mut Finished,
+    ) -> Result<(), ArchiveError> {
+        let to = self.open(archive)?;
+        let store = &*self.store;
+        let now = self.clock.now();
+        let mut due = Vec::new();
         for stored in store.audit_logs().await? {
-            if stored.log == store.log() || stored.last_recorded_at < abandoned {
-                let path = LogPath { region: self.region.to_string(), log: stored.log.to_string() };
-                let has_records = archive.content == ArchiveContent::Records;
-                let copy = LogCopy { store, to: &to, log: stored.log, path, has_records };
-                outcome = outcome.and(copy.run(stored.edge.size()).await);
+            if (stored.log == store.log() || stored.last_recorded_at < now.minus(ABANDONED_AFTER))
+                && let Some(head) = store.final_head(stored.log, None).await?
+            {
+                due.push((stored.log, stored.edge.size(), head.note));
             }
+        }
+        // The keys are read after the heads, so that they include the key of each head.
+        let keys = (self.keys)().await.map_err(ArchiveError::Keys)?;
+        if keys.keys.is_empty() && due.is_empty() {
+            return Ok(());
+        }
+        if finished.keys.is_none() {
+            self.mark_beginning(archive, &to).await?;
+        }
+        let mut outcome = self.write_keys(&to, &keys, finished).await;
+        let prover = Prover::new(store, &*self.heads, self.region.as_str(), &keys);
+        let progress = Progress::records(store, &archive.to);
+        let keeps_versions = matches!(archive.to, ArchiveTarget::Bucket(_));
+        for (log, rows, note) in due {
+            let state = (note, progress.read(log).await?);
+            if finished.notes.get(&log) == Some(&state) {
+                continue;
+            }
+            let path = LogPath { region: self.region.to_string(), log: log.to_string() };
+            let copy = LogCopy {
+                store,
+                prover: &prover,
+                archive,
+                to: &to,
+                keeps_versions,
+                log,
+                path,
+                now,
+            };
+            let copied = Box::pin(copy.run(&state.0, rows)).await;
+            // A position that has moved is looked at once more: the head may have been there already, with
+            // fewer cosignatures.
+            if matches!(copied, Ok(true)) && progress.read(log).await? == state.1 {
+                finished.notes.insert(log, state);
+            }
+            outcome = outcome.and(copied.map(drop));
         }
         outcome
     }
-}
 
-impl LogCopy<'_> {
-    /// Copies what is new of a log with `size` records.
-    async fn run(&self, size: u64) -> Result<(), ArchiveError> {
-        let checkpoint = format!("{}/{CHECKPOINT}", self.path);
-        let earlier = self.to.read(&checkpoint).await?;
-        let earlier = earlier.map(|note| String::from_utf8_lossy(&note).into_owned());
-        let conflict = || ArchiveError::Conflict(checkpoint.clone());
-        let archived = earlier.as_ref().map(|it| read_checkpoint(it).ok_or_else(conflict));
-        let archived = archived.transpose()?;
-        let from = archived.map_or(0, |(_, head)| head.size);
-        let Some(head) = self.store.final_head(self.log, None).await? else { return Ok(()) };
-        // A failover may lose final heads. A log that has lost records too is no longer written.
-        let is_ahead = from > head.size && (from <= size || self.log != self.store.log());
-        if is_ahead || archived == read_checkpoint(&head.note) {
-            return Ok(());
-        }
-        if from >= head.size {
-            return Err(conflict());
-        }
-        self.write_tiles(from, &head, earlier).await?;
-        let path = format!("{}/{HEADS}{}", self.path, head.size);
-        let kept = self.to.create(&path, head.note.as_bytes()).await?;
-        // Another copy of the head may have fewer cosignatures.
-        if read_checkpoint(&String::from_utf8_lossy(&kept)) != read_checkpoint(&head.note) {
-            return Err(ArchiveError::Conflict(path));
-        }
-        Ok(self.to.replace(&checkpoint, head.note.into_bytes()).await?)
-    }
-
-    /// Writes the tiles of the records after an earlier checkpoint, which has `from` records.
-    async fn write_tiles(
+    /// Marks a place that the region has never used. Old records can go there, since none can have expired.
+    async fn mark_beginning(
         &self,
-        mut from: u64,
-        head: &FinalHead,
-        mut earlier: Option<String>,
+        archive: &AuditArchive,
+        to: &Destination,
     ) -> Result<(), ArchiveError> {
-        let checkpoint = (format!("{}/{CHECKPOINT}", self.path), head.note.clone().into_bytes());
-        let logs = DatabaseLogs(self.store);
-        let mut reader = TileReader::new(&logs, self.log);
-        let mut files = BTreeMap::new();
-        while from < head.size {
-            let end = (from + 1).next_multiple_of(STEP_RECORDS).min(head.size);
-            // The tiles of higher levels are the same for many steps.
-            let mut known = std::mem::replace(&mut files, BTreeMap::from([checkpoint.clone()]));
-            let mut new = Vec::new();
-            for tile in Tile::proving(from..end, head.size, self.has_records) {
-                let path = format!("{}/{tile}", self.path);
-                if let Some(file) = known.remove(&path) {
-                    files.insert(path, file);
-                } else if let Some((tile, file)) = reader.file(tile).await? {
-                    let path = format!("{}/{tile}", self.path);
-                    new.push((tile, path.clone(), file.clone()));
-                    files.insert(path, file);
-                }
+        let region = &self.region;
+        let progress = Progress::records(&*self.store, &archive.to);
+        for stored in self.store.audit_logs().await? {
+            let checkpoint = format!("{region}/{}/{CHECKPOINT}", stored.log);
+            if progress.read(stored.log).await? > 0
+                || look(to, &checkpoint).await? != Found::Nothing
+            {
+                return Ok(());
             }
-            let earlier = earlier.take();
-            Verifier { earlier: earlier.as_slice(), ..Verifier::default() }
-                .verify(&files, &mut |_| {})?;
-            try_join_all(new.into_iter().map(|(tile, path, file)| self.write(tile, path, file)))
-                .await?;
-            from = end;
+        }
+        if to.list(&format!("{region}/{KEYS}")).await?.is_empty() {
+            create(to, format!("{region}/{BEGUN}"), BEGUN_TEXT.as_bytes(), |_| true).await?;
         }
         Ok(())
     }
 
-    async fn write(&self, tile: Tile, path: String, file: Vec<u8>) -> Result<(), ArchiveError> {
-        let kept = self.to.create(&path, &file).await?;
-        if tile.is_same(&kept, &file) { Ok(()) } else { Err(ArchiveError::Conflict(path)) }
+    /// Writes the keys when they change, and each day, so that they expire with the last head.
+    async fn write_keys(
+        &self,
+        to: &Destination,
+        keys: &KeyList,
+        finished: &mut Finished,
+    ) -> Result<(), ArchiveError> {
+        let file =
+            serde_json::to_vec(keys).map_err(|error| ArchiveError::Keys(error.to_string()))?;
+        let digest: String =
+            sha256(&file).iter().take(8).map(|byte| format!("{byte:02x}")).collect();
+        let day = self.clock.now().seconds() / DAY_SECONDS;
+        let path = format!("{}/{KEYS}{day}-{digest}.json", self.region);
+        if finished.keys.as_ref() != Some(&path) {
+            create(to, path.clone(), &file, |kept| kept == file.as_slice()).await?;
+            finished.keys = Some(path);
+        }
+        Ok(())
     }
 }
 

@@ -106,8 +106,16 @@ impl Lab {
         let Custodian { store, audit, clock, .. } = &self.0;
         let (region, directory) = (RegionId::new("eu").unwrap(), ".".into());
         let (store, clock) = (Arc::clone(store), Arc::clone(clock));
-        let archives =
-            Archiver { archives: Vec::new(), store, region, directory, proxy: None, clock };
+        let archives = Archiver {
+            archives: Vec::new(),
+            store,
+            region,
+            directory,
+            proxy: None,
+            clock,
+            heads: Arc::new(std::collections::BTreeMap::<LogId, exequatur_store::Head>::new()),
+            keys: Box::new(|| Box::pin(async { Err("there is no archive".to_owned()) })),
+        };
         // A test may have changed the log, so the verification may fail.
         let deleted = async || verify(self.0.store.as_ref(), None).await.map(|log| log.deleted);
         let before = deleted().await;

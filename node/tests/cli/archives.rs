@@ -65,11 +65,12 @@ fn a_folder_gets_records_or_only_hashes_once_it_exists() {
     audited.wait_for_archive("hashes", size, ":");
     assert_eq!(audited.verify("hashes").json()["logs"][0]["proven"], json!([]));
     audited.shell(r#"test -z "$(find hashes -name entries)""#);
-    audited.shell("cp -r hashes holed; cd holed/*/*; find heads -type f -delete");
-    audited
-        .shell(&format!("cd holed/*/*; cp ../../../hashes/*/*/heads/{size} heads; rm tile/0/002"));
+    audited.shell("cp -r hashes holed; cd holed/*/????????????????; find heads -type f -delete");
+    audited.shell(&format!(
+        "cd holed/*/????????????????; cp ../../../hashes/*/*/heads/{size} heads; rm tile/0/002"
+    ));
     assert_eq!(audited.verify("holed").json()["logs"][0]["without_leaves"], 256);
-    audited.shell("cd holed/*/*; touch heads/767");
+    audited.shell("cd holed/*/????????????????; touch heads/767");
     assert!(audited.verify("holed").failed(3).contains("`tile/0/002` is missing"));
     audited.wait_for_fault("is no folder: create it");
 
@@ -78,15 +79,24 @@ fn a_folder_gets_records_or_only_hashes_once_it_exists() {
     let log = audited.verify("records").json()["logs"][0].clone();
     assert_eq!(log["proven"], json!([{ "start": 0, "end": size }]));
 
-    // A node that is stopped before it writes the checkpoint repeats the copy.
+    // The archive's own keys confirm nothing.
+    let alone = audited.run("audit verify records");
+    assert!(alone.failed(4).contains("nobody has confirmed"));
+    assert!(alone.out.contains("(SHA-256 ") && !alone.out.contains("Proven:"), "{}", alone.out);
+
+    // A log that is refused hides no other.
+    audited
+        .shell("cp -r records mixed; cd mixed/eu-central; cp -r ???????????????? 0000000000000000");
+    let mixed = audited.run("audit verify mixed --keys keys.json");
+    assert!(mixed.failed(3).contains("0000000000000000: the keys name no such log"));
+    assert!(mixed.out.contains("records 0 to"), "{}", mixed.out);
+
     let folder = audited.region.path("records/eu-central").join(log["log"].as_str().unwrap());
-    let (checkpoint, tile) = (folder.join("checkpoint"), folder.join("tile/0/001"));
-    wait_until("the checkpoint", || fs::remove_file(&checkpoint).is_ok());
-    wait_until("the checkpoint again", || checkpoint.exists());
+    let tile = folder.join(format!("tile/0/{:03}", size / 256));
     fs::write(&tile, "other").unwrap();
-    fs::remove_file(&checkpoint).unwrap();
-    audited.wait_for_fault("tile/0/001` exists with other content");
-    assert!(fs::read(&tile).unwrap() == b"other" && !checkpoint.exists());
+    audited.record(256);
+    audited.wait_for_fault("exists with other content");
+    assert!(fs::read(&tile).unwrap() == b"other");
 }
 
 /// What `make interop` runs.
@@ -154,14 +164,8 @@ mod interop {
             json!([{ "start": 0, "end": size }])
         );
 
-        // The copy is repeated over locked objects, and writes no second version of them.
-        audited.shell(&format!("{mc}; mc rm s/logs/a/$(cd copy; echo */*/checkpoint)"));
-        wait_until("the checkpoint again", || {
-            audited.shell(&format!(
-                "{mc}; mc ls -r s/logs >now; mc ls -r --versions s/logs >versions"
-            ));
-            fs::read_to_string(audited.region.path("now")).unwrap().contains("checkpoint")
-        });
+        // No turn has written a second version of a full tile.
+        audited.shell(&format!("{mc}; mc ls -r --versions s/logs >versions"));
         audited.shell("test $(grep -c 'tile/0/000$' versions) = 1");
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use exequatur_cluster::consensus::Consensus;
 use exequatur_issuance::{
     audit::{StreamParts, audit_streams},
     drills::Drills,
@@ -36,6 +37,7 @@ pub(super) struct TaskParts {
     pub(super) store: Arc<dyn Store>,
     /// The heads against which rows of the audit logs are proven.
     pub(super) heads: Arc<dyn TrustedHeads>,
+    pub(super) consensus: Arc<Consensus>,
     pub(super) key_rotator: Arc<KeyRotator>,
     pub(super) health: Arc<Health>,
     pub(super) drills: Arc<Drills>,

@@ -279,6 +279,7 @@ impl<M: Machine> Node<M> {
             state,
             store,
             heads: Arc::new(heads),
+            consensus: Arc::clone(&cluster.consensus),
             key_rotator: Arc::new(rotator),
             health: Arc::new(health),
             drills,

@@ -3,6 +3,8 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use exequatur_archiver::Archiver;
+use exequatur_issuance::audit::NodeHeads;
+use exequatur_membership::evidence_keys::KeyHistoryKeeper;
 use exequatur_operator::AdminError;
 use exequatur_platform::{clock::every, error_chain::with_causes};
 use exequatur_retention::{Custodian, PersonalReader, RetentionError, interval};
@@ -35,6 +37,12 @@ impl TaskParts {
     /// Returns the part that copies the logs to the archives of the revision in force.
     pub(super) fn archiver(&self) -> Archiver {
         let configured = Arc::clone(&self.active.settings.configured.borrow());
+        let keeper = KeyHistoryKeeper {
+            region: configured.compiled.policy.region.clone(),
+            consensus: Arc::clone(&self.consensus),
+            documents: self.active.documents.known(),
+            store: Arc::clone(&self.store),
+        };
         Archiver {
             archives: configured.compiled.settings.audit.archives.clone(),
             store: Arc::clone(&self.store),
@@ -42,6 +50,19 @@ impl TaskParts {
             directory: configured.directory.clone(),
             proxy: configured.compiled.settings.proxy.clone(),
             clock: Arc::clone(&self.seams.clock),
+            heads: Arc::new(NodeHeads {
+                consensus: Arc::clone(&self.consensus),
+                log: self.state.audit.clone(),
+            }),
+            keys: Box::new(move || {
+                let keeper = keeper.clone();
+                Box::pin(async move {
+                    let history = keeper.current().await.map_err(|error| with_causes(&error))?;
+                    // A node that has not received the ledger yet has no log to archive.
+                    let id = keeper.consensus.ledger().id();
+                    Ok(id.map(|id| history.key_list(&id.cluster, &[])).unwrap_or_default())
+                })
+            }),
         }
     }
 }

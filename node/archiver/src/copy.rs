@@ -1,0 +1,360 @@
+//! Copies one log to one archive.
+//!
+//! Tiles are written first, then `edges/SIZE` and `heads/SIZE`, and the position in the database last. So
+//! a copy that was interrupted is repeated. Every file is proven before it is written.
+
+use std::{collections::BTreeMap, ops::Range};
+
+use exequatur_archive::{
+    BEGUN, CHECKPOINT, EDGES, Edge, HEADS, KEYS, LogPath, Tile, Verifier, day_of_keys, head_of,
+};
+use exequatur_audit::{Deletions, RecordFacts, TILE_WIDTH};
+use exequatur_core::time::UnixTime;
+use exequatur_policy::config::{ArchiveContent, AuditArchive};
+use exequatur_store::{DatabaseLogs, Head, LogId, Store, prove_records};
+use futures_util::future::try_join_all;
+use rangemap::RangeSet;
+
+use crate::{
+    ArchiveError, DAY_SECONDS, STEP_RECORDS, TileReader,
+    destination::{Destination, DestinationError},
+    heads::{Prover, SignedHead},
+    progress::Progress,
+};
+
+/// One log on its way into an archive.
+pub(crate) struct LogCopy<'a> {
+    pub(crate) store: &'a dyn Store,
+    pub(crate) prover: &'a Prover<'a>,
+    pub(crate) archive: &'a AuditArchive,
+    pub(crate) to: &'a Destination,
+    /// True for a bucket, in which a file that is replaced may stay as a version.
+    pub(crate) keeps_versions: bool,
+    pub(crate) log: LogId,
+    pub(crate) path: LogPath,
+    pub(crate) now: UnixTime,
+}
+
+/// What an archive has at a path.
+#[derive(PartialEq, Eq)]
+pub(crate) enum Found {
+    File(Vec<u8>),
+    /// The file exists, but is in cold storage.
+    Cold,
+    Nothing,
+}
+
+/// Files by their paths.
+type Files = BTreeMap<String, Vec<u8>>;
+
+/// Proven files of a log.
+#[derive(Default)]
+struct ProvenTiles {
+    tiles: BTreeMap<Tile, Vec<u8>>,
+    /// The records of which the database had less than the archive is to get.
+    lacking: RangeSet<u64>,
+}
+
+impl LogCopy<'_> {
+    /// Copies what is new up to the head in `note`, of a log with `rows` records. Returns false if
+    /// `checkpoint` must wait for another day.
+    pub(crate) async fn run(&self, note: &str, rows: u64) -> Result<bool, ArchiveError> {
+        let signed = self.prover.prove(self.log, note).await?;
+        let size = signed.head.size;
+        let progress = Progress::records(self.store, &self.archive.to);
+        let mut from = progress.read(self.log).await?;
+        let mut last = Found::Nothing;
+        if (1..=size).contains(&from) {
+            last = look(self.to, &self.head_path(from)).await?;
+            if last == Found::Nothing && self.cannot_have_expired(from - 1, &signed.head).await? {
+                return Err(ArchiveError::Missing(self.head_path(from)));
+            }
+        }
+        // The position may be too small. While its head is there, nothing later has expired, and a second
+        // copy only compares files. Otherwise it could bring expired records back.
+        if from < size
+            && last == Found::Nothing
+            && !self.cannot_have_expired(from, &signed.head).await?
+        {
+            (from, last) = self.take_over(from, &signed.head).await?;
+            progress.raise(self.log, from).await?;
+        }
+        if from > size {
+            // A failover may lose final heads. A log that has lost records too is no longer written.
+            let is_explained = from <= rows || self.log != self.store.log();
+            let conflict = ArchiveError::Conflict(self.head_path(from));
+            return if is_explained { Ok(true) } else { Err(conflict) };
+        }
+        let earlier = match last {
+            Found::File(note) => Some(String::from_utf8_lossy(&note).into_owned()),
+            Found::Cold | Found::Nothing => None,
+        };
+        if from < size {
+            let edge = self.write_tiles(from, &signed, earlier).await?;
+            self.write_head(&signed, &edge).await?;
+            progress.raise(self.log, size).await?;
+        } else if let Some(kept) = earlier {
+            self.add_cosignatures(&signed, &kept).await?;
+        } else {
+            // The log has expired or is in cold storage, and is left alone.
+            return Ok(true);
+        }
+        self.renew_checkpoint(&signed).await
+    }
+
+    fn head_path(&self, size: u64) -> String {
+        format!("{}/{HEADS}{size}", self.path)
+    }
+
+    /// Returns true if the archive must still have a record, provided that it has ever got it.
+    async fn cannot_have_expired(&self, seq: u64, head: &Head) -> Result<bool, ArchiveError> {
+        let logs = DatabaseLogs(self.store);
+        let record = prove_records(&logs, self.log, seq..seq + 1, head).await?.pop();
+        let facts =
+            record.map(|(_, record)| RecordFacts::read(&record.record, UnixTime::default()));
+        let at = facts.map_or(0, |facts| facts.at.seconds());
+        // No lifecycle rule is shorter than a day.
+        if at.saturating_add(DAY_SECONDS) > self.now.seconds() {
+            return Ok(true);
+        }
+        let region = &self.path.region;
+        if look(self.to, &format!("{region}/{BEGUN}")).await? != Found::Nothing {
+            return Ok(true);
+        }
+        // Each day has a list of keys. Files of the day after the oldest one may expire together with it.
+        let lists = self.to.list(&format!("{region}/{KEYS}")).await?;
+        let oldest = lists.iter().filter_map(|path| day_of_keys(path.split_once('/')?.1)).min();
+        Ok(oldest.is_some_and(|day| day.saturating_add(2) <= at / DAY_SECONDS))
+    }
+
+    /// Returns the size and the file of the archive's newest head, which must be after `from`.
+    ///
+    /// The files before it may have expired, so they cannot be checked. But the head must be genuine, and
+    /// the archive must have its last leaves, which were written with it.
+    async fn take_over(&self, from: u64, head: &Head) -> Result<(u64, Found), ArchiveError> {
+        let paths = self.to.list(&format!("{}/{HEADS}", self.path)).await?;
+        let sizes = paths.iter().filter_map(|path| head_of(LogPath::split(path)?.1));
+        let newest = sizes.filter(|(_, copy)| *copy == 0).map(|(size, _)| size).max();
+        let newest = newest.filter(|size| *size > from);
+        let size = newest.ok_or(ArchiveError::Undecided { log: self.log, from })?;
+        let unknown = || ArchiveError::Unknown(self.head_path(size));
+        let found = look(self.to, &self.head_path(size)).await?;
+        let theirs = match &found {
+            Found::File(note) => self.prover.signed(self.log, &String::from_utf8_lossy(note)),
+            // Only its name can be read, which must be that of a head in the database.
+            Found::Cold => {
+                let known = self.store.final_head(self.log, Some(size - 1)).await?;
+                known.and_then(|known| self.prover.signed(self.log, &known.note))
+            }
+            Found::Nothing => None,
+        };
+        let theirs = theirs.filter(|theirs| theirs.head.size == size).ok_or_else(unknown)?;
+        let leaves = Tile::proving(size - 1..size, size, false).next().ok_or_else(unknown)?;
+        let kept = look(self.to, &format!("{}/{leaves}", self.path)).await?;
+        let logs = DatabaseLogs(self.store);
+        // A database that was restored may lack these leaves, and so does one that has deleted them.
+        let mut ours = None;
+        if size <= head.size {
+            ours = TileReader::new(&logs, self.log).file(leaves).await?;
+        }
+        let is_genuine = match ours {
+            Some((_, ours)) => {
+                self.prover.check_prefix(self.log, &theirs.head, head).await?;
+                kept == Found::Cold || kept == Found::File(ours)
+            }
+            None => theirs.has_valid_key && kept != Found::Nothing,
+        };
+        if !is_genuine {
+            return Err(unknown());
+        }
+        tracing::info!(
+            archive = self.archive.name,
+            log = self.path.log,
+            records = size,
+            "continues after the newest head in the archive"
+        );
+        Ok((size, found))
+    }
+
+    /// Writes the tiles of the records from `from` on, and returns the hashes of the edge. The log must
+    /// continue the `earlier` note.
+    async fn write_tiles(
+        &self,
+        mut from: u64,
+        signed: &SignedHead,
+        mut earlier: Option<String>,
+    ) -> Result<Vec<u8>, ArchiveError> {
+        let size = signed.head.size;
+        let mut deletions = None;
+        let mut step = ProvenTiles::default();
+        while from < size {
+            let end = (from + 1).next_multiple_of(STEP_RECORDS).min(size);
+            step = self.read_tiles(from..end, signed, step, earlier.take()).await?;
+            self.explain(&step.lacking, size, &mut deletions).await?;
+            // A tile is written with its last record, so that it does not expire before those below it.
+            let mut writes = Vec::new();
+            for (tile, file) in &step.tiles {
+                if (from + 1..=end).contains(&tile.records().end) {
+                    writes.push(self.write_tile(*tile, file));
+                }
+            }
+            try_join_all(writes).await?;
+            from = end;
+        }
+        Ok(Edge::tiles(size).filter_map(|tile| step.tiles.remove(&tile)).flatten().collect())
+    }
+
+    /// Reads and verifies the tiles that prove some records. Those of upper levels are the same for many
+    /// steps, and are taken from `before`.
+    async fn read_tiles(
+        &self,
+        records: Range<u64>,
+        signed: &SignedHead,
+        mut before: ProvenTiles,
+        earlier: Option<String>,
+    ) -> Result<ProvenTiles, ArchiveError> {
+        let has_records = self.archive.content == ArchiveContent::Records;
+        let logs = DatabaseLogs(self.store);
+        let mut reader = TileReader::new(&logs, self.log);
+        let mut read = ProvenTiles::default();
+        let wanted: Vec<Tile> =
+            Tile::proving(records.clone(), signed.head.size, has_records).collect();
+        for tile in wanted {
+            if let Some(file) = before.tiles.remove(&tile) {
+                read.tiles.insert(tile, file);
+            } else if let Some((tile, file)) = reader.file(tile).await? {
+                read.tiles.insert(tile, file);
+            } else {
+                read.lacking.insert(tile.records());
+            }
+        }
+        let named =
+            |(tile, file): (&Tile, &Vec<u8>)| (format!("{}/{tile}", self.path), file.clone());
+        let mut files: Files = read.tiles.iter().map(named).collect();
+        files.insert(format!("{}/{CHECKPOINT}", self.path), signed.note.clone().into_bytes());
+        let mut proven = RangeSet::new();
+        Verifier { earlier: earlier.as_slice(), ..Verifier::default() }
+            .verify(&files, &mut |record| proven.insert(record.seq..record.seq + 1))?;
+        if has_records {
+            // A tile is written whole, also with the records that an earlier partial tile has.
+            let written = records.start - records.start % TILE_WIDTH..records.end;
+            read.lacking.extend(proven.gaps(&written));
+        }
+        Ok(read)
+    }
+
+    /// Checks that the region has deleted the records that the database lacks. A hash proves as well as its
+    /// record, so a writer of the database could hide a record just while it is archived.
+    async fn explain(
+        &self,
+        lacking: &RangeSet<u64>,
+        size: u64,
+        deletions: &mut Option<Deletions>,
+    ) -> Result<(), ArchiveError> {
+        if lacking.is_empty() {
+            return Ok(());
+        }
+        let deletions = match deletions {
+            Some(known) => known,
+            None => deletions.insert(self.prover.deletions().await?),
+        };
+        for run in lacking.iter() {
+            let unnamed = deletions.unnamed(&self.path.log, size, run.clone(), None);
+            if let Some(records) = unnamed.unwrap_or_else(|_| vec![run.clone()]).first() {
+                return Err(ArchiveError::Unexplained { log: self.log, record: records.start });
+            }
+        }
+        Ok(())
+    }
+
+    async fn write_tile(&self, tile: Tile, file: &[u8]) -> Result<(), ArchiveError> {
+        create(self.to, format!("{}/{tile}", self.path), file, |kept| tile.is_same(kept, file))
+            .await
+    }
+
+    async fn write_head(&self, signed: &SignedHead, hashes: &[u8]) -> Result<(), ArchiveError> {
+        let size = signed.head.size;
+        let edge = Edge { written_at: self.now, hashes }.to_bytes();
+        let is_same = |kept: &[u8]| Edge::read(kept).is_some_and(|kept| kept.hashes == hashes);
+        create(self.to, format!("{}/{EDGES}{size}", self.path), &edge, is_same).await?;
+        self.write_note(self.head_path(size), signed).await
+    }
+
+    async fn write_note(&self, path: String, signed: &SignedHead) -> Result<(), ArchiveError> {
+        // Another copy of the head may have other cosignatures.
+        let is_same = |kept: &[u8]| {
+            let kept = self.prover.signed(self.log, &String::from_utf8_lossy(kept));
+            kept.is_some_and(|kept| kept.head == signed.head)
+        };
+        create(self.to, path, signed.note.as_bytes(), is_same).await
+    }
+
+    /// Writes a head again if it has gained cosignatures: a log that has ended gets no later one.
+    async fn add_cosignatures(&self, signed: &SignedHead, kept: &str) -> Result<(), ArchiveError> {
+        let path = self.head_path(signed.head.size);
+        match self.prover.signed(self.log, kept).filter(|kept| kept.head == signed.head) {
+            None => Err(ArchiveError::Conflict(path)),
+            Some(kept) if kept.signatures >= signed.signatures => Ok(()),
+            Some(_) => self.write_note(format!("{path}.{}", signed.signatures), signed).await,
+        }
+    }
+
+    /// Replaces `checkpoint`, which standard clients and 0.2.0 read. A locked bucket keeps every version,
+    /// so it gets one a day. Returns false if it must wait for the next day.
+    async fn renew_checkpoint(&self, signed: &SignedHead) -> Result<bool, ArchiveError> {
+        let renewals = Progress::renewals(self.store, &self.archive.to);
+        let today = self.now.seconds() / DAY_SECONDS;
+        let is_due = renewals.read(self.log).await? < today;
+        if !is_due && self.keeps_versions {
+            return Ok(false);
+        }
+        let path = format!("{}/{CHECKPOINT}", self.path);
+        let rank = |head: &SignedHead| (head.head.size, head.signatures);
+        if let Found::File(kept) = look(self.to, &path).await?
+            && let Some(kept) = self.prover.signed(self.log, &String::from_utf8_lossy(&kept))
+            && rank(&kept) >= rank(signed)
+        {
+            return Ok(true);
+        }
+        if is_due {
+            // Standard clients know no edges. They need the partial tiles, which must not expire.
+            let edge = self.read_tiles(0..0, signed, ProvenTiles::default(), None).await?;
+            for (tile, file) in edge.tiles {
+                if tile.is_above_leaves() {
+                    self.to.replace(&format!("{}/{tile}", self.path), file).await?;
+                }
+            }
+        }
+        self.to.replace(&path, signed.note.clone().into_bytes()).await?;
+        renewals.raise(self.log, today).await?;
+        Ok(true)
+    }
+}
+
+/// Reads a file, and tells one in cold storage from an archive that fails.
+pub(crate) async fn look(to: &Destination, path: &str) -> Result<Found, DestinationError> {
+    match to.read(path).await {
+        Ok(file) => Ok(file.map_or(Found::Nothing, Found::File)),
+        Err(error) if is_cold(&error) => Ok(Found::Cold),
+        Err(error) => Err(error),
+    }
+}
+
+/// Writes a file unless it exists. One that exists must be the same, if it can still be read.
+pub(crate) async fn create(
+    to: &Destination,
+    path: String,
+    file: &[u8],
+    is_same: impl Fn(&[u8]) -> bool,
+) -> Result<(), ArchiveError> {
+    match to.create(&path, file).await {
+        Ok(kept) if is_same(&kept) => Ok(()),
+        Ok(_) => Err(ArchiveError::Conflict(path)),
+        Err(error) if is_cold(&error) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn is_cold(error: &DestinationError) -> bool {
+    matches!(error, DestinationError::Refused { code: Some(code), .. } if code == "InvalidObjectState")
+}

@@ -1,0 +1,56 @@
+//! Keeps in the database how far an archive has each log, because lifecycle rules empty the archive.
+//!
+//! The rows are those of audit streams, so they are authenticated, and 0.2.0 needs no new table. A stream
+//! reads only the rows of its own name, and no such name has a colon. A forged row counts as 0, and an
+//! older row that was put back is too small. So neither lets a node delete a record.
+
+use exequatur_policy::config::ArchiveTarget;
+use exequatur_store::{LogId, Store, StoreError, StreamPosition};
+use exequatur_verify::jose::{base64url, sha256};
+
+/// A number for each log, which only grows.
+pub(crate) struct Progress<'a> {
+    store: &'a dyn Store,
+    pub(crate) name: String,
+}
+
+impl<'a> Progress<'a> {
+    /// The size of the newest head that a place has got.
+    pub(crate) fn records(store: &'a dyn Store, to: &ArchiveTarget) -> Self {
+        Self::new(store, "archive", to)
+    }
+
+    /// The day since 1970 on which the files for standard clients were last renewed.
+    pub(crate) fn renewals(store: &'a dyn Store, to: &ArchiveTarget) -> Self {
+        Self::new(store, "archive-day", to)
+    }
+
+    /// The name depends on the place alone: an archive that is renamed still has what it had.
+    fn new(store: &'a dyn Store, kind: &str, to: &ArchiveTarget) -> Self {
+        let place = match to {
+            ArchiveTarget::Folder(path) => format!("file\n{path}"),
+            ArchiveTarget::Bucket(bucket) => {
+                let endpoint = bucket.endpoint.trim_end_matches('/');
+                format!("s3\n{endpoint}\n{}\n{}", bucket.name, bucket.prefix)
+            }
+        };
+        Self { store, name: format!("{kind}:{}", base64url(&sha256(place.as_bytes()))) }
+    }
+
+    /// Returns the number, or 0 if there is no authentic one.
+    pub(crate) async fn read(&self, log: LogId) -> Result<u64, StoreError> {
+        Ok(self.store.stream_position(&self.name, log).await?.map_or(0, |position| position.next))
+    }
+
+    /// Raises the number, unless another node has done so.
+    pub(crate) async fn raise(&self, log: LogId, to: u64) -> Result<(), StoreError> {
+        loop {
+            let from = self.store.stream_position(&self.name, log).await?.map(|row| row.next);
+            if from >= Some(to)
+                || self.store.move_stream(&self.name, from, StreamPosition::new(log, to)).await?
+            {
+                return Ok(());
+            }
+        }
+    }
+}
