@@ -118,4 +118,10 @@ impl EventKind {
     pub fn find(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.as_str() == name)
     }
+
+    /// Returns false if a record is certainly of another event. That is much faster than parsing it.
+    #[must_use]
+    pub fn may_be(self, json: &[u8]) -> bool {
+        str::from_utf8(json).is_ok_and(|text| text.contains(self.as_str()))
+    }
 }

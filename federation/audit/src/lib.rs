@@ -5,6 +5,7 @@
 //! erased while the tree stays verifiable. This crate neither stores nor signs anything, and
 //! reads no clock, file, socket, environment or source of randomness.
 
+mod deletions;
 mod event_kind;
 mod exported;
 mod growth;
@@ -21,6 +22,7 @@ mod retention;
 mod tile;
 mod tree;
 
+pub use deletions::{DeletionFault, Deletions};
 pub use event_kind::EventKind;
 pub use exported::{ExportedEvent, PublicRecord};
 pub use growth::Growth;

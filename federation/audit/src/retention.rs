@@ -191,6 +191,12 @@ impl Retention {
 }
 
 impl Pruning {
+    /// Returns the later one of the two times. Every named record is from before it, whatever its class.
+    #[must_use]
+    pub fn cutoff(&self) -> UnixTime {
+        self.requests_before.max(self.changes_before)
+    }
+
     /// Reads a record. Returns `None` if it is of another event.
     #[must_use]
     pub fn read(json: &[u8]) -> Option<Self> {
