@@ -161,12 +161,6 @@ impl Keys {
         sizes.map(|(_, it)| it.records).max().unwrap_or_default()
     }
 
-    /// Returns the latest time at which a log had anchored no more than `size` records.
-    pub(crate) fn unchanged_at(&self, log: &LogPath, size: u64) -> Option<UnixTime> {
-        let sizes = self.anchored.iter().filter(|(of, it)| of == log && it.records <= size);
-        sizes.map(|(_, it)| it.at).max()
-    }
-
     /// Checks that a log has signed a checkpoint, and that enough witnesses have cosigned it: `quorum`,
     /// or else the [`default_quorum`] of the present ones.
     pub(crate) fn verify(

@@ -5,8 +5,10 @@
 
 mod carried_keys;
 mod expiry;
+mod gaps;
 mod keys;
 mod layout;
+mod period;
 mod tree;
 mod verify;
 
@@ -14,6 +16,10 @@ pub use carried_keys::{CarriedKeys, KEYS, day_of_keys};
 pub use expiry::{BEGUN, EDGES, Edge, head_of};
 pub use keys::{AnchoredSize, KeyList, KeyRow, Keys, KeysError};
 pub use layout::{CHECKPOINT, FILE_BYTES_MAX, FilePart, HEADS, LogPath, README, Tile};
+pub use period::{
+    Completeness, Obstacle, PERIOD, PeriodCheck, PeriodFileError, PeriodVerdict,
+    RegionCompleteness, claimed_period,
+};
 pub use verify::{
     Fault, Findings, LaterLog, LogFindings, ProvenRecord, RecordedLoss, RefusedLog, Repository,
     Verifier, VerifyError,

@@ -1,28 +1,26 @@
 //! Verifies the logs in a bundle, and says what is proven and what is not in it.
 
 use std::{
-    borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     io,
     ops::Range,
 };
 
-use exequatur_audit::{Gap, Pruning};
-use exequatur_core::time::{Ttl, UnixTime};
+use exequatur_audit::{DeletionFault, Gap};
+use exequatur_core::time::UnixTime;
 use exequatur_ledger::{TreeHead, read_checkpoint};
-use rangemap::RangeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::{
     CHECKPOINT, FILE_BYTES_MAX, HEADS, Keys, LogPath, README, Tile,
     expiry::{LogFiles, expiring_regions, head_of},
+    gaps::GapFacts,
+    period::is_period_file,
     tree::Tree,
 };
 
 /// The size of the largest log.
 const SIZE_MAX: u64 = 1 << 62;
-/// The time after which a final checkpoint covers a record.
-const COVERED_AFTER: Ttl = Ttl::from_seconds(20);
 
 /// The files of a bundle.
 pub trait Repository {
@@ -141,16 +139,17 @@ pub struct LogFindings {
     pub first_at: Option<UnixTime>,
     /// The time of the last proven record.
     pub last_at: Option<UnixTime>,
-    /// The time until which the log had no records after its checkpoint, as far as other regions know.
-    pub complete_until: Option<UnixTime>,
     /// The losses that proven records report.
     pub losses: Vec<RecordedLoss>,
-    /// The time of the first record in the last range of `proven`.
+    /// The first deletion that is not valid. It excuses no record. With keys it refuses the log instead;
+    /// the writer of a bundle or an archive keeps the evidence.
     #[serde(skip)]
-    unbroken_since: Option<UnixTime>,
-    /// The deletions that proven records report.
+    pub invalid_deletion: Option<DeletionFault>,
+    /// The deleted records in order, each part with a time before which it was written.
     #[serde(skip)]
-    prunings: Vec<Pruning>,
+    pub(crate) cutoffs: Vec<(Range<u64>, UnixTime)>,
+    #[serde(skip)]
+    pub(crate) gap_facts: GapFacts,
 }
 
 /// A record which says that a log has lost records, or may have.
@@ -217,6 +216,8 @@ pub enum Fault {
     Shorter { size: u64, earlier: u64 },
     #[error("its first {earlier} records are not those of the earlier checkpoint")]
     Forked { earlier: u64 },
+    #[error("it was changed: {0}")]
+    Deletion(DeletionFault),
 }
 
 /// The head against which a log is verified.
@@ -224,14 +225,6 @@ struct ChosenHead {
     note: String,
     head: TreeHead,
     unwitnessed_size: Option<u64>,
-}
-
-/// The members that every record has.
-#[derive(Deserialize)]
-struct Heading<'a> {
-    at: UnixTime,
-    #[serde(borrow)]
-    event: Cow<'a, str>,
 }
 
 impl Verifier<'_> {
@@ -273,7 +266,7 @@ impl Verifier<'_> {
         read: &mut dyn FnMut(ProvenRecord<'_>),
     ) -> Result<(Findings, Option<VerifyError>), VerifyError> {
         let (mut findings, mut logs) = (Findings::default(), BTreeMap::<_, Vec<&str>>::new());
-        for path in files.paths().filter(|path| *path != README) {
+        for path in files.paths().filter(|path| *path != README && !is_period_file(path)) {
             match LogPath::split(path) {
                 Some((log, file)) => logs.entry(log).or_default().push(file),
                 None => findings.unverified_files += 1,
@@ -288,7 +281,8 @@ impl Verifier<'_> {
             missing.insert(log);
         }
         let expiring = expiring_regions(files);
-        let mut first_fault = None;
+        let mut faults = BTreeMap::<LogPath, Fault>::new();
+        let mut verified_files = BTreeMap::<&LogPath, usize>::new();
         for (log, names) in &logs {
             let may_expire = expiring.contains(log.region.as_str());
             let judged = self.choose_head(files, log, names).and_then(|chosen| {
@@ -305,10 +299,9 @@ impl Verifier<'_> {
                 unmatched.remove(origin(&note));
                 Ok(Some((found, remains.stored + 1)))
             });
-            let mut verified_files = 0;
             match judged {
                 Ok(Some((found, count))) => {
-                    verified_files = count;
+                    verified_files.insert(log, count);
                     findings.logs.push(found);
                 }
                 Ok(None) => {
@@ -318,13 +311,25 @@ impl Verifier<'_> {
                     return Err(VerifyError::Log { log: log.clone(), fault });
                 }
                 Err(fault) => {
-                    let reason = fault.to_string();
-                    findings.refused.push(RefusedLog { path: log.clone(), reason });
-                    first_fault.get_or_insert(VerifyError::Log { log: log.clone(), fault });
+                    faults.insert(log.clone(), fault);
                 }
             }
-            findings.unverified_files += names.len().saturating_sub(verified_files) as u64;
         }
+        if self.keys.is_some() {
+            let invalid = findings.explain_absences_strictly().into_iter();
+            faults.extend(invalid.map(|(log, fault)| (log, Fault::Deletion(fault))));
+        } else {
+            findings.explain_absences();
+        }
+        for (log, names) in &logs {
+            let mut verified = verified_files.remove(log).unwrap_or(0);
+            if let Some(fault) = faults.get(log) {
+                findings.refused.push(RefusedLog { path: log.clone(), reason: fault.to_string() });
+                verified = 0;
+            }
+            findings.unverified_files += names.len().saturating_sub(verified) as u64;
+        }
+        let first_fault = faults.pop_first().map(|(log, fault)| VerifyError::Log { log, fault });
         if findings.logs.is_empty() && first_fault.is_none() {
             return Err(VerifyError::Empty);
         }
@@ -350,7 +355,6 @@ impl Verifier<'_> {
         }
         (findings.expired_logs, findings.missing_logs) =
             missing.into_iter().partition(|log| expiring.contains(log.region.as_str()));
-        findings.explain_absences();
         Ok((findings, first_fault))
     }
 
@@ -398,8 +402,6 @@ impl Verifier<'_> {
         let signed = self.keys.map(|keys| keys.verify(log, note, self.quorum)).transpose()?;
         let (cosigners, witnesses) = signed.map(|it| (it.times, it.witnesses)).unwrap_or_default();
         let mut tree = Tree::open(files, log, head)?;
-        let unchanged_at = self.keys.and_then(|keys| keys.unchanged_at(log, head.size));
-        let seen_at = cosigners.values().copied().chain(unchanged_at).max();
         let mut found = LogFindings {
             path: log.clone(),
             size: head.size,
@@ -416,10 +418,10 @@ impl Verifier<'_> {
             unwitnessed_size: None,
             first_at: None,
             last_at: None,
-            complete_until: seen_at.map(|at| at.minus(COVERED_AFTER)),
             losses: Vec::new(),
-            unbroken_since: None,
-            prunings: Vec::new(),
+            invalid_deletion: None,
+            cutoffs: Vec::new(),
+            gap_facts: GapFacts::default(),
         };
         // Files of records sort before those of hashes.
         for tile in tiles {
@@ -460,92 +462,6 @@ impl Verifier<'_> {
             latest = latest.max(head.size);
         }
         Ok(latest)
-    }
-}
-
-impl Findings {
-    /// Returns the latest end of a region's logs, or `None` if that of one is unknown.
-    fn end_in(&self, region: &str) -> Option<UnixTime> {
-        let logs = self.logs.iter().filter(|log| log.path.region == region);
-        let ends: Option<Vec<UnixTime>> = logs.map(LogFindings::end).collect();
-        ends?.into_iter().max()
-    }
-
-    /// Sorts the records that each log lacks into those that its region has named as deleted, and others.
-    fn explain_absences(&mut self) {
-        let mut named = BTreeMap::<LogPath, RangeSet<u64>>::new();
-        for log in &mut self.logs {
-            for Pruning { of_log, records, .. } in log.prunings.drain(..) {
-                let of = LogPath { region: log.path.region.clone(), log: of_log };
-                named.entry(of).or_default().extend(records);
-            }
-        }
-        for log in &mut self.logs {
-            let named = named.remove(&log.path).unwrap_or_default();
-            let proven: RangeSet<u64> = log.proven.iter().cloned().collect();
-            let lacking: RangeSet<u64> = proven.gaps(&(0..log.size)).collect();
-            log.deleted = lacking.intersection(&named).collect();
-            log.absent = lacking.iter().flat_map(|records| named.gaps(records)).collect();
-        }
-    }
-
-    /// Returns whether records or logs are missing that a reader would expect: the bundle reports a
-    /// loss, has a gap between its records or after the earlier checkpoint, or lacks a log.
-    #[must_use]
-    pub fn has_gaps(&self) -> bool {
-        let is_incomplete = |log: &LogFindings| !log.losses.is_empty() || log.has_gap();
-        !self.refused.is_empty()
-            || !self.missing_logs.is_empty()
-            || self.logs.iter().any(is_incomplete)
-    }
-}
-
-impl LogFindings {
-    /// Returns the time of the latest cosignature, or without witnesses that of the checkpoint's last record.
-    /// An earlier record does not count, or leaving out records would make a bundle older.
-    fn end(&self) -> Option<UnixTime> {
-        let has_last = self.proven.last().is_some_and(|records| records.end == self.size);
-        self.cosigners.values().copied().max().or_else(|| self.last_at.filter(|_| has_last))
-    }
-
-    /// Returns whether records are absent between proven ones, or between the earlier checkpoint and them.
-    fn has_gap(&self) -> bool {
-        let Some((first, last)) = self.proven.first().zip(self.proven.last()) else { return false };
-        let start = if self.continues > 0 { self.continues.min(first.start) } else { first.start };
-        let start = start.max(self.expired_before);
-        self.absent.iter().any(|it| it.end > start && it.start < last.start)
-    }
-
-    /// Returns whether the bundle has every record from one second to before another. Without `end`,
-    /// the period reaches to the checkpoint.
-    ///
-    /// Its last range of records must begin before the period, or with the log. It must end after the
-    /// period, or with a log that is known not to have grown until then.
-    #[must_use]
-    pub fn covers(&self, start: UnixTime, end: Option<UnixTime>) -> bool {
-        let Some(records) = self.proven.last() else { return false };
-        (records.start == 0 || self.unbroken_since < Some(start))
-            && (end.is_some() && self.last_at >= end
-                || records.end == self.size && self.complete_until >= end)
-    }
-
-    /// Adds a proven entry, and returns its time. Returns `None` if it is no record.
-    fn add(&mut self, seq: u64, json: &[u8]) -> Option<UnixTime> {
-        let Heading { at, event } = serde_json::from_slice(json).ok()?;
-        if matches!(&*event, "log_continued" | "records_lost") {
-            self.losses.push(RecordedLoss { record: seq, ..serde_json::from_slice(json).ok()? });
-        }
-        if event == "records_pruned" {
-            self.prunings.extend(Pruning::read(json));
-        }
-        if let Some(last) = self.proven.last_mut().filter(|last| last.end == seq) {
-            last.end += 1;
-        } else {
-            self.proven.push(seq..seq + 1);
-            self.unbroken_since = Some(at);
-        }
-        (self.first_at, self.last_at) = (self.first_at.or(Some(at)), Some(at));
-        Some(at)
     }
 }
 

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, ops::Range, sync::LazyLock};
 
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use exequatur_archive::{
-    AnchoredSize, FilePart, Findings, KeyList, KeyRow, Keys, KeysError, Tile, Verifier, VerifyError,
+    FilePart, Findings, KeyList, KeyRow, Keys, KeysError, Tile, Verifier, VerifyError,
 };
 use exequatur_audit::{Entry, Frontier, LogTile, Salts, SealedRecord, TileContent, seal};
 use exequatur_core::time::UnixTime;
@@ -155,8 +155,6 @@ fn what_is_lost_or_not_in_the_file_is_named() {
     let log = verify(&files).unwrap().logs.remove(0);
     assert_eq!(pairs(&log.absent), [(0, 256), (768, 1_000)]);
     assert_eq!((log.losses[0].record, log.losses[0].gap.lost_records), (700, 2));
-    let covers = |from, to| log.covers(at(from), Some(at(to)));
-    assert_eq!([covers(257, 767), covers(256, 767), covers(257, 768)], [true, false, false]);
 
     files = SHORT.bundle(0..1_000, 1_000);
     files.remove(&format!("{LOG}/tile/entries/002"));
@@ -209,17 +207,6 @@ fn a_log_must_continue_an_earlier_checkpoint() {
         (SHORT.checkpoint(300, &[]).replace("/1/7", "/1/8"), "no log with the origin"),
     ] {
         assert!(since(note).unwrap_err().contains(expected), "{expected}");
-    }
-}
-
-#[test]
-fn an_old_bundle_covers_a_later_period_only_if_the_keys_show_that_its_log_has_not_grown() {
-    for (records, keys_at, expected) in [(9, 520, true), (9, 519, false), (10, 9_000, false)] {
-        let anchored = Some(AnchoredSize { records, at: at(keys_at) });
-        let rows = rows().into_iter().map(|row| KeyRow { anchored, ..row }).collect();
-        let log = verify_with(&SHORT.bundle(0..9, 9), rows, &[]).unwrap().logs.remove(0);
-        assert_eq!(log.covers(at(0), Some(at(500))), expected, "{records} {keys_at}");
-        assert!(log.covers(at(0), None) && log.anchored == records);
     }
 }
 
@@ -292,8 +279,6 @@ fn a_record_that_is_left_out_is_a_gap_unless_a_proven_one_names_it() {
             (found.has_gaps(), found.logs[0].deleted.first()),
             (has_gaps, Some(&(270..280)))
         );
-        assert!(!found.logs[0].covers(UnixTime::from_seconds(275), None));
-        assert!(found.logs[0].covers(UnixTime::from_seconds(513), None));
     }
 }
 

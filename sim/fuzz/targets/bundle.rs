@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use exequatur_archive::{KeyList, Keys, Verifier};
+use exequatur_archive::{KeyList, Keys, PeriodCheck, Verifier, claimed_period};
 use libfuzzer_sys::fuzz_target;
 
 const SEPARATOR: &[u8] = b"=====";
@@ -22,7 +22,13 @@ fuzz_target!(|input: &[u8]| {
     // Without keys, changed checkpoints reach the readers of tiles.
     let keys = serde_json::from_slice::<KeyList>(rest).ok().and_then(|it| Keys::new(it.keys).ok());
     let verifier = Verifier { keys: keys.as_ref(), quorum: None, earlier: earlier.as_slice() };
-    if let Ok(findings) = verifier.verify(&files, &mut |_| {}) {
+    // A period without a length reaches the rule too.
+    let mut check = PeriodCheck::new(claimed_period(&files).ok().flatten().unwrap_or_default());
+    if let Ok(findings) = verifier.verify(&files, &mut |record| check.note(record)) {
+        assert_eq!(
+            check.decide(&findings, keys.as_ref()).regions.is_empty(),
+            findings.logs.is_empty()
+        );
         for log in findings.logs {
             assert!(log.proven.iter().chain(&log.absent).all(|it| it.end <= log.size));
         }
