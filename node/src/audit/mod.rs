@@ -76,7 +76,13 @@ Examples:
 #[command(after_help = "\
 The bundle has the records of a period from all logs of the region, the newest final checkpoint of
 each log, and the hashes that connect them. Records come in groups of 256, so it has up to 256 more
-at each end. It has no personal parts, but its records are pseudonymous personal data.
+at each end, and the groups with a later heartbeat and with the records of deletions. It has no
+personal parts, but its records are pseudonymous personal data.
+
+The bundle names its period, and the command says whether it proves that period complete. That takes
+a heartbeat from after the period, which is written within 4 minutes. Until then the command writes
+the bundle, says what is missing, and exits with 4. Without --to, the period ends at the latest time
+that can be proven. If there is none yet, the bundle names no period.
 
 Examples:
   exequatur audit export --from 2026-10-01 --to 2026-12-31 --out q4.tar

@@ -38,10 +38,42 @@ pub(super) fn period(
     from: Option<Moment>,
     to: Option<Moment>,
 ) -> Result<Range<UnixTime>, CliError> {
-    let (start, end) =
-        (from.map_or(0, |it| it.start), to.map_or(u64::MAX, |it| it.start + it.seconds));
+    with_defaults(from, to, &(0..u64::MAX))
+}
+
+/// Returns the period of a bundle with the ends that were given instead of its own, or `None` if there
+/// is no period at all.
+pub(super) fn period_within(
+    from: Option<Moment>,
+    to: Option<Moment>,
+    claimed: Option<Range<UnixTime>>,
+) -> Result<Option<Range<UnixTime>>, CliError> {
+    match (claimed, from, to) {
+        (Some(claimed), ..) => {
+            with_defaults(from, to, &(claimed.start.seconds()..claimed.end.seconds())).map(Some)
+        }
+        (None, _, Some(_)) => period(from, to).map(Some),
+        (None, Some(_), None) => {
+            Err(CliError::new(Exit::Local, "the bundle names no end for the period: add `--to`"))
+        }
+        (None, None, None) => Ok(None),
+    }
+}
+
+fn with_defaults(
+    from: Option<Moment>,
+    to: Option<Moment>,
+    defaults: &Range<u64>,
+) -> Result<Range<UnixTime>, CliError> {
+    let start = from.map_or(defaults.start, |first| first.start);
+    let end = to.map_or(defaults.end, |last| last.start + last.seconds);
     if start >= end {
-        return Err(CliError::new(Exit::Local, "the period ends before it begins: swap its ends"));
+        let text = if from.is_some() && to.is_some() {
+            "the period ends before it begins: swap its ends"
+        } else {
+            "that time is outside the bundle's period: give both `--from` and `--to`"
+        };
+        return Err(CliError::new(Exit::Local, text));
     }
     Ok(UnixTime::from_seconds(start)..UnixTime::from_seconds(end))
 }
@@ -49,6 +81,18 @@ pub(super) fn period(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_option_replaces_one_end_of_the_period_of_a_bundle() {
+        let at = UnixTime::from_seconds;
+        let second = Moment::parse("1970-01-01T00:00:15Z").ok();
+        let within = |from, to, claimed| period_within(from, to, claimed).ok();
+        assert_eq!(within(second, None, Some(at(10)..at(20))), Some(Some(at(15)..at(20))));
+        assert_eq!(within(None, second, Some(at(10)..at(20))), Some(Some(at(10)..at(16))));
+        assert_eq!(within(None, second, None), Some(Some(at(0)..at(16))));
+        assert_eq!(within(None, None, None), Some(None));
+        assert_eq!(within(second, None, None), None);
+    }
 
     #[test]
     fn a_period_includes_its_last_day_or_second() {

@@ -44,9 +44,9 @@ you do not trust it, use --checkpoint, or verify a bundle.
 
 With --keys, FILE is a bundle of `exequatur audit export`, or a folder with bundles or an archive.
 The command needs no file of a region and asks no node. It says what is proven, what is not in the
-file, and what nobody can prove. Exit code 3 if the bundle proves nothing. Exit code 4 if it reports
-a loss, has a gap between its records, or lacks a log. Only `exequatur audit evidence` checks that
-it has all records of a period. With --log, only that log of the bundle is verified.
+file, and what nobody can prove. Exit code 3 if the bundle proves nothing. Exit code 4 if its period,
+or that of --from and --to, is not proven complete. Without any period, exit code 4 if it reports
+a loss, has a gap between its records, or lacks a log. With --log, only that log of the bundle is verified.
 
 Each log is judged alone: if one is refused, the others are still printed. An archive carries keys,
 which are compared with those of --keys. Without --keys they are used, and the exit code is 4 at best.

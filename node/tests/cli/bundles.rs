@@ -186,18 +186,24 @@ fn a_report_counts_a_period(audited: &Audited) {
     assert!(overdue.failed(4).contains("lately: evacuation, leader-loss, region-loss"));
     assert_eq!(refusals(overdue.json()), REFUSALS);
 
-    // Each bundle has only the tile next to its period, which shows that the period has no record.
-    for (name, period, first) in [("old", "--to 2020-01-01", 0), ("new", "--from 2999-01-01", 512)]
-    {
-        audited.run(&format!("audit export {period} --out {name}.tar")).done();
-        let proven = audited.verify(&format!("{name}.tar")).json()["logs"][0]["proven"].clone();
-        assert_eq!(proven[0]["start"], first);
-        let report = audited
-            .run(&format!("audit evidence {name}.tar --keys keys.json {period} --output json"));
-        assert_eq!((report.code, refusals(report.json())), (Some(0), json!(0)), "{}", report.err);
-    }
-    assert!(evidence("all.tar --to 2999-01-01 --output json").failed(4).contains("may lack"));
-    assert!(evidence("old.tar --output json").failed(4).contains("may lack records of the period"));
+    assert!(page.contains("Completeness was not checked"));
+
+    // Each bundle has only the tile next to its period. The young region has written no heartbeat, as
+    // one of 0.2.0.
+    let old = audited.run("audit export --to 2020-01-01 --out old.tar");
+    assert!(old.failed(4).contains("has no heartbeat"));
+    let new = audited.run("audit export --from 2999-01-01 --out new.tar").done();
+    assert!(new.contains("names no period"), "{new}");
+    assert_eq!(audited.verify("new.tar").json()["logs"][0]["proven"][0]["start"], 512);
+    let old = evidence("old.tar --output json");
+    assert!(old.failed(4).contains("to 2020-01-01T23:59:59Z is not proven"));
+    assert_eq!(
+        old.json()["verification"]["logs"][0]["proven"],
+        json!([{ "start": 0, "end": 256 }])
+    );
+    assert_eq!(refusals(old.json()), 0);
+    assert!(evidence("all.tar --to 2999-01-01 --output json").failed(4).contains("not proven"));
+    assert!(evidence("all.tar --from 2020-01-01 --output json").failed(1).contains("add `--to`"));
 }
 
 fn records_are_found_by_time_client_and_event(audited: &Audited) {
@@ -282,6 +288,45 @@ fn a_changed_database_gives_no_bundle(audited: &Audited) {
 
 mod long {
     use super::*;
+
+    #[test]
+    fn a_period_is_complete_once_a_later_heartbeat_has_a_checkpoint() {
+        let audited = Audited::with("\n[audit]\nheartbeat = \"1s\"\n");
+        audited.run("init").done();
+        let _node = audited.region.serve();
+        audited.record(3);
+        let refusal = audited.run("audit show --event refused --last 1 --output json").json();
+        let at = refusal["records"][0]["record"]["at"].as_i64().unwrap();
+        let to = jiff::Timestamp::from_second(at).unwrap();
+        let export = |arguments: &str| {
+            audited.shell("rm -f logs.tar");
+            audited.run(&format!("audit export {arguments} --out logs.tar"))
+        };
+        let verify =
+            |arguments: &str| audited.run(&format!("audit verify {arguments} --keys keys.json"));
+
+        assert!(export("--to 2999-01-01").failed(4).contains("Export again"));
+        assert!(verify("logs.tar").failed(4).contains("is not proven"));
+
+        wait_until("a heartbeat after the period", || {
+            export(&format!("--to {to}")).code == Some(0)
+        });
+        let said = verify("logs.tar").done();
+        assert!(
+            said.contains("eu-central: complete.") && said.contains(&format!("to {to}")),
+            "{said}"
+        );
+        let report = audited.run("audit evidence logs.tar --keys keys.json --output json").json();
+        assert_eq!(report["verification"]["completeness"]["verdict"], "complete");
+        assert!(verify("logs.tar --to 2999-01-01").failed(4).contains("is not proven"));
+
+        let found = export("--output json").json()["completeness"].clone();
+        assert!(
+            found["verdict"] == "complete" && found["period"]["end"].as_i64() > Some(at),
+            "{found}"
+        );
+        assert_eq!(verify("logs.tar --output json").json()["completeness"], found);
+    }
 
     /// Founds the ledger again, and checks that the new keys verify the logs of both ledgers.
     fn found_again_and_verify(audited: &Audited) {

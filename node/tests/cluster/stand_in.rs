@@ -364,7 +364,10 @@ mod long {
         audit(HOME, &["export", "--out", &bundle]).done();
         let mut evidence = Command::new(env!("CARGO_BIN_EXE_exequatur"));
         evidence.args(["audit", "evidence", &bundle, "--keys", &keys, "--output", "json"]);
-        let evidence = evidence.args(["--drills-within", "1d"]).output().unwrap();
+        // The bundle's own period ends before the drill, if it has one.
+        let evidence =
+            evidence.args(["--drills-within", "1d", "--to", "2999-01-01"]).output().unwrap();
+        assert!(String::from_utf8_lossy(&evidence.stderr).contains("not passed lately"));
         assert_eq!(evidence.status.code(), Some(4), "no evacuation was tested: {evidence:?}");
         let drill = serde_json::from_slice::<Value>(&evidence.stdout).unwrap()["drills"][0].clone();
         assert_eq!([&drill["drill"], &drill["verdict"]], [&report["drill"], &report["verdict"]]);

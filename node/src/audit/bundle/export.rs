@@ -3,22 +3,29 @@
 use std::{
     collections::BTreeMap,
     fs::{self, File},
-    io::{self, BufWriter},
+    io::{self, BufWriter, Write as _},
     ops::Range,
     os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
 };
 
 use clap::Args;
-use exequatur_archive::{CHECKPOINT, LogFindings, LogPath, README, Tile, Verifier};
-use exequatur_archiver::TileReader;
+use exequatur_archive::{
+    Completeness, Findings, LogFindings, LogPath, Obstacle, PERIOD, PeriodCheck, PeriodVerdict,
+    README, Verifier,
+};
+use exequatur_audit::TILE_WIDTH;
 use exequatur_core::time::UnixTime;
 use exequatur_platform::error_chain::with_causes;
-use exequatur_store::StoreError;
 use indicatif::ProgressBar;
 use serde::Serialize;
 
-use super::{describe_records, files::BundleFiles};
+use super::{
+    completeness::{describe, describe_obstacle, shortfall},
+    describe_records,
+    files::BundleFiles,
+    selection::{OPEN_END, Selection, mismatch},
+};
 use crate::{
     CliError, Exit, Output,
     audit::{
@@ -51,7 +58,8 @@ pub(crate) struct Bundle {
     /// beginning of the logs.
     #[arg(long, value_name = "TIME", value_parser = Moment::parse)]
     from: Option<Moment>,
-    /// The last day or second. The default is the end of the logs.
+    /// The last day or second. The default is the latest time up to which the logs prove that the
+    /// period is complete.
     #[arg(long, value_name = "TIME", value_parser = Moment::parse)]
     to: Option<Moment>,
     /// Write only checkpoints and hashes, for readers who must not see the records.
@@ -64,9 +72,13 @@ struct ExportOutput {
     logs: Vec<LogFindings>,
     /// The records that may belong to the period, and that no checkpoint covers.
     left_out: Vec<LeftOut>,
-    /// A log that lacks records of the period, which no record of the bundle names as deleted.
+    /// The verdict on the period that the bundle names, if it names one.
+    completeness: Option<Completeness>,
+    /// Without `--to`: why the period does not reach further, or why there is none.
+    limited_by: Vec<Obstacle>,
+    /// Why the bundle is not what was asked for.
     #[serde(skip)]
-    unexplained: Option<String>,
+    shortfall: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -104,17 +116,31 @@ impl Bundle {
                      up to a minute, and a leader of the ledger"
                 )?;
             }
+            match &written.completeness {
+                Some(completeness) => writeln!(out, "{}", describe(completeness).join("\n"))?,
+                None if self.can_prove_period() => {
+                    writeln!(out, "The bundle names no period, because it can prove none yet.")?;
+                }
+                None => writeln!(
+                    out,
+                    "The bundle names no period: with `--log` or `--hashes-only` it cannot prove one."
+                )?,
+            }
+            let why = if written.completeness.is_some() { "Why the period ends there" } else { "Why" };
+            for obstacle in &written.limited_by {
+                writeln!(out, "{why}: {}", describe_obstacle(obstacle))?;
+            }
             Ok(())
         })?;
-        let Some(log) = written.unexplained else { return Ok(()) };
-        let text = format_args!(
-            "records of log {log} were deleted, and the bundle lacks the record that permits this. Export \
-             without `--to` and `--log`, or check it with `exequatur audit verify --log {log}`"
-        );
-        Err(CliError::new(Exit::Degraded, text))
+        written.shortfall.map_or(Ok(()), |text| Err(CliError::new(Exit::Degraded, text)))
     }
 
-    /// Writes the bundle, and reads it again to compare it with its checkpoints.
+    /// Returns whether the bundle has the records of all logs.
+    const fn can_prove_period(&self) -> bool {
+        !self.hashes_only && self.log.named().is_none()
+    }
+
+    /// Writes the bundle, and reads it again to compare it with its checkpoints and to judge its period.
     fn write(
         &self,
         path: &Path,
@@ -122,79 +148,142 @@ impl Bundle {
         period: &Range<UnixTime>,
     ) -> Result<ExportOutput, CliError> {
         let (region, _) = self.log.region_and_issuer()?;
-        let (tar, progress) = (tar::Builder::new(BufWriter::new(file)), progress_bar("writing"));
-        let (mut bundle, mut left_out) = (BundleWriter { path, tar, progress }, Vec::new());
-        let mut exported = BTreeMap::new();
+        let tar = tar::Builder::new(BufWriter::new(file));
+        let mut bundle = BundleWriter { path, tar, progress: progress_bar("writing") };
+        let mut written = ExportOutput::default();
         bundle.add(README, README_TEXT.as_bytes())?;
-        self.log.read_each(async |logs, id| {
-            let log = LogPath { region: region.clone(), log: id.to_string() };
-            let head = logs.final_head(id, None).await?;
-            let records = logs.records_between(id, period.clone()).await?;
-            let size = head.as_ref().map_or(0, |head| head.size);
-            if let Some(head) = head {
-                // A record on each side of the period shows that none of it is missing.
-                let wide = records.start.min(size).saturating_sub(1)..size.min(records.end);
-                bundle
-                    .add_tiles(TileReader::new(logs, id), &log, || {
-                        Tile::proving(wide.clone(), size, !self.hashes_only)
-                    })
-                    .await?;
-                bundle.add(&format!("{log}/{CHECKPOINT}"), head.note.as_bytes())?;
-                exported.insert(log.log.clone(), wide);
-            }
-            let records = records.start.max(size)..records.end;
-            left_out.extend((!records.is_empty()).then_some(LeftOut { log: log.log, records }));
-            Ok(())
-        })?;
-        bundle.finish().map_err(|error| unwritten(path, &error))?;
-        if exported.is_empty() {
+        let runs = self.write_logs(&mut bundle, &region, period, &mut written.left_out)?;
+        if runs.is_empty() {
             let text = "no log has a final checkpoint yet: one takes up to a minute, and needs a \
                         leader of the ledger. See `exequatur status --verbose`";
             return Err(CliError::new(Exit::Local, text));
         }
-        let findings = Verifier::default().verify(&BundleFiles::open(path)?, &mut |_| {});
-        let logs = findings.map_err(|it| mismatch(&with_causes(&it)))?.logs;
-        let lacks_some = |log: &&LogFindings| {
-            let wanted = exported.get(&log.path.log).filter(|_| !self.hashes_only);
-            wanted.is_some_and(|it| {
-                log.absent.iter().any(|gap| gap.start < it.end && it.start < gap.end)
-            })
-        };
-        let unexplained = logs.iter().find(lacks_some).map(|log| log.path.log.clone());
-        Ok(ExportOutput { logs, left_out, unexplained })
+        bundle.progress.finish_and_clear();
+        bundle.tar.get_mut().flush().map_err(|error| unwritten(path, &error))?;
+
+        let (findings, asked) = check(path, period.clone())?;
+        if self.can_prove_period() && period.end == OPEN_END {
+            written.limited_by = limits(asked);
+            let end = written.limited_by.iter().filter_map(Obstacle::latest_end).min();
+            if let Some(end) = end.filter(|end| *end > period.start) {
+                let (_, found) = check(path, period.start..end)?;
+                if found.verdict == PeriodVerdict::NotProven {
+                    written.limited_by = limits(found);
+                } else {
+                    written.completeness = Some(found);
+                }
+            }
+        } else if self.can_prove_period() {
+            written.completeness = Some(asked);
+        }
+        if let Some(completeness) = &written.completeness {
+            let file = serde_json::to_vec(&completeness.period)?;
+            bundle.add(&format!("{region}/{PERIOD}"), &file)?;
+        }
+        bundle.finish().map_err(|error| unwritten(path, &error))?;
+
+        let unproven = written.completeness.as_ref().and_then(shortfall);
+        // Records at the ends of the tiles do not matter if a period was asked for and is proven.
+        let counts_gaps = !self.hashes_only && (period.end == OPEN_END || !self.can_prove_period());
+        let unexplained = find_unexplained(&findings, &runs).filter(|_| counts_gaps);
+        written.shortfall = find_invalid_deletion(&findings).or(unproven).or(unexplained);
+        written.logs = findings.logs;
+        Ok(written)
+    }
+
+    /// Writes the files of the selected logs. Returns the numbers of the records around the period in each.
+    fn write_logs(
+        &self,
+        bundle: &mut BundleWriter<'_>,
+        region: &str,
+        period: &Range<UnixTime>,
+        left_out: &mut Vec<LeftOut>,
+    ) -> Result<BTreeMap<LogPath, Range<u64>>, CliError> {
+        self.log.read(async |logs, first| {
+            let mut ids = vec![first];
+            if self.log.named().is_none() {
+                let all = logs.logs().await?;
+                ids.extend(all.iter().map(|summary| summary.log).filter(|id| *id != first));
+            }
+            let progress = bundle.progress.clone();
+            let mut sink = |path: &str, content: &[u8]| bundle.add(path, content);
+            let mut selection = Selection::new(logs, &mut sink, period.clone(), !self.hashes_only);
+            for id in ids {
+                let log = LogPath { region: region.to_owned(), log: id.to_string() };
+                let head = logs.final_head(id, None).await?;
+                let records = logs.records_between(id, period.clone()).await?;
+                // Nearly all files are the records and the leaves of the period's tiles.
+                let tiles = records.end.saturating_sub(records.start).div_ceil(TILE_WIDTH);
+                progress.inc_length(if self.hashes_only { tiles } else { 2 * tiles });
+                let size = head.as_ref().map_or(0, |head| head.size);
+                let records = records.start.max(size)..records.end;
+                if !records.is_empty() {
+                    left_out.push(LeftOut { log: log.log.clone(), records });
+                }
+                if let Some(head) = head {
+                    selection.add_log(id, log, &head).await?;
+                }
+            }
+            if !self.hashes_only {
+                selection.add_beginnings().await?;
+            }
+            if self.can_prove_period() {
+                selection.add_roster().await?;
+            }
+            selection.finish().await
+        })
     }
 }
 
-impl BundleWriter<'_> {
-    async fn add_tiles<T: Iterator<Item = Tile>>(
-        &mut self,
-        mut reader: TileReader<'_>,
-        log: &LogPath,
-        tiles: impl Fn() -> T,
-    ) -> Result<(), CliError> {
-        self.progress.inc_length(tiles().count() as u64);
-        for tile in tiles() {
-            match reader.file(tile).await {
-                Ok(Some((tile, file))) => {
-                    self.add(&format!("{log}/{tile}"), &tile.uncompressed(file))?
-                }
-                Ok(None) => {}
-                Err(StoreError::Altered { .. }) => {
-                    return Err(mismatch(&format!("records of `{log}/{tile}` are missing")));
-                }
-                Err(error) => return Err(error.into()),
-            }
-            self.progress.inc(1);
-        }
-        Ok(())
-    }
+/// Verifies the files that were written, without the signatures, and judges a period.
+fn check(path: &Path, period: Range<UnixTime>) -> Result<(Findings, Completeness), CliError> {
+    let mut check = PeriodCheck::new(period);
+    let files = BundleFiles::open(path)?;
+    let findings = Verifier::default().verify(&files, &mut |record| check.note(record));
+    let findings = findings.map_err(|error| mismatch(&with_causes(&error)))?;
+    let completeness = check.decide(&findings, None);
+    Ok((findings, completeness))
+}
 
+/// Returns the obstacles that end a period first, and those that show no end.
+fn limits(completeness: Completeness) -> Vec<Obstacle> {
+    let mut obstacles: Vec<Obstacle> =
+        completeness.regions.into_iter().flat_map(|region| region.obstacles).collect();
+    let first = obstacles.iter().filter_map(Obstacle::latest_end).min();
+    obstacles.retain(|obstacle| obstacle.latest_end() <= first);
+    obstacles
+}
+
+fn find_invalid_deletion(findings: &Findings) -> Option<String> {
+    let fault = findings.logs.iter().find_map(|log| log.invalid_deletion.as_ref())?;
+    Some(format!(
+        "a log was changed, so verifiers refuse it: {fault}. Keep the bundle as evidence, \
+         and check the database with `exequatur audit verify`"
+    ))
+}
+
+/// Names a log that lacks records around the period, which no record of the bundle names as deleted.
+fn find_unexplained(findings: &Findings, runs: &BTreeMap<LogPath, Range<u64>>) -> Option<String> {
+    let lacks_some = |log: &&LogFindings| {
+        runs.get(&log.path).is_some_and(|run| {
+            log.absent.iter().any(|gap| gap.start < run.end && run.start < gap.end)
+        })
+    };
+    let log = &findings.logs.iter().find(lacks_some)?.path.log;
+    Some(format!(
+        "records of log {log} were deleted, and the bundle lacks the record that permits this. Export \
+         without `--log`, or check it with `exequatur audit verify --log {log}`"
+    ))
+}
+
+impl BundleWriter<'_> {
     fn add(&mut self, path: &str, content: &[u8]) -> Result<(), CliError> {
         let mut header = tar::Header::new_ustar();
         header.set_size(content.len() as u64);
         header.set_mode(0o644);
         header.set_uid(0);
         header.set_gid(0);
+        self.progress.inc(1);
         let added = self.tar.append_data(&mut header, path, content);
         added.map_err(|error| unwritten(self.path, &error))
     }
@@ -202,12 +291,4 @@ impl BundleWriter<'_> {
     fn finish(self) -> io::Result<()> {
         self.tar.into_inner()?.into_inner()?.sync_all()
     }
-}
-
-fn mismatch(how: &str) -> CliError {
-    let text = format_args!(
-        "no bundle was written, because the database does not match its checkpoint ({how}): run \
-         `exequatur audit verify` for that log. `--log` exports each other log by itself"
-    );
-    CliError::new(Exit::Local, text)
 }

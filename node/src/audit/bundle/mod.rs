@@ -1,7 +1,9 @@
 //! Bundles: the audit logs of a region as files, which anyone can verify with public keys alone.
 
+mod completeness;
 mod export;
 mod files;
+mod selection;
 
 use std::{
     fs,
@@ -12,8 +14,10 @@ use std::{
 
 use clap::Args;
 use exequatur_archive::{
-    CarriedKeys, Fault, Findings, KeyList, Keys, LogFindings, ProvenRecord, Verifier, VerifyError,
+    CarriedKeys, Completeness, Fault, Findings, KeyList, Keys, LogFindings, PeriodCheck,
+    PeriodFileError, ProvenRecord, Repository, Verifier, VerifyError, claimed_period,
 };
+use exequatur_core::time::UnixTime;
 use exequatur_ledger::read_checkpoint;
 use exequatur_platform::error_chain::with_causes;
 use exequatur_server::node::rfc3339;
@@ -22,7 +26,11 @@ use exequatur_verify::jose::{base64url, sha256};
 use serde::Serialize;
 
 pub(super) use self::export::Bundle;
-use self::files::{BundleFiles, refused};
+use self::{
+    completeness::NOT_CHECKED,
+    files::{BundleFiles, refused},
+};
+use super::period::{Moment, period_within};
 use crate::{CliError, Exit, output::count_with_noun};
 
 /// What no bundle shows.
@@ -39,7 +47,10 @@ const FEW_WITNESSES: &str = "that a region and the few that have cosigned its lo
 /// The command that prints the keys.
 const COMMAND: &str = "`exequatur audit export keys --output json`";
 
-/// What an auditor trusts.
+/// What even a complete period lacks.
+const STAND_INS: &str = "what a stand-in has issued for a region's users, unless the bundle has the stand-in's logs too";
+
+/// What an auditor trusts and demands.
 #[derive(Debug, Args)]
 pub(super) struct Trust {
     /// The public keys: the output of `exequatur audit export keys --output json` in another region.
@@ -51,6 +62,14 @@ pub(super) struct Trust {
     /// while they were away. With this option, former witnesses count too.
     #[arg(long, value_name = "N", requires = "keys")]
     quorum: Option<usize>,
+    /// The first day in UTC (`2026-10-01`) or second (`2026-10-01T08:00:00Z`) of the period that the
+    /// bundle must prove. The default is that of the bundle's own period, or the beginning of the logs.
+    #[arg(long, value_name = "TIME", value_parser = Moment::parse, requires = "keys")]
+    from: Option<Moment>,
+    /// The last day or second of that period. The default is that of the bundle's own period. If it has
+    /// none, completeness is not checked.
+    #[arg(long, value_name = "TIME", value_parser = Moment::parse, requires = "keys")]
+    to: Option<Moment>,
 }
 
 /// The findings about a bundle, and the same in three lists of sentences.
@@ -58,6 +77,10 @@ pub(super) struct Trust {
 pub(super) struct Verdict {
     #[serde(flatten)]
     pub(super) findings: Findings,
+    /// The verdict on the period, or `None` if there is no period.
+    pub(super) completeness: Option<Completeness>,
+    /// The same in sentences.
+    conclusion: Vec<String>,
     proven: Vec<String>,
     not_in_the_file: Vec<String>,
     unprovable: Vec<&'static str>,
@@ -77,9 +100,10 @@ impl Trust {
         !self.keys.is_empty()
     }
 
-    /// Verifies a bundle and that it continues earlier checkpoints, and shows each proven record to `read`.
-    /// `only` selects one of its logs. `read` may have seen records of a log that the verdict refuses.
-    /// Without `--keys`, the keys in the archive are used, and the verdict says so.
+    /// Verifies a bundle and that it continues earlier checkpoints, and judges its period. `read` gets
+    /// each proven record of the period, or all if there is no period. `only` selects one of its logs.
+    /// `read` may have seen records of a log that the verdict refuses. Without `--keys`, the keys in the
+    /// archive are used, and the verdict says so.
     pub(super) fn verify(
         &self,
         bundle: &Path,
@@ -96,8 +120,19 @@ impl Trust {
         let verifier = Verifier { keys: Some(&keys), quorum, earlier: &earlier };
         let only = only.map(|log| log.to_string());
         let not_checked = only.as_deref().map(|log| files.select(log)).transpose()?;
-        match verifier.verify_each(&files, read) {
+        let period = self.period(bundle, &files, only.is_some())?;
+        let mut check = period.clone().map(PeriodCheck::new);
+        let verified = verifier.verify_each(&files, &mut |record| {
+            if let Some(check) = &mut check {
+                check.note(record);
+            }
+            if period.as_ref().is_none_or(|period| period.contains(&record.at)) {
+                read(record);
+            }
+        });
+        match verified {
             Ok(mut findings) => {
+                let completeness = check.map(|check| check.decide(&findings, Some(&keys)));
                 findings
                     .missing_logs
                     .retain(|log| only.as_ref().is_none_or(|only| *only == log.log));
@@ -119,12 +154,29 @@ impl Trust {
                     not_checked: not_checked.unwrap_or_default(),
                     key_differences,
                     unconfirmed_keys,
-                    ..Verdict::new(findings)
+                    ..Verdict::new(findings, completeness)
                 })
             }
             Err(error @ VerifyError::Log { fault: Fault::Unread { .. }, .. }) => Err(error.into()),
             Err(error) => Err(refused(bundle, &with_causes(&error))),
         }
+    }
+
+    /// Returns the period to check. That of the bundle is about all logs, so one log is not held to it.
+    fn period(
+        &self,
+        bundle: &Path,
+        files: &dyn Repository,
+        is_one_log: bool,
+    ) -> Result<Option<Range<UnixTime>>, CliError> {
+        let claimed = match claimed_period(files) {
+            Ok(claimed) => claimed.filter(|_| !is_one_log),
+            Err(error @ PeriodFileError::Unread { .. }) => return Err(CliError::local(&error)),
+            Err(error @ PeriodFileError::Malformed { .. }) => {
+                return Err(refused(bundle, &error.to_string()));
+            }
+        };
+        period_within(self.from, self.to, claimed)
     }
 
     fn read_keys(&self) -> Result<Vec<KeyList>, CliError> {
@@ -155,7 +207,7 @@ impl Trust {
 }
 
 impl Verdict {
-    pub(super) fn new(findings: Findings) -> Self {
+    pub(super) fn new(findings: Findings, completeness: Option<Completeness>) -> Self {
         let (mut proven, mut lacking, mut unprovable) =
             (Vec::new(), Vec::new(), UNPROVABLE.to_vec());
         for log in &findings.logs {
@@ -220,6 +272,7 @@ impl Verdict {
             )
         }));
         lacking.extend(findings.other_regions.iter().map(|name| format!("the logs of {name}")));
+        lacking.push(STAND_INS.to_owned());
         lacking
             .push("records after the checkpoints, and the personal part of each record".to_owned());
         if findings.logs.iter().any(|log| log.cosigners.is_empty()) {
@@ -228,28 +281,19 @@ impl Verdict {
         if findings.logs.iter().any(|log| (1..=log.witnesses / 2).contains(&log.cosigners.len())) {
             unprovable.push(FEW_WITNESSES);
         }
+        let conclusion = completeness
+            .as_ref()
+            .map_or_else(|| vec![NOT_CHECKED.to_owned()], completeness::describe);
         Self {
             findings,
+            completeness,
+            conclusion,
             proven,
             not_in_the_file: lacking,
             unprovable,
             not_checked: Vec::new(),
             key_differences: Vec::new(),
             unconfirmed_keys: None,
-        }
-    }
-
-    /// Counts the later logs as missing. A report claims a whole period, which may reach beyond the bundle.
-    pub(super) fn demanding_later_logs(self) -> Self {
-        let mut findings = self.findings;
-        let later = std::mem::take(&mut findings.later_logs);
-        findings.missing_logs.extend(later.into_iter().map(|log| log.path));
-        findings.missing_logs.append(&mut findings.expired_logs);
-        Self {
-            not_checked: self.not_checked,
-            key_differences: self.key_differences,
-            unconfirmed_keys: self.unconfirmed_keys,
-            ..Self::new(findings)
         }
     }
 
@@ -263,8 +307,14 @@ impl Verdict {
                 "The archive's own keys, which nobody has confirmed:\n  {}",
                 keys.join("\n  ")
             )?;
+            writeln!(
+                out,
+                "Period, if these keys are genuine:\n  {}",
+                self.conclusion.join("\n  ")
+            )?;
             writeln!(out, "True only if these keys are genuine:\n  {}", self.proven.join("\n  "))?;
         } else {
+            writeln!(out, "Period:\n  {}", self.conclusion.join("\n  "))?;
             writeln!(out, "Proven:\n  {}", self.proven.join("\n  "))?;
         }
         if !self.key_differences.is_empty() {
@@ -296,7 +346,7 @@ impl Verdict {
     }
 
     /// Fails if a log is refused, or if nobody has confirmed the keys.
-    fn check_trust(&self) -> Result<(), CliError> {
+    pub(super) fn check_trust(&self) -> Result<(), CliError> {
         if !self.findings.refused.is_empty() {
             let count = count_with_noun(self.findings.refused.len() as u64, "log");
             let text = format_args!("nothing is proven of {count}: {}", self.refusals().join("; "));
@@ -312,15 +362,22 @@ impl Verdict {
         Ok(())
     }
 
-    /// Fails if the bundle lacks what a reader would expect.
+    /// Returns why the period is not proven. Without a period, it says whether the bundle lacks what a
+    /// reader would expect.
+    pub(super) fn shortfall(&self) -> Option<String> {
+        let text = "the bundle reports a loss, has a gap between its records, or lacks a log: ask \
+                    the region's operators why. A log may also have begun after the export. With \
+                    `--from` and `--to`, only that period counts";
+        match &self.completeness {
+            Some(found) => completeness::shortfall(found),
+            None => self.findings.has_gaps().then(|| text.to_owned()),
+        }
+    }
+
+    /// Fails as [`Self::check_trust`] does, or else with the [shortfall](Self::shortfall).
     pub(super) fn check_gaps(&self) -> Result<(), CliError> {
         self.check_trust()?;
-        if !self.findings.has_gaps() {
-            return Ok(());
-        }
-        let text = "the bundle reports a loss, has a gap between its records, or lacks a log: ask \
-                    the region's operators why. A log may also have begun after the export";
-        Err(CliError::new(Exit::Degraded, text))
+        self.shortfall().map_or(Ok(()), |text| Err(CliError::new(Exit::Degraded, text)))
     }
 }
 

@@ -9,10 +9,7 @@ use clap::Args;
 use exequatur_core::time::Ttl;
 
 use self::report::{Collector, Promise};
-use super::{
-    bundle::Trust,
-    period::{Moment, period},
-};
+use super::bundle::Trust;
 use crate::{
     CliError, Exit, Format, Output,
     keys::{refuse_existing, write},
@@ -26,8 +23,13 @@ basis, stand-ins, tokens, refusals, revocations, keys, operators' actions and dr
 names controls of ISO 27001, SOC 2, GDPR and DORA. It needs no file of a region, so an auditor gets
 the same figures. --out writes a page with charts, and --output json prints the figures.
 
-Exit codes: 0 done, 1 error here, 3 the bundle proves nothing, 4 the report is made, but the bundle
-lacks records of the period or reports a loss, or a drill is overdue.
+The report is about the period for which the bundle was made, unless --from and --to name another.
+It says whether that period is complete. Without any period it counts all records of the bundle, and
+says that completeness was not checked.
+
+Exit codes: 0 done, 1 error here, 3 the bundle or one of its logs proves nothing, 4 the report is
+made, but the period is not proven, a bundle without a period has a gap or reports a loss, or a
+drill is overdue.
 
 Examples:
   exequatur audit evidence q4.tar --keys keys.json --from 2026-10-01 --to 2026-12-31 --out q4.html
@@ -39,13 +41,6 @@ pub(crate) struct Evidence {
     bundle: PathBuf,
     #[command(flatten)]
     trust: Trust,
-    /// The first day in UTC (`2026-10-01`) or second (`2026-10-01T08:00:00Z`). The default is the
-    /// beginning of the logs.
-    #[arg(long, value_name = "TIME", value_parser = Moment::parse)]
-    from: Option<Moment>,
-    /// The last day or second. The default is the end of the bundle.
-    #[arg(long, value_name = "TIME", value_parser = Moment::parse)]
-    to: Option<Moment>,
     /// Write the report as HTML to this file, which must not exist.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
@@ -61,14 +56,14 @@ impl Evidence {
             return Err(CliError::new(Exit::Local, text));
         }
         self.out.as_deref().map(refuse_existing).transpose()?;
-        let mut collector = Collector::new(period(self.from, self.to)?);
+        let mut collector = Collector::default();
         let mut verdict =
             self.trust.verify(&self.bundle, None, &[], &mut |record| collector.add(record))?;
         // The records of a log are counted before its end is verified. So count again without refused logs.
         let mut left_out = BTreeSet::new();
         while !verdict.findings.refused.iter().all(|log| left_out.contains(&log.path)) {
             left_out.extend(verdict.findings.refused.iter().map(|log| log.path.clone()));
-            collector = Collector::new(period(self.from, self.to)?);
+            collector = Collector::default();
             verdict = self.trust.verify(&self.bundle, None, &[], &mut |record| {
                 if !left_out.contains(record.log) {
                     collector.add(record);
@@ -79,7 +74,7 @@ impl Evidence {
             let text = "the bundle has changed while it was read: verify a copy of it";
             return Err(CliError::new(Exit::Local, text));
         }
-        let report = collector.finish(verdict.demanding_later_logs(), system_seams().clock.now());
+        let report = collector.finish(verdict, system_seams().clock.now());
         if let Some(path) = &self.out {
             write(path, report.to_html()?.as_bytes())?;
         }
@@ -87,28 +82,19 @@ impl Evidence {
             report.verification.write(out)?;
             self.out.iter().try_for_each(|path| writeln!(out, "wrote `{}`", path.display()))
         })?;
-        report.verification.check_gaps()?;
-        if let Some(log) = report.incomplete_logs.first() {
-            let text = format_args!(
-                "the bundle may lack records of the period from log {log}: get a bundle and keys that \
-                 were both exported at least a minute after the period, and give the same `--from` and \
-                 `--to` as the export, which must not have `--hashes-only`. If the region has deleted the \
-                 records, use its archive"
-            );
-            return Err(CliError::new(Exit::Degraded, text));
-        }
-        self.check_drills(&report.promises)
+        report.verification.check_trust()?;
+        let faults = [self.find_overdue_drills(&report.promises), report.verification.shortfall()];
+        let text =
+            faults.into_iter().flatten().reduce(|drills, gaps| format!("{drills}. Also, {gaps}"));
+        text.map_or(Ok(()), |text| Err(CliError::new(Exit::Degraded, text)))
     }
 
-    fn check_drills(&self, promises: &[Promise]) -> Result<(), CliError> {
-        let Some(within) = self.drills_within else { return Ok(()) };
+    fn find_overdue_drills(&self, promises: &[Promise]) -> Option<String> {
+        let within = self.drills_within?;
         let is_overdue =
             |it: &&Promise| it.age_seconds.is_none_or(|age| age > within.seconds().into());
         let overdue: Vec<&str> = promises.iter().filter(is_overdue).map(|it| it.drill).collect();
-        if overdue.is_empty() {
-            return Ok(());
-        }
-        let text = format_args!("not passed lately: {}. Plan a drill", overdue.join(", "));
-        Err(CliError::new(Exit::Degraded, text))
+        (!overdue.is_empty())
+            .then(|| format!("not passed lately: {}. Plan a drill", overdue.join(", ")))
     }
 }

@@ -1,8 +1,8 @@
 //! Makes the evidence report from the proven records of a period. This module does no I/O.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::collections::BTreeMap;
 
-use exequatur_archive::{LogPath, ProvenRecord};
+use exequatur_archive::ProvenRecord;
 use exequatur_audit::EventKind;
 use exequatur_core::time::UnixTime;
 use exequatur_drill::{Figures, PROMISES, Verdict as DrillVerdict};
@@ -20,8 +20,8 @@ const DAY: u64 = 24 * HOUR;
 const BARS_MAX: u64 = 100;
 
 /// The figures of the records so far.
+#[derive(Default)]
 pub(super) struct Collector {
-    period: Range<UnixTime>,
     tally: Tally,
     /// The numbers of tokens and of refusals, by the hour since 1970.
     hours: BTreeMap<u64, [u64; 2]>,
@@ -39,8 +39,6 @@ pub(super) struct Report {
     as_of: String,
     pub(super) verification: Verdict,
     log_controls: Controls,
-    /// The logs of which the bundle may lack records of the period.
-    pub(super) incomplete_logs: Vec<LogPath>,
     /// The number of records that this release does not understand. No figure includes them.
     unknown_records: u64,
     traffic: Traffic,
@@ -88,13 +86,9 @@ pub(super) struct Promise {
 }
 
 impl Collector {
-    pub(super) fn new(period: Range<UnixTime>) -> Self {
-        let (tally, hours) = Default::default();
-        Self { period, tally, hours, drills: Vec::new(), unknown_records: 0 }
-    }
-
+    /// Counts a record of the period.
     pub(super) fn add(&mut self, record: ProvenRecord<'_>) {
-        if self.period.contains(&record.at) && self.count(record).is_none() {
+        if self.count(record).is_none() {
             self.unknown_records += 1;
         }
     }
@@ -123,9 +117,9 @@ impl Collector {
 
     /// Returns the report. `now` ends a period that has not ended.
     pub(super) fn finish(mut self, verification: Verdict, now: UnixTime) -> Report {
-        let (start, end) =
-            (self.period.start, Some(self.period.end).filter(|end| end.seconds() < u64::MAX));
-        let to = end.map(|end| UnixTime::from_seconds(end.seconds() - 1));
+        let period = verification.completeness.as_ref().map(|found| &found.period);
+        let from = period.map(|period| period.start).filter(|start| start.seconds() > 0);
+        let to = period.map(|period| UnixTime::from_seconds(period.end.seconds() - 1));
         let as_of = to.map_or(now, |to| to.min(now));
         self.drills.sort_by_key(|drill| drill.at);
         let promise = |(drill, promise): (&'static str, &'static str)| {
@@ -134,12 +128,10 @@ impl Collector {
             let age_seconds = last.map(|it| as_of.seconds().saturating_sub(it.at.seconds()));
             Promise { drill, promise, age_seconds, age_days: age_seconds.map(|age| age / DAY) }
         };
-        let incomplete = verification.findings.logs.iter().filter(|log| !log.covers(start, end));
         Report {
-            from: (start.seconds() > 0).then(|| rfc3339(start)),
+            from: from.map(rfc3339),
             to: to.map(rfc3339),
             as_of: rfc3339(as_of),
-            incomplete_logs: incomplete.map(|log| log.path.clone()).collect(),
             verification,
             log_controls: LOG_CONTROLS,
             unknown_records: self.unknown_records,
@@ -190,7 +182,7 @@ impl Report {
 
 #[cfg(test)]
 mod tests {
-    use exequatur_archive::Findings;
+    use exequatur_archive::{Completeness, Findings, LogPath, PeriodVerdict, RegionCompleteness};
     use serde_json::json;
 
     use super::*;
@@ -199,12 +191,16 @@ mod tests {
     fn report(records: &[(u64, Value)]) -> Report {
         let day = |day| UnixTime::from_seconds(day * DAY);
         let log = LogPath { region: "eu".to_owned(), log: "1".to_owned() };
-        let mut collector = Collector::new(day(0)..day(10));
+        let mut collector = Collector::default();
         for (at, record) in records {
             let json = record.to_string().into_bytes();
             collector.add(ProvenRecord { log: &log, seq: 0, at: day(*at), json: &json });
         }
-        collector.finish(Verdict::new(Findings::default()), day(500))
+        let verdict = PeriodVerdict::PartlyDeleted;
+        let region =
+            RegionCompleteness { region: log.region, verdict, deleted: 7, obstacles: vec![] };
+        let found = Completeness { period: day(0)..day(10), verdict, regions: vec![region] };
+        collector.finish(Verdict::new(Findings::default(), Some(found)), day(500))
     }
 
     fn table(report: &Value, id: &str) -> Value {
@@ -221,8 +217,7 @@ mod tests {
         let report = json!(report(&[
             (1, grant.clone()),
             (2, token),
-            (7, grant.clone()),
-            (10, grant),
+            (7, grant),
             (3, json!({ "event": "refused", "error_id": "e" })),
             (3, json!({ "event": "refused_counted", "error_id": "e", "count": 40 })),
             (3, json!({ "event": "of_a_later_release" })),
@@ -267,6 +262,16 @@ mod tests {
         let ages: Vec<_> = report.promises.iter().map(|it| (it.drill, it.age_days)).collect();
         assert_eq!(ages, [("evacuation", None), ("leader-loss", Some(7)), ("region-loss", None)]);
         assert!(report.to_html().unwrap().contains("7 days before"));
+    }
+
+    #[test]
+    fn the_page_warns_unless_its_period_is_complete() {
+        let page = report(&[]).to_html().unwrap();
+        assert!(page.contains(r#"<p class="warning">eu: partly deleted."#), "{page}");
+        assert!(page.contains("at most 7 records") && page.contains("to 1970-01-10T23:59:59Z"));
+        let unchecked = Verdict::new(Findings::default(), None);
+        let page = Collector::default().finish(unchecked, UnixTime::default()).to_html().unwrap();
+        assert!(page.contains(r#"<p class="warning">Completeness was not checked"#), "{page}");
     }
 
     #[test]
