@@ -113,6 +113,8 @@ pub(crate) struct Setup {
     pub(crate) upstream: Option<String>,
     /// The claims, resources and clients of a region, in place of the usual ones.
     pub(crate) tables: Option<String>,
+    /// The value of `audit.heartbeat`, if it is not the default.
+    pub(crate) heartbeat: Option<&'static str>,
     /// The only core on which nodes run.
     pub(crate) core: Option<usize>,
     /// `true` to keep the files when the lab ends.
@@ -162,6 +164,7 @@ impl Default for Setup {
             grows: false,
             upstream: None,
             tables: None,
+            heartbeat: None,
             core: None,
             keep_files: false,
         }
@@ -428,6 +431,9 @@ fn create_nodes(
         }
         if setup.stand_in && number == STAND_IN.1 {
             file.tables += &stand_in_table(home.name);
+        }
+        if let Some(every) = setup.heartbeat {
+            file.tables += &format!("\n[audit]\nheartbeat = \"{every}\"\n");
         }
         if let Some(url) = setup.database_of(number) {
             file.store.clone_from(url);

@@ -109,6 +109,8 @@ impl ApiStage {
             setup.keys = Keys::MainSoftHsm;
             setup.borders = true;
             setup.tables = None;
+            // A period is proven only by a later heartbeat.
+            setup.heartbeat = Some("5s");
         }
         let mut lab = Lab::form(&how.program()?, &setup, &parties)?;
         lab.start_all().await?;

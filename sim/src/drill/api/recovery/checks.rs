@@ -7,7 +7,9 @@ use std::{
     path::Path,
 };
 
+use exequatur_core::time::Ttl;
 use exequatur_platform::error_chain::with_causes;
+use exequatur_server::node::rfc3339;
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::Value;
 use tokio::{task::block_in_place, time::Instant};
@@ -24,6 +26,8 @@ use crate::lab::{Lab, LabError};
 const AUDIT_LOSS: &str = "audit_loss";
 /// The words with which a node accuses another one of an old disk.
 const LOST_DATA: &str = "has lost data";
+/// How long before its export the period of a bundle begins. It ends about 20 to 45 seconds before.
+const BUNDLE_REACHES_BACK: Ttl = Ttl::from_seconds(60);
 
 /// The output of `exequatur status`.
 #[derive(Deserialize)]
@@ -58,6 +62,12 @@ struct HealthFault {
 #[derive(Deserialize)]
 struct Verification {
     logs: Vec<ProvenLog>,
+    completeness: Completeness,
+}
+
+#[derive(Deserialize)]
+struct Completeness {
+    verdict: String,
 }
 
 #[derive(Deserialize)]
@@ -91,18 +101,19 @@ impl ApiStage {
         Ok(Before { nodes: block_in_place(|| home_nodes(&self.lab))?, warnings })
     }
 
-    /// Exports a bundle as soon as it has records of every machine. Returns what it proves, with the exit
-    /// code `code`.
-    pub(super) async fn export_bundle(&self, bundle: &Path, code: i32) -> Result<Proof, LabError> {
+    /// Exports a bundle as soon as it has records of every machine, and proves a period complete. That
+    /// period begins after the losses of earlier rounds. Returns what the bundle proves.
+    pub(super) async fn export_bundle(&self, bundle: &Path) -> Result<Proof, LabError> {
         let path = bundle.display().to_string();
-        let export = ["audit", "export", "--out", &path];
         until("a bundle with the logs of all machines", || {
+            let from = rfc3339(self.wall_time().minus(BUNDLE_REACHES_BACK));
+            let export = ["audit", "export", "--from", &from, "--out", &path];
             let _ = fs::remove_file(bundle); // Only an earlier attempt has left one.
             let output = self.lab.node(HOME).output(&export).map_err(|error| error.to_string())?;
             if !bundle.exists() {
                 return Err(describe(HOME, &export, &output));
             }
-            let proof = verify_bundle(&self.lab, bundle, THIRD, code)?;
+            let proof = verify_bundle(&self.lab, bundle, THIRD)?;
             let with_records = proof.values().filter(|(_, records, _)| !records.is_empty());
             if with_records.count() < MACHINES.len() {
                 return Err(format!("it proves only {proof:?}"));
@@ -113,9 +124,9 @@ impl ApiStage {
     }
 
     /// Verifies a bundle with the keys that the recovered region and another one export now.
-    pub(super) fn check_bundle(&mut self, bundle: &Path, expected: &Proof, code: i32) {
+    pub(super) fn check_bundle(&mut self, bundle: &Path, expected: &Proof) {
         for machine in [HOME, OTHER] {
-            let reason = match block_in_place(|| verify_bundle(&self.lab, bundle, machine, code)) {
+            let reason = match block_in_place(|| verify_bundle(&self.lab, bundle, machine)) {
                 Ok(proof) if proof == *expected => {
                     let name = machine_name(machine);
                     self.transcribe(&format!(
@@ -254,16 +265,18 @@ fn check_health(lab: &Lab, before: &Before) -> Result<(), String> {
 }
 
 /// Returns what a bundle proves with the keys that a machine exports.
-fn verify_bundle(lab: &Lab, bundle: &Path, machine: usize, code: i32) -> Result<Proof, String> {
+fn verify_bundle(lab: &Lab, bundle: &Path, machine: usize) -> Result<Proof, String> {
     let node = lab.node(machine);
     let keys = node.json(&["audit", "export", "keys"]).map_err(|error| error.to_string())?;
     node.write("keys.json", &keys.to_string()).map_err(|error| error.to_string())?;
     let path = bundle.display().to_string();
     let verify = ["audit", "verify", &path, "--keys", "keys.json", "--output", "json"];
     let output = node.output(&verify).map_err(|error| error.to_string())?;
-    let has_verified = output.code == Some(code);
+    let has_verified = output.code == Some(0);
     match serde_json::from_str(&output.out) {
-        Ok(Verification { logs }) if has_verified => {
+        Ok(Verification { logs, completeness })
+            if has_verified && completeness.verdict == "complete" =>
+        {
             let entry = |ProvenLog { log, root, proven, cosigners }: ProvenLog| {
                 (log, (root, proven, cosigners.into_keys().collect::<Vec<_>>()))
             };

@@ -87,8 +87,6 @@ struct Prepared {
     /// The machines' files at the time of the backup: machine, name and content.
     files: Vec<(usize, &'static str, String)>,
     proof: Proof,
-    /// The exit code of `audit verify` for the bundle.
-    verify_code: i32,
     withdrawn: Withdrawn,
     /// The client that only the newest revision has.
     newcomer: SecretClient,
@@ -240,7 +238,7 @@ impl ApiStage {
                 self.found(Fault::AgreementNotRenewed, 1, &reason);
             }
         }
-        self.check_bundle(&prepared.safe.join(BUNDLE), &prepared.proof, prepared.verify_code);
+        self.check_bundle(&prepared.safe.join(BUNDLE), &prepared.proof);
         self.check_federation(&before).await?;
 
         watch.abort();
@@ -287,9 +285,7 @@ impl ApiStage {
                 files.push((machine, name, self.lab.node(machine).read(name)?));
             }
         }
-        // A later bundle has the records of the losses of earlier rounds, so it is not complete.
-        let verify_code = if number == 1 { 0 } else { 4 };
-        let proof = self.export_bundle(&safe.join(BUNDLE), verify_code).await?;
+        let proof = self.export_bundle(&safe.join(BUNDLE)).await?;
 
         self.apply_with("")?;
         self.apply_with(&client_table(&newcomer))?;
@@ -303,7 +299,7 @@ impl ApiStage {
         }
         repeat(async || probes.cross_borders(first).await).await?;
         self.wait_until_served_by(Side::Home).await?;
-        Ok(Prepared { safe, files, proof, verify_code, withdrawn, newcomer })
+        Ok(Prepared { safe, files, proof, withdrawn, newcomer })
     }
 
     /// Applies the home region's usual file with further tables.
