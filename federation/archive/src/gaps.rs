@@ -112,14 +112,16 @@ impl LogFindings {
         self.end_range();
         self.absent.clear();
         self.cutoffs.clear();
-        if let Err(fault) = deletions.check_size(&self.path.log, self.size) {
+        // A node deletes under any final head, also one that has too few cosignatures to count here.
+        let signed_size = self.unwitnessed_size.unwrap_or(self.size);
+        if let Err(fault) = deletions.check_size(&self.path.log, signed_size) {
             self.note_fault(fault);
         }
         let proven: RangeSet<u64> = self.proven.iter().cloned().collect();
         let all = 0..self.size;
         for run in proven.gaps(&all) {
             let before = self.gap_facts.before.get(&run.start).copied();
-            match deletions.unnamed(&self.path.log, self.size, run.clone(), before) {
+            match deletions.unnamed(&self.path.log, signed_size, run.clone(), before) {
                 Ok(unnamed) => {
                     self.absent.extend(unnamed);
                     self.cutoffs.extend(deletions.cutoffs(&self.path.log, &run));

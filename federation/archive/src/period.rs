@@ -36,7 +36,8 @@ pub struct Completeness {
     pub period: Range<UnixTime>,
     /// The worst verdict of a region.
     pub verdict: PeriodVerdict,
-    /// Each region of which the bundle has a log. Nothing is said about others, such as a stand-in.
+    /// Each region of which the bundle has a log, also a refused or an expired one. Nothing is said about
+    /// others, such as a stand-in.
     pub regions: Vec<RegionCompleteness>,
 }
 
@@ -74,6 +75,12 @@ pub enum Obstacle {
     NoRoster { known_at: Option<UnixTime> },
     /// The bundle lacks a log. A heartbeat shows that it had not begun at `unnamed_at`.
     MissingLog { log: String, unnamed_at: Option<UnixTime> },
+    /// A log breaks a rule, so nothing in it counts.
+    Refused { log: String },
+    /// An archive has nothing of a log that can be verified, as after its expiry.
+    ExpiredLog { log: String },
+    /// These records may belong to the period, and are absent from the part of an archive that has expired.
+    Expired { log: String, records: Range<u64> },
     /// A log may have lost records from `from` to `until`, both included.
     Lost { log: String, from: UnixTime, until: UnixTime },
     /// These records are absent, and may belong to the period. Later ones may be absent too.
@@ -172,8 +179,8 @@ impl PeriodCheck {
         Self { period, logs: BTreeMap::new() }
     }
 
-    /// Notes a record. It must get all that [`Verifier::verify`](crate::Verifier::verify) shows, in
-    /// that order.
+    /// Notes a record. It must get all that the [`Verifier`](crate::Verifier) shows, in that order.
+    /// Those of a log that is refused in the end count for nothing.
     pub fn note(&mut self, ProvenRecord { log, seq, at, json }: ProvenRecord<'_>) {
         if !self.logs.contains_key(log) {
             self.logs.insert(log.clone(), (Borders::default(), Heartbeats::default()));
@@ -192,8 +199,10 @@ impl PeriodCheck {
     /// can only add logs that the bundle needs.
     #[must_use]
     pub fn decide(&self, findings: &Findings, keys: Option<&Keys>) -> Completeness {
-        let names: BTreeSet<&str> =
-            findings.logs.iter().map(|log| log.path.region.as_str()).collect();
+        let verified = findings.logs.iter().map(|log| &log.path);
+        let refused = findings.refused.iter().map(|log| &log.path);
+        let all = verified.chain(refused).chain(&findings.expired_logs);
+        let names: BTreeSet<&str> = all.map(|log| log.region.as_str()).collect();
         let regions: Vec<_> =
             names.into_iter().map(|region| self.decide_region(region, findings, keys)).collect();
         let worst = regions.iter().map(|region| region.verdict).max();
@@ -223,6 +232,11 @@ impl PeriodCheck {
             deleted: 0,
             obstacles: Vec::new(),
         };
+        let refused = findings.refused.iter().filter(|log| log.path.region == region);
+        let refused: BTreeSet<&str> = refused.map(|log| log.path.log.as_str()).collect();
+        result
+            .obstacles
+            .extend(refused.iter().map(|&log| Obstacle::Refused { log: log.to_owned() }));
         if heartbeats.roster_at.is_none() {
             result.obstacles.push(Obstacle::NoRoster { known_at: heartbeats.latest });
         }
@@ -241,11 +255,19 @@ impl PeriodCheck {
             let noted = found.get(log).and_then(|found| self.logs.get(&found.path));
             noted.is_none_or(|(borders, _)| borders.closer.is_none())
         });
-        for log in logs {
+        for &log in logs.difference(&refused) {
             let path = LogPath { region: region.to_owned(), log: log.to_owned() };
             let anchored = keys.map_or(0, |keys| keys.anchored_size(&path));
             let named = heartbeats.named.get(log);
-            self.check_log(&path, found.get(log).copied(), named, anchored, &mut result);
+            let is_expired = findings.expired_logs.contains(&path);
+            self.check_log(
+                &path,
+                found.get(log).copied(),
+                named,
+                anchored,
+                is_expired,
+                &mut result,
+            );
         }
         result.verdict = match (result.obstacles.is_empty(), result.deleted) {
             (true, 0) => PeriodVerdict::Complete,
@@ -276,6 +298,7 @@ impl PeriodCheck {
         found: Option<&LogFindings>,
         named: Option<&NamedLog>,
         anchored: u64,
+        is_expired: bool,
         result: &mut RegionCompleteness,
     ) {
         let log = || path.log.clone();
@@ -296,7 +319,11 @@ impl PeriodCheck {
         }
         let Some(found) = found else {
             let unnamed_at = named.and_then(|named| named.unnamed_at);
-            result.obstacles.push(Obstacle::MissingLog { log: log(), unnamed_at });
+            result.obstacles.push(if is_expired {
+                Obstacle::ExpiredLog { log: log() }
+            } else {
+                Obstacle::MissingLog { log: log(), unnamed_at }
+            });
             return;
         };
 
@@ -311,7 +338,16 @@ impl PeriodCheck {
         let run_end = run_end.or(found.proven.last().map(|records| records.end)).unwrap_or(0);
         let run = self.run_start(found, &borders)..run_end;
         let within = |records: &Range<u64>| records.start.max(run.start)..records.end.min(run.end);
-        if let Some(records) = found.absent.iter().map(within).find(|part| !part.is_empty()) {
+        let first_absent = |among: Range<u64>| {
+            let parts = found.absent.iter().map(within);
+            parts
+                .map(|part| part.start.max(among.start)..part.end.min(among.end))
+                .find(|part| !part.is_empty())
+        };
+        if let Some(records) = first_absent(0..found.expired_before) {
+            result.obstacles.push(Obstacle::Expired { log: log(), records });
+        }
+        if let Some(records) = first_absent(found.expired_before..found.size) {
             result.obstacles.push(Obstacle::Gap { log: log(), records });
         }
         for (records, _) in found.cutoffs.iter().filter(|(_, cutoff)| *cutoff > self.period.start) {
@@ -422,7 +458,11 @@ impl Obstacle {
             | Self::MissingLog { unnamed_at: at, .. }
             | Self::Unfinished { last_at: at, .. } => at.map(|at| at.minus(ORDER_MARGIN)),
             Self::Lost { from, .. } => Some(*from),
-            Self::Gap { .. } | Self::FalseEnd { .. } => None,
+            Self::Refused { .. }
+            | Self::ExpiredLog { .. }
+            | Self::Expired { .. }
+            | Self::Gap { .. }
+            | Self::FalseEnd { .. } => None,
         }
     }
 }

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, ops::Range};
 
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use exequatur_archive::{
-    Completeness, FilePart, KeyList, Keys, Obstacle, PeriodCheck,
+    Completeness, FilePart, Findings, KeyList, Keys, Obstacle, PeriodCheck,
     PeriodVerdict::{Complete, NotProven, PartlyDeleted},
     Tile, Verifier, VerifyError, claimed_period,
 };
@@ -90,15 +90,27 @@ impl Scene {
         self
     }
 
+    /// Turns the bundle into an archive from which files may have expired.
+    fn archived(mut self, log: &str, size: u64) -> Self {
+        let head = self.files[&format!("eu/{log}/checkpoint")].clone();
+        self.files.insert(format!("eu/{log}/heads/{size}"), head);
+        self
+    }
+
     fn verify(&self, period: Range<u64>) -> Result<Completeness, VerifyError> {
+        Ok(self.judge(period)?.1)
+    }
+
+    fn judge(&self, period: Range<u64>) -> Result<(Findings, Completeness), VerifyError> {
         let mut rows = self.rows.clone();
         rows.push(json!({ "region": "ap", "log": null, "key": key("ap").2 }));
         let list: KeyList = serde_json::from_value(json!({ "keys": rows })).unwrap();
         let keys = Keys::from_lists(&[list]).unwrap();
         let mut check = PeriodCheck::new(at(period.start)..at(period.end));
         let verifier = Verifier { keys: Some(&keys), ..Verifier::default() };
-        let findings = verifier.verify(&self.files, &mut |record| check.note(record))?;
-        Ok(check.decide(&findings, Some(&keys)))
+        let findings = verifier.verify_each(&self.files, &mut |record| check.note(record))?;
+        let completeness = check.decide(&findings, Some(&keys));
+        Ok((findings, completeness))
     }
 
     /// Returns the reasons against [`PERIOD`] in the first region.
@@ -288,7 +300,7 @@ fn a_period_that_was_partly_deleted_on_time_says_so() {
 }
 
 #[test]
-fn an_invalid_deletion_refuses_the_bundle_but_not_its_writer() {
+fn an_invalid_deletion_refuses_a_log_but_not_for_its_writer() {
     for (record, expected) in [
         (pruning(5_000, A, 100..150, 5_001), "but it is itself from 5000"),
         (pruning(5_000, A, 100..1_000_000_000, 1_500), "can name only earlier ones"),
@@ -298,13 +310,72 @@ fn an_invalid_deletion_refuses_the_bundle_but_not_its_writer() {
         let log = busy(&[record, beat(5_200, &[A, B])]);
         let scene = Scene::default().with("eu", A, &log, |seq| !(100..150).contains(&seq));
         let scene = scene.with("eu", B, &[token(3_000)], |_| true);
-        let fault =
-            std::error::Error::source(&scene.verify(PERIOD).unwrap_err()).unwrap().to_string();
-        assert!(fault.contains(expected), "{fault}");
+        let (findings, completeness) = scene.judge(PERIOD).unwrap();
+        assert_eq!((findings.refused.len(), findings.logs.len()), (1, 1));
+        assert!(findings.refused[0].reason.contains(expected), "{:?}", findings.refused);
+        assert_eq!(completeness.verdict, NotProven);
         let written = Verifier::default().verify(&scene.files, &mut |_| {}).unwrap();
         assert!(written.logs.iter().any(|log| log.invalid_deletion.is_some()));
         assert!(written.logs[0].deleted.is_empty());
     }
+}
+
+#[test]
+fn a_refused_log_gives_no_heartbeat_and_excuses_no_record() {
+    let with = |last: Value| {
+        let log = busy(&[pruning(5_000, B, 100..150, 1_500), beat(5_100, &[A, B]), last]);
+        let scene = Scene::default().with("eu", A, &log, |seq| !(10..20).contains(&seq));
+        scene.with("eu", B, &busy(&[]), |seq| !(100..150).contains(&seq))
+    };
+    assert_eq!(with(pruning(5_200, A, 10..20, 200)).verify(PERIOD).unwrap().verdict, PartlyDeleted);
+    // The first fault shows in the record itself, and the second only when all logs have been read.
+    for cutoff in [5_201, 50] {
+        let scene = with(pruning(5_200, A, 10..20, cutoff));
+        assert_eq!(scene.reasons(), ["refused", "no_roster", "gap"], "{cutoff}");
+        assert!(scene.judge(PERIOD).unwrap().0.logs[0].deleted.is_empty());
+    }
+}
+
+#[test]
+fn a_region_whose_only_log_is_refused_is_not_proven() {
+    let log = [beat(3_000, &[A])];
+    let mut scene = Scene::of(&log).with("us", A, &log, |_| true);
+    scene.files.remove(&format!("us/{A}/tile/0/000.p/1"));
+    let found = scene.verify(PERIOD).unwrap();
+    assert_eq!((found.verdict, found.regions[0].verdict), (NotProven, Complete));
+    assert_eq!(found.regions[1].obstacles[0], Obstacle::Refused { log: A.to_owned() });
+}
+
+#[test]
+fn expired_records_count_only_against_a_period_that_needs_them() {
+    let mut scene =
+        Scene::of(&busy(&[token(2_600), token(2_700), beat(3_000, &[A])])).archived(A, 259);
+    scene.files.retain(|path, _| !path.ends_with("/000"));
+    assert!(!scene.judge(PERIOD).unwrap().0.has_gaps());
+    assert_eq!(scene.reasons(), ["expired"]);
+    assert_eq!(scene.verify(2_650..2_900).unwrap().verdict, Complete);
+}
+
+#[test]
+fn an_expired_log_counts_only_against_a_period_that_needs_it() {
+    let ended = |until| {
+        Scene::of(&[beat_with_end(3_000, 2, until, None)]).archived(A, 1).listing("eu", B, 2, None)
+    };
+    assert_eq!(ended(1_000).reasons(), ["expired_log"]);
+    assert!(ended(999).is_complete());
+}
+
+#[test]
+fn a_deletion_may_name_records_that_only_a_head_without_cosignatures_covers() {
+    let log = [token(900), token(950)];
+    let newer = Scene::default().with("eu", B, &log, |_| true).files;
+    let note = std::str::from_utf8(&newer[&format!("eu/{B}/checkpoint")]).unwrap();
+    let (unwitnessed, _) = note.rsplit_once("— ").unwrap();
+    let scene = Scene::of(&[pruning(5_000, B, 0..2, 1_000)]);
+    let mut scene = scene.with("eu", B, &log[..1], |_| true).archived(B, 1);
+    assert_eq!(scene.judge(PERIOD).unwrap().0.refused.len(), 1);
+    scene.files.insert(format!("eu/{B}/heads/2"), unwitnessed.into());
+    assert!(scene.judge(PERIOD).unwrap().0.refused.is_empty());
 }
 
 #[test]

@@ -86,6 +86,19 @@ pub(super) fn describe_obstacle(obstacle: &Obstacle) -> String {
             "the bundle lacks log {log}. Export again without `--log` when that log has a checkpoint. If \
              its machine is stopped, start it, or remove it with `exequatur node remove`."
         ),
+        Obstacle::Refused { log } => format!(
+            "log {log} is refused, so none of its records counts. Ask the region's operators why, and \
+             check their database with `exequatur audit verify --log {log}`."
+        ),
+        Obstacle::ExpiredLog { log } => format!(
+            "the period needs log {log}, which is absent from the archive and may have expired. Verify a \
+             bundle or a copy of the archive that has it, or check a period after the end of that log."
+        ),
+        Obstacle::Expired { log, records } => format!(
+            "the period needs {} of log {log}, in the part of the archive that counts as expired. Verify \
+             a bundle or a copy of the archive that has that part, or begin a later period with `--from`.",
+            name_records(records)
+        ),
         Obstacle::Lost { log, from, until } => format!(
             "log {log} has lost records from {} to {}, or may have. No bundle can prove that time: \
              begin a period after it with `--from {}`.",
