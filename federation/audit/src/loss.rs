@@ -2,11 +2,10 @@
 
 use std::fmt;
 
-use exequatur_core::time::{Ttl, UnixTime};
+use exequatur_core::time::UnixTime;
 use serde::{Deserialize, Serialize};
 
-/// By how much a record may be older than the one before it: the time that a request takes.
-const DISORDER: Ttl = Ttl::from_seconds(10);
+use crate::ORDER_MARGIN;
 
 /// The records that a log lacks, or may lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,7 +106,7 @@ impl LossEvidence {
             Continuity::Different => UnixTime::default(),
             Continuity::Whole | Continuity::Shorter(_) => self.last_recorded_at.min(now),
         };
-        Some(Gap { cause, lost_records, lost_from: lost_from.minus(DISORDER), lost_until: now })
+        Some(Gap { cause, lost_records, lost_from: lost_from.minus(ORDER_MARGIN), lost_until: now })
     }
 }
 
@@ -154,10 +153,10 @@ mod tests {
         let at = UnixTime::from_seconds;
         for (continuity, has_failed_over, lacks_rows, expected) in [
             (Whole, false, false, None),
-            (Whole, true, false, Some((Failover, 0, 490))),
-            (Whole, false, true, Some((Unknown, 0, 490))),
-            (Shorter(7), true, true, Some((Failover, 7, 490))),
-            (Shorter(7), false, false, Some((Unknown, 7, 490))),
+            (Whole, true, false, Some((Failover, 0, 480))),
+            (Whole, false, true, Some((Unknown, 0, 480))),
+            (Shorter(7), true, true, Some((Failover, 7, 480))),
+            (Shorter(7), false, false, Some((Unknown, 7, 480))),
             (Different, true, false, Some((Failover, 0, 0))),
             (Different, false, true, Some((Changed, 0, 0))),
         ] {
