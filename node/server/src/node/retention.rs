@@ -3,7 +3,6 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use exequatur_archiver::Archiver;
-use exequatur_issuance::audit::NodeHeads;
 use exequatur_membership::evidence_keys::KeyHistoryKeeper;
 use exequatur_operator::AdminError;
 use exequatur_platform::{clock::every, error_chain::with_causes};
@@ -50,10 +49,7 @@ impl TaskParts {
             directory: configured.directory.clone(),
             proxy: configured.compiled.settings.proxy.clone(),
             clock: Arc::clone(&self.seams.clock),
-            heads: Arc::new(NodeHeads {
-                consensus: Arc::clone(&self.consensus),
-                log: self.state.audit.clone(),
-            }),
+            heads: Arc::clone(&self.heads),
             keys: Box::new(move || {
                 let keeper = keeper.clone();
                 Box::pin(async move {
