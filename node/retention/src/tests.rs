@@ -88,11 +88,13 @@ impl Lab {
     async fn finalise(&self) {
         let anchor = self.0.audit.head();
         self.2.0.lock().unwrap().insert(self.0.store.log(), anchor);
-        self.save_checkpoint(anchor.size).await;
+        self.save_checkpoint(anchor).await;
     }
 
-    async fn save_checkpoint(&self, size: u64) {
-        let head = FinalHead { size, anchored_at: at(0), note: String::new() };
+    async fn save_checkpoint(&self, Head { size, root }: Head) {
+        let root = exequatur_verify::jose::base64_padded(&root);
+        let note = format!("test/1/{}\n{size}\n{root}\n", self.0.store.log().0);
+        let head = FinalHead { size, anchored_at: at(0), note };
         self.0.store.keep_final_head(head, at(0)).await.unwrap();
     }
 
@@ -116,14 +118,12 @@ impl Lab {
             heads: Arc::new(std::collections::BTreeMap::<LogId, exequatur_store::Head>::new()),
             keys: Box::new(|| Box::pin(async { Err("there is no archive".to_owned()) })),
         };
-        // A test may have changed the log, so the verification may fail.
-        let deleted = async || verify(self.0.store.as_ref(), None).await.map(|log| log.deleted);
-        let before = deleted().await;
+        let before = self.remaining().await;
         let size = audit.head().size;
         let mut log = audit.clone();
         let witnesses = async {
             while log.head().size == size && log.changed().await {}
-            assert_eq!(deleted().await, before);
+            assert_eq!(self.remaining().await, before);
             then.await;
             std::future::pending().await
         };
@@ -147,6 +147,12 @@ impl Lab {
     async fn deleted(&self) -> Vec<(u64, u64)> {
         let verified = verify(self.0.store.as_ref(), None).await.unwrap();
         verified.deleted.iter().map(|range| (range.start, range.end)).collect()
+    }
+
+    /// Returns how many records of [`Lab::new`] are left, also in a database that does not verify.
+    async fn remaining(&self) -> usize {
+        let store = self.0.store.as_ref();
+        read_records(&DatabaseLogs(store), store.log(), 0..520).await.unwrap().len()
     }
 
     async fn serve(&self, name: PersonName, erases: bool) -> Result<SubjectPage, RetentionError> {
@@ -274,11 +280,11 @@ async fn a_backdated_record_is_not_deleted_and_false_columns_delete_nothing() {
 #[tokio::test]
 async fn a_forged_checkpoint_does_not_replace_the_anchor() {
     let lab = Lab::new().await;
-    lab.save_checkpoint(1_000_000).await;
+    lab.save_checkpoint(Head { size: 1_000_000, root: [1; 32] }).await;
     let unanchored = async {
         // The looks of the node and this reader take turns, so the node has seen the forged row.
         for _ in 0..20 {
-            assert_eq!(lab.deleted().await, []);
+            assert_eq!(lab.remaining().await, 520);
         }
         lab.finalise().await;
     };

@@ -26,13 +26,16 @@ mod postgres;
 mod proof;
 mod provable;
 mod reader;
+mod recorded_loss;
 mod retention;
 mod row_mac;
 mod secrets;
 mod segment;
+mod span;
 mod sqlite;
 mod statements;
 mod streams;
+mod survey;
 mod verify;
 mod walk;
 
@@ -73,13 +76,18 @@ pub use postgres::{FoundingLock, Hold, RegionNodes};
 pub use proof::{ProofError, TrustedHeads, prove_edge, prove_records, prove_tiles};
 pub use provable::{RecordedDeletions, provable_head, provable_heads};
 pub use reader::{DatabaseLogs, LogReader, LogRecord, LogSummary, PersonalState};
+pub use recorded_loss::{Anchors, LossRecord};
 pub use retention::{HOLDS_NOTE, PersonIndex, PersonRecords, ProvenTile, RetentionStore};
 pub use row_mac::{RowKey, RowMac};
 pub use secrets::SealedSecrets;
 pub use segment::{format, tip};
+pub use span::{Column, FoundLog, LogSpan, SpanContent, SpanHead, SpanRow};
 pub use sqlite::{Installation, SqliteImage, SqliteSnapshot};
 pub use streams::{StreamPosition, StreamStore};
-pub use verify::{Head, VerifiedLog, VerifyError, verify, verify_each};
+pub use survey::{LogReport, Survey, Verdict};
+pub use verify::{
+    Head, LogWalk, SPAN_TILES_MAX, Step, VerifiedLog, VerifyError, verify, verify_each,
+};
 pub use walk::{advance, read_records};
 
 /// The maximum number of records in a page. With 2 KiB per record, a page has about 1 MiB.

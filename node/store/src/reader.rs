@@ -5,12 +5,15 @@
 
 use std::ops::Range;
 
-use exequatur_audit::{Frontier, LeafError, LogTile, SealedRecord};
+use exequatur_audit::{Frontier, Holds, LeafError, LogTile, SealedRecord};
 use exequatur_core::time::UnixTime;
 use exequatur_ledger::FinalHead;
 use futures_util::future::{BoxFuture, TryFutureExt as _};
 
-use crate::{LogId, RecordId, Store, StoreError, StoredLog, StoredRecord};
+use crate::{
+    FoundLog, HOLDS_NOTE, LogId, LogSpan, Note, RecordId, Store, StoreError, StoredLog,
+    StoredRecord,
+};
 
 /// The audit logs of one region. Nothing that it returns has been verified.
 pub trait LogReader: Send + Sync {
@@ -31,10 +34,12 @@ pub trait LogReader: Send + Sync {
     /// Returns a tile, as [`StreamStore::tile`](crate::StreamStore::tile) does.
     fn tile(&self, log: LogId, index: u64) -> BoxFuture<'_, Result<LogTile, StoreError>>;
 
-    /// Returns only the tree before a tile. A reader on another machine need not fetch the records.
-    fn tile_base(&self, log: LogId, index: u64) -> BoxFuture<'_, Result<Frontier, StoreError>> {
-        Box::pin(self.tile(log, index).map_ok(|tile| tile.base))
-    }
+    /// Returns all rows of some tiles, as [`StreamStore::span`](crate::StreamStore::span) does with the holds in
+    /// force. It may end after fewer tiles, but has at least one.
+    fn span(&self, log: LogId, tiles: Range<u64>) -> BoxFuture<'_, Result<LogSpan, StoreError>>;
+
+    /// Returns every log of which a table has a row, by number.
+    fn found_logs(&self) -> BoxFuture<'_, Result<Vec<FoundLog>, StoreError>>;
 
     /// Returns the records of a period, as
     /// [`StreamStore::records_between`](crate::StreamStore::records_between) does.
@@ -154,6 +159,18 @@ impl LogReader for DatabaseLogs<'_> {
         Box::pin(page.map_ok(|records| records.into_iter().map(Into::into).collect()))
     }
 
+    fn span(&self, log: LogId, tiles: Range<u64>) -> BoxFuture<'_, Result<LogSpan, StoreError>> {
+        Box::pin(async move {
+            let notes = self.0.small_notes().await?;
+            let holds = notes.iter().find(|note| note.name == HOLDS_NOTE).map(read_holds);
+            self.0.span(log, tiles, &holds.unwrap_or_default()).await
+        })
+    }
+
+    fn found_logs(&self) -> BoxFuture<'_, Result<Vec<FoundLog>, StoreError>> {
+        self.0.found_logs()
+    }
+
     fn tile(&self, log: LogId, index: u64) -> BoxFuture<'_, Result<LogTile, StoreError>> {
         self.0.tile(log, index)
     }
@@ -173,6 +190,14 @@ impl LogReader for DatabaseLogs<'_> {
     ) -> BoxFuture<'_, Result<Option<FinalHead>, StoreError>> {
         self.0.final_head(log, record)
     }
+}
+
+/// Reads the note of the holds. A process without the region's keys finds a code after the JSON, which it
+/// cannot check. A note that cannot be read excuses no row.
+fn read_holds(note: &Note) -> Holds {
+    let mut values = serde_json::Deserializer::from_slice(&note.value).into_iter();
+    let by_name = values.next().and_then(Result::ok).unwrap_or_default();
+    Holds { revision: note.revision, by_name }
 }
 
 #[cfg(test)]

@@ -3,15 +3,15 @@
 
 use std::ops::Range;
 
-use exequatur_audit::LogTile;
+use exequatur_audit::{Holds, LogTile};
 use exequatur_core::time::UnixTime;
 use futures_util::future::BoxFuture;
 
 use super::{
-    LogId, StoreError,
+    FoundLog, LogId, LogSpan, StoreError,
     backend::{Backend, Value, log, page, seq},
     column,
-    segment::{read_tile, records_between},
+    segment::{find_logs, read_span, read_tile, records_between},
 };
 use crate::RowMac;
 
@@ -43,6 +43,19 @@ pub trait StreamStore: Send + Sync {
     /// Returns [`StoreError::Altered`] if the first record is missing or unreadable.
     fn tile(&self, log: LogId, index: u64) -> BoxFuture<'_, Result<LogTile, StoreError>>;
 
+    /// Returns all rows of some tiles of a log, by their indexes, for a verifier. The columns of each row are
+    /// compared with its records, given the holds in force. A malformed row is part of the result, and no
+    /// error.
+    fn span<'a>(
+        &'a self,
+        log: LogId,
+        tiles: Range<u64>,
+        holds: &'a Holds,
+    ) -> BoxFuture<'a, Result<LogSpan, StoreError>>;
+
+    /// Returns every log of which a table has a row, by number.
+    fn found_logs(&self) -> BoxFuture<'_, Result<Vec<FoundLog>, StoreError>>;
+
     /// Returns numbers of records of a log, among which are all of a period. Some at the ends may be of
     /// other times. The range ends with a later record, or with the log.
     fn records_between(
@@ -69,6 +82,19 @@ pub trait StreamStore: Send + Sync {
 }
 
 impl<B: Backend> StreamStore for B {
+    fn span<'a>(
+        &'a self,
+        log: LogId,
+        tiles: Range<u64>,
+        holds: &'a Holds,
+    ) -> BoxFuture<'a, Result<LogSpan, StoreError>> {
+        Box::pin(read_span(self, log, tiles, holds))
+    }
+
+    fn found_logs(&self) -> BoxFuture<'_, Result<Vec<FoundLog>, StoreError>> {
+        Box::pin(find_logs(self))
+    }
+
     fn tile(&self, log: LogId, index: u64) -> BoxFuture<'_, Result<LogTile, StoreError>> {
         Box::pin(read_tile(self, log, index))
     }

@@ -1,4 +1,4 @@
-//! Recomputes a log from its records and compares it with the stored tree, page by page.
+//! Recomputes a log from its records, some tiles at a time, and compares it with all that is stored of it.
 //!
 //! A change is reported by the records of its row, because each row has the tip of the tree after it.
 //! If the tips were replaced too, the tree narrows down its position. If the tree was replaced as
@@ -6,13 +6,18 @@
 
 use std::ops::Range;
 
-use exequatur_audit::{Frontier, LeafError, TILE_WIDTH};
+use exequatur_audit::{DeletionFault, Frontier, LeafError, TILE_HEIGHT, TILE_WIDTH};
+use exequatur_core::time::UnixTime;
 use rangemap::RangeSet;
+use serde::{Deserialize, Serialize};
 
 use super::{
-    DatabaseLogs, LogId, LogReader, LogRecord, PAGE_RECORDS_MAX, PersonalState, Store, StoreError,
-    advance, error::name_records, tip,
+    Column, DatabaseLogs, LogId, LogReader, LogRecord, LogSpan, PersonalState, SpanHead, SpanRow,
+    Store, StoreError, error::name_records, format::Hashes, tip,
 };
+
+/// The number of tiles that one step reads at most: about 8 MiB with 2 KiB a record.
+pub const SPAN_TILES_MAX: u64 = 16;
 
 /// The Merkle tree of an audit log at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,12 +60,23 @@ pub enum VerifyError {
     Replaced { among: Range<u64> },
     #[error("the row of record {seq} has another tree before it than the records give")]
     Base { seq: u64 },
+    #[error(
+        "the column `{}` in the row of record {seq} contradicts its records, and can hide them",
+        column.name()
+    )]
+    Column { seq: u64, column: Column },
+    #[error("the saved checkpoint of size {size} is not one of these records")]
+    FinalHead { size: u64 },
+    #[error("its row in `audit_log` is missing or malformed")]
+    NoTail,
     #[error("the first {size} records do not match the root that the federation knows")]
     Anchor { size: u64 },
     #[error("the hashes that give the root of the first {size} records were deleted")]
     AnchorDeleted { size: u64 },
     #[error("the database has records from {seq} on, which are not in the tree")]
     Added { seq: u64 },
+    #[error(transparent)]
+    Deletion(#[from] DeletionFault),
     #[error(
         "records {} to {} were deleted, and no record `records_pruned` names them{}",
         records.start,
@@ -79,8 +95,327 @@ impl From<StoreError> for VerifyError {
     }
 }
 
-/// Verifies this node's log up to its current size; it may grow during the verification. If the federation
-/// knows a head, the first records are also compared with that head.
+/// The position of a verification within a log, and what it has found so far. It can be saved between
+/// two steps. It begins at the start of the log, or at any tile whose base the caller has.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct LogWalk {
+    log: u64,
+    #[serde(with = "frontier_bytes")]
+    tree: Frontier,
+    /// The size of the log at the first step. A log that grows faster than it is read has an end too.
+    until: Option<u64>,
+    /// The time of the last record, unless that is deleted.
+    last_at: Option<UnixTime>,
+    /// True if the last step has found a fault, and has not advanced.
+    is_in_doubt: bool,
+    pub(crate) faults: Faults,
+    /// The size of the greatest head that the log matches.
+    pub(crate) matched: u64,
+    pub(crate) without_personal: u64,
+    /// The number of records that had a personal part, and have none.
+    pub(crate) erased: u64,
+    /// The runs of records of which only hashes remain, each with the time of the record before it.
+    pub(crate) lacking: Vec<(Range<u64>, Option<UnixTime>)>,
+}
+
+/// The first fault of each kind that does not end a walk. A changed record makes later trees differ too,
+/// and is the better explanation.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Faults {
+    /// The size of a head that the log does not have.
+    pub(crate) anchor: Option<u64>,
+    /// The size of a head within a tile of which only the root remains.
+    pub(crate) deleted_anchor: Option<u64>,
+    pub(crate) final_head: Option<u64>,
+    base: Option<u64>,
+    column: Option<(u64, Column)>,
+}
+
+/// The result of a step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// There is more to read.
+    Advanced,
+    /// The rows have a fault. The next step reads them again, and believes what it finds. A caller that
+    /// has time can wait first: after a failover, a writer needs some seconds to save its records again.
+    Doubted,
+    /// There is nothing more to read.
+    Ended,
+}
+
+/// The comparison of one span with the tree before it. It does no I/O.
+struct SpanCheck<'a> {
+    tree: Frontier,
+    faults: Faults,
+    matched: u64,
+    anchors: &'a [Head],
+    /// The final heads that the tree has not reached.
+    final_heads: &'a [SpanHead],
+}
+
+impl Faults {
+    /// Returns the fault of a row. No loss explains it.
+    pub(crate) fn of_rows(&self) -> Option<VerifyError> {
+        let column = self.column.map(|(seq, column)| VerifyError::Column { seq, column });
+        self.base.map(|seq| VerifyError::Base { seq }).or(column)
+    }
+}
+
+impl LogWalk {
+    /// Begins after the records of `base`, whose size is a multiple of 256.
+    #[must_use]
+    pub fn new(log: LogId, base: Frontier) -> Self {
+        Self {
+            log: log.0,
+            tree: base,
+            until: None,
+            last_at: None,
+            is_in_doubt: false,
+            faults: Faults::default(),
+            matched: 0,
+            without_personal: 0,
+            erased: 0,
+            lacking: Vec::new(),
+        }
+    }
+
+    /// Returns the log.
+    #[must_use]
+    pub const fn log(&self) -> LogId {
+        LogId(self.log)
+    }
+
+    /// Returns the tree of the records that were read.
+    #[must_use]
+    pub const fn tree(&self) -> &Frontier {
+        &self.tree
+    }
+
+    /// Checks the next tiles, at most `tiles` and [`SPAN_TILES_MAX`], and shows their records to `read`.
+    /// `anchors` are heads that the log had before this call. They may grow from step to step.
+    ///
+    /// # Errors
+    /// The database fails, and the step can be repeated. Or the rows give no tree, twice in a row.
+    pub async fn step(
+        &mut self,
+        logs: &dyn LogReader,
+        anchors: &[Head],
+        tiles: u64,
+        read: impl FnMut(&LogRecord),
+    ) -> Result<Step, VerifyError> {
+        let first = self.tree.size() / TILE_WIDTH;
+        let tiles = first..first + tiles.clamp(1, SPAN_TILES_MAX);
+        let span = logs.span(self.log(), tiles).await.map_err(VerifyError::Store)?;
+        let size = span.tail.as_ref().map_or(0, Frontier::size);
+        let until = self.until.unwrap_or(size);
+        let mut check = SpanCheck {
+            tree: self.tree.clone(),
+            faults: self.faults,
+            matched: self.matched,
+            anchors,
+            final_heads: &span.heads,
+        };
+        let checked = check.run(&span, until);
+        if (checked.is_err() || check.faults != self.faults) && !self.is_in_doubt {
+            self.is_in_doubt = true;
+            return Ok(Step::Doubted);
+        }
+        self.is_in_doubt = false;
+        let step = checked?;
+        self.count(&span.rows, check.tree.size(), read);
+        self.tree = check.tree;
+        self.faults = check.faults;
+        self.matched = check.matched;
+        self.until = Some(until);
+        Ok(step)
+    }
+
+    /// Returns the result of a walk that has ended.
+    ///
+    /// # Errors
+    /// The first of the faults that did not end it.
+    pub fn finish(self) -> Result<VerifiedLog, VerifyError> {
+        let Faults { anchor, deleted_anchor, final_head, .. } = self.faults;
+        let fault = (anchor.map(|size| VerifyError::Anchor { size }))
+            .or_else(|| self.faults.of_rows())
+            .or(final_head.map(|size| VerifyError::FinalHead { size }))
+            .or(deleted_anchor.map(|size| VerifyError::AnchorDeleted { size }));
+        if let Some(fault) = fault {
+            return Err(fault);
+        }
+        Ok(VerifiedLog {
+            head: Head::from(&self.tree),
+            without_personal: self.without_personal,
+            deleted: self.lacking.into_iter().map(|(run, _)| run).collect(),
+        })
+    }
+
+    /// Notes the records of checked rows, which end before record `end`.
+    fn count(&mut self, rows: &[SpanRow], end: u64, mut read: impl FnMut(&LogRecord)) {
+        let mut next = self.tree.size();
+        for record in rows.iter().flat_map(|row| &row.content).flat_map(|row| &row.records) {
+            self.note_lacking(next..record.seq);
+            if record.personal == PersonalState::Absent {
+                self.without_personal += 1;
+                self.erased += u64::from(record.sealed.personal_digest != [0; 32]);
+            }
+            self.last_at = Some(record.recorded_at);
+            next = record.seq + 1;
+            read(record);
+        }
+        self.note_lacking(next..end);
+    }
+
+    fn note_lacking(&mut self, run: Range<u64>) {
+        match self.lacking.last_mut() {
+            _ if run.is_empty() => {}
+            Some((last, _)) if last.end == run.start => last.end = run.end,
+            Some(_) | None => self.lacking.push((run, self.last_at.take())),
+        }
+    }
+}
+
+impl SpanCheck<'_> {
+    fn run(&mut self, span: &LogSpan, until: u64) -> Result<Step, VerifyError> {
+        let empty = Frontier::empty();
+        let tail = match &span.tail {
+            Some(tail) => tail,
+            // The database lacks the whole log. Its anchor shows whether it had records.
+            None if span.last_row.is_none() => &empty,
+            None => return Err(VerifyError::NoTail),
+        };
+        self.compare_heads();
+        for row in &span.rows {
+            let next = self.tree.size();
+            if row.records.start >= tail.size() && next >= tail.size() {
+                return Err(VerifyError::Added { seq: tail.size() });
+            }
+            if row.records.start > next {
+                let records = next..row.records.start.min(tail.size());
+                return Err(VerifyError::Unreadable { records });
+            }
+            self.add_row(row)?;
+        }
+        let size = self.tree.size();
+        let missing = size..span.end.min(tail.size());
+        if !missing.is_empty() {
+            return Err(VerifyError::Unreadable { records: missing });
+        }
+        let ahead = self.anchors.iter().map(|head| head.size).filter(|ahead| *ahead > size).min();
+        if size < tail.size() && (size < until || ahead.is_some()) {
+            return Ok(Step::Advanced);
+        }
+        if size >= tail.size()
+            && let Some(among) = tail.first_difference(&self.tree)
+        {
+            return Err(VerifyError::Replaced { among });
+        }
+        if span.last_row.is_some_and(|first_seq| first_seq >= tail.size()) {
+            return Err(VerifyError::Added { seq: tail.size() });
+        }
+        self.faults.anchor = self.faults.anchor.or(ahead);
+        if span.last_head > tail.size() {
+            self.faults.final_head.get_or_insert(span.last_head);
+        }
+        Ok(Step::Ended)
+    }
+
+    fn add_row(&mut self, row: &SpanRow) -> Result<(), VerifyError> {
+        let start = self.tree.size();
+        let unreadable = || VerifyError::Unreadable { records: row.records.clone() };
+        let content = row.content.as_ref().filter(|_| row.records.start == start);
+        let content = content.ok_or_else(unreadable)?;
+        // Proofs are made from the tree before a tile.
+        let begins_tile = start.is_multiple_of(TILE_WIDTH);
+        if row.base != begins_tile.then(|| self.tree.to_bytes()) {
+            self.faults.base.get_or_insert(start);
+        }
+        if let Some(column) = content.wrong_column {
+            self.faults.column.get_or_insert((start, column));
+        }
+        let mut records = content.records.iter();
+        match &content.hashes {
+            Hashes::Root(root) if begins_tile => self.add_root(*root),
+            Hashes::Root(_) => return Err(unreadable()),
+            Hashes::Leaves(leaves) => {
+                for seq in row.records.clone() {
+                    let [.., position] = seq.to_be_bytes();
+                    let leaf = match leaves.get(&position) {
+                        Some(leaf) => *leaf,
+                        None => {
+                            let record = records.next().filter(|record| record.seq == seq);
+                            intact_leaf(record.ok_or_else(unreadable)?)?
+                        }
+                    };
+                    self.tree.push(leaf);
+                    self.compare_heads();
+                }
+            }
+        }
+        if records.next().is_some() || self.tree.size() != row.records.end {
+            return Err(unreadable());
+        }
+        if tip(&self.tree) != row.tip {
+            return Err(VerifyError::Replaced { among: row.records.clone() });
+        }
+        Ok(())
+    }
+
+    fn add_root(&mut self, root: [u8; 32]) {
+        let within = self.tree.size() + 1..self.tree.size() + TILE_WIDTH;
+        let hidden = self.anchors.iter().map(|head| head.size).find(|size| within.contains(size));
+        self.faults.deleted_anchor = self.faults.deleted_anchor.or(hidden);
+        self.tree.push_subtree(root, TILE_HEIGHT);
+        self.compare_heads();
+    }
+
+    /// Compares the tree with the heads of its size. A final head that it has jumped over is false too,
+    /// because a deletion keeps the leaves of a tile in which one ends.
+    fn compare_heads(&mut self) {
+        let size = self.tree.size();
+        for anchor in self.anchors.iter().filter(|anchor| anchor.size == size) {
+            if anchor.root == self.tree.root() {
+                self.matched = self.matched.max(size);
+            } else {
+                self.faults.anchor.get_or_insert(size);
+            }
+        }
+        while let Some((saved, later)) = self.final_heads.split_first()
+            && saved.size <= size
+        {
+            if saved.size != size || saved.head != Some(Head::from(&self.tree)) {
+                self.faults.final_head.get_or_insert(saved.size);
+            }
+            self.final_heads = later;
+        }
+    }
+}
+
+const fn intact_leaf(record: &LogRecord) -> Result<[u8; 32], VerifyError> {
+    match record.personal {
+        PersonalState::Changed => {
+            Err(VerifyError::Changed { seq: record.seq, source: LeafError::Personal })
+        }
+        PersonalState::Absent | PersonalState::Intact => Ok(record.sealed.leaf),
+    }
+}
+
+/// Serialises a tree as the bytes that the database has of it.
+pub(crate) mod frontier_bytes {
+    use exequatur_audit::Frontier;
+    use serde::{Deserialize as _, Deserializer, Serialize as _, Serializer, de::Error as _};
+
+    pub(crate) fn serialize<S: Serializer>(tree: &Frontier, to: S) -> Result<S::Ok, S::Error> {
+        tree.to_bytes().serialize(to)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Frontier, D::Error> {
+        Frontier::from_bytes(&Vec::<u8>::deserialize(from)?).map_err(D::Error::custom)
+    }
+}
+
+/// Verifies this node's log up to its current size at least; it may grow during the verification. If the
+/// federation knows a head, the first records are also compared with that head.
 ///
 /// # Errors
 /// The first error that is found.
@@ -99,120 +434,8 @@ pub async fn verify_each(
     anchor: Option<&Head>,
     mut read: impl FnMut(&LogRecord),
 ) -> Result<VerifiedLog, VerifyError> {
-    let stored = logs.tail(log).await?;
-    let mut computed = Frontier::empty();
-    let (mut without_personal, mut row_start, mut deleted) = (0, 0, RangeSet::new());
-    let check_anchor = |tree: &Frontier| match anchor {
-        Some(&Head { size, root }) if size == tree.size() && root != tree.root() => {
-            Err(VerifyError::Anchor { size })
-        }
-        _ => Ok(()),
-    };
-    let mut wrong_base = None;
-    while computed.size() < stored.size() {
-        let left = stored.size() - computed.size();
-        let limit = u32::try_from(left).unwrap_or(PAGE_RECORDS_MAX);
-        let page = match logs.page(log, computed.size(), limit).await {
-            Err(StoreError::Altered { records }) => {
-                return Err(extend_damage(logs, log, records, stored.size()).await);
-            }
-            Err(StoreError::Deleted { records }) => {
-                check_base(logs, log, &computed, &mut wrong_base).await?;
-                let within = anchor.map(|it| it.size).filter(|it| *it > records.start);
-                let size = within.map_or(records.end, |size| size.min(records.end));
-                match advance(logs, log, &mut computed, size).await {
-                    Err(StoreError::Deleted { .. }) if within == Some(size) => {
-                        return Err(VerifyError::AnchorDeleted { size });
-                    }
-                    advanced => advanced?,
-                }
-                deleted.insert(records.start..size);
-                check_anchor(&computed)?;
-                continue;
-            }
-            page => page?,
-        };
-        if page.is_empty() {
-            return Err(VerifyError::Unreadable { records: computed.size()..stored.size() });
-        }
-        for record in page {
-            let seq = record.seq;
-            record.verify().map_err(|source| VerifyError::Changed { seq, source })?;
-            without_personal += u64::from(record.personal == PersonalState::Absent);
-            check_base(logs, log, &computed, &mut wrong_base).await?;
-            computed.push(record.sealed.leaf);
-            read(&record);
-            if let Some(expected) = record.tip {
-                if tip(&computed) != expected {
-                    return Err(VerifyError::Replaced { among: row_start..computed.size() });
-                }
-                row_start = computed.size();
-            }
-            check_anchor(&computed)?;
-        }
-    }
-    if let Some(among) = stored.first_difference(&computed) {
-        return Err(VerifyError::Replaced { among });
-    }
-    if let Some(anchor) = anchor.filter(|anchor| anchor.size > computed.size()) {
-        return Err(VerifyError::Anchor { size: anchor.size });
-    }
-    check_no_extra_records(logs, log, stored.size()).await?;
-    // A changed record makes the later trees differ too, so this comes last.
-    if let Some(seq) = wrong_base {
-        return Err(VerifyError::Base { seq });
-    }
-    Ok(VerifiedLog { head: Head::from(&computed), without_personal, deleted })
-}
-
-/// Compares a tree with the one that the next tile has before it, from which proofs are made. `wrong` is
-/// the first record of the first tile that differs.
-async fn check_base(
-    logs: &dyn LogReader,
-    log: LogId,
-    tree: &Frontier,
-    wrong: &mut Option<u64>,
-) -> Result<(), StoreError> {
-    if wrong.is_none() && tree.size().is_multiple_of(TILE_WIDTH) {
-        match logs.tile_base(log, tree.size() / TILE_WIDTH).await {
-            Ok(base) if base == *tree => {}
-            Ok(_) | Err(StoreError::Altered { .. }) => *wrong = Some(tree.size()),
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(())
-}
-
-/// Returns the error for unreadable records, with those that follow them in later pages.
-async fn extend_damage(
-    logs: &dyn LogReader,
-    log: LogId,
-    mut records: Range<u64>,
-    size: u64,
-) -> VerifyError {
-    while records.end < size
-        && let Err(StoreError::Altered { records: more }) =
-            logs.page(log, records.end, PAGE_RECORDS_MAX).await
-    {
-        records.end = more.end;
-    }
-    VerifyError::Unreadable { records }
-}
-
-/// Checks that no record follows the last one of the tree. A record after it is allowed only if it
-/// was added since the tree was read.
-async fn check_no_extra_records(
-    logs: &dyn LogReader,
-    log: LogId,
-    size: u64,
-) -> Result<(), VerifyError> {
-    let is_end = match logs.page(log, size, 1).await {
-        Ok(page) => page.is_empty(),
-        Err(StoreError::Altered { .. } | StoreError::Deleted { .. }) => false,
-        Err(error) => return Err(error.into()),
-    };
-    if is_end || size < logs.tail(log).await?.size() {
-        return Ok(());
-    }
-    Err(VerifyError::Added { seq: size })
+    let anchor = anchor.copied();
+    let mut walk = LogWalk::new(log, Frontier::empty());
+    while walk.step(logs, anchor.as_slice(), SPAN_TILES_MAX, &mut read).await? != Step::Ended {}
+    walk.finish()
 }

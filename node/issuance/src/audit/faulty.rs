@@ -9,12 +9,12 @@ use std::{
     },
 };
 
-use exequatur_audit::{Frontier, LogTile, PersonName, Retention, SealedRecord, TILE_WIDTH};
+use exequatur_audit::{Frontier, Holds, LogTile, PersonName, Retention, SealedRecord, TILE_WIDTH};
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_ledger::FinalHead;
 use exequatur_store::{
-    AppendItem, AppendResult, AuditLogState, AuditLogStore, Binding, Claim, Head, IssuedToken,
-    Location, LogClaim, LogId, Note, NoteStore, OpenMode, OutboxChanges, OutboxKey, OutboxMoment,
+    AppendItem, AppendResult, AuditLogState, AuditLogStore, Binding, Claim, FoundLog, Head, IssuedToken,
+    Location, LogClaim, LogId, LogSpan, Note, NoteStore, OpenMode, OutboxChanges, OutboxKey, OutboxMoment,
     OutboxQuery, OutboxState, PersonIndex, ProvenTile, PurgeCounts, RecordId, Restoration,
     RestoreOutcome, RetentionStore, SealedSecrets, StatusList, Store, StoreError, StoredEdge,
     StoredLog, StoredRecord, StoredRegistration, StoredRow, StreamPosition, StreamStore, TokenData,
@@ -205,6 +205,19 @@ impl AuditLogStore for FaultyStore {
 }
 
 impl StreamStore for FaultyStore {
+    fn span<'a>(
+        &'a self,
+        log: LogId,
+        tiles: Range<u64>,
+        holds: &'a Holds,
+    ) -> BoxFuture<'a, Result<LogSpan, StoreError>> {
+        self.real.span(log, tiles, holds)
+    }
+
+    fn found_logs(&self) -> BoxFuture<'_, Result<Vec<FoundLog>, StoreError>> {
+        self.real.found_logs()
+    }
+
     fn tile(&self, log: LogId, index: u64) -> BoxFuture<'_, Result<LogTile, StoreError>> {
         self.real.tile(log, index)
     }

@@ -3,12 +3,12 @@
 
 use std::ops::Range;
 
-use exequatur_audit::LogTile;
+use exequatur_audit::{Holds, LogTile};
 use exequatur_core::time::UnixTime;
 use futures_util::future::BoxFuture;
 
 use super::AuthenticatedStore;
-use crate::{LogId, StoreError, StreamPosition, StreamStore};
+use crate::{FoundLog, LogId, LogSpan, StoreError, StreamPosition, StreamStore};
 
 impl AuthenticatedStore {
     async fn checked_position(
@@ -28,6 +28,19 @@ impl AuthenticatedStore {
 }
 
 impl StreamStore for AuthenticatedStore {
+    fn span<'a>(
+        &'a self,
+        log: LogId,
+        tiles: Range<u64>,
+        holds: &'a Holds,
+    ) -> BoxFuture<'a, Result<LogSpan, StoreError>> {
+        self.database.span(log, tiles, holds)
+    }
+
+    fn found_logs(&self) -> BoxFuture<'_, Result<Vec<FoundLog>, StoreError>> {
+        self.database.found_logs()
+    }
+
     fn tile(&self, log: LogId, index: u64) -> BoxFuture<'_, Result<LogTile, StoreError>> {
         self.database.tile(log, index)
     }

@@ -5,10 +5,11 @@ use std::{fmt::Write as _, ops::Range, str::FromStr, sync::Arc};
 use exequatur_audit::{Frontier, PersonName, Retention, Salts, SealedRecord, seal};
 use exequatur_core::{fixed::FixedBytes, region::RegionId, time::UnixTime};
 use exequatur_ledger::{
-    login_key,
+    FinalHead, login_key,
     trailer::{SubjectDigest, Trailer},
 };
 use exequatur_platform::entropy::{SystemEntropy, draw};
+use exequatur_verify::jose::base64_padded;
 use sqlx::{
     AssertSqlSafe, Connection, PgConnection, SqliteConnection, postgres::PgConnectOptions,
     sqlite::SqliteConnectOptions,
@@ -177,6 +178,12 @@ impl PersonIndex for Persons {
         let [.., a, b, c] = tile.seq.to_be_bytes();
         [name.0[0], a, b, c]
     }
+}
+
+/// Returns the checkpoint of a tree, without signatures.
+pub(super) fn final_head(log: LogId, tree: &Frontier) -> FinalHead {
+    let note = format!("test/1/{}\n{}\n{}\n", log.0, tree.size(), base64_padded(&tree.root()));
+    FinalHead { size: tree.size(), anchored_at: at(0), note }
 }
 
 /// Erases the personal parts from before a second, and returns their number.

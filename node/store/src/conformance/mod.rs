@@ -156,6 +156,12 @@ on_both! {
         a_changed_record_with_matching_tips_is_located_by_the_tree,
         an_overlapping_row_is_detected,
         a_changed_tree_before_a_tile_is_named,
+        a_column_that_hides_records_is_named,
+        a_hold_excuses_only_its_own_records,
+        a_saved_checkpoint_must_be_one_of_the_log,
+        each_log_is_judged_alone_against_its_anchor,
+        only_an_anchored_record_permits_a_deletion,
+        a_log_verifies_while_it_grows_and_is_packed_and_erased,
         record_outside_the_tree_is_detected,
         a_row_beyond_the_end_hides_no_token_and_is_named_when_in_the_way,
         a_log_that_was_replaced_with_its_tree_differs_from_its_anchor;

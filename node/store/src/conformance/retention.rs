@@ -4,12 +4,11 @@ use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
 use exequatur_audit::{Frontier, Hold, Holds, Retention, Salts, SearchCursor, TileContent, seal};
 use exequatur_core::time::Ttl;
-use exequatur_ledger::FinalHead;
 use exequatur_platform::failpoints::fail;
 use rangemap::RangeSet;
 use tokio::{runtime::Handle, task::block_in_place};
 
-use super::fixture::{Fixture, Persons, append, at, fill, item, person, storing};
+use super::fixture::{Fixture, Persons, append, at, fill, final_head, item, person, storing};
 use crate::{
     AppendItem, DatabaseLogs, HOLDS_NOTE, Head, Note, ProvenTile, RecordId, Store, StoreError,
     VerifyError, advance, read_records, verify,
@@ -76,7 +75,7 @@ async fn find(store: &dyn Store, number: u8, between: impl AsyncFn()) -> (BTreeS
 pub(super) async fn deleted_records_leave_the_tree_and_the_others(fixture: &Fixture) {
     let (store, trees) = packed(fixture).await;
     let (log, rows, rules) = (store.log(), store.retention(), before(1_800));
-    let head = FinalHead { size: 600, anchored_at: at(0), note: String::new() };
+    let head = final_head(log, &trees[600]);
     store.keep_final_head(head, at(9_000)).await.unwrap();
     assert_eq!(rows.due_tiles(log, 1_023, &rules).await.unwrap(), [0, 256, 512]);
     let records = RangeSet::from([0..300, 301..800]);

@@ -1,11 +1,17 @@
 //! Tests that `audit verify` detects changes by an attacker with write access to the database.
 
-use exequatur_audit::{Frontier, LeafError};
+use exequatur_audit::{Frontier, Hold, Holds, LeafError, Retention, Salts, seal};
+use exequatur_ledger::FinalHead;
 
 use super::fixture::{
-    Fixture, Persons, append, at, erase_before, fill, indexes_found, issuing, item,
+    Fixture, Persons, append, at, erase_before, fill, final_head, indexes_found, issuing, item,
 };
-use crate::{Head, Store, StoreError, VerifyError, format::write_entries, tip, verify};
+use crate::{
+    Anchors, AppendItem, Column, DatabaseLogs, HOLDS_NOTE, Head, LogId, LogWalk, Note, RecordId,
+    Step, Store, StoreError, Survey, Verdict, VerifyError,
+    format::{write_entries, write_times},
+    tip, verify,
+};
 
 /// More than one page of records.
 const RECORDS: u32 = 600;
@@ -156,4 +162,163 @@ pub(super) async fn a_changed_tree_before_a_tile_is_named(fixture: &Fixture) {
     (0..256).for_each(|_| other.push([1; 32]));
     fixture.set_column(256, "base", &other.to_bytes()).await;
     assert_eq!(verify(&*store, None).await, Err(VerifyError::Base { seq: 256 }));
+}
+
+/// Returns the item of a refusal at second 1,000 plus `n`.
+fn refusal(n: u32) -> AppendItem {
+    with_json(n, &format!(r#"{{"at":{},"event":"refused"}}"#, 1_000 + n))
+}
+
+fn with_json(n: u32, json: &str) -> AppendItem {
+    let salts = Salts { record: [7; 32], personal: [9; 32] };
+    AppendItem {
+        record: Some(seal(json.into(), Some(format!("person {n}").into()), &salts)),
+        ..item(n)
+    }
+}
+
+/// Returns a log of two tiles and a segment, and its anchor.
+async fn with_tiles(fixture: &Fixture) -> (std::sync::Arc<dyn Store>, Anchors) {
+    let store = fixture.created().await;
+    append(&*store, (0..RECORDS).map(refusal).collect()).await;
+    assert_eq!(store.retention().pack(at(9_000), &Persons).await, Ok(2));
+    let anchors = anchor(&*store).await;
+    (store, anchors)
+}
+
+async fn anchor(store: &dyn Store) -> Anchors {
+    Anchors::from([(store.log(), vec![Head::from(&store.audit_tail().await.unwrap())])])
+}
+
+/// Returns the verdict on a log. The survey is saved and read again after each step.
+async fn judge(store: &dyn Store, log: LogId, anchors: &Anchors) -> Verdict {
+    let logs = DatabaseLogs(store);
+    let mut survey = Survey::new(&[log]);
+    while survey.step(&logs, anchors, 1).await.unwrap() != Step::Ended
+        || survey.widen(&logs).await.unwrap()
+    {
+        survey = Survey::from_bytes(&survey.to_bytes().unwrap()).unwrap();
+    }
+    survey.conclude(&logs, anchors).await.unwrap().remove(0).verdict
+}
+
+#[track_caller]
+fn assert_changed(verdict: &Verdict, text: &str) {
+    assert!(matches!(verdict, Verdict::Changed { how, .. } if how.contains(text)), "{verdict:?}");
+}
+
+pub(super) async fn a_column_that_hides_records_is_named(fixture: &Fixture) {
+    let (store, _) = with_tiles(fixture).await;
+    for (change, undo, column) in [
+        ("newest = 1510", "newest = 1511", Column::Newest),
+        ("newest = 1512", "newest = 1511", Column::Newest),
+        ("personal_since = NULL", "personal_since = 1256", Column::PersonalSince),
+        ("personal_since = 1257", "personal_since = 1256", Column::PersonalSince),
+        ("requests_since = 1257", "requests_since = 1256", Column::RequestsSince),
+        ("requests_since = NULL, held = 0", "requests_since = 1256, held = NULL", Column::Held),
+    ] {
+        fixture.execute(&format!("UPDATE audit_tile SET {change} WHERE first_seq = 256")).await;
+        assert_eq!(verify(&*store, None).await, Err(VerifyError::Column { seq: 256, column }));
+        fixture.execute(&format!("UPDATE audit_tile SET {undo} WHERE first_seq = 256")).await;
+        verify(&*store, None).await.unwrap();
+    }
+    fixture.set_column(512, "times", &write_times(&[at(1_599); 88])).await;
+    let expected = VerifyError::Column { seq: 512, column: Column::Times };
+    assert_eq!(verify(&*store, None).await, Err(expected));
+}
+
+pub(super) async fn a_hold_excuses_only_its_own_records(fixture: &Fixture) {
+    let (store, _) = with_tiles(fixture).await;
+    // A code follows the JSON, as it does for a command that has no key.
+    let value = b"{\"case\":{\"from\":1000,\"to\":1299,\"client\":null}}\xff\x01".to_vec();
+    store.write_note(Note { name: HOLDS_NOTE.into(), revision: 1, value }).await.unwrap();
+    let hold = Hold { from: at(1_000), to: Some(at(1_299)), client: None };
+    let holds = Holds { revision: 1, by_name: [("case".to_owned(), hold)].into() };
+    let rules = Retention { now: at(1_400), holds, ..Retention::default() };
+    assert_eq!(store.retention().erase_expired(&rules, &Persons).await, Ok(100));
+    verify(&*store, None).await.unwrap();
+    fixture.execute("UPDATE audit_tile SET personal_since = NULL").await;
+    let expected = VerifyError::Column { seq: 256, column: Column::Held };
+    assert_eq!(verify(&*store, None).await, Err(expected));
+}
+
+pub(super) async fn a_saved_checkpoint_must_be_one_of_the_log(fixture: &Fixture) {
+    let (store, _) = with_tiles(fixture).await;
+    let mut tree = Frontier::empty();
+    (0..300).for_each(|n| tree.push(refusal(n).record.unwrap().leaf));
+    let genuine = final_head(store.log(), &tree);
+    store.keep_final_head(genuine.clone(), at(9_000)).await.unwrap();
+    verify(&*store, None).await.unwrap();
+    let mut other = Frontier::empty();
+    (0..300).for_each(|_| other.push([1; 32]));
+    for head in [
+        final_head(store.log(), &other),
+        final_head(LogId(2), &tree),
+        FinalHead { size: 301, ..genuine.clone() },
+        FinalHead { size: 90_000, ..genuine.clone() },
+        FinalHead { note: "?".to_owned(), ..genuine },
+    ] {
+        fixture.execute("DELETE FROM final_head").await;
+        let size = head.size;
+        store.keep_final_head(head, at(9_000)).await.unwrap();
+        assert_eq!(verify(&*store, None).await, Err(VerifyError::FinalHead { size }));
+    }
+}
+
+pub(super) async fn each_log_is_judged_alone_against_its_anchor(fixture: &Fixture) {
+    let (store, mut anchors) = with_tiles(fixture).await;
+    let own = store.log();
+    assert_eq!(judge(&*store, own, &Anchors::new()).await, Verdict::Unanchored);
+    let copy = "INSERT INTO audit_segment (log, first_seq, records, tip, newest, times, entries) \
+                SELECT 5, first_seq, records, tip, newest, times, entries FROM audit_segment";
+    fixture.execute(copy).await;
+    let found = store.found_logs().await.unwrap();
+    let found: Vec<_> = found.iter().map(|found| (found.log, found.size)).collect();
+    assert_eq!(found, [(own, Some(600)), (LogId(5), None)]);
+    assert_changed(&judge(&*store, LogId(5), &anchors).await, "`audit_log` is missing");
+    anchors.insert(LogId(6), vec![Head { size: 3, root: [1; 32] }]);
+    assert_changed(&judge(&*store, LogId(6), &anchors).await, "it has 0 records");
+    assert_eq!(judge(&*store, own, &anchors).await, Verdict::Unchanged);
+
+    fixture.execute("UPDATE audit_log SET predecessor = 6").await;
+    assert_changed(&judge(&*store, own, &anchors).await, "`predecessor`");
+    assert_changed(&judge(&*store, LogId(6), &anchors).await, "records no loss");
+    fixture.execute("UPDATE audit_log SET predecessor = NULL, loss_log = 1, loss_seq = 9").await;
+    assert_changed(&judge(&*store, own, &anchors).await, "records no loss");
+}
+
+pub(super) async fn only_an_anchored_record_permits_a_deletion(fixture: &Fixture) {
+    let (store, early) = with_tiles(fixture).await;
+    let log = store.log();
+    let rules = Retention { now: at(1_300), ..Retention::default() };
+    let records = std::iter::once(0..300).collect();
+    for seq in [0, 256] {
+        let tile = RecordId { log, seq };
+        store.retention().delete_records(tile, &records, &rules, &Persons).await.unwrap();
+    }
+    assert_changed(&judge(&*store, log, &early).await, "records 0 to 299 were deleted");
+    let pruned = format!(
+        r#"{{"at":1600,"request_id":null,"event":"records_pruned","of_log":"{log}","records":[{{"start":0,"end":300}}],"requests_before":1300,"changes_before":1300}}"#
+    );
+    append(&*store, vec![with_json(600, &pruned)]).await;
+    assert!(matches!(judge(&*store, log, &early).await, Verdict::Undecided { .. }));
+    assert_eq!(judge(&*store, log, &anchor(&*store).await).await, Verdict::Unchanged);
+
+    // No verifier can know the newest time of a tile with deleted records.
+    fixture.execute("UPDATE audit_tile SET newest = 9000").await;
+    assert!(store.records_between(log, at(0)..at(1_400)).await.unwrap().end >= 400);
+}
+
+pub(super) async fn a_log_verifies_while_it_grows_and_is_packed_and_erased(fixture: &Fixture) {
+    let (store, anchors) = with_tiles(fixture).await;
+    let logs = DatabaseLogs(&*store);
+    let mut walk = LogWalk::new(store.log(), Frontier::empty());
+    for size in [600, 900, 1_200] {
+        let step = walk.step(&logs, &anchors[&store.log()], 1, |_| {}).await.unwrap();
+        assert_eq!(step, if size == 1_200 { Step::Ended } else { Step::Advanced });
+        append(&*store, (size..size + 300).map(refusal).collect()).await;
+        store.retention().pack(at(9_000), &Persons).await.unwrap();
+        erase_before(&*store, u64::from(size) + 500).await;
+    }
+    assert_eq!(walk.finish().unwrap().head.size, 768);
 }

@@ -7,6 +7,7 @@
 
 mod find;
 pub mod format;
+mod inspect;
 mod pack;
 mod read;
 mod rewrite;
@@ -16,6 +17,7 @@ use exequatur_core::time::UnixTime;
 
 pub(crate) use self::{
     find::find_person,
+    inspect::{find_logs, read_span},
     pack::{DELETE_SEGMENTS, INSERT_TILE, PackedTile, pack},
     read::{Parts, read_page, read_tile, records_between},
     rewrite::{DUE_TILES, Rewriter},

@@ -9,7 +9,7 @@ use sqlx::AssertSqlSafe;
 use super::format::{self, Hashes};
 use crate::{
     LogId, OpenMode, StoreError, StoredRecord,
-    backend::{Backend, log, seq, time},
+    backend::{Backend, Value::Bytes, log, seq, time},
     column,
 };
 
@@ -151,13 +151,17 @@ pub(crate) async fn records_between(
     of: LogId,
     period: Range<UnixTime>,
 ) -> Result<Range<u64>, StoreError> {
-    // The row after the last one before the end may begin within the period.
+    // The row after the last one before the end may begin within the period. No verifier can tell whether
+    // `newest` is too late in a tile with deleted records, so the time of its first record counts too.
     let text = "SELECT (SELECT size FROM audit_log WHERE log = $1), \
          min(CASE WHEN newest >= $2 THEN first_seq END), \
-         max(CASE WHEN newest < $3 THEN first_seq + records END) \
-         FROM (SELECT first_seq, records, newest FROM audit_tile WHERE log = $1 UNION ALL \
-         SELECT first_seq, records, newest FROM audit_segment WHERE log = $1) AS all_rows";
-    let values = vec![log(of), time(period.start), time(period.end)];
+         max(CASE WHEN newest < $3 THEN first_seq + records WHEN has_begun = 1 THEN first_seq END) \
+         FROM (SELECT first_seq, records, newest, CASE WHEN hashes IS NULL THEN 0 \
+         WHEN length(times) > 0 AND times < $4 THEN 1 ELSE 0 END AS has_begun \
+         FROM audit_tile WHERE log = $1 UNION ALL \
+         SELECT first_seq, records, newest, 0 FROM audit_segment WHERE log = $1) AS all_rows";
+    let end = Bytes(format::write_times(&[period.end]));
+    let values = vec![log(of), time(period.start), time(period.end), end];
     let row: Option<(Option<i64>, Option<i64>, Option<i64>)> =
         backend.rows(OpenMode::Read, text, values).await?.pop();
     let (size, start, end) = row.unwrap_or_default();

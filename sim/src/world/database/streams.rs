@@ -1,10 +1,13 @@
 //! The methods of the simulated database for audit streams.
 
-use std::ops::Range;
+use std::{collections::BTreeMap, ops::Range};
 
-use exequatur_audit::{Frontier, LogTile, SealedRecord, TILE_WIDTH};
+use exequatur_audit::{Frontier, Holds, LogTile, SealedRecord, TILE_WIDTH};
 use exequatur_core::time::UnixTime;
-use exequatur_store::{LogId, StoreError, StreamPosition, StreamStore};
+use exequatur_store::{
+    FoundLog, LogId, LogSpan, SpanContent, SpanRow, StoreError, StreamPosition,
+    StreamStore, format::Hashes, tip,
+};
 use futures_util::future::BoxFuture;
 
 use super::Connection;
@@ -21,6 +24,49 @@ impl StreamStore for Connection {
                 }
             }
             Ok(LogTile::new(base, records))
+        })
+    }
+
+    fn span<'a>(
+        &'a self,
+        log: LogId,
+        tiles: Range<u64>,
+        _: &'a Holds,
+    ) -> BoxFuture<'a, Result<LogSpan, StoreError>> {
+        self.transact(move |tables| {
+            let mut span = LogSpan { end: tiles.end * TILE_WIDTH, ..LogSpan::default() };
+            let Some(stored) = tables.logs.get(&log) else { return Ok(span) };
+            span.tail = Some(stored.edge.clone());
+            span.last_row = stored.records.last().map(|record| record.seq);
+            // Each record is a row. The simulated tables have no columns that could contradict it.
+            let mut tree = Frontier::empty();
+            for record in stored.records.iter().filter(|record| record.seq < tiles.end * TILE_WIDTH)
+            {
+                let base = record.seq.is_multiple_of(TILE_WIDTH).then(|| tree.to_bytes());
+                tree.push(record.sealed.leaf);
+                if record.seq >= tiles.start * TILE_WIDTH {
+                    let content = Some(SpanContent {
+                        records: vec![record.clone().into()],
+                        hashes: Hashes::Leaves(BTreeMap::new()),
+                        wrong_column: None,
+                    });
+                    let records = record.seq..record.seq + 1;
+                    span.rows.push(SpanRow { records, tip: tip(&tree), base, content });
+                }
+            }
+            Ok(span)
+        })
+    }
+
+    fn found_logs(&self) -> BoxFuture<'_, Result<Vec<FoundLog>, StoreError>> {
+        self.transact(move |tables| {
+            let found = tables.logs.iter().map(|(id, log)| FoundLog {
+                log: *id,
+                size: Some(log.edge.size()),
+                predecessor: log.predecessor,
+                loss: log.loss,
+            });
+            Ok(found.collect())
         })
     }
 
