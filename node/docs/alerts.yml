@@ -170,7 +170,7 @@ groups:
 
       - alert: ExequaturDegraded
         expr: >-
-          exequatur_condition_degraded{condition!~"audit_checkpoints|audit_loss|backup"} == 1
+          exequatur_condition_degraded{condition!~"audit_check|audit_checkpoints|audit_loss|backup"} == 1
           unless (exequatur_condition_degraded{condition="stand_ins"} and on (instance) exequatur:drill:in_time{drill!="leader_loss"})
           unless (exequatur_condition_degraded{condition="issuance"} and on (instance) exequatur:drill:in_time{drill!="leader_loss", other_region=""})
           unless (exequatur_condition_degraded{condition=~"consensus|regions"} and on (instance) exequatur:drill:in_time{drill="silent_region_loss"})
@@ -189,6 +189,26 @@ groups:
           summary: "{{ $labels.region }} has recorded a loss of audit records"
           description: "When you know the cause, run `exequatur audit acknowledge-lost-records`."
           runbook: operations.md#audit-records-are-lost
+
+      - alert: ExequaturAuditLogChanged
+        expr: exequatur_audit_check_changed_logs > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has found a changed audit log"
+          description: "`exequatur status` on that machine names the log and the change."
+          runbook: operations.md#an-audit-log-was-changed
+
+      # The age reaches the time of two passes. A pass reads several thousand records a second, so the
+      # limit grows with the logs. A long pass that stands still for a day does not wait for that limit.
+      - alert: ExequaturAuditCheckOverdue
+        expr: >-
+          exequatur_audit_check_age_seconds > 86400 + exequatur_audit_check_records / 2000
+          or (exequatur_audit_check_age_seconds > 86400 and increase(exequatur_audit_check_steps_total[1d]) == 0)
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has not read its audit logs again in time"
+          runbook: operations.md#the-check-of-the-audit-logs-is-overdue
 
       - alert: ExequaturRequestsFail
         expr: >-

@@ -55,6 +55,9 @@ pub const USED_LONG_AGO: &str = "used-long-ago";
 /// When set to `return`, a silent learner is removed after seconds, and not after a day.
 pub const ABSENCE_IS_SHORT: &str = "absence-is-short";
 
+/// When set to `return`, no pause of the pass that reads audit logs again is longer than 200 ms.
+pub const AUDIT_CHECK_SOON: &str = "audit-check-soon";
+
 /// When set to `return`, a log that nobody reads drops lines after the first few.
 pub const LOG_QUEUE_IS_SHORT: &str = "log-queue-is-short";
 

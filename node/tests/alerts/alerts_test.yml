@@ -13,6 +13,9 @@ tests:
       - { series: 'exequatur_condition_ready{instance="eu1", condition="key_store"}', values: "0x30" }
       - { series: 'exequatur_condition_degraded{instance="eu1", condition="audit_loss"}', values: "1x30" }
       - { series: 'exequatur_condition_degraded{instance="eu1", condition="database_rows"}', values: "1x30" }
+      - { series: 'exequatur_audit_check_changed_logs{instance="eu1"}', values: "1x30" }
+      - { series: 'exequatur_audit_check_age_seconds{instance="eu1"}', values: "90000+60x30" }
+      - { series: 'exequatur_audit_check_records{instance="eu1"}', values: "1000x30" }
       - { series: 'exequatur_requests_total{instance="eu1", endpoint="token", outcome="signing_unavailable"}', values: "0+7x30" }
       - { series: 'exequatur_request_seconds_bucket{instance="eu1", endpoint="token", le="0.2048"}', values: "0x30" }
       - { series: 'exequatur_request_failures_total{instance="eu1", endpoint="token"}', values: "0+7x30" }
@@ -56,6 +59,8 @@ tests:
           - { labels: '{alertname="ExequaturNotReady"}', value: 1 }
           - { labels: '{alertname="ExequaturDegraded"}', value: 1 }
           - { labels: '{alertname="ExequaturAuditRecordsLost"}', value: 1 }
+          - { labels: '{alertname="ExequaturAuditLogChanged"}', value: 1 }
+          - { labels: '{alertname="ExequaturAuditCheckOverdue"}', value: 1 }
           - { labels: '{alertname="ExequaturRequestsFail"}', value: 1 }
           - { labels: '{alertname="ExequaturErrorBudgetBurn"}', value: 1 }
           - { labels: '{alertname="ExequaturLatencyBudgetBurn"}', value: 1 }
@@ -108,6 +113,21 @@ tests:
         eval_time: 28m
         exp_samples:
           - { labels: '{alertname="ExequaturAuditRecordsLost", region="eu-central"}', value: 1 }
+
+  - name: a pass over the log of a year may take weeks, but must not stand still
+    interval: 1m
+    input_series:
+      - { series: 'exequatur_audit_check_age_seconds{instance="eu1"}', values: "5000000+60x30" }
+      - { series: 'exequatur_audit_check_records{instance="eu1"}', values: "31000000000x30" }
+      - { series: 'exequatur_audit_check_steps_total{instance="eu1"}', values: "0+400x30" }
+      - { series: 'exequatur_audit_check_age_seconds{instance="eu2"}', values: "5000000+60x30" }
+      - { series: 'exequatur_audit_check_records{instance="eu2"}', values: "31000000000x30" }
+      - { series: 'exequatur_audit_check_steps_total{instance="eu2"}', values: "7x30" }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="ExequaturAuditCheckOverdue", instance="eu2"}', value: 1 }
 
   - name: an outdated backup raises one alert for its region, and a missing one none
     interval: 1m

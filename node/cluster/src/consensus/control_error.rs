@@ -63,7 +63,7 @@ pub enum ControlError {
         join_node_ids(.nodes)
     )]
     LevelUnsupported { level: u16, nodes: Vec<NodeId> },
-    #[error("this node is not halted: no new origin is needed")]
+    #[error("this node is not halted, and has found no changed audit log: no new origin is needed")]
     NotHalted,
     #[error("no drill now: {0}")]
     Obstacle(Obstacle),

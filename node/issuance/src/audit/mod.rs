@@ -11,7 +11,8 @@
 //! The writer keeps its last batches, and saves them again if a failover of the database has lost
 //! them. What it cannot save again, it records as lost.
 //!
-//! A [`StreamCopier`] copies the events of the log for other systems.
+//! A [`StreamCopier`] copies the events of the log for other systems. [`Recheck`] reads the logs again,
+//! slowly, and reports a change.
 
 mod anchor;
 #[cfg(any(test, feature = "testing"))]
@@ -23,6 +24,7 @@ mod kept;
 mod log;
 mod other_logs;
 mod personal;
+mod recheck;
 mod refusals;
 mod sealer;
 mod stream;
@@ -40,6 +42,7 @@ pub use log::{
     SavedRecord,
 };
 pub use personal::{PersonalReadError, read_personal_parts};
+pub use recheck::{AcceptError, Recheck, RecheckParts};
 pub use refusals::{
     COUNT_INTERVAL, CountedRefusals, CounterKey, KINDS_MAX, RECORDS_MAX, RefusalCount,
 };

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use exequatur_cluster::consensus::{Consensus, control::ControlError};
 use exequatur_core::region::RegionId;
-use exequatur_issuance::audit::AuditLog;
+use exequatur_issuance::audit::Recheck;
 use exequatur_ledger::membership::NodeId;
 use exequatur_operator::{
     AdminError, AdminRequest, Api, Authorized, Done, Lane, Recorded, RecordedRequest, Route,
@@ -26,7 +26,7 @@ pub(super) fn routes(api: &mut Api<AdminParts>) {
         .record(raise_level)
         .record(write_snapshot)
         .read(get_entry);
-    api.with(|parts| parts.audit.clone()).record(begin_audit_log);
+    api.with(|parts| Arc::clone(&parts.recheck)).record(begin_audit_log);
 }
 
 /// Prepares the node to stop. It reports that it is not ready, gives up the leadership, and accepts no
@@ -296,7 +296,8 @@ async fn get_entry(
     Ok(Entry { frame: base64url(&consensus.entry(request.index).await?.seal()) })
 }
 
-/// Starts a new audit log in place of one that has halted because it lost records.
+/// Starts a new audit log in place of one that has halted because it lost records. If the node is not halted,
+/// it records the changes that its background pass has found.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BeginAuditLog {}
@@ -316,8 +317,11 @@ impl RecordedRequest for BeginAuditLog {
     const EXAMPLE: &'static str = "{}";
 }
 
-async fn begin_audit_log(audit: AuditLog, _: Recorded<BeginAuditLog>) -> Result<Done, AdminError> {
-    if !audit.accept_losses().await.map_err(AdminError::local)? {
+async fn begin_audit_log(
+    recheck: Arc<Recheck>,
+    _: Recorded<BeginAuditLog>,
+) -> Result<Done, AdminError> {
+    if !recheck.accept().await.map_err(AdminError::local)? {
         return Err(ControlError::NotHalted.into());
     }
     Ok(Done {})

@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use exequatur_cluster::consensus::Consensus;
 use exequatur_control::{Failover, RegionControl};
-use exequatur_issuance::{audit::AuditLog, drills::Drills};
+use exequatur_issuance::{
+    audit::{AuditLog, Recheck},
+    drills::Drills,
+};
 use exequatur_membership::{LoadedConfig, evidence_keys::KeyHistoryKeeper};
 use exequatur_operator::{AdminError, Cause, model::Overview};
 use exequatur_platform::{error_chain::with_causes, telemetry::health::Health};
@@ -42,6 +45,7 @@ pub(crate) struct AdminParts {
     pub(crate) overview: OverviewSource,
     /// Returns the number of this node's revocations that the ledger does not have yet.
     pub(crate) pending_revocations: Arc<dyn Fn() -> u64 + Send + Sync>,
+    pub(crate) recheck: Arc<Recheck>,
     pub(crate) revoker: Revoker,
     pub(crate) subjects: Arc<SubjectService>,
     pub(crate) view: Arc<NodeView>,

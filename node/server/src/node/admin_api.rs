@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use exequatur_cluster::consensus::Consensus;
 use exequatur_control::{Failover, RegionControl};
+use exequatur_issuance::audit::{NodeHeads, Recheck, RecheckParts};
 use exequatur_membership::evidence_keys::KeyHistoryKeeper;
 use exequatur_operator::{AdminListener, AdminService, RoleSource, ServiceParts, model::Overview};
 use tokio::sync::watch;
@@ -77,6 +78,18 @@ pub(super) fn connect(
         )),
         overview,
         pending_revocations: Arc::new(move || federation.summary().pending_revocations),
+        recheck: Arc::new(Recheck::new(RecheckParts {
+            note: format!("audit check {}", consensus.own().node).into_bytes(),
+            store: Arc::clone(&serving.store),
+            log: state.audit.clone(),
+            heads: Arc::new(NodeHeads {
+                consensus: Arc::clone(consensus),
+                log: state.audit.clone(),
+            }),
+            clock: Arc::clone(&state.clock),
+            condition: health.condition("audit_check"),
+            meters: state.metrics.audit_check.clone(),
+        })),
         revoker: Revoker {
             facade: active.facade.clone(),
             consensus: Arc::clone(consensus),

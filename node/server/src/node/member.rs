@@ -148,6 +148,7 @@ impl Member {
         if let Some(revisions) = revisions {
             parts.forever(revisions.run());
         }
+        parts.forever(Arc::clone(&admin.recheck).run());
         admin_api::serve(parts, serving, &admin, self.admin, roles, stopped);
         operations_router(Arc::clone(health), Arc::clone(&state.metrics)).merge(page.router())
     }

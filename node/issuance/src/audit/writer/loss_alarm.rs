@@ -185,7 +185,7 @@ fn reason(losses: &[RecordedLoss]) -> Option<String> {
     Some(format!(
         "when you know the cause, `exequatur audit acknowledge-lost-records` ends this warning: the \
          region {total} ({}). It has ended its stored logins, and the tokens of the affected machines. \
-         See `exequatur audit verify --anchored --log {latest}`, and likewise for each other log",
+         See `exequatur audit verify --log {latest}`, or leave out `--log` for all logs",
         logs.join(", ")
     ))
 }

@@ -4,6 +4,7 @@
 //! resolved when the metrics are created, so that counting is an atomic addition without
 //! allocation.
 
+mod audit_check;
 mod audit_streams;
 mod checkpoints;
 mod conditions;
@@ -25,6 +26,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Metric, Registry};
 
+pub use self::audit_check::CheckMeters;
 use self::audit_streams::StreamFamilies;
 pub use self::audit_streams::StreamMeters;
 pub use self::checkpoints::CheckpointMeters;
@@ -72,6 +74,8 @@ pub struct Metrics {
     pub signer: SignerMeters,
     /// The metrics of the audit writer.
     pub audit: AuditMeters,
+    /// The metrics of the pass that reads audit logs again.
+    pub audit_check: CheckMeters,
     /// The metrics of the revocation view's age.
     pub view: ViewMeters,
     /// The metrics of leader probes.
@@ -167,6 +171,7 @@ impl Metrics {
             ),
             signer: SignerMeters::register(r),
             audit: AuditMeters::register(r),
+            audit_check: CheckMeters::register(r),
             view: ViewMeters::register(r),
             probes: ProbeMeters::register(r),
             status_lists: StatusListMeters::register(r),

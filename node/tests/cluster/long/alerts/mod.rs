@@ -53,6 +53,11 @@ roles     = { "spiffe://example/operator/ada" = "viewer" }
 "#;
 /// The handler of the first revocation panics.
 const DEFECTS: &str = "revoke-answer=1*panic";
+/// Moves the time by which the first row of the audit log is found.
+const SHIFT: &str = "import sqlite3, sys
+connection = sqlite3.connect(sys.argv[1], isolation_level=None, timeout=30)
+for table in ['audit_segment', 'audit_tile']:
+    connection.execute(f'UPDATE {table} SET newest = newest + ? WHERE first_seq = 0', [int(sys.argv[2])])";
 /// Locks an SQLite file, as another program with a long transaction does.
 const LOCK: &str = "import sqlite3, sys, time
 connection = sqlite3.connect(sys.argv[1], isolation_level=None)
@@ -92,6 +97,9 @@ fn each_alert_fires_for_a_fault_of_running_nodes() {
     fs::rename(site.path("events.gone"), site.path("events")).unwrap();
     drill.step(&["ExequaturBackupOutdated"], Drill::rotate_secret_after_backup);
     drill.step(&["ExequaturStatusListsFail"], Drill::revoke_irreplaceable_key);
+    drill.step(&["ExequaturAuditLogChanged"], Drill::change_audit_log);
+    drill.repair_audit_log();
+    drill.stop_checking("ExequaturAuditCheckOverdue");
     drill.step(&["ExequaturAuditRecordsLost"], Drill::restore_backup);
     let after_restart = [
         "ExequaturLedgerNearlyFull",
@@ -287,6 +295,41 @@ impl Drill {
             fs::copy(from, to).unwrap();
             self.start_node(EXPIRING);
         }
+    }
+
+    fn change_audit_log(&mut self) {
+        self.lab().stop(EXPIRING);
+        self.shift_first_row(1);
+        self.lab().run_with(EXPIRING, &[("FAILPOINTS", "audit-check-soon=return")]);
+        self.start_node(EXPIRING);
+    }
+
+    fn repair_audit_log(&self) {
+        self.shift_first_row(-1);
+        wait_until("a clean pass", || {
+            self.read().highest("exequatur_audit_check_changed_logs") < 1.0
+        });
+    }
+
+    fn shift_first_row(&self, seconds: i32) {
+        let database = self.world.lab.sites[EXPIRING].path("region.db");
+        let mut python = Command::new("python3");
+        python.args(["-c", SHIFT]).arg(database).arg(seconds.to_string());
+        assert!(python.status().unwrap().success());
+    }
+
+    /// A day passes in ten seconds. That is enough for passes without pauses, and not for the usual ones.
+    fn stop_checking(&mut self, alert: &str) {
+        let fires = |drill: &Self, expected: &[&str]| {
+            let reading = MetricsSample::scrape(&drill.targets[EXPIRING..=EXPIRING])
+                .scaled("exequatur_audit_check_age_seconds", 8_640.0);
+            reading.fires(&reading, alert, expected)
+        };
+        retry("a pass in time", || fires(self, &[]));
+        self.lab().stop(EXPIRING);
+        self.lab().run_with(EXPIRING, &[]);
+        self.start_node(EXPIRING);
+        retry(alert, || fires(self, &[alert]));
     }
 
     fn log_out(&mut self) {

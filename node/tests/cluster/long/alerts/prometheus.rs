@@ -50,6 +50,13 @@ impl MetricsSample {
         Self(values)
     }
 
+    /// Multiplies the values of a metric.
+    pub(crate) fn scaled(mut self, metric: &str, factor: f64) -> Self {
+        let series = self.0.iter_mut().filter(|((name, _), _)| name == metric);
+        series.for_each(|(_, value)| *value *= factor);
+        self
+    }
+
     /// Returns the highest value of a metric, or zero.
     pub(crate) fn highest(&self, metric: &str) -> f64 {
         let series = self.0.iter().filter(|((name, _), _)| name == metric);

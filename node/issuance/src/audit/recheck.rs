@@ -1,0 +1,535 @@
+//! Reads the region's audit logs again in the background, and reports a change.
+//!
+//! A pass is a [`Survey`] of this node's log, and of its share of the logs that no node writes. It compares
+//! them with the ledger's anchors, and so has the verdicts of `audit verify`. The head in the writer's
+//! memory would cover two more seconds, but a failover may take those records away for a moment.
+//!
+//! The state is in an authenticated note: one line of JSON, and then the survey. A writer of the database
+//! can put an old note back. That note has the old times too, so the pass is then overdue, and not done.
+
+use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+
+use exequatur_audit::{AuditRecord, Continuity, Event, Loss, LossEvidence};
+use exequatur_core::time::UnixTime;
+use exequatur_platform::{
+    clock::Clock,
+    failpoint,
+    telemetry::{health::Condition, metrics::CheckMeters},
+};
+use exequatur_store::{
+    Anchors, DatabaseLogs, Head, LogId, LogReport, Note, RecordId, Step, Store, StoreError,
+    StoredLog, Survey, TrustedHeads, Verdict,
+};
+use exequatur_verify::jose::base64url;
+use serde::{Deserialize, Serialize};
+use tokio::{sync::Mutex, time::sleep};
+
+use super::{AuditFault, AuditLog, RecordError};
+
+/// A step is followed by a pause of this multiple of its time, so that a pass takes 2 % of a core at most.
+const PAUSE_FACTOR: u32 = 49;
+/// The number of tiles of a step, which then takes a few milliseconds.
+const STEP_TILES: u64 = 4;
+/// The least time from the start of one pass to that of the next.
+const INTERVAL: Duration = Duration::from_secs(3_600);
+/// The time for which the anchors are watched before a pass. A log that has a writer gets a heartbeat in it.
+const WATCH: Duration = Duration::from_secs(300);
+/// The pause before rows with a fault are read again. By then the nodes have handled a failover.
+const DOUBT_PAUSE: Duration = Duration::from_secs(120);
+/// The pause while the database fails or is busy, and between two updates of the metrics.
+const LOOK_PAUSE: Duration = Duration::from_secs(15);
+/// The interval at which the position is saved.
+const SAVE_INTERVAL: Duration = Duration::from_secs(300);
+/// The size of the largest survey that is saved. All nodes read all notes.
+const SAVED_BYTES_MAX: usize = 4 * 1_024 * 1_024;
+
+/// What the background pass uses of a node.
+pub struct RecheckParts {
+    /// The name of this node's note. It stays the same when the node begins another log.
+    pub note: Vec<u8>,
+    /// The database, whose notes are authenticated.
+    pub store: Arc<dyn Store>,
+    /// This node's log.
+    pub log: AuditLog,
+    /// The anchors.
+    pub heads: Arc<dyn TrustedHeads>,
+    /// The clock.
+    pub clock: Arc<dyn Clock>,
+    /// Shows the findings.
+    pub condition: Condition,
+    /// Shows the progress.
+    pub meters: CheckMeters,
+}
+
+/// Verifies audit logs in the background.
+pub struct Recheck {
+    parts: RecheckParts,
+    /// It is `None` until the note was read. The lock is held during a step.
+    state: Mutex<Option<State>>,
+}
+
+/// The reason why a change was not recorded.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the causes explain the variants")]
+pub enum AcceptError {
+    #[error(transparent)]
+    Log(#[from] AuditFault),
+    #[error(transparent)]
+    Record(#[from] RecordError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct State {
+    /// The start of the last pass that has judged all its logs, or else the time of the first note.
+    checked_since: UnixTime,
+    /// The start of the latest pass.
+    began_at: UnixTime,
+    /// The number of anchored records in the logs of that pass.
+    records: u64,
+    /// How logs were changed, by their numbers.
+    findings: BTreeMap<u64, String>,
+    #[serde(skip)]
+    survey: Option<Survey>,
+    /// The monotonic time of the last save.
+    #[serde(skip)]
+    saved_at: Duration,
+}
+
+impl Recheck {
+    /// Creates the task. Its health check is met until a change is known.
+    #[must_use]
+    pub fn new(parts: RecheckParts) -> Self {
+        parts.condition.show(None);
+        Self { parts, state: Mutex::default() }
+    }
+
+    /// Runs one pass after the other. This method never returns.
+    pub async fn run(self: Arc<Self>) -> Infallible {
+        loop {
+            if let Err(error) = self.run_pass().await {
+                // Other health checks report a database that fails, and the pass becomes overdue.
+                tracing::debug!(%error, "cannot read the audit logs again: the node tries later");
+                self.rest(LOOK_PAUSE).await;
+            }
+        }
+    }
+
+    /// Records the losses for which the node has halted, or else the changes that a pass has found. After a
+    /// change of its own log, the node begins a new one. Returns false if there is nothing to record.
+    ///
+    /// # Errors
+    /// The database fails. The call can be repeated.
+    pub async fn accept(&self) -> Result<bool, AcceptError> {
+        let log = &self.parts.log;
+        let own = log.history().log;
+        let was_halted = log.accept_losses().await?;
+        let mut state = self.state.lock().await;
+        let Some(state) = state.as_mut().filter(|state| !state.findings.is_empty()) else {
+            return Ok(was_halted);
+        };
+        // The pass has judged the logs before their records existed.
+        state.survey = None;
+        if !was_halted {
+            let others = state.findings.keys().copied().map(LogId).filter(|other| *other != own);
+            for other in others.collect::<Vec<_>>() {
+                self.record_change(other).await?;
+                state.findings.remove(&other.0);
+            }
+            if state.findings.contains_key(&own.0) {
+                log.report_contradiction(log.history());
+                log.accept_losses().await?;
+            }
+        }
+        if log.history().log != own {
+            state.findings.remove(&own.0);
+        }
+        let is_done = was_halted || state.findings.is_empty();
+        self.save(state).await?;
+        if !is_done {
+            // The writer has repaired its log meanwhile, and has ignored the report.
+            return Err(StoreError::Behind.into());
+        }
+        Ok(true)
+    }
+
+    /// Records that a log of another writer was changed, and notes the record in the log's row.
+    async fn record_change(&self, changed: LogId) -> Result<(), AcceptError> {
+        let RecheckParts { store, log, heads, clock, .. } = &self.parts;
+        let stored = store.audit_logs().await?.into_iter().find(|stored| stored.log == changed);
+        let stored = stored.unwrap_or_else(|| StoredLog::empty(changed));
+        let evidence = LossEvidence {
+            continuity: Continuity::Different,
+            has_failed_over: false,
+            lacks_rows: false,
+            last_recorded_at: stored.last_recorded_at,
+        };
+        let gap = evidence.gap(clock.now()).ok_or(AuditFault::Encoding)?;
+        let anchor = heads.anchored().remove(&changed);
+        let loss = Loss {
+            gap,
+            anchored_records: anchor.map_or(0, |head| head.size),
+            anchored_root: anchor.map(|head| base64url(&head.root)).unwrap_or_default(),
+            found_records: stored.edge.size(),
+            found_root: base64url(&stored.edge.root()),
+            intact_records: 0,
+            intact_root: String::new(),
+        };
+        let event = Event::RecordsLost { of_log: changed.to_string(), loss };
+        let saved = log.record_only(&AuditRecord::new(clock.now(), None, event)).await?;
+        let place = RecordId { log: log.history().log, seq: saved.seq };
+        Ok(store.close_log(&stored, Some(place)).await?)
+    }
+
+    /// Waits until a pass is due, unless one is under way, and runs it to its end.
+    async fn run_pass(&self) -> Result<(), StoreError> {
+        let RecheckParts { log, heads, clock, .. } = &self.parts;
+        if let Some(began_at) = self.load().await? {
+            let since = Duration::from_secs(clock.now().since(began_at));
+            self.rest(INTERVAL.saturating_sub(WATCH).saturating_sub(since)).await;
+            let before = heads.anchored();
+            self.rest(WATCH).await;
+            self.begin(&before).await?;
+        }
+        loop {
+            while log.is_busy() {
+                self.rest(LOOK_PAUSE).await;
+            }
+            let started = clock.monotonic();
+            let step = self.step().await;
+            // The time includes the wait for the database, so that its work is limited too.
+            self.rest(pause_after(clock.monotonic().saturating_sub(started))).await;
+            match step? {
+                Step::Advanced => {}
+                Step::Doubted => self.rest(DOUBT_PAUSE).await,
+                Step::Ended => return Ok(()),
+            }
+        }
+    }
+
+    /// Reads the note, once. Returns the start of the latest pass, or `None` if that is under way.
+    async fn load(&self) -> Result<Option<UnixTime>, StoreError> {
+        let mut slot = self.state.lock().await;
+        if slot.is_none() {
+            let saved = self.read_note().await?.and_then(|note| State::from_bytes(&note.value));
+            let checked_since = self.parts.clock.now();
+            *slot = Some(saved.unwrap_or_else(|| State { checked_since, ..State::default() }));
+        }
+        let state = slot.get_or_insert_default();
+        self.show(state);
+        Ok(state.survey.is_none().then_some(state.began_at))
+    }
+
+    /// Begins a pass. `before` has the anchors of some minutes ago.
+    async fn begin(&self, before: &BTreeMap<LogId, Head>) -> Result<(), StoreError> {
+        let RecheckParts { store, log, heads, clock, .. } = &self.parts;
+        let found = store.found_logs().await?.into_iter().map(|found| found.log);
+        let anchored = heads.anchored();
+        let logs = select_logs(log.history().log, found, before, &anchored);
+        let mut slot = self.state.lock().await;
+        let state = slot.get_or_insert_default();
+        state.records = logs.iter().filter_map(|log| anchored.get(log)).map(|head| head.size).sum();
+        state.began_at = clock.now();
+        state.survey = Some(Survey::new(&logs));
+        self.save(state).await
+    }
+
+    async fn step(&self) -> Result<Step, StoreError> {
+        let RecheckParts { store, heads, clock, meters, .. } = &self.parts;
+        let mut slot = self.state.lock().await;
+        let state = slot.get_or_insert_default();
+        let Some(survey) = &mut state.survey else { return Ok(Step::Ended) };
+        let logs = DatabaseLogs(store.as_ref());
+        // INVARIANT: read the anchors before the rows. A log that grows has later anchors.
+        let anchors: Anchors =
+            heads.anchored().into_iter().map(|(log, head)| (log, vec![head])).collect();
+        let mut step = survey.step(&logs, &anchors, STEP_TILES).await?;
+        meters.steps.inc();
+        if step == Step::Ended && survey.widen(&logs).await? {
+            step = Step::Advanced;
+        }
+        let known = state.findings.clone();
+        if step == Step::Ended {
+            let reports = survey.conclude(&logs, &anchors).await?;
+            state.conclude(reports);
+        } else {
+            state.findings.extend(survey.changes().into_iter().map(|(log, how)| (log.0, how)));
+        }
+        for (log, how) in state.findings.iter().filter(|(log, _)| !known.contains_key(log)) {
+            tracing::error!(log = %LogId(*log), how = how.as_str(),
+                "an audit log was changed: run `exequatur audit verify`");
+        }
+        let is_due = clock.monotonic() >= state.saved_at + SAVE_INTERVAL;
+        if is_due || step == Step::Ended || state.findings != known {
+            self.save(state).await?;
+        }
+        Ok(step)
+    }
+
+    /// Shows the state, and saves it.
+    async fn save(&self, state: &mut State) -> Result<(), StoreError> {
+        let RecheckParts { note, store, clock, .. } = &self.parts;
+        self.show(state);
+        state.saved_at = clock.monotonic();
+        let known = self.read_note().await?.map_or(0, |note| note.revision);
+        // After a restore, other nodes write back the note with the greatest revision. With the time as
+        // the revision, that is the latest one.
+        let revision = clock.now().seconds().max(known.saturating_add(1));
+        let note = Note { name: note.clone(), revision, value: state.to_bytes() };
+        store.replace_note(note, known).await?.then_some(()).ok_or(StoreError::Behind)
+    }
+
+    async fn read_note(&self) -> Result<Option<Note>, StoreError> {
+        let notes = self.parts.store.small_notes().await?;
+        Ok(notes.into_iter().find(|note| note.name == self.parts.note))
+    }
+
+    /// Sleeps, and keeps the age in the metrics up to date.
+    async fn rest(&self, time: Duration) {
+        let mut left = hurried(time);
+        while !left.is_zero() {
+            let part = left.min(LOOK_PAUSE);
+            sleep(part).await;
+            left -= part;
+            if let Some(state) = self.state.lock().await.as_ref() {
+                self.show(state);
+            }
+        }
+    }
+
+    fn show(&self, state: &State) {
+        let RecheckParts { clock, condition, meters, .. } = &self.parts;
+        let number = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
+        let position = state.survey.as_ref().and_then(Survey::position);
+        meters.age_seconds.set(number(clock.now().since(state.checked_since)));
+        meters.records.set(number(state.records));
+        meters.position.set(position.map_or(0, |position| number(position.seq)));
+        meters.changed_logs.set(number(state.findings.len() as u64));
+        condition.show(state.findings.first_key_value().map(|(log, how)| {
+            let more = match state.findings.len() - 1 {
+                0 => String::new(),
+                others => format!(" (and {others} more)"),
+            };
+            format!(
+                "the audit log {} was changed{more}: {how}. Keep a copy of the database, and run \
+                 `exequatur audit verify`. If you cannot put the true rows back, run `exequatur audit \
+                 new-origin` on this machine",
+                LogId(*log)
+            )
+        }));
+    }
+}
+
+impl State {
+    /// Ends the pass. A log without a verdict keeps its finding, and the pass does not count.
+    fn conclude(&mut self, reports: Vec<LogReport>) {
+        let mut known = std::mem::take(&mut self.findings);
+        let mut is_complete = true;
+        for LogReport { log, verdict, .. } in reports {
+            match verdict {
+                Verdict::Changed { how, is_recorded: false } => {
+                    self.findings.insert(log.0, how);
+                }
+                Verdict::Undecided { why } => {
+                    tracing::info!(%log, why, "the background pass cannot judge an audit log yet");
+                    self.findings.extend(known.remove_entry(&log.0));
+                    is_complete = false;
+                }
+                Verdict::Changed { is_recorded: true, .. }
+                | Verdict::Unchanged
+                | Verdict::Unanchored
+                | Verdict::Lost => {}
+            }
+        }
+        if is_complete {
+            self.checked_since = self.began_at;
+        }
+        self.survey = None;
+    }
+
+    fn to_bytes(&self) -> Vec<u8> {
+        // Without either part, the next start begins a new pass.
+        let mut bytes = serde_json::to_vec(self).unwrap_or_default();
+        let survey = self.survey.as_ref().and_then(Survey::to_bytes);
+        bytes.push(b'\n');
+        bytes.extend(survey.filter(|survey| survey.len() <= SAVED_BYTES_MAX).unwrap_or_default());
+        bytes
+    }
+
+    fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let mut parts = bytes.splitn(2, |byte| *byte == b'\n');
+        let state: Self = serde_json::from_slice(parts.next()?).ok()?;
+        Some(Self { survey: parts.next().and_then(Survey::from_bytes), ..state })
+    }
+}
+
+/// Returns this node's log, and its share of those whose anchors have not moved. The database has no say
+/// in which logs have a writer: it could make each node leave a log to another one.
+fn select_logs(
+    own: LogId,
+    found: impl Iterator<Item = LogId>,
+    before: &BTreeMap<LogId, Head>,
+    anchored: &BTreeMap<LogId, Head>,
+) -> Vec<LogId> {
+    let mut all: Vec<LogId> = found.chain(anchored.keys().copied()).chain([own]).collect();
+    all.sort_unstable();
+    all.dedup();
+    let (written, others): (Vec<LogId>, Vec<LogId>) =
+        all.into_iter().partition(|log| *log == own || before.get(log) != anchored.get(log));
+    let turn = written.iter().filter(|log| **log < own).count() as u64;
+    let share = others.into_iter().filter(|log| log.0 % written.len() as u64 == turn);
+    std::iter::once(own).chain(share).collect()
+}
+
+fn pause_after(step: Duration) -> Duration {
+    // The clock of a simulation stands still during a step.
+    step.saturating_mul(PAUSE_FACTOR).max(Duration::from_millis(10))
+}
+
+fn hurried(pause: Duration) -> Duration {
+    failpoint!("audit-check-soon", pause.min(Duration::from_millis(200)));
+    pause
+}
+
+#[cfg(test)]
+mod tests {
+    use exequatur_audit::{Salts, seal};
+    use exequatur_exchange::seal::ReaderKey;
+    use exequatur_platform::{
+        clock::SystemClock,
+        entropy::SystemEntropy,
+        sync::lock,
+        telemetry::{health::Health, metrics::Metrics},
+    };
+    use exequatur_store::AppendItem;
+
+    use super::*;
+    use crate::audit::{AuditWriter, PersonalKeys, faulty::FaultyStore, open_log};
+
+    #[derive(Default)]
+    struct Ledger(std::sync::Mutex<BTreeMap<LogId, Head>>);
+
+    impl TrustedHeads for Ledger {
+        fn anchored(&self) -> BTreeMap<LogId, Head> {
+            lock(&self.0).clone()
+        }
+    }
+
+    struct Region {
+        store: Arc<dyn Store>,
+        log: AuditLog,
+        ledger: Arc<Ledger>,
+    }
+
+    impl Region {
+        /// Returns a region whose log has more anchored records than two steps read.
+        async fn new() -> (Self, AuditWriter) {
+            let store: Arc<dyn Store> = FaultyStore::new().await;
+            let salts = Salts { record: [1; 32], personal: [2; 32] };
+            let record = Some(seal(b"{}".to_vec(), None, &salts));
+            let items = vec![AppendItem { record, ..AppendItem::default() }; 2_100];
+            store.append(&store.audit_tail().await.unwrap(), items).await.unwrap();
+            let keys = PersonalKeys::only(ReaderKey::new(&[7; 32]));
+            let entropy = Arc::new(SystemEntropy::default());
+            let (log, writer) = open_log(Arc::clone(&store), entropy, keys).await.unwrap();
+            let region = Self { store, log, ledger: Arc::default() };
+            region.anchor(region.store.log(), region.log.head());
+            (region, writer)
+        }
+
+        fn anchor(&self, log: LogId, head: Head) {
+            lock(&self.ledger.0).insert(log, head);
+        }
+
+        async fn start(&self) -> (Recheck, Health) {
+            let health = Health::new();
+            let task = Recheck::new(RecheckParts {
+                note: b"audit check 1".to_vec(),
+                store: Arc::clone(&self.store),
+                log: self.log.clone(),
+                heads: Arc::<Ledger>::clone(&self.ledger),
+                clock: Arc::new(SystemClock::start()),
+                condition: health.condition("audit_check"),
+                meters: Metrics::new().audit_check,
+            });
+            task.load().await.unwrap();
+            (task, health)
+        }
+
+        async fn pass(&self, task: &Recheck) {
+            task.begin(&self.ledger.anchored()).await.unwrap();
+            while task.step().await.unwrap() != Step::Ended {}
+        }
+    }
+
+    #[tokio::test]
+    async fn a_finding_outlasts_a_restart_and_ends_with_a_clean_pass() {
+        let (region, _writer) = Region::new().await;
+        let head = region.log.head();
+        region.anchor(region.store.log(), Head { root: [9; 32], ..head });
+        region.pass(&region.start().await.0).await;
+
+        let (task, health) = region.start().await;
+        let fault = health.faults().pop().unwrap();
+        assert!(fault.is_met && fault.reason.contains("first 2100 records"), "{fault:?}");
+        assert_eq!(task.parts.meters.changed_logs.get(), 1);
+        region.anchor(region.store.log(), head);
+        region.pass(&task).await;
+        assert!(health.faults().is_empty());
+        assert!(region.start().await.1.faults().is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_pass_continues_after_a_restart_and_counts_from_its_start() {
+        let (region, _writer) = Region::new().await;
+        let (task, _) = region.start().await;
+        task.begin(&region.ledger.anchored()).await.unwrap();
+        assert_eq!(task.step().await, Ok(Step::Advanced));
+        let mut slot = task.state.lock().await;
+        let state = slot.as_mut().unwrap();
+        // As if a writer of the database had put back the note of a pass of long ago.
+        state.began_at = UnixTime::from_seconds(1);
+        task.save(state).await.unwrap();
+
+        let (task, _) = region.start().await;
+        assert_eq!(task.parts.meters.position.get(), 1_024);
+        assert_eq!(task.step().await, Ok(Step::Advanced));
+        assert_eq!(task.step().await, Ok(Step::Ended));
+        assert!(task.parts.meters.age_seconds.get() > 86_400);
+    }
+
+    #[tokio::test]
+    async fn a_recorded_change_of_an_old_log_is_no_longer_reported() {
+        let (region, writer) = Region::new().await;
+        let test = async {
+            region.anchor(LogId(7), Head { size: 5, root: [9; 32] });
+            let (task, health) = region.start().await;
+            region.pass(&task).await;
+            assert!(health.faults()[0].reason.contains("0000000000000007"));
+            task.record_change(LogId(7)).await.unwrap();
+            region.pass(&task).await;
+            assert_eq!(health.faults().len(), 1, "the record is not anchored yet");
+            let tail = region.store.audit_tail().await.unwrap();
+            region.anchor(region.store.log(), Head::from(&tail));
+            region.pass(&task).await;
+            assert!(health.faults().is_empty());
+        };
+        tokio::select! {
+            () = test => {}
+            ended = writer.run() => panic!("the writer ended: {ended:?}"),
+        }
+    }
+
+    #[test]
+    fn each_log_without_a_writer_is_read_by_one_node() {
+        let heads = |size| -> BTreeMap<LogId, Head> {
+            let head = |log| Head { size: if log <= 3 { size } else { 1 }, root: [0; 32] };
+            (1..20).map(|log| (LogId(log), head(log))).collect()
+        };
+        let select = |own| select_logs(LogId(own), [LogId(20)].into_iter(), &heads(1), &heads(2));
+        let mut read: Vec<LogId> = (1..=3).flat_map(select).collect();
+        read.sort_unstable();
+        assert_eq!(read, (1..=20).map(LogId).collect::<Vec<_>>());
+    }
+}
