@@ -14,7 +14,6 @@ mod logs;
 mod new_origin;
 mod period;
 mod personal;
-mod recorded_loss;
 mod remote;
 mod show;
 mod signed_file;
@@ -22,6 +21,7 @@ mod source;
 mod statement;
 mod verifier_keys;
 mod verify;
+mod verify_logs;
 
 use clap::{Args, Subcommand};
 
@@ -34,8 +34,8 @@ On a machine of the region, `show`, `export`, `verify` and `incident` read the d
 node is stopped. With --address they fetch the records from that node, and check them here. That
 needs the role `auditor`. Only a running node signs the report of `incident`.
 
-Exit codes: 0 done, 1 error here, or the log was changed, 2 the node cannot be reached or cannot do
-it now, 3 refused, or a statement or bundle is not genuine, 4 records are lost or missing.")]
+Exit codes: 0 done, 1 error here, 2 the node cannot be reached or cannot do it now, or a log could not
+be checked, 3 refused, a log was changed, or a statement or bundle is not genuine, 4 records are lost or missing.")]
 pub(super) enum Audit {
     /// Show audit records, or list the region's logs.
     #[command(after_help = "\
@@ -56,7 +56,7 @@ Examples:
     Show(show::Show),
     /// Write a bundle of records and proofs for an auditor.
     Export(Export),
-    /// Verify a log in the database, a bundle, or a statement that a region has signed.
+    /// Verify the logs in the database, a bundle, or a statement that a region has signed.
     Verify(verify::Verify),
     /// Make a report for auditors from a bundle.
     Evidence(evidence::Evidence),
@@ -65,7 +65,7 @@ Examples:
     Hold(hold::HoldCommand),
     /// Report which tokens were signed with a key that may have been stolen.
     Incident(incident::Incident),
-    /// Record a loss of audit records for which the node has halted, and issue tokens again.
+    /// Record a loss of audit records for which the node has halted, or a change that it has found.
     NewOrigin(new_origin::NewOrigin),
     /// End the warning that the region has lost audit records, on all of its machines.
     AcknowledgeLostRecords(acknowledge_lost_records::AcknowledgeLostRecords),

@@ -2,15 +2,16 @@
 
 use std::{ops::Range, sync::Mutex, time::Duration};
 
-use exequatur_audit::{Frontier, LogTile};
+use exequatur_audit::{Frontier, LogTile, TILE_WIDTH};
 use exequatur_core::time::UnixTime;
 use exequatur_ledger::FinalHead;
 use exequatur_operator::{AdminClient, AdminRequest, CallError, Cause};
 use exequatur_platform::sync::lock;
 use exequatur_server::admin::audit::{
-    FindAuditPeriod, GetAuditRecords, GetAuditTile, GetAuditTileBase, GetCheckpoint, ListAuditLogs,
+    FindAuditLogs, FindAuditPeriod, GetAuditRecords, GetAuditRows, GetAuditTile, GetCheckpoint,
+    ListAuditLogs,
 };
-use exequatur_store::{LogId, LogReader, LogRecord, LogSummary, StoreError};
+use exequatur_store::{FoundLog, LogId, LogReader, LogRecord, LogSpan, LogSummary, StoreError};
 use futures_util::future::BoxFuture;
 use tokio::time::sleep;
 
@@ -106,10 +107,20 @@ impl LogReader for RemoteLogs<'_> {
         })
     }
 
-    fn tile_base(&self, log: LogId, index: u64) -> BoxFuture<'_, Result<Frontier, StoreError>> {
+    fn span(&self, log: LogId, tiles: Range<u64>) -> BoxFuture<'_, Result<LogSpan, StoreError>> {
         Box::pin(async move {
-            Ok(self.send(GetAuditTileBase { log: log.into(), index }).await?.into_result()?.0)
+            let index = tiles.start;
+            let request =
+                GetAuditRows { log: log.into(), index, tiles: tiles.end.saturating_sub(index) };
+            // Callers continue at the end of the span, which must therefore be ahead.
+            let is_ahead = |span: &LogSpan| span.end / TILE_WIDTH > index;
+            let span = self.send(request).await?.into_span().filter(is_ahead);
+            span.ok_or_else(|| self.not_understood(format!("it has no rows of tile {index}")))
         })
+    }
+
+    fn found_logs(&self) -> BoxFuture<'_, Result<Vec<FoundLog>, StoreError>> {
+        Box::pin(async move { Ok(self.send(FindAuditLogs {}).await?.into_logs()) })
     }
 
     fn records_between(

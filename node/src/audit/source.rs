@@ -4,12 +4,12 @@
 
 use clap::Args;
 use exequatur_membership::{location, log_binding, node_id};
-use exequatur_server::admin::audit::ListAuditLogs;
+use exequatur_server::admin::audit::{FindAuditLogs, ListAuditLogs};
 use exequatur_store::{
     Binding, DatabaseLogs, LogId, LogReader, LogSummary, OpenError, OpenMode, Store, open,
 };
 
-use super::remote::RemoteLogs;
+use super::{remote::RemoteLogs, verify::tampering_error};
 use crate::{
     CliError, Exit,
     connection::{Connection, within_rate},
@@ -23,7 +23,7 @@ pub(crate) struct Log {
     #[command(flatten)]
     connection: Connection,
     /// Id of a log, as listed by `exequatur audit show --logs`. The default is all logs of the
-    /// region for a bundle or a search, and else this node's log.
+    /// region for a bundle, a search or a verification, and else this node's log.
     #[arg(long, value_name = "LOG", value_parser = log_id)]
     log: Option<LogId>,
 }
@@ -72,6 +72,57 @@ impl Log {
             let logs = RemoteLogs::new(&node);
             let outcome = then(&logs, log).await;
             logs.finish().map_err(|error| call_error(&error, None))?;
+            outcome
+        })
+    }
+
+    /// Lets `then` read a database that may lack any log. It also gets the number of the node's own log,
+    /// if the database has that. `anchored` has the logs that must exist.
+    pub(super) fn inspect<T>(
+        &self,
+        anchored: &[LogId],
+        then: impl AsyncFnOnce(&dyn LogReader, Option<LogId>) -> Result<T, CliError>,
+    ) -> Result<T, CliError> {
+        if !self.connection.is_local() {
+            let own = self.connection.send(&FindAuditLogs {})?.own;
+            return runtime()?.block_on(async {
+                let node = self.connection.connect().await?;
+                let logs = RemoteLogs::new(&node);
+                let outcome = then(&logs, Some(own.into())).await;
+                logs.finish().map_err(|error| call_error(&error, None))?;
+                outcome
+            });
+        }
+        let configured = self.connection.files().load_or_copy()?;
+        let place = location(&configured.compiled.settings, &configured.directory);
+        let region = &configured.compiled.policy.region;
+        let own = log_binding(region, node_id(&configured)?);
+        runtime()?.block_on(async {
+            let mut opened = open(&place, &own, OpenMode::Read).await;
+            let own = opened.as_ref().ok().map(|store| store.log());
+            // A database is opened by the row of a log. Any one serves.
+            for log in anchored {
+                if matches!(opened, Err(OpenError::NoLog { .. })) {
+                    let other = Binding::exactly(region.clone(), *log);
+                    opened = open(&place, &other, OpenMode::Read).await;
+                }
+            }
+            if matches!(opened, Err(OpenError::NoLog { .. })) && !anchored.is_empty() {
+                return Err(tampering_error("the database has none of the anchored logs"));
+            }
+            let store = opened.map_err(|error| {
+                let is_here = matches!(
+                    error,
+                    OpenError::Url(_)
+                        | OpenError::File(_)
+                        | OpenError::UserFile(_)
+                        | OpenError::PasswordFile(_)
+                        | OpenError::OtherRegion { .. }
+                );
+                if is_here { CliError::local(&error) } else { CliError::remote(&error) }
+            })?;
+            let outcome = then(&DatabaseLogs(store.as_ref()), own).await;
+            store.close().await;
             outcome
         })
     }

@@ -48,14 +48,24 @@ fn audit_commands_work_on_a_running_node_and_detect_tampering() {
     node.wait_for_line("SIGHUP has applied nothing: the files equal revision 1");
     assert_eq!(node.terminate().code(), Some(0), "a node that is stopped exits with 0");
     let text = region.run(&["audit", "verify"]).done();
-    assert!(text.starts_with("ok: no record of log ") && !text.contains("not checked"), "{text}");
+    assert!(text.starts_with("ok: no anchored record of log "), "{text}");
+    assert!(text.contains("from the stopped node's ledger"), "{text}");
     let line = region.run(&["audit", "show", "--last", "1"]).done();
     let columns: Vec<&str> = line.split_whitespace().collect();
     assert!(columns[0].parse::<u64>().is_ok() && columns[1].ends_with('Z'), "{line}");
 
+    // Without the node and its ledger, nothing is compared with an anchor.
+    let log = region.path("cluster/raft.redb");
+    let hidden = region.path("log.hidden");
+    fs::rename(&log, &hidden).unwrap();
+    let alone = region.run(&["audit", "verify"]);
+    assert!(alone.failed(2).contains("consistent with itself only"));
+    assert!(alone.out.starts_with("not checked: log "), "{}", alone.out);
+    fs::rename(&hidden, &log).unwrap();
+
     change_the_first_record(&region);
     for command in [&["verify"][..], &["incident", &"A".repeat(43)]] {
-        let said = region.run(&[&["audit"], command].concat()).failed(1).to_owned();
+        let said = region.run(&[&["audit"], command].concat()).failed(3).to_owned();
         let expected = "error: the audit log was changed: record 0: missing, unreadable or stored";
         assert!(said.starts_with(expected), "{said}");
     }

@@ -166,7 +166,7 @@ fn a_bundle_says_what_it_proves(audited: &Audited) {
     assert!(audited.run("audit verify --checkpoint earlier").done().contains("\nanchored  "));
     audited.shell("sed -i '2s/.*/300/' earlier");
     assert!(audited.verify("all.tar --checkpoint earlier").failed(3).contains("first 300 records"));
-    assert!(audited.run("audit verify --checkpoint earlier").failed(1).contains("do not match"));
+    assert!(audited.run("audit verify --checkpoint earlier").failed(3).contains("do not match"));
 
     audited.shell(r#"cp -r all gap; rm gap/*/*/tile/entries/001"#);
     assert!(audited.verify("gap").failed(4).contains("has a gap"));

@@ -272,7 +272,7 @@ fn the_command_itself_finds_a_changed_log() {
     // The node hands out this row without an error: only the recomputed tree contradicts it.
     scene.change_database("UPDATE audit_segment SET tip = 7 WHERE first_seq = 0");
     scene.run("auditor", "audit show --from 0 --count 1").done();
-    let said = scene.run("auditor", "audit verify").refused(1);
+    let said = scene.run("auditor", "audit verify").refused(3);
     assert!(said.starts_with("error: the audit log was changed: record"), "{said}");
     let said = scene
         .run("auditor", &format!("audit incident --write x.jwt {}", "A".repeat(43)))

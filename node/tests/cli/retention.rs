@@ -44,7 +44,7 @@ impl Audited {
     }
 
     fn deleted(&self) -> Value {
-        self.run("audit verify --anchored --output json").json()["deleted"].clone()
+        self.run("audit verify --output json").json()["deleted"].clone()
     }
 
     fn python(&self, program: &str) {
@@ -109,7 +109,7 @@ mod long {
         });
 
         audited.python(FORGE);
-        let forged = audited.run("audit verify").failed(1).to_owned();
+        let forged = audited.run("audit verify").failed(3).to_owned();
         assert!(forged.contains("records 256 to 511 were deleted, and no record"), "{forged}");
         let exported = audited.run("audit export --out forged.tar");
         assert!(exported.failed(4).contains("lacks the record that permits this"));

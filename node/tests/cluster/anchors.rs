@@ -99,7 +99,7 @@ mod long {
             });
             let own = logs.iter().find(|log| log["log"].as_str() == lab.sites[node].id());
             assert!(own.is_some(), "a node's log has its number: {logs:?}");
-            let verified = lab.sites[node].exequatur(&["audit", "verify", "--anchored"]).done();
+            let verified = lab.sites[node].exequatur(&["audit", "verify"]).done();
             assert!(verified.contains("\nanchored          "), "{verified}");
             assert!(!verified.contains("anchored          0"), "{verified}");
         }

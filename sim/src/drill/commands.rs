@@ -39,17 +39,11 @@ impl Lab {
         Ok(serde_json::from_value(result)?)
     }
 
-    /// Returns the error of `audit verify` for the first log of a machine's region that fails. A loss
-    /// that a node has recorded is no error.
+    /// Returns the error of `audit verify` for the logs of a machine's region. A loss that a node has
+    /// recorded is no error.
     pub(super) fn audit_error(&self, machine: usize) -> Result<Option<String>, LabError> {
-        for ListedLog { log, .. } in self.audit_logs(machine)? {
-            let verify = ["audit", "verify", "--log", &log];
-            let output = block_in_place(|| self.node(machine).output(&verify))?;
-            if !matches!(output.code, Some(0 | RECORDED_LOSS)) {
-                return Ok(Some(output.err));
-            }
-        }
-        Ok(None)
+        let output = block_in_place(|| self.node(machine).output(&["audit", "verify"]))?;
+        Ok((!matches!(output.code, Some(0 | RECORDED_LOSS))).then_some(output.err))
     }
 
     fn audit_logs(&self, machine: usize) -> Result<Vec<ListedLog>, LabError> {

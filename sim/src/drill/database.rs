@@ -48,7 +48,7 @@ struct AuditEvent {
     token_id: Option<String>,
 }
 
-/// The output of `exequatur audit verify --anchored`.
+/// The output of `exequatur audit verify`.
 #[derive(Deserialize)]
 struct Verification {
     anchored: u64,
@@ -255,8 +255,7 @@ impl Stage<'_> {
         let lost = issued.iter().filter(|id| !recorded.contains(id)).count();
         let machines = self.lab.len();
         let verify = |machine: &usize| {
-            let verified =
-                self.lab.ask::<Verification>(*machine, &["audit", "verify", "--anchored"]);
+            let verified = self.lab.ask::<Verification>(*machine, &["audit", "verify"]);
             verified.inspect_err(|error| eprintln!("{error}")).is_ok_and(|log| log.anchored > 0)
         };
         let unverified = machines - (0..machines).filter(verify).count();

@@ -33,7 +33,7 @@ impl From<LogNumber> for LogId {
 }
 
 /// Bytes, written in base64url without padding.
-pub struct Base64(Vec<u8>);
+pub struct Base64(pub(super) Vec<u8>);
 
 impl Serialize for Base64 {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

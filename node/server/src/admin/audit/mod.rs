@@ -6,6 +6,7 @@
 
 mod encoding;
 mod keys;
+mod rows;
 
 use std::{collections::BTreeSet, ops::Range, sync::Arc, time::Duration};
 
@@ -35,6 +36,7 @@ pub use self::encoding::{
     EncodedTileContent, LogAnswer, LogNumber, PageEntry, PersonalPartState, Tree,
 };
 pub use self::keys::GetKeyHistory;
+pub use self::rows::{AuditRows, FindAuditLogs, FoundAuditLogs, GetAuditRows};
 use super::parts::AdminParts;
 use crate::facade::ActiveFacade;
 
@@ -52,7 +54,8 @@ pub(super) fn routes(api: &mut Api<AdminParts>) {
         .read(list_audit_logs)
         .read(get_audit_records)
         .read(get_audit_tile)
-        .read(get_audit_tile_base)
+        .read(rows::get_audit_rows)
+        .read(rows::find_audit_logs)
         .read(find_audit_period)
         .read(get_checkpoint)
         .read(sign_incident_report)
@@ -249,35 +252,6 @@ async fn get_audit_tile(
 ) -> Result<LogAnswer<EncodedTile>, AdminError> {
     let tile = logs.in_turn(logs.reader().tile(request.log.into(), request.index)).await;
     LogAnswer::new(tile.map(Into::into))
-}
-
-/// Returns only the tree that the database has before a tile. Proofs are made from it, so a verifier
-/// compares it with the tree that the records give.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct GetAuditTileBase {
-    /// The log.
-    pub log: LogNumber,
-    /// The tile begins with the record `256 * index`.
-    pub index: u64,
-}
-
-impl AdminRequest for GetAuditTileBase {
-    type Reply = LogAnswer<Tree>;
-    const ROUTE: Route = Route::get("/v1/audit/tile-base");
-    const PERMISSION: Permission = Permission::Audit;
-
-    fn lane(&self) -> Lane {
-        Lane::Bulk
-    }
-}
-
-async fn get_audit_tile_base(
-    logs: Arc<AuditLogs>,
-    request: Authorized<GetAuditTileBase>,
-) -> Result<LogAnswer<Tree>, AdminError> {
-    let base = logs.in_turn(logs.reader().tile_base(request.log.into(), request.index)).await;
-    LogAnswer::new(base.map(Tree))
 }
 
 /// Returns numbers of records, among which are all records of a period. Some at the ends may be of other

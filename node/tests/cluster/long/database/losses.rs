@@ -51,16 +51,21 @@ fn a_node_that_died_with_the_primary_records_the_loss_and_continues() {
     assert!(
         first["lost_from"].as_u64() <= Some(from) && Some(until) <= first["lost_until"].as_u64()
     );
-    assert!(region.problem(0, "audit_loss").unwrap().contains(&format!("--anchored --log {log}")));
+    assert!(
+        region.problem(0, "audit_loss").unwrap().contains(&format!("audit verify --log {log}"))
+    );
     assert!(region.verify(0, &log, 4).out.starts_with("recorded loss: the log has lost at least"));
-    let own = region.world.lab.sites[0].exequatur(&["audit", "verify", "--anchored"]).done();
+    let own = region.world.lab.sites[0].exequatur(&["audit", "verify"]);
+    assert_eq!(own.code, Some(4), "{}", own.err);
+    let own = own.out;
+    assert!(own.starts_with("ok: ") && own.contains("\nrecorded loss: "), "{own}");
     assert!(own.contains(&format!("continues         log {log}, which has lost")), "{own}");
 
     // The record excuses no further loss.
     let cut = "DELETE FROM audit_segment WHERE log IN (SELECT predecessor FROM audit_log); \
          UPDATE audit_log SET size = 0, frontier = int8send(0) WHERE predecessor IS NULL";
     region.primary.query(cut).unwrap();
-    assert!(region.verify(0, &log, 1).err.contains("the audit log was changed"));
+    assert!(region.verify(0, &log, 3).err.contains("the audit log was changed"));
     region.world.lab.finish();
 }
 
@@ -261,7 +266,7 @@ fn truncation_cannot_disguise_a_changed_record() {
         region.world.lab.start(0);
         only(&region, "log_continued");
         region.wait_for_anchor(0);
-        let said = region.verify(0, &region.first_log(0), 1).err;
+        let said = region.verify(0, &region.first_log(0), 3).err;
         assert!(said.contains("was changed: record 0 of log"), "{said}");
     }
 }
@@ -315,7 +320,7 @@ fn halted_region_waits_for_an_operator() {
             .is_some_and(|why| why.contains("`exequatur audit new-origin`"))
     });
     assert!(region.world.is_active(0, &early));
-    assert!(region.verify(0, &log, 1).err.contains("the audit log was changed"));
+    assert!(region.verify(0, &log, 3).err.contains("the audit log was changed"));
 
     region.world.lab.sites[0].exequatur(&["audit", "new-origin"]).done();
     region.assert_issues(0);

@@ -76,7 +76,7 @@ impl Machines {
             assert!(records.iter().any(|record| record["token_id"] == *id), "{status:?} is lost");
         }
         for site in &self.world.lab.sites {
-            site.exequatur(&["audit", "verify", "--anchored"]).done();
+            site.exequatur(&["audit", "verify"]).done();
         }
         self.world.lab.finish();
     }

@@ -110,7 +110,7 @@ fn every_node_names_a_pooler_that_changes_to_transaction_mode() {
     let mut machines = Machines::start(&url_at(pooler.address), 3);
     pooler.configure("transaction");
     machines.all_refuse(CAUSE);
-    let said = machines.world.lab.sites[0].exequatur(&["audit", "verify"]).refused(1);
+    let said = machines.world.lab.sites[0].exequatur(&["audit", "verify"]).refused(2);
     assert!(said.contains(CAUSE), "{said}");
     machines.all_refuse("set `pool_mode = session`, and restart the pooler");
     pooler.restart("session");

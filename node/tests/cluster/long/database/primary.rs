@@ -145,7 +145,7 @@ fn a_node_starts_while_the_first_host_is_read_only_or_down() {
     assert!(waiting.terminate().success());
     let found = format!("a read-only standby at {first}; nothing listens at {second}");
     assert!(said.contains("has no primary that can write") && said.contains(&found), "{said}");
-    assert!(lab.sites[0].exequatur(&["audit", "verify"]).refused(1).contains(&found));
+    assert!(lab.sites[0].exequatur(&["audit", "verify"]).refused(2).contains(&found));
 
     primary.start().unwrap();
     standby.stop().unwrap();

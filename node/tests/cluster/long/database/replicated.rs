@@ -129,10 +129,10 @@ impl ReplicatedRegion {
         self.world.lab.sites[machine].id().unwrap().to_owned()
     }
 
-    /// Runs `audit verify --anchored` for a log until it exits with this code.
+    /// Runs `audit verify` for a log until it exits with this code.
     pub(super) fn verify(&self, machine: usize, log: &str, code: i32) -> CommandOutput {
         retry("the verdict on a log", || {
-            let words = ["audit", "verify", "--anchored", "--log", log];
+            let words = ["audit", "verify", "--log", log];
             let said = self.world.lab.sites[machine].exequatur(&words);
             if said.code == Some(code) { Ok(said) } else { Err((said.code, said.out, said.err)) }
         })
@@ -141,11 +141,11 @@ impl ReplicatedRegion {
     /// Waits until the federation has anchored all records of a machine's log.
     pub(super) fn wait_for_anchor(&self, machine: usize) {
         wait_until("an anchor of every record", || {
-            let words = ["--output", "json", "audit", "verify", "--anchored"];
-            let verified: Value =
-                serde_json::from_str(&self.world.lab.sites[machine].exequatur(&words).done())
-                    .unwrap();
-            verified["anchored"] == verified["records"]
+            let words = ["--output", "json", "audit", "verify"];
+            // The exit code is that of all logs, of which one may have a loss.
+            let said = self.world.lab.sites[machine].exequatur(&words);
+            let verified: Value = serde_json::from_str(&said.out).expect(&said.err);
+            verified["verdict"] == "ok" && verified["anchored"] == verified["records"]
         });
     }
 
