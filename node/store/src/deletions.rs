@@ -97,7 +97,7 @@ impl Deletions {
 }
 
 /// Returns the first lacking records of a log that no deletion names. Each run has the time of the record
-/// before it.
+/// before it. A deletion beyond `size` is a fault even if no record is lacking yet.
 pub(crate) fn first_unnamed(
     deletions: &exequatur_audit::Deletions,
     log: LogId,
@@ -105,6 +105,7 @@ pub(crate) fn first_unnamed(
     runs: impl Iterator<Item = (Range<u64>, Option<UnixTime>)>,
 ) -> Result<Option<Range<u64>>, DeletionFault> {
     let log = log.to_string();
+    deletions.check_size(&log, size)?;
     for (run, before) in runs {
         if let Some(records) = deletions.unnamed(&log, size, run, before)?.into_iter().next() {
             return Ok(Some(records));
