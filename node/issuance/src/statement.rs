@@ -198,6 +198,7 @@ mod tests {
     use std::sync::Arc;
 
     use exequatur_exchange::seal::ReaderKey;
+    use exequatur_ledger::FinalHead;
     use exequatur_platform::entropy::SystemEntropy;
 
     use super::*;
@@ -240,6 +241,14 @@ mod tests {
         assert!(matches!(refused, Err(IncidentError::Verify(_))), "{refused:?}");
         let refused = prove(&*rewritten, None).await;
         assert!(matches!(refused, Err(IncidentError::Unanchored(_))), "{refused:?}");
+    }
+
+    #[tokio::test]
+    async fn a_checkpoint_of_lost_records_does_not_prevent_a_report() {
+        let (store, heads) = written(&["{}"; 2]).await;
+        let lost = FinalHead { size: 9, anchored_at: UnixTime::default(), note: String::new() };
+        store.keep_final_head(lost, UnixTime::default()).await.unwrap();
+        assert_eq!(prove(&*store, Some(heads[1])).await.unwrap().records, 2);
     }
 
     #[tokio::test]

@@ -420,11 +420,14 @@ pub(crate) mod frontier_bytes {
 /// # Errors
 /// The first error that is found.
 pub async fn verify(store: &dyn Store, anchor: Option<&Head>) -> Result<VerifiedLog, VerifyError> {
-    verify_each(&DatabaseLogs(store), store.log(), anchor, |_| {}).await
+    walk_to_end(&DatabaseLogs(store), store.log(), anchor, |_| {}).await?.finish()
 }
 
 /// Does the same as [`verify`] for any log, and shows each record to `read`. What it has read counts only if the
 /// verification succeeds.
+///
+/// It does not judge saved checkpoints. A log that has lost its end may have one of the lost records, and
+/// the remaining ones can be proven all the same.
 ///
 /// # Errors
 /// The first error that is found.
@@ -432,10 +435,21 @@ pub async fn verify_each(
     logs: &dyn LogReader,
     log: LogId,
     anchor: Option<&Head>,
-    mut read: impl FnMut(&LogRecord),
+    read: impl FnMut(&LogRecord),
 ) -> Result<VerifiedLog, VerifyError> {
+    let mut walk = walk_to_end(logs, log, anchor, read).await?;
+    walk.faults.final_head = None;
+    walk.finish()
+}
+
+async fn walk_to_end(
+    logs: &dyn LogReader,
+    log: LogId,
+    anchor: Option<&Head>,
+    mut read: impl FnMut(&LogRecord),
+) -> Result<LogWalk, VerifyError> {
     let anchor = anchor.copied();
     let mut walk = LogWalk::new(log, Frontier::empty());
     while walk.step(logs, anchor.as_slice(), SPAN_TILES_MAX, &mut read).await? != Step::Ended {}
-    walk.finish()
+    Ok(walk)
 }
