@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use exequatur_cluster::consensus::Consensus;
 use exequatur_control::{Failover, RegionControl};
-use exequatur_issuance::audit::{NodeHeads, Recheck, RecheckParts};
+use exequatur_issuance::audit::{Recheck, RecheckParts};
 use exequatur_membership::evidence_keys::KeyHistoryKeeper;
 use exequatur_operator::{AdminListener, AdminService, RoleSource, ServiceParts, model::Overview};
 use tokio::sync::watch;
@@ -82,10 +82,7 @@ pub(super) fn connect(
             note: format!("audit check {}", consensus.own().node).into_bytes(),
             store: Arc::clone(&serving.store),
             log: state.audit.clone(),
-            heads: Arc::new(NodeHeads {
-                consensus: Arc::clone(consensus),
-                log: state.audit.clone(),
-            }),
+            heads: Arc::clone(&serving.heads),
             clock: Arc::clone(&state.clock),
             condition: health.condition("audit_check"),
             meters: state.metrics.audit_check.clone(),
