@@ -139,7 +139,7 @@ impl HeartbeatWriter {
             Ok(heartbeat) => *last = heartbeat,
             // The task that ends logs warns of the same fault.
             Err(error) => {
-                tracing::debug!(%error, "cannot read the list of the region's audit logs")
+                tracing::debug!(%error, "cannot read the list of the region's audit logs");
             }
         }
         // A heartbeat behind a loss would prove a period that lacks records.
