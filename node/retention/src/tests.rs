@@ -150,9 +150,9 @@ impl Lab {
     }
 
     /// Returns how many records of [`Lab::new`] are left, also in a database that does not verify.
-    async fn remaining(&self) -> usize {
+    async fn remaining(&self) -> Result<usize, exequatur_store::StoreError> {
         let store = self.0.store.as_ref();
-        read_records(&DatabaseLogs(store), store.log(), 0..520).await.unwrap().len()
+        read_records(&DatabaseLogs(store), store.log(), 0..520).await.map(|left| left.len())
     }
 
     async fn serve(&self, name: PersonName, erases: bool) -> Result<SubjectPage, RetentionError> {
@@ -284,7 +284,7 @@ async fn a_forged_checkpoint_does_not_replace_the_anchor() {
     let unanchored = async {
         // The looks of the node and this reader take turns, so the node has seen the forged row.
         for _ in 0..20 {
-            assert_eq!(lab.remaining().await, 520);
+            assert_eq!(lab.remaining().await, Ok(520));
         }
         lab.finalise().await;
     };

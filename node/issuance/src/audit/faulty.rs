@@ -13,12 +13,12 @@ use exequatur_audit::{Frontier, Holds, LogTile, PersonName, Retention, SealedRec
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_ledger::FinalHead;
 use exequatur_store::{
-    AppendItem, AppendResult, AuditLogState, AuditLogStore, Binding, Claim, FoundLog, Head, IssuedToken,
-    Location, LogClaim, LogId, LogSpan, Note, NoteStore, OpenMode, OutboxChanges, OutboxKey, OutboxMoment,
-    OutboxQuery, OutboxState, PersonIndex, ProvenTile, PurgeCounts, RecordId, Restoration,
-    RestoreOutcome, RetentionStore, SealedSecrets, StatusList, Store, StoreError, StoredEdge,
-    StoredLog, StoredRecord, StoredRegistration, StoredRow, StreamPosition, StreamStore, TokenData,
-    TrustedHeads, create, format, open,
+    AppendItem, AppendResult, AuditLogState, AuditLogStore, Binding, Claim, FoundLog, Head,
+    IssuedToken, Location, LogClaim, LogId, LogSpan, Note, NoteStore, OpenMode, OutboxChanges,
+    OutboxKey, OutboxMoment, OutboxQuery, OutboxState, PersonIndex, ProvenTile, PurgeCounts,
+    RecordId, Restoration, RestoreOutcome, RetentionStore, SealedSecrets, StatusList, Store,
+    StoreError, StoredEdge, StoredLog, StoredRecord, StoredRegistration, StoredRow, StreamPosition,
+    StreamStore, TokenData, TrustedHeads, create, format, open,
 };
 use futures_util::future::BoxFuture;
 use sqlx::{AssertSqlSafe, Connection as _, SqliteConnection, sqlite::SqliteConnectOptions};

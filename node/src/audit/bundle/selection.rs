@@ -439,7 +439,7 @@ mod tests {
 
     use exequatur_archive::{PeriodCheck, PeriodVerdict, Verifier};
     use exequatur_audit::{Entry, Frontier, Salts, TileContent, seal};
-    use exequatur_store::{LogRecord, LogSummary};
+    use exequatur_store::{FoundLog, LogRecord, LogSpan, LogSummary};
     use exequatur_verify::jose::base64_padded;
     use futures_util::future::{BoxFuture, FutureExt as _, ready};
     use serde_json::{Value, json};
@@ -541,6 +541,14 @@ mod tests {
             _: LogId,
             _: Option<u64>,
         ) -> BoxFuture<'_, Result<Option<FinalHead>, StoreError>> {
+            unreachable!()
+        }
+
+        fn span(&self, _: LogId, _: Range<u64>) -> BoxFuture<'_, Result<LogSpan, StoreError>> {
+            unreachable!()
+        }
+
+        fn found_logs(&self) -> BoxFuture<'_, Result<Vec<FoundLog>, StoreError>> {
             unreachable!()
         }
 

@@ -46,7 +46,7 @@ pub(super) fn before(second: u64) -> Retention {
     Retention { now: at(second), changes: Ttl::from_seconds(9_000), ..Retention::default() }
 }
 
-async fn proven_tile(store: &dyn Store, seq: u64) -> ProvenTile {
+pub(super) async fn proven_tile(store: &dyn Store, seq: u64) -> ProvenTile {
     let log = store.log();
     let root = store.tile(log, seq / 256).await.unwrap().content.root().unwrap();
     ProvenTile { first: RecordId { log, seq }, root }

@@ -3,12 +3,15 @@
 use exequatur_audit::{Frontier, Hold, Holds, LeafError, Retention, Salts, seal};
 use exequatur_ledger::FinalHead;
 
-use super::fixture::{
-    Fixture, Persons, append, at, erase_before, fill, final_head, indexes_found, issuing, item,
+use super::{
+    fixture::{
+        Fixture, Persons, append, at, erase_before, fill, final_head, indexes_found, issuing, item,
+    },
+    retention::proven_tile,
 };
 use crate::{
-    Anchors, AppendItem, Column, DatabaseLogs, HOLDS_NOTE, Head, LogId, LogWalk, Note, RecordId,
-    Step, Store, StoreError, Survey, Verdict, VerifyError,
+    Anchors, AppendItem, Column, DatabaseLogs, HOLDS_NOTE, Head, LogId, LogWalk, Note, Step, Store,
+    StoreError, Survey, Verdict, VerifyError,
     format::{write_entries, write_times},
     tip, verify,
 };
@@ -293,7 +296,7 @@ pub(super) async fn only_an_anchored_record_permits_a_deletion(fixture: &Fixture
     let rules = Retention { now: at(1_300), ..Retention::default() };
     let records = std::iter::once(0..300).collect();
     for seq in [0, 256] {
-        let tile = RecordId { log, seq };
+        let tile = proven_tile(&*store, seq).await;
         store.retention().delete_records(tile, &records, &rules, &Persons).await.unwrap();
     }
     assert_changed(&judge(&*store, log, &early).await, "records 0 to 299 were deleted");

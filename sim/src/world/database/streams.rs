@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, ops::Range};
 use exequatur_audit::{Frontier, Holds, LogTile, SealedRecord, TILE_WIDTH};
 use exequatur_core::time::UnixTime;
 use exequatur_store::{
-    FoundLog, LogId, LogSpan, SpanContent, SpanRow, StoreError, StreamPosition,
-    StreamStore, format::Hashes, tip,
+    FoundLog, LogId, LogSpan, SpanContent, SpanRow, StoreError, StreamPosition, StreamStore,
+    format::Hashes, tip,
 };
 use futures_util::future::BoxFuture;
 
