@@ -1,9 +1,10 @@
 //! The audit record that precedes what a command does by itself on the node's machine: the hand-over of a
 //! key, or a reading of personal data.
 
+use exequatur_audit::Action;
 use exequatur_keystore::Secrets;
 use exequatur_membership::LoadedConfig;
-use exequatur_policy::operator::{Action, UnnamedOperator};
+use exequatur_policy::operator::UnnamedOperator;
 use exequatur_server::{
     admin::{disclosures::RecordKeyHandover, status::GetStatus},
     node::{is_node_running, record_offline},

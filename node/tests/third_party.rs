@@ -86,7 +86,8 @@ fn audit_events_match_the_ocsf_schema() {
     std::fs::write(&file, lines.concat()).unwrap();
     let read = programs::run(programs::python("events.py").arg(&file));
     let read = read.as_object().map(serde_json::Map::len);
-    assert_eq!(read, Some(EventKind::ALL.len()));
+    // `stream_alive` and the event of a newer release have no kind.
+    assert_eq!(read, Some(EventKind::ALL.len() + 2));
 }
 
 #[test]

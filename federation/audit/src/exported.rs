@@ -91,6 +91,15 @@ impl ExportedEvent {
         Value::from(members).to_string()
     }
 
+    pub(super) fn is_stream_alive(&self) -> bool {
+        self.text("event") == Some(STREAM_ALIVE)
+    }
+
+    /// Returns whether something was revoked because a value for a single use was used twice.
+    pub(super) fn is_reuse(&self) -> bool {
+        self.members.get("reused") == Some(&Value::Bool(true))
+    }
+
     pub(super) fn text(&self, name: &str) -> Option<&str> {
         self.members.get(name)?.as_str()
     }

@@ -5,6 +5,7 @@
 //! erased while the tree stays verifiable. This crate neither stores nor signs anything, and
 //! reads no clock, file, socket, environment or source of randomness.
 
+mod action;
 mod deletions;
 mod event_kind;
 mod exported;
@@ -22,6 +23,7 @@ mod retention;
 mod tile;
 mod tree;
 
+pub use action::Action;
 pub use deletions::{DeletionFault, Deletions};
 pub use event_kind::EventKind;
 pub use exported::{ExportedEvent, PublicRecord};

@@ -8,7 +8,7 @@ use exequatur_core::{fixed::FixedBytes, region::RegionId, time::UnixTime};
 use exequatur_verify::jose::KeyId;
 use serde::Serialize;
 
-use super::{Heartbeat, Loss, PersonName, PersonalData, Pruning};
+use super::{Action, Heartbeat, Loss, PersonName, PersonalData, Pruning};
 
 /// The usual size of the public part as JSON.
 const RECORD_BYTES: usize = 768;
@@ -165,7 +165,7 @@ pub enum Event {
         /// The SAN URI of a certificate, or `unix:<uid>`.
         operator: String,
         /// The action.
-        action: &'static str,
+        action: Action,
         /// The node or version that the action applies to, if any.
         #[serde(skip_serializing_if = "Option::is_none")]
         target: Option<String>,
@@ -178,7 +178,7 @@ pub enum Event {
         /// See [`Self::OperatorActing`].
         operator: String,
         /// See [`Self::OperatorActing`].
-        action: &'static str,
+        action: Action,
         /// See [`Self::OperatorActing`].
         #[serde(skip_serializing_if = "Option::is_none")]
         target: Option<String>,
@@ -189,7 +189,7 @@ pub enum Event {
     OperatorRefused {
         /// See [`Self::OperatorActing`].
         operator: String,
-        /// The requested action.
+        /// The name of the requested [`Action`], or the path of a request that only reads.
         action: &'static str,
         /// See [`Self::OperatorActing`].
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -375,7 +375,7 @@ impl Event {
     pub fn file_loaded(key: &str, path: &str, sha256: [u8; 32], thumbprints: &[String]) -> Self {
         Self::OperatorActing {
             operator: "file".to_owned(),
-            action: "load_file",
+            action: Action::LoadFile,
             target: Some(format!("{key} {path:?} with SHA-256 {}", FixedBytes(sha256))),
             reason: (!thumbprints.is_empty()).then(|| format!("keys: {}", thumbprints.join(", "))),
         }

@@ -62,21 +62,6 @@ pub enum Permission {
     Administer,
 }
 
-/// An action whose name is also needed outside its request to the admin API: by a command that records it
-/// while the node is stopped, by another region, or by a reader of the audit log. Every other request names
-/// its action itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Action {
-    /// Let another region record and sign the digest of a drill's report.
-    Attest,
-    /// Begin a drill.
-    BeginDrill,
-    /// Read personal parts of the audit log.
-    ReadPersonalData,
-    /// Let secrets leave the region's key store.
-    ShareKey,
-}
-
 /// An authenticated operator with at least one role.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operator {
@@ -183,19 +168,6 @@ impl Permission {
             Self::Privacy => Role::Privacy,
             Self::Audit => Role::Auditor,
             Self::Administer => Role::Admin,
-        }
-    }
-}
-
-impl Action {
-    /// Returns the name for audit records.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Attest => "attest",
-            Self::BeginDrill => "begin_drill",
-            Self::ReadPersonalData => "read_personal_data",
-            Self::ShareKey => "share_key",
         }
     }
 }

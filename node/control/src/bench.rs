@@ -12,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+use exequatur_audit::Action;
 use exequatur_cluster::{
     consensus::{AgreeRequest, AgreeResponder as _, AgreeResponse, control::ControlError},
     identity::{
@@ -478,7 +479,7 @@ impl Region {
     pub(crate) async fn act<T, F: Future<Output = Result<T, AdminError>>>(
         &self,
         operator: &Operator,
-        action: &'static str,
+        action: Action,
         effect: impl FnOnce(RecordedAction) -> F,
     ) -> Result<T, AdminError> {
         let recorder = self.recorder();
@@ -613,7 +614,7 @@ impl Machine {
 
     pub(crate) async fn plan(&self, source: Source) -> Result<Plan, AdminError> {
         let check = |action| async move { self.revisions().check(&action, source).await };
-        self.region.act(&socket(), "plan", check).await
+        self.region.act(&socket(), Action::Plan, check).await
     }
 
     pub(crate) async fn send(
@@ -622,7 +623,7 @@ impl Machine {
         request: ApplyRequest,
     ) -> Result<ApplyOutcome, AdminError> {
         let apply = |action| async move { self.control.apply(&action, request).await };
-        self.region.act(operator, "apply", apply).await
+        self.region.act(operator, Action::Apply, apply).await
     }
 
     pub(crate) async fn apply(

@@ -4,6 +4,7 @@
 use std::pin::Pin;
 
 use bytes::Bytes;
+use exequatur_audit::Action;
 use exequatur_policy::operator::{Operator, Permission};
 use http::Method;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
@@ -40,7 +41,7 @@ pub(super) struct Operation {
 /// The constants of a [`RecordedRequest`].
 #[derive(Clone, Copy)]
 pub(super) struct Recording {
-    pub(super) action: &'static str,
+    pub(super) action: Action,
     pub(super) example: &'static str,
     pub(super) durability: Durability,
     pub(super) keeps_reply: bool,

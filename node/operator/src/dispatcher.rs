@@ -283,7 +283,7 @@ impl Dispatcher {
         }
         let event = Event::OperatorRefused {
             operator: call.operator.name().to_owned(),
-            action: recording.map_or(route.path, |recording| recording.action),
+            action: recording.map_or(route.path, |recording| recording.action.as_str()),
             target,
             cause: error.cause.as_str(),
         };

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_audit::{AuditRecord, Event};
+use exequatur_audit::{Action, AuditRecord, Event};
 use exequatur_issuance::audit::{AuditItem, AuditLog, RecordError};
 use exequatur_platform::{
     clock::{Clock, within},
@@ -20,9 +20,6 @@ use exequatur_revocation::Outbox;
 
 use super::{AdminError, Cause, OperatorRequestId};
 
-/// The action of the records that have the details of another action.
-const DESCRIBE_ACTION: &str = "describe_change";
-
 /// The time for which a [deferrable](Durability::Deferrable) record delays its action. A database that
 /// works answers well within it.
 const DEFER_AFTER: Duration = Duration::from_millis(500);
@@ -30,8 +27,8 @@ const DEFER_AFTER: Duration = Duration::from_millis(500);
 /// What an operator is about to do, as the audit log states it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Intent {
-    /// The stable name of the action, in snake case.
-    pub action: &'static str,
+    /// The action.
+    pub action: Action,
     /// What the action applies to, as one line without personal data.
     pub target: Option<String>,
     /// The reason that the operator gave.
@@ -75,7 +72,7 @@ struct ActionState {
 impl Intent {
     /// Creates an intent without a reason, whose record must be durable first.
     #[must_use]
-    pub const fn new(action: &'static str, target: Option<String>) -> Self {
+    pub const fn new(action: Action, target: Option<String>) -> Self {
         Self { action, target, reason: None, durability: Durability::Required }
     }
 }
@@ -136,7 +133,7 @@ impl Recorder {
         let acted = Event::OperatorActed { operator: name, action, target, outcome };
         // The action has happened, so its operator must learn the outcome whether or not the log does.
         if let Err(error) = self.record(Some(id), acted, durability).await {
-            tracing::error!(action, request_id = %id, outcome, %error,
+            tracing::error!(action = action.as_str(), request_id = %id, outcome, %error,
                 "cannot record the outcome of an operator's action in the audit log");
         }
         result
@@ -204,7 +201,7 @@ impl RecordedAction {
     async fn record_detail(&self, target: String, text: Option<String>) -> Result<(), AdminError> {
         let event = Event::OperatorActing {
             operator: self.operator().name().to_owned(),
-            action: DESCRIBE_ACTION,
+            action: Action::DescribeChange,
             target: Some(target),
             reason: text,
         };

@@ -2,6 +2,7 @@
 
 use std::{borrow::Cow, fmt, ops::Deref};
 
+use exequatur_audit::Action;
 use exequatur_policy::operator::{Operator, Permission};
 use http::Method;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -41,8 +42,8 @@ pub trait AdminRequest: Serialize + DeserializeOwned + JsonSchema + Send + 'stat
 /// A request that changes something or shows personal data. The audit log has a record before its
 /// handler runs, and another one with the outcome.
 pub trait RecordedRequest: AdminRequest {
-    /// The name of the action in audit records. It never changes, because auditors search for it.
-    const ACTION: &'static str;
+    /// The action in audit records. It never changes, because auditors search for it.
+    const ACTION: Action;
 
     /// A valid body, for the OpenAPI document and for the test that sends each request with each role.
     const EXAMPLE: &'static str;

@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, sync::Mutex};
 
 use exequatur_archiver::Archiver;
 use exequatur_audit::{
-    AuthorizedToken, Guest, Hold, PersonName, PersonRole, PersonalActor, PersonalData, Retained,
-    SubjectPage, SubjectQuery,
+    Action, AuthorizedToken, Guest, Hold, PersonName, PersonRole, PersonalActor, PersonalData,
+    Retained, SubjectPage, SubjectQuery,
 };
 use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_exchange::seal::{ReaderKey, Versions};
@@ -141,7 +141,10 @@ impl Lab {
     /// Returns the proof that an operator's action has begun.
     async fn action(&self) -> RecordedAction {
         let keep = |action| std::future::ready(Ok(action));
-        self.recorder().act(&Operator::node("ops"), Intent::new("test", None), keep).await.unwrap()
+        self.recorder()
+            .act(&Operator::node("ops"), Intent::new(Action::Hold, None), keep)
+            .await
+            .unwrap()
     }
 
     async fn deleted(&self) -> Vec<(u64, u64)> {
@@ -335,7 +338,7 @@ async fn a_hold_and_the_minimum_period_win_over_an_erasure() {
     let erase = |action| async move {
         custodian.serve_subject(&action, &name, &query).await.map_err(AdminError::local)
     };
-    let intent = Intent::new("erase_subject", None);
+    let intent = Intent::new(Action::EraseSubject, None);
     lab.recorder().act(&Operator::node("ops"), intent, erase).await.unwrap();
     let recorded = lab.later_records().await;
     assert!(recorded.contains(r#""action":"erase_subject","target":"personal parts: "#));

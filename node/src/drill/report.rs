@@ -6,7 +6,7 @@ use std::{
 };
 
 use clap::Args;
-use exequatur_audit::EventKind;
+use exequatur_audit::{Action, EventKind};
 use exequatur_core::{
     fixed::FixedBytes,
     region::RegionId,
@@ -14,7 +14,7 @@ use exequatur_core::{
 };
 use exequatur_drill::{Figures, NODE_LOST, Observation, Verdict};
 use exequatur_operator::model::{Overview, RegionOverview};
-use exequatur_policy::{drill::Drill, operator::Action};
+use exequatur_policy::drill::Drill;
 use exequatur_server::admin::{
     drills::{AttestReport, GetDrillRecords},
     revisions::GetFederationDocument,

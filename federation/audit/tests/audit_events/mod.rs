@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use exequatur_audit::{
-    AuditRecord, AuthorizedToken, Border, Event, EventKind, ExportedEvent, Gap, Loss, LossCause,
-    Pruning, PublicRecord,
+    Action, AuditRecord, AuthorizedToken, Border, Event, EventKind, ExportedEvent, Gap, Loss,
+    LossCause, Pruning, PublicRecord,
 };
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_verify::jose::KeyId;
@@ -14,16 +14,70 @@ pub(crate) const REASON: &str = "a disk of Anna's machine is broken";
 /// The time of all events.
 pub(crate) const AT: u64 = 1_782_000_010;
 
-/// Returns events of every kind, as a stream exports them.
+/// Each form of an operator's action: its target, if any, and the activity, the entity's type and the
+/// entity's name in OCSF.
+pub(crate) const ACTIONS: &[(Action, &str, [&str; 3])] = &[
+    (Action::AcceptOlderCopy, "ap-south", ["Accept", "older copy", "ap-south"]),
+    (Action::AcknowledgeLoss, "2316", ["Acknowledge Loss", "node", "2316"]),
+    (Action::AcknowledgeLostRecords, "", ["Acknowledge Loss", "audit log", "audit log"]),
+    (Action::Apply, "rollback", ["Update", "configuration", "rollback"]),
+    (Action::Approve, "approval of 7f", ["Approve", "proposal", "approval of 7f"]),
+    (Action::Approve, "rejection of 7f", ["Reject", "proposal", "rejection of 7f"]),
+    (Action::Approve, "invite of ap-south", ["Create", "invite", "ap-south"]),
+    (Action::Approve, "end of the invite of ap-south", ["Delete", "invite", "ap-south"]),
+    (Action::Approve, "", ["Decide", "proposal", "proposal"]),
+    (Action::Attest, "7f in us-east", ["Attest", "drill report", "7f"]),
+    (Action::BeginDrill, "hsm 60 s", ["Activate", "drill", "hsm"]),
+    (Action::ConfirmEvacuation, "ap-south evacuated", ["Confirm Evacuation", "region", "ap-south"]),
+    (Action::ConfirmReturn, "ap-south active", ["Confirm Return", "region", "ap-south"]),
+    (Action::DescribeChange, "content 7f", ["Describe", "change", "content 7f"]),
+    (Action::Drain, "", ["Deactivate", "node", "node"]),
+    (Action::EndDrill, "", ["Deactivate", "drill", "drill"]),
+    (Action::EraseSubject, "in us-east", ["Delete", "personal data", "personal data"]),
+    (Action::Hold, "add case-1 {}", ["Create", "legal hold", "case-1"]),
+    (Action::Hold, "end case-1", ["Delete", "legal hold", "case-1"]),
+    (Action::LoadFile, "jwks", ["Update", "file", "jwks"]),
+    (Action::MoveVotes, "us-east", ["Move Votes", "region", "us-east"]),
+    (Action::NewOrigin, "", ["Create", "audit log", "audit log"]),
+    (Action::Plan, "content 7f", ["Read", "configuration", "content 7f"]),
+    (Action::RaiseLevel, "2", ["Update", "feature level", "2"]),
+    (Action::ReadPersonalData, "record 7", ["Read", "personal data", "record 7"]),
+    (Action::Recover, "database", ["Recover", "region", "eu-central"]),
+    (Action::Remove, "2316, us-east decides", ["Delete", "node", "2316"]),
+    (Action::ReportSubject, "", ["Read", "personal data", "personal data"]),
+    (Action::RequestEvacuation, "ap-south evacuated", ["Request Evacuation", "region", "ap-south"]),
+    (Action::Revoke, "subject", ["Revoke", "access", "subject"]),
+    (Action::Revoke, "lift subject", ["Enable", "access", "subject"]),
+    (Action::RotateKey, "audit", ["Update", "signing key", "audit"]),
+    (Action::RotateSecret, "digest", ["Update", "secret", "digest"]),
+    (Action::SetRegion, "ap-south active", ["Activate", "region", "ap-south"]),
+    (
+        Action::SetRegion,
+        "ap-south evacuated, stand-in us-east",
+        ["Deactivate", "region", "ap-south"],
+    ),
+    (Action::ShareKey, "pairwise", ["Read", "secret", "pairwise"]),
+    (Action::Snapshot, "", ["Create", "ledger snapshot", "ledger snapshot"]),
+    (Action::TakeKey, "pairwise", ["Create", "secret", "pairwise"]),
+    (Action::TransferLeader, "2316", ["Transfer Leadership", "node", "2316"]),
+    (Action::WithdrawRequest, "ap-south evacuated", ["Withdraw Request", "region", "ap-south"]),
+];
+
+/// Returns events of every form, as a stream exports them. The last two have no [`EventKind`]:
+/// `stream_alive`, and an event of a newer release.
 pub(crate) fn exported() -> Vec<ExportedEvent> {
     let region = RegionId::new("eu-central").unwrap();
-    let export = |(seq, event)| {
-        let at = UnixTime::from_seconds(AT);
-        let json = AuditRecord::new(at, Some("r1".to_owned()), event).to_json().unwrap();
+    let at = UnixTime::from_seconds(AT);
+    let export = |seq: u64, json: Vec<u8>| {
         ExportedEvent::from_record(&region, &PublicRecord { log: 0x4cea, seq, leaf: [7; 32], json })
             .unwrap()
     };
-    (0..).zip(events()).map(export).collect()
+    let record = |event| AuditRecord::new(at, Some("r1".to_owned()), event).to_json().unwrap();
+    let mut all: Vec<ExportedEvent> =
+        (0..).zip(events()).map(|(seq, event)| export(seq, record(event))).collect();
+    all.push(ExportedEvent::stream_alive(&region, 0x4cea, 1_000, at));
+    all.push(export(1_000, format!(r#"{{"at":{AT},"event":"newer"}}"#).into_bytes()));
+    all
 }
 
 /// Returns the kind of an event. A new event needs a name here, and an example below.
@@ -59,6 +113,7 @@ pub(crate) fn kind(event: &Event) -> EventKind {
 /// Returns events of every kind. Kinds with different forms occur several times.
 pub(crate) fn events() -> Vec<Event> {
     let mut all = token_events();
+    all.extend(revocation_events());
     all.extend(operator_events());
     all.extend(node_events());
     all
@@ -69,6 +124,8 @@ fn token_events() -> Vec<Event> {
     let (token_id, digest) = ("t1".to_owned(), "c2hhMjU2".to_owned());
     let (endpoint, error_id) = ("introspect", "subject_token_expired");
     let (count, from) = (95, UnixTime::from_seconds(AT - 10));
+    let stranger =
+        |error_id| Event::RefusedCounted { client: None, endpoint: None, error_id, count, from };
     vec![
         Event::TokenAuthorized(Box::new(authorized(&["roles"]))),
         Event::SigningFailed { token_id: token_id.clone(), kid },
@@ -82,7 +139,10 @@ fn token_events() -> Vec<Event> {
         },
         Event::ClientAuthenticated { client: client.clone(), endpoint },
         Event::ClientAuthenticatedCounted { client: client.clone(), endpoint, count, from },
-        Event::RefusedCounted { client: None, endpoint: None, error_id, count, from },
+        stranger("client_authentication_failed"),
+        stranger("admin_not_listed"),
+        stranger("overloaded"),
+        stranger("admin_rate_limited"),
         Event::RefusedCounted {
             client: Some(client.clone()),
             endpoint: Some("token"),
@@ -90,16 +150,42 @@ fn token_events() -> Vec<Event> {
             count,
             from,
         },
+        Event::TokenRevoked { token_id: token_id.clone(), client: client.clone(), reused: false },
         Event::TokenRevoked { token_id, client: client.clone(), reused: true },
+        Event::LoginEnded { client: client.clone(), parent_sha256: digest.clone(), reused: false },
         Event::LoginEnded { client, parent_sha256: digest, reused: true },
-        Event::ProviderRevoked {
-            upstream: "global".to_owned(),
-            kind: "session",
-            signal: None,
-            home: None,
-            receipt: "7f".to_owned(),
-            to: vec![RegionId::new("us-east").unwrap()],
-        },
+    ]
+}
+
+fn revocation_events() -> Vec<Event> {
+    let by_provider = |kind, signal| Event::ProviderRevoked {
+        upstream: "global".to_owned(),
+        kind,
+        signal,
+        home: None,
+        receipt: "7f".to_owned(),
+        to: vec![RegionId::new("us-east").unwrap()],
+    };
+    let by_operator = |kind, name: Option<&str>, mode| Event::OperatorRevoked {
+        operator: "unix:0".to_owned(),
+        kind,
+        name: name.map(str::to_owned),
+        home: None,
+        mode,
+        receipt: "7f".to_owned(),
+    };
+    vec![
+        by_provider("session", None),
+        by_provider("account", Some("account-disabled")),
+        by_provider("account", Some("account-enabled")),
+        by_provider("account", Some("user-api-deleted")),
+        by_provider("account", Some("credential-compromise")),
+        by_operator("client", Some("orders-gateway"), "block"),
+        by_operator("client", Some("orders-gateway"), "lift"),
+        by_operator("token", None, "cutoff"),
+        by_operator("subject", None, "cutoff"),
+        by_operator("subject", None, "block"),
+        by_operator("account", None, "lift"),
     ]
 }
 
@@ -142,34 +228,33 @@ fn operator_events() -> Vec<Event> {
     let (operator, node) = ("unix:0".to_owned(), Some("2316b439ae664495".to_owned()));
     let acted = |outcome| Event::OperatorActed {
         operator: operator.clone(),
-        action: "approve",
+        action: Action::Approve,
         target: node.clone(),
         outcome,
     };
-    vec![
-        Event::OperatorRevoked {
-            operator: operator.clone(),
-            kind: "client",
-            name: Some("orders-gateway".to_owned()),
-            home: None,
-            mode: "block",
-            receipt: "7f".to_owned(),
-        },
-        Event::OperatorActing {
-            operator: operator.clone(),
-            action: "drain",
-            target: None,
-            reason: Some(REASON.to_owned()),
-        },
+    let refused = |action| Event::OperatorRefused {
+        operator: operator.clone(),
+        action,
+        target: None,
+        cause: "not_permitted",
+    };
+    let acting = ACTIONS.iter().map(|&(action, target, _)| Event::OperatorActing {
+        operator: operator.clone(),
+        action,
+        target: (!target.is_empty()).then(|| target.to_owned()),
+        reason: Some(REASON.to_owned()),
+    });
+    let others = [
+        Event::file_loaded("jwks_file", "keys.json", [7; 32], &[]),
         acted("done"),
         acted("no_quorum"),
-        Event::OperatorRefused {
-            operator: operator.clone(),
-            action: "remove",
-            target: node.clone(),
-            cause: "not_permitted",
-        },
-    ]
+        acted("pending"),
+        acted("deadline"),
+        refused("remove"),
+        refused("/v1/audit/records"),
+        refused("newer"),
+    ];
+    acting.chain(others).collect()
 }
 
 fn node_events() -> Vec<Event> {
@@ -201,6 +286,7 @@ fn node_events() -> Vec<Event> {
             }],
         }),
         Event::DrillEnded { drill: "hsm", why: "over", figures: serde_json::Value::Null },
+        Event::DrillEnded { drill: "hsm", why: "no_quorum", figures: serde_json::Value::Null },
         Event::RevisionApplied {
             revision: 2,
             revision_sha256: "ab".repeat(32),

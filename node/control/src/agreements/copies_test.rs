@@ -3,6 +3,7 @@ use std::{
     time::Duration,
 };
 
+use exequatur_audit::Action;
 use exequatur_ledger::{
     AnnounceConfig, Command, ConfigScope, NoStandIn, Outcome, PENDING_WAIT, PolicyVersion,
     RegionState, RequestPart, SetRegionState, Tick,
@@ -84,7 +85,7 @@ impl Pair {
         let agreements = self.stand_in.control.agreements();
         let accept =
             |action| async move { agreements.accept_older_copy(&action, &self.eu.name).await };
-        self.us.act(&socket(), "accept_older_copy", accept).await
+        self.us.act(&socket(), Action::AcceptOlderCopy, accept).await
     }
 
     fn cut(&self, is_cut_off: bool) {
@@ -237,7 +238,7 @@ async fn a_withdrawal_that_no_machine_has_announced_counts_with_the_next_revisio
         let request = ApplyRequest { overwrite: true, allow_irreversible: true, ..request };
         let revisions = pair.home.revisions();
         let apply = |action| async move { revisions.apply(&action, request).await };
-        pair.eu.act(&socket(), "apply", apply).await.unwrap();
+        pair.eu.act(&socket(), Action::Apply, apply).await.unwrap();
     }
     let header = pair.home.revisions().overview().revision.unwrap();
     assert_eq!((header.number, header.minimum_revision()), (3, 2));
@@ -412,7 +413,7 @@ async fn an_approval_that_ends_a_serving_stand_in_needs_consent() {
             without_renewal: false,
         };
         let decide = |action| async move { agreements.decide(&action, &decision).await };
-        let decided = pair.us.act(&socket(), "approve", decide).await;
+        let decided = pair.us.act(&socket(), Action::Approve, decide).await;
         if approves && !allow_irreversible {
             let refusal = decided.unwrap_err();
             assert_eq!(refusal.cause, Cause::Refused);

@@ -27,7 +27,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_audit::{AuditRecord, Event};
+use exequatur_audit::{Action, AuditRecord, Event};
 use exequatur_cluster::identity::ReceiverKey;
 use exequatur_core::{fixed::Digest, region::RegionId};
 use exequatur_issuance::audit::AuditLog;
@@ -63,8 +63,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const NOTE_MAX: Duration = Duration::from_secs(2);
 /// The number of attempts to replace it while other machines do the same.
 const ATTEMPTS: usize = 4;
-/// The action in the record of a package that leaves the region.
-const SHARE_KEY: &str = "share_key";
 
 /// What limits the revision that a node serves, and adds other regions' users to it.
 #[derive(Default)]
@@ -463,7 +461,7 @@ impl AgreementKeeper {
         link.sent = Some(statement.signed(signature));
         if let Some(Outgoing { package, .. }) = outgoing.filter(|it| Some(it.id) != named) {
             let what = format!("{} to {region}", package.names());
-            self.record_hand_over(SHARE_KEY, &what, link).await?;
+            self.record_hand_over(Action::ShareKey, &what, link).await?;
         }
         Ok(())
     }
@@ -493,7 +491,7 @@ impl AgreementKeeper {
     /// Records a hand-over with the statements of both regions that approve it.
     async fn record_hand_over(
         &self,
-        action: &'static str,
+        action: Action,
         what: &str,
         link: &Link,
     ) -> Result<(), AdminError> {

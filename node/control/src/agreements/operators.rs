@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use exequatur_audit::Action;
 use exequatur_core::region::RegionId;
 use exequatur_operator::{
     AdminError, Intent, RecordedAction,
@@ -208,7 +209,8 @@ impl AgreementKeeper {
         apply: &RecordedAction,
         approval: impl FnOnce(RecordedAction) -> F,
     ) -> Result<(), AdminError> {
-        let intent = Intent::new("approve", Some(format!("part of the apply {}", apply.id())));
+        let intent =
+            Intent::new(Action::Approve, Some(format!("part of the apply {}", apply.id())));
         self.recorder.act(apply.operator(), intent, approval).await
     }
 

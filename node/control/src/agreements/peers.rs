@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
 
+use exequatur_audit::Action;
 use exequatur_cluster::{
     consensus::{AgreeFuture, AgreeRequest, AgreeResponder, AgreeResponse},
     identity::seal_for,
@@ -39,8 +40,6 @@ const AFTER_FAULT: Duration = Duration::from_secs(2);
 const REPEAT_EVERY: Duration = Duration::from_secs(15);
 /// The time for which a copy that looks older waits for its announcement in the ledger.
 const ANNOUNCEMENT_MAX: Duration = Duration::from_secs(1);
-/// The action in the record of a package that has arrived.
-const TAKE_KEY: &str = "take_key";
 
 /// An attempt to tell a region.
 pub(super) struct Contact {
@@ -335,7 +334,7 @@ impl AgreementKeeper {
         let label = package.stand_in.as_ref().and_then(|stand_in| stand_in.label);
         let needs = link.theirs().and_then(|theirs| theirs.offers.stand_in.clone());
         let copy = label.zip(needs).map(|(label, needs)| ArrivedCopy { label, needs });
-        self.record_hand_over(TAKE_KEY, &format!("{} from {region}", package.names()), link)
+        self.record_hand_over(Action::TakeKey, &format!("{} from {region}", package.names()), link)
             .await?;
         self.sealed.write(&bytes).await.map_err(unchanged)?;
         self.change(|agreements, _| {

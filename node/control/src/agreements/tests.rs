@@ -1,5 +1,6 @@
 use std::{sync::Arc, time::Duration};
 
+use exequatur_audit::Action;
 use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::{IdentityKey, membership::fingerprint};
 use exequatur_operator::{AdminError, Cause, model::Decision};
@@ -97,7 +98,7 @@ pub(super) async fn decide(
     };
     let agreements = machine.control.agreements();
     let decide = |action| async move { agreements.decide(&action, &decision).await };
-    region.act(&socket(), "approve", decide).await
+    region.act(&socket(), Action::Approve, decide).await
 }
 
 #[tokio::test]

@@ -17,6 +17,7 @@ use std::{
     time::Duration,
 };
 
+use exequatur_audit::Action;
 use exequatur_cluster::consensus::control::ControlError;
 use exequatur_core::{
     region::{RegionId, RegionNumber},
@@ -155,13 +156,13 @@ impl Failover {
     async fn take(&self, FailoverStep { change, part, loss }: FailoverStep) -> bool {
         let (action, durability) = match part {
             // A withdrawal only prevents something, and must not wait for a database.
-            RequestPart::Withdrawal(_) => ("withdraw_request", Durability::Deferrable),
+            RequestPart::Withdrawal(_) => (Action::WithdrawRequest, Durability::Deferrable),
             RequestPart::Confirmation if change.state == RegionState::Active => {
-                ("confirm_return", Durability::Required)
+                (Action::ConfirmReturn, Durability::Required)
             }
-            RequestPart::Confirmation => ("confirm_evacuation", Durability::Required),
+            RequestPart::Confirmation => (Action::ConfirmEvacuation, Durability::Required),
             RequestPart::Automatic(_) | RequestPart::Operator(_) => {
-                ("request_evacuation", Durability::Required)
+                (Action::RequestEvacuation, Durability::Required)
             }
         };
         let region = self.node.region_name(change.region);
@@ -169,7 +170,12 @@ impl Failover {
         let reason = loss.map(|loss| {
             format!("{region} {} for {} s", loss.cause.describe(), loss.length.as_secs())
         });
-        tracing::warn!(action, target, reason, "the node takes part in a failover");
+        tracing::warn!(
+            action = action.as_str(),
+            target,
+            reason,
+            "the node takes part in a failover"
+        );
         let intent = Intent { action, target: Some(target), reason, durability };
         let command = self.node.ledger().part_command(change, part);
         let propose = |_| async { self.node.decide(command).await.map_err(AdminError::from) };
@@ -177,7 +183,7 @@ impl Failover {
             Ok(()) => true,
             Err(error) if error.cause == Cause::Pending => part != RequestPart::Confirmation,
             Err(error) => {
-                tracing::warn!(action, region, %error,
+                tracing::warn!(action = action.as_str(), region, %error,
                     "a step of a failover has failed: the node tries again if it is still due");
                 false
             }

@@ -177,7 +177,7 @@ impl Bench {
         let request =
             RegionRequest { change, wait: Some(Ttl::from_seconds(3_600)), is_attended: true };
         let send = |action| async move { self.nodes[at].request(&action, &request).await };
-        self.federation.regions[at].act(&socket(), "set_region", send).await
+        self.federation.regions[at].act(&socket(), Action::SetRegion, send).await
     }
 
     /// Returns the records of the steps that a region's node has begun.

@@ -1,5 +1,6 @@
 use std::{sync::Arc, time::Duration};
 
+use exequatur_audit::Action;
 use exequatur_operator::{
     Cause,
     model::{ApplyRequest, Source},
@@ -204,7 +205,7 @@ async fn a_plan_that_gives_way_to_a_withdrawal_is_made_again() {
         machine.node.has_at_gate(1).await;
         let revisions = machine.revisions();
         let withdraw = |action| async move { revisions.withdraw(&action, None).await };
-        assert!(region.act(&operator, "apply", withdraw).await.unwrap().is_some());
+        assert!(region.act(&operator, Action::Apply, withdraw).await.unwrap().is_some());
         machine.node.open_gate();
     };
     let (plan, ()) = tokio::join!(machine.plan(region.files(&service(SLOW))), withdraw);

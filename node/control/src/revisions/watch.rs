@@ -6,6 +6,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use exequatur_audit::Action;
 use exequatur_operator::{
     AdminError, Cause, Intent,
     model::{ApplyRequest, Source},
@@ -157,7 +158,8 @@ impl Revisions {
         let recorder = self.parts.recorder.clone();
         let task = &mut *self;
         let apply = |action| async move { Box::pin(task.apply(&action, request)).await };
-        let applied = recorder.act(&Operator::node(WATCH), Intent::new("apply", None), apply).await;
+        let applied =
+            recorder.act(&Operator::node(WATCH), Intent::new(Action::Apply, None), apply).await;
         if applied.is_err() {
             self.watch.failures = self.watch.failures.saturating_add(1);
         }

@@ -3,10 +3,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use exequatur_audit::EventKind;
+use exequatur_audit::{Action, EventKind};
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_issuance::audit::NodeHeads;
-use exequatur_policy::{drill::DrillPlan, operator::Action};
+use exequatur_policy::drill::DrillPlan;
 use exequatur_store::RecordedDeletions;
 use serde::Deserialize;
 use serde_json::Value;
@@ -120,12 +120,7 @@ mod tests {
     fn only_the_command_that_begins_a_drill_is_read() {
         let read = |action: Action| {
             let operator = "unix:0".to_owned();
-            let event = Event::OperatorActing {
-                operator,
-                action: action.as_str(),
-                target: None,
-                reason: None,
-            };
+            let event = Event::OperatorActing { operator, action, target: None, reason: None };
             let mut record = serde_json::to_value(event).unwrap();
             record["at"] = 1_800_000_000_u64.into();
             parse_begin_record(&record).map(|it| (it.operator, it.at.seconds()))

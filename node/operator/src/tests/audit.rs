@@ -21,9 +21,9 @@ async fn an_action_is_durable_before_it_takes_effect_and_its_outcome_after() {
     let records = lab.records().await;
     let id = request.to_string();
     let expected = json!([
-        { "event": "operator_acting", "operator": OPERATOR, "action": "act", "target": "a",
+        { "event": "operator_acting", "operator": OPERATOR, "action": "apply", "target": "a",
           "request_id": id, "at": records[0]["at"] },
-        { "event": "operator_acted", "operator": OPERATOR, "action": "act", "target": "a",
+        { "event": "operator_acted", "operator": OPERATOR, "action": "apply", "target": "a",
           "outcome": "done", "request_id": id, "at": records[1]["at"] },
     ]);
     assert_eq!(json!(records), expected);
@@ -53,7 +53,7 @@ async fn refusals_are_recorded_but_reads_are_not() {
     assert_eq!(cause(refused), Some(Cause::NotPermitted));
     let records = lab.records().await;
     let expected = json!([
-        { "event": "operator_refused", "operator": VIEWER, "action": "act", "target": "a",
+        { "event": "operator_refused", "operator": VIEWER, "action": "apply", "target": "a",
           "cause": "not_permitted", "request_id": request.to_string(), "at": records[0]["at"] },
     ]);
     assert_eq!(json!(records), expected);
@@ -191,7 +191,7 @@ async fn an_urgent_action_passes_a_full_queue() {
     assert_eq!(cause(waiting.join_next().await.unwrap().unwrap()), Some(Cause::Overloaded));
     until(|| !lab.handlers.asked().is_empty()).await;
     lab.on_socket().await.send(&Rescue {}).await.unwrap();
-    assert_eq!(lab.handlers.asked(), ["slow", "rescue"], "exclusive actions run one at a time");
+    assert_eq!(lab.handlers.asked(), ["slow", "revoke"], "exclusive actions run one at a time");
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+use exequatur_audit::Action;
 use exequatur_policy::operator::Permission;
 use exequatur_store::Store;
 use schemars::JsonSchema;
@@ -70,7 +71,7 @@ async fn note<R: RecordedRequest<Reply = Done> + Sync>(
     request: Recorded<R>,
 ) -> Result<Done, AdminError> {
     let records = handlers.store.audit_tail().await.unwrap().size();
-    let target = request.audit_target().unwrap_or_else(|| R::ACTION.to_owned());
+    let target = request.audit_target().unwrap_or_else(|| R::ACTION.as_str().to_owned());
     handlers.asked.lock().unwrap().push((target, records));
     if request.lane() == Lane::Exclusive {
         handlers.gate.acquire().await.unwrap().forget();
@@ -127,7 +128,7 @@ impl AdminRequest for Act {
 }
 
 impl RecordedRequest for Act {
-    const ACTION: &'static str = "act";
+    const ACTION: Action = Action::Apply;
     const EXAMPLE: &'static str = r#"{"target": "a"}"#;
 
     fn audit_target(&self) -> Option<String> {
@@ -153,7 +154,7 @@ impl AdminRequest for Rescue {
 }
 
 impl RecordedRequest for Rescue {
-    const ACTION: &'static str = "rescue";
+    const ACTION: Action = Action::Revoke;
     const EXAMPLE: &'static str = "{}";
 }
 
@@ -167,7 +168,7 @@ impl AdminRequest for Disclose {
 }
 
 impl RecordedRequest for Disclose {
-    const ACTION: &'static str = "disclose";
+    const ACTION: Action = Action::ReportSubject;
     const EXAMPLE: &'static str = "{}";
     const KEEPS_REPLY: bool = false;
 }

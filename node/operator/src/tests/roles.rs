@@ -18,7 +18,7 @@ async fn the_nodes_own_user_may_do_everything_on_the_socket() {
     let client = lab.on_socket().await;
     client.send(&act("a")).await.unwrap();
     client.send(&Rescue {}).await.unwrap();
-    assert_eq!(lab.handlers.asked(), ["a", "rescue"]);
+    assert_eq!(lab.handlers.asked(), ["a", "revoke"]);
     for record in lab.records().await {
         let who = record["operator"].as_str().unwrap();
         assert!(who == "unverified:ops-1" || who.starts_with("login:"), "{record}");
@@ -43,7 +43,7 @@ async fn a_change_of_roles_applies_to_an_open_connection() {
     client.send(&Disclose {}).await.unwrap();
     grant(&[]);
     assert_eq!(cause(client.send(&Look::default()).await), Some(Cause::NoRole));
-    assert_eq!(lab.handlers.asked(), ["a", "rescue", "disclose"]);
+    assert_eq!(lab.handlers.asked(), ["a", "revoke", "report_subject"]);
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use exequatur_audit::Action;
 use exequatur_control::AgreementKeeper;
 use exequatur_core::region::RegionId;
 use exequatur_operator::{
@@ -58,7 +59,7 @@ impl AdminRequest for DecideProposal {
 }
 
 impl RecordedRequest for DecideProposal {
-    const ACTION: &'static str = "approve";
+    const ACTION: Action = Action::Approve;
     const EXAMPLE: &'static str = r#"{"region": "us-east", "id": "0000000000000000000000000000000000000000000000000000000000000000", "approves": true}"#;
 
     fn audit_target(&self) -> Option<String> {
@@ -86,7 +87,7 @@ impl AdminRequest for InviteRegion {
 }
 
 impl RecordedRequest for InviteRegion {
-    const ACTION: &'static str = "approve";
+    const ACTION: Action = Action::Approve;
     const EXAMPLE: &'static str = r#"{"name": "ap-south", "jurisdiction": "IN", "issuer": "https://in.auth.example", "users": "in"}"#;
 
     fn audit_target(&self) -> Option<String> {
@@ -124,7 +125,7 @@ impl AdminRequest for WithdrawInvite {
 }
 
 impl RecordedRequest for WithdrawInvite {
-    const ACTION: &'static str = "approve";
+    const ACTION: Action = Action::Approve;
     const EXAMPLE: &'static str = r#"{"region": "ap-south"}"#;
 
     fn audit_target(&self) -> Option<String> {

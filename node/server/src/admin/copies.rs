@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use exequatur_audit::Action;
 use exequatur_control::AgreementKeeper;
 use exequatur_core::region::RegionId;
 use exequatur_operator::{
@@ -39,7 +40,7 @@ impl AdminRequest for AcceptOlderCopy {
 }
 
 impl RecordedRequest for AcceptOlderCopy {
-    const ACTION: &'static str = "accept_older_copy";
+    const ACTION: Action = Action::AcceptOlderCopy;
     const EXAMPLE: &'static str = r#"{"region": "ap-south"}"#;
 
     fn audit_target(&self) -> Option<String> {

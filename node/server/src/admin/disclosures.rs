@@ -2,11 +2,12 @@
 //! first, and goes on only if it succeeds. So the outcome `done` means that the command was allowed to go
 //! on: the node does not learn whether it did.
 
+use exequatur_audit::Action;
 use exequatur_issuance::audit::AuditLog;
 use exequatur_operator::{
     AdminError, AdminRequest, Api, Cause, Done, Recorded, RecordedRequest, Route,
 };
-use exequatur_policy::operator::{Action, Permission};
+use exequatur_policy::operator::Permission;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -31,7 +32,7 @@ impl AdminRequest for RecordKeyHandover {
 }
 
 impl RecordedRequest for RecordKeyHandover {
-    const ACTION: &'static str = Action::ShareKey.as_str();
+    const ACTION: Action = Action::ShareKey;
     const EXAMPLE: &'static str = r#"{"keys": "pairwise to a backup"}"#;
 
     fn audit_target(&self) -> Option<String> {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use exequatur_audit::Action;
 use exequatur_cluster::consensus::{Consensus, StandInQuestion, control::ControlError};
 use exequatur_core::{fixed::Digest, region::RegionId};
 use exequatur_drill::DrillRecordsError;
@@ -11,7 +12,7 @@ use exequatur_operator::{
 };
 use exequatur_policy::{
     drill::{Drill, DrillPlan, ProbeCall},
-    operator::{Action, Permission},
+    operator::Permission,
 };
 use exequatur_store::ProofError;
 use schemars::JsonSchema;
@@ -77,7 +78,7 @@ impl AdminRequest for BeginDrill {
 }
 
 impl RecordedRequest for BeginDrill {
-    const ACTION: &'static str = Action::BeginDrill.as_str();
+    const ACTION: Action = Action::BeginDrill;
     const EXAMPLE: &'static str =
         r#"{"drill": "region_loss", "length": 60, "stand_in": "us-east"}"#;
 
@@ -148,7 +149,7 @@ impl AdminRequest for EndDrill {
 }
 
 impl RecordedRequest for EndDrill {
-    const ACTION: &'static str = "end_drill";
+    const ACTION: Action = Action::EndDrill;
     const EXAMPLE: &'static str = "{}";
 }
 
@@ -250,7 +251,7 @@ impl AdminRequest for AttestReport {
 }
 
 impl RecordedRequest for AttestReport {
-    const ACTION: &'static str = Action::Attest.as_str();
+    const ACTION: Action = Action::Attest;
     const EXAMPLE: &'static str = r#"{"region": "us-east", "digest": "0000000000000000000000000000000000000000000000000000000000000000"}"#;
 
     fn audit_target(&self) -> Option<String> {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use exequatur_audit::Hold;
+use exequatur_audit::{Action, Hold};
 use exequatur_operator::{
     AdminError, AdminRequest, Api, Authorized, Done, Recorded, RecordedRequest, Route,
 };
@@ -56,7 +56,7 @@ impl AdminRequest for AddHold {
 }
 
 impl RecordedRequest for AddHold {
-    const ACTION: &'static str = "hold";
+    const ACTION: Action = Action::Hold;
     const EXAMPLE: &'static str = r#"{"name": "case-4711", "hold": {"from": 1790812800}}"#;
 
     fn audit_target(&self) -> Option<String> {
@@ -106,7 +106,7 @@ impl AdminRequest for ReleaseHold {
 }
 
 impl RecordedRequest for ReleaseHold {
-    const ACTION: &'static str = "hold";
+    const ACTION: Action = Action::Hold;
     const EXAMPLE: &'static str = r#"{"name": "case-4711"}"#;
 
     fn audit_target(&self) -> Option<String> {

@@ -5,6 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use exequatur_audit::Action;
 use exequatur_cluster::consensus::Consensus;
 use exequatur_core::time::UnixTime;
 use exequatur_issuance::{
@@ -212,7 +213,7 @@ impl AdminRequest for RotateKey {
 }
 
 impl RecordedRequest for RotateKey {
-    const ACTION: &'static str = "rotate_key";
+    const ACTION: Action = Action::RotateKey;
     const EXAMPLE: &'static str = r#"{"purpose": "status_list"}"#;
 
     fn audit_target(&self) -> Option<String> {
@@ -317,7 +318,7 @@ impl AdminRequest for RotateSecret {
 }
 
 impl RecordedRequest for RotateSecret {
-    const ACTION: &'static str = "rotate_secret";
+    const ACTION: Action = Action::RotateSecret;
     const EXAMPLE: &'static str = r#"{"secret": "trailer"}"#;
 
     fn audit_target(&self) -> Option<String> {

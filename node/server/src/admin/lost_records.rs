@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use exequatur_audit::Action;
 use exequatur_issuance::audit::AuditLog;
 use exequatur_operator::{AdminError, AdminRequest, Api, Recorded, RecordedRequest, Route};
 use exequatur_policy::operator::Permission;
@@ -30,7 +31,7 @@ impl AdminRequest for AcknowledgeLostRecords {
 }
 
 impl RecordedRequest for AcknowledgeLostRecords {
-    const ACTION: &'static str = "acknowledge_lost_records";
+    const ACTION: Action = Action::AcknowledgeLostRecords;
     const EXAMPLE: &'static str = "{}";
 
     fn reason(&self) -> Option<&str> {

@@ -19,6 +19,8 @@ pub mod revisions;
 pub mod revocations;
 pub mod status;
 pub mod subjects;
+#[cfg(test)]
+mod tests;
 
 use exequatur_operator::{AdminError, AdminRequest, Api, Authorized, Route};
 use exequatur_policy::operator::Permission;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use exequatur_audit::Action;
 use exequatur_cluster::consensus::{Consensus, control::ControlError};
 use exequatur_core::region::RegionId;
 use exequatur_issuance::audit::Recheck;
@@ -46,7 +47,7 @@ impl AdminRequest for DrainNode {
 }
 
 impl RecordedRequest for DrainNode {
-    const ACTION: &'static str = "drain";
+    const ACTION: Action = Action::Drain;
     const EXAMPLE: &'static str = "{}";
 }
 
@@ -74,7 +75,7 @@ impl AdminRequest for TransferLeader {
 }
 
 impl RecordedRequest for TransferLeader {
-    const ACTION: &'static str = "transfer_leader";
+    const ACTION: Action = Action::TransferLeader;
     const EXAMPLE: &'static str = r#"{"to": "0123456789abcdef"}"#;
 
     fn audit_target(&self) -> Option<String> {
@@ -113,7 +114,7 @@ impl AdminRequest for RemoveNode {
 }
 
 impl RecordedRequest for RemoveNode {
-    const ACTION: &'static str = "remove";
+    const ACTION: Action = Action::Remove;
     const EXAMPLE: &'static str = r#"{"node": "0123456789abcdef"}"#;
 
     fn audit_target(&self) -> Option<String> {
@@ -151,7 +152,7 @@ impl AdminRequest for MoveVotes {
 }
 
 impl RecordedRequest for MoveVotes {
-    const ACTION: &'static str = "move_votes";
+    const ACTION: Action = Action::MoveVotes;
     const EXAMPLE: &'static str = r#"{"to": "us-east"}"#;
 
     fn audit_target(&self) -> Option<String> {
@@ -186,7 +187,7 @@ impl AdminRequest for AcknowledgeLoss {
 }
 
 impl RecordedRequest for AcknowledgeLoss {
-    const ACTION: &'static str = "acknowledge_loss";
+    const ACTION: Action = Action::AcknowledgeLoss;
     const EXAMPLE: &'static str = r#"{"node": "0123456789abcdef"}"#;
 
     fn audit_target(&self) -> Option<String> {
@@ -223,7 +224,7 @@ impl AdminRequest for RaiseLevel {
 }
 
 impl RecordedRequest for RaiseLevel {
-    const ACTION: &'static str = "raise_level";
+    const ACTION: Action = Action::RaiseLevel;
     const EXAMPLE: &'static str = r#"{"level": 2}"#;
 
     fn audit_target(&self) -> Option<String> {
@@ -255,7 +256,7 @@ impl AdminRequest for WriteSnapshot {
 }
 
 impl RecordedRequest for WriteSnapshot {
-    const ACTION: &'static str = "snapshot";
+    const ACTION: Action = Action::Snapshot;
     const EXAMPLE: &'static str = "{}";
 }
 
@@ -313,7 +314,7 @@ impl AdminRequest for BeginAuditLog {
 }
 
 impl RecordedRequest for BeginAuditLog {
-    const ACTION: &'static str = "new_origin";
+    const ACTION: Action = Action::NewOrigin;
     const EXAMPLE: &'static str = "{}";
 }
 

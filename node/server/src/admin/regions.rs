@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use exequatur_audit::Action;
 use exequatur_cluster::consensus::control::RegionChange;
 use exequatur_control::{Failover, RegionRequest};
 use exequatur_core::{region::RegionId, time::Ttl};
@@ -71,7 +72,7 @@ impl AdminRequest for SetRegionState {
 }
 
 impl RecordedRequest for SetRegionState {
-    const ACTION: &'static str = "set_region";
+    const ACTION: Action = Action::SetRegion;
     const EXAMPLE: &'static str =
         r#"{"region": "ap-south", "state": "evacuated", "stand_in": "us-east"}"#;
     // A region without its database must be able to leave. The handler demands a durable record for

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use exequatur_audit::Action;
 use exequatur_control::RegionControl;
 use exequatur_ledger::CutRow;
 use exequatur_membership::LoadedConfig;
@@ -91,7 +92,7 @@ impl AdminRequest for PlanRevision {
 }
 
 impl RecordedRequest for PlanRevision {
-    const ACTION: &'static str = "plan";
+    const ACTION: Action = Action::Plan;
     const EXAMPLE: &'static str = r#"{"source": {"revision": 1}}"#;
     const KEEPS_REPLY: bool = false;
 
@@ -127,7 +128,7 @@ impl AdminRequest for ApplyRevision {
 }
 
 impl RecordedRequest for ApplyRevision {
-    const ACTION: &'static str = "apply";
+    const ACTION: Action = Action::Apply;
     const EXAMPLE: &'static str =
         r#"{"source": {"revision": 1}, "reason": "the new rule refuses all logins"}"#;
 
@@ -190,7 +191,7 @@ impl AdminRequest for WithdrawCandidate {
 }
 
 impl RecordedRequest for WithdrawCandidate {
-    const ACTION: &'static str = "apply";
+    const ACTION: Action = Action::Apply;
     const EXAMPLE: &'static str = "{}";
 
     fn audit_target(&self) -> Option<String> {

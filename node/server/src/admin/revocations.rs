@@ -6,6 +6,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use exequatur_audit::Action;
 use exequatur_cluster::consensus::Consensus;
 use exequatur_core::{
     region::RegionId,
@@ -76,7 +77,7 @@ impl AdminRequest for RevokeToken {
 }
 
 impl RecordedRequest for RevokeToken {
-    const ACTION: &'static str = "revoke";
+    const ACTION: Action = Action::Revoke;
     const EXAMPLE: &'static str = r#"{"token": "2YotnFZFEjr1zCsicMWpAA"}"#;
     const DURABILITY: Durability = Durability::Deferrable;
 
@@ -116,7 +117,7 @@ impl AdminRequest for RevokeSession {
 }
 
 impl RecordedRequest for RevokeSession {
-    const ACTION: &'static str = "revoke";
+    const ACTION: Action = Action::Revoke;
     const EXAMPLE: &'static str =
         r#"{"upstream": "global", "value": "08a5019c-17e1-4977-8f42-65a12843ea02"}"#;
     const DURABILITY: Durability = Durability::Deferrable;
@@ -169,7 +170,7 @@ impl AdminRequest for RevokeSubject {
 }
 
 impl RecordedRequest for RevokeSubject {
-    const ACTION: &'static str = "revoke";
+    const ACTION: Action = Action::Revoke;
     const EXAMPLE: &'static str =
         r#"{"upstream": "global", "value": "248289761001", "block": 3600}"#;
     const DURABILITY: Durability = Durability::Deferrable;
@@ -215,7 +216,7 @@ impl AdminRequest for RevokeClient {
 }
 
 impl RecordedRequest for RevokeClient {
-    const ACTION: &'static str = "revoke";
+    const ACTION: Action = Action::Revoke;
     const EXAMPLE: &'static str = r#"{"client": "orders-gateway"}"#;
     const DURABILITY: Durability = Durability::Deferrable;
 
@@ -254,7 +255,7 @@ impl AdminRequest for RevokeStatusList {
 }
 
 impl RecordedRequest for RevokeStatusList {
-    const ACTION: &'static str = "revoke";
+    const ACTION: Action = Action::Revoke;
     const EXAMPLE: &'static str = r#"{"list": "0123456789abcdef"}"#;
     const DURABILITY: Durability = Durability::Deferrable;
 
@@ -290,7 +291,7 @@ impl AdminRequest for SuspendTransfer {
 }
 
 impl RecordedRequest for SuspendTransfer {
-    const ACTION: &'static str = "revoke";
+    const ACTION: Action = Action::Revoke;
     const EXAMPLE: &'static str = r#"{"rule": "orders-to-us", "block": 3600}"#;
     const DURABILITY: Durability = Durability::Deferrable;
 
@@ -327,7 +328,7 @@ impl AdminRequest for LiftBlock {
 }
 
 impl RecordedRequest for LiftBlock {
-    const ACTION: &'static str = "revoke";
+    const ACTION: Action = Action::Revoke;
     const EXAMPLE: &'static str =
         r#"{"target": {"subject": {"upstream": "global", "value": "248289761001"}}}"#;
 
@@ -412,7 +413,7 @@ impl AdminRequest for RevokeKey {
 }
 
 impl RecordedRequest for RevokeKey {
-    const ACTION: &'static str = "revoke";
+    const ACTION: Action = Action::Revoke;
     const EXAMPLE: &'static str = r#"{"region": "us-east", "kid": "0000000000000000000000000000000000000000000000000000000000000000", "reason": "backup lost"}"#;
     const DURABILITY: Durability = Durability::Deferrable;
 
@@ -456,7 +457,7 @@ impl AdminRequest for RevokeRegion {
 }
 
 impl RecordedRequest for RevokeRegion {
-    const ACTION: &'static str = "revoke";
+    const ACTION: Action = Action::Revoke;
     const EXAMPLE: &'static str = r#"{"region": "ap-south", "reason": "HSM stolen"}"#;
     const DURABILITY: Durability = Durability::Deferrable;
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
-use exequatur_audit::{PersonName, SearchCursor, SubjectPage, SubjectQuery};
+use exequatur_audit::{Action, PersonName, SearchCursor, SubjectPage, SubjectQuery};
 use exequatur_cluster::consensus::{
     Consensus, SubjectResponder,
     control::{ActionFuture, ControlError},
@@ -67,7 +67,7 @@ impl AdminRequest for ReportSubject {
 }
 
 impl RecordedRequest for ReportSubject {
-    const ACTION: &'static str = "report_subject";
+    const ACTION: Action = Action::ReportSubject;
     const EXAMPLE: &'static str = r#"{"issuer": "https://login.example", "value": "248289761001"}"#;
     const KEEPS_REPLY: bool = false;
 }
@@ -92,7 +92,7 @@ impl AdminRequest for EraseSubject {
 }
 
 impl RecordedRequest for EraseSubject {
-    const ACTION: &'static str = "erase_subject";
+    const ACTION: Action = Action::EraseSubject;
     const EXAMPLE: &'static str = r#"{"issuer": "https://login.example", "value": "248289761001"}"#;
     const KEEPS_REPLY: bool = false;
 }

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_audit::{AuditRecord, Event};
+use exequatur_audit::{Action, AuditRecord, Event};
 use exequatur_cluster::consensus::{
     StandInAnswer, StandInFuture, StandInQuestion, StandInResponder, control::ControlError,
 };
@@ -17,7 +17,6 @@ use exequatur_core::{
 };
 use exequatur_issuance::{drills::Drills, statement::Evidence};
 use exequatur_platform::sync::lock;
-use exequatur_policy::operator::Action;
 
 use super::{router::ActiveFacade, state::SharedState};
 
@@ -104,7 +103,7 @@ impl Neighbours {
         let now = clock.now();
         let event = Event::OperatorActing {
             operator: format!("region:{name}"),
-            action: Action::Attest.as_str(),
+            action: Action::Attest,
             target: Some(digest.to_string()),
             reason: None,
         };

@@ -3,7 +3,7 @@
 
 use std::{io, sync::Arc};
 
-use exequatur_audit::{AuditRecord, Event};
+use exequatur_audit::{Action, AuditRecord, Event};
 use exequatur_cluster::consensus::DataDirectory;
 use exequatur_issuance::{
     audit::{RecordError, WriterError, open_log},
@@ -13,7 +13,7 @@ use exequatur_issuance::{
 use exequatur_keystore::Secrets;
 use exequatur_membership::{IdentityError, LoadedConfig, location, log_binding, node_id, resolve};
 use exequatur_platform::{private_file::PrivateFileError, seams::Seams, telemetry::health::Health};
-use exequatur_policy::operator::{Action, Person};
+use exequatur_policy::operator::Person;
 use exequatur_store::{
     AuditLogStore as _, AuthenticatedStore, EndMark, Head, NoteFiles, OpenError, OpenMode,
     Store as _, StoreError, StoredEdge, open,
@@ -62,7 +62,7 @@ pub async fn record_offline(
 ) -> Result<(), OfflineRecordError> {
     let event = Event::OperatorActing {
         operator: operator.to_string(),
-        action: action.as_str(),
+        action,
         target: Some(target),
         reason: None,
     };

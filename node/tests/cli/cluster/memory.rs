@@ -117,7 +117,7 @@ fn note<R: RecordedRequest<Reply = Done>>(
     cluster: Arc<MemoryCluster>,
     request: Recorded<R>,
 ) -> Ready<Result<Done, AdminError>> {
-    let asked = format!("{} {}", R::ACTION, request.audit_target().unwrap_or_default());
+    let asked = format!("{} {}", R::ACTION.as_str(), request.audit_target().unwrap_or_default());
     cluster.asked.lock().unwrap().push(asked.trim_end().to_owned());
     ready(cluster.outcome(Done {}))
 }

@@ -22,7 +22,7 @@ mod tests;
 
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
-use exequatur_audit::{AuditRecord, Event};
+use exequatur_audit::{Action, AuditRecord, Event};
 use exequatur_cluster::consensus::control::ControlError;
 use exequatur_core::time::UnixTime;
 use exequatur_exchange::revocation::TOKENS_CUTOFF_LIFETIME;
@@ -45,8 +45,6 @@ pub use self::note::{
 use super::backup::read_outbox;
 use crate::LedgerReader;
 
-/// The action in the audit records of a recovery.
-const ACTION: &str = "recover";
 /// The interval at which a node tries the next step.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// The time after which a node takes over the claim of another one. It is longer than a proposal lasts.
@@ -179,7 +177,7 @@ impl RecoveryFinisher {
             let Recovery { operator, .. } = &note.recovery;
             let acted = Event::OperatorActed {
                 operator: operator.clone(),
-                action: ACTION,
+                action: Action::Recover,
                 target: Some(note.recovery.describe_loss()),
                 outcome: "done",
             };
@@ -223,7 +221,7 @@ impl RecoveryFinisher {
         }
         let acting = Event::OperatorActing {
             operator: note.recovery.operator.clone(),
-            action: ACTION,
+            action: Action::Recover,
             target: Some(note.recovery.describe_loss()),
             reason: Some(note.recovery.describe_details()),
         };

@@ -155,7 +155,7 @@ fn cutoff(region: &Region) -> Option<LedgerPosition> {
 }
 
 async fn events(region: &Region) -> Vec<String> {
-    let records = region.records(&[("action", ACTION), ("operator", "login:alice")]).await;
+    let records = region.records(&[("action", "recover"), ("operator", "login:alice")]).await;
     records.iter().map(|record| record["event"].as_str().unwrap().to_owned()).collect()
 }
 

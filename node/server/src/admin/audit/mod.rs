@@ -10,6 +10,7 @@ mod rows;
 
 use std::{collections::BTreeSet, ops::Range, sync::Arc, time::Duration};
 
+use exequatur_audit::Action;
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_drill::{DrillRecords, DrillRecordsError, REPORT_AGE_MAX, drill_records};
 use exequatur_issuance::{
@@ -21,7 +22,7 @@ use exequatur_operator::{
     AdminError, AdminRequest, Api, Authorized, Cause, Lane, Recorded, RecordedRequest, Route,
 };
 use exequatur_platform::{clock::Clock, error_chain::with_causes};
-use exequatur_policy::operator::{Action, Permission};
+use exequatur_policy::operator::Permission;
 use exequatur_store::{
     DatabaseLogs, LogId, LogReader, RecordedDeletions, Store, StoreError, TrustedHeads, VerifyError,
 };
@@ -424,7 +425,7 @@ impl AdminRequest for ReadPersonalData {
 }
 
 impl RecordedRequest for ReadPersonalData {
-    const ACTION: &'static str = Action::ReadPersonalData.as_str();
+    const ACTION: Action = Action::ReadPersonalData;
     const EXAMPLE: &'static str = r#"{"log": "0123456789abcdef", "records": [7, 8]}"#;
     const KEEPS_REPLY: bool = false;
 
