@@ -10,6 +10,7 @@ KINDS = {
     "clients": "Clients",
     "services": "Services and gateways",
     "revocations": "After a key is revoked",
+    "stores": "Stores for archives",
     "hsms": "HSMs",
     "platforms": "Platforms",
 }
