@@ -19,6 +19,8 @@ pub const CHECKPOINT: &str = "checkpoint";
 pub const HEADS: &str = "heads/";
 /// The name of the file for people, beside the regions.
 pub const README: &str = "README";
+/// The name of the file in a region's folder with which its nodes test a bucket.
+pub const PROBE: &str = "probe";
 /// The maximum length of a file, and of its uncompressed records: 256 entries of 64 KiB fit.
 pub const FILE_BYTES_MAX: u64 = 17 << 20;
 
@@ -52,6 +54,11 @@ pub enum FilePart {
     Bytes(Tile, Vec<u8>),
     /// There is no such file, because all of its content was deleted.
     Deleted,
+}
+
+/// Returns whether a path is `REGION/probe`, which claims nothing that could be verified.
+pub(crate) fn is_probe(path: &str) -> bool {
+    path.split_once('/').is_some_and(|(_, name)| name == PROBE)
 }
 
 impl LogPath {

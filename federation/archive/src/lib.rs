@@ -15,7 +15,7 @@ mod verify;
 pub use carried_keys::{CarriedKeys, KEYS, day_of_keys};
 pub use expiry::{BEGUN, EDGES, Edge, head_of};
 pub use keys::{AnchoredSize, KeyList, KeyRow, Keys, KeysError};
-pub use layout::{CHECKPOINT, FILE_BYTES_MAX, FilePart, HEADS, LogPath, README, Tile};
+pub use layout::{CHECKPOINT, FILE_BYTES_MAX, FilePart, HEADS, LogPath, PROBE, README, Tile};
 pub use period::{
     Completeness, Obstacle, PERIOD, PeriodCheck, PeriodFileError, PeriodVerdict,
     RegionCompleteness, claimed_period,

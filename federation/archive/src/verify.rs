@@ -15,6 +15,7 @@ use crate::{
     CHECKPOINT, FILE_BYTES_MAX, HEADS, Keys, LogPath, README, Tile,
     expiry::{LogFiles, expiring_regions, head_of},
     gaps::GapFacts,
+    layout::is_probe,
     period::is_period_file,
     tree::Tree,
 };
@@ -266,7 +267,8 @@ impl Verifier<'_> {
         read: &mut dyn FnMut(ProvenRecord<'_>),
     ) -> Result<(Findings, Option<VerifyError>), VerifyError> {
         let (mut findings, mut logs) = (Findings::default(), BTreeMap::<_, Vec<&str>>::new());
-        for path in files.paths().filter(|path| *path != README && !is_period_file(path)) {
+        let is_evidence = |path: &&str| *path != README && !is_period_file(path) && !is_probe(path);
+        for path in files.paths().filter(is_evidence) {
             match LogPath::split(path) {
                 Some((log, file)) => logs.entry(log).or_default().push(file),
                 None => findings.unverified_files += 1,

@@ -32,6 +32,8 @@ pub enum Feature {
     DrillNotices,
     /// A revision can have `audit.heartbeat`, and name that event for a stream.
     HeartbeatSettings,
+    /// The bucket of an archive can have `encryption`, `kms_key_id` and `accept`.
+    BucketSettings,
     /// A revision can have the table `[roles]`.
     RolesInRevision,
     /// The federation document can have a tiebreaker, and a revision the key `region.tiebreaker`.
@@ -55,6 +57,7 @@ impl Feature {
             | Self::SealedLiveTokens
             | Self::AuthenticatedLogEnds
             | Self::UpstreamSettings
+            | Self::BucketSettings
             | Self::LoginsInTerms
             | Self::AutomaticFailover
             | Self::StandInLogouts

@@ -4,6 +4,7 @@
 //! randomness. Decisions receive everything they need as arguments.
 
 pub mod agreement;
+pub mod bucket_probe;
 pub mod calls;
 pub mod change;
 pub mod claims;

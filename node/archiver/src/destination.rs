@@ -2,40 +2,62 @@
 
 use std::{error::Error as StdError, iter::successors, path::PathBuf, time::Duration};
 
-use exequatur_archive::FILE_BYTES_MAX;
-use exequatur_platform::{
-    error_chain::with_causes,
-    private_file::{self, PrivateFileError},
-};
+use exequatur_archive::{EDGES, FILE_BYTES_MAX, LogPath};
+use exequatur_platform::error_chain::with_causes;
 use exequatur_policy::{
-    config::{ArchiveTarget, Bucket},
+    config::{ArchiveTarget, Bucket, Encryption},
     url::sanitise,
 };
 use exequatur_providers::{Egress, EgressError, FetchLimits, TrustRoots};
+use futures_util::TryStreamExt as _;
 use object_store::{
-    ClientOptions, Error, ObjectStore, ObjectStoreExt as _, PutMode, RetryConfig, RetryError,
-    aws::{AmazonS3Builder, Checksum},
-    client::{HttpClient, HttpConnector},
+    Attribute, Attributes, ClientOptions, Error, HeaderMap, HeaderValue, ObjectStore,
+    ObjectStoreExt as _, PutMode, PutOptions, RetryConfig, RetryError,
+    aws::{AmazonS3Builder, AwsAuthorizer, AwsCredential, Checksum},
+    client::{HttpClient, HttpConnector, HttpRequest, HttpRequestBody},
     local::LocalFileSystem,
+    path::Path,
     prefix::PrefixStore,
 };
+
+use crate::credentials::{Credentials, CredentialsError, DEFAULT_PROFILE};
 
 /// The time limit for one file.
 const DEADLINE: Duration = Duration::from_secs(60);
 /// The maximum length of an error code. The longest ones of S3 have about 50 characters.
 const CODE_CHARS_MAX: usize = 64;
+/// The number of bytes after which the body of a response about a file is no longer read.
+const DESCRIPTION_BYTES_MAX: usize = 16 << 10;
 
-pub(crate) struct Destination(Box<dyn ObjectStore>);
+pub(crate) struct Destination {
+    files: Box<dyn ObjectStore>,
+    /// It is `None` for a folder.
+    server: Option<Server>,
+}
+
+/// What only a bucket needs.
+struct Server {
+    /// The same files, with a header that only uploads may have.
+    uploads: Box<dyn ObjectStore>,
+    client: HttpClient,
+    credential: AwsCredential,
+    region: String,
+    /// The URL of the archive's root, without a final slash.
+    root: String,
+}
+
+/// A server's response about a file.
+pub(crate) struct Description {
+    headers: HeaderMap,
+    /// The beginning of the body.
+    pub(crate) body: String,
+}
 
 /// The reason why an archive cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DestinationError {
-    #[error("cannot read `credentials_file`")]
-    Credentials(#[from] PrivateFileError),
-    #[error(
-        "`credentials_file` does not contain one line of the form `ACCESS_KEY_ID:SECRET_ACCESS_KEY`"
-    )]
-    NoCredentials,
+    #[error("cannot use `credentials_file`")]
+    Credentials(#[from] CredentialsError),
     #[error(transparent)]
     Egress(#[from] EgressError),
     #[error("`{}` is no folder: create it, or mount it", .0.display())]
@@ -64,44 +86,69 @@ impl Destination {
     /// Reads the files that the settings name. It does not connect.
     pub(crate) fn open(to: &ArchiveTarget, egress: Egress<'_>) -> Result<Self, DestinationError> {
         match to {
-            ArchiveTarget::Bucket(bucket) => Self::open_bucket(bucket, egress),
+            ArchiveTarget::Bucket(bucket) => {
+                let file = egress.directory.join(&bucket.credentials_file);
+                Self::open_bucket(bucket, Credentials::read(&file, DEFAULT_PROFILE)?, egress)
+            }
             // A missing folder may be a missing mount, so it is not created.
             ArchiveTarget::Folder(path) => {
                 let path = egress.directory.join(path);
                 let folder = LocalFileSystem::new_with_prefix(&path).ok().filter(|_| path.is_dir());
-                Ok(Self(Box::new(folder.ok_or(DestinationError::NoFolder(path))?.with_fsync(true))))
+                let folder = folder.ok_or(DestinationError::NoFolder(path))?.with_fsync(true);
+                Ok(Self { files: Box::new(folder), server: None })
             }
         }
     }
 
-    fn open_bucket(bucket: &Bucket, egress: Egress<'_>) -> Result<Self, DestinationError> {
-        let file = private_file::read(&egress.directory.join(&bucket.credentials_file), 1, 4_096)?;
-        let line = Some(file.trim_ascii()).filter(|line| line.iter().all(u8::is_ascii_graphic));
-        let credentials = line.and_then(|line| str::from_utf8(line).ok()?.split_once(':'));
-        let (id, secret) = credentials.ok_or(DestinationError::NoCredentials)?;
+    /// Opens a bucket with other credentials than those of its `credentials_file`.
+    pub(crate) fn open_bucket(
+        bucket: &Bucket,
+        Credentials { key_id, secret, token }: Credentials,
+        egress: Egress<'_>,
+    ) -> Result<Self, DestinationError> {
         let egress = Egress { ca_file: bucket.ca_file.as_ref().map(AsRef::as_ref), ..egress };
         let limits = FetchLimits { deadline: DEADLINE, ..FetchLimits::STANDARD };
         let client = egress.client(&TrustRoots::system(), limits)?;
-        let built = AmazonS3Builder::new()
-            .with_endpoint(bucket.endpoint.trim_end_matches('/'))
+        let endpoint = bucket.endpoint.trim_end_matches('/');
+        let mut builder = AmazonS3Builder::new()
+            .with_endpoint(endpoint)
             .with_region(&bucket.region)
             .with_bucket_name(&bucket.name)
-            .with_access_key_id(id)
-            .with_secret_access_key(secret)
-            // A bucket with object lock refuses objects without a checksum.
-            .with_checksum_algorithm(Checksum::SHA256)
+            .with_access_key_id(&key_id)
+            .with_secret_access_key(&secret)
             .with_retry(RetryConfig { max_retries: 2, ..RetryConfig::default() })
-            .with_http_connector(Connector(client))
-            .build();
-        let store = built.map_err(|error| failed(&bucket.name, &error))?;
-        Ok(Self(Box::new(PrefixStore::new(store, bucket.prefix.as_str()))))
+            .with_http_connector(Connector(client.clone()));
+        if let Some(token) = &token {
+            builder = builder.with_token(token);
+        }
+        let unusable = |error: Error| failed(&bucket.name, &error);
+        let uploads = for_uploads(builder.clone(), bucket).and_then(AmazonS3Builder::build);
+        let root = format!("{endpoint}/{}/{}", bucket.name, bucket.prefix);
+        let server = Server {
+            uploads: Box::new(PrefixStore::new(uploads.map_err(unusable)?, bucket.prefix.as_str())),
+            client: HttpClient::new(client),
+            credential: AwsCredential { key_id, secret_key: secret, token },
+            region: bucket.region.clone(),
+            root: root.trim_end_matches('/').to_owned(),
+        };
+        let files = PrefixStore::new(builder.build().map_err(unusable)?, bucket.prefix.as_str());
+        Ok(Self { files: Box::new(files), server: Some(server) })
     }
 
-    /// Returns a file, or `None` if there is no such file.
+    /// Returns the stored bytes of a file, whatever its `Content-Encoding` is, or `None` if there is no
+    /// such file.
     pub(crate) async fn read(&self, path: &str) -> Result<Option<Vec<u8>>, DestinationError> {
-        let found = match self.0.get(&path.into()).await {
-            Err(Error::NotFound { .. }) => return Ok(None),
-            found => found.map_err(|error| failed(path, &error))?,
+        let found = match self.files.get(&path.into()).await {
+            Ok(found) => found,
+            Err(error) => {
+                let refusal = failed(path, &error);
+                // A missing bucket and a proxy answer with status 404 too, and say nothing about the file.
+                let is_absent = match self.server {
+                    Some(_) => refusal.code() == Some("NoSuchKey"),
+                    None => matches!(error, Error::NotFound { .. }),
+                };
+                return if is_absent { Ok(None) } else { Err(refusal) };
+            }
         };
         if found.meta.size > FILE_BYTES_MAX {
             let reason = "it is longer than any file of an archive".to_owned();
@@ -110,31 +157,157 @@ impl Destination {
         Ok(Some(found.bytes().await.map_err(|error| failed(path, &error))?.into()))
     }
 
+    /// Returns the sorted paths, from the archive's root, of all files below a folder such as
+    /// `REGION/LOG/heads/`. The empty prefix is the root. A folder that does not exist has no files.
+    pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<String>, DestinationError> {
+        let unlisted = |error: Error| failed(if prefix.is_empty() { "/" } else { prefix }, &error);
+        let mut found = self.files.list(Some(&Path::from(prefix)));
+        let mut paths = Vec::new();
+        while let Some(file) = found.try_next().await.map_err(unlisted)? {
+            paths.push(file.location.to_string());
+        }
+        paths.sort_unstable();
+        Ok(paths)
+    }
+
     /// Writes a file unless it exists. Returns what the file has then.
     pub(crate) async fn create(
         &self,
         path: &str,
         file: &[u8],
     ) -> Result<Vec<u8>, DestinationError> {
-        match self.0.put_opts(&path.into(), file.to_vec().into(), PutMode::Create.into()).await {
-            Ok(_) => Ok(file.to_vec()),
-            Err(error @ Error::AlreadyExists { .. }) => {
-                self.read(path).await?.ok_or_else(|| failed(path, &error))
-            }
+        // Some servers ignore `If-None-Match`, Ceph 16 in every bucket with versions. They would hide a
+        // conflict, and keep each repeated upload as a locked version. A read costs less than a write, so
+        // every bucket is asked first, and nothing depends on how old its last test is.
+        if self.server.is_some()
+            && let Some(kept) = self.read(path).await?
+        {
+            return Ok(kept);
+        }
+        if self.write_if_absent(path, file.to_vec()).await? {
+            return Ok(file.to_vec());
+        }
+        self.read(path).await?.ok_or_else(|| DestinationError::Failed {
+            path: path.to_owned(),
+            reason: "it can be neither created nor found".to_owned(),
+        })
+    }
+
+    /// Writes a file on the condition that it does not exist. Returns false if the store refuses that.
+    pub(crate) async fn write_if_absent(
+        &self,
+        path: &str,
+        file: Vec<u8>,
+    ) -> Result<bool, DestinationError> {
+        match self.put(path, file, PutMode::Create).await {
+            Ok(()) => Ok(true),
+            Err(Error::AlreadyExists { .. }) => Ok(false),
             Err(error) => Err(failed(path, &error)),
         }
     }
 
     /// Writes a file, also in place of another one.
     pub(crate) async fn replace(&self, path: &str, file: Vec<u8>) -> Result<(), DestinationError> {
-        self.0.put(&path.into(), file.into()).await.map(drop).map_err(|error| failed(path, &error))
+        self.put(path, file, PutMode::Overwrite).await.map_err(|error| failed(path, &error))
+    }
+
+    async fn put(&self, path: &str, file: Vec<u8>, mode: PutMode) -> Result<(), Error> {
+        // A folder refuses attributes.
+        let (store, attributes) = match &self.server {
+            Some(server) => (&server.uploads, attributes(path)),
+            None => (&self.files, Attributes::new()),
+        };
+        let options = PutOptions { mode, attributes, ..PutOptions::default() };
+        store.put_opts(&path.into(), file.into(), options).await.map(drop)
+    }
+
+    /// Sends `GET` for a file of a bucket, with a query such as `?retention` or an empty one. The library
+    /// has no such request, and drops the headers of Object Lock. `path` is not percent-encoded.
+    pub(crate) async fn describe(
+        &self,
+        path: &str,
+        query: &str,
+    ) -> Result<Description, DestinationError> {
+        let fail = |reason: String| DestinationError::Failed { path: path.to_owned(), reason };
+        let server = self.server.as_ref().ok_or_else(|| fail("it is in no bucket".to_owned()))?;
+        let mut request = HttpRequest::new(HttpRequestBody::empty());
+        let url = format!("{}/{path}{query}", server.root);
+        *request.uri_mut() = url.parse().map_err(|_| fail("its URL is malformed".to_owned()))?;
+        AwsAuthorizer::new(&server.credential, "s3", &server.region)
+            .try_authorize(&mut request, None)
+            .map_err(|error| failed(path, &error))?;
+        let response = server.client.execute(request).await;
+        let (head, body) = response.map_err(|error| failed(path, &error))?.into_parts();
+        let mut chunks = body.bytes_stream();
+        let mut bytes = Vec::new();
+        while bytes.len() < DESCRIPTION_BYTES_MAX
+            && let Some(chunk) = chunks.try_next().await.map_err(|error| failed(path, &error))?
+        {
+            bytes.extend_from_slice(&chunk);
+        }
+        let body = String::from_utf8_lossy(&bytes).into_owned();
+        if head.status.is_success() {
+            return Ok(Description { headers: head.headers, body });
+        }
+        let code = error_code(&body).map(str::to_owned);
+        Err(DestinationError::Refused { path: path.to_owned(), status: head.status.as_u16(), code })
     }
 }
 
+impl Description {
+    pub(crate) fn header(&self, name: &str) -> Option<&str> {
+        self.headers.get(name)?.to_str().ok()
+    }
+}
+
+impl DestinationError {
+    /// Returns the server's error code.
+    pub(crate) fn code(&self) -> Option<&str> {
+        let Self::Refused { code, .. } = self else { return None };
+        code.as_deref()
+    }
+}
+
+/// Adds the checksum and the encryption to the settings of a client.
+fn for_uploads(builder: AmazonS3Builder, bucket: &Bucket) -> Result<AmazonS3Builder, Error> {
+    // A bucket with Object Lock refuses objects without a checksum, and some servers look for it only if
+    // this header names it. The library can add a header only to all requests of a client.
+    let mut headers = HeaderMap::new();
+    headers.insert("x-amz-sdk-checksum-algorithm", HeaderValue::from_static("SHA256"));
+    let builder = builder
+        .with_checksum_algorithm(Checksum::SHA256)
+        .with_client_options(ClientOptions::new().with_default_headers(headers));
+    let algorithm = match (bucket.encryption, &bucket.kms_key_id) {
+        (None, _) => return Ok(builder),
+        (Some(Encryption::SseKms), Some(key)) => return Ok(builder.with_sse_kms_encryption(key)),
+        (Some(Encryption::SseKms), None) => "aws:kms",
+        (Some(Encryption::SseS3), _) => "AES256",
+    };
+    Ok(builder.with_config("aws_server_side_encryption".parse()?, algorithm))
+}
+
+/// Returns the headers with which a bucket serves a file to clients of C2SP `tlog-tiles`.
+fn attributes(path: &str) -> Attributes {
+    let name = LogPath::split(path).map_or(path, |(_, name)| name);
+    let content_type = if name.starts_with("tile/") || name.starts_with(EDGES) {
+        "application/octet-stream"
+    } else if name.ends_with(".json") {
+        "application/json"
+    } else {
+        "text/plain; charset=utf-8"
+    };
+    let mut attributes = Attributes::new();
+    attributes.insert(Attribute::ContentType, content_type.into());
+    if name.starts_with("tile/entries/") || name.starts_with("tile/kept/") {
+        attributes.insert(Attribute::ContentEncoding, "gzip".into());
+    }
+    attributes
+}
+
 /// The body of a refusal may quote the credentials, so only its error code is kept.
-fn failed(path: &str, error: &Error) -> DestinationError {
+fn failed(path: &str, error: &(dyn StdError + 'static)) -> DestinationError {
     let path = path.to_owned();
-    let causes = || successors(Some::<&(dyn StdError + 'static)>(error), |&cause| cause.source());
+    let causes = || successors(Some(error), |&cause| cause.source());
     let response = causes().find_map(|cause| cause.downcast_ref::<RetryError>());
     if let Some(response) = response
         && let Some(status) = response.status()
@@ -147,14 +320,20 @@ fn failed(path: &str, error: &Error) -> DestinationError {
     DestinationError::Failed { path, reason: sanitise(&text) }
 }
 
+/// Returns the text of the first element of this name in a response of S3.
+pub(crate) fn element<'a>(body: &'a str, name: &str) -> Option<&'a str> {
+    let (_, rest) = body.split_once(&format!("<{name}>"))?;
+    Some(rest.split_once(&format!("</{name}>"))?.0)
+}
+
 /// Returns the element `Code` of an S3 error response, if it has the form of a code.
 fn error_code(body: &str) -> Option<&str> {
-    let (code, _) = body.split_once("<Code>")?.1.split_once("</Code>")?;
+    let code = element(body, "Code")?;
     let is_word = code.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
     (is_word && (1..=CODE_CHARS_MAX).contains(&code.len())).then_some(code)
 }
 
-fn describe_code(code: Option<&str>) -> String {
+pub(crate) fn describe_code(code: Option<&str>) -> String {
     code.map_or_else(|| "no error code".to_owned(), |code| format!("the code `{code}`"))
 }
 
@@ -168,14 +347,21 @@ fn next_step(status: u16, code: Option<&str>) -> &'static str {
         }
         (Some("InvalidAccessKeyId"), _) => {
             "the server does not know the access key. Write a valid one into `credentials_file`, or \
-             correct `s3.endpoint`"
+             correct `s3.endpoint`. A key id with a colon needs the form with `aws_access_key_id`"
+        }
+        (Some("ExpiredToken" | "InvalidToken" | "InvalidTokenId" | "TokenRefreshRequired"), _) => {
+            "write new temporary credentials into `credentials_file`, with their `aws_session_token`"
+        }
+        (Some(code), _) if code.starts_with("KMS.") => {
+            "check `s3.kms_key_id`, and that the access key may use that key"
         }
         (Some("SignatureDoesNotMatch"), _) => {
-            "compare the secret in `credentials_file` with that of the access key"
+            "compare the secret in `credentials_file` with that of the access key. A key id with a \
+             colon needs the form with `aws_access_key_id`"
         }
         (Some("AccessDenied"), _) => {
             "grant `s3:GetObject`, `s3:PutObject` and `s3:ListBucket`, and check that no policy of \
-             the bucket denies them"
+             the bucket denies them, or demands `s3.encryption`"
         }
         (Some("RequestTimeTooSkewed"), _) => "correct the clock of this machine or of the server",
         (Some("AuthorizationHeaderMalformed" | "InvalidRegion" | "PermanentRedirect"), _) => {
@@ -190,52 +376,76 @@ fn next_step(status: u16, code: Option<&str>) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use std::{
-        io::{BufRead as _, BufReader, Write as _},
-        net::TcpListener,
-        thread,
-    };
-
     use super::*;
+    use crate::fake_bucket::{Behaviour, FakeBucket, SECRET};
 
-    const SECRET: &str = "the-secret";
+    const LOG: &str = "eu/0123456789abcdef";
 
     /// Returns the message for a file that a server refuses with status 403 and this body.
     async fn refusal(body: &str) -> String {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let endpoint = format!("http://{}", listener.local_addr().unwrap());
-        let response =
-            format!("HTTP/1.1 403 Forbidden\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-        let server = thread::spawn(move || {
-            let (mut stream, _) = listener.accept().unwrap();
-            let end =
-                BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
-            assert!(end.is_some(), "the request is incomplete");
-            stream.write_all(response.as_bytes()).unwrap();
-        });
-        let directory = tempfile::tempdir().unwrap();
-        let credentials = private_file::Replacement::begin(&directory.path().join("credentials"));
-        credentials.unwrap().commit(format!("id:{SECRET}").as_bytes()).unwrap();
-        let bucket = Bucket {
-            name: "logs".to_owned(),
-            prefix: String::new(),
-            endpoint,
-            region: "eu".to_owned(),
-            credentials_file: "credentials".to_owned(),
-            ca_file: None,
-        };
-        let egress = Egress {
-            directory: directory.path(),
-            proxy: None,
-            ca_file: None,
-            ca_pem: None,
-            bearer_token: None,
-        };
-        let destination = Destination::open_bucket(&bucket, egress).unwrap();
-        let said = with_causes(&destination.read("checkpoint").await.unwrap_err());
-        server.join().unwrap();
+        let server = FakeBucket::start(Behaviour::default());
+        server.state().refusal = Some((403, body.to_owned()));
+        let said = with_causes(&server.open().read("checkpoint").await.unwrap_err());
         assert!(said.contains("status 403") && !said.contains(SECRET), "{said}");
         said
+    }
+
+    #[tokio::test]
+    async fn a_missing_bucket_is_no_missing_file() {
+        let server = FakeBucket::start(Behaviour::default());
+        assert_eq!(server.open().read("checkpoint").await.unwrap(), None);
+        for body in ["<Code>NoSuchBucket</Code>", "a page of a proxy"] {
+            server.state().refusal = Some((404, body.to_owned()));
+            assert!(server.open().read("checkpoint").await.is_err(), "{body}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_file_is_not_replaced_where_the_condition_is_ignored() {
+        let server =
+            FakeBucket::start(Behaviour { ignores_condition: true, ..Behaviour::default() });
+        let to = server.open();
+        assert_eq!(to.create("tile", b"first").await.unwrap(), b"first");
+        assert_eq!(to.create("tile", b"second").await.unwrap(), b"first");
+        assert_eq!(server.requests("PUT").len(), 1);
+    }
+
+    #[tokio::test]
+    async fn uploads_have_their_headers_and_reads_return_the_stored_bytes() {
+        let mut server = FakeBucket::start(Behaviour::default());
+        server.settings.encryption = Some(Encryption::SseKms);
+        server.settings.kms_key_id = Some("audit".to_owned());
+        for (name, header, is_gzip) in [
+            ("tile/entries/000", "content-type: application/octet-stream", true),
+            ("tile/kept/000", "x-amz-sdk-checksum-algorithm: SHA256", true),
+            ("tile/0/000", "x-amz-server-side-encryption-aws-kms-key-id: audit", false),
+            ("heads/1", "content-type: text/plain; charset=utf-8", false),
+            ("heads/2", "x-amz-security-token: the-token", false),
+        ] {
+            let path = format!("{LOG}/{name}");
+            server.open().create(&path, b"stored").await.unwrap();
+            let sent = server.requests("PUT").pop().unwrap();
+            assert!(sent.contains(header), "{sent}");
+            assert_eq!(sent.contains("content-encoding: gzip"), is_gzip, "{sent}");
+            assert_eq!(server.open().read(&path).await.unwrap().unwrap(), b"stored");
+        }
+        assert!(!server.requests("GET").concat().contains("checksum-algorithm"));
+    }
+
+    #[tokio::test]
+    async fn a_list_has_all_pages_and_only_its_folder() {
+        let server = FakeBucket::start(Behaviour::default());
+        let folder = tempfile::tempdir().unwrap();
+        let target = ArchiveTarget::Folder(folder.path().display().to_string());
+        let heads: Vec<String> = (1..=5).map(|size| format!("{LOG}/heads/{size}")).collect();
+        for to in [server.open(), Destination::open(&target, server.egress()).unwrap()] {
+            assert!(to.list(&format!("{LOG}/heads/")).await.unwrap().is_empty());
+            for path in heads.iter().chain([&format!("{LOG}/heads2")]) {
+                to.create(path, b"head").await.unwrap();
+            }
+            assert_eq!(to.list(&format!("{LOG}/heads/")).await.unwrap(), heads);
+            assert_eq!(to.list("").await.unwrap().len(), heads.len() + 1);
+        }
     }
 
     #[tokio::test]

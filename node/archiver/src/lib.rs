@@ -5,9 +5,14 @@
 //! cannot, the archive's newest head does. If neither can, the node reports that and sends nothing: the
 //! records may have expired, and must not come back.
 
+mod bucket_reader;
 mod copy;
+mod credentials;
 mod destination;
+#[cfg(test)]
+mod fake_bucket;
 mod heads;
+mod probe;
 mod progress;
 #[cfg(test)]
 mod tests;
@@ -26,6 +31,11 @@ use exequatur_store::{LogId, LogReader, ProofError, Store, StoreError, TrustedHe
 use exequatur_verify::jose::sha256;
 use futures_util::future::{BoxFuture, join_all};
 
+pub use self::{
+    bucket_reader::{BucketReadError, BucketReader},
+    credentials::{Credentials, CredentialsError, DEFAULT_PROFILE},
+    probe::BucketProbes,
+};
 use self::{
     copy::{Found, LogCopy, create, look},
     destination::{Destination, DestinationError},

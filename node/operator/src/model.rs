@@ -16,6 +16,7 @@ use exequatur_ledger::{LossCause, Outage, RegionState};
 use exequatur_platform::telemetry::health::Fault;
 use exequatur_policy::{
     agreement::{Awaited, Proposal},
+    bucket_probe::BucketProbe,
     change::{Difference, IrreversibleChange},
     config::ChangedValue,
     drill::Drill,
@@ -412,6 +413,20 @@ pub struct Overview {
     /// The backups of that node's region, unless the node does not know of them.
     #[serde(default)]
     pub backup: Option<BackupOverview>,
+    /// The audit archives of that node's region. A node of 0.2.0 names none.
+    #[serde(default)]
+    pub archives: Vec<ArchiveOverview>,
+}
+
+/// An audit archive in an overview.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ArchiveOverview {
+    /// The name of its `[[audit.archive]]`.
+    pub name: String,
+    /// True for a bucket, and false for a folder, which is not tested.
+    pub is_bucket: bool,
+    /// The node's latest test of the bucket, or `None` if none has ended yet.
+    pub probe: Option<BucketProbe>,
 }
 
 /// The backups of a region, in an overview.

@@ -46,10 +46,12 @@ Exit code 4 if --file is the genuine report of a drill that has not passed.
 Examples:
   exequatur audit verify
   exequatur audit verify q4.tar --keys keys.json
+  exequatur audit verify s3://audit-logs --keys keys.json --s3-region eu-central-1
   exequatur audit verify report.jwt --file report.json")]
 #[command(mut_arg("keys", |keys| keys.requires("path").conflicts_with_all(["file", "address"])))]
+#[command(mut_group("BucketAccess", |options| options.requires("path")))]
 pub(crate) struct Verify {
-    /// A bundle or a signed statement, which is verified instead of the database.
+    /// A bundle, an archive (a folder or `s3://BUCKET/PREFIX`) or a signed statement, which is verified instead of the database.
     #[arg(value_name = "FILE", conflicts_with = "anchored")]
     path: Option<PathBuf>,
     #[command(flatten)]
@@ -72,7 +74,9 @@ impl Verify {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         match &self.path {
             None => verify_logs::run(&self.log, &self.checkpoint, output),
-            Some(bundle) if self.trust.has_keys() || bundle.is_dir() => {
+            Some(bundle)
+                if self.trust.has_keys() || bundle.is_dir() || bundle.starts_with("s3:") =>
+            {
                 let only = self.log.named();
                 let verdict = self.trust.verify(bundle, only, &self.checkpoint, &mut |_| {})?;
                 output.result(&verdict, |out| verdict.write(out))?;

@@ -5,20 +5,48 @@ use std::io::{self, Write};
 use exequatur_cluster::consensus::control::{ClusterStatus, NodeStatus};
 use exequatur_exchange::comparison::Comparison;
 use exequatur_operator::model::{
-    ConfigurationOverview, LogoutClientOverview, NodeSummary, Overview, TransmitterOverview,
-    TrialOverview,
+    ArchiveOverview, ConfigurationOverview, LogoutClientOverview, NodeSummary, Overview,
+    TransmitterOverview, TrialOverview,
 };
 use exequatur_operator::status::text::{
     describe_compared, describe_drill, describe_node, describe_region, printable, write_open,
 };
 use exequatur_platform::telemetry::health::Fault;
-use exequatur_policy::machine::MachineNames;
+use exequatur_policy::{
+    bucket_probe::{LockMode, ObjectLock, Overwrite},
+    machine::MachineNames,
+};
 use exequatur_server::node::rfc3339;
 
 use crate::{
     apply::describe_share,
     output::{count_with_noun, format_duration},
 };
+
+/// Says what the node's test of a bucket has found. The condition `audit_buckets` has the reasons.
+fn describe_archive(archive: &ArchiveOverview) -> String {
+    let Some(probe) = &archive.probe else {
+        let text = if archive.is_bucket { "not tested yet" } else { "a folder; no lock is tested" };
+        return text.to_owned();
+    };
+    let lock = match probe.lock {
+        ObjectLock::Locked { mode, until } => {
+            let mode = match mode {
+                LockMode::Compliance => "compliance",
+                LockMode::Governance => "governance",
+            };
+            format!("a new file is locked in {mode} mode until {}", rfc3339(until))
+        }
+        ObjectLock::Unlocked => "a new file is NOT LOCKED".to_owned(),
+        ObjectLock::Unknown { .. } => "cannot tell whether a new file is locked".to_owned(),
+    };
+    let overwrite = match probe.overwrite {
+        Overwrite::Refused => "overwrites are refused",
+        Overwrite::Accepted => "overwrites are ACCEPTED",
+        Overwrite::Unknown { .. } => "cannot tell whether overwrites are refused",
+    };
+    format!("{lock}; {overwrite} (tested at {})", rfc3339(probe.at))
+}
 
 pub(super) fn write(
     out: &mut dyn Write,
@@ -53,6 +81,9 @@ pub(super) fn write(
             writeln!(out, "no backup yet: `exequatur backup FILE --shares A B` makes one")?;
         }
         Some(None) | None => {}
+    }
+    for archive in &overview.archives {
+        writeln!(out, "archive `{}`: {}", printable(&archive.name), describe_archive(archive))?;
     }
     let heard = |at: Option<_>| {
         at.map_or_else(|| "not heard yet".to_owned(), |at| format!("last heard at {}", rfc3339(at)))

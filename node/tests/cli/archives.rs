@@ -33,6 +33,7 @@ fn records_leave_the_jurisdiction_only_with_a_legal_basis() {
     let abroad = "jurisdiction = \"US\"\ncontent = \"records\"";
     let basis = |code| format!("{abroad}\nlegal_basis = {{ code = \"{code}\" }}");
     let s3 = |url| format!("{RECORDS}\ns3 = {{ endpoint = \"{url}\", credentials_file = \"c\" }}");
+    let with = |keys: &str| s3("https://s3.example").replace(" }", &format!(", {keys} }}"));
     for (to, keys, error) in [
         ("file:a", RECORDS.to_owned(), None),
         ("file:a", "jurisdiction = \"US\"".to_owned(), None),
@@ -43,6 +44,9 @@ fn records_leave_the_jurisdiction_only_with_a_legal_basis() {
         ("s3://logs", RECORDS.to_owned(), Some("a bucket needs `s3")),
         ("s3://logs/../x", s3("https://s3.example"), Some("no place for an archive")),
         ("s3://logs", s3("http://s3.example"), Some("neither an https URL")),
+        ("s3://logs", with("encryption = 'sse-s3', accept = ['no-lock', 'overwrites']"), None),
+        ("s3://logs", with("encryption = 'sse-kms', kms_key_id = 'alias/audit'"), None),
+        ("s3://logs", with("kms_key_id = 'alias/audit'"), Some("only `sse-kms` has")),
     ] {
         let answer = Audited::with(&table("a", to, &keys)).run("config check");
         let said = format!("{}{}", answer.out, answer.err);
@@ -64,6 +68,11 @@ fn a_folder_gets_records_or_only_hashes_once_it_exists() {
     let size = audited.record(1_100);
     audited.wait_for_archive("hashes", size, ":");
     assert_eq!(audited.verify("hashes").json()["logs"][0]["proven"], json!([]));
+    audited.shell("cp -r hashes probed");
+    let unverified = || audited.verify("probed").json()["unverified_files"].clone();
+    let before = unverified();
+    audited.shell("touch probed/eu-central/probe");
+    assert_eq!(unverified(), before);
     audited.shell(r#"test -z "$(find hashes -name entries)""#);
     audited.shell("cp -r hashes holed; cd holed/*/????????????????; find heads -type f -delete");
     audited.shell(&format!(
@@ -99,6 +108,27 @@ fn a_folder_gets_records_or_only_hashes_once_it_exists() {
     assert!(fs::read(&tile).unwrap() == b"other");
 }
 
+#[test]
+fn a_bucket_that_cannot_be_reached_is_neither_locked_nor_refused() {
+    // Nothing listens at this port.
+    let s3 = "s3 = { endpoint = \"http://127.0.0.1:1\", credentials_file = \"c\" }";
+    let audited = Audited::with(&table("central", "s3://logs", &format!("{RECORDS}\n{s3}")));
+    audited.shell("umask 077; echo id:secret >c");
+    audited.run("init").done();
+    let _node = audited.region.serve();
+    audited.record(1);
+    audited.wait_for_fault("archive `central`: cannot tell whether a new file is locked");
+    audited.wait_for_fault("the bucket of the archive `central` may not lock new files");
+    let status = audited.run("status --output json").json();
+    assert_eq!(status["archives"][0]["probe"]["overwrite"]["state"], "unknown");
+
+    let bucket = "s3://logs --s3-endpoint http://127.0.0.1:1 --s3-credentials-file c";
+    let answer = audited.run(&format!("audit verify {bucket} --keys keys.json"));
+    assert!(answer.failed(2).contains("nothing is verified"));
+    let answer = audited.run(&format!("audit verify {bucket}"));
+    assert!(answer.failed(2).contains("nothing is verified"));
+}
+
 /// What `make interop` runs.
 mod interop {
     use std::process::Command;
@@ -111,7 +141,7 @@ mod interop {
     /// The rights that the documentation names.
     const POLICY: &str = r#"{"Version": "2012-10-17", "Statement": [
         {"Effect": "Allow", "Action": "s3:ListBucket", "Resource": "arn:aws:s3:::logs"},
-        {"Effect": "Allow", "Action": ["s3:GetObject", "s3:PutObject"],
+        {"Effect": "Allow", "Action": ["s3:GetObject", "s3:PutObject", "s3:GetObjectRetention"],
          "Resource": "arn:aws:s3:::logs/a/eu-central/*"}]}"#;
 
     #[test]

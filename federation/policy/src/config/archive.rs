@@ -6,10 +6,10 @@ use serde::Deserialize;
 
 use super::{
     diagnostic::Report,
-    key::{At, Key, Required},
-    scalar::{AuthoritiesFile, Name, Period, SecretFile},
+    key::{At, Key, List, Required},
+    scalar::{AuthoritiesFile, Name, OneOf, Period, SecretFile, Variants},
     schema::Mark,
-    settings::{ArchiveContent, ArchiveTarget, AuditArchive, Bucket},
+    settings::{ArchiveContent, ArchiveTarget, AuditArchive, Bucket, BucketFlaw, Encryption},
     transfer::LegalBasisTable,
     uri,
 };
@@ -45,10 +45,24 @@ pub(super) struct S3Table {
     /// The server's name for the bucket's region, which signatures contain.
     #[schemars(extend("default" = "us-east-1"))]
     pub(super) region: Key<String>,
-    /// File with `ACCESS_KEY_ID:SECRET_ACCESS_KEY`. The node reads it again in each interval.
+    /// File with `ACCESS_KEY_ID:SECRET_ACCESS_KEY`, or in the format of `~/.aws/credentials`, which can have
+    /// a session token. The node reads it again in each interval.
     pub(super) credentials_file: Required<SecretFile>,
     /// PEM file of CAs that verify the server's TLS certificate in addition to the system's.
     pub(super) ca_file: Key<AuthoritiesFile>,
+    /// Server-side encryption that each upload asks for: `sse-s3` or `sse-kms`. Without it, the bucket's
+    /// default applies. Needs feature level 2.
+    pub(super) encryption: Key<Encryption>,
+    /// Id, alias or ARN of the key for `sse-kms`. Without it, the server chooses the key.
+    pub(super) kms_key_id: Key<String>,
+    /// Flaws of the bucket of which `status` does not warn: `no-lock`, and `overwrites` for a server that
+    /// ignores `If-None-Match`. Needs feature level 2.
+    pub(super) accept: Key<List<OneOf<BucketFlaw>>>,
+}
+
+impl Variants for BucketFlaw {
+    const VARIANTS: &'static [Self] = &Self::ALL;
+    const NAME: fn(Self) -> &'static str = Self::as_str;
 }
 
 /// Reads an archive of a region in the jurisdiction `here`.
@@ -100,6 +114,16 @@ fn target(table: &At<ArchiveTable>, report: &mut Report<'_>) -> Option<ArchiveTa
         }
         (_, Some(place), Some(s3)) => {
             let (name, prefix) = place.split_once('/').unwrap_or((place, ""));
+            let encryption = s3.encryption.cloned();
+            if s3.kms_key_id.is_set && encryption != Some(Encryption::SseKms) {
+                let hint = "add `encryption = \"sse-kms\"`, or remove the key".to_owned();
+                report.error(
+                    &s3.kms_key_id.location,
+                    "only `sse-kms` has a `kms_key_id`",
+                    Some(hint),
+                );
+            }
+            let level_2_setting = s3.encryption.is_set.then_some("`audit.archive.s3.encryption`");
             return Some(ArchiveTarget::Bucket(Bucket {
                 name: name.to_owned(),
                 prefix: prefix.to_owned(),
@@ -107,6 +131,11 @@ fn target(table: &At<ArchiveTable>, report: &mut Report<'_>) -> Option<ArchiveTa
                 region: s3.region.string()?,
                 credentials_file: s3.credentials_file.string()?,
                 ca_file: s3.ca_file.string(),
+                encryption,
+                kms_key_id: s3.kms_key_id.string(),
+                accepted: s3.accept.choices(),
+                level_2_setting: level_2_setting
+                    .or_else(|| s3.accept.is_set.then_some("`audit.archive.s3.accept`")),
             }));
         }
         (_, Some(_), None) => {

@@ -330,8 +330,19 @@ pub enum ArchiveTarget {
     Bucket(Bucket),
 }
 
+impl ArchiveTarget {
+    /// Returns the bucket, unless the place is a folder.
+    #[must_use]
+    pub const fn bucket(&self) -> Option<&Bucket> {
+        match self {
+            Self::Bucket(bucket) => Some(bucket),
+            Self::Folder(_) => None,
+        }
+    }
+}
+
 /// A bucket, and how to reach it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Bucket {
     /// The name of the bucket.
     pub name: String,
@@ -341,10 +352,51 @@ pub struct Bucket {
     pub endpoint: String,
     /// The server's name for the region of the bucket.
     pub region: String,
-    /// The file with `ACCESS_KEY_ID:SECRET_ACCESS_KEY`.
+    /// The file with the access key.
     pub credentials_file: String,
     /// The PEM file of further trusted CAs.
     pub ca_file: Option<String>,
+    /// The encryption that each upload asks for.
+    pub encryption: Option<Encryption>,
+    /// The key for [`Encryption::SseKms`], or `None` for the server's default.
+    pub kms_key_id: Option<String>,
+    /// The flaws of which `status` does not warn.
+    pub accepted: Vec<BucketFlaw>,
+    /// A key of its table that a node of feature level 1 cannot read, as a message names it.
+    pub level_2_setting: Option<&'static str>,
+}
+
+/// The server-side encryption of a bucket's files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Encryption {
+    /// With keys that the server manages.
+    SseS3,
+    /// With a key of a key management service.
+    SseKms,
+}
+
+/// A guarantee that a bucket lacks, or that a node cannot confirm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BucketFlaw {
+    /// New files are not locked.
+    NoLock,
+    /// A write with `If-None-Match: *` replaces a file.
+    Overwrites,
+}
+
+impl BucketFlaw {
+    /// All flaws.
+    pub const ALL: [Self; 2] = [Self::NoLock, Self::Overwrites];
+
+    /// Returns the name in `s3.accept`.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::NoLock => "no-lock",
+            Self::Overwrites => "overwrites",
+        }
+    }
 }
 
 /// What a node does about audit records that it cannot save again.

@@ -70,6 +70,8 @@ impl Checker {
         let ledger = self.ledger.ledger();
         let of_upstream =
             compiled.policy.upstreams.values().find_map(|upstream| upstream.level_2_setting);
+        let archives = &compiled.settings.audit.archives;
+        let of_bucket = archives.iter().find_map(|archive| archive.to.bucket()?.level_2_setting);
         let roles = compiled.settings.roles.as_ref().map(|_| "`[roles]`");
         let failover = compiled.policy.failover_after.map(|_| "`region.failover`");
         // A region that has joined as a tiebreaker may not have the ledger yet.
@@ -80,6 +82,7 @@ impl Checker {
             (failover, Feature::AutomaticFailover),
             (of_upstream, Feature::UpstreamSettings),
             (compiled.settings.audit.heartbeat_setting(), Feature::HeartbeatSettings),
+            (of_bucket, Feature::BucketSettings),
             (roles, Feature::RolesInRevision),
         ]
         .into_iter()

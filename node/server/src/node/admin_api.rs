@@ -6,7 +6,10 @@ use exequatur_cluster::consensus::Consensus;
 use exequatur_control::{Failover, RegionControl};
 use exequatur_issuance::audit::{Recheck, RecheckParts};
 use exequatur_membership::evidence_keys::KeyHistoryKeeper;
-use exequatur_operator::{AdminListener, AdminService, RoleSource, ServiceParts, model::Overview};
+use exequatur_operator::{
+    AdminListener, AdminService, RoleSource, ServiceParts,
+    model::{ArchiveOverview, Overview},
+};
 use tokio::sync::watch;
 
 use super::{
@@ -133,7 +136,20 @@ async fn overview(
         signing_keys: signing_keys(&served, &state.revocations.ledger().load().ledger),
         last_drill: drills.last_outcome(),
         backup: backups.overview(),
+        archives: archives(serving),
     }
+}
+
+fn archives(serving: &TaskParts) -> Vec<ArchiveOverview> {
+    let configured = Arc::clone(&serving.active.settings.configured.borrow());
+    let archives = configured.compiled.settings.audit.archives.iter();
+    archives
+        .map(|archive| ArchiveOverview {
+            name: archive.name.clone(),
+            is_bucket: archive.to.bucket().is_some(),
+            probe: serving.bucket_probes.of(archive),
+        })
+        .collect()
 }
 
 /// Serves the API until `stopped`. Its tasks do not end before the other tasks of the node.

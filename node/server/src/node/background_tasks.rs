@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use exequatur_archiver::BucketProbes;
 use exequatur_cluster::consensus::Consensus;
 use exequatur_issuance::{
     audit::{StreamParts, audit_streams},
@@ -41,6 +42,7 @@ pub(super) struct TaskParts {
     pub(super) key_rotator: Arc<KeyRotator>,
     pub(super) health: Arc<Health>,
     pub(super) drills: Arc<Drills>,
+    pub(super) bucket_probes: Arc<BucketProbes>,
     pub(super) seams: Seams,
 }
 
@@ -144,6 +146,11 @@ fn revision_tasks(serving: &TaskParts, view: &Condition) -> Tasks {
         parts.forever(facade.report_stand_ins(condition));
     }
     let archiver = serving.archiver();
+    let has_buckets = archiver.archives.iter().any(|archive| archive.to.bucket().is_some());
+    if let Some(condition) = health.optional_condition("audit_buckets", has_buckets) {
+        let probes = Arc::clone(&serving.bucket_probes);
+        parts.forever(serving.archiver().probe_buckets(probes, condition));
+    }
     if let Some(condition) =
         health.optional_condition("audit_archives", !archiver.archives.is_empty())
     {

@@ -283,6 +283,7 @@ impl<M: Machine> Node<M> {
             key_rotator: Arc::new(rotator),
             health: Arc::new(health),
             drills,
+            bucket_probes: Arc::default(),
             seams,
         };
         let tasks =

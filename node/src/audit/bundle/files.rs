@@ -1,4 +1,4 @@
-//! Reads the files of a bundle from a tar file or a folder. Nothing is unpacked.
+//! Reads the files of a bundle from a tar file, a folder or a bucket. Nothing is unpacked.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,13 +11,15 @@ use std::{
 use exequatur_archive::{LogPath, Repository};
 use indicatif::ProgressBar;
 
+use super::bucket::{BucketAccess, BucketFiles, bucket_place};
 use crate::{CliError, Exit, output::progress_bar};
 
-/// A tar file or a folder.
+/// A tar file, a folder or a bucket.
 pub(super) struct BundleFiles {
     root: PathBuf,
     is_folder: bool,
-    /// The bytes of each file: in the tar file, or in the file itself.
+    bucket: Option<BucketFiles>,
+    /// The bytes of each file: in the tar file, or in the file itself. A bucket needs no places.
     places: BTreeMap<String, Range<u64>>,
     /// Counts the files that were read, and disappears when it is dropped.
     progress: ProgressBar,
@@ -38,14 +40,34 @@ impl From<io::Error> for ListError {
 impl BundleFiles {
     pub(super) fn open(root: &Path) -> Result<Self, CliError> {
         let (is_folder, progress) = (root.is_dir(), progress_bar("verifying"));
-        let mut files =
-            Self { root: root.to_owned(), is_folder, places: BTreeMap::new(), progress };
+        let mut files = Self {
+            root: root.to_owned(),
+            is_folder,
+            bucket: None,
+            places: BTreeMap::new(),
+            progress,
+        };
         match if is_folder { files.list_folder() } else { files.list_tar() } {
             Ok(()) => files.progress.set_length(files.places.len() as u64),
             Err(ListError::Unread(error)) => return Err(CliError::unread(root, error)),
             Err(ListError::Malformed(why)) => return Err(refused(root, &why)),
         }
         Ok(files)
+    }
+
+    /// Opens a tar file, a folder, or `s3://BUCKET/PREFIX`.
+    pub(super) fn open_any(root: &Path, access: &BucketAccess) -> Result<Self, CliError> {
+        let Some(place) = bucket_place(root) else { return Self::open(root) };
+        let bucket = access.open(place)?;
+        let places: BTreeMap<_, _> = bucket.paths().into_iter().map(|path| (path, 0..0)).collect();
+        let progress = progress_bar("verifying");
+        progress.set_length(places.len() as u64);
+        Ok(Self { root: root.to_owned(), is_folder: false, bucket: Some(bucket), places, progress })
+    }
+
+    /// Fails if a file of a bucket could not be read, which says nothing against the archive.
+    pub(super) fn check_bucket(&self) -> Result<(), CliError> {
+        self.bucket.as_ref().map_or(Ok(()), BucketFiles::check)
     }
 
     /// Leaves out the files of all logs but one, and returns the folders of those logs.
@@ -130,6 +152,10 @@ impl Repository for BundleFiles {
 
     fn read(&self, path: &str, limit: u64) -> io::Result<Option<Vec<u8>>> {
         let Some(place) = self.places.get(path) else { return Ok(None) };
+        if let Some(bucket) = &self.bucket {
+            self.progress.inc(1);
+            return bucket.read(path, limit);
+        }
         let path = if self.is_folder { &self.root.join(path) } else { &self.root };
         let (mut file, mut bytes) = (File::open(path)?, Vec::new());
         file.seek(SeekFrom::Start(place.start))?;

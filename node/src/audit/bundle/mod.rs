@@ -1,5 +1,6 @@
 //! Bundles: the audit logs of a region as files, which anyone can verify with public keys alone.
 
+mod bucket;
 mod completeness;
 mod export;
 mod files;
@@ -27,6 +28,7 @@ use serde::Serialize;
 
 pub(super) use self::export::Bundle;
 use self::{
+    bucket::BucketAccess,
     completeness::NOT_CHECKED,
     files::{BundleFiles, refused},
 };
@@ -70,6 +72,8 @@ pub(super) struct Trust {
     /// none, completeness is not checked.
     #[arg(long, value_name = "TIME", value_parser = Moment::parse, requires = "keys")]
     to: Option<Moment>,
+    #[command(flatten)]
+    bucket: BucketAccess,
 }
 
 /// The findings about a bundle, and the same in three lists of sentences.
@@ -112,17 +116,33 @@ impl Trust {
         read: &mut dyn FnMut(ProvenRecord<'_>),
     ) -> Result<Verdict, CliError> {
         let trusted = self.read_keys()?;
-        let mut files = BundleFiles::open(bundle)?;
-        let carried = CarriedKeys::read(&files).map_err(|error| CliError::unread(bundle, error))?;
-        let keys = self.choose_keys(&trusted, &carried)?;
+        let mut files = BundleFiles::open_any(bundle, &self.bucket)?;
+        let outcome = self.judge(bundle, &mut files, &trusted, only, earlier, read);
+        // Whichever step has met a file that a bucket did not deliver, its conclusion is void.
+        files.check_bucket()?;
+        outcome
+    }
+
+    fn judge(
+        &self,
+        bundle: &Path,
+        files: &mut BundleFiles,
+        trusted: &[KeyList],
+        only: Option<LogId>,
+        earlier: &[PathBuf],
+        read: &mut dyn FnMut(ProvenRecord<'_>),
+    ) -> Result<Verdict, CliError> {
+        let carried =
+            CarriedKeys::read(&*files).map_err(|error| CliError::unread(bundle, error))?;
+        let keys = self.choose_keys(trusted, &carried)?;
         let quorum = self.quorum;
         let earlier = earlier.iter().map(|path| read_note(path)).collect::<Result<Vec<_>, _>>()?;
         let verifier = Verifier { keys: Some(&keys), quorum, earlier: &earlier };
         let only = only.map(|log| log.to_string());
         let not_checked = only.as_deref().map(|log| files.select(log)).transpose()?;
-        let period = self.period(bundle, &files, only.is_some())?;
+        let period = self.period(bundle, &*files, only.is_some())?;
         let mut check = period.clone().map(PeriodCheck::new);
-        let verified = verifier.verify_each(&files, &mut |record| {
+        let verified = verifier.verify_each(&*files, &mut |record| {
             if let Some(check) = &mut check {
                 check.note(record);
             }
@@ -143,7 +163,7 @@ impl Trust {
                     .expired_logs
                     .retain(|log| only.as_ref().is_none_or(|only| *only == log.log));
                 let (key_differences, unconfirmed_keys) = if self.has_keys() {
-                    (carried.differences(&trusted), None)
+                    (carried.differences(trusted), None)
                 } else {
                     (
                         Vec::new(),

@@ -36,7 +36,8 @@ Examples:
   exequatur audit evidence logs.tar --keys keys.json --drills-within 90d --output json")]
 #[command(mut_arg("keys", |keys| keys.required(true)))]
 pub(crate) struct Evidence {
-    /// The file that `exequatur audit export` has written, or a folder with the content of some.
+    /// The file that `exequatur audit export` has written, a folder with the content of some, or an
+    /// archive: a folder or `s3://BUCKET/PREFIX`.
     #[arg(value_name = "BUNDLE")]
     bundle: PathBuf,
     #[command(flatten)]

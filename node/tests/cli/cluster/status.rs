@@ -97,7 +97,7 @@ fn json_output_has_stable_names() {
         "warnings": ["the clock of us-east is 31 s slow"],
         "degraded": [],
         "drill": null, "regions": [], "faults": [], "agreements": [], "configuration": null,
-        "transmitters": [], "logout_clients": [],
+        "transmitters": [], "logout_clients": [], "archives": [],
         "borders": [], "signing_keys": [], "last_drill": null, "next": null, "next_step": null,
         "backup": null,
     });

@@ -1,0 +1,185 @@
+//! Reads the files of an archive from `s3://BUCKET/PREFIX`.
+
+use std::{
+    cell::RefCell,
+    io,
+    path::{Path, PathBuf},
+};
+
+use clap::Args;
+use exequatur_archiver::{BucketReadError, BucketReader, Credentials, DEFAULT_PROFILE};
+use exequatur_policy::{config::Bucket, url::RemoteUrl};
+
+use crate::{
+    CliError, Exit,
+    connection::variable,
+    run::{Runtime, runtime},
+};
+
+/// How a bucket is reached. The variables are those of the AWS SDKs and Tools Reference Guide.
+#[derive(Debug, Args)]
+pub(super) struct BucketAccess {
+    /// For a bucket: the URL of its server. The default is $AWS_ENDPOINT_URL_S3, $AWS_ENDPOINT_URL, or
+    /// else Amazon S3.
+    #[arg(long, value_name = "URL", requires = "keys")]
+    s3_endpoint: Option<String>,
+    /// For a bucket: its region. The default is $AWS_REGION, $AWS_DEFAULT_REGION, or else `us-east-1`.
+    #[arg(long, value_name = "NAME", requires = "keys")]
+    s3_region: Option<String>,
+    /// For a bucket: a private file like the `credentials_file` of an archive. The default is
+    /// $AWS_ACCESS_KEY_ID with $AWS_SECRET_ACCESS_KEY and $AWS_SESSION_TOKEN, $AWS_SHARED_CREDENTIALS_FILE,
+    /// or else `~/.aws/credentials`. $AWS_PROFILE selects a section of the file.
+    #[arg(long, value_name = "FILE", requires = "keys")]
+    s3_credentials_file: Option<PathBuf>,
+    /// For a bucket: a PEM file of CAs that verify its server in addition to the system's. The default is
+    /// $AWS_CA_BUNDLE.
+    #[arg(long, value_name = "FILE", requires = "keys")]
+    s3_ca_file: Option<String>,
+}
+
+/// A bucket, for a verifier that does not wait asynchronously.
+pub(super) struct BucketFiles {
+    url: String,
+    reader: RefCell<BucketReader>,
+    /// The first reason why the verifier has not seen the archive as it was listed.
+    failure: RefCell<Option<CliError>>,
+    runtime: Runtime,
+}
+
+/// Returns the text after `s3://`, if an argument names a bucket.
+pub(super) fn bucket_place(argument: &Path) -> Option<&str> {
+    argument.to_str()?.strip_prefix("s3://")
+}
+
+/// Returns the value of the first of these variables that is set.
+fn first_variable(names: &[&str]) -> Option<String> {
+    names.iter().find_map(|name| variable(name)).map(|value| value.to_string_lossy().into_owned())
+}
+
+impl BucketAccess {
+    /// Lists the files at a place of the form `BUCKET/PREFIX`.
+    pub(super) fn open(&self, place: &str) -> Result<BucketFiles, CliError> {
+        let url = format!("s3://{place}");
+        let bucket = self.settings(place)?;
+        let credentials = self.credentials()?;
+        let runtime = runtime()?;
+        let reader = runtime.block_on(BucketReader::open(&bucket, credentials));
+        let reader = RefCell::new(reader.map_err(|error| unread(&url, &error))?);
+        if reader.borrow().paths().is_empty() {
+            let text =
+                format_args!("`{url}` has no files: give the same place as in `to` of the archive");
+            return Err(CliError::new(Exit::Local, text));
+        }
+        Ok(BucketFiles { url, reader, failure: RefCell::default(), runtime })
+    }
+
+    fn settings(&self, place: &str) -> Result<Bucket, CliError> {
+        let (name, prefix) = place.split_once('/').unwrap_or((place, ""));
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+        if name.is_empty() || !name.bytes().all(is_plain) {
+            let text = "this is no name of a bucket: write s3://BUCKET/PREFIX, with letters, digits and `-_.`";
+            return Err(CliError::new(Exit::Local, text));
+        }
+        let or_variable = |option: &Option<String>, names: &[&str]| {
+            option.clone().or_else(|| first_variable(names))
+        };
+        let region = or_variable(&self.s3_region, &["AWS_REGION", "AWS_DEFAULT_REGION"])
+            .unwrap_or_else(|| "us-east-1".to_owned());
+        let endpoint = or_variable(&self.s3_endpoint, &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"])
+            .unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com"));
+        // Records and session tokens must not cross a network in plain text.
+        let endpoint = RemoteUrl::issuer(&endpoint).map_err(|error| {
+            CliError::new(
+                Exit::Local,
+                format_args!("the endpoint of the bucket cannot be used: {error}"),
+            )
+        })?;
+        Ok(Bucket {
+            name: name.to_owned(),
+            prefix: prefix.trim_matches('/').to_owned(),
+            endpoint: endpoint.as_str().to_owned(),
+            region,
+            ca_file: or_variable(&self.s3_ca_file, &["AWS_CA_BUNDLE"]),
+            ..Bucket::default()
+        })
+    }
+
+    fn credentials(&self) -> Result<Credentials, CliError> {
+        if self.s3_credentials_file.is_none()
+            && let Some(key_id) = first_variable(&["AWS_ACCESS_KEY_ID"])
+            && let Some(secret) = first_variable(&["AWS_SECRET_ACCESS_KEY"])
+        {
+            return Ok(Credentials {
+                key_id,
+                secret,
+                token: first_variable(&["AWS_SESSION_TOKEN"]),
+            });
+        }
+        let named = self.s3_credentials_file.clone();
+        let named = named.or_else(|| variable("AWS_SHARED_CREDENTIALS_FILE").map(PathBuf::from));
+        let usual = variable("HOME").map(|home| Path::new(&home).join(".aws/credentials"));
+        let Some(file) = named.or_else(|| usual.filter(|file| file.exists())) else {
+            let text = "a bucket needs credentials: add `--s3-credentials-file FILE`, or set \
+                        AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
+            return Err(CliError::new(Exit::Local, text));
+        };
+        let profile = first_variable(&["AWS_PROFILE"]);
+        Credentials::read(&file, profile.as_deref().unwrap_or(DEFAULT_PROFILE))
+            .map_err(|error| CliError::local(&error))
+    }
+}
+
+impl BucketFiles {
+    pub(super) fn paths(&self) -> Vec<String> {
+        self.reader.borrow().paths().to_vec()
+    }
+
+    /// Returns the first `limit` bytes of a file that was listed.
+    pub(super) fn read(&self, path: &str, limit: u64) -> io::Result<Option<Vec<u8>>> {
+        // The verdict is void after a failure, and each further request might wait for its time limit.
+        if self.failure.borrow().is_some() {
+            return Err(io::Error::other("an earlier file of the bucket could not be read"));
+        }
+        let read = self.runtime.block_on(self.reader.borrow_mut().read(path));
+        match read {
+            Ok(Some(mut file)) => {
+                file.truncate(usize::try_from(limit).unwrap_or(usize::MAX));
+                Ok(Some(file))
+            }
+            Ok(None) => {
+                let text = format_args!(
+                    "`{path}` has left `{}` since the files were listed, as it does when a lifecycle \
+                     rule expires it: run the command again, which judges the archive without it",
+                    self.url
+                );
+                self.failure.replace(Some(CliError::new(Exit::Remote, text)));
+                Ok(None)
+            }
+            Err(error) => {
+                self.failure.replace(Some(unread(&self.url, &error)));
+                Err(io::Error::other(error))
+            }
+        }
+    }
+
+    /// Fails if a file could not be read. What the verifier has concluded is then no verdict.
+    pub(super) fn check(&self) -> Result<(), CliError> {
+        self.failure.take().map_or(Ok(()), Err)
+    }
+}
+
+fn unread(url: &str, error: &BucketReadError) -> CliError {
+    match error {
+        BucketReadError::Local(_) => {
+            CliError::new(Exit::Local, format_args!("`{url}` cannot be read: {error}"))
+        }
+        BucketReadError::Remote(_) => {
+            let text = format_args!(
+                "`{url}` cannot be read, so nothing is verified: {error}. Check the endpoint, the region \
+                 and the credentials, which need `s3:ListBucket` and `s3:GetObject`. Files in cold \
+                 storage must be restored first"
+            );
+            CliError::new(Exit::Remote, text)
+        }
+    }
+}
