@@ -25,9 +25,10 @@ for package in *.deb; do dpkg-deb --extract "$package" root; done
 libraries=$(echo "$dir"/root/usr/lib/*-linux-gnu*)
 export PATH=$dir/root/usr/bin:$PATH PYTHONPATH=$dir/root/usr/lib/python3/dist-packages CEPH_CONF=$dir/ceph.conf
 export LD_LIBRARY_PATH=$libraries:$libraries/ceph:${libraries/usr\/lib/lib}:$dir/root/usr/lib
+fsid=5d0f4c52-6d53-4f0b-8a59-3b1c7e2a9f10
 cat >ceph.conf <<CONFIGURATION
 [global]
-fsid = 5d0f4c52-6d53-4f0b-8a59-3b1c7e2a9f10
+fsid = $fsid
 mon host = v2:127.0.0.1:13300
 public addr = 127.0.0.1
 auth cluster required = none
@@ -54,8 +55,9 @@ serve() {
     "$@" --foreground >>log 2>&1 &
     servers+=($!)
 }
-ceph-mon --mkfs --id a >>log 2>&1
-serve ceph-mon --id a --public-addr v2:127.0.0.1:13300
+monmaptool --create --addv a '[v2:127.0.0.1:13300]' --fsid "$fsid" monmap >>log
+ceph-mon --mkfs --id a --monmap monmap >>log 2>&1
+serve ceph-mon --id a
 timeout 120 /usr/bin/python3 root/usr/bin/ceph osd create >>log 2>&1
 ceph-osd --mkfs --id 0 >>log 2>&1
 serve ceph-osd --id 0
@@ -69,7 +71,9 @@ put() {
         --aws-sigv4 aws:amz:us-east-1:s3 --user trial:secret --header 'Content-Type: text/plain' \
         --header 'x-amz-content-sha256: UNSIGNED-PAYLOAD' "${@:3}" "http://127.0.0.1:17480/$1"
 }
-twice() { echo "$(put "$1/file" first --header 'If-None-Match: *') $(put "$1/file" second --header 'If-None-Match: *')"; }
+twice() {
+    echo "$(put "$1/file" first --header 'If-None-Match: *') $(put "$1/file" second --header 'If-None-Match: *')"
+}
 
 [[ $(put plain '') == 200 && $(put locked '' --header 'x-amz-bucket-object-lock-enabled: true') == 200 ]]
 plain=$(twice plain)
