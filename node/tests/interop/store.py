@@ -125,7 +125,8 @@ class Store(Component):
         """Runs a command of an auditor on the bucket, with the variables of AWS as its only settings."""
         keys = self.region.directory / "keys.json"
         keys.write_text(self.output("audit", "export", "keys"))
-        environment = {"AWS_ENDPOINT_URL": self.endpoint, "AWS_ACCESS_KEY_ID": user[0], "AWS_SECRET_ACCESS_KEY": user[1]}
+        environment = {"AWS_ACCESS_KEY_ID": user[0], "AWS_SECRET_ACCESS_KEY": user[1]}
+        environment["AWS_ENDPOINT_URL"] = self.endpoint
         command = [self.program, "audit", *words, f"s3://{self.bucket}/archive", "--keys", keys, "--output", "json"]
         return subprocess.run(command, env=environment, capture_output=True, text=True)
 

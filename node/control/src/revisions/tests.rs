@@ -304,6 +304,20 @@ async fn the_interval_of_heartbeats_waits_for_feature_level_2() {
     assert!(error.message.contains("`audit.heartbeat` needs feature level 2"), "{error}");
 }
 
+#[tokio::test]
+async fn new_keys_of_a_bucket_wait_for_the_feature_level_too() {
+    let [region, _] = Box::pin(Region::pair(1)).await;
+    let machine = region.start("").await;
+    for (key, value) in [("encryption", "'sse-s3'"), ("accept", "[]")] {
+        let table = format!(
+            "\n[[audit.archive]]\nname = 'a'\nto = 's3://logs'\njurisdiction = 'EU'\n\
+             s3 = {{ endpoint = 'https://s3.example', credentials_file = 'c', {key} = {value} }}\n"
+        );
+        let error = machine.apply(&socket(), &table).await.unwrap_err();
+        assert!(error.message.contains(&format!("s3.{key}` needs feature level 2")), "{error}");
+    }
+}
+
 /// Runs rounds of the watch, with so much time between them that each may apply.
 async fn watch_rounds(revisions: &mut Revisions, rounds: usize) {
     for _ in 0..rounds {

@@ -21,19 +21,19 @@ use crate::{
 pub(super) struct BucketAccess {
     /// For a bucket: the URL of its server. The default is $AWS_ENDPOINT_URL_S3, $AWS_ENDPOINT_URL, or
     /// else Amazon S3.
-    #[arg(long, value_name = "URL", requires = "keys")]
+    #[arg(long, value_name = "URL")]
     s3_endpoint: Option<String>,
     /// For a bucket: its region. The default is $AWS_REGION, $AWS_DEFAULT_REGION, or else `us-east-1`.
-    #[arg(long, value_name = "NAME", requires = "keys")]
+    #[arg(long, value_name = "NAME")]
     s3_region: Option<String>,
     /// For a bucket: a private file like the `credentials_file` of an archive. The default is
     /// $AWS_ACCESS_KEY_ID with $AWS_SECRET_ACCESS_KEY and $AWS_SESSION_TOKEN, $AWS_SHARED_CREDENTIALS_FILE,
     /// or else `~/.aws/credentials`. $AWS_PROFILE selects a section of the file.
-    #[arg(long, value_name = "FILE", requires = "keys")]
+    #[arg(long, value_name = "FILE")]
     s3_credentials_file: Option<PathBuf>,
     /// For a bucket: a PEM file of CAs that verify its server in addition to the system's. The default is
     /// $AWS_CA_BUNDLE.
-    #[arg(long, value_name = "FILE", requires = "keys")]
+    #[arg(long, value_name = "FILE")]
     s3_ca_file: Option<String>,
 }
 

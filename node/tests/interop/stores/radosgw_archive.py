@@ -46,7 +46,8 @@ class Radosgw(Store):
             tool("radosgw-admin", "user", "create", f"--uid={name}", f"--display-name={name}", *keys)
 
     def grant(self, bucket):
-        principal = {"Principal": {"AWS": [f"arn:aws:iam:::user/{WRITER[0]}"]}}
+        # The owner of a bucket cannot read what another user has written, unless a policy allows it.
+        principal = {"Principal": {"AWS": [f"arn:aws:iam:::user/{name}" for name, _ in [WRITER, ADMINISTRATOR]]}}
         policy = {"Version": "2012-10-17", "Statement": [statement | principal for statement in permissions(bucket)]}
         self.client.put_bucket_policy(Bucket=bucket, Policy=json.dumps(policy))
 
