@@ -1,11 +1,12 @@
 //! Reads an archive straight from its bucket, for a verifier.
 //!
 //! A verifier asks for one file at a time, and a long log has thousands of tiles. It reads the full tiles
-//! of each level in order, so the reader fetches the following ones together with the one that is wanted.
+//! of each level and the oldest edges in order, and heads from the newest back until one has enough
+//! cosignatures. So the reader fetches the following files together with the one that is wanted.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{cmp::Reverse, collections::BTreeMap, path::Path};
 
-use exequatur_archive::LogPath;
+use exequatur_archive::{EDGES, HEADS, LogPath, head_of};
 use exequatur_platform::error_chain::with_causes;
 use exequatur_policy::config::Bucket;
 use exequatur_providers::Egress;
@@ -16,7 +17,7 @@ use crate::{
     destination::{Destination, DestinationError, describe_code},
 };
 
-/// The number of tiles that are fetched at once.
+/// The number of files that are fetched at once.
 const READ_AHEAD: usize = 16;
 
 type Fetched = Result<Option<Vec<u8>>, DestinationError>;
@@ -26,7 +27,7 @@ pub struct BucketReader {
     from: Destination,
     /// The paths of all files, sorted.
     paths: Vec<String>,
-    /// The files that were fetched and not yet asked for: one batch for each level of one log.
+    /// The files that were fetched and not yet asked for: one batch for each series of one log.
     ahead: BTreeMap<String, Fetched>,
 }
 
@@ -86,29 +87,54 @@ impl BucketReader {
         if let Some(fetched) = self.ahead.remove(path) {
             return Ok(fetched?);
         }
-        let Some((log, level)) = series(path) else { return Ok(self.from.read(path).await?) };
+        let Some(folder) = series(path) else { return Ok(self.from.read(path).await?) };
+        let next = following(&self.paths, folder, path);
+        let log_of = |path: &str| LogPath::split(path).map(|(log, _)| log);
         self.ahead.retain(|other, _| {
-            series(other)
-                .is_some_and(|(other_log, other_level)| other_log == log && other_level != level)
+            next.contains(&other.as_str())
+                || (!other.starts_with(folder) && log_of(other) == log_of(path))
         });
-        let folder = format!("{log}/tile/{level}/");
-        let start = self.paths.partition_point(|other| other.as_str() <= path);
-        let later = self.paths.iter().skip(start).take_while(|other| other.starts_with(&folder));
-        let later: Vec<&String> =
-            later.filter(|other| series(other).is_some()).take(READ_AHEAD - 1).collect();
-        let reads: Vec<_> = later.iter().map(|other| self.from.read(other)).collect();
+        // A tile of records is read twice if the tile of its leaves has expired.
+        let lacking: Vec<&str> =
+            next.into_iter().filter(|other| !self.ahead.contains_key(*other)).collect();
+        let reads: Vec<_> = lacking.iter().map(|other| self.from.read(other)).collect();
         let (wanted, fetched) = tokio::join!(self.from.read(path), join_all(reads));
-        self.ahead.extend(later.into_iter().cloned().zip(fetched));
+        self.ahead.extend(lacking.into_iter().map(str::to_owned).zip(fetched));
         Ok(wanted?)
     }
 }
 
-/// Returns the log and the level of a full tile. Most partial tiles of an archive are outdated, and are
-/// never asked for.
-fn series(path: &str) -> Option<(LogPath, &str)> {
-    let (log, name) = LogPath::split(path)?;
-    let (level, index) = name.strip_prefix("tile/")?.split_once('/')?;
-    (!index.contains(".p/")).then_some((log, level))
+/// Returns the folder of the series that a file belongs to, with a final slash: the heads of a log, its
+/// edges, or the full tiles of a level. Most partial tiles of an archive are outdated, and are never asked
+/// for.
+fn series(path: &str) -> Option<&str> {
+    let (_, name) = LogPath::split(path)?;
+    let rest = match name.strip_prefix("tile/") {
+        Some(tile) => tile.split_once('/')?.1,
+        None => name.strip_prefix(EDGES).or_else(|| name.strip_prefix(HEADS))?,
+    };
+    path.strip_suffix(rest).filter(|_| !rest.contains(".p/"))
+}
+
+/// Returns the files of a series that a verifier reads after `path`. `paths` must be sorted.
+fn following<'a>(paths: &'a [String], folder: &str, path: &str) -> Vec<&'a str> {
+    let start = paths.partition_point(|other| other.as_str() < folder);
+    let members = paths.iter().skip(start).take_while(|other| other.starts_with(folder));
+    let members = members.map(String::as_str);
+    let mut next: Vec<&str>;
+    if folder.ends_with(HEADS) {
+        let place = |head: &str| head_of(head.strip_prefix(folder.strip_suffix(HEADS)?)?);
+        let wanted = place(path);
+        next = members.filter(|other| place(other) < wanted).collect();
+        next.sort_by_cached_key(|other| Reverse(place(other)));
+    } else {
+        // Sizes have no leading zeros, and indexes of tiles grow by groups, so a longer name is a later one.
+        let is_later = |other: &str| (other.len(), other) > (path.len(), path);
+        next = members.filter(|other| is_later(other) && !other.contains(".p/")).collect();
+        next.sort_by_key(|other| other.len());
+    }
+    next.truncate(READ_AHEAD - 1);
+    next
 }
 
 #[cfg(test)]
@@ -141,6 +167,21 @@ mod tests {
             }
         }
         assert_eq!(server.requests("GET /logs/a/").len(), full.len());
+    }
+
+    #[tokio::test]
+    async fn edges_are_fetched_forwards_and_heads_backwards_by_size() {
+        let server = FakeBucket::start(Behaviour::default());
+        let path = |folder: &str, size: usize| format!("eu/0123456789abcdef/{folder}{size}");
+        let edges: Vec<String> = (1..=2 * READ_AHEAD).map(|size| path(EDGES, size)).collect();
+        let heads: Vec<String> = (1..=2 * READ_AHEAD).rev().map(|size| path(HEADS, size)).collect();
+        let all = [edges, heads].concat();
+        let mut reader = open(&server, &all).await;
+        for (number, path) in all.iter().enumerate() {
+            assert_eq!(reader.read(path).await.unwrap().unwrap(), path.as_bytes());
+            let fetched = (number + 1).next_multiple_of(READ_AHEAD);
+            assert_eq!(server.requests("GET /logs/a/").len(), fetched, "{path}");
+        }
     }
 
     #[tokio::test]

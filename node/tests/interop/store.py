@@ -5,6 +5,7 @@ import gzip
 import json
 import shutil
 import subprocess
+from pathlib import Path
 
 from component import Component, import_packages
 from process import require, wait_for
@@ -116,7 +117,7 @@ class Store(Component):
         size = last["records"][-1]["seq"] + 1
 
         def is_archived():
-            return any(int(name.rsplit("/", 1)[1]) >= size for name in self.names(f"{log}/heads/"))
+            return any(int(Path(name).stem) >= size for name in self.names(f"{log}/heads/"))
 
         wait_for(f"a head of {size} records", is_archived, self.region.process, pause=0.5)
         return log, size
