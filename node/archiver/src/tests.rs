@@ -280,7 +280,9 @@ impl Archived {
         };
         let rows = self.database.retention();
         rows.pack(now, &Nobody).await.unwrap();
-        let tile = RecordId { log: LOG, seq: records.start / 256 * 256 };
+        let first = RecordId { log: LOG, seq: records.start / 256 * 256 };
+        let content = self.database.tile(LOG, first.seq / 256).await.unwrap().content;
+        let tile = exequatur_store::ProvenTile { first, root: content.root().unwrap() };
         let records: rangemap::RangeSet<u64> = std::iter::once(records).collect();
         rows.delete_records(tile, &records, &rules, &Nobody).await.unwrap();
     }

@@ -155,7 +155,8 @@ mod tests {
         let (audit, writer) = open_log(Arc::clone(&store), entropy, keys).await.unwrap();
         let test = async {
             for seq in 0..260 {
-                let action = if [5, 20, 30].contains(&seq) { BEGIN_DRILL } else { "revoke" };
+                let action =
+                    if [5, 20, 30].contains(&seq) { Action::BeginDrill } else { Action::Revoke };
                 let operator = "unix:0".to_owned();
                 let event = Event::OperatorActing { operator, action, target: None, reason: None };
                 let record = AuditRecord::new(UnixTime::from_seconds(990 + seq), None, event);

@@ -115,7 +115,7 @@ impl Lab {
             directory,
             proxy: None,
             clock,
-            heads: Arc::new(std::collections::BTreeMap::<LogId, exequatur_store::Head>::new()),
+            heads: Arc::new(BTreeMap::<LogId, Head>::new()),
             keys: Box::new(|| Box::pin(async { Err("there is no archive".to_owned()) })),
         };
         let before = self.remaining().await;
@@ -153,7 +153,7 @@ impl Lab {
     }
 
     /// Returns how many records of [`Lab::new`] are left, also in a database that does not verify.
-    async fn remaining(&self) -> Result<usize, exequatur_store::StoreError> {
+    async fn remaining(&self) -> Result<usize, StoreError> {
         let store = self.0.store.as_ref();
         read_records(&DatabaseLogs(store), store.log(), 0..520).await.map(|left| left.len())
     }

@@ -198,7 +198,7 @@ async fn read_tokens(fixture: &Fixture) -> (usize, bool) {
 
 pub(super) async fn sealed_tokens_are_read_only_with_the_key(fixture: &Fixture) {
     let store = Node::new(&fixture.created().await).store;
-    let sealed = |n| crate::AppendItem { seals_issued: true, ..issuing(n) };
+    let sealed = |n| AppendItem { seals_issued: true, ..issuing(n) };
     // A plain row from before the feature level was raised, a short row, and a compressed one.
     for batch in [vec![issuing(0)], vec![sealed(1)], (2..10).map(sealed).collect()] {
         append(&store, batch).await;

@@ -55,6 +55,16 @@ fn json_output_has_stable_names() {
             "problem": problem,
         })
     };
+    let nodes = json!([
+        known("0000000000000003", "us-west", Some(80), None),
+        known("0000000000000001", "eu-central", None, None),
+        known("0000000000000002", "us-east", Some(120), None),
+        {
+            "node": "0000000000000004", "machine": null, "region": "ap-south", "voter": false,
+            "address": null, "matched_index": null, "last_seen_ms": null, "build": null,
+            "levels": null, "problem": "its disk is full",
+        },
+    ]);
     let expected = json!({
         "cluster": "000102030405060708090a0b0c0d0e0f",
         "epoch": 1,
@@ -78,16 +88,7 @@ fn json_output_has_stable_names() {
             "region": "eu-central", "log": "0000000000000001", "anchored": 1_200,
             "anchored_at": 1_800_000_000_u64, "root": "05".repeat(32), "witnessed": 1_190,
         }],
-        "nodes": [
-            known("0000000000000003", "us-west", Some(80), None),
-            known("0000000000000001", "eu-central", None, None),
-            known("0000000000000002", "us-east", Some(120), None),
-            {
-                "node": "0000000000000004", "machine": null, "region": "ap-south", "voter": false,
-                "address": null, "matched_index": null, "last_seen_ms": null, "build": null,
-                "levels": null, "problem": "its disk is full",
-            },
-        ],
+        "nodes": nodes,
         "tables": [{ "table": "tokens", "region": "us-east", "rows": 3, "limit": 4 }],
         "quorum_without_any_region": true,
         "survives_any_region": true,
