@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 
-use exequatur_audit::{EventKind, RecordFacts, TILE_WIDTH};
+use exequatur_audit::{Action, EventKind, RecordFacts, TILE_WIDTH};
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_issuance::audit::AuditLog;
 use exequatur_store::{
@@ -21,8 +21,6 @@ pub const REPORT_AGE_MAX: Ttl = Ttl::from_seconds(7 * 86_400);
 const PAGE_RECORDS: u64 = 8 * TILE_WIDTH;
 /// The number of pages in one step of the search, which then takes about a second.
 const STEP_PAGES: usize = 8;
-/// The action with which an operator begins a drill.
-const BEGIN_DRILL: &str = "begin_drill";
 /// The members of a record that a report needs.
 const MEMBERS: [&str; 7] = ["at", "event", "action", "outcome", "operator", "target", "figures"];
 
@@ -116,7 +114,7 @@ fn select(record: &[u8]) -> Option<Value> {
     let is = |name: &str, text: &str| members.get(name).and_then(Value::as_str) == Some(text);
     let is_selected = is("event", EventKind::DrillEnded.as_str())
         || is("event", EventKind::NodeStarted.as_str())
-        || is("action", BEGIN_DRILL);
+        || is("action", Action::BeginDrill.as_str());
     members.retain(|name, _| MEMBERS.contains(&name.as_str()));
     is_selected.then_some(Value::Object(members))
 }
