@@ -7,7 +7,7 @@ use exequatur_core::time::UnixTime;
 use rangemap::RangeSet;
 use serde::Deserialize;
 
-use crate::{Findings, LogFindings, LogPath, RecordedLoss};
+use crate::{Findings, LogFindings, LogPath, RecordedLoss, layout::is_object};
 
 /// The members that every record has.
 #[derive(Deserialize)]
@@ -78,7 +78,8 @@ impl Findings {
 impl LogFindings {
     /// Adds a proven entry, and returns its time. Returns `None` if it is no record.
     pub(crate) fn add(&mut self, seq: u64, json: &[u8]) -> Option<UnixTime> {
-        let Heading { at, event } = serde_json::from_slice(json).ok()?;
+        let Heading { at, event } =
+            serde_json::from_slice(json).ok().filter(|_| is_object(json))?;
         if matches!(&*event, "log_continued" | "records_lost") {
             self.losses.push(RecordedLoss { record: seq, ..serde_json::from_slice(json).ok()? });
         }

@@ -72,7 +72,7 @@ pub enum KeysError {
 
 /// Who has cosigned a checkpoint.
 pub(crate) struct Cosigners {
-    /// The time of each cosignature, by region.
+    /// The time of each region's latest cosignature.
     pub(crate) times: BTreeMap<String, UnixTime>,
     pub(crate) witnesses: usize,
 }
@@ -189,10 +189,14 @@ impl Keys {
         if own.iter().chain(of_others).any(|key| key.is_forged_in(note)) {
             return Err(Fault::WrongSignature);
         }
-        let times = others.iter().copied().filter_map(|(region, keys)| {
-            Some((region.clone(), keys.iter().find_map(|key| key.cosigned_at(note))?))
-        });
-        let times: BTreeMap<_, _> = times.collect();
+        // The latest time counts, so that the order of a region's keys does not decide where a log ends.
+        let mut times = BTreeMap::<String, UnixTime>::new();
+        for &(region, keys) in &others {
+            for at in keys.iter().filter_map(|key| key.cosigned_at(note)) {
+                let latest = times.entry(region.clone()).or_insert(at);
+                *latest = at.max(*latest);
+            }
+        }
         let witnesses = others.iter().map(|(region, _)| *region).collect::<BTreeSet<_>>().len();
         let quorum = quorum.unwrap_or(default_quorum(witnesses));
         if times.len() < quorum {

@@ -201,6 +201,11 @@ impl Tile {
     }
 }
 
+/// Returns whether valid JSON is an object. Serde would also read a struct from an array.
+pub(crate) fn is_object(json: &[u8]) -> bool {
+    json.trim_ascii_start().starts_with(b"{")
+}
+
 /// Returns the content of a file that is exactly one gzip member. The first bytes do not tell: an
 /// uncompressed file whose first entry has 8,075 bytes begins like gzip.
 fn decompress(file: &[u8]) -> Option<Vec<u8>> {

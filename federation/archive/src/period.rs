@@ -15,11 +15,11 @@ use exequatur_audit::{EventKind, Heartbeat, LogEnd, ORDER_MARGIN, RegionLog};
 use exequatur_core::time::UnixTime;
 use serde::Serialize;
 
-use crate::{Findings, Keys, LogFindings, LogPath, ProvenRecord, Repository};
+use crate::{Findings, Keys, LogFindings, LogPath, ProvenRecord, Repository, layout::is_object};
 
 /// The name of the file in a region's folder that names the period for which a bundle was made.
 pub const PERIOD: &str = "period";
-/// The number of bytes of that file that are read.
+/// The maximum length of that file.
 const PERIOD_BYTES_MAX: u64 = 1_024;
 
 /// Gathers what the proven records say about one period.
@@ -156,10 +156,11 @@ pub fn claimed_period(files: &dyn Repository) -> Result<Option<Range<UnixTime>>,
     let mut periods = Vec::new();
     for region in &regions {
         let file = format!("{region}/{PERIOD}");
-        match files.read(&file, PERIOD_BYTES_MAX) {
+        match files.read(&file, PERIOD_BYTES_MAX + 1) {
             Ok(Some(bytes)) => {
                 let period = serde_json::from_slice::<Range<UnixTime>>(&bytes).ok();
-                let period = period.filter(|period| !period.is_empty());
+                let has_form = bytes.len() as u64 <= PERIOD_BYTES_MAX && is_object(&bytes);
+                let period = period.filter(|period| has_form && !period.is_empty());
                 periods.push(period.ok_or(PeriodFileError::Malformed { file })?);
             }
             Ok(None) => {}

@@ -408,8 +408,16 @@ fn the_period_of_a_folder_is_what_all_its_regions_claim() {
     files.insert("us/period".to_owned(), br#"{"start":20,"end":60}"#.to_vec());
     assert_eq!(claimed_period(&files).unwrap(), Some(at(20)..at(50)));
     assert_eq!(Verifier::default().verify(&files, &mut |_| {}).unwrap().unverified_files, 0);
-    files.insert("us/period".to_owned(), br#"{"start":20,"end":20}"#.to_vec());
-    assert!(claimed_period(&files).is_err());
+    let too_long = format!("{:1025}", r#"{"start":20,"end":60}"#);
+    for malformed in [r#"{"start":20,"end":20}"#, "[20,60]", too_long.as_str()] {
+        files.insert("us/period".to_owned(), malformed.into());
+        assert!(claimed_period(&files).is_err(), "{malformed}");
+    }
+}
+
+#[test]
+fn an_array_is_no_record() {
+    assert!(Scene::of(&[json!([1_500, "token_authorized"])]).verify(PERIOD).is_err());
 }
 
 proptest! {
