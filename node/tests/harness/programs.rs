@@ -64,7 +64,10 @@ pub(crate) fn interpreter() -> Command {
 /// The verifier of audit bundles in the Python package, started in a folder.
 pub(crate) fn bundle_verifier(folder: &Path) -> Command {
     let mut command = interpreter();
-    command.current_dir(folder).arg(sdk("python/exequatur_sdk/audit.py"));
+    // An isolated interpreter ignores `PYTHONPATH`.
+    let start = "import runpy, sys; sys.path.insert(0, sys.argv.pop(1)); \
+                 runpy.run_module('exequatur_sdk.audit', run_name='__main__')";
+    command.current_dir(folder).args(["-c", start]).arg(sdk("python"));
     command
 }
 

@@ -1,0 +1,75 @@
+"""The section "Files": a tar file or a folder, of which nothing is unpacked."""
+
+import io
+import os
+import re
+import tarfile
+
+FILE_BYTES_MAX = 17 << 20
+_HEADER_BYTES_MAX = 1 << 16
+LOG = re.compile("[0-9a-f]{16}")
+
+
+class Refused(Exception):
+    """A rule of the format is broken."""
+
+
+def require(condition: object, message: str) -> None:
+    if not condition:
+        raise Refused(message)
+
+
+def read_file(path: str) -> bytes:
+    with open(path, "rb") as file:
+        if len(data := file.read(FILE_BYTES_MAX + 1)) > FILE_BYTES_MAX:
+            raise ValueError(f"{path} has more than 17 MiB")
+    return data
+
+
+class _Headers(io.BufferedReader):
+    def read(self, size: int | None = -1) -> bytes:  # tarfile reads an extended header whole.
+        require(size is not None and 0 <= size <= _HEADER_BYTES_MAX, "a header of the tar file is too long")
+        return super().read(size)
+
+
+class Bundle:
+    """The files of a tar file or a folder. Only their places are in memory."""
+
+    def __init__(self, path: str):
+        self.files: dict[str, tuple[str, int, int]] = {}  # the file that holds it, the offset and the size
+        (self._list_folder if os.path.isdir(path) else self._list_tar)(path)
+
+    def _list_folder(self, path: str, prefix: str = "") -> None:
+        for entry in list(os.scandir(path)):
+            if entry.is_dir(follow_symlinks=False):
+                self._list_folder(entry.path, f"{prefix}{entry.name}/")
+            else:
+                require(entry.is_file(follow_symlinks=False), f"{prefix}{entry.name} is not a regular file")
+                self.files[prefix + entry.name] = (entry.path, 0, entry.stat().st_size)
+
+    def _list_tar(self, path: str) -> None:
+        with _Headers(io.FileIO(path)) as file, tarfile.open(fileobj=file, mode="r:") as tar:
+            while member := tar.next():
+                parts = member.name.split("/")
+                require(not member.name.startswith("/") and ".." not in parts, f"{member.name} leaves the bundle")
+                if not member.isdir():
+                    name = "/".join(part for part in parts if part not in ("", "."))
+                    regular = member.type in (tarfile.REGTYPE, tarfile.AREGTYPE) and not member.issparse()
+                    require(regular and member.size >= 0, f"{name} is not a regular file")
+                    require(name not in self.files, f"two files have the path {name}")
+                    self.files[name] = (path, member.offset_data, member.size)
+            # tarfile stops silently at a broken header. Other programs may find files behind it.
+            file.seek(tar.offset)
+            while block := file.read(_HEADER_BYTES_MAX):
+                require(not any(block), "the tar file has data after its last file")
+
+    def size(self, name: str) -> int:
+        return self.files[name][2]
+
+    def read(self, name: str) -> bytes:
+        require(name in self.files, f"{name} is missing")
+        path, offset, size = self.files[name]
+        require(size <= FILE_BYTES_MAX, f"{name} has more than 17 MiB")
+        with open(path, "rb") as file:
+            file.seek(offset)
+            return file.read(size)
