@@ -99,6 +99,7 @@ fn a_folder_gets_records_or_only_hashes_once_it_exists() {
     let mixed = audited.run("audit verify mixed --keys keys.json");
     assert!(mixed.failed(3).contains("0000000000000000: the keys name no such log"));
     assert!(mixed.out.contains("records 0 to"), "{}", mixed.out);
+    audited.verify("mixed").failed(3);
 
     let folder = audited.region.path("records/eu-central").join(log["log"].as_str().unwrap());
     let tile = folder.join(format!("tile/0/{:03}", size / 256));

@@ -25,6 +25,7 @@ use crate::{
         programs,
     },
     region::{REGION, Region},
+    verifiers::shared_findings,
 };
 
 /// More than two tiles.
@@ -106,20 +107,23 @@ impl Audited {
     }
 
     /// Verifies a bundle, and checks that the verifier in Python agrees.
-    pub(crate) fn verify(&self, arguments: &str) -> Answer {
-        let arguments = format!("{arguments} --keys keys.json");
-        let first = self.run(&format!("audit verify {arguments} --output json"));
+    pub(crate) fn verify(&self, bundle: &str) -> Answer {
+        let arguments = format!("{bundle} --keys keys.json");
+        let ours = || self.run(&format!("audit verify {arguments} --output json"));
+        let first = ours();
         let second =
             answer(programs::bundle_verifier(&self.region.path("")).args(arguments.split(' ')));
         let record = |said: &str| said.split_once(": record ").map(|(_, rest)| rest.to_owned());
         let both = format!("{arguments}: {}{}", first.err, second.err);
         assert_eq!((first.code, record(&first.err)), (second.code, record(&second.err)), "{both}");
         if !first.out.is_empty() {
-            for member in
-                ["size", "root", "continues", "proven", "deleted", "absent", "without_leaves"]
-            {
-                assert_eq!(first.json()["logs"][0][member], second.json()["logs"][0][member]);
+            let found = shared_findings(&first.json());
+            let expected = shared_findings(&second.json());
+            if found != expected && ours().out != first.out {
+                // A running node has added to the archive, so the two have read different files.
+                return self.verify(bundle);
             }
+            assert_eq!(found, expected, "{both}");
         }
         first
     }
@@ -306,7 +310,7 @@ mod long {
             |arguments: &str| audited.run(&format!("audit verify {arguments} --keys keys.json"));
 
         assert!(export("--to 2999-01-01").failed(4).contains("Export again"));
-        assert!(verify("logs.tar").failed(4).contains("is not proven"));
+        assert!(audited.verify("logs.tar").failed(4).contains("is not proven"));
 
         wait_until("a heartbeat after the period", || {
             export(&format!("--to {to}")).code == Some(0)
@@ -318,14 +322,14 @@ mod long {
         );
         let report = audited.run("audit evidence logs.tar --keys keys.json --output json").json();
         assert_eq!(report["verification"]["completeness"]["verdict"], "complete");
-        assert!(verify("logs.tar --to 2999-01-01").failed(4).contains("is not proven"));
+        assert!(audited.verify("logs.tar --to 2999-01-01").failed(4).contains("is not proven"));
 
         let found = export("--output json").json()["completeness"].clone();
         assert!(
             found["verdict"] == "complete" && found["period"]["end"].as_i64() > Some(at),
             "{found}"
         );
-        assert_eq!(verify("logs.tar --output json").json()["completeness"], found);
+        assert_eq!(audited.verify("logs.tar").json()["completeness"], found);
     }
 
     /// Founds the ledger again, and checks that the new keys verify the logs of both ledgers.

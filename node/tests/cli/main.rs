@@ -43,6 +43,7 @@ mod status;
 mod test_issuer;
 mod token;
 mod try_token;
+mod verifiers;
 
 use std::ffi::OsStr;
 use std::io::Write as _;
