@@ -65,7 +65,11 @@ fn json_output_has_stable_names() {
             "levels": null, "problem": "its disk is full",
         },
     ]);
-    let expected = json!({
+    let logs = json!([{
+        "region": "eu-central", "log": "0000000000000001", "anchored": 1_200,
+        "anchored_at": 1_800_000_000_u64, "root": "05".repeat(32), "witnessed": 1_190,
+    }]);
+    let mut expected = json!({
         "cluster": "000102030405060708090a0b0c0d0e0f",
         "epoch": 1,
         "node": "0000000000000001",
@@ -84,10 +88,7 @@ fn json_output_has_stable_names() {
         "state_digest": "03".repeat(32),
         "policy": "04".repeat(32),
         "policy_version": 3,
-        "audit_logs": [{
-            "region": "eu-central", "log": "0000000000000001", "anchored": 1_200,
-            "anchored_at": 1_800_000_000_u64, "root": "05".repeat(32), "witnessed": 1_190,
-        }],
+        "audit_logs": logs,
         "nodes": nodes,
         "tables": [{ "table": "tokens", "region": "us-east", "rows": 3, "limit": 4 }],
         "quorum_without_any_region": true,
@@ -99,9 +100,13 @@ fn json_output_has_stable_names() {
         "degraded": [],
         "drill": null, "regions": [], "faults": [], "agreements": [], "configuration": null,
         "transmitters": [], "logout_clients": [], "archives": [],
+    });
+    // One macro with all members would exceed the compiler's recursion limit.
+    let rest = json!({
         "borders": [], "signing_keys": [], "last_drill": null, "next": null, "next_step": null,
         "backup": null,
     });
+    expected.as_object_mut().unwrap().extend(rest.as_object().unwrap().clone());
     assert_eq!(shown, expected);
 }
 
