@@ -173,7 +173,8 @@ impl KeyHistory {
 
     /// Returns what a ledger shows now, of the regions that have a name in `names`. `before` is an earlier
     /// state of the ledger, which dates the logs that it lacks.
-    pub(super) fn of_ledger(
+    #[must_use]
+    pub fn of_ledger(
         ledger: &Ledger,
         before: Option<&Ledger>,
         names: &BTreeMap<RegionNumber, String>,
@@ -217,7 +218,7 @@ impl KeyHistory {
     }
 
     /// Adds another history, and returns whether that has changed this one.
-    pub(super) fn add(&mut self, other: &Self) -> bool {
+    pub fn add(&mut self, other: &Self) -> bool {
         let mut is_changed = false;
         for region in &other.regions {
             let place = |region: &RegionKeyHistory| (region.cluster, region.number);

@@ -14,7 +14,9 @@ use exequatur_core::{
     time::{Ttl, UnixTime},
 };
 use exequatur_issuance::{audit::sign_anchor, keyring::Signers};
-use exequatur_ledger::{FinalHead, LogName, Objection, Outcome, Rejection, TreeHead};
+use exequatur_ledger::{
+    Bearer, FinalHead, Ledger, LogName, Objection, Outcome, Rejection, TreeHead,
+};
 use exequatur_platform::clock::Clock;
 use exequatur_revocation::ViewAge;
 use exequatur_store::{Head, LogId};
@@ -64,6 +66,25 @@ pub struct LedgerLogs {
     pub anchors: BTreeMap<LogId, Head>,
 }
 
+impl LedgerLogs {
+    /// Returns what a ledger has of the region of the node `own`.
+    #[must_use]
+    pub fn of(ledger: &Ledger, own: Bearer, known_at: Option<UnixTime>) -> Self {
+        let members = ledger.members().filter(|(_, row)| row.region == own.region);
+        let anchors = ledger.logs().filter(|(name, _)| name.region == own.region);
+        let anchors = anchors.map(|(name, row)| {
+            (LogId(name.log), Head { size: row.anchor.head.size, root: row.anchor.head.root.0 })
+        });
+        Self {
+            known_at,
+            node: own.node.bits(),
+            members: members.map(|(node, _)| node.bits()).collect(),
+            removed: ledger.former_members(own.region).map(|node| node.bits()).collect(),
+            anchors: anchors.collect(),
+        }
+    }
+}
+
 /// The reason why a head was not anchored.
 #[derive(Debug, thiserror::Error)]
 pub enum AnchorError {
@@ -108,20 +129,7 @@ impl RegionLedger for NodeLedger {
     fn logs(&self) -> LedgerLogs {
         // INVARIANT: read the age before the ledger, which is then at least as current.
         let known_at = self.age.facts().as_of();
-        let ledger = self.consensus.ledger();
-        let own = self.consensus.own();
-        let members = ledger.members().filter(|(_, row)| row.region == own.region);
-        let anchors = ledger.logs().filter(|(name, _)| name.region == own.region);
-        let anchors = anchors.map(|(name, row)| {
-            (LogId(name.log), Head { size: row.anchor.head.size, root: row.anchor.head.root.0 })
-        });
-        LedgerLogs {
-            known_at,
-            node: own.node.bits(),
-            members: members.map(|(node, _)| node.bits()).collect(),
-            removed: ledger.former_members(own.region).map(|node| node.bits()).collect(),
-            anchors: anchors.collect(),
-        }
+        LedgerLogs::of(&self.consensus.ledger(), self.consensus.own(), known_at)
     }
 
     fn history(&self) -> BoxFuture<'_, Result<KeyHistory, KeyHistoryError>> {
@@ -154,16 +162,20 @@ impl RegionLedger for NodeLedger {
     }
 
     fn final_head(&self, log: LogId) -> Option<FinalHead> {
-        let ledger = self.consensus.ledger();
-        let name = self.name(log);
-        let marked = &ledger.log(name)?.marked;
-        let mut others = ledger.regions().filter(|(region, _)| *region != name.region);
-        let is_awaited = others.any(|(region, row)| {
-            row.entry.witness && row.serves() && !marked.cosigners.contains_key(&region)
-        });
-        if is_awaited && self.clock.now() < marked.at.plus(COSIGNING_MAX) {
-            return None;
-        }
-        ledger.final_head(name)
+        last_checkpoint(&self.consensus.ledger(), self.name(log), self.clock.now())
     }
+}
+
+/// Returns the marked head of a log that has stopped, unless it still waits for a witness in service.
+#[must_use]
+pub fn last_checkpoint(ledger: &Ledger, name: LogName, now: UnixTime) -> Option<FinalHead> {
+    let marked = &ledger.log(name)?.marked;
+    let mut others = ledger.regions().filter(|(region, _)| *region != name.region);
+    let is_awaited = others.any(|(region, row)| {
+        row.entry.witness && row.serves() && !marked.cosigners.contains_key(&region)
+    });
+    if is_awaited && now < marked.at.plus(COSIGNING_MAX) {
+        return None;
+    }
+    ledger.final_head(name)
 }

@@ -22,7 +22,7 @@ use exequatur_platform::{
 use exequatur_store::{Head, LOG_LIST_NOTE, LogId, Note, Store, StoreError};
 use tokio::time::{Instant, sleep, sleep_until};
 
-pub use self::ledger::{AnchorError, LedgerLogs, NodeLedger, RegionLedger};
+pub use self::ledger::{AnchorError, LedgerLogs, NodeLedger, RegionLedger, last_checkpoint};
 use crate::evidence_keys::{KeyHistory, KeyHistoryError};
 
 /// The interval at which the settings are read.
@@ -55,7 +55,8 @@ pub struct HeartbeatWriter {
 
 /// The reason why the list of logs cannot be read, or a log cannot be ended now.
 #[derive(Debug, thiserror::Error)]
-enum ListError {
+#[expect(missing_docs, reason = "the messages explain the variants")]
+pub enum ListError {
     #[error("this release cannot read the note `audit logs`: use the release that has written it")]
     Format(#[from] serde_json::Error),
     #[error("the region's database does not answer within {} s", SURVEY_MAX.as_secs())]
@@ -133,7 +134,7 @@ impl HeartbeatWriter {
 
     /// Writes a heartbeat. If the list cannot be read, it repeats `last`, which stays true as of its
     /// `known_at`.
-    async fn beat(&self, last: &mut Heartbeat) {
+    pub async fn beat(&self, last: &mut Heartbeat) {
         let reading = within(SURVEY_MAX, Box::pin(self.read_heartbeat(last.known_at))).await;
         match reading.unwrap_or(Err(ListError::Deadline)) {
             Ok(heartbeat) => *last = heartbeat,
@@ -167,7 +168,10 @@ impl HeartbeatWriter {
 
     /// Updates the note, and takes the next steps for each log that has stopped. Returns false if steps
     /// remain. A log that fails holds back no other.
-    async fn end_stopped_logs(&self) -> Result<bool, ListError> {
+    ///
+    /// # Errors
+    /// The first fault of the database or the ledger. The call can be repeated.
+    pub async fn end_stopped_logs(&self) -> Result<bool, ListError> {
         let history = self.log.history();
         let survey = self.survey().await?;
         let list = self.change_list(|list| list.update(&survey.sighting)).await?;
