@@ -63,7 +63,7 @@ pub struct LogSighting {
     pub predecessors: BTreeMap<u64, u64>,
     /// The sizes of the logs whose end in the database has an HMAC.
     pub authentic_sizes: BTreeMap<u64, u64>,
-    /// The logs for which the region has recorded a loss.
+    /// The logs for which the region has recorded a loss, or for whose loss the node has halted.
     pub losses: BTreeSet<u64>,
 }
 
@@ -91,7 +91,7 @@ pub struct StoppedLog {
     pub log: u64,
     /// Why no node writes it.
     pub cause: StopCause,
-    /// True if the region has recorded a loss of its records.
+    /// True if the region has recorded a loss of its records, or a node has halted for one.
     pub has_loss: bool,
     /// It has had at least this many records.
     pub seen: u64,

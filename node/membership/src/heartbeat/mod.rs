@@ -91,7 +91,7 @@ impl HeartbeatWriter {
         let mut last = Heartbeat { known_at: UnixTime::default(), logs: Vec::new() };
         let mut began = Instant::now();
         loop {
-            self.wait(began, Duration::MAX).await;
+            self.wait(began, Duration::MAX, || false).await;
             began = Instant::now();
             self.beat(&mut last).await;
         }
@@ -100,12 +100,16 @@ impl HeartbeatWriter {
     async fn keep_ending(&self) -> Infallible {
         let mut is_done = true;
         let mut has_failed = false;
+        let mut was_halted = false;
         loop {
             if is_done {
-                self.wait(Instant::now(), SURVEY_INTERVAL).await;
+                // Only this node may know of the loss, so the list gets it at once.
+                let has_halted = || !was_halted && self.log.halted().is_some();
+                self.wait(Instant::now(), SURVEY_INTERVAL, has_halted).await;
             } else {
                 sleep(RETRY_INTERVAL).await;
             }
+            was_halted = self.log.halted().is_some();
             let ended = Box::pin(self.end_stopped_logs()).await;
             // A series of failures is logged only once.
             if let Err(error) = &ended
@@ -121,11 +125,11 @@ impl HeartbeatWriter {
         }
     }
 
-    /// Waits until the interval in force has passed since `began`, or `max` has.
-    async fn wait(&self, began: Instant, max: Duration) {
+    /// Waits until the interval in force has passed since `began`, or `max` has, or the work `is_urgent`.
+    async fn wait(&self, began: Instant, max: Duration, is_urgent: impl Fn() -> bool + Send) {
         loop {
             let due = began + (self.interval)().min(max);
-            if Instant::now() >= due {
+            if Instant::now() >= due || is_urgent() {
                 return;
             }
             sleep_until(due.min(Instant::now() + LOOK_INTERVAL)).await;
@@ -209,7 +213,10 @@ impl HeartbeatWriter {
         // The store returns a predecessor only if its row has the HMAC for it.
         let predecessors: BTreeMap<LogId, LogId> =
             rows.iter().filter_map(|stored| Some((stored.log, stored.predecessor?))).collect();
-        let losses = logs_with_losses(&self.store.small_notes().await?);
+        let mut losses = logs_with_losses(&self.store.small_notes().await?);
+        // A halted node has recorded no loss yet. If it is removed before it does, its log must not look whole.
+        let halted = self.log.halted().map(|halt| LogId(halt.log));
+        losses.extend(halted.filter(|log| *log == self.store.log()));
         let authentic = rows.iter().filter(|stored| stored.is_authentic);
         let sighting = LogSighting {
             now: self.clock.now(),
