@@ -198,9 +198,9 @@ impl HeartbeatWriter {
                 Err(error) => fault = fault.or(Some(error)),
             }
         }
-        for log in survey.anchors.keys() {
+        for (log, anchor) in &survey.anchors {
             if list.has_ended(log.0) {
-                self.add_cosignatures(*log).await?;
+                self.renew_checkpoint(*log, *anchor).await?;
             }
         }
         fault.map_or(Ok(is_done), Err)

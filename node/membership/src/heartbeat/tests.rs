@@ -66,6 +66,8 @@ impl RegionLedger for TestLedger {
 struct Region {
     /// The database as somebody without the region's key writes it.
     database: Arc<dyn Store>,
+    /// The same database, for SQL statements.
+    faulty: Arc<FaultyStore>,
     store: Arc<dyn Store>,
     ledger: Arc<TestLedger>,
     clock: Arc<HandClock>,
@@ -76,7 +78,8 @@ struct Region {
 impl Region {
     /// Returns a region with the nodes 1 and 2.
     async fn new() -> Self {
-        let database: Arc<dyn Store> = FaultyStore::new().await;
+        let faulty = FaultyStore::new().await;
+        let database: Arc<dyn Store> = Arc::<FaultyStore>::clone(&faulty);
         let directory = tempfile::tempdir().unwrap();
         let files = NoteFiles::open(directory.path(), &Seams::system().blocking).unwrap();
         let condition = Health::new().condition("database_rows");
@@ -92,7 +95,15 @@ impl Region {
         };
         let ledger = Arc::new(TestLedger { logs: Mutex::new(logs), ..TestLedger::default() });
         let tasks = JoinSet::new();
-        Self { database, store: Arc::new(store), ledger, clock, tasks, _directory: directory }
+        Self {
+            database,
+            faulty,
+            store: Arc::new(store),
+            ledger,
+            clock,
+            tasks,
+            _directory: directory,
+        }
     }
 
     /// Appends a record to a log, and lets 100 seconds pass. Returns the head and the record's time.
@@ -255,6 +266,18 @@ async fn the_tail_of_a_removed_machine_is_anchored_and_gets_a_checkpoint() {
     assert_eq!(region.store.final_head(OTHER, None).await, Ok(region.ledger.final_head(OTHER)));
     let fenced = claim(region.database.as_ref(), OTHER, None).await;
     assert_eq!(fenced, Err(StoreError::Behind));
+}
+
+#[tokio::test]
+async fn the_last_checkpoint_of_a_log_is_saved_again_after_the_database_has_lost_it() {
+    let mut region = Region::new().await;
+    region.anchor_other().await;
+    region.remove_other();
+    let node = region.start().await;
+    region.ends(&node).await;
+    region.faulty.execute("DELETE FROM final_head").await;
+    region.ends(&node).await;
+    assert_eq!(region.checkpoint(OTHER).await, Some(1));
 }
 
 #[tokio::test]
