@@ -11,7 +11,7 @@ use exequatur_cluster::consensus::{Consensus, SharedLedger};
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_ledger::{Cosigning, LogName, default_quorum};
 use exequatur_platform::error_chain::with_causes;
-use exequatur_store::{Store, StoreError};
+use exequatur_store::{LogId, Store, StoreError};
 use tokio::time::{Instant, timeout};
 
 use super::AuditLog;
@@ -82,6 +82,10 @@ impl HeadKeeper {
         saved: &mut Option<SavedHead>,
         wait: &mut Wait,
     ) -> Result<(), StoreError> {
+        // The database may lack records of a halted log. Their checkpoint would spoil every later export.
+        if self.log.authentic_head(LogId(name.log)).is_none() {
+            return Ok(());
+        }
         let view = self.consensus.view();
         let Some(cosigning) = view.ledger.cosigning(name) else { return Ok(()) };
         let Cosigning { size, cosigners, .. } = cosigning;
