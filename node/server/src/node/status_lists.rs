@@ -45,7 +45,7 @@ impl EarlierLists {
     }
 
     /// Saves the lists that the database lacks, so that their tokens can be marked as revoked.
-    /// Returns true if there were any.
+    /// Returns true if there were any, now or at an earlier start whose loss is not recorded yet.
     pub(super) async fn restore(
         &self,
         store: &dyn Store,
@@ -56,7 +56,17 @@ impl EarlierLists {
             let list = row(store, u64::from_be_bytes(*id), now);
             was_missing |= store.draw_status_list(list).await?;
         }
-        Ok(was_missing)
+        if was_missing || self.0.is_empty() {
+            return Ok(was_missing);
+        }
+        // Only the rows that this method saves have no seed, and a node that records the loss leaves the
+        // log that they name. Without this evidence a restart would end a halt, and hide the loss.
+        let saved = store.status_lists(UnixTime::default()).await?;
+        Ok(saved.iter().any(|list| {
+            list.decoy_seed.is_none()
+                && list.log == store.log()
+                && self.0.contains(&list.list_id.to_be_bytes())
+        }))
     }
 
     fn add(directory: &Path, list: ListId) -> Result<(), PrivateFileError> {
@@ -97,4 +107,30 @@ async fn note(list: ListId, directory: PathBuf, seams: &Seams) {
 fn row(store: &dyn Store, list_id: u64, now: UnixTime) -> StatusList {
     let (log, mac) = (store.log(), RowMac::default());
     StatusList { list_id, log, drawn_at: now, used_at: now, decoy_seed: None, mac }
+}
+
+#[cfg(test)]
+mod tests {
+    use exequatur_issuance::audit::faulty::FaultyStore;
+    use exequatur_store::LogId;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_lost_start_counts_until_another_log_has_recorded_the_loss() {
+        let directory = tempfile::tempdir().unwrap();
+        let seams = Seams::system();
+        let now = seams.clock.now();
+        let lost = FaultyStore::new().await;
+        draw_list(lost.as_ref(), directory.path().to_owned(), &seams).await.unwrap();
+        let earlier = EarlierLists::read(directory.path()).unwrap();
+        assert_eq!(earlier.restore(lost.as_ref(), now).await, Ok(false));
+
+        let restored = FaultyStore::new().await;
+        for start in 0..2 {
+            assert_eq!(earlier.restore(restored.as_ref(), now).await, Ok(true), "start {start}");
+        }
+        let continued = restored.for_node(LogId(7));
+        assert_eq!(earlier.restore(continued.as_ref(), now).await, Ok(false));
+    }
 }
