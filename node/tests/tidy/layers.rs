@@ -13,7 +13,7 @@ const HOMES: [(&str, &[&str]); 11] = [
     ("openraft", &["node/cluster/src/consensus"]),
     ("prost", RPC),
     ("redb", &["node/cluster/src/consensus"]),
-    ("sqlx", &["node/store/src", "node/tests/store"]),
+    ("sqlx", &["node/store/src", "node/tests/store", "node/src/audit/bundle/period_tests"]),
     ("tonic", RPC),
     ("tonic_prost", RPC),
 ];

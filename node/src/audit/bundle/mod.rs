@@ -4,6 +4,8 @@ mod bucket;
 mod completeness;
 mod export;
 mod files;
+#[cfg(test)]
+mod period_tests;
 mod selection;
 
 use std::{

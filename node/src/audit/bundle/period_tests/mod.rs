@@ -1,0 +1,433 @@
+//! No period is "complete" while one of its tokens is missing.
+//!
+//! A case is the history of a region on a real database: tokens, cuts, outages, losses, deletions, and
+//! machines that come and go. An exporter then chooses checkpoints and leaves out files, and the real
+//! verifier judges the bundle. Each verdict is compared with the tokens that clients have got.
+//!
+//! The rule takes the clocks for right, so all machines share one. Time passes only when a case says so.
+//! The real time that remains is the writer's pause after a fault of the database.
+
+mod audit;
+mod database;
+mod ledger;
+mod machine;
+mod region;
+
+use std::{cell::RefCell, ops::Range};
+
+use exequatur_archive::{Obstacle, PeriodVerdict};
+use exequatur_audit::{EventKind, HEARTBEAT_INTERVAL_MAX, ORDER_MARGIN};
+use exequatur_core::time::{Ttl, UnixTime};
+use exequatur_policy::config::OnLoss;
+use proptest::{
+    collection::vec,
+    option,
+    prelude::{Just, Strategy, any},
+    prop_oneof,
+    sample::select,
+    test_runner::{Config, RngSeed, TestRunner},
+};
+
+use self::{
+    audit::{Choices, Omission, Pick, Report, Span, audit},
+    database::Backend,
+    region::{MARK_INTERVAL, Region, Setup, Step},
+};
+
+/// A time in which every node writes a heartbeat, in seconds.
+const BEAT: u32 = HEARTBEAT_INTERVAL_MAX.seconds();
+const MARGIN: u32 = ORDER_MARGIN.seconds();
+
+#[derive(Clone, Debug)]
+struct Case {
+    setup: Setup,
+    history: Vec<Event>,
+    /// The audits after every fault has ended.
+    last_audits: Vec<(Span, Choices)>,
+    /// The period of an honest export at that time.
+    honest: Span,
+}
+
+#[derive(Clone, Debug)]
+enum Event {
+    Steps(Vec<Step>),
+    Audit(Span, Choices),
+}
+
+/// How often the cases have reached the situations that make the property worth something.
+#[derive(Debug, Default)]
+struct Tally {
+    /// Drawn audits that have found a period with tokens complete.
+    complete: u32,
+    /// Audits that have excused missing tokens as deleted.
+    partly_deleted: u32,
+    /// Periods with a missing token that were judged in bundles with a verified log.
+    with_missing_tokens: usize,
+    /// Cases whose database has gone back.
+    restored: u32,
+}
+
+impl Tally {
+    fn note(&mut self, report: &Report, is_drawn: bool) {
+        let verdict = report.completeness.verdict;
+        self.complete +=
+            u32::from(is_drawn && verdict == PeriodVerdict::Complete && report.proven > 0);
+        self.partly_deleted +=
+            u32::from(verdict == PeriodVerdict::PartlyDeleted && report.missing > 0);
+        if !report.findings.logs.is_empty() {
+            self.with_missing_tokens += report.probes;
+        }
+    }
+}
+
+fn pick() -> impl Strategy<Value = Pick> {
+    prop_oneof![1 => Just(0_u16), 1 => Just(u16::MAX), 4 => any::<u16>()].prop_map(Pick)
+}
+
+/// Draws seconds, and often those at which the rule changes its answer.
+fn around_margin() -> impl Strategy<Value = u32> {
+    prop_oneof![select(vec![0, 1, MARGIN - 1, MARGIN, MARGIN + 1]), 0..3 * MARGIN]
+}
+
+fn span() -> impl Strategy<Value = Span> {
+    (pick(), pick(), around_margin(), around_margin())
+        .prop_map(|(one, other, before, after)| Span { tokens: [one, other], before, after })
+}
+
+fn choices() -> impl Strategy<Value = Choices> {
+    let events = vec![EventKind::Heartbeat, EventKind::TokenAuthorized, EventKind::RecordsPruned];
+    let omission = prop_oneof![
+        pick().prop_map(Omission::Log),
+        pick().prop_map(Omission::Tile),
+        (pick(), select(events)).prop_map(|(log, event)| Omission::Records(log, event)),
+    ];
+    let checkpoints = option::weighted(0.5, vec(option::weighted(0.6, pick()), 5));
+    let omissions = option::weighted(0.4, vec(omission, 1..3));
+    (checkpoints, omissions, option::weighted(0.3, pick()), any::<bool>()).prop_map(
+        |(checkpoints, omissions, stale_keys, needs_no_witness)| Choices {
+            checkpoints: checkpoints.unwrap_or_default(),
+            omissions: omissions.unwrap_or_default(),
+            stale_keys,
+            needs_no_witness,
+        },
+    )
+}
+
+fn machine() -> Range<usize> {
+    0..6
+}
+
+fn traffic() -> impl Strategy<Value = Step> {
+    // A tile has 256 records, and only full tiles are thinned or deleted.
+    let count = prop_oneof![4 => 1..8_u32, 1 => 200..330_u32];
+    let lag = prop_oneof![Just(0_u32), Just(MARGIN), 0..=MARGIN];
+    let tokens = (machine(), count, lag).prop_map(|(machine, count, lag)| Step::Tokens {
+        machine,
+        count,
+        lag,
+    });
+    let seconds = prop_oneof![3 => MARK_INTERVAL..70, 2 => BEAT..BEAT + 100, 1 => 1_000..8_000_u32];
+    prop_oneof![tokens, seconds.prop_map(Step::Pass)].boxed()
+}
+
+fn fault() -> impl Strategy<Value = Step> {
+    let of_machine = prop_oneof![
+        2 => Just(Step::Join),
+        3 => machine().prop_map(Step::Start),
+        1 => machine().prop_map(Step::Stop),
+        1 => machine().prop_map(Step::Crash),
+        2 => machine().prop_map(Step::Remove),
+    ];
+    let of_ledger = prop_oneof![
+        2 => machine().prop_map(Step::Cut),
+        1 => Just(Step::CutRegion),
+        3 => Just(Step::Reconnect),
+        2 => any::<[bool; 2]>().prop_map(Step::Witnesses),
+    ];
+    let of_database = prop_oneof![(1..600_u32).prop_map(Step::Outage), Just(Step::AcceptLosses)];
+    prop_oneof![5 => of_machine, 5 => of_ledger, 1 => of_database].boxed()
+}
+
+/// Draws single steps, and the sequences that single steps would seldom give.
+fn event() -> impl Strategy<Value = Event> {
+    let some = || vec(prop_oneof![3 => traffic(), 1 => fault()], 1..5);
+    let removal = (machine(), some(), some()).prop_map(|(machine, before, after)| {
+        let tokens = Step::Tokens { machine, count: 3, lag: MARGIN };
+        let removed = vec![tokens, Step::Remove(machine)];
+        [vec![Step::Cut(machine)], before, removed, after, vec![tokens]].concat()
+    });
+    let loss = (some(), any::<bool>(), machine()).prop_map(|(lost, is_live, machine)| {
+        [vec![Step::Backup], lost, vec![Step::Restore { is_live }, Step::Start(machine)]].concat()
+    });
+    let deletion = (machine(), machine(), 30..400_u32).prop_map(|(writer, machine, keep)| {
+        let tokens = Step::Tokens { machine: writer, count: 260, lag: 0 };
+        vec![tokens, Step::Pass(30), Step::Pass(400), Step::Prune { machine, keep }]
+    });
+    let steps = prop_oneof![
+        20 => traffic().prop_map(|step| vec![step]),
+        12 => fault().prop_map(|step| vec![step]),
+        1 => removal,
+        1 => loss,
+        1 => deletion,
+    ];
+    prop_oneof![
+        12 => steps.prop_map(Event::Steps).boxed(),
+        1 => (span(), choices()).prop_map(|(span, choices)| Event::Audit(span, choices)),
+    ]
+}
+
+fn case() -> impl Strategy<Value = Case> {
+    let on_loss = select(vec![OnLoss::Continue, OnLoss::Continue, OnLoss::Halt]);
+    let setup = (1..=3_usize, select(vec![MARK_INTERVAL, 60, BEAT]), on_loss).prop_map(
+        |(machines, seconds, on_loss)| Setup {
+            machines,
+            heartbeat: Ttl::from_seconds(seconds),
+            on_loss,
+        },
+    );
+    (setup, vec(event(), 6..20), vec((span(), choices()), 3), span()).prop_map(
+        |(setup, history, last_audits, honest)| Case { setup, history, last_audits, honest },
+    )
+}
+
+/// Runs a test on a new region.
+fn with_region(backend: Backend, setup: Setup, test: impl AsyncFnOnce(&mut Region)) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    // A test that fails drops the connections outside of `block_on`.
+    let _entered = runtime.enter();
+    let mut region = runtime.block_on(Box::pin(Region::new(backend, setup)));
+    runtime.block_on(Box::pin(test(&mut region)));
+    runtime.block_on(Box::pin(region.close()));
+}
+
+async fn play(region: &mut Region, case: &Case, tally: &RefCell<Tally>) {
+    for event in &case.history {
+        match event {
+            Event::Steps(steps) => region.run(steps).await,
+            Event::Audit(span, choices) => {
+                let report = audit(region, &span.period(region), choices).await;
+                tally.borrow_mut().note(&report, true);
+            }
+        }
+    }
+    region.heal().await;
+    for (span, choices) in &case.last_audits {
+        let report = audit(region, &span.period(region), choices).await;
+        tally.borrow_mut().note(&report, true);
+    }
+
+    let period = case.honest.period(region);
+    let report = audit(region, &period, &Choices::default()).await;
+    let may_be_deleted = period.start < region.due_before;
+    let worst = if may_be_deleted { PeriodVerdict::PartlyDeleted } else { PeriodVerdict::Complete };
+    assert!(region.was_restored || report.completeness.verdict <= worst, "{report:?}");
+    tally.borrow_mut().note(&report, false);
+    tally.borrow_mut().restored += u32::from(region.was_restored);
+
+    // No loss reaches into a later period.
+    region.run(&[Step::Pass(3 * MARGIN)]).await;
+    let start = region.now().minus(ORDER_MARGIN);
+    region.run(&[0, 1, 2].map(|machine| Step::Tokens { machine, count: 2, lag: MARGIN })).await;
+    let period = start..region.now().plus(Ttl::from_seconds(1));
+    region.run(&[Step::Pass(BEAT)]).await;
+    // A log that has lost its end keeps the checkpoint of the backup, which may have no cosignature.
+    let choices = Choices { needs_no_witness: region.was_restored, ..Choices::default() };
+    let report = audit(region, &period, &choices).await;
+    assert_eq!(report.completeness.verdict, PeriodVerdict::Complete, "{report:?}");
+}
+
+/// Plays drawn cases. Each `series` has other ones.
+fn check(backend: Backend, cases: u32, series: u64) {
+    let mut config = Config::with_cases(cases);
+    config.failure_persistence = None;
+    config.max_shrink_iters = 100;
+    if let RngSeed::Fixed(seed) = &mut config.rng_seed {
+        *seed = seed.wrapping_add(series << 32);
+    }
+    let seed = config.rng_seed;
+    let tally = RefCell::new(Tally::default());
+    let outcome = TestRunner::new(config).run(&case(), |case| {
+        with_region(backend, case.setup, async |region: &mut Region| {
+            Box::pin(play(region, &case, &tally)).await;
+        });
+        Ok(())
+    });
+    if let Err(failure) = outcome {
+        panic!("with the seed {seed:?}: {failure}");
+    }
+    let tally = tally.into_inner();
+    assert!(tally.complete >= cases / 3, "{tally:?}");
+    assert!(tally.with_missing_tokens >= usize::try_from(cases).unwrap(), "{tally:?}");
+    assert!(tally.partly_deleted >= cases / 50 && tally.restored >= cases / 10, "{tally:?}");
+}
+
+#[test]
+fn no_period_with_a_missing_token_is_complete() {
+    check(Backend::Sqlite, 24, 0);
+}
+
+#[test]
+fn no_period_with_a_missing_token_is_complete_on_postgres() {
+    check(Backend::Postgres, 6, 1);
+}
+
+/// A thousand cases on SQLite in four tests, so that they share the cores.
+mod long {
+    use super::{Backend, check};
+
+    #[test]
+    fn first_250_cases() {
+        check(Backend::Sqlite, 250, 2);
+    }
+
+    #[test]
+    fn second_250_cases() {
+        check(Backend::Sqlite, 250, 3);
+    }
+
+    #[test]
+    fn third_250_cases() {
+        check(Backend::Sqlite, 250, 4);
+    }
+
+    #[test]
+    fn fourth_250_cases() {
+        check(Backend::Sqlite, 250, 5);
+    }
+
+    #[test]
+    fn a_hundred_cases_on_postgres() {
+        check(Backend::Postgres, 100, 6);
+    }
+}
+
+const fn machines(machines: usize) -> Setup {
+    Setup { machines, heartbeat: HEARTBEAT_INTERVAL_MAX, on_loss: OnLoss::Continue }
+}
+
+const fn tokens(machine: usize, count: u32) -> Step {
+    Step::Tokens { machine, count, lag: 0 }
+}
+
+/// Audits the period of all tokens, and checks the verdict and the numbers of proven and missing tokens.
+async fn expect(
+    region: &Region,
+    choices: &Choices,
+    expected: (PeriodVerdict, usize, usize),
+) -> Report {
+    let report = audit(region, &Span::ALL.period(region), choices).await;
+    let found = (report.completeness.verdict, report.proven, report.missing);
+    assert_eq!(found, expected, "{report:?}");
+    assert!(!report.findings.logs.is_empty() && report.findings.refused.is_empty(), "{report:?}");
+    report
+}
+
+/// Heals a region, and checks that an honest export then has all tokens.
+async fn expect_complete(region: &mut Region, tokens: usize) {
+    region.heal().await;
+    expect(region, &Choices::default(), (PeriodVerdict::Complete, tokens, 0)).await;
+}
+
+fn obstacles(report: &Report) -> &[Obstacle] {
+    &report.completeness.regions[0].obstacles
+}
+
+#[test]
+fn a_region_that_serves_while_it_is_cut_off_proves_no_period() {
+    with_region(Backend::Sqlite, machines(1), async |region: &mut Region| {
+        region.run(&[Step::Pass(BEAT), Step::CutRegion, tokens(0, 30), Step::Pass(65)]).await;
+        expect(region, &Choices::default(), (PeriodVerdict::NotProven, 0, 30)).await;
+        expect_complete(region, 30).await;
+    });
+}
+
+#[test]
+fn keys_of_a_region_that_is_cut_off_do_not_make_an_old_checkpoint_complete() {
+    with_region(Backend::Sqlite, machines(1), async |region: &mut Region| {
+        region.run(&[Step::Pass(BEAT), tokens(0, 20), Step::Pass(BEAT)]).await;
+        let stale = Choices { stale_keys: Some(Pick(0)), ..Choices::default() };
+        expect(region, &stale, (PeriodVerdict::Complete, 20, 0)).await;
+        let old = Choices { checkpoints: vec![Some(Pick(0))], ..stale };
+        let report = expect(region, &old, (PeriodVerdict::NotProven, 0, 20)).await;
+        let log = &report.findings.logs[0];
+        assert_eq!(log.anchored, log.size, "the keys show no later record");
+    });
+}
+
+#[test]
+fn a_late_cosignature_does_not_make_an_old_checkpoint_complete() {
+    with_region(Backend::Sqlite, machines(1), async |region: &mut Region| {
+        region.run(&[Step::Witnesses([true, false]), Step::Pass(BEAT)]).await;
+        region.run(&[Step::CutRegion, tokens(0, 40), Step::Pass(100)]).await;
+        region.run(&[Step::Witnesses([true, true]), Step::Pass(MARK_INTERVAL)]).await;
+        expect_complete(region, 40).await;
+        let old = Choices { checkpoints: vec![Some(Pick(0))], ..Choices::default() };
+        let report = expect(region, &old, (PeriodVerdict::NotProven, 0, 40)).await;
+        let cosigned_at: Option<UnixTime> =
+            report.findings.logs[0].cosigners.values().copied().max();
+        assert!(
+            cosigned_at > Some(report.completeness.period.end.plus(ORDER_MARGIN)),
+            "{report:?}"
+        );
+    });
+}
+
+#[test]
+fn the_heartbeat_of_one_machine_does_not_finish_the_log_of_another() {
+    with_region(Backend::Sqlite, machines(2), async |region: &mut Region| {
+        region.run(&[Step::Pass(BEAT), Step::Cut(1), tokens(1, 5), Step::Pass(BEAT)]).await;
+        let report = expect(region, &Choices::default(), (PeriodVerdict::NotProven, 0, 5)).await;
+        assert!(matches!(obstacles(&report), [Obstacle::Unfinished { .. }]), "{report:?}");
+        expect_complete(region, 5).await;
+    });
+}
+
+#[test]
+fn a_token_that_is_overtaken_by_a_heartbeat_is_not_left_out() {
+    let setup = Setup { heartbeat: Ttl::from_seconds(MARK_INTERVAL), ..machines(2) };
+    with_region(Backend::Sqlite, setup, async |region: &mut Region| {
+        // The last anchored record of the second machine is 18 seconds younger than its next one.
+        let late = Step::Tokens { machine: 1, count: 1, lag: MARGIN };
+        region.run(&[Step::Pass(60), Step::Cut(1), late, Step::Pass(60)]).await;
+        expect(region, &Choices::default(), (PeriodVerdict::NotProven, 0, 1)).await;
+    });
+}
+
+#[test]
+fn a_removed_machine_that_still_serves_is_shut_out_before_its_log_ends() {
+    with_region(Backend::Sqlite, machines(2), async |region: &mut Region| {
+        region.run(&[Step::Pass(BEAT), Step::Cut(1), tokens(1, 5), Step::Remove(1)]).await;
+        region
+            .run(&[tokens(1, 5), Step::Pass(BEAT), Step::Pass(MARK_INTERVAL), tokens(1, 5)])
+            .await;
+        expect_complete(region, 10).await;
+    });
+}
+
+#[test]
+fn deleted_tokens_are_excused_and_those_that_the_exporter_leaves_out_are_not() {
+    with_region(Backend::Sqlite, machines(1), async |region: &mut Region| {
+        region.run(&[tokens(0, 255), Step::Pass(30), Step::Pass(400), tokens(0, 600)]).await;
+        region.run(&[Step::Pass(30), Step::Prune { machine: 0, keep: 200 }]).await;
+        region.heal().await;
+        expect(region, &Choices::default(), (PeriodVerdict::PartlyDeleted, 600, 255)).await;
+        // The log has four tiles, and the first one has no record left.
+        let omissions = vec![Omission::Tile(Pick(u16::MAX / 2))];
+        let choices = Choices { omissions, ..Choices::default() };
+        let report = expect(region, &choices, (PeriodVerdict::NotProven, 344, 511)).await;
+        assert!(matches!(obstacles(&report), [Obstacle::Gap { .. }]), "{report:?}");
+    });
+}
+
+/// The first machine saves its records again, so only the second one knows of the restore.
+#[test]
+fn a_machine_that_is_removed_while_it_is_halted_leaves_no_whole_log() {
+    let setup = Setup { on_loss: OnLoss::Halt, ..machines(2) };
+    with_region(Backend::Postgres, setup, async |region: &mut Region| {
+        region.run(&[Step::Pass(BEAT), Step::Backup, tokens(1, 5), Step::Crash(1)]).await;
+        region.run(&[Step::Start(1), Step::Restore { is_live: true }, Step::Remove(1)]).await;
+        region.heal().await;
+        let report = expect(region, &Choices::default(), (PeriodVerdict::NotProven, 0, 5)).await;
+        assert!(matches!(obstacles(&report), [Obstacle::Lost { .. }, ..]), "{report:?}");
+    });
+}
