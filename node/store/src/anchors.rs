@@ -10,10 +10,12 @@ use crate::RowMac;
 pub const LEAVES_PAGE: u32 = 8_192;
 
 /// Selects the newest log in the chain of logs that starts with `$1`. Both databases use this
-/// query.
+/// query. A writer of the database can close the chain to a circle. Each log has one predecessor, so the
+/// circle leads back to `$1`, where the query ends.
 pub(super) const NEWEST: &str = "WITH RECURSIVE chain (log, place) AS (\
      SELECT log, 0 FROM audit_log WHERE log = $1 UNION ALL \
-     SELECT a.log, c.place + 1 FROM audit_log a JOIN chain c ON a.predecessor = c.log) \
+     SELECT a.log, c.place + 1 FROM audit_log a JOIN chain c ON a.predecessor = c.log \
+     WHERE a.log <> $1) \
      SELECT log FROM chain ORDER BY place DESC LIMIT 1";
 
 /// A right edge that a log once had.

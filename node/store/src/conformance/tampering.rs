@@ -325,3 +325,10 @@ pub(super) async fn a_log_verifies_while_it_grows_and_is_packed_and_erased(fixtu
     }
     assert_eq!(walk.finish().unwrap().head.size, 768);
 }
+
+pub(super) async fn a_log_that_continues_itself_is_opened_and_reported(fixture: &Fixture) {
+    let (store, anchors) = with_tiles(fixture).await;
+    fixture.execute("UPDATE audit_log SET predecessor = log").await;
+    let reader = fixture.reader().await;
+    assert_changed(&judge(&*reader, store.log(), &anchors).await, "records no loss");
+}
