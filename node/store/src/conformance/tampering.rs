@@ -310,6 +310,7 @@ pub(super) async fn only_an_anchored_record_permits_a_deletion(fixture: &Fixture
     // No verifier can know the newest time of a tile with deleted records.
     fixture.execute("UPDATE audit_tile SET newest = 9000").await;
     assert!(store.records_between(log, at(0)..at(1_400)).await.unwrap().end >= 400);
+    assert_eq!(store.records_between(log, at(0)..at(1_550)).await.unwrap().end, 601);
 }
 
 pub(super) async fn a_log_verifies_while_it_grows_and_is_packed_and_erased(fixture: &Fixture) {

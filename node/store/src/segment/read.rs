@@ -167,8 +167,33 @@ pub(crate) async fn records_between(
     let (size, start, end) = row.unwrap_or_default();
     let [size, start, end] = [size, start.or(size), end].map(|it| column::to_seq(it.unwrap_or(0)));
     let (size, start) = (size?, start?);
-    let end = (end?.max(start) / TILE_WIDTH + 1) * TILE_WIDTH;
+    let mut end = (end?.max(start) / TILE_WIDTH + 1) * TILE_WIDTH;
+    // Such a false `newest` would still hide the tile that follows, so the next records are asked too.
+    while end < size
+        && let Some((first_seq, at)) = next_row(backend, of, end).await?
+        && at < period.end
+    {
+        end = (first_seq / TILE_WIDTH + 1) * TILE_WIDTH;
+    }
     Ok(start.min(size)..end.min(size))
+}
+
+/// Returns the first row from number `from` on that still has a record: its `first_seq`, and the time of
+/// that record. The time is 0 if it is unreadable.
+async fn next_row(
+    backend: &impl Backend,
+    of: LogId,
+    from: u64,
+) -> Result<Option<(u64, UnixTime)>, StoreError> {
+    let text = "SELECT first_seq, times FROM (SELECT first_seq, times FROM audit_tile \
+         WHERE log = $1 AND first_seq >= $2 AND length(times) > 0 ORDER BY first_seq LIMIT 1) AS tile \
+         UNION ALL SELECT first_seq, times FROM (SELECT first_seq, times FROM audit_segment \
+         WHERE log = $1 AND first_seq >= $2 ORDER BY first_seq LIMIT 1) AS segment";
+    let rows: Vec<(i64, Vec<u8>)> =
+        backend.rows(OpenMode::Read, text, vec![log(of), seq(from)]).await?;
+    let Some((first_seq, times)) = rows.into_iter().min() else { return Ok(None) };
+    let at = format::read_times(&times).and_then(|times| times.first().copied());
+    Ok(Some((column::to_seq(first_seq)?, at.unwrap_or_default())))
 }
 
 /// Passes the wanted records of the rows to `take` in order, and returns where they end. Fails with the
