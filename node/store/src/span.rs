@@ -15,7 +15,8 @@ pub struct LogSpan {
     pub end: u64,
     /// The tree in the log's row, or `None` if that row is missing or malformed.
     pub tail: Option<Frontier>,
-    /// The greatest number with which a row of the whole log begins, if it has a row.
+    /// The greatest number with which a row of the whole log begins, if it has a row. It is 0 if the log has
+    /// only a malformed row in `audit_log`.
     pub last_row: Option<u64>,
     /// The greatest size of a final head of the whole log, or 0.
     pub last_head: u64,

@@ -163,6 +163,7 @@ on_both! {
         only_an_anchored_record_permits_a_deletion,
         a_log_verifies_while_it_grows_and_is_packed_and_erased,
         a_log_that_continues_itself_is_opened_and_reported,
+        a_malformed_row_is_reported_or_stops_no_reader,
         record_outside_the_tree_is_detected,
         a_row_beyond_the_end_hides_no_token_and_is_named_when_in_the_way,
         a_log_that_was_replaced_with_its_tree_differs_from_its_anchor;

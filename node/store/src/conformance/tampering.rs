@@ -333,3 +333,16 @@ pub(super) async fn a_log_that_continues_itself_is_opened_and_reported(fixture: 
     let reader = fixture.reader().await;
     assert_changed(&judge(&*reader, store.log(), &anchors).await, "records no loss");
 }
+
+pub(super) async fn a_malformed_row_is_reported_or_stops_no_reader(fixture: &Fixture) {
+    let (store, anchors) = with_tiles(fixture).await;
+    let head = final_head(store.log(), &store.audit_tail().await.unwrap());
+    store.keep_final_head(head.clone(), at(9_000)).await.unwrap();
+    fixture.execute("UPDATE final_head SET anchored_at = -1").await;
+    assert_eq!(store.final_head(store.log(), None).await, Ok(Some(head)));
+
+    let plant = "INSERT INTO audit_log (log, writer_epoch, size, frontier) \
+                 SELECT 5, 0, 0, frontier FROM audit_log";
+    fixture.execute(plant).await;
+    assert_changed(&judge(&*store, LogId(5), &anchors).await, "missing or malformed");
+}

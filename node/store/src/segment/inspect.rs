@@ -75,6 +75,7 @@ pub(crate) async fn read_span(
     let mut rows: Vec<Columns> = backend.rows(OpenMode::Read, ROWS, values).await?;
     rows.sort_by_key(|(kind, first_seq, ..)| (*first_seq, *kind));
     let mut span = LogSpan { end, heads, ..LogSpan::default() };
+    let has_log_row = rows.iter().any(|(kind, ..)| *kind == TAIL);
     for row in rows {
         match row {
             (TAIL, size, _, _, _, _, _, _, _, frontier, ..) => {
@@ -87,6 +88,10 @@ pub(crate) async fn read_span(
             }
             row => span.rows.push(read_row(row, holds)),
         }
+    }
+    if has_log_row && span.tail.is_none() {
+        // The log must not pass for an absent one: its row stops everything that lists the logs.
+        span.last_row.get_or_insert(0);
     }
     Ok(span)
 }
