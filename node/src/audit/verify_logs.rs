@@ -32,6 +32,10 @@ use crate::{
 const FIRST_ANCHOR_LOOKS: u32 = 20;
 const FIRST_ANCHOR_PAUSE: Duration = Duration::from_millis(250);
 
+/// The reason of [`Verdict::Unlisted`].
+const UNLISTED: &str = "it has records but no anchor, and no heartbeat of the region names it. Unless \
+                        its machine is joining the region, somebody else has written it";
+
 /// The heads of the region's logs that the federation has stored.
 #[derive(Serialize)]
 struct LedgerView {
@@ -196,6 +200,7 @@ fn outcome(reports: &[LogReport], source: Source) -> Result<(), CliError> {
                 recorded = Some(format!("{how} (log {log}; the region has recorded the change)"));
             }
             Verdict::Undecided { why } => undecided = Some(format!("log {log}: {why}")),
+            Verdict::Unlisted => undecided = Some(format!("log {log}: {UNLISTED}")),
             Verdict::Unchanged | Verdict::Unanchored | Verdict::Lost => {}
         }
     }
@@ -324,6 +329,7 @@ impl<'a> From<&'a LogReport> for LogOutput<'a> {
         let (verdict, reason) = match &report.verdict {
             Verdict::Unchanged => ("ok", None),
             Verdict::Unanchored => ("unanchored", None),
+            Verdict::Unlisted => ("undecided", Some(UNLISTED)),
             Verdict::Lost => ("recorded_loss", None),
             Verdict::Undecided { why } => ("undecided", Some(why.as_str())),
             Verdict::Changed { how, .. } => ("changed", Some(how.as_str())),
@@ -382,6 +388,7 @@ fn write_log(out: &mut dyn Write, report: &LogReport) -> io::Result<()> {
             return writeln!(out, "changed: log {log}{recorded}: {how}\n");
         }
         (Verdict::Undecided { why }, _) => writeln!(out, "not checked: log {log}: {why}")?,
+        (Verdict::Unlisted, _) => writeln!(out, "not checked: log {log}: {UNLISTED}")?,
         (Verdict::Unanchored, _) => {
             writeln!(
                 out,

@@ -62,7 +62,7 @@ pub(crate) enum LossClaim {
 }
 
 impl LossRecord {
-    fn parse(RecordId { log: of, seq }: RecordId, json: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(RecordId { log: of, seq }: RecordId, json: &[u8]) -> Option<Self> {
         let event: LossEvent = serde_json::from_slice(json).ok()?;
         let is_continuation = matches!(event, LossEvent::LogContinued { .. });
         let (LossEvent::LogContinued { predecessor: log, loss }

@@ -7,12 +7,12 @@
 //! 3. [`Survey::conclude`] reads what the region has recorded about losses, and gives the verdicts.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeSet, VecDeque},
     io::{Read as _, Write as _},
     ops::Range,
 };
 
-use exequatur_audit::{Deletions, Frontier};
+use exequatur_audit::{Deletions, EventKind, Frontier, Heartbeat};
 use exequatur_platform::error_chain::with_causes;
 use flate2::{Compression, bufread::ZlibDecoder, write::ZlibEncoder};
 use serde::{Deserialize, Serialize};
@@ -59,6 +59,33 @@ struct Reading {
     /// The fault that has ended the walk.
     fault: Option<String>,
     invalid_deletion: Option<String>,
+    #[serde(default)]
+    mentions: Mentions,
+}
+
+/// What the anchored records of one log say about the region's logs, which are 16 hexadecimal digits.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Mentions {
+    /// The logs that heartbeats name.
+    listed: BTreeSet<String>,
+    /// Each `records_lost`: its log, the size that this log had, and the number of the record.
+    losses: Vec<(String, u64, u64)>,
+}
+
+impl Mentions {
+    fn note(&mut self, place: RecordId, json: &[u8]) {
+        if EventKind::Heartbeat.may_be(json)
+            && let Some(heartbeat) = Heartbeat::read(json)
+        {
+            self.listed.extend(heartbeat.logs.into_iter().map(|named| named.log));
+        }
+        if EventKind::RecordsLost.may_be(json)
+            && let Some(record) = LossRecord::parse(place, json)
+            && !record.is_continuation
+        {
+            self.losses.push((record.log, record.loss.found_records, place.seq));
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,6 +103,9 @@ pub enum Verdict {
     Unchanged,
     /// The log agrees with itself, and has no anchor.
     Unanchored,
+    /// The log has records and no anchor, and the region's anchored heartbeats do not name it. Either its
+    /// machine is joining, or a writer of the database has planted it. Only the region's key tells which.
+    Unlisted,
     /// The log lacks records, or may, and is as the record of that loss describes it.
     Lost,
     /// The log may be unchanged, but the proof is missing.
@@ -127,6 +157,7 @@ impl Reading {
             claimed: Deletions::default(),
             fault: None,
             invalid_deletion: None,
+            mentions: Mentions::default(),
         }
     }
 
@@ -159,12 +190,15 @@ impl Reading {
         let trusted = heads.iter().map(|head| head.size).max().unwrap_or(0);
         let start = self.walk.tree().clone();
         let name = log.to_string();
-        let Self { walk, proven, claimed, invalid_deletion, .. } = self;
+        let Self { walk, proven, claimed, invalid_deletion, mentions, .. } = self;
         let note = |record: &LogRecord| {
             if record.seq >= trusted {
                 // An invalid one is not noted, and so excuses nothing.
                 let _ = claimed.note(&name, record.seq, &record.sealed.record);
-            } else if let Err(fault) = proven.note(&name, record.seq, &record.sealed.record) {
+                return;
+            }
+            mentions.note(RecordId { log, seq: record.seq }, &record.sealed.record);
+            if let Err(fault) = proven.note(&name, record.seq, &record.sealed.record) {
                 invalid_deletion.get_or_insert_with(|| fault.to_string());
             }
         };
@@ -328,7 +362,10 @@ impl Survey {
         logs: &dyn LogReader,
         anchors: &Anchors,
     ) -> Result<Vec<LogReport>, StoreError> {
-        let all = logs.found_logs().await?;
+        let mut all = logs.found_logs().await?;
+        for found in &mut all {
+            found.loss = found.loss.or_else(|| self.mentioned_loss(found));
+        }
         let mut reports = Vec::new();
         for reading in &self.read {
             let walk = &reading.walk;
@@ -339,6 +376,7 @@ impl Survey {
             let mut facts = Facts {
                 row: all.iter().find(|found| found.log == log).copied(),
                 continues: first.filter(|record| record.is_continuation),
+                has_anchor: anchors.contains_key(&log),
                 contradiction: None,
                 claim,
             };
@@ -364,6 +402,31 @@ impl Survey {
         Ok(reports)
     }
 
+    /// Returns what the logs that match their anchors say, each with the log that says it.
+    fn mentions(&self) -> impl Iterator<Item = (LogId, &Mentions)> {
+        let proven = self.read.iter().filter(|reading| reading.is_proven());
+        proven.map(|reading| (reading.walk.log(), &reading.mentions))
+    }
+
+    /// Finds the record of a loss without the column `loss_log`, which a writer of the database can clear.
+    /// A node that returns with all its records clears it too, and then adds to its log.
+    fn mentioned_loss(&self, found: &FoundLog) -> Option<RecordId> {
+        let name = found.log.to_string();
+        self.mentions().find_map(|(log, mentions)| {
+            let mut losses = mentions.losses.iter();
+            let (.., seq) =
+                losses.rfind(|(of, size, _)| *of == name && Some(*size) == found.size)?;
+            Some(RecordId { log, seq: *seq })
+        })
+    }
+
+    /// Returns whether there are heartbeats, and none names a log. Logs of 0.2.0 have no heartbeats.
+    fn is_unlisted(&self, log: LogId) -> bool {
+        let listed: BTreeSet<&String> =
+            self.mentions().flat_map(|(_, mentions)| &mentions.listed).collect();
+        !listed.is_empty() && !listed.contains(&log.to_string())
+    }
+
     fn lacks_names(&self) -> bool {
         let mut whole = self.read.iter().filter(|reading| reading.fault.is_none());
         whole.any(|reading| matches!(reading.unnamed(&self.proven), Ok(Some(_))))
@@ -387,7 +450,9 @@ impl Survey {
             return undecided(VerifyError::AnchorDeleted { size }.to_string());
         }
         if !is_lost && walk.matched == 0 {
-            return Verdict::Unanchored;
+            let is_unknown =
+                walk.tree().size() > 0 && !facts.has_anchor && self.is_unlisted(walk.log());
+            return if is_unknown { Verdict::Unlisted } else { Verdict::Unanchored };
         }
         if let Ok(Some(records)) = reading.unnamed(&self.proven) {
             return undecided(format!(
@@ -462,6 +527,8 @@ impl Survey {
 /// What the database says about a log besides its records.
 struct Facts {
     row: Option<FoundLog>,
+    /// True also if the first anchor has arrived after the log was read.
+    has_anchor: bool,
     claim: LossClaim,
     /// How the log contradicts the proven record of its loss.
     contradiction: Option<String>,

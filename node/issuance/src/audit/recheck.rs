@@ -251,7 +251,13 @@ impl Recheck {
         }
         let known = state.findings.clone();
         if step == Step::Ended {
-            let reports = survey.conclude(&logs, &anchors).await?;
+            let mut reports = survey.conclude(&logs, &anchors).await?;
+            for report in &mut reports {
+                if report.verdict == Verdict::Unlisted && !self.is_of_a_node(report.log).await? {
+                    let how = "it has no anchor, and no node of the region has begun it".to_owned();
+                    report.verdict = Verdict::Changed { how, is_recorded: false };
+                }
+            }
             state.conclude(reports);
         } else {
             state.findings.extend(survey.changes().into_iter().map(|(log, how)| (log.0, how)));
@@ -265,6 +271,14 @@ impl Recheck {
             self.save(state).await?;
         }
         Ok(step)
+    }
+
+    /// Returns whether any HMAC of the region covers a log. The store leaves out what is not authentic.
+    async fn is_of_a_node(&self, log: LogId) -> Result<bool, StoreError> {
+        let store = &self.parts.store;
+        let row = store.audit_logs().await?.into_iter().find(|stored| stored.log == log);
+        Ok(row.is_some_and(|row| row.is_authentic || row.predecessor.is_some())
+            || !store.audit_edges(log).await?.is_empty())
     }
 
     /// Shows the state, and saves it.
@@ -339,6 +353,7 @@ impl State {
                 Verdict::Changed { is_recorded: true, .. }
                 | Verdict::Unchanged
                 | Verdict::Unanchored
+                | Verdict::Unlisted
                 | Verdict::Lost => {}
             }
         }
@@ -402,7 +417,7 @@ mod tests {
         sync::lock,
         telemetry::{health::Health, metrics::Metrics},
     };
-    use exequatur_store::AppendItem;
+    use exequatur_store::{AppendItem, ClaimStage, LogClaim, RowMac, StoredEdge};
 
     use super::*;
     use crate::audit::{AuditWriter, PersonalKeys, faulty::FaultyStore, open_log};
@@ -519,6 +534,39 @@ mod tests {
             () = test => {}
             ended = writer.run() => panic!("the writer ended: {ended:?}"),
         }
+    }
+
+    #[tokio::test]
+    async fn a_planted_log_is_a_change() {
+        let (region, _writer) = Region::new().await;
+        let store = &region.store;
+        let salts = Salts { record: [1; 32], personal: [2; 32] };
+        let item = |json: &str| AppendItem {
+            record: Some(seal(json.into(), None, &salts)),
+            ..AppendItem::default()
+        };
+        let heartbeat = r#"{"at":0,"event":"heartbeat","known_at":0,"logs":[{"log":"another"}]}"#;
+        let tail = store.audit_tail().await.unwrap();
+        let tail = store.append(&tail, vec![item(heartbeat)]).await.unwrap().frontier;
+        region.anchor(store.log(), Head::from(&tail));
+        let planted = LogId(9);
+        let claim = LogClaim {
+            log: planted,
+            predecessor: None,
+            mac: RowMac::default(),
+            server: store.log_state().await.unwrap().server,
+            stage: ClaimStage::Confirmed,
+        };
+        let empty = store.claim_log(claim).await.unwrap();
+        store.append(&empty, vec![item("{}")]).await.unwrap();
+
+        let (task, health) = region.start().await;
+        region.pass(&task).await;
+        assert!(health.faults()[0].reason.contains("no node of the region has begun it"));
+        // This store takes every edge for an authentic one.
+        store.keep_audit_edge(StoredEdge::new(planted, empty), 0).await.unwrap();
+        region.pass(&task).await;
+        assert!(health.faults().is_empty());
     }
 
     #[test]

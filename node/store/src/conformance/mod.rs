@@ -164,6 +164,8 @@ on_both! {
         a_log_verifies_while_it_grows_and_is_packed_and_erased,
         a_log_that_continues_itself_is_opened_and_reported,
         a_malformed_row_is_reported_or_stops_no_reader,
+        a_log_that_no_heartbeat_names_is_not_ok,
+        a_loss_is_found_without_its_column,
         record_outside_the_tree_is_detected,
         a_row_beyond_the_end_hides_no_token_and_is_named_when_in_the_way,
         a_log_that_was_replaced_with_its_tree_differs_from_its_anchor;

@@ -346,3 +346,47 @@ pub(super) async fn a_malformed_row_is_reported_or_stops_no_reader(fixture: &Fix
     fixture.execute(plant).await;
     assert_changed(&judge(&*store, LogId(5), &anchors).await, "missing or malformed");
 }
+
+/// Returns the verdict on log 5, which is read after the store's own.
+async fn judge_other(store: &dyn Store) -> Verdict {
+    let logs = DatabaseLogs(store);
+    let anchors = anchor(store).await;
+    let mut survey = Survey::new(&[store.log(), LogId(5)]);
+    while survey.step(&logs, &anchors, 1).await.unwrap() != Step::Ended {}
+    survey.conclude(&logs, &anchors).await.unwrap().remove(1).verdict
+}
+
+pub(super) async fn a_log_that_no_heartbeat_names_is_not_ok(fixture: &Fixture) {
+    let store = fixture.created().await;
+    append(&*store, vec![refusal(0)]).await;
+    for plant in [
+        "INSERT INTO audit_log (log, writer_epoch, size, frontier) \
+         SELECT 5, 0, size, frontier FROM audit_log",
+        "INSERT INTO audit_segment (log, first_seq, records, tip, newest, base, times, entries) \
+         SELECT 5, first_seq, records, tip, newest, base, times, entries FROM audit_segment",
+    ] {
+        fixture.execute(plant).await;
+    }
+    assert_eq!(judge_other(&*store).await, Verdict::Unanchored);
+    for (named, verdict) in [(store.log(), Verdict::Unlisted), (LogId(5), Verdict::Unanchored)] {
+        let heartbeat = format!(
+            r#"{{"at":1001,"event":"heartbeat","known_at":1001,"logs":[{{"log":"{named}"}}]}}"#
+        );
+        append(&*store, vec![with_json(1, &heartbeat)]).await;
+        assert_eq!(judge_other(&*store).await, verdict);
+    }
+}
+
+pub(super) async fn a_loss_is_found_without_its_column(fixture: &Fixture) {
+    let store = fixture.created().await;
+    store.close_log(&crate::StoredLog::empty(LogId(5)), None).await.unwrap();
+    let lost = serde_json::json!({
+        "at": 1_000, "event": "records_lost", "of_log": LogId(5).to_string(),
+        "cause": "failover", "lost_records": 0, "lost_from": 0, "lost_until": 1_000,
+        "anchored_records": 0, "anchored_root": "", "intact_records": 0, "intact_root": "",
+        "found_records": 0,
+        "found_root": exequatur_verify::jose::base64url(&Frontier::empty().root()),
+    });
+    append(&*store, vec![with_json(0, &lost.to_string())]).await;
+    assert_eq!(judge_other(&*store).await, Verdict::Lost);
+}
