@@ -61,8 +61,8 @@ pub use logs::{
     ServerIdentity, StoredLog,
 };
 pub use notes::{
-    AGREEMENTS_NOTE, BACKUP_NOTE, EVIDENCE_KEYS_NOTE, HEAD_NOTE, KEY_LEASE_NOTE, LOG_LIST_NOTE,
-    Note, NoteStore, RECOVERY_NOTE, REVOKED_KEYS_NOTE, STREAMS_NOTE,
+    AGREEMENTS_NOTE, BACKUP_NOTE, CHECK_NOTE_PREFIX, EVIDENCE_KEYS_NOTE, HEAD_NOTE, KEY_LEASE_NOTE,
+    LOG_LIST_NOTE, Note, NoteStore, RECOVERY_NOTE, REVOKED_KEYS_NOTE, STREAMS_NOTE,
 };
 pub use open::{
     Binding, Location, LogId, LoginFiles, OpenMode, SharingMode, add_secrets, check_free, copy,

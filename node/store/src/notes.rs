@@ -27,6 +27,8 @@ pub const LOG_LIST_NOTE: &[u8] = b"audit logs";
 pub const BACKUP_NOTE: &[u8] = b"backup";
 /// The name of the note with the record at which each audit stream has begun in each log.
 pub const STREAMS_NOTE: &[u8] = b"streams";
+/// The beginning of the name of each note with the state of a node's background pass. The node's id follows.
+pub const CHECK_NOTE_PREFIX: &str = "audit check ";
 
 /// Saves the first revision of a note.
 pub(crate) const BEGIN: &str =

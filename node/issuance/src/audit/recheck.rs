@@ -6,14 +6,24 @@
 //!
 //! The state is in an authenticated note: one line of JSON, and then the survey. A writer of the database
 //! can put an old note back. That note has the old times too, so the pass is then overdue, and not done.
+//! Without a note, the age counts from the machine's first start, which is in a file.
 
-use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 use exequatur_audit::{AuditRecord, Continuity, Event, Loss, LossEvidence};
 use exequatur_core::time::UnixTime;
 use exequatur_platform::{
+    blocking::{self, BlockingExecutor},
     clock::Clock,
+    error_chain::with_causes,
     failpoint,
+    private_file::{self, PrivateFileError, Replacement},
     telemetry::{health::Condition, metrics::CheckMeters},
 };
 use exequatur_store::{
@@ -42,6 +52,8 @@ const LOOK_PAUSE: Duration = Duration::from_secs(15);
 const SAVE_INTERVAL: Duration = Duration::from_secs(300);
 /// The size of the largest survey that is saved. All nodes read all notes.
 const SAVED_BYTES_MAX: usize = 4 * 1_024 * 1_024;
+/// The file with the time of the machine's first start, in seconds since 1970 and eight bytes.
+const FIRST_START_FILE: &str = "audit-check-since";
 
 /// What the background pass uses of a node.
 pub struct RecheckParts {
@@ -55,6 +67,10 @@ pub struct RecheckParts {
     pub heads: Arc<dyn TrustedHeads>,
     /// The clock.
     pub clock: Arc<dyn Clock>,
+    /// The node's directory.
+    pub directory: PathBuf,
+    /// Reads and writes a file there.
+    pub blocking: Arc<dyn BlockingExecutor>,
     /// Shows the findings.
     pub condition: Condition,
     /// Shows the progress.
@@ -82,7 +98,7 @@ pub enum AcceptError {
 
 #[derive(Default, Serialize, Deserialize)]
 struct State {
-    /// The start of the last pass that has judged all its logs, or else the time of the first note.
+    /// The start of the last pass that has judged all its logs, or else the machine's first start.
     checked_since: UnixTime,
     /// The start of the latest pass.
     began_at: UnixTime,
@@ -213,12 +229,26 @@ impl Recheck {
         let mut slot = self.state.lock().await;
         if slot.is_none() {
             let saved = self.read_note().await?.and_then(|note| State::from_bytes(&note.value));
-            let checked_since = self.parts.clock.now();
+            let checked_since = self.first_start().await;
             *slot = Some(saved.unwrap_or_else(|| State { checked_since, ..State::default() }));
         }
         let state = slot.get_or_insert_default();
         self.show(state);
         Ok(state.survey.is_none().then_some(state.began_at))
+    }
+
+    /// Returns the time of the machine's first start. If the age counted from this start, a writer of the
+    /// database could delete the note and restart the node, and no pass would ever be overdue.
+    async fn first_start(&self) -> UnixTime {
+        let now = self.parts.clock.now();
+        let path = self.parts.directory.join(FIRST_START_FILE);
+        let job = move || read_or_save(&path, now).map_err(|error| with_causes(&error));
+        let found = blocking::run(Arc::clone(&self.parts.blocking), job).await;
+        found.unwrap_or_else(|error| Err(error.to_string())).unwrap_or_else(|error| {
+            // A full disk must not stop the pass.
+            tracing::warn!(error, "cannot note since when this machine checks the audit logs");
+            now
+        })
     }
 
     /// Begins a pass. `before` has the anchors of some minutes ago.
@@ -397,6 +427,21 @@ fn select_logs(
     std::iter::once(own).chain(share).collect()
 }
 
+/// Returns the time in a file, which gets `now` if it is missing.
+fn read_or_save(path: &Path, now: UnixTime) -> Result<UnixTime, PrivateFileError> {
+    match private_file::read(path, size_of::<u64>(), size_of::<u64>()) {
+        Ok(bytes) => {
+            let seconds = bytes.first_chunk().copied().map_or(0, u64::from_be_bytes);
+            Ok(UnixTime::from_seconds(seconds))
+        }
+        Err(PrivateFileError::Missing { .. }) => {
+            Replacement::begin(path)?.commit(&now.seconds().to_be_bytes())?;
+            Ok(now)
+        }
+        Err(error) => Err(error),
+    }
+}
+
 fn pause_after(step: Duration) -> Duration {
     // The clock of a simulation stands still during a step.
     step.saturating_mul(PAUSE_FACTOR).max(Duration::from_millis(10))
@@ -435,6 +480,7 @@ mod tests {
         store: Arc<dyn Store>,
         log: AuditLog,
         ledger: Arc<Ledger>,
+        directory: tempfile::TempDir,
     }
 
     impl Region {
@@ -448,7 +494,8 @@ mod tests {
             let keys = PersonalKeys::only(ReaderKey::new(&[7; 32]));
             let entropy = Arc::new(SystemEntropy::default());
             let (log, writer) = open_log(Arc::clone(&store), entropy, keys).await.unwrap();
-            let region = Self { store, log, ledger: Arc::default() };
+            let directory = tempfile::tempdir().unwrap();
+            let region = Self { store, log, ledger: Arc::default(), directory };
             region.anchor(region.store.log(), region.log.head());
             (region, writer)
         }
@@ -465,6 +512,8 @@ mod tests {
                 log: self.log.clone(),
                 heads: Arc::<Ledger>::clone(&self.ledger),
                 clock: Arc::new(SystemClock::start()),
+                directory: self.directory.path().to_owned(),
+                blocking: Arc::new(blocking::BlockingPool),
                 condition: health.condition("audit_check"),
                 meters: Metrics::new().audit_check,
             });
@@ -534,6 +583,15 @@ mod tests {
             () = test => {}
             ended = writer.run() => panic!("the writer ended: {ended:?}"),
         }
+    }
+
+    #[tokio::test]
+    async fn without_a_note_the_age_counts_from_the_first_start() {
+        let (region, _writer) = Region::new().await;
+        let path = region.directory.path().join(FIRST_START_FILE);
+        read_or_save(&path, UnixTime::from_seconds(1)).unwrap();
+        let (task, _) = region.start().await;
+        assert!(task.parts.meters.age_seconds.get() > 86_400);
     }
 
     #[tokio::test]

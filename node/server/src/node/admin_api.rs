@@ -5,11 +5,12 @@ use std::sync::Arc;
 use exequatur_cluster::consensus::Consensus;
 use exequatur_control::{Failover, RegionControl};
 use exequatur_issuance::audit::{Recheck, RecheckParts};
-use exequatur_membership::evidence_keys::KeyHistoryKeeper;
+use exequatur_membership::{evidence_keys::KeyHistoryKeeper, resolve};
 use exequatur_operator::{
     AdminListener, AdminService, RoleSource, ServiceParts,
     model::{ArchiveOverview, Overview},
 };
+use exequatur_store::CHECK_NOTE_PREFIX;
 use tokio::sync::watch;
 
 use super::{
@@ -53,6 +54,8 @@ pub(super) fn connect(
         drills: Arc::clone(drills),
         facade: active.facade.clone(),
     };
+    let configured = Arc::clone(&active.settings.configured.borrow());
+    let directory = resolve(&configured.directory, &configured.compiled.settings.cluster.directory);
     AdminParts {
         audit: state.audit.clone(),
         configured: active.settings.configured.subscribe(),
@@ -82,11 +85,13 @@ pub(super) fn connect(
         overview,
         pending_revocations: Arc::new(move || federation.summary().pending_revocations),
         recheck: Arc::new(Recheck::new(RecheckParts {
-            note: format!("audit check {}", consensus.own().node).into_bytes(),
+            note: format!("{CHECK_NOTE_PREFIX}{}", consensus.own().node).into_bytes(),
             store: Arc::clone(&serving.store),
             log: state.audit.clone(),
             heads: Arc::clone(&serving.heads),
             clock: Arc::clone(&state.clock),
+            directory,
+            blocking: Arc::clone(&serving.seams.blocking),
             condition: health.condition("audit_check"),
             meters: state.metrics.audit_check.clone(),
         })),

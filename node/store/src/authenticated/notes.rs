@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 use super::{AuthenticatedStore, alarm::NOTES};
 use crate::{
-    BACKUP_NOTE, EVIDENCE_KEYS_NOTE, HEAD_NOTE, LOG_LIST_NOTE, Note, NoteStore, STREAMS_NOTE,
-    SealedSecrets, StoreError,
+    BACKUP_NOTE, CHECK_NOTE_PREFIX, EVIDENCE_KEYS_NOTE, HEAD_NOTE, LOG_LIST_NOTE, Note, NoteStore,
+    STREAMS_NOTE, SealedSecrets, StoreError,
 };
 
 /// The timelines of the database server, as far as the node knows them.
@@ -82,9 +82,11 @@ impl AuthenticatedStore {
     /// The keys of audit logs grow without an operator, so every restored backup has fewer, and nodes
     /// add again what the row lacks. The note of the last backup changes daily, and the list of logs
     /// hourly, so the same goes for them, and for the note of the streams, which grows with each new log.
+    /// The note of a background pass changes within minutes, and an older one only makes the pass overdue.
     fn may_lag(&self, name: &[u8], row: Option<&Note>) -> bool {
-        [EVIDENCE_KEYS_NOTE, BACKUP_NOTE, LOG_LIST_NOTE, STREAMS_NOTE].contains(&name)
-            && row.is_none_or(|row| self.codes.0.open_note(row).is_some())
+        let changes_often = name.starts_with(CHECK_NOTE_PREFIX.as_bytes())
+            || [EVIDENCE_KEYS_NOTE, BACKUP_NOTE, LOG_LIST_NOTE, STREAMS_NOTE].contains(&name);
+        changes_often && row.is_none_or(|row| self.codes.0.open_note(row).is_some())
     }
 
     /// Returns whether a failover explains that a row is older than the note that the node knows.

@@ -379,6 +379,20 @@ pub(super) async fn keys_of_audit_logs_return_and_only_a_forgery_is_reported(fix
     }
 }
 
+pub(super) async fn a_lost_note_of_the_background_pass_raises_no_alarm(fixture: &Fixture) {
+    let node = Node::new(&fixture.created().await);
+    let name = format!("{}1", crate::CHECK_NOTE_PREFIX).into_bytes();
+    let note = Note { name, revision: 1, value: "state".into() };
+    assert!(node.store.write_note(note.clone()).await.unwrap());
+    for (change, is_reported) in
+        [("DELETE FROM region_note", false), ("UPDATE region_note SET value = name", true)]
+    {
+        assert_eq!(fixture.execute(change).await, 1);
+        assert_eq!(node.store.notes().await.unwrap(), std::slice::from_ref(&note), "{change}");
+        assert_eq!(node.reports("region_note"), is_reported, "{change}");
+    }
+}
+
 pub(super) async fn a_restart_does_not_forget_the_revision_in_force(fixture: &Fixture) {
     let (database, mut node) = reverted(fixture).await;
     for change in CHANGES {

@@ -147,6 +147,7 @@ on_both! {
         a_restart_does_not_forget_the_revision_in_force,
         a_restored_database_excuses_older_notes_but_no_forged_ones,
         keys_of_audit_logs_return_and_only_a_forgery_is_reported,
+        a_lost_note_of_the_background_pass_raises_no_alarm,
         forged_rollout_note_is_not_treated_as_absent;
     tampering:
         an_untouched_log_verifies_with_and_without_personal_parts,
