@@ -87,7 +87,10 @@ impl<'a> Prover<'a> {
     /// The ledger has no log of an earlier ledger, and no rows lead to an anchor whose records the
     /// database has lost. The signature alone then proves the head, so its key must not be revoked.
     pub(crate) async fn prove(&self, log: LogId, note: &str) -> Result<SignedHead, ArchiveError> {
-        let signed = self.signed(log, note).ok_or(ArchiveError::Unsigned(log))?;
+        let Some(signed) = self.signed(log, note) else {
+            self.store.report_row("final_head");
+            return Err(ArchiveError::Unsigned(log));
+        };
         let head = signed.head;
         let trusted = self.trusted.newest(log);
         let rows = DatabaseLogs(self.store).tail(log).await?.size();

@@ -9,9 +9,9 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use exequatur_cluster::consensus::{Consensus, SharedLedger};
 use exequatur_core::time::{Ttl, UnixTime};
-use exequatur_ledger::{Cosigning, LogName, default_quorum};
+use exequatur_ledger::{Cosigning, FinalHead, LogName, default_quorum};
 use exequatur_platform::error_chain::with_causes;
-use exequatur_store::{LogId, Store, StoreError};
+use exequatur_store::{DatabaseLogs, Head, LogId, ProofError, Store, StoreError, prove_records};
 use tokio::time::{Instant, timeout};
 
 use super::AuditLog;
@@ -115,6 +115,45 @@ impl HeadKeeper {
         *wait = Wait::default();
         Ok(())
     }
+}
+
+/// Saves the ledger's last checkpoint of a log that has ended, unless the database has it with all its
+/// signatures. `anchor` is the log's anchored head.
+///
+/// No later checkpoint follows. So nothing else makes up for a witness that was away, or for a row that a
+/// writer of the database has deleted or spoiled, without which no export and no archive gets the log.
+///
+/// # Errors
+/// The database fails.
+pub async fn restore_last_checkpoint(
+    store: &dyn Store,
+    log: LogId,
+    anchor: Head,
+    mut head: FinalHead,
+) -> Result<(), StoreError> {
+    let last = head.size.saturating_sub(1);
+    let saved = match store.final_head(log, Some(last)).await {
+        Err(StoreError::Damaged { .. }) => None,
+        saved => saved?.filter(|saved| saved.size == head.size),
+    };
+    if let Some(saved) = saved {
+        if head.note.split_inclusive('\n').all(|line| has_line(&saved.note, line)) {
+            return Ok(());
+        }
+        head.keep_cosignatures_of(&saved.note);
+    } else {
+        // A checkpoint of records that the database lacks would spoil the export of the others.
+        match prove_records(&DatabaseLogs(store), log, last..head.size, &anchor).await {
+            Ok(_) if head.size == anchor.size => {}
+            Ok(_) | Err(ProofError::Mismatch { .. }) => return Ok(()),
+            Err(ProofError::Store(error)) => return Err(error),
+        }
+    }
+    store.keep_final_head_of(log, head, UnixTime::from_seconds(u64::MAX)).await
+}
+
+fn has_line(note: &str, line: &str) -> bool {
+    note.split_inclusive('\n').any(|found| found == line)
 }
 
 /// The time for which the heads since the last saved one have waited for cosignatures. It does not begin

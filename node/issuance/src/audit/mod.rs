@@ -35,7 +35,7 @@ mod writer_test;
 
 pub use anchor::sign_anchor;
 pub use exequatur_store::{IssuedToken, OutboxRow, ReplayEntry, StoredToken};
-pub use head_keeper::HeadKeeper;
+pub use head_keeper::{HeadKeeper, restore_last_checkpoint};
 pub use heads::NodeHeads;
 pub use log::{
     AuditFault, AuditItem, AuditLog, LogHistory, RECORD_BYTES_MAX, RecordError, RecordedValue,

@@ -116,26 +116,6 @@ impl HeartbeatWriter {
         Ok(true)
     }
 
-    /// Saves the last checkpoint of a log again if a witness that was away has cosigned it since, or if the
-    /// database has lost it. No later checkpoint can make up for either.
-    pub(super) async fn renew_checkpoint(
-        &self,
-        log: LogId,
-        anchor: Head,
-    ) -> Result<(), StoreError> {
-        let Some(head) = self.ledger.final_head(log) else { return Ok(()) };
-        let is_due = match self.store.final_head(log, None).await? {
-            Some(saved) if saved.size >= head.size => {
-                saved.size == head.size && saved.note.lines().count() < head.note.lines().count()
-            }
-            Some(_) | None => self.last_record(log, Some(anchor)).await?.is_some(),
-        };
-        if is_due {
-            self.store.keep_final_head_of(log, head, NO_END).await?;
-        }
-        Ok(())
-    }
-
     /// Returns the head of a log's newest checkpoint in the database, if the region has signed it.
     async fn saved_checkpoint(
         &self,

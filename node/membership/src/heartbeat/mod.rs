@@ -14,7 +14,7 @@ use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration}
 
 use exequatur_audit::{AuditRecord, Event, Heartbeat, LogList, LogSighting};
 use exequatur_core::{region::RegionId, time::UnixTime};
-use exequatur_issuance::audit::{AuditLog, logs_with_losses};
+use exequatur_issuance::audit::{AuditLog, logs_with_losses, restore_last_checkpoint};
 use exequatur_platform::{
     clock::{Clock, within},
     error_chain::with_causes,
@@ -199,8 +199,10 @@ impl HeartbeatWriter {
             }
         }
         for (log, anchor) in &survey.anchors {
-            if list.has_ended(log.0) {
-                self.renew_checkpoint(*log, *anchor).await?;
+            if list.has_ended(log.0)
+                && let Some(head) = self.ledger.final_head(*log)
+            {
+                restore_last_checkpoint(self.store.as_ref(), *log, *anchor, head).await?;
             }
         }
         fault.map_or(Ok(is_done), Err)
