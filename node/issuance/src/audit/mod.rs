@@ -18,6 +18,7 @@ mod anchor;
 #[cfg(any(test, feature = "testing"))]
 #[expect(clippy::unwrap_used, reason = "a double for tests")]
 pub mod faulty;
+mod growth;
 mod head_keeper;
 mod heads;
 mod kept;
@@ -35,6 +36,7 @@ mod writer_test;
 
 pub use anchor::sign_anchor;
 pub use exequatur_store::{IssuedToken, OutboxRow, ReplayEntry, StoredToken};
+pub use growth::{GrowthError, GrowthProver};
 pub use head_keeper::{HeadKeeper, restore_last_checkpoint};
 pub use heads::NodeHeads;
 pub use log::{
