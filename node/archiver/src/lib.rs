@@ -186,6 +186,14 @@ impl Archiver {
         std::future::pending().await
     }
 
+    /// Gives an archive what it lacks now, as each interval of [`Self::run`] does.
+    ///
+    /// # Errors
+    /// The first fault with its causes, as the health check would show it.
+    pub async fn archive_once(&self, archive: &AuditArchive) -> Result<(), String> {
+        self.archive(archive, &mut Finished::default()).await.map_err(|error| with_causes(&error))
+    }
+
     /// Returns the number of records at the beginning of a log that every archive has got. Only
     /// the authenticated position counts, so it does not matter which files have expired since.
     ///

@@ -194,20 +194,22 @@ impl StreamCopier {
     /// Copies new records as long as the node runs. Never returns.
     pub async fn run(mut self) -> Infallible {
         loop {
+            if self.copy_once().await {
+                self.wait().await;
+            } else {
+                sleep(RETRY).await;
+            }
+        }
+    }
+
+    /// Copies what is new now. Returns false after a fault, which the [`StreamReport`] then shows.
+    pub async fn copy_once(&mut self) -> bool {
+        loop {
             let copied = self.copy().await;
             self.progress.note(copied.as_ref().err());
-            match copied {
-                Ok(()) => self.wait().await,
-                // The next attempt reads the position again.
-                Err(StreamError::Moved) => {}
-                Err(
-                    StreamError::BrokeOff(_)
-                    | StreamError::Store(_)
-                    | StreamError::Unproven { .. }
-                    | StreamError::Write(_),
-                ) => {
-                    sleep(RETRY).await;
-                }
+            // The next attempt reads the position again.
+            if !matches!(copied, Err(StreamError::Moved)) {
+                return copied.is_ok();
             }
         }
     }
