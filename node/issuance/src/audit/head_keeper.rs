@@ -137,10 +137,11 @@ pub async fn restore_last_checkpoint(
         saved => saved?.filter(|saved| saved.size == head.size),
     };
     if let Some(saved) = saved {
-        if head.note.split_inclusive('\n').all(|line| has_line(&saved.note, line)) {
+        head.keep_cosignatures_of(&saved.note);
+        // Cosignatures may be in any order.
+        if lines(&head.note) == lines(&saved.note) {
             return Ok(());
         }
-        head.keep_cosignatures_of(&saved.note);
     } else {
         // A checkpoint of records that the database lacks would spoil the export of the others.
         match prove_records(&DatabaseLogs(store), log, last..head.size, &anchor).await {
@@ -152,8 +153,10 @@ pub async fn restore_last_checkpoint(
     store.keep_final_head_of(log, head, UnixTime::from_seconds(u64::MAX)).await
 }
 
-fn has_line(note: &str, line: &str) -> bool {
-    note.split_inclusive('\n').any(|found| found == line)
+fn lines(note: &str) -> Vec<&str> {
+    let mut lines: Vec<&str> = note.split_inclusive('\n').collect();
+    lines.sort_unstable();
+    lines
 }
 
 /// The time for which the heads since the last saved one have waited for cosignatures. It does not begin
