@@ -21,7 +21,10 @@ use std::{collections::BTreeMap, convert::Infallible, path::PathBuf, sync::Arc, 
 
 use exequatur_archive::{BEGUN, CHECKPOINT, FilePart, KEYS, KeyList, LogPath, Tile, VerifyError};
 use exequatur_audit::LogTile;
-use exequatur_core::{region::RegionId, time::Ttl};
+use exequatur_core::{
+    region::RegionId,
+    time::{Ttl, UnixTime},
+};
 use exequatur_platform::{
     clock::Clock, error_chain::with_causes, sync::lock, telemetry::health::Condition,
 };
@@ -232,8 +235,11 @@ impl Archiver {
         let now = self.clock.now();
         let mut due = Vec::new();
         for stored in store.audit_logs().await? {
-            if (stored.log == store.log() || stored.last_recorded_at < now.minus(ABANDONED_AFTER))
-                && let Some(head) = store.final_head(stored.log, None).await?
+            let Some(head) = store.final_head(stored.log, None).await? else { continue };
+            let before = now.minus(ABANDONED_AFTER);
+            if stored.log == store.log()
+                || stored.last_recorded_at < before
+                || self.head_predates(stored.log, head.size, before).await
             {
                 due.push((stored.log, stored.edge.size(), head.note));
             }
@@ -275,6 +281,13 @@ impl Archiver {
             outcome = outcome.and(copied.map(drop));
         }
         outcome
+    }
+
+    /// Returns whether the last record under a head is from before a time, or cannot be read. Records behind
+    /// the anchor must not decide alone: a writer of the database could add some to make the log look busy.
+    async fn head_predates(&self, log: LogId, size: u64, before: UnixTime) -> bool {
+        let page = self.store.audit_page_of(log, size.saturating_sub(1), 1).await;
+        page.unwrap_or_default().first().is_none_or(|last| last.recorded_at < before)
     }
 
     /// Marks a place that the region has never used. Old records can go there, since none can have expired.
