@@ -13,3 +13,5 @@ mod faults;
 mod harness;
 #[path = "../key_stores/mod.rs"]
 mod key_stores;
+#[path = "../store/mod.rs"]
+mod store;
