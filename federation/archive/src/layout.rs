@@ -174,6 +174,24 @@ impl Tile {
         one == other || records(one).is_some_and(|one| Some(one) == records(other))
     }
 
+    /// Returns the tiles whose files can have all that a file of this one has. An archive may have got a tile
+    /// before some of its records were deleted.
+    pub fn covering(self) -> impl Iterator<Item = Self> {
+        self.is_thinned.then_some(Self { is_thinned: false, ..self }).into_iter().chain([self])
+    }
+
+    /// Returns whether a file of this tile has every hash or record of a file of a tile that it
+    /// [may cover](Self::covering).
+    #[must_use]
+    pub fn covers(self, file: &[u8], other: Self, other_file: &[u8]) -> bool {
+        if self.level.is_some() {
+            return file == other_file;
+        }
+        self.read_records(file).zip(other.read_records(other_file)).is_some_and(|(own, wanted)| {
+            own.iter().zip(&wanted).all(|(own, wanted)| wanted.is_none() || own == wanted)
+        })
+    }
+
     /// Returns a file of this tile as C2SP defines it, without compression. Clients expect gzip only if a
     /// web server announces it.
     #[must_use]

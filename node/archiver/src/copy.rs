@@ -76,7 +76,7 @@ impl LogCopy<'_> {
             && last == Found::Nothing
             && !self.cannot_have_expired(from, &signed.head).await?
         {
-            (from, last) = self.take_over(from, &signed.head).await?;
+            (from, last) = Box::pin(self.take_over(from, &signed)).await?;
             progress.raise(self.log, from).await?;
         }
         if from > size {
@@ -129,12 +129,18 @@ impl LogCopy<'_> {
 
     /// Returns the size and the file of the archive's newest head, which must be after `from`.
     ///
-    /// The files before it may have expired, so they cannot be checked. But the head must be genuine, and
-    /// the archive must have its last leaves, which were written with it.
-    async fn take_over(&self, from: u64, head: &Head) -> Result<(u64, Found), ArchiveError> {
+    /// Every witness has genuine heads, so a head alone shows nothing: whoever can write the archive could
+    /// make the node skip records, and then delete them. So the archive must have the records before it.
+    async fn take_over(
+        &self,
+        from: u64,
+        signed: &SignedHead,
+    ) -> Result<(u64, Found), ArchiveError> {
+        let head = &signed.head;
         let paths = self.to.list(&format!("{}/{HEADS}", self.path)).await?;
-        let sizes = paths.iter().filter_map(|path| head_of(LogPath::split(path)?.1));
-        let newest = sizes.filter(|(_, copy)| *copy == 0).map(|(size, _)| size).max();
+        let heads = paths.iter().filter_map(|path| head_of(LogPath::split(path)?.1));
+        let sizes: Vec<u64> = heads.filter(|(_, copy)| *copy == 0).map(|(size, _)| size).collect();
+        let newest = sizes.iter().copied().max();
         let newest = newest.filter(|size| *size > from);
         let size = newest.ok_or(ArchiveError::Undecided { log: self.log, from })?;
         let unknown = || ArchiveError::Unknown(self.head_path(size));
@@ -157,6 +163,7 @@ impl LogCopy<'_> {
         if size <= head.size {
             ours = TileReader::new(&logs, self.log).file(leaves).await?;
         }
+        let is_comparable = ours.is_some();
         let is_genuine = match ours {
             Some((_, ours)) => {
                 self.prover.check_prefix(self.log, &theirs.head, head).await?;
@@ -167,6 +174,21 @@ impl LogCopy<'_> {
         if !is_genuine {
             return Err(unknown());
         }
+        // Only without a position may earlier records count as expired.
+        let mut start = from;
+        if from == 0 {
+            let oldest = sizes.iter().copied().fold(size - 1, u64::min);
+            start = self.first_unexpired(oldest.min(head.size), head).await?;
+        }
+        if is_comparable {
+            self.compare_tiles(start..size, &theirs).await?;
+        } else {
+            let full = size.min(head.size) / TILE_WIDTH * TILE_WIDTH;
+            self.compare_tiles(start..full, signed).await?;
+            if size > head.size {
+                self.find_tiles(start.max(full)..size).await?;
+            }
+        }
         tracing::info!(
             archive = self.archive.name,
             log = self.path.log,
@@ -174,6 +196,74 @@ impl LogCopy<'_> {
             "continues after the newest head in the archive"
         );
         Ok((size, found))
+    }
+
+    /// Returns the first record that cannot have expired, or `end` if that is earlier.
+    async fn first_unexpired(&self, mut end: u64, head: &Head) -> Result<u64, ArchiveError> {
+        let mut start: u64 = 0;
+        while start < end {
+            let middle = start.midpoint(end);
+            if self.cannot_have_expired(middle, head).await? {
+                end = middle;
+            } else {
+                start = middle + 1;
+            }
+        }
+        Ok(start)
+    }
+
+    /// Checks that the archive has the leaves and records that the database has of a range. It writes
+    /// nothing, and begins with the oldest files, so that it stays ahead of a lifecycle rule.
+    async fn compare_tiles(
+        &self,
+        records: Range<u64>,
+        signed: &SignedHead,
+    ) -> Result<(), ArchiveError> {
+        let mut from = records.start;
+        let mut deletions = None;
+        let mut step = ProvenTiles::default();
+        while from < records.end {
+            let end = (from + 1).next_multiple_of(STEP_RECORDS).min(records.end);
+            step = self.read_tiles(from..end, signed, step, None).await?;
+            self.explain(&step.lacking, signed.head.size, &mut deletions).await?;
+            let mut comparisons = Vec::new();
+            for (tile, file) in &step.tiles {
+                if !tile.is_above_leaves() && (from + 1..=end).contains(&tile.records().end) {
+                    comparisons.push(self.compare_tile(*tile, file));
+                }
+            }
+            try_join_all(comparisons).await?;
+            from = end;
+        }
+        Ok(())
+    }
+
+    async fn compare_tile(&self, tile: Tile, file: &[u8]) -> Result<(), ArchiveError> {
+        for kept in tile.covering() {
+            let path = format!("{}/{kept}", self.path);
+            match look(self.to, &path).await? {
+                Found::File(theirs) if !kept.covers(&theirs, tile, file) => {
+                    return Err(ArchiveError::Conflict(path));
+                }
+                Found::File(_) | Found::Cold => return Ok(()),
+                Found::Nothing => {}
+            }
+        }
+        Err(ArchiveError::Skipped(format!("{}/{tile}", self.path)))
+    }
+
+    /// Checks that the archive has files for its last records, which no head in the database covers.
+    async fn find_tiles(&self, records: Range<u64>) -> Result<(), ArchiveError> {
+        let has_records = self.archive.content == ArchiveContent::Records;
+        let size = records.end;
+        let wanted: Vec<Tile> = Tile::proving(records, size, has_records).collect();
+        for tile in wanted {
+            let path = format!("{}/{tile}", self.path);
+            if !tile.is_above_leaves() && look(self.to, &path).await? == Found::Nothing {
+                return Err(ArchiveError::Skipped(path));
+            }
+        }
+        Ok(())
     }
 
     /// Writes the tiles of the records from `from` on, and returns the hashes of the edge. The log must

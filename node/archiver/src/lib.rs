@@ -2,8 +2,8 @@
 //! for an archive.
 //!
 //! Lifecycle rules delete an archive's files, so the database says how far each log was copied. Where it
-//! cannot, the archive's newest head does. If neither can, the node reports that and sends nothing: the
-//! records may have expired, and must not come back.
+//! cannot, the archive's newest head and the files before it do. If neither can, the node reports that and
+//! sends nothing: the records may have expired, and must not come back.
 
 mod bucket_reader;
 mod copy;
@@ -107,6 +107,12 @@ enum ArchiveError {
          or name another place in `to`"
     )]
     Missing(String),
+    #[error(
+        "the archive has a later head than the database knows of, but lacks `{0}`, so the node does not \
+         continue after that head. Unless a lifecycle rule is deleting files just now, verify the archive, \
+         and name another place in `to`"
+    )]
+    Skipped(String),
     #[error(
         "neither the database nor the archive shows whether it has had log {log} from record {from} on. \
          These records may have expired there, so the node does not send them: to archive all that the \

@@ -320,13 +320,81 @@ async fn the_newest_head_replaces_a_position_that_is_forged_or_put_back() {
     archived.set_day(50);
     archived.expire_before(3);
     let before = archived.files_of_log();
-    for (next, is_authentic) in [(300, true), (9_000, false)] {
+    // All files after the first position are still there.
+    for (next, is_authentic) in [(900, true), (9_000, false)] {
         archived.set_position(next, is_authentic).await;
-        assert!(archived.position().await <= 300);
+        assert!(archived.position().await <= 900);
         archived.turn().await.unwrap();
         assert!(archived.files_of_log() == before, "{next}");
         assert_eq!(archived.position().await, 1_500);
     }
+}
+
+/// Returns an archive in which somebody has replaced the third turn by its head and its last tile.
+async fn with_planted_head() -> Archived {
+    let mut archived = Archived::of_days(2).await;
+    archived.set_day(2);
+    archived.record(600).await;
+    archived.turn().await.unwrap();
+    archived.remove(|path, day| day == 2 && path.contains("/tile/") && !path.contains("/004.p/"));
+    archived.set_day(50);
+    archived
+}
+
+#[tokio::test]
+async fn a_planted_head_with_its_last_tile_skips_no_records() {
+    for (next, is_authentic, kept_from) in [(600, true, 2), (9_000, false, 1)] {
+        let mut archived = with_planted_head().await;
+        archived.expire_before(kept_from);
+        archived.set_position(next, is_authentic).await;
+        let before = archived.files_of_log();
+        let error = archived.turn().await.unwrap_err();
+        assert!(matches!(error, ArchiveError::Skipped(_)), "{error}");
+        assert!(archived.files_of_log() == before);
+
+        for name in ["0/002", "0/003", "entries/002", "entries/003"] {
+            fs::write(archived.path(&format!("{FOLDER}/tile/{name}")), "other").unwrap();
+        }
+        let error = archived.turn().await.unwrap_err();
+        assert!(matches!(error, ArchiveError::Conflict(_)), "{error}");
+        assert!(archived.position().await <= 600);
+    }
+}
+
+#[tokio::test]
+async fn without_any_earlier_head_recent_records_are_not_taken_for_expired() {
+    let mut archived = with_planted_head().await;
+    archived.set_day(2);
+    archived.expire_before(2);
+    archived.set_position(9_000, false).await;
+    let error = archived.turn().await.unwrap_err();
+    assert!(matches!(error, ArchiveError::Skipped(_)), "{error}");
+    assert_eq!(archived.position().await, 0);
+}
+
+#[tokio::test]
+async fn a_tile_that_was_archived_before_a_deletion_counts() {
+    let mut archived = Archived::of_days(3).await;
+    archived.replace_by_hashes(700..701).await;
+    archived.set_day(50);
+    archived.expire_before(1);
+    archived.set_position(300, true).await;
+    let error = archived.turn().await.unwrap_err();
+    assert!(matches!(error, ArchiveError::Unexplained { record: 700, .. }), "{error}");
+
+    let now = archived.clock.now();
+    let pruning = Pruning {
+        of_log: LOG.to_string(),
+        records: std::iter::once(700..701).collect(),
+        requests_before: now,
+        changes_before: now,
+    };
+    let record = AuditRecord::new(now, None, Event::RecordsPruned(pruning));
+    archived.audit.record_only(&record).await.unwrap();
+    archived.record(1).await;
+    archived.turn().await.unwrap();
+    assert_eq!(archived.position().await, 902);
+    assert!(archived.files().keys().all(|path| !path.contains("kept")));
 }
 
 #[tokio::test]
