@@ -24,6 +24,35 @@ struct DrillReport {
     verdict: Verdict,
 }
 
+/// How the `iss` of a statement compares with the present issuers. The federation keeps no earlier ones, and
+/// a region can take the former issuer of another. So `iss` never refutes a statement: the key names the signer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum IssuerClaim<'a> {
+    /// The signer has this issuer.
+    Present,
+    /// No region has it. The signer may have had it.
+    Unknown,
+    /// Only another region has it, so a reader could take that one for the signer.
+    OfRegion(&'a str),
+}
+
+impl<'a> IssuerClaim<'a> {
+    /// `issuers` has the issuer of each present region.
+    fn judge(
+        signer: &str,
+        issuers: &'a BTreeMap<String, String>,
+        said: &Map<String, Value>,
+    ) -> Self {
+        let iss = said.get("iss").and_then(Value::as_str);
+        let is_named = |issuer: &String| iss == Some(issuer.as_str());
+        if issuers.get(signer).is_some_and(is_named) {
+            return Self::Present;
+        }
+        let owner = issuers.iter().find(|(_, issuer)| is_named(issuer));
+        owner.map_or(Self::Unknown, |(region, _)| Self::OfRegion(region))
+    }
+}
+
 /// Verifies the statement in the file `path`, and that it is about `file`. The node says whose key has
 /// signed it.
 pub(super) fn verify(
@@ -48,21 +77,35 @@ pub(super) fn verify(
     let issuers: BTreeMap<_, _> =
         regions.map(|(name, region)| (name.to_string(), region.profile.issuer)).collect();
     let report: Option<Value> = file.as_ref().and_then(|file| serde_json::from_slice(file).ok());
-    if let Some(claim) = false_claim(&region, &issuers, jws.payload(), &report.unwrap_or_default())
-    {
+    if let Some(claim) = false_claim(&region, jws.payload(), &report.unwrap_or_default()) {
         return refused(&format!(
             "the statement is signed by `{region}`, but {}",
             escape_controls(&claim)
         ));
     }
-    let checked = json!({ "region": region, "statement": jws.payload() });
+    let issuer = IssuerClaim::judge(&region, &issuers, jws.payload());
+    let checked = json!({
+        "region": region,
+        "iss_is_confirmed": issuer == IssuerClaim::Present,
+        "statement": jws.payload(),
+    });
     let shown = output.result(&checked, |out| {
         writeln!(out, "signed by {region}:")?;
         for (name, value) in jws.payload().iter().filter(|(name, _)| *name != "key") {
             writeln!(out, "  {}", member_line(name, value))?;
         }
+        if issuer != IssuerClaim::Present {
+            writeln!(out, "not confirmed: `iss` is not the present issuer of {region}")?;
+        }
         Ok(())
     });
+    if let IssuerClaim::OfRegion(other) = issuer {
+        let text = format_args!(
+            "the statement is signed by `{region}`, but its `iss` is now the issuer of `{other}`. It is no \
+             statement of `{other}`: ask both regions whether `{region}` has had that issuer before"
+        );
+        return Err(CliError::new(Exit::Degraded, text));
+    }
     // A pipeline that checks only the signature must not take a failed drill for a success.
     match file.and_then(|file| serde_json::from_slice::<DrillReport>(&file).ok()) {
         Some(DrillReport { verdict }) if verdict != Verdict::Pass => Err(CliError::new(
@@ -74,21 +117,8 @@ pub(super) fn verify(
 }
 
 /// Returns what a statement, or the drill's report that it is about, says against its true signer. Every
-/// region can sign any text. `issuers` has the issuer of each present region, and `report` may be null.
-fn false_claim(
-    signer: &str,
-    issuers: &BTreeMap<String, String>,
-    said: &Map<String, Value>,
-    report: &Value,
-) -> Option<String> {
-    let iss = said.get("iss").unwrap_or(&Value::Null);
-    if let Some(issuer) = issuers.get(signer).filter(|issuer| iss != *issuer) {
-        return Some(format!("its `iss` is {iss}, and that region's issuer is now \"{issuer}\""));
-    }
-    // The document no longer has the issuer of a region that has left.
-    if !issuers.contains_key(signer) && issuers.values().any(|issuer| iss == issuer) {
-        return Some(format!("its `iss` {iss} is the issuer of another region"));
-    }
+/// region can sign any text. `report` may be null.
+fn false_claim(signer: &str, said: &Map<String, Value>, report: &Value) -> Option<String> {
     let requested_by = said.get("requested_by").unwrap_or(&Value::Null);
     let drilled = report.pointer("/live/region");
     if requested_by == signer || drilled.is_some_and(|drilled| drilled == signer) {
@@ -138,23 +168,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_statement_must_agree_with_its_true_signer() {
-        let issuers = ["ap", "eu", "us"].map(|name| (name.to_owned(), format!("https://{name}")));
+    fn a_former_issuer_is_not_confirmed_and_that_of_another_region_is_named() {
+        let issuers = ["eu", "us"].map(|name| (name.to_owned(), format!("https://{name}")));
         let issuers = BTreeMap::from(issuers);
-        let report = json!({"live": {"region": "eu", "signed_by": "us"}});
-        for (signer, iss, requested_by, report, expected) in [
-            ("us", "https://us", "eu", &report, None),
-            ("us", "https://us", "eu", &Value::Null, None),
-            ("gone", "https://gone", "eu", &Value::Null, None),
-            ("eu", "https://us", "ap", &Value::Null, Some("its `iss` is")),
-            ("gone", "https://us", "eu", &Value::Null, Some("issuer of another region")),
-            ("eu", "https://eu", "eu", &Value::Null, Some("its own drill")),
-            ("eu", "https://eu", "ap", &report, Some("its own drill")),
-            ("ap", "https://ap", "eu", &report, Some("says that \"us\" signs it")),
-            ("us", "https://us", "ap", &report, Some("the report is about \"eu\"")),
+        for (signer, iss, expected) in [
+            ("us", json!("https://us"), IssuerClaim::Present),
+            ("us", json!("https://former"), IssuerClaim::Unknown),
+            ("us", json!(["https://us"]), IssuerClaim::Unknown),
+            ("gone", json!("https://gone"), IssuerClaim::Unknown),
+            ("eu", json!("https://us"), IssuerClaim::OfRegion("us")),
+            ("gone", json!("https://us"), IssuerClaim::OfRegion("us")),
         ] {
-            let said = json!({"iss": iss, "requested_by": requested_by});
-            let found = false_claim(signer, &issuers, said.as_object().unwrap(), report);
+            let said = json!({ "iss": iss });
+            let said = said.as_object().unwrap();
+            assert_eq!(IssuerClaim::judge(signer, &issuers, said), expected, "{signer} {iss}");
+            assert_eq!(false_claim(signer, said, &Value::Null), None);
+        }
+    }
+
+    #[test]
+    fn a_statement_must_agree_with_its_true_signer() {
+        let report = json!({"live": {"region": "eu", "signed_by": "us"}});
+        for (signer, requested_by, report, expected) in [
+            ("us", "eu", &report, None),
+            ("us", "eu", &Value::Null, None),
+            ("eu", "eu", &Value::Null, Some("its own drill")),
+            ("eu", "ap", &report, Some("its own drill")),
+            ("ap", "eu", &report, Some("says that \"us\" signs it")),
+            ("us", "ap", &report, Some("the report is about \"eu\"")),
+        ] {
+            let said = json!({"requested_by": requested_by});
+            let found = false_claim(signer, said.as_object().unwrap(), report);
             let is_expected = match (&found, expected) {
                 (Some(found), Some(expected)) => found.contains(expected),
                 (found, expected) => found.is_none() && expected.is_none(),

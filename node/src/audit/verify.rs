@@ -41,7 +41,8 @@ which are compared with those of --keys. Without --keys they are used, and the e
 `exequatur drill report` and `exequatur audit incident` write statements. For one of them, the
 command verifies the signature, and asks a node of any region whose key it is. The time in the
 statement is the region's own claim. Exit code 3 if it is not genuine, or is about another file.
-Exit code 4 if --file is the genuine report of a drill that has not passed.
+Exit code 4 if --file is the genuine report of a drill that has not passed, or if `iss` in the
+statement is now the issuer of another region than its signer.
 
 Examples:
   exequatur audit verify
