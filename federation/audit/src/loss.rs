@@ -75,7 +75,8 @@ pub struct LossEvidence {
     pub has_failed_over: bool,
     /// True if the database lacks other rows that the node wrote, such as those of its last start.
     pub lacks_rows: bool,
-    /// The time of the last record that the database has.
+    /// The time of the last record, as the database states it. Nothing proves it, so the writer moves
+    /// [`Gap::lost_from`] back to a proven record before it records the gap.
     pub last_recorded_at: UnixTime,
 }
 

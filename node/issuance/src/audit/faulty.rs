@@ -10,8 +10,13 @@ use std::{
 };
 
 use exequatur_audit::{Frontier, Holds, LogTile, PersonName, Retention, SealedRecord, TILE_WIDTH};
-use exequatur_core::{region::RegionId, time::UnixTime};
-use exequatur_ledger::FinalHead;
+use exequatur_core::{
+    region::RegionId,
+    time::{Ttl, UnixTime},
+};
+use exequatur_ledger::{FinalHead, Target};
+use exequatur_platform::{entropy::EntropyError, seams::Seams, telemetry::health::Health};
+use exequatur_policy::config::OnLoss;
 use exequatur_store::{
     AppendItem, AppendResult, AuditLogState, AuditLogStore, Binding, Claim, FoundLog, Head,
     IssuedToken, Location, LogClaim, LogId, LogSpan, Note, NoteStore, OpenMode, OutboxChanges,
@@ -24,7 +29,36 @@ use futures_util::future::BoxFuture;
 use sqlx::{AssertSqlSafe, Connection as _, SqliteConnection, sqlite::SqliteConnectOptions};
 use tempfile::TempDir;
 
-use super::AuditLog;
+use super::{AuditLog, Federation, LossParts, LossSettings, OutboxRow};
+
+/// A ledger that has no quorum.
+struct NoAnchors;
+
+impl Federation for NoAnchors {
+    fn anchors(&self) -> BTreeMap<LogId, (Head, UnixTime)> {
+        BTreeMap::new()
+    }
+
+    fn cut_off(&self, _: Vec<(Target, UnixTime)>) -> Result<Vec<OutboxRow>, EntropyError> {
+        Ok(Vec::new())
+    }
+}
+
+/// Returns the parts of a writer that knows no anchor, and halts for a loss.
+#[must_use]
+pub fn halting_parts() -> LossParts {
+    LossParts {
+        federation: Box::new(NoAnchors),
+        clock: Seams::system().clock,
+        settings: Box::new(|| LossSettings {
+            on_loss: OnLoss::Halt,
+            keep: Ttl::from_seconds(3_600),
+            refreshing_clients: Vec::new(),
+        }),
+        condition: Health::new().condition("audit_loss"),
+        recovered_at: None,
+    }
+}
 
 /// The heads of a node whose records are anchored as soon as they are saved.
 pub struct WriterHead(pub AuditLog);

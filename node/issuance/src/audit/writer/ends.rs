@@ -167,37 +167,21 @@ impl AuditWriter {
 
 #[cfg(test)]
 mod tests {
-    use std::{
-        collections::BTreeMap,
-        sync::atomic::{AtomicBool, Ordering},
-    };
+    use std::sync::atomic::{AtomicBool, Ordering};
 
-    use exequatur_audit::LossCause;
-    use exequatur_core::time::{Ttl, UnixTime};
-    use exequatur_ledger::Target;
-    use exequatur_platform::{entropy::EntropyError, seams::Seams, telemetry::health::Health};
-    use exequatur_policy::config::OnLoss;
-    use exequatur_store::{AuditLogStore as _, LogId, NoteFiles, OutboxRow, RowKey, Store};
+    use exequatur_audit::{Gap, LossCause};
+    use exequatur_core::time::UnixTime;
+    use exequatur_platform::{seams::Seams, telemetry::health::Health};
+    use exequatur_store::{AuditLogStore as _, NoteFiles, RowKey, Store, StoredEdge};
     use tempfile::TempDir;
 
     use super::*;
     use crate::audit::{
-        AuditItem, Federation, LossParts, LossSettings, faulty::FaultyStore, open_log,
+        AuditItem,
+        faulty::{FaultyStore, halting_parts},
+        open_log,
         writer_test::keys,
     };
-
-    /// A ledger that has no quorum.
-    struct NoAnchors;
-
-    impl Federation for NoAnchors {
-        fn anchors(&self) -> BTreeMap<LogId, (Head, UnixTime)> {
-            BTreeMap::new()
-        }
-
-        fn cut_off(&self, _: Vec<(Target, UnixTime)>) -> Result<Vec<OutboxRow>, EntropyError> {
-            Ok(Vec::new())
-        }
-    }
 
     struct Machine {
         database: Arc<dyn Store>,
@@ -223,24 +207,13 @@ mod tests {
         async fn start(&self, lacks_start: bool) -> AuditWriter {
             let store = self.store();
             store.authenticate_ends(false);
-            let Seams { clock, entropy, .. } = Seams::system();
+            let entropy = Seams::system().entropy;
             let opened = open_log(Arc::<AuthenticatedStore>::clone(&store), entropy, keys()).await;
             let level = Arc::clone(&self.has_feature);
             let has_feature = Box::new(move || level.load(Ordering::Relaxed));
             let parts = EndParts { store, has_feature, has_run: true };
             let mut writer = opened.unwrap().1.authenticating(parts);
-            let parts = LossParts {
-                federation: Box::new(NoAnchors),
-                clock,
-                settings: Box::new(|| LossSettings {
-                    on_loss: OnLoss::Halt,
-                    keep: Ttl::from_seconds(3_600),
-                    refreshing_clients: Vec::new(),
-                }),
-                condition: Health::new().condition("audit_loss"),
-                recovered_at: None,
-            };
-            writer.begin(parts, Continuity::Whole, lacks_start).await.unwrap();
+            writer.begin(halting_parts(), Continuity::Whole, lacks_start).await.unwrap();
             writer
         }
 
@@ -318,6 +291,39 @@ mod tests {
             let mut writer = machine.start(true).await;
             assert_eq!(cause(&writer), Some(LossCause::Unknown));
             record(&mut writer).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_loss_begins_at_a_proven_record_whatever_the_columns_say() {
+        for (has_hmac, has_edge, expected) in
+            [(true, false, 1_980), (false, true, 980), (false, false, 0)]
+        {
+            let machine = Machine::new(has_hmac).await;
+            let mut writer = machine.start(false).await;
+            // A halted node can have written the last record, behind the loss.
+            for (at, event) in
+                [(1_000, "node_started"), (2_000, "token_authorized"), (5_000, "token_revoked")]
+            {
+                let record = Some(format!(r#"{{"at":{at},"event":"{event}"}}"#).into_bytes());
+                let append = AppendItem {
+                    recorded_at: UnixTime::from_seconds(9_000),
+                    ..AppendItem::default()
+                };
+                writer
+                    .save_items(vec![AuditItem { record, append, ..AuditItem::default() }])
+                    .await
+                    .unwrap();
+                if has_edge && at == 1_000 {
+                    let edge = StoredEdge::new(writer.log, writer.kept.edge().clone());
+                    writer.store.keep_audit_edge(edge, 0).await.unwrap();
+                }
+            }
+            let mut writer = machine.start(true).await;
+            assert_eq!(writer.accept_losses().await, Ok(true));
+            let first = writer.store.audit_page_of(writer.log, 0, 1).await.unwrap().remove(0);
+            let gap: Gap = serde_json::from_slice(&first.sealed.record).unwrap();
+            assert_eq!((gap.cause, gap.lost_from.seconds()), (LossCause::Unknown, expected));
         }
     }
 }

@@ -13,7 +13,8 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use exequatur_audit::{
-    AuditRecord, Continuity, Event, Frontier, Gap, Halt, Loss, LossCause, LossEvidence,
+    AuditRecord, Continuity, Event, EventKind, Frontier, Gap, Halt, Loss, LossCause, LossEvidence,
+    ORDER_MARGIN, TILE_WIDTH,
 };
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_exchange::revocation::{Revocation, TOKENS_CUTOFF_LIFETIME};
@@ -25,7 +26,10 @@ use exequatur_platform::{
     telemetry::health::Condition,
 };
 use exequatur_policy::config::OnLoss;
-use exequatur_store::{AuditLogState, Head, LogId, OutboxRow, RecordId, StoredLog};
+use exequatur_store::{
+    AuditLogState, DatabaseLogs, Head, LogId, OutboxRow, ProofError, RecordId, StoreError,
+    StoredLog, prove_records,
+};
 use exequatur_verify::{jose::base64url, status_list::ListId};
 use serde::Deserialize;
 use tokio::time::Instant;
@@ -108,6 +112,13 @@ struct TokenRecord {
     client: String,
     #[serde(default)]
     parent_sha256: String,
+}
+
+/// The members that every record has.
+#[derive(Deserialize)]
+struct Heading {
+    at: UnixTime,
+    event: String,
 }
 
 impl AuditWriter {
@@ -378,7 +389,7 @@ impl AuditWriter {
     async fn loss_item(
         &mut self,
         stored: &StoredLog,
-        gap: Gap,
+        mut gap: Gap,
         event: fn(String, Loss) -> Event,
     ) -> Result<Vec<KeptItem>, AuditFault> {
         let losses = self.losses()?;
@@ -389,6 +400,13 @@ impl AuditWriter {
         if !is_handled {
             self.announce_loss(now).await?;
         }
+        let anchor = self.anchor(stored.log)?;
+        let edges = timed(self.store.audit_edges(stored.log)).await?.into_iter();
+        let intact = edges.map(|kept| kept.edge).rfind(|edge| edge.size() <= stored.edge.size());
+        // The gap's time is from a column, which whoever has cut the log can raise.
+        let sealed = anchor.into_iter().chain(intact.as_ref().map(Head::from)).collect();
+        let proven_until = timed(Box::pin(self.proven_until(stored, sealed))).await?;
+        gap.lost_from = gap.lost_from.min(proven_until.minus(ORDER_MARGIN));
         let since = gap.lost_from.minus(LIST_USE_SLACK).max(now.minus(TOKENS_CUTOFF_LIFETIME));
         let lists = timed(self.store.status_lists(since)).await?;
         let lists = lists.iter().filter(|list| list.log == stored.log);
@@ -399,9 +417,6 @@ impl AuditWriter {
             .chain(clients.map(|number| Target::Client(*number)));
         let until = now.plus(TOKENS_CUTOFF_LIFETIME);
         let rows = losses.federation.cut_off(targets.map(|target| (target, until)).collect())?;
-        let anchor = self.anchor(stored.log)?;
-        let edges = timed(self.store.audit_edges(stored.log)).await?.into_iter();
-        let intact = edges.map(|kept| kept.edge).rfind(|edge| edge.size() <= stored.edge.size());
         let loss = Loss {
             gap,
             anchored_records: anchor.map_or(0, |head| head.size),
@@ -417,6 +432,37 @@ impl AuditWriter {
         }
         tracing::warn!(log = %stored.log, "the audit log {gap}");
         self.item(now, event(stored.log.to_string(), loss), rows)
+    }
+
+    /// Returns the time of the latest proven record that precedes all lost ones, or 0 if there is none.
+    ///
+    /// `sealed` has the anchor and a saved edge. A halted node makes neither, so their last records count. It
+    /// does authenticate an end behind the loss. There only tokens and heartbeats count, which it never writes.
+    async fn proven_until(
+        &self,
+        stored: &StoredLog,
+        sealed: Vec<Head>,
+    ) -> Result<UnixTime, StoreError> {
+        let logs = DatabaseLogs(self.store.as_ref());
+        let mut heads: Vec<(Head, bool)> = sealed.into_iter().map(|head| (head, true)).collect();
+        heads.extend(stored.is_authentic.then(|| (Head::from(&stored.edge), false)));
+        heads.retain(|(head, _)| head.size <= stored.edge.size());
+        let unhalted = [EventKind::TokenAuthorized.as_str(), EventKind::Heartbeat.as_str()];
+        let mut until = UnixTime::default();
+        for (head, is_sealed) in heads {
+            let last = head.size.saturating_sub(TILE_WIDTH)..head.size;
+            let records = match prove_records(&logs, stored.log, last, &head).await {
+                Ok(records) => records,
+                Err(ProofError::Mismatch { .. }) => continue,
+                Err(ProofError::Store(error)) => return Err(error),
+            };
+            let found = records
+                .iter()
+                .filter_map(|(_, read)| serde_json::from_slice::<Heading>(&read.record).ok())
+                .rfind(|heading| is_sealed || unhalted.contains(&heading.event.as_str()));
+            until = found.map_or(until, |heading| heading.at.max(until));
+        }
+        Ok(until)
     }
 
     /// Shows the losses that the region has recorded, also on other machines.
@@ -478,7 +524,7 @@ impl AuditWriter {
     /// Returns the parts that handle a loss. A writer that is no part of a node has none, and writes
     /// nothing after a loss.
     fn losses(&self) -> Result<Arc<LossParts>, AuditFault> {
-        self.losses.clone().ok_or(AuditFault::Store(exequatur_store::StoreError::Behind))
+        self.losses.clone().ok_or(AuditFault::Store(StoreError::Behind))
     }
 }
 
