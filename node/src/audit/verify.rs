@@ -23,7 +23,8 @@ database, and compares it with the root that the federation has anchored. The ro
 node, or from its files while it is stopped. For each log it says what it could not check.
 Exit code 3 if a record was changed, replaced, deleted or hidden: the error names the first row that
 is affected. Else exit code 2 if the database or the node fails, or there is no anchor to compare
-with. Else exit code 4 if a log has lost records, or may have, and a node has recorded that.
+with. Else exit code 4 if a log has lost records, or may have, and a node has recorded that, or if an
+operator has recorded its change with `exequatur audit new-origin`.
 
 With --address, the command fetches every record, and recomputes the trees here. Personal parts stay on
 the node, which compares them with their digests. The roots come from that node too: if you do not

@@ -75,7 +75,7 @@ struct VerifyOutput<'a> {
 #[derive(Serialize)]
 struct LogOutput<'a> {
     log: String,
-    /// `ok`, `unanchored`, `recorded_loss`, `undecided` or `changed`.
+    /// `ok`, `unanchored`, `recorded_loss`, `recorded_change`, `undecided` or `changed`.
     verdict: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'a str>,
@@ -187,7 +187,8 @@ async fn read_to_end(
     }
 }
 
-/// Returns the worst result: a change, then a log that could not be checked, then a recorded loss.
+/// Returns the worst result: a change, then a log that could not be checked, then a recorded change or loss.
+/// A recorded change stays for years, and must not hide a new one behind the same exit code.
 fn outcome(reports: &[LogReport], source: Source) -> Result<(), CliError> {
     let mut undecided = None;
     let mut recorded = None;
@@ -196,16 +197,11 @@ fn outcome(reports: &[LogReport], source: Source) -> Result<(), CliError> {
             Verdict::Changed { how, is_recorded: false } => {
                 return Err(tampering_error(format_args!("{how} (log {log})")));
             }
-            Verdict::Changed { how, is_recorded: true } => {
-                recorded = Some(format!("{how} (log {log}; the region has recorded the change)"));
-            }
+            Verdict::Changed { is_recorded: true, .. } => recorded = Some(log),
             Verdict::Undecided { why } => undecided = Some(format!("log {log}: {why}")),
             Verdict::Unlisted => undecided = Some(format!("log {log}: {UNLISTED}")),
             Verdict::Unchanged | Verdict::Unanchored | Verdict::Lost => {}
         }
-    }
-    if let Some(how) = recorded {
-        return Err(tampering_error(how));
     }
     let step = match source {
         Source::Node => "Try again when `exequatur status` shows a leader",
@@ -227,6 +223,13 @@ fn outcome(reports: &[LogReport], source: Source) -> Result<(), CliError> {
              FILE` for each log"
         );
         return Err(CliError::new(Exit::Remote, text));
+    }
+    if let Some(log) = recorded {
+        let text = format_args!(
+            "an operator has recorded that the audit log {log} was changed, so any of its records may be \
+             false"
+        );
+        return Err(CliError::new(Exit::Degraded, text));
     }
     match reports.iter().find_map(|report| report.loss.as_ref()) {
         Some(LossRecord { log, loss, .. }) => {
@@ -332,7 +335,8 @@ impl<'a> From<&'a LogReport> for LogOutput<'a> {
             Verdict::Unlisted => ("undecided", Some(UNLISTED)),
             Verdict::Lost => ("recorded_loss", None),
             Verdict::Undecided { why } => ("undecided", Some(why.as_str())),
-            Verdict::Changed { how, .. } => ("changed", Some(how.as_str())),
+            Verdict::Changed { how, is_recorded: true } => ("recorded_change", Some(how.as_str())),
+            Verdict::Changed { how, is_recorded: false } => ("changed", Some(how.as_str())),
         };
         Self {
             log: report.log.to_string(),
@@ -383,9 +387,18 @@ impl VerifyOutput<'_> {
 fn write_log(out: &mut dyn Write, report: &LogReport) -> io::Result<()> {
     let LogReport { log, head, anchored, .. } = report;
     match (&report.verdict, &report.loss) {
-        (Verdict::Changed { how, is_recorded }, _) => {
-            let recorded = if *is_recorded { " (the region has recorded that)" } else { "" };
-            return writeln!(out, "changed: log {log}{recorded}: {how}\n");
+        (Verdict::Changed { how, is_recorded: false }, _) => {
+            return writeln!(out, "changed: log {log}: {how}\n");
+        }
+        (Verdict::Changed { how, is_recorded: true }, loss) => {
+            writeln!(out, "recorded change: log {log}: {how}")?;
+            if let Some(LossRecord { recorded_in, record, .. }) = loss {
+                writeln!(out, "recorded in       record {record} of log {recorded_in}")?;
+            }
+            return writeln!(
+                out,
+                "not checked       whether further rows of this log were changed since\n"
+            );
         }
         (Verdict::Undecided { why }, _) => writeln!(out, "not checked: log {log}: {why}")?,
         (Verdict::Unlisted, _) => writeln!(out, "not checked: log {log}: {UNLISTED}")?,
@@ -430,4 +443,36 @@ fn write_log(out: &mut dyn Write, report: &LogReport) -> io::Result<()> {
         writeln!(out, "continues         log {log}, which {}", loss.gap)?;
     }
     writeln!(out)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn report(verdict: Verdict) -> LogReport {
+        LogReport {
+            log: LogId(1),
+            verdict,
+            head: Head { size: 1, root: [0; 32] },
+            anchored: 1,
+            without_personal: 0,
+            erased: 0,
+            deleted: 0,
+            loss: None,
+            continues: None,
+        }
+    }
+
+    #[test]
+    fn a_recorded_change_is_never_ok_and_hides_no_other_result() {
+        let changed = |is_recorded| Verdict::Changed { how: "how".to_owned(), is_recorded };
+        for (other, expected) in [
+            (Verdict::Unchanged, Exit::Degraded),
+            (Verdict::Undecided { why: "why".to_owned() }, Exit::Remote),
+            (changed(false), Exit::Refused),
+        ] {
+            let error = outcome(&[report(changed(true)), report(other)], Source::Node).unwrap_err();
+            assert_eq!(error.exit, expected);
+        }
+    }
 }

@@ -96,6 +96,11 @@ impl LossRecord {
         format!("record {} of log {}", self.record, self.recorded_in)
     }
 
+    /// Returns whether the database had this tree when the record was written.
+    pub(crate) fn describes(&self, head: &Head) -> bool {
+        head.size == self.loss.found_records && base64url(&head.root) == self.loss.found_root
+    }
+
     /// Returns how a log with this head contradicts the record, if it does.
     pub(crate) async fn contradiction(
         &self,
@@ -104,7 +109,7 @@ impl LossRecord {
         head: &Head,
     ) -> Result<Option<String>, StoreError> {
         let at = self.place();
-        if head.size != self.loss.found_records || base64url(&head.root) != self.loss.found_root {
+        if !self.describes(head) {
             return Ok(Some(format!("it is not the one that {at} describes")));
         }
         let Some(intact) = self.intact() else {

@@ -117,7 +117,8 @@ pub enum Verdict {
     Changed {
         /// The first fault, as a clause without personal data.
         how: String,
-        /// True if an anchored record says that the log was changed.
+        /// True if an anchored record says that the log was changed, and the log still has the end that the
+        /// record describes, or is true again. Any of its records may be false, so its other rows do not count.
         is_recorded: bool,
     },
 }
@@ -378,10 +379,16 @@ impl Survey {
                 continues: first.filter(|record| record.is_continuation),
                 has_anchor: anchors.contains_key(&log),
                 contradiction: None,
+                has_recorded_end: false,
                 claim,
             };
             if let LossClaim::Proven(record) = &facts.claim {
                 facts.contradiction = record.contradiction(logs, log, &head).await?;
+                if record.is_change() {
+                    // The walk ends at the first fault, so it does not know the end.
+                    let end = logs.span(log, 0..1).await?.tail.unwrap_or_default();
+                    facts.has_recorded_end = record.describes(&Head::from(&end));
+                }
             }
             reports.push(LogReport {
                 log,
@@ -433,8 +440,19 @@ impl Survey {
     }
 
     fn judge(&self, reading: &Reading, facts: &Facts) -> Verdict {
-        let is_recorded = matches!(&facts.claim, LossClaim::Proven(record) if record.is_change());
         let walk = &reading.walk;
+        let mut is_recorded = false;
+        if let LossClaim::Proven(record) = &facts.claim
+            && record.is_change()
+        {
+            let size = walk.tree().size();
+            let is_true_again = reading.is_proven() && size > 0 && walk.matched == size;
+            is_recorded = facts.has_recorded_end || is_true_again;
+            if !is_recorded {
+                let how = format!("its end has changed again since {}", record.place());
+                return Verdict::Changed { how, is_recorded };
+            }
+        }
         let undecided = |why: String| Verdict::Undecided { why };
         if let Some(how) = self.find_change(reading, facts) {
             return Verdict::Changed { how, is_recorded };
@@ -532,5 +550,7 @@ struct Facts {
     claim: LossClaim,
     /// How the log contradicts the proven record of its loss.
     contradiction: Option<String>,
+    /// True if the log's row has the tree that the proven record of a change describes.
+    has_recorded_end: bool,
     continues: Option<LossRecord>,
 }

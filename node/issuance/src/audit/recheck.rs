@@ -465,7 +465,11 @@ mod tests {
     use exequatur_store::{AppendItem, ClaimStage, LogClaim, RowMac, StoredEdge};
 
     use super::*;
-    use crate::audit::{AuditWriter, PersonalKeys, faulty::FaultyStore, open_log};
+    use crate::audit::{
+        AuditWriter, PersonalKeys,
+        faulty::{FaultyStore, halting_parts},
+        open_log,
+    };
 
     #[derive(Default)]
     struct Ledger(std::sync::Mutex<BTreeMap<LogId, Head>>);
@@ -477,6 +481,7 @@ mod tests {
     }
 
     struct Region {
+        database: Arc<FaultyStore>,
         store: Arc<dyn Store>,
         log: AuditLog,
         ledger: Arc<Ledger>,
@@ -486,7 +491,8 @@ mod tests {
     impl Region {
         /// Returns a region whose log has more anchored records than two steps read.
         async fn new() -> (Self, AuditWriter) {
-            let store: Arc<dyn Store> = FaultyStore::new().await;
+            let database = FaultyStore::new().await;
+            let store: Arc<dyn Store> = Arc::<FaultyStore>::clone(&database);
             let salts = Salts { record: [1; 32], personal: [2; 32] };
             let record = Some(seal(b"{}".to_vec(), None, &salts));
             let items = vec![AppendItem { record, ..AppendItem::default() }; 2_100];
@@ -495,7 +501,7 @@ mod tests {
             let entropy = Arc::new(SystemEntropy::default());
             let (log, writer) = open_log(Arc::clone(&store), entropy, keys).await.unwrap();
             let directory = tempfile::tempdir().unwrap();
-            let region = Self { store, log, ledger: Arc::default(), directory };
+            let region = Self { database, store, log, ledger: Arc::default(), directory };
             region.anchor(region.store.log(), region.log.head());
             (region, writer)
         }
@@ -571,9 +577,14 @@ mod tests {
             let (task, health) = region.start().await;
             region.pass(&task).await;
             assert!(health.faults()[0].reason.contains("0000000000000007"));
-            task.record_change(LogId(7)).await.unwrap();
+            assert!(task.accept().await.unwrap());
+            assert!(health.faults().is_empty() && !task.accept().await.unwrap());
+            assert_eq!(region.log.history().log, region.store.log());
             region.pass(&task).await;
-            assert_eq!(health.faults().len(), 1, "the record is not anchored yet");
+            assert!(
+                health.faults().is_empty(),
+                "the log is undecided until the record is anchored"
+            );
             let tail = region.store.audit_tail().await.unwrap();
             region.anchor(region.store.log(), Head::from(&tail));
             region.pass(&task).await;
@@ -582,6 +593,53 @@ mod tests {
         tokio::select! {
             () = test => {}
             ended = writer.run() => panic!("the writer ended: {ended:?}"),
+        }
+    }
+
+    #[tokio::test]
+    async fn rows_that_are_put_back_leave_nothing_to_record() {
+        let (region, writer) = Region::new().await;
+        let test = async {
+            let log = region.store.log();
+            let (task, health) = region.start().await;
+            let genuine = region.database.forge(log, 1_500, b"[]".to_vec()).await;
+            region.pass(&task).await;
+            assert_eq!(health.faults().len(), 1);
+            region.database.forge(log, 1_500, genuine).await;
+            region.pass(&task).await;
+            assert!(health.faults().is_empty() && !task.accept().await.unwrap());
+            assert_eq!(region.log.head().size, 2_100);
+        };
+        tokio::select! {
+            () = Box::pin(test) => {}
+            ended = Box::pin(writer.run()) => panic!("the writer ended: {ended:?}"),
+        }
+    }
+
+    #[tokio::test]
+    async fn an_accepted_change_of_the_own_log_begins_a_new_one_and_excuses_no_later_cut() {
+        let (region, mut writer) = Region::new().await;
+        Box::pin(writer.begin(halting_parts(), Continuity::Whole, false)).await.unwrap();
+        let test = async {
+            let old = region.store.log();
+            let (task, health) = region.start().await;
+            region.database.forge(old, 1_500, b"[]".to_vec()).await;
+            region.pass(&task).await;
+            assert!(task.accept().await.unwrap());
+            let next = region.log.history().log;
+            assert!(next != old && region.log.halted().is_none());
+            region.anchor(next, region.log.head());
+            region.pass(&task).await;
+            assert!(health.faults().is_empty(), "{:?}", health.faults());
+
+            let cut = "UPDATE audit_log SET size = 0, frontier = zeroblob(8) WHERE log = 1";
+            region.database.execute(cut).await;
+            region.pass(&task).await;
+            assert!(health.faults()[0].reason.contains("has changed again"));
+        };
+        tokio::select! {
+            () = Box::pin(test) => {}
+            ended = Box::pin(writer.run()) => panic!("the writer ended: {ended:?}"),
         }
     }
 
