@@ -136,7 +136,7 @@ impl Custodian {
         Ok(())
     }
 
-    /// Returns `None` if the record is not that of a token.
+    /// Returns `None` if the record is not that of a token, or its personal part does not match its digest.
     fn describe(
         &self,
         name: &PersonName,
@@ -147,6 +147,8 @@ impl Custodian {
     ) -> Option<SubjectRecord> {
         let Members { at, token_id, client, resource, scope, claims, border } =
             serde_json::from_slice(&stored.sealed.record).ok()?;
+        // The key of a part depends only on the salt, which can be copied to another record with it.
+        stored.sealed.verify().ok()?;
         let personal = self.persons.open(&stored.sealed)?;
         let (_, role) = personal.names().find(|(named, _)| named == name)?;
         // The pseudonym, the claims and the crossing of an actor's record are another person's.

@@ -9,7 +9,9 @@ use exequatur_audit::{
 };
 use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_exchange::seal::{ReaderKey, Versions};
-use exequatur_issuance::audit::{faulty::FaultyStore, open_log};
+use exequatur_issuance::audit::{
+    PersonalReadError, faulty::FaultyStore, open_log, read_personal_parts,
+};
 use exequatur_ledger::FinalHead;
 use exequatur_operator::{AdminError, Intent, RecordedAction, Recorder};
 use exequatur_platform::{entropy::SystemEntropy, seams::Seams};
@@ -380,4 +382,28 @@ async fn a_hold_is_never_replaced_or_invented() {
         custodian.holds().await.unwrap().by_name,
         [("case".to_owned(), hold(1, 2, None))].into()
     );
+}
+
+#[tokio::test]
+async fn a_personal_part_in_another_record_is_neither_reported_nor_shown() {
+    let lab = Lab::new().await;
+    let store = lab.0.store.as_ref();
+    let page = store.audit_page_of(store.log(), 513, 2).await.unwrap();
+    // With its salt, the part can be decrypted in the other record.
+    let mut moved = page[1].sealed.clone();
+    moved.salt = page[0].sealed.salt;
+    let entries = exequatur_store::format::write_entries(&[&moved]).unwrap();
+    let entries: String = entries.iter().map(|byte| format!("{byte:02x}")).collect();
+    let statement = format!(
+        "UPDATE audit_segment SET entries = x'{entries}', \
+         personal = (SELECT personal FROM audit_segment WHERE first_seq = 513) WHERE first_seq = 514"
+    );
+    lab.1.execute(&statement).await;
+
+    let found = lab.serve(PersonName::at_provider(ISSUER, "user-13"), false).await.unwrap();
+    let mut numbers: Vec<u64> = found.records.iter().map(|record| record.seq).collect();
+    numbers.sort_unstable();
+    assert_eq!((numbers, found.unreadable), (vec![13, 113, 213, 313, 413, 513], 1));
+    let shown = read_personal_parts(store, &lab.0.persons.keys, store.log(), &[514].into()).await;
+    assert!(matches!(shown, Err(PersonalReadError::Changed { seq: 514, .. })), "{shown:?}");
 }

@@ -40,7 +40,8 @@ pub(super) enum Audit {
     /// Show audit records, or list the region's logs.
     #[command(after_help = "\
 The text form shows the time, the event, and who did what. --output json shows whole records.
-The command does not compare them with the log's hash tree: `exequatur audit verify` does.
+The command does not compare them with the log's hash tree: `exequatur audit verify` does. With
+--personal, it fails if a personal part does not match the digest in its record.
 
 With --txn, each token of a chain of calls is indented below the one that a service exchanged for
 it, and so is a refused exchange. --txn, --since, --until, --client and --event search the logs of

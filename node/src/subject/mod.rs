@@ -33,7 +33,9 @@ the request, without the person. The output ends with what the command does not 
 The file has the value of the claim that `subject` of the `[[upstream]]` names, as for `exequatur
 revoke subject`. An e-mail address or a name matches nobody.
 
-The search covers every issuer that the upstream has had, also after its removal.
+The search covers every issuer that the upstream has had, also after its removal. It compares each
+personal part with the digest in its record, but no record with the log's anchor. So a writer of the
+database can hide or change records: run `exequatur audit verify` in each region too.
 
 Exit codes: 0 done in every region that was asked, 1 error here, 2 the node cannot be reached or
 cannot do it now, 3 refused, 4 nothing was found, a region has not answered, the person's data may be
