@@ -2,8 +2,12 @@
 
 use std::{collections::BTreeMap, num::NonZeroU64};
 
-use exequatur_audit::Incident;
-use exequatur_core::{fixed::FixedBytes, time::UnixTime};
+use exequatur_audit::{Action, AuditRecord, Event, Incident};
+use exequatur_core::{
+    fixed::{Digest, FixedBytes},
+    region::RegionId,
+    time::UnixTime,
+};
 use exequatur_keystore::Signer;
 use exequatur_store::{
     DatabaseLogs, Deletions, Head, LogId, LogReader, LogRecord, Store, StoreError, TrustedHeads,
@@ -13,6 +17,8 @@ use exequatur_verify::jose::KeyId;
 use rangemap::RangeSet;
 use serde::Serialize;
 use serde_json::Value;
+
+use crate::audit::{AuditLog, RecordError};
 
 /// The statement that a file existed at a time, and that its digest is in the region's audit log.
 #[derive(Clone, Debug, Serialize)]
@@ -84,6 +90,40 @@ struct Count {
     incident: Incident,
     deletions: Deletions,
     deleted: RangeSet<u64>,
+}
+
+impl Evidence {
+    /// Records the digest that another region has sent, and returns the statement about that record. Returns
+    /// `None` if the writer has halted, and so cannot vouch for its log.
+    ///
+    /// # Errors
+    /// The record cannot be saved.
+    pub async fn record(
+        audit: &AuditLog,
+        requested_by: &RegionId,
+        digest: &Digest,
+        iss: String,
+        iat: UnixTime,
+    ) -> Result<Option<Self>, RecordError> {
+        let event = Event::OperatorActing {
+            operator: format!("region:{requested_by}"),
+            action: Action::Attest,
+            target: Some(digest.to_string()),
+            reason: None,
+        };
+        audit.record_only(&AuditRecord::new(iat, None, event)).await?;
+        // The tree is the writer's: a writer of the database could choose the one in the row.
+        let log = audit.history().log;
+        Ok(audit.authentic_head(log).map(|head| Self {
+            iss,
+            iat,
+            sha256: digest.to_string(),
+            log: log.to_string(),
+            records: head.size,
+            root: FixedBytes(head.root).to_string(),
+            requested_by: requested_by.to_string(),
+        }))
+    }
 }
 
 impl IncidentReport {
@@ -197,12 +237,17 @@ impl<'a, T: Serialize> Statement<'a, T> {
 mod tests {
     use std::sync::Arc;
 
+    use exequatur_audit::Continuity;
     use exequatur_exchange::seal::ReaderKey;
     use exequatur_ledger::FinalHead;
     use exequatur_platform::entropy::SystemEntropy;
 
     use super::*;
-    use crate::audit::{AuditItem, PersonalKeys, faulty::FaultyStore, open_log};
+    use crate::audit::{
+        AuditItem, PersonalKeys,
+        faulty::{FaultyStore, halting_parts},
+        open_log,
+    };
 
     /// Returns a database with a record of each text, and the head after each record.
     async fn written(texts: &[&str]) -> (Arc<FaultyStore>, Vec<Head>) {
@@ -257,6 +302,30 @@ mod tests {
         for (head, expected) in [(heads[0], (1, NonZeroU64::new(2))), (heads[2], (3, None))] {
             let report = prove(&*store, Some(head)).await.unwrap();
             assert_eq!((report.records, report.later_records), expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn evidence_has_the_head_with_its_record_unless_the_writer_has_halted() {
+        for is_halted in [false, true] {
+            let store: Arc<dyn Store> = written(&["{}"; 2]).await.0;
+            let keys = PersonalKeys::only(ReaderKey::new(&[7; 32]));
+            let entropy = Arc::new(SystemEntropy::default());
+            let (log, mut writer) = open_log(Arc::clone(&store), entropy, keys).await.unwrap();
+            Box::pin(writer.begin(halting_parts(), Continuity::Whole, is_halted)).await.unwrap();
+            let asker = RegionId::new("us").unwrap();
+            let digest = FixedBytes([9; 32]);
+            let recording =
+                Evidence::record(&log, &asker, &digest, String::new(), UnixTime::default());
+            let evidence = tokio::select! {
+                evidence = recording => evidence.unwrap(),
+                ended = Box::pin(writer.run()) => panic!("the writer ended: {ended:?}"),
+            };
+            let root = FixedBytes(store.audit_tail().await.unwrap().root()).to_string();
+            let expected = (!is_halted).then(|| (store.log().to_string(), 3, root));
+            assert_eq!(evidence.map(|said| (said.log, said.records, said.root)), expected);
+            let last = store.audit_page_of(store.log(), 2, 1).await.unwrap().remove(0);
+            assert!(String::from_utf8_lossy(&last.sealed.record).contains(&digest.to_string()));
         }
     }
 }

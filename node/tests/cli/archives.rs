@@ -1,6 +1,12 @@
 //! `[[audit.archive]]`: what may be archived where, and what a running node writes.
 
-use std::fs;
+use std::{
+    fs,
+    io::{BufRead as _, BufReader, Write as _},
+    net::{SocketAddr, TcpListener},
+    path::{Path, PathBuf},
+    thread,
+};
 
 use exequatur_testkit::wait::wait_until;
 use serde_json::json;
@@ -93,6 +99,8 @@ fn a_folder_gets_records_or_only_hashes_once_it_exists() {
     assert!(alone.failed(4).contains("nobody has confirmed"));
     assert!(alone.out.contains("(SHA-256 ") && !alone.out.contains("Proven:"), "{}", alone.out);
 
+    a_bucket_gives_a_verdict_only_if_it_delivers_its_files(&audited);
+
     // A log that is refused hides no other.
     audited
         .shell("cp -r records mixed; cd mixed/eu-central; cp -r ???????????????? 0000000000000000");
@@ -107,6 +115,73 @@ fn a_folder_gets_records_or_only_hashes_once_it_exists() {
     audited.record(256);
     audited.wait_for_fault("exists with other content");
     assert!(fs::read(&tile).unwrap() == b"other");
+}
+
+fn a_bucket_gives_a_verdict_only_if_it_delivers_its_files(audited: &Audited) {
+    audited.shell("cp -r records bucket; (cd bucket; find * -type f | sort >../listed)");
+    audited.shell("umask 077; echo id:secret >c");
+    let server = serve_bucket(audited.region.path(""));
+    let verify = |bucket: &str, keys: &str| {
+        audited.run(&format!(
+            "audit verify s3://{bucket} --s3-endpoint http://{server} --s3-credentials-file c{keys}"
+        ))
+    };
+    assert!(verify("whole", " --keys keys.json").done().contains("records 0 to"));
+    let alone = verify("whole", "");
+    assert!(alone.failed(4).contains("nobody has confirmed"));
+    assert!(alone.out.contains("records 0 to") && !alone.out.contains("Proven:"), "{}", alone.out);
+    for (bucket, reason) in
+        [("refusing", "nothing is verified"), ("expiring", "since the files were listed")]
+    {
+        for keys in [" --keys keys.json", ""] {
+            let answer = verify(bucket, keys);
+            assert!(answer.failed(2).contains(reason) && answer.out.is_empty(), "{}", answer.out);
+        }
+    }
+}
+
+/// Serves the folder `bucket`, whose paths are in the file `listed`, as every bucket of an S3 server.
+fn serve_bucket(folder: PathBuf) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    thread::spawn(move || {
+        for mut stream in listener.incoming().map(Result::unwrap) {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+            let Some(target) = head.first().and_then(|line| line.split(' ').nth(1)) else {
+                continue;
+            };
+            let (status, body) = bucket_answer(&folder, target);
+            let head = format!(
+                "HTTP/1.1 {status} Status\r\netag: \"1\"\r\nconnection: close\r\ncontent-length: {}\r\n\r\n",
+                body.len()
+            );
+            // The command may have ended at an earlier failure.
+            let _ = stream.write_all(&[head.into_bytes(), body].concat());
+        }
+    });
+    address
+}
+
+/// The buckets `refusing` and `expiring` list one file of records that they do not deliver.
+fn bucket_answer(folder: &Path, target: &str) -> (u16, Vec<u8>) {
+    if target.contains("list-type=") {
+        let item = |key: &str| {
+            format!(
+                "<Contents><Key>{key}</Key><Size>1</Size>\
+                 <LastModified>2026-01-01T00:00:00Z</LastModified></Contents>"
+            )
+        };
+        let items: String =
+            fs::read_to_string(folder.join("listed")).unwrap().lines().map(item).collect();
+        return (200, format!("<ListBucketResult>{items}</ListBucketResult>").into_bytes());
+    }
+    let (bucket, key) = target.trim_start_matches('/').split_once('/').unwrap();
+    match (bucket, key.ends_with("tile/entries/001"), fs::read(folder.join("bucket").join(key))) {
+        ("refusing", true, _) => (403, b"<Code>AccessDenied</Code>".to_vec()),
+        ("expiring", true, _) | (_, _, Err(_)) => (404, b"<Code>NoSuchKey</Code>".to_vec()),
+        (_, _, Ok(file)) => (200, file),
+    }
 }
 
 #[test]

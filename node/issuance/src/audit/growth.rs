@@ -27,6 +27,8 @@ pub struct GrowthProver {
     of: LogId,
     /// The right edges of the proposed heads, by size.
     edges: Vec<Frontier>,
+    /// The maximum number of records for one anchor.
+    step: u64,
 }
 
 /// The reason why no tree may be anchored.
@@ -53,7 +55,7 @@ impl GrowthProver {
     ) -> Result<(Self, Continuity), StoreError> {
         let of = store.log();
         let edges = store.audit_edges(of).await?.into_iter().map(|kept| kept.edge).collect();
-        let prover = Self { store, log, of, edges };
+        let prover = Self { store, log, of, edges, step: STEP_RECORDS_MAX };
         let continuity = match prover.examine(anchor).await {
             Ok(continuity) => continuity,
             Err(GrowthError::Contradiction) => Continuity::Different,
@@ -83,7 +85,7 @@ impl GrowthProver {
         if grown == 0 {
             return Ok(Some(Growth { edge: before, proof: Vec::new() }));
         }
-        let growth = before.grow(&self.leaves(before.size(), grown.min(STEP_RECORDS_MAX)).await?);
+        let growth = before.grow(&self.leaves(before.size(), grown.min(self.step)).await?);
         let edge = &growth.edge;
         // This reads nothing unless the log has grown by more than one step.
         match prove_edge(&DatabaseLogs(self.store.as_ref()), log, edge, &head).await {
@@ -158,6 +160,60 @@ impl GrowthProver {
                 return Err(GrowthError::Contradiction);
             }
             leaves.extend(page);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use exequatur_audit::{Salts, seal};
+    use exequatur_platform::entropy::SystemEntropy;
+    use exequatur_store::AppendItem;
+
+    use super::*;
+    use crate::audit::{faulty::FaultyStore, open_log, writer_test::keys};
+
+    /// Returns a database with 700 records, whose rows agree with its tree also if one is `changed`.
+    async fn database(changed: Option<u64>) -> Arc<dyn Store> {
+        let store: Arc<dyn Store> = FaultyStore::new().await;
+        let salts = Salts { record: [1; 32], personal: [2; 32] };
+        let item = |seq| {
+            let json = if changed == Some(seq) { b"[]" } else { b"{}" };
+            AppendItem { record: Some(seal(json.to_vec(), None, &salts)), ..AppendItem::default() }
+        };
+        store.append(&Frontier::empty(), (0..700).map(item).collect()).await.unwrap();
+        store
+    }
+
+    /// Returns a prover that reads `store`, and whose writer has the true tree.
+    async fn prover_of(store: Arc<dyn Store>) -> GrowthProver {
+        let entropy = Arc::new(SystemEntropy::default());
+        let (log, _) = open_log(database(None).await, entropy, keys()).await.unwrap();
+        let (prover, _) = GrowthProver::open(store, log, None).await.unwrap();
+        GrowthProver { step: 300, ..prover }
+    }
+
+    #[tokio::test]
+    async fn a_long_tail_is_anchored_in_steps() {
+        let mut prover = prover_of(database(None).await).await;
+        let mut anchor = None;
+        for size in [300, 600, 700] {
+            let growth = prover.next(LogId(1), anchor).await.unwrap().unwrap();
+            assert_eq!(growth.edge.size(), size);
+            anchor = Some(Head::from(&growth.edge));
+        }
+        assert_eq!(anchor, Some(prover.log.head()));
+    }
+
+    #[tokio::test]
+    async fn no_step_with_a_changed_leaf_is_saved_or_anchored() {
+        let mut genuine = prover_of(database(None).await).await;
+        let first = Head::from(&genuine.next(LogId(1), None).await.unwrap().unwrap().edge);
+        for (changed, anchor) in [(10, None), (299, None), (400, Some(first))] {
+            let store = database(Some(changed)).await;
+            let next = prover_of(Arc::clone(&store)).await.next(LogId(1), anchor).await;
+            assert!(matches!(next, Err(GrowthError::Contradiction)), "{changed}");
+            assert!(store.audit_edges(LogId(1)).await.unwrap().is_empty());
         }
     }
 }

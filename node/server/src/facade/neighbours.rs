@@ -7,12 +7,11 @@ use std::{
     time::Duration,
 };
 
-use exequatur_audit::{Action, AuditRecord, Event};
 use exequatur_cluster::consensus::{
     StandInAnswer, StandInFuture, StandInQuestion, StandInResponder, control::ControlError,
 };
 use exequatur_core::{
-    fixed::{Digest, FixedBytes},
+    fixed::Digest,
     region::{RegionId, RegionNumber},
 };
 use exequatur_issuance::{drills::Drills, statement::Evidence};
@@ -100,27 +99,9 @@ impl Neighbours {
             )));
         }
         let failed = |error: &dyn std::fmt::Display| ControlError::Local(error.to_string());
-        let now = clock.now();
-        let event = Event::OperatorActing {
-            operator: format!("region:{name}"),
-            action: Action::Attest,
-            target: Some(digest.to_string()),
-            reason: None,
-        };
-        let record = AuditRecord::new(now, None, event);
-        audit.record_only(&record).await.map_err(|error| failed(&error))?;
-        // The tree is the writer's: a writer of the database could choose the one in the row.
-        let log = audit.history().log;
-        let head = audit.authentic_head(log).ok_or_else(halted)?;
-        let evidence = Evidence {
-            iss: facade.policy().issuer.clone(),
-            iat: now,
-            sha256: digest.to_string(),
-            log: log.to_string(),
-            records: head.size,
-            root: FixedBytes(head.root).to_string(),
-            requested_by: name.to_string(),
-        };
+        let iss = facade.policy().issuer.clone();
+        let evidence = Evidence::record(audit, name, digest, iss, clock.now()).await;
+        let evidence = evidence.map_err(|error| failed(&error))?.ok_or_else(halted)?;
         let signed = facade.issuer.sign_evidence(&evidence).await;
         Ok(signed.map_err(|error| failed(&error))?.as_str().to_owned())
     }

@@ -239,6 +239,31 @@ fn a_forged_tail_halts_the_node_and_is_never_anchored() {
 }
 
 #[test]
+fn a_command_that_records_offline_does_not_vouch_for_a_forged_tail() {
+    let mut lab = Lab::start();
+    lab.issued();
+    lab.stop();
+    let size = |lab: &Lab| sql(lab, &["SELECT size FROM audit_log"]).parse::<u64>().unwrap();
+    let record = |lab: &Lab| {
+        let before = size(lab);
+        program::succeed(lab, &["audit", "show", "--personal", "--last", "1", "--operator", "ops"]);
+        assert_eq!(size(lab), before + 1);
+    };
+    record(&lab);
+    assert_eq!(end_hmac(&lab).len(), 32, "an authentic end stays authentic");
+
+    let (_, forged) = forge_tail(&lab);
+    record(&lab);
+    assert_eq!(end_hmac(&lab), "");
+    assert_eq!(
+        sql(&lab, &[&format!("SELECT count(*) FROM audit_edge WHERE size > {forged}")]),
+        "0"
+    );
+    lab.run();
+    wait_for_halt(&lab);
+}
+
+#[test]
 fn records_that_are_forged_before_the_first_start_halt_the_node() {
     let mut lab = Lab::prepare(Variation::default());
     lab.initialise();
