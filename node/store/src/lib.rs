@@ -36,6 +36,9 @@ mod sqlite;
 mod statements;
 mod streams;
 mod survey;
+#[cfg(feature = "testing")]
+#[expect(clippy::unwrap_used, reason = "a tool for tests")]
+pub mod testing;
 mod verify;
 mod walk;
 

@@ -23,10 +23,9 @@ use exequatur_store::{
     OutboxKey, OutboxMoment, OutboxQuery, OutboxState, PersonIndex, ProvenTile, PurgeCounts,
     RecordId, Restoration, RestoreOutcome, RetentionStore, SealedSecrets, StatusList, Store,
     StoreError, StoredEdge, StoredLog, StoredRecord, StoredRegistration, StoredRow, StreamPosition,
-    StreamStore, TokenData, TrustedHeads, create, format, open,
+    StreamStore, TokenData, TrustedHeads, create, open, testing::SqliteWriter,
 };
 use futures_util::future::BoxFuture;
-use sqlx::{AssertSqlSafe, Connection as _, SqliteConnection, sqlite::SqliteConnectOptions};
 use tempfile::TempDir;
 
 use super::{AuditLog, Federation, LossParts, LossSettings, OutboxRow};
@@ -143,33 +142,13 @@ impl FaultyStore {
 
     /// Runs an SQL statement, as a writer of the database does.
     pub async fn execute(&self, statement: &str) {
-        let mut connection = self.connect().await;
-        sqlx::query(AssertSqlSafe(statement.to_owned())).execute(&mut connection).await.unwrap();
+        self.connect().await.execute(statement).await;
     }
 
     /// Replaces the public part of a record, as a writer of the database does, and returns the one that
     /// it had. The record's tile must have no deleted records.
-    pub async fn forge(&self, log: LogId, seq: u64, mut json: Vec<u8>) -> Vec<u8> {
-        let mut connection = self.connect().await;
-        let row = format!(
-            "log = {} AND first_seq <= {seq} AND first_seq + records > {seq}",
-            log.0.cast_signed()
-        );
-        for table in ["audit_segment", "audit_tile"] {
-            let select =
-                AssertSqlSafe(format!("SELECT first_seq, entries FROM {table} WHERE {row}"));
-            let found: Option<(i64, Vec<u8>)> =
-                sqlx::query_as(select).fetch_optional(&mut connection).await.unwrap();
-            let Some((first, column)) = found else { continue };
-            let mut records = format::read_entries(&column).unwrap();
-            let place = usize::try_from(seq - first.cast_unsigned()).unwrap();
-            std::mem::swap(&mut records.get_mut(place).unwrap().record, &mut json);
-            let records: Vec<&SealedRecord> = records.iter().collect();
-            let column = format::write_entries(&records).unwrap();
-            let update = AssertSqlSafe(format!("UPDATE {table} SET entries = $1 WHERE {row}"));
-            sqlx::query(update).bind(column).execute(&mut connection).await.unwrap();
-        }
-        json
+    pub async fn forge(&self, log: LogId, seq: u64, json: Vec<u8>) -> Vec<u8> {
+        self.connect().await.forge(log, seq, json).await
     }
 
     /// Replaces records of a full tile by their hashes, as a writer of the database does.
@@ -184,9 +163,8 @@ impl FaultyStore {
         rows.delete_records(tile, &records, &Retention::default(), &NoPersons).await.unwrap();
     }
 
-    async fn connect(&self) -> SqliteConnection {
-        let options = SqliteConnectOptions::new().filename(self.directory.path().join("region.db"));
-        SqliteConnection::connect_with(&options).await.unwrap()
+    async fn connect(&self) -> SqliteWriter {
+        SqliteWriter::open(&self.directory.path().join("region.db")).await
     }
 
     /// Makes the store report that other nodes use it too.
