@@ -3,7 +3,7 @@
 
 use std::{io, sync::Arc};
 
-use exequatur_audit::{Action, AuditRecord, Event};
+use exequatur_audit::{Action, AuditRecord, Continuity, Event};
 use exequatur_cluster::consensus::DataDirectory;
 use exequatur_issuance::{
     audit::{RecordError, WriterError, open_log},
@@ -80,6 +80,11 @@ pub async fn record_offline(
         let (log, writer) =
             open_log(Arc::<AuthenticatedStore>::clone(&store), entropy, personal).await?;
         let stored = store.log_state().await?.stored;
+        let compared = store.compare_end(&stored, None, Continuity::Whole).await?;
+        if matches!(compared.continuity, Continuity::Shorter(_)) {
+            // This record must not hide the loss from the next start, or make it look like a change.
+            store.keep_remains(&stored, None, compared.last_recorded_at).await;
+        }
         let is_proven = log.head() == Head::from(&stored.edge) && store.proves_end(&stored).await?;
         let has_level = stored.is_authentic || store.end_mark() == EndMark::AllLogs;
         store.authenticate_ends(is_proven && has_level);

@@ -258,8 +258,9 @@ impl DatabaseParts {
         let is_ended = parts.predates_recovery(own.log, own.last_recorded_at);
         let used_at = if is_ended { UnixTime::default() } else { seams.clock.now() };
         let lacks_start = earlier.restore(store.as_ref(), used_at).await?;
-        let is_restored = lacks_start || continuity != Continuity::Whole || audit.head().size == 0;
-        writer.begin(parts, continuity, lacks_start).await?;
+        let is_new = audit.head().size == 0;
+        let continuity = writer.begin(parts, continuity, lacks_start).await?;
+        let is_restored = lacks_start || continuity != Continuity::Whole || is_new;
         let list = draw_list(store.as_ref(), files, seams).await?;
         Ok((
             Self { audit, writer, revocations, outbox, sender, anchoring, list, recovery },

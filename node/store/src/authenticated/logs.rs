@@ -6,7 +6,7 @@ use exequatur_audit::Frontier;
 use exequatur_platform::sync::lock;
 use futures_util::future::BoxFuture;
 
-use super::{AuthenticatedStore, EndMark};
+use super::AuthenticatedStore;
 use crate::{
     AuditLogState, AuditLogStore, LogClaim, LogId, OutboxKey, RecordId, Restoration,
     RestoreOutcome, RowKey, Store as _, StoreError, StoredLog,
@@ -29,17 +29,6 @@ impl AuthenticatedStore {
             return Ok(true);
         }
         Ok(self.audit_edges(stored.log).await?.iter().any(|kept| kept.edge == stored.edge))
-    }
-
-    /// Returns the logs of this node whose ends must be proven.
-    #[must_use]
-    pub fn end_mark(&self) -> EndMark {
-        self.files.end_mark()
-    }
-
-    /// Raises the mark in the node's directory. A failure is only logged: call this method again.
-    pub async fn raise_end_mark(&self, mark: EndMark) {
-        self.files.raise_end_mark(mark).await;
     }
 
     /// Verifies the HMAC of a log's end, and drops a predecessor that no node has named.

@@ -16,6 +16,8 @@
 
 mod alarm;
 mod codes;
+mod end_file;
+mod ends;
 mod lists;
 mod logs;
 mod note_files;
@@ -42,7 +44,9 @@ use super::{
 };
 use crate::{LiveTokenKey, RowKey};
 
-pub use note_files::{EndMark, NoteFiles};
+pub use end_file::EndMark;
+pub use ends::EndComparison;
+pub use note_files::NoteFiles;
 
 /// The number of outcomes of revocations that are remembered for rows that are saved again.
 const SETTLED_MAX: usize = 65_536;

@@ -3,8 +3,6 @@
 //! backups, ends no hold, loses no key of an audit log, makes no stream skip records, and repeats no
 //! recovery, after a restart. The notes of single machines only inform, and have no copy.
 //!
-//! One more file has the [`EndMark`] as its revision. It has no row, because it concerns one machine.
-//!
 //! ```text
 //! revision u64 | value
 //! ```
@@ -24,6 +22,7 @@ use exequatur_platform::{
     sync::lock,
 };
 
+use super::end_file::{END_FILE, EndFile};
 use crate::{
     AGREEMENTS_NOTE, BACKUP_NOTE, EVIDENCE_KEYS_NOTE, HEAD_NOTE, HOLDS_NOTE, LOG_LIST_NOTE, Note,
     RECOVERY_NOTE, REVOKED_KEYS_NOTE, STREAMS_NOTE,
@@ -42,38 +41,13 @@ const COPIES: [(&[u8], &str); 9] = [
     (STREAMS_NOTE, "streams"),
 ];
 
-/// The name and the file of the [`EndMark`].
-const END_MARK: (&[u8], &str) = (b"log end", "log-end");
-
 /// The maximum size of a file. The agreements have up to 64 KiB several times for each of 63 regions.
 const BYTES_MAX: usize = 64 * 1_024 * 1_024;
 
-/// The files with the latest such notes that a node has seen.
+/// The files with the latest such notes that a node has seen, and the one with the end of its audit log.
 pub struct NoteFiles {
     copies: Vec<Arc<NoteFile>>,
-    end_mark: Arc<NoteFile>,
-}
-
-/// The audit logs of a node in which an end without an HMAC is forged. The mark is in the node's
-/// directory, because a writer of the database could remove a row together with the HMAC. It only rises.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum EndMark {
-    /// The node may have written its log at feature level 1.
-    NoLog,
-    /// The node's first log had forged records before the node first ran, at any feature level.
-    FirstLog,
-    /// The node has saved an HMAC, so the federation has reached feature level 2.
-    AllLogs,
-}
-
-impl EndMark {
-    const fn revision(self) -> u64 {
-        match self {
-            Self::NoLog => 0,
-            Self::FirstLog => 1,
-            Self::AllLogs => 2,
-        }
-    }
+    pub(super) end: Arc<EndFile>,
 }
 
 struct NoteFile {
@@ -99,14 +73,14 @@ impl NoteFiles {
         let open = |(name, file): (&'static [u8], &'static str)| {
             NoteFile::open(name, directory.join(file), Arc::clone(blocking)).map(Arc::new)
         };
-        let end_mark = open(END_MARK)?;
+        let end = Arc::new(EndFile::open(directory, Arc::clone(blocking))?);
         let copies = COPIES.into_iter().map(open).collect::<Result<_, _>>()?;
-        Ok(Self { copies, end_mark })
+        Ok(Self { copies, end })
     }
 
     /// Returns the names of the files. A directory that replaces the node's must take them over.
     pub fn names() -> impl Iterator<Item = &'static str> {
-        COPIES.into_iter().chain([END_MARK]).map(|(_, file)| file)
+        COPIES.into_iter().map(|(_, file)| file).chain([END_FILE])
     }
 
     /// Saves a note in a node's directory, for a command that has changed it. Nothing is saved if the note
@@ -135,17 +109,6 @@ impl NoteFiles {
         if let Some(file) = self.copies.iter().find(|file| file.name == note.name) {
             keep_in(file, note).await;
         }
-    }
-
-    pub(super) fn end_mark(&self) -> EndMark {
-        let next = self.end_mark.next.load(Ordering::Acquire);
-        let mut marks = [EndMark::AllLogs, EndMark::FirstLog].into_iter();
-        marks.find(|mark| mark.revision() < next).unwrap_or(EndMark::NoLog)
-    }
-
-    pub(super) async fn raise_end_mark(&self, mark: EndMark) {
-        let note = Note { name: END_MARK.0.to_vec(), revision: mark.revision(), value: Vec::new() };
-        keep_in(&self.end_mark, &note).await;
     }
 }
 

@@ -6,13 +6,28 @@
 //!
 //! The node raises the [`EndMark`] in its directory only after the database has an HMAC. So a node that
 //! was killed while the level rose still accepts the records that it wrote at level 1.
+//!
+//! An older row has a true HMAC too. So the directory also keeps the log's head whenever no anchor is about
+//! to cover it: at a stop, when the database fails, and each second while anchors are overdue. A node whose
+//! anchors are on time writes nothing there.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use exequatur_audit::{Continuity, LossEvidence};
-use exequatur_store::{AppendItem, AuthenticatedStore, EndMark, Head, StoreError, StoredLog};
+use exequatur_platform::clock::within;
+use exequatur_store::{
+    AppendItem, AuthenticatedStore, EndComparison, EndMark, Head, LogId, StoreError, StoredLog,
+};
+use tokio::time::Instant;
 
 use super::{super::log::AuditFault, AuditWriter, repair::timed};
+
+/// The time after which the anchor of a record is overdue: twice the interval of the sealer.
+const ANCHOR_WITHIN: Duration = Duration::from_secs(4);
+/// The interval at which the head is kept from then on.
+const KEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// The time for which the writer waits for the disk of its directory. The write goes on afterwards.
+const KEEP_MAX: Duration = Duration::from_secs(1);
 
 /// What a writer needs to authenticate the end of its log.
 pub struct EndParts {
@@ -44,6 +59,16 @@ pub(super) struct EndState {
     is_trusted: bool,
     /// True if the database had the HMAC when the writer last wrote or read the row.
     is_saved: bool,
+    unanchored: Option<Unanchored>,
+}
+
+/// The oldest head for whose anchor the writer waits.
+#[derive(Clone, Copy)]
+struct Unanchored {
+    log: LogId,
+    size: u64,
+    /// The time at which the log's head is kept next.
+    due: Instant,
 }
 
 impl Authorship {
@@ -95,6 +120,18 @@ impl EndState {
         self.parts.store.authenticate_ends(self.is_on());
     }
 
+    /// Returns whether the head of a log with `size` records is to be kept now.
+    fn is_due(&mut self, log: LogId, size: u64, anchored: u64, now: Instant) -> bool {
+        let waiting = self.unanchored.filter(|head| head.log == log && head.size > anchored);
+        let next = (size > anchored).then(|| Unanchored { log, size, due: now + ANCHOR_WITHIN });
+        self.unanchored = waiting.or(next);
+        let Some(head) = self.unanchored.as_mut().filter(|head| head.due <= now) else {
+            return false;
+        };
+        head.due = now + KEEP_INTERVAL;
+        true
+    }
+
     const fn is_on(&self) -> bool {
         self.has_level && self.is_trusted
     }
@@ -104,8 +141,66 @@ impl AuditWriter {
     /// Lets the writer authenticate the end of its log, and check it in [`begin`](Self::begin).
     #[must_use]
     pub fn authenticating(self, parts: EndParts) -> Self {
-        let end = EndState { parts, has_level: false, is_trusted: true, is_saved: false };
+        let end = EndState {
+            parts,
+            has_level: false,
+            is_trusted: true,
+            is_saved: false,
+            unanchored: None,
+        };
         Self { end: Some(end), ..self }
+    }
+
+    /// Adds what the node's directory shows to the comparison of the log with its anchor.
+    pub(super) async fn compare_end(
+        &self,
+        stored: &StoredLog,
+        continuity: Continuity,
+    ) -> Result<EndComparison, AuditFault> {
+        let Some(end) = &self.end else {
+            return Ok(EndComparison { continuity, last_recorded_at: stored.last_recorded_at });
+        };
+        let anchor = self.anchor(stored.log)?;
+        Ok(Box::pin(end.parts.store.compare_end(stored, anchor, continuity)).await?)
+    }
+
+    /// Returns the head that callers know to be saved. That of a halted writer is whatever the database has.
+    fn acknowledged_end(&self) -> Option<(LogId, Head)> {
+        let state = self.state.borrow();
+        (self.vouches() && state.history.log == self.log).then_some((self.log, state.head))
+    }
+
+    /// Keeps the log's head in the node's directory.
+    pub(super) async fn keep_end(&self) {
+        if let Some((end, (log, head))) = self.end.as_ref().zip(self.acknowledged_end()) {
+            let _ = within(KEEP_MAX, end.parts.store.keep_end(log, head)).await;
+        }
+    }
+
+    /// Begins to keep the log's head if an anchor is overdue. No request waits for that.
+    pub(super) fn keep_unanchored_end(&mut self, now: Instant) {
+        let Some((log, head)) = self.acknowledged_end() else { return };
+        let anchored = self.anchor(log).ok().flatten().map_or(0, |anchor| anchor.size);
+        if let Some(end) = &mut self.end
+            && end.is_due(log, head.size, anchored, now)
+        {
+            end.parts.store.begin_to_keep_end(log, head);
+        }
+    }
+
+    /// Keeps what a loss has left of the log, so that a restart finds the same loss.
+    pub(super) async fn keep_remains(
+        &self,
+        stored: &StoredLog,
+        evidence: &LossEvidence,
+    ) -> Result<(), AuditFault> {
+        if let Some(end) =
+            self.end.as_ref().filter(|_| evidence.continuity != Continuity::Different)
+        {
+            let anchor = self.anchor(stored.log)?;
+            end.parts.store.keep_remains(stored, anchor, evidence.last_recorded_at).await;
+        }
+        Ok(())
     }
 
     /// Finds out who has written one of this node's logs. `anchor` is its anchored head.
@@ -171,7 +266,11 @@ mod tests {
 
     use exequatur_audit::{Gap, LossCause};
     use exequatur_core::time::UnixTime;
-    use exequatur_platform::{seams::Seams, telemetry::health::Health};
+    use exequatur_platform::{
+        blocking::{BlockingExecutor, Job},
+        seams::Seams,
+        telemetry::health::Health,
+    };
     use exequatur_store::{AuditLogStore as _, NoteFiles, RowKey, Store, StoredEdge};
     use tempfile::TempDir;
 
@@ -183,21 +282,36 @@ mod tests {
         writer_test::keys,
     };
 
+    /// Ends a write before the writer can be killed.
+    struct AtOnce;
+
+    impl BlockingExecutor for AtOnce {
+        fn run(&self, job: Job) {
+            job();
+        }
+    }
+
+    /// The tables that have the log.
+    const TABLES: [&str; 3] = ["audit_log", "audit_segment", "audit_edge"];
+
     struct Machine {
         database: Arc<dyn Store>,
+        rows: Arc<FaultyStore>,
         directory: TempDir,
         has_feature: Arc<AtomicBool>,
     }
 
     impl Machine {
         async fn new(has_feature: bool) -> Self {
-            let database: Arc<FaultyStore> = FaultyStore::new().await;
+            let rows = FaultyStore::new().await;
+            let database: Arc<dyn Store> = Arc::<FaultyStore>::clone(&rows);
             let directory = tempfile::tempdir().unwrap();
-            Self { database, directory, has_feature: Arc::new(has_feature.into()) }
+            Self { database, rows, directory, has_feature: Arc::new(has_feature.into()) }
         }
 
         fn store(&self) -> Arc<AuthenticatedStore> {
-            let files = NoteFiles::open(self.directory.path(), &Seams::system().blocking).unwrap();
+            let blocking: Arc<dyn BlockingExecutor> = Arc::new(AtOnce);
+            let files = NoteFiles::open(self.directory.path(), &blocking).unwrap();
             let condition = Health::new().condition("database_rows");
             let database = Arc::clone(&self.database);
             Arc::new(AuthenticatedStore::new(database, RowKey::new(&[1; 32]), files, condition))
@@ -215,6 +329,23 @@ mod tests {
             let mut writer = opened.unwrap().1.authenticating(parts);
             writer.begin(halting_parts(), Continuity::Whole, lacks_start).await.unwrap();
             writer
+        }
+
+        async fn back_up(&self, name: &str) {
+            for table in TABLES {
+                let copy = format!("CREATE TABLE {name}_{table} AS SELECT * FROM {table}");
+                self.rows.execute(&copy).await;
+            }
+        }
+
+        async fn restore(&self, name: &str) {
+            for table in TABLES.into_iter().rev() {
+                self.rows.execute(&format!("DELETE FROM {table}")).await;
+            }
+            for table in TABLES {
+                let copy = format!("INSERT INTO {table} SELECT * FROM {name}_{table}");
+                self.rows.execute(&copy).await;
+            }
         }
 
         async fn is_authentic(&self) -> bool {
@@ -239,6 +370,114 @@ mod tests {
 
     fn cause(writer: &AuditWriter) -> Option<LossCause> {
         writer.state.borrow().halt.map(|halt| halt.gap.cause)
+    }
+
+    /// Returns the cause of the halt, the number of lost records, and the time from which they are.
+    fn loss(writer: &AuditWriter) -> Option<(LossCause, u64, u64)> {
+        let gap = writer.state.borrow().halt?.gap;
+        Some((gap.cause, gap.lost_records, gap.lost_from.seconds()))
+    }
+
+    async fn record_at(writer: &mut AuditWriter, seconds: u64) {
+        let recorded_at = UnixTime::from_seconds(seconds);
+        let append = AppendItem { recorded_at, ..AppendItem::default() };
+        let item = AuditItem { record: Some(b"{}".to_vec()), append, ..AuditItem::default() };
+        writer.save_items(vec![item]).await.unwrap();
+    }
+
+    /// Returns a machine whose log has two records after the backup `old`, and its writer.
+    async fn after_backup(has_feature: bool) -> (Machine, AuditWriter) {
+        let machine = Machine::new(has_feature).await;
+        let mut writer = machine.start(false).await;
+        record_at(&mut writer, 100).await;
+        machine.back_up("old").await;
+        record_at(&mut writer, 200).await;
+        record_at(&mut writer, 300).await;
+        (machine, writer)
+    }
+
+    #[tokio::test]
+    async fn a_database_that_goes_back_after_a_stop_has_a_loss_until_it_is_recorded() {
+        for has_feature in [true, false] {
+            let (machine, writer) = after_backup(has_feature).await;
+            writer.close().await;
+            assert_eq!(loss(&machine.start(false).await), None);
+            machine.restore("old").await;
+            // The records of the halted node outnumber the lost ones.
+            for _ in 0..4 {
+                let mut writer = machine.start(false).await;
+                assert_eq!(loss(&writer), Some((LossCause::Unknown, 2, 80)));
+                record_at(&mut writer, 900).await;
+                writer.close().await;
+            }
+            assert_eq!(machine.start(false).await.accept_losses().await, Ok(true));
+            assert_eq!(loss(&machine.start(false).await), None);
+        }
+    }
+
+    #[tokio::test]
+    async fn the_database_with_the_missing_records_ends_the_halt() {
+        let (machine, mut writer) = after_backup(true).await;
+        writer.close().await;
+        record_at(&mut writer, 400).await;
+        machine.back_up("whole").await;
+        machine.restore("old").await;
+        assert!(loss(&machine.start(false).await).is_some());
+        machine.restore("whole").await;
+        assert_eq!(loss(&machine.start(false).await), None);
+    }
+
+    #[tokio::test]
+    async fn a_killed_node_has_kept_its_head_only_if_an_anchor_was_overdue() {
+        for (waited, expected) in
+            [(ANCHOR_WITHIN / 2, None), (ANCHOR_WITHIN, Some((LossCause::Unknown, 2, 80)))]
+        {
+            let (machine, mut writer) = after_backup(true).await;
+            let now = Instant::now();
+            writer.keep_unanchored_end(now);
+            writer.keep_unanchored_end(now + waited);
+            machine.restore("old").await;
+            assert_eq!(loss(&machine.start(false).await), expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_head_is_kept_each_second_while_anchors_are_overdue_and_never_else() {
+        let machine = Machine::new(true).await;
+        let mut writer = machine.start(false).await;
+        let end = writer.end.as_mut().unwrap();
+        let start = Instant::now();
+        let mut kept = Vec::new();
+        // The log gets a record each second. Its anchor is two behind, and stands still for ten seconds.
+        for second in 2..40 {
+            let anchored = if (20..30).contains(&second) { 18 } else { second - 2 };
+            if end.is_due(LogId(1), second, anchored, start + Duration::from_secs(second)) {
+                kept.push(second);
+            }
+        }
+        assert_eq!(kept, Vec::from_iter(24..30));
+    }
+
+    #[tokio::test]
+    async fn other_records_in_place_of_the_kept_ones_are_a_change() {
+        let (machine, writer) = after_backup(false).await;
+        writer.close().await;
+        machine.restore("old").await;
+        for _ in 0..3 {
+            forge(&machine).await;
+        }
+        assert_eq!(cause(&machine.start(false).await), Some(LossCause::Changed));
+    }
+
+    #[tokio::test]
+    async fn a_database_that_lacks_the_continuing_log_has_a_loss() {
+        let (machine, _) = after_backup(true).await;
+        let mut writer = machine.start(true).await;
+        assert_eq!(writer.accept_losses().await, Ok(true));
+        writer.close().await;
+        let (other, _) = after_backup(true).await;
+        let machine = Machine { directory: machine.directory, ..other };
+        assert_eq!(loss(&machine.start(false).await), Some((LossCause::Unknown, 0, 280)));
     }
 
     #[tokio::test]

@@ -27,8 +27,8 @@ use exequatur_platform::{
 };
 use exequatur_policy::config::OnLoss;
 use exequatur_store::{
-    AuditLogState, DatabaseLogs, Head, LogId, OutboxRow, ProofError, RecordId, StoreError,
-    StoredLog, prove_records,
+    AuditLogState, DatabaseLogs, EndComparison, Head, LogId, OutboxRow, ProofError, RecordId,
+    StoreError, StoredLog, prove_records,
 };
 use exequatur_verify::{jose::base64url, status_list::ListId};
 use serde::Deserialize;
@@ -124,7 +124,8 @@ struct Heading {
 impl AuditWriter {
     /// Lets the writer handle losses, and handles one that happened while no writer ran.
     /// `continuity` compares the log with its anchor. `lacks_start` is true if the database lacks
-    /// what the node wrote at an earlier start.
+    /// what the node wrote at an earlier start. Returns how the log compares with both its anchor and the
+    /// head that the node's directory has kept.
     ///
     /// # Errors
     /// The database fails.
@@ -133,12 +134,14 @@ impl AuditWriter {
         parts: LossParts,
         continuity: Continuity,
         lacks_start: bool,
-    ) -> Result<(), AuditFault> {
+    ) -> Result<Continuity, AuditFault> {
         self.loss_alarm = Some(LossAlarm::new(Arc::clone(&self.store), parts.condition.clone()));
         self.report_losses().await;
         let AuditLogState { server, stored, .. } = timed(self.store.log_state()).await?;
         self.at_start = Some((stored.clone(), parts.clock.now()));
         self.losses = Some(Arc::new(parts));
+        let EndComparison { continuity, last_recorded_at } =
+            self.compare_end(&stored, continuity).await?;
         if self.kept.edge() != &stored.edge {
             // The row has changed since the log was opened. Only the one that is checked may be continued.
             self.restart_at(stored.edge.clone());
@@ -156,7 +159,7 @@ impl AuditWriter {
             continuity,
             has_failed_over: stored.missed_failover(server) || stored.loss.is_some(),
             lacks_rows: lacks_start,
-            last_recorded_at: stored.last_recorded_at,
+            last_recorded_at,
         };
         if self.kept.edge() == &stored.edge {
             self.handle_loss(&evidence, &stored, Vec::new()).await?;
@@ -167,7 +170,7 @@ impl AuditWriter {
         if self.halt.is_none() && (on_loss == OnLoss::Halt || !self.store.is_shared()) {
             self.close_others(on_loss, Grace::None).await?;
         }
-        Ok(())
+        Ok(continuity)
     }
 
     /// Writes the first record of a log whose writer ended before it could.
@@ -209,6 +212,9 @@ impl AuditWriter {
             || losses.predates_recovery(stored.log, gap.lost_from);
         if is_accepted && gap.cause != LossCause::Changed && self.halt.is_none() {
             return self.continue_log(stored, gap, displaced).await;
+        }
+        if gap.cause != LossCause::Changed {
+            self.keep_remains(stored, evidence).await?;
         }
         let why = Halt { log: self.log.0, gap };
         let halted = self.halt.get_or_insert_with(|| {
@@ -517,7 +523,7 @@ impl AuditWriter {
     }
 
     /// Returns the anchored head of a log.
-    fn anchor(&self, log: LogId) -> Result<Option<Head>, AuditFault> {
+    pub(super) fn anchor(&self, log: LogId) -> Result<Option<Head>, AuditFault> {
         Ok(self.losses()?.federation.anchors().remove(&log).map(|(head, _)| head))
     }
 

@@ -219,6 +219,8 @@ impl AuditWriter {
             };
             if let Err(trouble) = done {
                 self.state.send_modify(|state| state.trouble = Some(trouble));
+                // Nothing is anchored while the database fails, and another one may take its place.
+                self.keep_end().await;
                 if !self.recover().await? {
                     return Ok(());
                 }
@@ -259,8 +261,10 @@ impl AuditWriter {
         }
     }
 
-    /// Notes that the log has no writer, so that a later failover is known to have lost nothing.
+    /// Keeps the log's head, and notes that the log has no writer, so that a later failover is known to have
+    /// lost nothing.
     async fn close(&self) {
+        self.keep_end().await;
         if self.server.timeline.is_none() || !self.vouches() {
             return;
         }

@@ -38,6 +38,7 @@ const RESTORED_MAX: usize = 2 * BATCH_MAX;
 impl AuditWriter {
     /// Does the periodic work: compares the log, ages the kept batches, and looks at other logs.
     pub(super) async fn check(&mut self) -> Result<(), AuditFault> {
+        self.keep_unanchored_end(Instant::now());
         self.report_losses().await;
         self.authenticate_end().await?;
         if !self.store.is_shared() {
@@ -202,6 +203,8 @@ impl AuditWriter {
         found: &Frontier,
         has_failed_over: bool,
     ) -> Result<(), AuditFault> {
+        // A restart must not end the halt that may follow.
+        self.keep_end().await;
         let first = self.kept.first_seq();
         let mut leaves = Vec::new();
         let end = found.size().min(self.kept.edge().size());

@@ -163,11 +163,14 @@ fn event() -> impl Strategy<Value = Event> {
         let tokens = Step::Tokens { machine: writer, count: 260, lag: 0 };
         vec![tokens, Step::Pass(30), Step::Pass(400), Step::Prune { machine, keep }]
     });
+    let rewind =
+        (machine(), 1..8_u32).prop_map(|(machine, count)| vec![Step::Rewind { machine, count }]);
     let steps = prop_oneof![
         20 => traffic().prop_map(|step| vec![step]),
         12 => fault().prop_map(|step| vec![step]),
         1 => removal,
         1 => loss,
+        1 => rewind,
         1 => deletion,
     ];
     prop_oneof![
@@ -430,4 +433,23 @@ fn a_machine_that_is_removed_while_it_is_halted_leaves_no_whole_log() {
         let report = expect(region, &Choices::default(), (PeriodVerdict::NotProven, 0, 5)).await;
         assert!(matches!(obstacles(&report), [Obstacle::Lost { .. }, ..]), "{report:?}");
     });
+}
+
+#[test]
+fn a_database_that_goes_back_without_a_trace_proves_no_period_of_the_lost_tokens() {
+    for on_loss in [OnLoss::Continue, OnLoss::Halt] {
+        let setup = Setup { on_loss, ..machines(1) };
+        with_region(Backend::Sqlite, setup, async |region: &mut Region| {
+            let rewind = Step::Rewind { machine: 0, count: 5 };
+            region.run(&[Step::Pass(BEAT), Step::CutRegion, rewind]).await;
+            // A halted node records its starts, which are long after the tokens.
+            for _ in 0..2 {
+                region.run(&[Step::Pass(BEAT), Step::Crash(0), Step::Start(0)]).await;
+            }
+            region.heal().await;
+            let expected = (PeriodVerdict::NotProven, 0, 5);
+            let report = expect(region, &Choices::default(), expected).await;
+            assert!(matches!(obstacles(&report), [Obstacle::Lost { .. }, ..]), "{report:?}");
+        });
+    }
 }

@@ -62,6 +62,12 @@ pub(super) enum Step {
     Restore {
         is_live: bool,
     },
+    /// A machine issues tokens and stops in order. The database then goes back to before those tokens, which
+    /// leaves no trace in it, and the machine starts again.
+    Rewind {
+        machine: usize,
+        count: u32,
+    },
     /// An operator runs `audit new-origin` on every machine that has halted.
     AcceptLosses,
     /// A machine deletes the requests that are older than `keep` seconds.
@@ -207,6 +213,9 @@ impl Region {
             Step::Outage(seconds) => Box::pin(self.fail_database(seconds)).await,
             Step::Backup => Box::pin(self.back_up()).await,
             Step::Restore { is_live } => Box::pin(self.restore(is_live)).await,
+            Step::Rewind { machine, count } => {
+                Box::pin(self.rewind(machine % machines, count)).await
+            }
             Step::AcceptLosses => {
                 for process in self.machines.iter().filter_map(|machine| machine.process.as_ref()) {
                     while process.works().await && process.log().halted().is_some() {
@@ -308,8 +317,8 @@ impl Region {
         }
     }
 
-    /// The first machine starts in any case, so that a restore leaves a trace. Nothing can show the loss of
-    /// records that had no anchor, if the backup has the last start of every machine that remains.
+    /// The first machine starts in any case, so that a restore leaves a trace. A machine that crashes has
+    /// kept its last records only after seconds of real time, which no case has.
     async fn back_up(&mut self) {
         let mut running = vec![0];
         for (place, machine) in self.machines.iter_mut().enumerate() {
@@ -345,6 +354,20 @@ impl Region {
             process.forget_saved_head();
             Box::pin(process.record(EventKind::OperatorRevoked)).await;
         }
+    }
+
+    async fn rewind(&mut self, machine: usize, count: u32) {
+        // The directory of a removed machine is never read again.
+        if self.machines[machine].is_removed || self.machines[machine].process.is_none() {
+            return;
+        }
+        self.database.back_up().await;
+        self.has_backup = false;
+        self.was_restored = true;
+        self.issue(machine, count, 0).await;
+        self.machines[machine].stop(true).await;
+        self.database.restore().await;
+        self.start(machine).await;
     }
 
     async fn prune(&mut self, machine: usize, keep: u32) {

@@ -1,0 +1,177 @@
+//! Compares this node's log with the end that its directory has kept, and keeps that end.
+
+use exequatur_audit::{Continuity, Frontier};
+use exequatur_core::time::UnixTime;
+
+use super::{
+    AuthenticatedStore, EndMark,
+    end_file::{KeptEnd, Remains},
+};
+use crate::{
+    AuditLogStore as _, DatabaseLogs, Head, LogId, Store as _, StoreError, StoredLog, advance,
+};
+
+/// How a log compares with its anchor and with the end in the node's directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EndComparison {
+    /// The result of both comparisons. `Shorter(0)` is a loss of an unknown number of records.
+    pub continuity: Continuity,
+    /// The time of the last record before those that are lost, if any are.
+    pub last_recorded_at: UnixTime,
+}
+
+impl AuthenticatedStore {
+    /// Returns the logs of this node whose ends must be proven.
+    #[must_use]
+    pub fn end_mark(&self) -> EndMark {
+        self.files.end.mark()
+    }
+
+    /// Raises the mark in the node's directory. A failure is only logged: call this method again.
+    pub async fn raise_end_mark(&self, mark: EndMark) {
+        self.files.end.change(|note| note.mark = note.mark.max(mark));
+        if self.end_mark() < mark {
+            self.files.end.save().await;
+        }
+    }
+
+    /// Compares this node's log, as it was read from this store, with the end in the node's directory.
+    /// `by_anchor` is how it compares with `anchor`. Call this before anything is added to the log, and before
+    /// the other methods that keep an end: they do nothing until it is known whose logs these are.
+    ///
+    /// # Errors
+    /// The database fails.
+    pub async fn compare_end(
+        &self,
+        stored: &StoredLog,
+        anchor: Option<Head>,
+        mut by_anchor: Continuity,
+    ) -> Result<EndComparison, StoreError> {
+        let own = self.own_logs(stored).await?;
+        let first = own.last().copied().unwrap_or(stored.log);
+        let anchored = anchor.map_or(0, |head| head.size);
+        let mut last_recorded_at = stored.last_recorded_at;
+        let head = Head::from(&Frontier::empty());
+        let unknown = KeptEnd { first, log: stored.log, head, remains: None };
+        let mut kept = self.files.end.kept().filter(|kept| kept.first == first).unwrap_or(unknown);
+        let by_directory = if kept.log != stored.log {
+            if own.contains(&kept.log) {
+                // The log that continues it has recorded what it lacks.
+                kept = unknown;
+                Continuity::Whole
+            } else {
+                // The database lacks a whole log that has continued this one.
+                Continuity::Shorter(0)
+            }
+        } else if let Some(remains) = kept.remains {
+            let lost = kept.head.size.saturating_sub(remains.head.size);
+            if lost > 0 && self.continues(stored, kept.head).await? == Continuity::Whole {
+                // An operator has found the database with the missing records.
+                kept.remains = None;
+                Continuity::Whole
+            } else {
+                last_recorded_at = last_recorded_at.min(remains.last_recorded_at);
+                if anchored > remains.head.size {
+                    // Records from after the loss may have taken the numbers of anchored ones.
+                    by_anchor = Continuity::Shorter(anchored - remains.head.size);
+                }
+                match self.continues(stored, remains.head).await? {
+                    Continuity::Whole => Continuity::Shorter(lost),
+                    Continuity::Shorter(more) => Continuity::Shorter(lost + more),
+                    Continuity::Different => Continuity::Different,
+                }
+            }
+        } else if kept.head.size > anchored {
+            self.continues(stored, kept.head).await?
+        } else {
+            Continuity::Whole
+        };
+        self.files.end.change(|note| note.kept = Some(kept));
+        let continuity = match (by_anchor, by_directory) {
+            (Continuity::Different, _) | (_, Continuity::Different) => Continuity::Different,
+            (Continuity::Shorter(one), Continuity::Shorter(other)) => {
+                Continuity::Shorter(one.max(other))
+            }
+            (Continuity::Whole, other) | (other, Continuity::Whole) => other,
+        };
+        Ok(EndComparison { continuity, last_recorded_at })
+    }
+
+    /// Keeps a head of this node's log in its directory. All of its records must be acknowledged, and the
+    /// log must have no loss that waits for its record. A failure is only logged.
+    pub async fn keep_end(&self, log: LogId, head: Head) {
+        self.set_end(log, head);
+        self.files.end.save().await;
+    }
+
+    /// Does the same without waiting for the disk. It writes nothing while an earlier such write runs.
+    pub fn begin_to_keep_end(&self, log: LogId, head: Head) {
+        self.set_end(log, head);
+        self.files.end.begin_to_save();
+    }
+
+    /// Keeps what a loss has left of this node's log, before records are added to that. Until another log
+    /// continues it, or the missing records are back, [`Self::compare_end`] then finds the same loss.
+    /// A failure is only logged.
+    pub async fn keep_remains(
+        &self,
+        stored: &StoredLog,
+        anchor: Option<Head>,
+        last_recorded_at: UnixTime,
+    ) {
+        let found = Head::from(&stored.edge);
+        self.files.end.change(|note| {
+            let Some(kept) = &mut note.kept else { return };
+            if kept.log != stored.log {
+                *kept = KeptEnd { log: stored.log, head: found, remains: None, ..*kept };
+            }
+            if let Some(anchor) = anchor.filter(|anchor| anchor.size > kept.head.size) {
+                kept.head = anchor;
+            }
+            if kept.remains.is_none_or(|remains| found.size < remains.head.size) {
+                kept.remains = Some(Remains { head: found, last_recorded_at });
+            }
+        });
+        self.files.end.save().await;
+    }
+
+    fn set_end(&self, log: LogId, head: Head) {
+        self.files.end.change(|note| {
+            note.kept = note.kept.map(|kept| KeptEnd { log, head, remains: None, ..kept });
+        });
+    }
+
+    /// Returns a log and those that it continues, the first one last.
+    async fn own_logs(&self, stored: &StoredLog) -> Result<Vec<LogId>, StoreError> {
+        let mut own = vec![stored.log];
+        let mut before = stored.predecessor;
+        let mut rows = if before.is_some() { self.audit_logs().await? } else { Vec::new() };
+        while let Some(log) = before {
+            own.push(log);
+            before =
+                rows.extract_if(.., |row| row.log == log).next().and_then(|row| row.predecessor);
+        }
+        Ok(own)
+    }
+
+    /// Compares a log with a head that it once had.
+    async fn continues(&self, stored: &StoredLog, head: Head) -> Result<Continuity, StoreError> {
+        let size = stored.edge.size();
+        if size < head.size {
+            return Ok(Continuity::Shorter(head.size - size));
+        }
+        let mut edge = stored.edge.clone();
+        if size > head.size {
+            let mut edges = self.audit_edges(stored.log).await?.into_iter().map(|kept| kept.edge);
+            edge = edges.rfind(|edge| edge.size() <= head.size).unwrap_or_default();
+            match advance(&DatabaseLogs(self), stored.log, &mut edge, head.size).await {
+                Ok(()) => {}
+                // Only anchored records are deleted, so the anchor covers this head.
+                Err(StoreError::Deleted { .. }) => return Ok(Continuity::Whole),
+                Err(StoreError::Altered { .. }) => return Ok(Continuity::Different),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(if Head::from(&edge) == head { Continuity::Whole } else { Continuity::Different })
+    }
+}
