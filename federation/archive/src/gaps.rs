@@ -115,8 +115,16 @@ impl LogFindings {
         self.cutoffs.clear();
         // A node deletes under any final head, also one that has too few cosignatures to count here.
         let signed_size = self.unwitnessed_size.unwrap_or(self.size);
-        if let Err(fault) = deletions.check_size(&self.path.log, signed_size) {
-            self.note_fault(fault);
+        self.named_until = None;
+        let nothing = Deletions::default();
+        let mut deletions = deletions;
+        // The exporter chooses the checkpoint, and a log may have lost its newest ones. So a deletion that
+        // reaches further shows no change. But it may name records that were not written yet.
+        if let Err(DeletionFault::BeyondLog { end, .. }) =
+            deletions.check_size(&self.path.log, signed_size)
+        {
+            self.named_until = Some(end);
+            deletions = &nothing;
         }
         let proven: RangeSet<u64> = self.proven.iter().cloned().collect();
         let all = 0..self.size;

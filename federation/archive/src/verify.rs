@@ -136,6 +136,10 @@ pub struct LogFindings {
     /// The size of the archive's newest head, if that has too few cosignatures and an older one counts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unwitnessed_size: Option<u64>,
+    /// The number after the last record that a deletion names, if no checkpoint reaches so far. No record of
+    /// the log then counts as deleted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub named_until: Option<u64>,
     /// The time of the first proven record.
     pub first_at: Option<UnixTime>,
     /// The time of the last proven record.
@@ -418,6 +422,7 @@ impl Verifier<'_> {
             without_leaves: 0,
             expired_before: 0,
             unwitnessed_size: None,
+            named_until: None,
             first_at: None,
             last_at: None,
             losses: Vec::new(),

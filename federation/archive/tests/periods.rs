@@ -304,7 +304,6 @@ fn an_invalid_deletion_refuses_a_log_but_not_for_its_writer() {
     for (record, expected) in [
         (pruning(5_000, A, 100..150, 5_001), "but it is itself from 5000"),
         (pruning(5_000, A, 100..1_000_000_000, 1_500), "can name only earlier ones"),
-        (pruning(5_000, B, 0..2, 1_500), "which has only 1"),
         (pruning(5_000, A, 100..150, 970), "the record before it is from 990"),
     ] {
         let log = busy(&[record, beat(5_200, &[A, B])]);
@@ -318,6 +317,20 @@ fn an_invalid_deletion_refuses_a_log_but_not_for_its_writer() {
         assert!(written.logs.iter().any(|log| log.invalid_deletion.is_some()));
         assert!(written.logs[0].deleted.is_empty());
     }
+}
+
+#[test]
+fn a_deletion_beyond_the_checkpoint_of_another_log_excuses_nothing_and_shows_no_change() {
+    let with = |end, left_out: Range<u64>| {
+        let scene = Scene::of(&[pruning(5_000, B, 100..end, 3_000), beat(5_100, &[A, B])]);
+        scene.with("eu", B, &busy(&[]), |seq| !left_out.contains(&seq))
+    };
+    assert_eq!(with(256, 100..150).verify(PERIOD).unwrap().verdict, PartlyDeleted);
+    assert_eq!(with(257, 100..150).reasons(), ["gap"]);
+    let (findings, completeness) = with(257, 0..0).judge(PERIOD).unwrap();
+    assert_eq!((completeness.verdict, findings.logs[1].named_until), (Complete, Some(257)));
+    let written = Verifier::default().verify(&with(257, 100..150).files, &mut |_| {}).unwrap();
+    assert!(written.logs.iter().all(|log| log.invalid_deletion.is_none()));
 }
 
 #[test]
@@ -373,9 +386,9 @@ fn a_deletion_may_name_records_that_only_a_head_without_cosignatures_covers() {
     let (unwitnessed, _) = note.rsplit_once("— ").unwrap();
     let scene = Scene::of(&[pruning(5_000, B, 0..2, 1_000)]);
     let mut scene = scene.with("eu", B, &log[..1], |_| true).archived(B, 1);
-    assert_eq!(scene.judge(PERIOD).unwrap().0.refused.len(), 1);
+    assert_eq!(scene.judge(PERIOD).unwrap().0.logs[1].named_until, Some(2));
     scene.files.insert(format!("eu/{B}/heads/2"), unwitnessed.into());
-    assert!(scene.judge(PERIOD).unwrap().0.refused.is_empty());
+    assert_eq!(scene.judge(PERIOD).unwrap().0.logs[1].named_until, None);
 }
 
 #[test]

@@ -67,6 +67,11 @@ impl Custodian {
         }
         let Some(head) = self.anchor(log).await? else { return Ok(0) };
         let mut end = head.size.min(archives.archived(log).await?);
+        if log != store.log() {
+            // A log that has lost its end gets no further checkpoint, and a deletion that reaches beyond
+            // the last one excuses nothing in a bundle. In the own log, the deletion waits for a later one.
+            end = end.min(store.final_head(log, None).await?.map_or(0, |saved| saved.size));
+        }
         for stream in &self.settings.streams {
             // A stream that is younger than a log's last writer never copies that log.
             let position = stream_position(store, &stream.name, log).await?;

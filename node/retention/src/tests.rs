@@ -107,19 +107,8 @@ impl Lab {
 
     /// Prunes, and runs `then` once the deletion is recorded.
     async fn prune_until(&self, then: impl Future<Output = ()>) -> Result<u64, RetentionError> {
-        let Custodian { store, audit, clock, .. } = &self.0;
-        let (region, directory) = (RegionId::new("eu").unwrap(), ".".into());
-        let (store, clock) = (Arc::clone(store), Arc::clone(clock));
-        let archives = Archiver {
-            archives: Vec::new(),
-            store,
-            region,
-            directory,
-            proxy: None,
-            clock,
-            heads: Arc::new(BTreeMap::<LogId, Head>::new()),
-            keys: Box::new(|| Box::pin(async { Err("there is no archive".to_owned()) })),
-        };
+        let audit = &self.0.audit;
+        let archives = self.archiver();
         let before = self.remaining().await;
         let size = audit.head().size;
         let mut log = audit.clone();
@@ -132,6 +121,22 @@ impl Lab {
         tokio::select! {
             pruned = self.0.prune(&archives) => pruned,
             never = witnesses => never,
+        }
+    }
+
+    fn archiver(&self) -> Archiver {
+        let Custodian { store, clock, .. } = &self.0;
+        let (region, directory) = (RegionId::new("eu").unwrap(), ".".into());
+        let (store, clock) = (Arc::clone(store), Arc::clone(clock));
+        Archiver {
+            archives: Vec::new(),
+            store,
+            region,
+            directory,
+            proxy: None,
+            clock,
+            heads: Arc::new(BTreeMap::<LogId, Head>::new()),
+            keys: Box::new(|| Box::pin(async { Err("there is no archive".to_owned()) })),
         }
     }
 
@@ -298,6 +303,27 @@ async fn a_forged_checkpoint_does_not_replace_the_anchor() {
     let lab = Lab::new().await;
     lab.2.0.lock().unwrap().clear();
     assert_eq!(lab.prune().await.unwrap(), 0, "only anchored records are deleted");
+}
+
+#[tokio::test]
+async fn the_log_of_another_node_is_pruned_only_under_its_last_checkpoint() {
+    let mut lab = Lab::new().await;
+    let log = lab.0.store.log();
+    let own = Arc::clone(&lab.0.store);
+    lab.1.execute("UPDATE final_head SET size = 300").await;
+    // The deletion is still recorded in the same log, which does not matter to the choice of records.
+    lab.0.store = lab.1.for_node(LogId(2));
+    let archives = lab.archiver();
+    let mut writer = lab.0.audit.clone();
+    let size = writer.head().size;
+    let recorded = async { while writer.head().size == size && writer.changed().await {} };
+    tokio::select! {
+        pruned = lab.0.prune(&archives) => panic!("{pruned:?}"),
+        () = recorded => {}
+    }
+    let records = read_records(&DatabaseLogs(own.as_ref()), log, size..size + 1).await.unwrap();
+    let pruning = exequatur_audit::Pruning::read(&records[0].sealed.record).unwrap();
+    assert_eq!((pruning.records.len(), pruning.records.first()), (1, Some(&(0..256))));
 }
 
 #[tokio::test]

@@ -14,7 +14,7 @@ pub(crate) fn shared_findings(report: &Value) -> Value {
         let mut shared = members(
             log,
             "region log size root cosigners witnesses continues proven deleted absent \
-             without_leaves expired_before unwitnessed_size",
+             without_leaves expired_before unwitnessed_size named_until",
         );
         shared["losses"] = map(&log["losses"], |loss| members(loss, "record of_log"));
         shared

@@ -271,6 +271,14 @@ impl Verdict {
                     name_records(&(log.size..size))
                 ));
             }
+            if let Some(end) = log.named_until {
+                lacking.push(format!(
+                    "{}: a checkpoint that covers record {}, which a deletion names; without one, no record \
+                     of this log counts as deleted",
+                    log.path,
+                    end - 1
+                ));
+            }
             if log.without_leaves > 0 && log.expired_before == 0 {
                 let count = count_with_noun(log.without_leaves, "record");
                 lacking

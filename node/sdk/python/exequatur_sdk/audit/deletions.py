@@ -41,14 +41,12 @@ class Deletion:
         return Deletion(of_log, spans, cutoff)
 
 
-def deleted(deletions: list[Deletion], size: int, lacking: list[Span], times: dict[int, int]) -> list[Deleted]:
-    """Returns the parts of `lacking` that the deletions of one log name. Raises Refused if rule 3 or 4 is broken.
+def deleted(deletions: list[Deletion], lacking: list[Span], times: dict[int, int]) -> list[Deleted]:
+    """Returns the parts of `lacking` that the deletions of one log name. Raises Refused if rule 3 is broken.
 
     `times` has the time of each proven record that a lacking one follows, by its number.
     """
     named = sorted((start, end, deletion.cutoff) for deletion in deletions for start, end in deletion.spans)
-    last = max((end for _, end, _ in named), default=0)
-    require(last <= size, f"a deletion names record {last - 1}, but the log has only {size} records")
 
     # Between two neighbouring borders all records lack or none does, and the same deletions name them.
     borders = sorted({border for span in (*named, *lacking) for border in span[:2]})

@@ -37,6 +37,7 @@ class Log:
     deletions: list[Deletion] = field(default_factory=list)  # those that this log has, of any log of the region
     roster: Roster = field(default_factory=Roster)
     deleted: list[Deleted] = field(default_factory=list)
+    named_until: int | None = None  # the end of a deletion that reaches beyond every checkpoint
 
     @property
     def size(self) -> int:
@@ -78,8 +79,10 @@ class Log:
     def find_deleted(self, region_logs: Sequence["Log"]) -> None:
         """Sets `deleted` from the deletions in the logs of the region. Raises Refused."""
         own = [deletion for log in region_logs for deletion in log.deletions if deletion.of_log == self.log]
+        last = max((end for deletion in own for _, end in deletion.spans), default=0)
+        self.named_until = last if last > (self.unwitnessed_size or self.size) else None
         lacking = spans.others(self.proven, self.size)
-        self.deleted = deletions.deleted(own, self.unwitnessed_size or self.size, lacking, self.last_times)
+        self.deleted = [] if self.named_until else deletions.deleted(own, lacking, self.last_times)
 
     def as_json(self) -> Json:
         absent = self.absent
@@ -98,7 +101,8 @@ class Log:
             "without_leaves": self.without_leaves,
             "expired_before": self.expired_before,
         }
-        return report | ({"unwitnessed_size": self.unwitnessed_size} if self.unwitnessed_size else {})
+        optional = {"unwitnessed_size": self.unwitnessed_size, "named_until": self.named_until}
+        return report | {name: value for name, value in optional.items() if value}
 
 
 @dataclass(frozen=True)

@@ -32,8 +32,9 @@ class Heads(Case):
     def test_a_deletion_may_name_records_of_a_head_without_cosignatures(self):
         records = [token(900), token(950)]
         scene = Scene().log([pruning(5000, B, 0, 2, 1000)]).archive(records, {1: 0}, B)
-        self.check(3, scene)
-        self.check(0, scene.put({"heads/2": checkpoint(records, log=B, cosigners=())}, B))
+        self.assertEqual(self.check(0, scene)["logs"][1]["named_until"], 2)
+        report = self.check(0, scene.put({"heads/2": checkpoint(records, log=B, cosigners=())}, B))
+        self.assertNotIn("named_until", report["logs"][1])
 
     def test_an_edge_stands_in_for_partial_tiles(self):
         scene = archive("0/004.p/76", "1/000.p/4")

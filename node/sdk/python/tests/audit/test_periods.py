@@ -149,12 +149,16 @@ class Deletions(Case):
         for valid, invalid, refused in (
             (pruning(5000, A, 100, 150, 5000), pruning(5000, A, 100, 150, 5001), A),
             (pruning(5000, A, 100, 256, 3000), pruning(5000, A, 100, 257, 3000), A),
-            (pruning(5000, B, 0, 1, 1500), pruning(5000, B, 0, 2, 1500), B),
             (pruning(5000, A, 100, 150, 971), pruning(5000, A, 100, 150, 970), A),
         ):
             for record, expected in ((valid, []), (invalid, [refused])):
                 code, report, _ = self.verify(of(*busy(record), left_out=range(100, 150)).log([token(3000)], B))
                 self.assertEqual(([log["log"] for log in report["refused"]], code == 3), (expected, bool(expected)))
+
+    def test_a_deletion_beyond_the_checkpoint_of_another_log_excuses_nothing(self):
+        for end, left_out, reasons in ((256, range(100, 150), []), (257, range(100, 150), ["gap"]), (257, (), [])):
+            scene = of(pruning(5000, B, 100, end, 3000), beat(5100, A, B)).log(busy(), B, left_out=left_out)
+            self.assertEqual(self.reasons(scene), reasons)
 
     def test_a_malformed_deletion_names_nothing(self):
         valid = pruning(5000, A, 100, 150, 1500)
