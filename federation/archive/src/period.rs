@@ -233,7 +233,10 @@ impl PeriodCheck {
             deleted: 0,
             obstacles: Vec::new(),
         };
-        let refused = findings.refused.iter().filter(|log| log.path.region == region);
+        // The exporter could have left out a log with too few cosignatures. The last checkpoint of a lost
+        // log may never get more, and must not spoil every later period.
+        let refused = findings.refused.iter();
+        let refused = refused.filter(|log| log.path.region == region && !log.is_dispensable);
         let refused: BTreeSet<&str> = refused.map(|log| log.path.log.as_str()).collect();
         result
             .obstacles
@@ -260,13 +263,20 @@ impl PeriodCheck {
             let path = LogPath { region: region.to_owned(), log: log.to_owned() };
             let anchored = keys.map_or(0, |keys| keys.anchored_size(&path));
             let named = heartbeats.named.get(log);
-            let is_expired = findings.expired_logs.contains(&path);
+            let if_lacking = if findings.refused.iter().any(|refused| refused.path == path) {
+                Obstacle::Refused { log: log.to_owned() }
+            } else if findings.expired_logs.contains(&path) {
+                Obstacle::ExpiredLog { log: log.to_owned() }
+            } else {
+                let unnamed_at = named.and_then(|named| named.unnamed_at);
+                Obstacle::MissingLog { log: log.to_owned(), unnamed_at }
+            };
             self.check_log(
                 &path,
                 found.get(log).copied(),
                 named,
                 anchored,
-                is_expired,
+                if_lacking,
                 &mut result,
             );
         }
@@ -292,14 +302,15 @@ impl PeriodCheck {
         }
     }
 
-    /// Checks one log. `anchored` is the greatest size that the keys state.
+    /// Checks one log. `anchored` is the greatest size that the keys state. `if_lacking` is the obstacle if
+    /// the period needs the log, and it was not verified.
     fn check_log(
         &self,
         path: &LogPath,
         found: Option<&LogFindings>,
         named: Option<&NamedLog>,
         anchored: u64,
-        is_expired: bool,
+        if_lacking: Obstacle,
         result: &mut RegionCompleteness,
     ) {
         let log = || path.log.clone();
@@ -319,12 +330,7 @@ impl PeriodCheck {
             }
         }
         let Some(found) = found else {
-            let unnamed_at = named.and_then(|named| named.unnamed_at);
-            result.obstacles.push(if is_expired {
-                Obstacle::ExpiredLog { log: log() }
-            } else {
-                Obstacle::MissingLog { log: log(), unnamed_at }
-            });
+            result.obstacles.push(if_lacking);
             return;
         };
 
@@ -364,6 +370,21 @@ impl PeriodCheck {
             records.end <= limit && cutoff.plus(ORDER_MARGIN) <= self.period.start
         });
         deleted.map(|(records, _)| records.end - 1).max(borders.opener).unwrap_or(0)
+    }
+}
+
+impl Findings {
+    /// Moves each log with too few cosignatures from `refused` to `unwitnessed_logs`, unless the period
+    /// needs it. `completeness` is the verdict on these findings.
+    pub fn set_aside_unneeded(&mut self, completeness: &Completeness) {
+        let is_needed = |path: &LogPath| {
+            let refused = Obstacle::Refused { log: path.log.clone() };
+            let mut regions = completeness.regions.iter();
+            regions.any(|found| found.region == path.region && found.obstacles.contains(&refused))
+        };
+        let unneeded =
+            self.refused.extract_if(.., |log| log.is_dispensable && !is_needed(&log.path));
+        self.unwitnessed_logs.extend(unneeded.map(|log| log.path));
     }
 }
 

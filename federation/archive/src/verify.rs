@@ -67,6 +67,10 @@ pub struct Findings {
     pub logs: Vec<LogFindings>,
     /// The logs that break a rule. Nothing in them counts.
     pub refused: Vec<RefusedLog>,
+    /// The logs with too few cosignatures that [a period does not need](Self::set_aside_unneeded). They were
+    /// not verified, and nothing in them counts.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unwitnessed_logs: Vec<LogPath>,
     /// Logs of which an archive has nothing that can be verified, as after their expiry. They are not
     /// among `missing_logs`, and prove no period.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -91,6 +95,10 @@ pub struct RefusedLog {
     pub path: LogPath,
     /// Its first fault.
     pub reason: String,
+    /// True if it only has too few cosignatures, and no earlier checkpoint may be waiting for it. A period
+    /// is then judged as if the bundle lacked the log.
+    #[serde(skip)]
+    pub(crate) is_dispensable: bool,
 }
 
 /// A log that began after the end of a bundle.
@@ -330,7 +338,11 @@ impl Verifier<'_> {
         for (log, names) in &logs {
             let mut verified = verified_files.remove(log).unwrap_or(0);
             if let Some(fault) = faults.get(log) {
-                findings.refused.push(RefusedLog { path: log.clone(), reason: fault.to_string() });
+                findings.refused.push(RefusedLog {
+                    path: log.clone(),
+                    reason: fault.to_string(),
+                    is_dispensable: matches!(fault, Fault::NoQuorum { .. }) && unmatched.is_empty(),
+                });
                 verified = 0;
             }
             findings.unverified_files += names.len().saturating_sub(verified) as u64;

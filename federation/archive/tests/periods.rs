@@ -392,6 +392,31 @@ fn a_deletion_may_name_records_that_only_a_head_without_cosignatures_covers() {
 }
 
 #[test]
+fn too_few_cosignatures_count_only_against_a_period_that_needs_the_log() {
+    let checkpoint = format!("eu/{B}/checkpoint");
+    let ended = |until| {
+        let scene = Scene::of(&[beat_with_end(3_000, 1, until, Some(900))]);
+        let mut scene = scene.with("eu", B, &[token(900)], |_| true);
+        let note = String::from_utf8(scene.files[&checkpoint].clone()).unwrap();
+        scene.files.insert(checkpoint.clone(), note.rsplit_once("— ").unwrap().0.into());
+        scene
+    };
+    let counts = |scene: &Scene| {
+        let (mut findings, completeness) = scene.judge(PERIOD).unwrap();
+        findings.set_aside_unneeded(&completeness);
+        (completeness.verdict, findings.refused.len(), findings.unwitnessed_logs.len())
+    };
+    assert_eq!(counts(&ended(999)), (Complete, 0, 1));
+    assert_eq!(counts(&ended(999).archived(B, 1)), (Complete, 0, 1));
+    assert_eq!(counts(&ended(1_000)), (NotProven, 1, 0));
+    assert_eq!(ended(1_000).reasons(), ["lost", "refused"]);
+    // Any other fault may be an attack, which no period hides.
+    let mut changed = ended(999);
+    changed.files.insert(checkpoint.clone(), b"other\n".into());
+    assert_eq!(counts(&changed), (NotProven, 1, 0));
+}
+
+#[test]
 fn a_record_from_a_wrong_clock_is_no_border() {
     // The exporter keeps a record with a wrong time, and leaves out the period next to it.
     for (seq, wrong_at, left_out) in [(120, 8_000, 121..256), (180, 5, 50..180)] {

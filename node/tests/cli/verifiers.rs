@@ -27,8 +27,10 @@ pub(crate) fn shared_findings(report: &Value) -> Value {
         shared["obstacles"] = json!(obstacles);
         shared
     };
-    let mut shared =
-        members(report, "missing_logs later_logs expired_logs unverified_files unconfirmed_keys");
+    let mut shared = members(
+        report,
+        "missing_logs later_logs expired_logs unwitnessed_logs unverified_files unconfirmed_keys",
+    );
     shared["logs"] = map(&report["logs"], log);
     shared["refused"] = map(&report["refused"], |refused| members(refused, "region log"));
     shared["key_differences"] = json!(report["key_differences"].as_array().map(Vec::len));

@@ -155,6 +155,9 @@ impl Trust {
         match verified {
             Ok(mut findings) => {
                 let completeness = check.map(|check| check.decide(&findings, Some(&keys)));
+                if let Some(completeness) = &completeness {
+                    findings.set_aside_unneeded(completeness);
+                }
                 findings
                     .missing_logs
                     .retain(|log| only.as_ref().is_none_or(|only| *only == log.log));
@@ -292,6 +295,9 @@ impl Verdict {
         lacking.extend(findings.missing_logs.iter().map(|log| format!("{log}: the whole log")));
         lacking.extend(findings.expired_logs.iter().map(|log| {
             format!("{log}: the whole log, which is absent from the archive and may have expired")
+        }));
+        lacking.extend(findings.unwitnessed_logs.iter().map(|log| {
+            format!("{log}: enough cosignatures, so it was not verified; the period does not need this log")
         }));
         lacking.extend(findings.later_logs.iter().map(|log| {
             format!(

@@ -88,6 +88,8 @@ def _sentences(report: Json) -> Iterator[str]:
         count = f"cosigned by {len(log['cosigners'])} of {log['witnesses']} regions"
         names = ": " + ", ".join(log["cosigners"]) if log["cosigners"] else ""
         yield f"{log['region']}/{log['log']}: {count}{names}"
+    for log in report.get("unwitnessed_logs", ()):
+        yield f"{log['region']}/{log['log']}: not verified, for too few cosignatures. The period does not need it"
     if not (completeness := report["completeness"]):
         yield "Completeness was not checked, so records may be missing. To check a period, give `--from` and `--to`."
         return

@@ -1,7 +1,7 @@
 """The section "Periods": whether the logs of a region have every record of a period. Steps are those of the page."""
 
 import json
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from . import spans
 from .files import Bundle, Refused
@@ -58,15 +58,23 @@ def completeness(period: Period, regions: list[Json]) -> Json:
 
 
 class Region:
-    """The logs of one region that are verified, refused or expired, and the keys that name others."""
+    """The logs of one region that are verified or refused, and the keys that name others.
+
+    `if_lacking` has the reason against a log that the period needs and that is neither, unless it is `missing_log`.
+    """
 
     def __init__(
-        self, name: str, logs: Sequence[Log], refused: Collection[str], expired: Collection[str], keys: Sequence[Key]
+        self,
+        name: str,
+        logs: Sequence[Log],
+        refused: Collection[str],
+        if_lacking: Mapping[str, str],
+        keys: Sequence[Key],
     ):
         self._name = name
         self._logs = {log.log: log for log in logs}
         self._refused = refused
-        self._expired = expired
+        self._if_lacking = if_lacking
         self._keys = [key for key in keys if key.region == name]
         self._roster = Roster()
         for log in logs:
@@ -132,7 +140,7 @@ class Region:
         if end and (end.records == 0 or end.until < period.start) and (borders is None or borders.first is None):
             return [], 0
         if log is None or borders is None:
-            return ["expired_log" if name in self._expired else "missing_log"], 0
+            return [self._if_lacking.get(name, "missing_log")], 0
         reasons = []
         if borders.closer is not None:
             run_end = borders.closer + 1

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 
 from . import periods
 from .files import LOG, Bundle, Refused, require
-from .keys import Checkpoint, Key, began_after
+from .keys import Checkpoint, Key, TooFewCosignatures, began_after
 from .logs import Log, LogVerifier
 from .records import Json
 
@@ -35,12 +35,17 @@ def verify(
     verifier = LogVerifier(bundle, keys, earlier, quorum, period)
     logs: dict[_Path, Log] = {}
     refused: dict[_Path, str] = {}
+    unwitnessed: set[_Path] = set()
     for path, names in signed.items():
         try:
             if log := verifier.verify(*path, names, path[0] in expiring):
                 logs[path] = log
         except Refused as fault:
             refused[path] = str(fault)
+            if isinstance(fault, TooFewCosignatures):
+                unwitnessed.add(path)
+    if not {old.origin for old in earlier} <= {log.checkpoint.origin for log in logs.values()}:
+        unwitnessed.clear()  # An earlier checkpoint may be that of such a log.
     while faults := _find_deleted(logs):
         refused |= faults
         logs = {path: log for path, log in logs.items() if path not in faults}
@@ -60,12 +65,20 @@ def verify(
     missing = [path for path in lacking if path[0] not in expiring]
 
     completeness = None
+    unneeded: list[_Path] = []
     if period:
         verdicts = []
         for region in sorted({region for region, _ in (*logs, *refused, *expired)}):
             found = [log for log in logs.values() if log.region == region]
-            of_region = periods.Region(region, found, _logs_of(region, refused), _logs_of(region, expired), keys)
-            verdicts.append(of_region.judge(period))
+            if_lacking = dict.fromkeys(_logs_of(region, expired), "expired_log")
+            if_lacking |= dict.fromkeys(_logs_of(region, unwitnessed), "refused")
+            broken = _logs_of(region, refused.keys() - unwitnessed)
+            verdict = periods.Region(region, found, broken, if_lacking, keys).judge(period)
+            verdicts.append(verdict)
+            for log in sorted(_logs_of(region, unwitnessed)):
+                if {"reason": "refused", "log": log} not in verdict["obstacles"]:
+                    unneeded.append((region, log))
+                    del refused[region, log]
         completeness = periods.completeness(period, verdicts)
         falls_short = completeness["verdict"] == "not_proven"
     else:
@@ -79,6 +92,8 @@ def verify(
         "unverified_files": counted - sum(log.verified_files for log in logs.values()),
         "completeness": completeness,
     }
+    if unneeded:
+        report["unwitnessed_logs"] = list(map(_as_json, unneeded))
     if expired:
         report["expired_logs"] = list(map(_as_json, expired))
     if later:

@@ -92,6 +92,16 @@ class Completeness(Case):
         self.assertEqual(self.reasons(after(2, 1600).log([token(900)], B)), ["unfinished"])
         self.assertEqual(self.reasons(after(256, 2600).log(busy(), B, left_out=range(190, 256))), ["gap"])
 
+    def test_too_few_cosignatures_count_only_against_a_period_that_needs_the_log(self):
+        def after(until):
+            return of(beat(3000, A, ended(B, 1, until, 900))).log([token(900)], B, cosigners=())
+
+        report = self.check(0, after(999), *period_options(1000, 2000), says="The period does not need it")
+        self.assertEqual((report["refused"], report["unwitnessed_logs"]), ([], [{"region": "eu", "log": B}]))
+        self.assertEqual(self.reasons(after(1000)), ["lost", "refused"])
+        self.assertEqual(self.reasons(after(999).put({"checkpoint": b"other\n"}, B)), ["refused"])
+        self.check(3, after(999))
+
     def test_an_end_does_not_count_without_the_log_that_continues_it(self):
         records = [beat(2100, A, B), beat(3000, A, ended(B, 2, 950, 900), C)]
         self.assertEqual(self.reasons(of(*records)), ["missing_log"])

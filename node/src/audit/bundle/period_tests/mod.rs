@@ -234,8 +234,7 @@ async fn play(region: &mut Region, case: &Case, tally: &RefCell<Tally>) {
     let period = start..region.now().plus(Ttl::from_seconds(1));
     region.run(&[Step::Pass(BEAT)]).await;
     // A log that has lost its end keeps the checkpoint of the backup, which may have no cosignature.
-    let choices = Choices { needs_no_witness: region.was_restored, ..Choices::default() };
-    let report = audit(region, &period, &choices).await;
+    let report = audit(region, &period, &Choices::default()).await;
     assert_eq!(report.completeness.verdict, PeriodVerdict::Complete, "{report:?}");
 }
 
