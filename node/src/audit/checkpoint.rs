@@ -6,7 +6,9 @@ use serde_json::json;
 use super::{
     super::{CliError, Exit, Output},
     Log,
+    checkpoint_choice::CheckpointChoice,
 };
+use crate::{operator::warn, output::count_with_noun};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -28,13 +30,29 @@ pub(crate) struct Checkpoint {
     /// newest checkpoint.
     #[arg(long, value_name = "SEQ")]
     record: Option<u64>,
+    /// Consider only checkpoints that at least this many other regions have cosigned. The cosignatures
+    /// are counted, and not verified.
+    #[arg(long, value_name = "N")]
+    quorum: Option<usize>,
 }
 
 impl Checkpoint {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let found =
-            self.log.read(async |logs, log| Ok(logs.final_head(log, self.record).await?))?;
-        let Some(head) = found else {
+        let choice = CheckpointChoice::new(&self.log, self.quorum);
+        let (log, found) = self
+            .log
+            .read(async |logs, log| Ok((log, choice.find(logs, log, self.record).await?)))?;
+        let Some(chosen) = found else {
+            if let Some(quorum) = self.quorum.filter(|quorum| *quorum > 0) {
+                let covering = self.record.map(|record| format!(" that covers record {record}"));
+                let text = format_args!(
+                    "log {log} has no checkpoint with {}{}: try again when the witnesses are back, or \
+                     lower `--quorum`",
+                    count_with_noun(quorum as u64, "cosignature"),
+                    covering.unwrap_or_default()
+                );
+                return Err(CliError::new(Exit::Local, text));
+            }
             let missing = match self.record {
                 Some(record) => format!("no final checkpoint covers record {record} yet"),
                 None => "the log has no final checkpoint yet".to_owned(),
@@ -45,6 +63,10 @@ impl Checkpoint {
             );
             return Err(CliError::new(Exit::Local, text));
         };
+        if let Some(shortage) = chosen.shortage(log) {
+            warn(&shortage);
+        }
+        let head = chosen.head;
         let anchored_at = head.anchored_at.seconds();
         let printed =
             json!({ "records": head.size, "anchored_at": anchored_at, "note": head.note });

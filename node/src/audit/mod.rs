@@ -6,6 +6,7 @@ mod acknowledge_lost_records;
 mod bundle;
 mod chain;
 mod checkpoint;
+mod checkpoint_choice;
 mod evidence;
 mod filter;
 mod hold;
@@ -84,6 +85,9 @@ The bundle names its period, and the command says whether it proves that period 
 a heartbeat from after the period, which is written within 4 minutes. Until then the command writes
 the bundle, says what is missing, and exits with 4. Without --to, the period ends at the latest time
 that can be proven. If there is none yet, the bundle names no period.
+
+The command warns if a checkpoint has fewer cosignatures than verifiers demand by default. With
+--quorum it takes older checkpoints, which prove a period only as far as they reach.
 
 Examples:
   exequatur audit export --from 2026-10-01 --to 2026-12-31 --out q4.tar

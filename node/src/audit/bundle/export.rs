@@ -30,6 +30,7 @@ use crate::{
     CliError, Exit, Output,
     audit::{
         Log,
+        checkpoint_choice::CheckpointChoice,
         period::{Moment, period},
     },
     keys::unwritten,
@@ -65,6 +66,10 @@ pub(crate) struct Bundle {
     /// Write only checkpoints and hashes, for readers who must not see the records.
     #[arg(long)]
     hashes_only: bool,
+    /// Take the newest checkpoint of each log that at least this many other regions have cosigned, and
+    /// leave out a log that has none. The default is the newest checkpoint.
+    #[arg(long, value_name = "N")]
+    quorum: Option<usize>,
 }
 
 #[derive(Default, Serialize)]
@@ -76,6 +81,9 @@ struct ExportOutput {
     completeness: Option<Completeness>,
     /// Without `--to`: why the period does not reach further, or why there is none.
     limited_by: Vec<Obstacle>,
+    /// What verifiers may miss in the checkpoints.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
     /// Why the bundle is not what was asked for.
     #[serde(skip)]
     shortfall: Option<String>,
@@ -110,11 +118,16 @@ impl Bundle {
             }
             for LeftOut { log, records } in &written.left_out {
                 let count = count_with_noun(records.end - records.start, "record");
-                writeln!(
-                    out,
-                    "left out: the last {count} of log {log}, which no checkpoint covers. A checkpoint needs \
-                     up to a minute, and a leader of the ledger"
-                )?;
+                let why = match self.cosignatures() {
+                    Some(demanded) => format!("no checkpoint with {demanded} covers"),
+                    None => "no checkpoint covers. A checkpoint needs up to a minute, and a leader of \
+                             the ledger"
+                        .to_owned(),
+                };
+                writeln!(out, "left out: the last {count} of log {log}, which {why}")?;
+            }
+            for warning in &written.warnings {
+                writeln!(out, "warning: {warning}")?;
             }
             match &written.completeness {
                 Some(completeness) => writeln!(out, "{}", describe(completeness).join("\n"))?,
@@ -135,6 +148,12 @@ impl Bundle {
         written.shortfall.map_or(Ok(()), |text| Err(CliError::new(Exit::Degraded, text)))
     }
 
+    /// Names what `--quorum` demands, if that is anything.
+    fn cosignatures(&self) -> Option<String> {
+        let quorum = self.quorum.filter(|quorum| *quorum > 0)?;
+        Some(count_with_noun(quorum as u64, "cosignature"))
+    }
+
     /// Returns whether the bundle has the records of all logs.
     const fn can_prove_period(&self) -> bool {
         !self.hashes_only && self.log.named().is_none()
@@ -152,8 +171,15 @@ impl Bundle {
         let mut bundle = BundleWriter { path, tar, progress: progress_bar("writing") };
         let mut written = ExportOutput::default();
         bundle.add(README, README_TEXT.as_bytes())?;
-        let runs = self.write_logs(&mut bundle, &region, period, &mut written.left_out)?;
+        let runs = self.write_logs(&mut bundle, &region, period, &mut written)?;
         if runs.is_empty() {
+            if let Some(demanded) = self.cosignatures() {
+                let text = format_args!(
+                    "no log has a checkpoint with {demanded}: try again when the witnesses are back, or \
+                     lower `--quorum`"
+                );
+                return Err(CliError::new(Exit::Local, text));
+            }
             let text = "no log has a final checkpoint yet: one takes up to a minute, and needs a \
                         leader of the ledger. See `exequatur status --verbose`";
             return Err(CliError::new(Exit::Local, text));
@@ -161,12 +187,12 @@ impl Bundle {
         bundle.progress.finish_and_clear();
         bundle.tar.get_mut().flush().map_err(|error| unwritten(path, &error))?;
 
-        let (findings, asked) = check(path, period.clone())?;
+        let (findings, asked) = self.check(path, period.clone())?;
         if self.can_prove_period() && period.end == OPEN_END {
             written.limited_by = limits(asked);
             let end = written.limited_by.iter().filter_map(Obstacle::latest_end).min();
             if let Some(end) = end.filter(|end| *end > period.start) {
-                let (_, found) = check(path, period.start..end)?;
+                let (_, found) = self.check(path, period.start..end)?;
                 if found.verdict == PeriodVerdict::NotProven {
                     written.limited_by = limits(found);
                 } else {
@@ -197,8 +223,10 @@ impl Bundle {
         bundle: &mut BundleWriter<'_>,
         region: &str,
         period: &Range<UnixTime>,
-        left_out: &mut Vec<LeftOut>,
+        written: &mut ExportOutput,
     ) -> Result<BTreeMap<LogPath, Range<u64>>, CliError> {
+        let ExportOutput { left_out, warnings, .. } = written;
+        let choice = CheckpointChoice::new(&self.log, self.quorum);
         self.log.read(async |logs, first| {
             let mut ids = vec![first];
             if self.log.named().is_none() {
@@ -210,7 +238,18 @@ impl Bundle {
             let mut selection = Selection::new(logs, &mut sink, period.clone(), !self.hashes_only);
             for id in ids {
                 let log = LogPath { region: region.to_owned(), log: id.to_string() };
-                let head = logs.final_head(id, None).await?;
+                let chosen = choice.find(logs, id, None).await?;
+                match &chosen {
+                    Some(chosen) if chosen.demanded.is_none() => warnings.push(format!(
+                        "the key of log {id} was not found, so it is unknown whether its checkpoint has \
+                         enough cosignatures: verify the bundle with `exequatur audit verify`"
+                    )),
+                    Some(chosen) => warnings.extend(chosen.shortage(id)),
+                    None => warnings.extend(self.cosignatures().map(|demanded| {
+                        format!("log {id} is left out, because it has no checkpoint with {demanded}")
+                    })),
+                }
+                let head = chosen.map(|chosen| chosen.head);
                 let records = logs.records_between(id, period.clone()).await?;
                 // Nearly all files are the records and the leaves of the period's tiles.
                 let tiles = records.end.saturating_sub(records.start).div_ceil(TILE_WIDTH);
@@ -233,16 +272,26 @@ impl Bundle {
             selection.finish().await
         })
     }
-}
 
-/// Verifies the files that were written, without the signatures, and judges a period.
-fn check(path: &Path, period: Range<UnixTime>) -> Result<(Findings, Completeness), CliError> {
-    let mut check = PeriodCheck::new(period);
-    let files = BundleFiles::open(path)?;
-    let findings = Verifier::default().verify(&files, &mut |record| check.note(record));
-    let findings = findings.map_err(|error| mismatch(&with_causes(&error)))?;
-    let completeness = check.decide(&findings, None);
-    Ok((findings, completeness))
+    /// Verifies the files that were written, without the signatures, and judges a period.
+    fn check(
+        &self,
+        path: &Path,
+        period: Range<UnixTime>,
+    ) -> Result<(Findings, Completeness), CliError> {
+        let mut check = PeriodCheck::new(period);
+        let files = BundleFiles::open(path)?;
+        let findings = Verifier::default().verify(&files, &mut |record| check.note(record));
+        let findings = findings.map_err(|error| {
+            let other_cause = self.cosignatures().map(|_| {
+                ", or the records at the end of that older checkpoint were deleted on time, and the export \
+                 works without `--quorum`"
+            });
+            mismatch(&(with_causes(&error) + other_cause.unwrap_or_default()))
+        })?;
+        let completeness = check.decide(&findings, None);
+        Ok((findings, completeness))
+    }
 }
 
 /// Returns the obstacles that end a period first, and those that show no end.

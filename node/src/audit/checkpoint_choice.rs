@@ -1,0 +1,176 @@
+//! Chooses the checkpoint of a log that `audit export` hands out, and prepares it for other programs.
+
+use std::collections::BTreeSet;
+
+use exequatur_archive::KeyList;
+use exequatur_ledger::{FinalHead, VerifierKey, default_quorum, membership::ClusterId};
+use exequatur_membership::evidence_keys::KeyHistory;
+use exequatur_server::admin::audit::GetKeyHistory;
+use exequatur_store::{EVIDENCE_KEYS_NOTE, LogId, LogReader, StoreError};
+
+use super::Log;
+use crate::{CliError, output::count_with_noun};
+
+/// The number of records in the first part of a log that is searched. Each earlier part is twice as long.
+const FIRST_SEARCH: u64 = 16;
+
+/// What the operator demands of a checkpoint, and the region's public keys.
+pub(super) struct CheckpointChoice {
+    quorum: Option<usize>,
+    /// Empty if the keys cannot be read. Nobody has authenticated them: they only decide a warning, and
+    /// another encoding of a signature that they verify.
+    history: KeyHistory,
+}
+
+/// A checkpoint for an auditor.
+pub(super) struct ChosenCheckpoint {
+    pub(super) head: FinalHead,
+    /// The number of cosignatures that verifiers demand, or `None` if the keys of the log are unknown.
+    pub(super) demanded: Option<usize>,
+}
+
+impl CheckpointChoice {
+    /// Reads the keys from where the logs are. An export must also work without them.
+    pub(super) fn new(log: &Log, quorum: Option<usize>) -> Self {
+        Self { quorum, history: read_history(log).ok().flatten().unwrap_or_default() }
+    }
+
+    /// Returns the newest saved checkpoint with the demanded cosignatures, or the first such one that
+    /// covers `record`.
+    pub(super) async fn find(
+        &self,
+        logs: &dyn LogReader,
+        log: LogId,
+        record: Option<u64>,
+    ) -> Result<Option<ChosenCheckpoint>, StoreError> {
+        let read = async |record: Option<u64>| logs.final_head(log, record).await;
+        let Some(mut head) = search(read, record, self.quorum.unwrap_or(0)).await? else {
+            return Ok(None);
+        };
+        let cluster = head.note.split('/').nth(1).and_then(ClusterId::from_hex);
+        let keys = cluster.map(|cluster| self.history.key_list(&cluster, &[])).unwrap_or_default();
+        let witnesses = complete(&mut head.note, &keys);
+        Ok(Some(ChosenCheckpoint { head, demanded: self.quorum.or(witnesses.map(default_quorum)) }))
+    }
+}
+
+impl ChosenCheckpoint {
+    /// Returns a warning if verifiers demand more cosignatures than the checkpoint has.
+    pub(super) fn shortage(&self, log: LogId) -> Option<String> {
+        let found = self.head.cosignatures();
+        let demanded = self.demanded.filter(|demanded| *demanded > found)?;
+        Some(format!(
+            "the checkpoint of log {log} has {}, and verifiers demand {demanded} by default. Export again \
+             when the witnesses are back, or add `--quorum {demanded}` for an older checkpoint",
+            count_with_noun(found as u64, "cosignature")
+        ))
+    }
+}
+
+fn read_history(log: &Log) -> Result<Option<KeyHistory>, CliError> {
+    if !log.connection().is_local() {
+        return log.connection().send(&GetKeyHistory {}).map(Some);
+    }
+    let notes = log.with_database(async |store| Ok(store.notes().await?))?;
+    Ok(notes.iter().find(|note| note.name == EVIDENCE_KEYS_NOTE).and_then(|note| {
+        // An HMAC follows the JSON.
+        serde_json::Deserializer::from_slice(&note.value).into_iter::<KeyHistory>().next()?.ok()
+    }))
+}
+
+/// Finds a checkpoint with at least `quorum` cosignatures, which are not verified. `read` is
+/// [`LogReader::final_head`] of one log.
+///
+/// That method only leads to later checkpoints. So the search for the newest one reads the log in parts, from
+/// its end. It reads about twice as many checkpoints as have too few cosignatures.
+async fn search(
+    read: impl AsyncFn(Option<u64>) -> Result<Option<FinalHead>, StoreError>,
+    record: Option<u64>,
+    quorum: usize,
+) -> Result<Option<FinalHead>, StoreError> {
+    let Some(mut head) = read(record).await? else { return Ok(None) };
+    let is_enough = |head: &FinalHead| head.cosignatures() >= quorum;
+    if record.is_some() {
+        while !is_enough(&head) {
+            let later = read(Some(head.size)).await?.filter(|later| later.size > head.size);
+            let Some(later) = later else { return Ok(None) };
+            head = later;
+        }
+    }
+    let mut end = head.size;
+    let mut found = Some(head).filter(is_enough);
+    let mut length = FIRST_SEARCH;
+    while found.is_none() && end > 0 {
+        let start = end.saturating_sub(length);
+        let mut size = start;
+        while let Some(next) =
+            read(Some(size)).await?.filter(|next| size < next.size && next.size <= end)
+        {
+            size = next.size;
+            found = Some(next).filter(is_enough).or(found);
+        }
+        end = start;
+        length = length.saturating_mul(2);
+    }
+    Ok(found)
+}
+
+/// Adds the standard line to a checkpoint that 0.2.0 has signed with P-256. Returns the number of regions
+/// that could cosign it, or `None` if none of the keys has signed it.
+fn complete(note: &mut String, keys: &KeyList) -> Option<usize> {
+    let (region, key) = keys.keys.iter().find_map(|row| {
+        let key = VerifierKey::parse(&row.key).filter(|key| key.has_signed(note))?;
+        Some((&row.region, key))
+    })?;
+    key.add_ecdsa_line(note);
+    let others = keys.keys.iter().filter(|row| row.log.is_none() && row.region != *region);
+    Some(others.map(|row| &row.region).collect::<BTreeSet<_>>().len())
+}
+
+#[cfg(test)]
+mod tests {
+    use exequatur_core::time::UnixTime;
+
+    use super::*;
+
+    fn head(size: u64, cosignatures: usize) -> FinalHead {
+        let note = format!("log\n{size}\nroot\n\n— log A\n{}", "— other B\n".repeat(cosignatures));
+        FinalHead { size, anchored_at: UnixTime::default(), note }
+    }
+
+    #[tokio::test]
+    async fn the_newest_checkpoint_with_enough_cosignatures_is_found() {
+        let saved = [(1, 3), (40, 1), (90, 2), (100, 2), (984, 1), (990, 0), (1_000, 0)];
+        let read = async |record: Option<u64>| -> Result<Option<FinalHead>, StoreError> {
+            let found = match record {
+                Some(record) => saved.iter().find(|(size, _)| *size > record),
+                None => saved.last(),
+            };
+            Ok(found.map(|(size, cosignatures)| head(*size, *cosignatures)))
+        };
+        for (record, quorum, expected) in [
+            (None, 0, Some(1_000)),
+            (None, 1, Some(984)),
+            (None, 2, Some(100)),
+            (None, 3, Some(1)),
+            (None, 4, None),
+            (Some(5), 0, Some(40)),
+            (Some(5), 2, Some(90)),
+            (Some(100), 2, None),
+        ] {
+            let found = search(&read, record, quorum).await.unwrap();
+            assert_eq!(found.map(|head| head.size), expected, "{record:?} {quorum}");
+        }
+    }
+
+    #[test]
+    fn fewer_cosignatures_than_verifiers_demand_are_a_warning() {
+        let shortage = |found, demanded| {
+            ChosenCheckpoint { head: head(9, found), demanded }.shortage(LogId(1))
+        };
+        assert!(
+            shortage(1, Some(2)).unwrap().contains("has 1 cosignature, and verifiers demand 2")
+        );
+        assert_eq!([shortage(2, Some(2)), shortage(0, None)], [None, None]);
+    }
+}
