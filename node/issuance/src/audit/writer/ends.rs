@@ -474,7 +474,6 @@ mod tests {
         let (machine, _) = after_backup(true).await;
         let mut writer = machine.start(true).await;
         assert_eq!(writer.accept_losses().await, Ok(true));
-        writer.close().await;
         let (other, _) = after_backup(true).await;
         let machine = Machine { directory: machine.directory, ..other };
         assert_eq!(loss(&machine.start(false).await), Some((LossCause::Unknown, 0, 280)));

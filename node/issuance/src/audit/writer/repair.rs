@@ -94,7 +94,12 @@ impl AuditWriter {
             self.kept.renew();
             self.repairs += 1;
         }
+        let is_new_log = self.state.borrow().history.log != self.log;
         self.publish();
+        if is_new_log {
+            // The directory may name a log that the database has lost, which is recorded now.
+            self.keep_end().await;
+        }
         Ok(())
     }
 
