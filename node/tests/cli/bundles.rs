@@ -369,6 +369,29 @@ mod long {
         found_again_and_verify(&audited);
     }
 
+    #[test]
+    fn an_export_completes_a_p256_checkpoint_of_0_2_0_and_obeys_the_quorum() {
+        let audited = Audited::with_p256();
+        let note = audited.run("audit export checkpoint").done();
+        let (saved_by_0_2_0, _) = note.trim_end().rsplit_once('\n').unwrap();
+        audited.region.file("old.note", &format!("{saved_by_0_2_0}\n"));
+        let replace = "import sqlite3; sqlite3.connect('region.db', isolation_level=None).execute(\
+                       'UPDATE final_head SET note = ? WHERE size = (SELECT max(size) FROM final_head)', \
+                       [open('old.note', 'rb').read()])";
+        audited.shell(&format!("python3 -c \"{replace}\""));
+        assert_eq!(audited.run("audit export checkpoint --quorum 0").done(), note);
+        let written = audited.run("audit export --out old.tar --output json").json();
+        assert_eq!(written["warnings"], Value::Null);
+        audited.shell("tar -xf old.tar -C all");
+        assert_eq!(fs::read_to_string(audited.log.join("checkpoint")).unwrap(), note);
+
+        for command in
+            ["audit export checkpoint --quorum 1", "audit export --out no.tar --quorum 1"]
+        {
+            assert!(audited.run(command).failed(1).contains("checkpoint with 1 cosignature"));
+        }
+    }
+
     /// 0.2.0 leaves such a database.
     #[test]
     fn keys_of_an_earlier_ledger_are_found_without_a_history() {
@@ -377,27 +400,6 @@ mod long {
                       .execute('DELETE FROM region_note WHERE name = ?', [b'evidence keys'])";
         audited.shell(&format!("python3 -c \"{forget}\""));
         found_again_and_verify(&audited);
-    }
-}
-
-#[test]
-fn an_export_completes_a_p256_checkpoint_of_0_2_0_and_obeys_the_quorum() {
-    let audited = Audited::with_p256();
-    let note = audited.run("audit export checkpoint").done();
-    let (saved_by_0_2_0, _) = note.trim_end().rsplit_once('\n').unwrap();
-    audited.region.file("old.note", &format!("{saved_by_0_2_0}\n"));
-    let replace = "import sqlite3; sqlite3.connect('region.db', isolation_level=None).execute(\
-                   'UPDATE final_head SET note = ? WHERE size = (SELECT max(size) FROM final_head)', \
-                   [open('old.note', 'rb').read()])";
-    audited.shell(&format!("python3 -c \"{replace}\""));
-    assert_eq!(audited.run("audit export checkpoint --quorum 0").done(), note);
-    let written = audited.run("audit export --out old.tar --output json").json();
-    assert_eq!(written["warnings"], Value::Null);
-    audited.shell("tar -xf old.tar -C all");
-    assert_eq!(fs::read_to_string(audited.log.join("checkpoint")).unwrap(), note);
-
-    for command in ["audit export checkpoint --quorum 1", "audit export --out no.tar --quorum 1"] {
-        assert!(audited.run(command).failed(1).contains("checkpoint with 1 cosignature"));
     }
 }
 
