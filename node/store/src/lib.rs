@@ -54,7 +54,7 @@ use exequatur_verify::status_list::{ListId, StatusReference};
 use futures_util::future::{BoxFuture, TryFutureExt as _};
 
 pub use anchors::{LEAVES_PAGE, StoredEdge};
-pub use authenticated::{AuthenticatedStore, EndComparison, EndMark, NoteFiles};
+pub use authenticated::{AuthenticatedStore, EndMark, NoteFiles};
 pub use batch::{AdmittedBatch, admit, admit_again};
 pub use deletions::Deletions;
 pub use error::{CopyError, HoldError, OpenError, StoreError};

@@ -81,9 +81,9 @@ pub async fn record_offline(
             open_log(Arc::<AuthenticatedStore>::clone(&store), entropy, personal).await?;
         let stored = store.log_state().await?.stored;
         let compared = store.compare_end(&stored, None, Continuity::Whole).await?;
-        if matches!(compared.continuity, Continuity::Shorter(_)) {
+        if matches!(compared, Continuity::Shorter(_)) {
             // This record must not hide the loss from the next start, or make it look like a change.
-            store.keep_remains(&stored, None, compared.last_recorded_at).await;
+            store.keep_remains(&stored, None).await;
         }
         let is_proven = log.head() == Head::from(&stored.edge) && store.proves_end(&stored).await?;
         let has_level = stored.is_authentic || store.end_mark() == EndMark::AllLogs;

@@ -5,8 +5,8 @@
 //! region that is cut off has none for a long time. So the file has a head that the node has acknowledged.
 //!
 //! ```text
-//! mark u64 | first log u64 | log u64 | size u64 | root | size u64 | root | time u64
-//!            '-- absent before the first head -------'   '-- only after a loss ---'
+//! mark u64 | first log u64 | log u64 | size u64 | root | size u64 | root
+//!            '-- absent before the first head -------'   ' after a loss '
 //! ```
 
 use std::{
@@ -17,7 +17,6 @@ use std::{
     },
 };
 
-use exequatur_core::time::UnixTime;
 use exequatur_platform::{
     blocking::{self, BlockingExecutor},
     error_chain::with_causes,
@@ -31,7 +30,7 @@ use crate::{Head, LogId};
 pub(super) const END_FILE: &str = "log-end";
 
 const BYTES_MIN: usize = 8;
-const BYTES_MAX: usize = 112;
+const BYTES_MAX: usize = 104;
 
 /// The audit logs of a node in which an end without an HMAC is forged. The mark is in the node's
 /// directory, because a writer of the database could remove a row together with the HMAC. It only rises.
@@ -60,15 +59,9 @@ pub(super) struct KeptEnd {
     pub(super) first: LogId,
     pub(super) log: LogId,
     pub(super) head: Head,
-    pub(super) remains: Option<Remains>,
-}
-
-/// What a loss has left of a log. A halted node and commands add records to that. Without this note they
-/// would make the log look changed, and the loss later than it was.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Remains {
-    pub(super) head: Head,
-    pub(super) last_recorded_at: UnixTime,
+    /// What a loss has left of the log. A halted node and commands add records to that. Without this note
+    /// they would make the log look changed, and the loss later than it was.
+    pub(super) remains: Option<Head>,
 }
 
 pub(super) struct EndFile {
@@ -177,10 +170,9 @@ impl EndNote {
         if let Some(KeptEnd { first, log, head, remains }) = self.kept {
             bytes.extend([first.0, log.0, head.size].into_iter().flat_map(u64::to_be_bytes));
             bytes.extend(head.root);
-            if let Some(Remains { head, last_recorded_at }) = remains {
+            if let Some(head) = remains {
                 bytes.extend(head.size.to_be_bytes());
                 bytes.extend(head.root);
-                bytes.extend(last_recorded_at.seconds().to_be_bytes());
             }
         }
         bytes
@@ -200,9 +192,7 @@ impl EndNote {
         let log = LogId(take_number(&mut bytes)?);
         let mut kept = KeptEnd { first, log, head: take_head(&mut bytes)?, remains: None };
         if !bytes.is_empty() {
-            let head = take_head(&mut bytes)?;
-            let last_recorded_at = UnixTime::from_seconds(take_number(&mut bytes)?);
-            kept.remains = Some(Remains { head, last_recorded_at });
+            kept.remains = Some(take_head(&mut bytes)?);
         }
         Some(Self { mark, kept: Some(kept) })
     }
@@ -230,10 +220,7 @@ mod tests {
     fn each_form_is_read_again_and_a_part_of_one_is_not() {
         let head = Head { size: 9, root: [1; 32] };
         let whole = KeptEnd { first: LogId(1), log: LogId(2), head, remains: None };
-        let remains = Some(Remains {
-            head: Head { size: 4, root: [2; 32] },
-            last_recorded_at: UnixTime::from_seconds(7),
-        });
+        let remains = Some(Head { size: 4, root: [2; 32] });
         for (mark, kept, length) in [
             (EndMark::AllLogs, None, BYTES_MIN),
             (EndMark::NoLog, Some(whole), 64),

@@ -1,24 +1,11 @@
 //! Compares this node's log with the end that its directory has kept, and keeps that end.
 
 use exequatur_audit::{Continuity, Frontier};
-use exequatur_core::time::UnixTime;
 
-use super::{
-    AuthenticatedStore, EndMark,
-    end_file::{KeptEnd, Remains},
-};
+use super::{AuthenticatedStore, EndMark, end_file::KeptEnd};
 use crate::{
     AuditLogStore as _, DatabaseLogs, Head, LogId, Store as _, StoreError, StoredLog, advance,
 };
-
-/// How a log compares with its anchor and with the end in the node's directory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct EndComparison {
-    /// The result of both comparisons. `Shorter(0)` is a loss of an unknown number of records.
-    pub continuity: Continuity,
-    /// The time of the last record before those that are lost, if any are.
-    pub last_recorded_at: UnixTime,
-}
 
 impl AuthenticatedStore {
     /// Returns the logs of this node whose ends must be proven.
@@ -39,6 +26,8 @@ impl AuthenticatedStore {
     /// `by_anchor` is how it compares with `anchor`. Call this before anything is added to the log, and before
     /// the other methods that keep an end: they do nothing until it is known whose logs these are.
     ///
+    /// Returns the result of both comparisons. `Shorter(0)` is a loss of an unknown number of records.
+    ///
     /// # Errors
     /// The database fails.
     pub async fn compare_end(
@@ -46,11 +35,10 @@ impl AuthenticatedStore {
         stored: &StoredLog,
         anchor: Option<Head>,
         mut by_anchor: Continuity,
-    ) -> Result<EndComparison, StoreError> {
+    ) -> Result<Continuity, StoreError> {
         let own = self.own_logs(stored).await?;
         let first = own.last().copied().unwrap_or(stored.log);
         let anchored = anchor.map_or(0, |head| head.size);
-        let mut last_recorded_at = stored.last_recorded_at;
         let head = Head::from(&Frontier::empty());
         let unknown = KeptEnd { first, log: stored.log, head, remains: None };
         let mut kept = self.files.end.kept().filter(|kept| kept.first == first).unwrap_or(unknown);
@@ -64,18 +52,17 @@ impl AuthenticatedStore {
                 Continuity::Shorter(0)
             }
         } else if let Some(remains) = kept.remains {
-            let lost = kept.head.size.saturating_sub(remains.head.size);
+            let lost = kept.head.size.saturating_sub(remains.size);
             if lost > 0 && self.continues(stored, kept.head).await? == Continuity::Whole {
                 // An operator has found the database with the missing records.
                 kept.remains = None;
                 Continuity::Whole
             } else {
-                last_recorded_at = last_recorded_at.min(remains.last_recorded_at);
-                if anchored > remains.head.size {
+                if anchored > remains.size {
                     // Records from after the loss may have taken the numbers of anchored ones.
-                    by_anchor = Continuity::Shorter(anchored - remains.head.size);
+                    by_anchor = Continuity::Shorter(anchored - remains.size);
                 }
-                match self.continues(stored, remains.head).await? {
+                match self.continues(stored, remains).await? {
                     Continuity::Whole => Continuity::Shorter(lost),
                     Continuity::Shorter(more) => Continuity::Shorter(lost + more),
                     Continuity::Different => Continuity::Different,
@@ -87,14 +74,13 @@ impl AuthenticatedStore {
             Continuity::Whole
         };
         self.files.end.change(|note| note.kept = Some(kept));
-        let continuity = match (by_anchor, by_directory) {
+        Ok(match (by_anchor, by_directory) {
             (Continuity::Different, _) | (_, Continuity::Different) => Continuity::Different,
             (Continuity::Shorter(one), Continuity::Shorter(other)) => {
                 Continuity::Shorter(one.max(other))
             }
             (Continuity::Whole, other) | (other, Continuity::Whole) => other,
-        };
-        Ok(EndComparison { continuity, last_recorded_at })
+        })
     }
 
     /// Keeps a head of this node's log in its directory. All of its records must be acknowledged, and the
@@ -113,12 +99,7 @@ impl AuthenticatedStore {
     /// Keeps what a loss has left of this node's log, before records are added to that. Until another log
     /// continues it, or the missing records are back, [`Self::compare_end`] then finds the same loss.
     /// A failure is only logged.
-    pub async fn keep_remains(
-        &self,
-        stored: &StoredLog,
-        anchor: Option<Head>,
-        last_recorded_at: UnixTime,
-    ) {
+    pub async fn keep_remains(&self, stored: &StoredLog, anchor: Option<Head>) {
         let found = Head::from(&stored.edge);
         self.files.end.change(|note| {
             let Some(kept) = &mut note.kept else { return };
@@ -128,11 +109,19 @@ impl AuthenticatedStore {
             if let Some(anchor) = anchor.filter(|anchor| anchor.size > kept.head.size) {
                 kept.head = anchor;
             }
-            if kept.remains.is_none_or(|remains| found.size < remains.head.size) {
-                kept.remains = Some(Remains { head: found, last_recorded_at });
+            if kept.remains.is_none_or(|remains| found.size < remains.size) {
+                kept.remains = Some(found);
             }
         });
         self.files.end.save().await;
+    }
+
+    /// Returns the number of records that [`Self::keep_remains`] has noted for a log. All later ones were
+    /// written after the loss.
+    #[must_use]
+    pub fn records_before_loss(&self, log: LogId) -> Option<u64> {
+        let kept = self.files.end.kept().filter(|kept| kept.log == log)?;
+        kept.remains.map(|remains| remains.size)
     }
 
     fn set_end(&self, log: LogId, head: Head) {

@@ -16,7 +16,7 @@ use std::{sync::Arc, time::Duration};
 use exequatur_audit::{Continuity, LossEvidence};
 use exequatur_platform::clock::within;
 use exequatur_store::{
-    AppendItem, AuthenticatedStore, EndComparison, EndMark, Head, LogId, StoreError, StoredLog,
+    AppendItem, AuthenticatedStore, EndMark, Head, LogId, StoreError, StoredLog,
 };
 use tokio::time::Instant;
 
@@ -156,9 +156,9 @@ impl AuditWriter {
         &self,
         stored: &StoredLog,
         continuity: Continuity,
-    ) -> Result<EndComparison, AuditFault> {
+    ) -> Result<Continuity, AuditFault> {
         let Some(end) = &self.end else {
-            return Ok(EndComparison { continuity, last_recorded_at: stored.last_recorded_at });
+            return Ok(continuity);
         };
         let anchor = self.anchor(stored.log)?;
         Ok(Box::pin(end.parts.store.compare_end(stored, anchor, continuity)).await?)
@@ -198,9 +198,16 @@ impl AuditWriter {
             self.end.as_ref().filter(|_| evidence.continuity != Continuity::Different)
         {
             let anchor = self.anchor(stored.log)?;
-            end.parts.store.keep_remains(stored, anchor, evidence.last_recorded_at).await;
+            end.parts.store.keep_remains(stored, anchor).await;
         }
         Ok(())
+    }
+
+    /// Returns the number of records of a log, without those that the node knows to be from after a loss.
+    pub(super) fn records_before_loss(&self, stored: &StoredLog) -> u64 {
+        let kept =
+            self.end.as_ref().and_then(|end| end.parts.store.records_before_loss(stored.log));
+        kept.unwrap_or_else(|| stored.edge.size())
     }
 
     /// Finds out who has written one of this node's logs. `anchor` is its anchored head.
@@ -372,17 +379,27 @@ mod tests {
         writer.state.borrow().halt.map(|halt| halt.gap.cause)
     }
 
-    /// Returns the cause of the halt, the number of lost records, and the time from which they are.
-    fn loss(writer: &AuditWriter) -> Option<(LossCause, u64, u64)> {
+    /// Returns the cause of the halt, and the number of lost records.
+    fn loss(writer: &AuditWriter) -> Option<(LossCause, u64)> {
         let gap = writer.state.borrow().halt?.gap;
-        Some((gap.cause, gap.lost_records, gap.lost_from.seconds()))
+        Some((gap.cause, gap.lost_records))
+    }
+
+    /// Ends the halt, and returns the gap that the next log has recorded.
+    async fn accept(writer: &mut AuditWriter) -> Gap {
+        assert_eq!(writer.accept_losses().await, Ok(true));
+        let first = writer.store.audit_page_of(writer.log, 0, 1).await.unwrap().remove(0);
+        serde_json::from_slice(&first.sealed.record).unwrap()
     }
 
     async fn record_at(writer: &mut AuditWriter, seconds: u64) {
         let recorded_at = UnixTime::from_seconds(seconds);
         let append = AppendItem { recorded_at, ..AppendItem::default() };
-        let item = AuditItem { record: Some(b"{}".to_vec()), append, ..AuditItem::default() };
-        writer.save_items(vec![item]).await.unwrap();
+        let record = Some(format!(r#"{{"at":{seconds},"event":"heartbeat"}}"#).into_bytes());
+        writer
+            .save_items(vec![AuditItem { record, append, ..AuditItem::default() }])
+            .await
+            .unwrap();
     }
 
     /// Returns a machine whose log has two records after the backup `old`, and its writer.
@@ -398,7 +415,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_database_that_goes_back_after_a_stop_has_a_loss_until_it_is_recorded() {
-        for has_feature in [true, false] {
+        // Without an HMAC nothing proves the record that remains.
+        for (has_feature, lost_from) in [(true, 80), (false, 0)] {
             let (machine, writer) = after_backup(has_feature).await;
             writer.close().await;
             assert_eq!(loss(&machine.start(false).await), None);
@@ -406,11 +424,12 @@ mod tests {
             // The records of the halted node outnumber the lost ones.
             for _ in 0..4 {
                 let mut writer = machine.start(false).await;
-                assert_eq!(loss(&writer), Some((LossCause::Unknown, 2, 80)));
+                assert_eq!(loss(&writer), Some((LossCause::Unknown, 2)));
                 record_at(&mut writer, 900).await;
                 writer.close().await;
             }
-            assert_eq!(machine.start(false).await.accept_losses().await, Ok(true));
+            let gap = accept(&mut machine.start(false).await).await;
+            assert_eq!((gap.lost_records, gap.lost_from.seconds()), (2, lost_from));
             assert_eq!(loss(&machine.start(false).await), None);
         }
     }
@@ -430,7 +449,7 @@ mod tests {
     #[tokio::test]
     async fn a_killed_node_has_kept_its_head_only_if_an_anchor_was_overdue() {
         for (waited, expected) in
-            [(ANCHOR_WITHIN / 2, None), (ANCHOR_WITHIN, Some((LossCause::Unknown, 2, 80)))]
+            [(ANCHOR_WITHIN / 2, None), (ANCHOR_WITHIN, Some((LossCause::Unknown, 2)))]
         {
             let (machine, mut writer) = after_backup(true).await;
             let now = Instant::now();
@@ -476,7 +495,7 @@ mod tests {
         assert_eq!(writer.accept_losses().await, Ok(true));
         let (other, _) = after_backup(true).await;
         let machine = Machine { directory: machine.directory, ..other };
-        assert_eq!(loss(&machine.start(false).await), Some((LossCause::Unknown, 0, 280)));
+        assert_eq!(loss(&machine.start(false).await), Some((LossCause::Unknown, 0)));
     }
 
     #[tokio::test]
@@ -557,10 +576,7 @@ mod tests {
                     writer.store.keep_audit_edge(edge, 0).await.unwrap();
                 }
             }
-            let mut writer = machine.start(true).await;
-            assert_eq!(writer.accept_losses().await, Ok(true));
-            let first = writer.store.audit_page_of(writer.log, 0, 1).await.unwrap().remove(0);
-            let gap: Gap = serde_json::from_slice(&first.sealed.record).unwrap();
+            let gap = accept(&mut machine.start(true).await).await;
             assert_eq!((gap.cause, gap.lost_from.seconds()), (LossCause::Unknown, expected));
         }
     }

@@ -27,8 +27,8 @@ use exequatur_platform::{
 };
 use exequatur_policy::config::OnLoss;
 use exequatur_store::{
-    AuditLogState, DatabaseLogs, EndComparison, Head, LogId, OutboxRow, ProofError, RecordId,
-    StoreError, StoredLog, prove_records,
+    AuditLogState, DatabaseLogs, Head, LogId, OutboxRow, ProofError, RecordId, StoreError,
+    StoredLog, prove_records,
 };
 use exequatur_verify::{jose::base64url, status_list::ListId};
 use serde::Deserialize;
@@ -140,8 +140,7 @@ impl AuditWriter {
         let AuditLogState { server, stored, .. } = timed(self.store.log_state()).await?;
         self.at_start = Some((stored.clone(), parts.clock.now()));
         self.losses = Some(Arc::new(parts));
-        let EndComparison { continuity, last_recorded_at } =
-            self.compare_end(&stored, continuity).await?;
+        let continuity = self.compare_end(&stored, continuity).await?;
         if self.kept.edge() != &stored.edge {
             // The row has changed since the log was opened. Only the one that is checked may be continued.
             self.restart_at(stored.edge.clone());
@@ -159,7 +158,7 @@ impl AuditWriter {
             continuity,
             has_failed_over: stored.missed_failover(server) || stored.loss.is_some(),
             lacks_rows: lacks_start,
-            last_recorded_at,
+            last_recorded_at: stored.last_recorded_at,
         };
         if self.kept.edge() == &stored.edge {
             self.handle_loss(&evidence, &stored, Vec::new()).await?;
@@ -444,6 +443,7 @@ impl AuditWriter {
     ///
     /// `sealed` has the anchor and a saved edge. A halted node makes neither, so their last records count. It
     /// does authenticate an end behind the loss. There only tokens and heartbeats count, which it never writes.
+    /// No record counts that the node's directory shows to be from after the loss.
     async fn proven_until(
         &self,
         stored: &StoredLog,
@@ -454,9 +454,11 @@ impl AuditWriter {
         heads.extend(stored.is_authentic.then(|| (Head::from(&stored.edge), false)));
         heads.retain(|(head, _)| head.size <= stored.edge.size());
         let unhalted = [EventKind::TokenAuthorized.as_str(), EventKind::Heartbeat.as_str()];
+        let remaining = self.records_before_loss(stored);
         let mut until = UnixTime::default();
         for (head, is_sealed) in heads {
-            let last = head.size.saturating_sub(TILE_WIDTH)..head.size;
+            let end = head.size.min(remaining);
+            let last = end.saturating_sub(TILE_WIDTH)..end;
             let records = match prove_records(&logs, stored.log, last, &head).await {
                 Ok(records) => records,
                 Err(ProofError::Mismatch { .. }) => continue,
