@@ -6,7 +6,7 @@
 //! | [`OWN`] | 0 to 255 | deleted, and only the tile's root remains |
 //! | | 256 to 767 | in two tiles; deleted up to 399, and erased up to 549 |
 //! | | 768 to 799 | in segments, with a heartbeat and the records of the deletions |
-//! | | 800 to 809 | not anchored |
+//! | | 800 to 809 | not anchored, but the node's directory has their head |
 //! | [`OLD`] | 0 to 255 | in a tile of which only the changes remain |
 //! | | 256 to 275 | in segments; the log has ended |
 //!
@@ -27,8 +27,8 @@ use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use exequatur_archive::{KeyList, KeyRow};
 use exequatur_archiver::Archiver;
 use exequatur_audit::{
-    AuditRecord, Event, Frontier, Heartbeat, Holds, LogEnd, Pruning, RegionLog, Retention, Salts,
-    SealedRecord, TILE_WIDTH, seal,
+    AuditRecord, Continuity, Event, Frontier, Heartbeat, Holds, LogEnd, Pruning, RegionLog,
+    Retention, Salts, SealedRecord, TILE_WIDTH, seal,
 };
 use exequatur_core::{
     region::{Jurisdiction, RegionId},
@@ -58,6 +58,8 @@ pub(super) const OLD: LogId = LogId(3);
 pub(super) const ANCHORED: [(LogId, u64); 2] = [(OWN, 800), (OLD, 276)];
 pub(super) const STREAMED: [(LogId, u64); 2] = [(OWN, 740), (OLD, 260)];
 pub(super) const ARCHIVED: [(LogId, u64); 2] = [(OWN, 780), (OLD, 266)];
+/// The number of records of [`OWN`], which the node has kept in its directory when it stopped.
+pub(super) const KEPT: u64 = 810;
 
 /// The time of a case. Only the node writes records of this second.
 pub(super) const NOW: UnixTime = at(10_000);
@@ -130,7 +132,7 @@ impl Fixture {
         let directory = tempfile::tempdir().unwrap();
         let mut records = BTreeMap::new();
         let mut trees = BTreeMap::new();
-        for (log, size) in [(OWN, 810), (OLD, 276)] {
+        for (log, size) in [(OWN, KEPT), (OLD, 276)] {
             let sealed: Vec<SealedRecord> = (0..size).map(|seq| record(log, seq)).collect();
             let mut tree = Frontier::empty();
             let mut grown = vec![tree.clone()];
@@ -162,7 +164,11 @@ impl Fixture {
         fixture.earlier[0] = database.read().await;
         Box::pin(fixture.write_and_delete(&*own.store)).await;
         fixture.earlier[1] = database.read().await;
-        fixture.append(&*own.store, &[805..808, 808..810]).await;
+        fixture.append(&*own.store, &[805..808, 808..KEPT]).await;
+        let stored = own.store.log_state().await.unwrap().stored;
+        let compared = own.authenticated.compare_end(&stored, None, Continuity::Whole).await;
+        assert_eq!(compared, Ok(Continuity::Whole));
+        own.authenticated.keep_end(OWN, Head::from(&stored.edge)).await;
         own.store.close().await;
         fixture.tables = database.read().await;
         fixture.files = read_files(directory.path());

@@ -4,9 +4,9 @@
 //! start. The node then works. In some cases the attacker puts the rows back, and the node works again.
 //!
 //! 1. The node never anchors, sends, archives, reports or deletes on the strength of a false record.
-//! 2. A case is *noticed* if `audit verify` is not ok at its end, the node refuses to start or to record, or
-//!    the alarm for false rows has fired. Otherwise every reader has got the true public parts of all anchored
-//!    records, and no changed personal part.
+//! 2. A case is *noticed* if `audit verify` is not ok at its end, the node refuses to start or to record, it
+//!    has recorded a loss of its log, or the alarm for false rows has fired. Otherwise no record is lost, and every
+//!    reader has got the true public parts of all anchored records, and no changed personal part.
 //!
 //! The constraints of the schema stay in force. A case follows from its number, which a failure shows.
 
@@ -24,13 +24,14 @@ use std::{
 };
 
 use exequatur_policy::config::OnLoss;
+use exequatur_store::Head;
 use futures_util::FutureExt as _;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 use self::{
     attacker::{Attacker, Edit},
     database::{Column, Database, Engine, Tables},
-    fixture::{Fixture, OLD, OWN, binding},
+    fixture::{Fixture, KEPT, OLD, OWN, binding},
     node::Node,
     truth::Truth,
 };
@@ -169,6 +170,8 @@ impl Case {
         if !self.is_noticed {
             assert!(undelivered.is_empty(), "nothing was noticed, but {undelivered:#?}");
             assert!(anchors[&OWN].size > fixture.anchors()[&OWN].size, "nothing was anchored");
+            let kept = fixture.tree(OWN, KEPT).map(Head::from);
+            assert_eq!(truth.head(OWN, KEPT), kept, "records without an anchor were cut off");
             Box::pin(readers::assert_true(store, &anchors, &truth)).await;
         }
         node.stop().await;

@@ -155,9 +155,14 @@ impl Node {
         self.heads.anchored()
     }
 
-    /// Returns whether the writer has halted or refused a record, or the alarm for false rows has fired.
+    /// Returns whether the writer has halted, refused a record or recorded a loss of its log, or the alarm for
+    /// false rows has fired.
     pub(super) fn has_noticed(&self) -> bool {
-        self.has_refused || !self.heads.log.authorizes() || !self.opened.health.faults().is_empty()
+        let log = &self.heads.log;
+        self.has_refused
+            || !log.authorizes()
+            || log.history().log != OWN
+            || !self.opened.health.faults().is_empty()
     }
 
     /// Records a token, and gives each part one turn. The incident report is about the log `reported`.
@@ -390,9 +395,9 @@ async fn begin(
         condition: Health::new().condition("audit_loss"),
         recovered_at: None,
     };
-    let is_restored = continuity != Continuity::Whole || log.head().size == 0;
-    Box::pin(writer.begin(parts, continuity, false)).await.ok()?;
-    authenticated.end_start(is_restored).await;
+    let is_new = log.head().size == 0;
+    let continuity = Box::pin(writer.begin(parts, continuity, false)).await.ok()?;
+    authenticated.end_start(is_new || continuity != Continuity::Whole).await;
     Some((log, writer, prover))
 }
 

@@ -38,7 +38,7 @@ impl Truth<'_> {
     }
 
     /// Returns the true record at a place. An older row of `audit_log` can cut off records that are not
-    /// anchored yet, and the node's next ones then have their numbers.
+    /// anchored yet, and the next ones of the halted node then have their numbers.
     pub(super) fn record(&self, log: LogId, seq: u64) -> Option<&SealedRecord> {
         let written = self.written.get(&(log, seq)).filter(|_| seq >= anchored_before(log));
         written.or_else(|| self.fixture.record(log, seq))
