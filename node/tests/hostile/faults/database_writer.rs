@@ -179,7 +179,9 @@ fn forge_tail(lab: &Lab) -> (u64, u64) {
     runtime().block_on(async {
         let store = open(&location, &binding, OpenMode::Write).await.unwrap();
         let base = store.audit_tail().await.unwrap();
-        store.append(&base, vec![AppendItem { record, ..AppendItem::default() }]).await.unwrap();
+        let recorded_at = exequatur_core::time::UnixTime::from_seconds(1);
+        let item = AppendItem { record, recorded_at, ..AppendItem::default() };
+        store.append(&base, vec![item]).await.unwrap();
         store.close().await;
         (log, base.size())
     })
