@@ -129,8 +129,9 @@ impl Search {
             return Ok(figures);
         }
         let Some(command) = command else {
-            let text = "this node's audit log has no figures of a drill of the last 7 days: run the \
-                        command where the drill was started";
+            let text = "this node's audit log has no figures of a drill of the last 7 days. If the drill \
+                        began on another machine, run the command there. If it began here, it is older, or \
+                        its records were deleted after `audit.records.changes`: repeat the drill";
             return Err(CliError::new(Exit::Local, text));
         };
         let is_lost =

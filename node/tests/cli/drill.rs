@@ -41,5 +41,6 @@ fn without_a_drill_there_is_no_report() {
     let _node = region.serve();
     let answer = region.run(&report);
     assert!(answer.failed(1).contains("has no figures of a drill of the last 7 days"));
+    assert!(answer.err.contains("its records were deleted"), "{}", answer.err);
     assert!(!region.path("report").exists());
 }
