@@ -84,9 +84,13 @@ pub(super) fn verify(
         ));
     }
     let issuer = IssuerClaim::judge(&region, &issuers, jws.payload());
+    let drill = file.as_ref().and_then(|file| serde_json::from_slice::<DrillReport>(file).ok());
+    let verdict = drill.map(|report| report.verdict);
     let checked = json!({
         "region": region,
         "iss_is_confirmed": issuer == IssuerClaim::Present,
+        "file_is_confirmed": file.is_some(),
+        "drill_verdict": verdict,
         "statement": jws.payload(),
     });
     let shown = output.result(&checked, |out| {
@@ -97,7 +101,7 @@ pub(super) fn verify(
         if issuer != IssuerClaim::Present {
             writeln!(out, "not confirmed: `iss` is not the present issuer of {region}")?;
         }
-        Ok(())
+        writeln!(out, "{}", describe_file(file.is_some(), verdict))
     });
     if let IssuerClaim::OfRegion(other) = issuer {
         let text = format_args!(
@@ -107,12 +111,29 @@ pub(super) fn verify(
         return Err(CliError::new(Exit::Degraded, text));
     }
     // A pipeline that checks only the signature must not take a failed drill for a success.
-    match file.and_then(|file| serde_json::from_slice::<DrillReport>(&file).ok()) {
-        Some(DrillReport { verdict }) if verdict != Verdict::Pass => Err(CliError::new(
+    match verdict {
+        Some(verdict) if verdict != Verdict::Pass => Err(CliError::new(
             Exit::Degraded,
             format_args!("the report is genuine, but its verdict is `{}`", verdict.word()),
         )),
         Some(_) | None => shown,
+    }
+}
+
+/// Says what was checked beside the signature. `verdict` is that of the file, if it is a drill's report.
+fn describe_file(is_compared: bool, verdict: Option<Verdict>) -> String {
+    match (is_compared, verdict) {
+        (false, _) => {
+            "no file was compared: add `--file` with the file that the statement is about"
+                .to_owned()
+        }
+        (true, None) => "the file matches the statement".to_owned(),
+        (true, Some(verdict)) => {
+            format!(
+                "the file matches the statement, and the drill's verdict is `{}`",
+                verdict.word()
+            )
+        }
     }
 }
 
@@ -205,6 +226,13 @@ mod tests {
             };
             assert!(is_expected, "{signer} {said}: {found:?}");
         }
+    }
+
+    #[test]
+    fn the_output_says_whether_a_file_was_compared() {
+        assert!(describe_file(false, None).starts_with("no file was compared"));
+        assert_eq!(describe_file(true, None), "the file matches the statement");
+        assert!(describe_file(true, Some(Verdict::Pass)).ends_with("verdict is `pass`"));
     }
 
     #[test]
