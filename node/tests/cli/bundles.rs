@@ -287,7 +287,7 @@ fn a_changed_database_gives_no_bundle(audited: &Audited) {
     );
     assert!(!audited.region.path("changed.tar").exists());
     let incident = audited.run(&format!("audit incident {}", "A".repeat(43)));
-    assert!(incident.failed(1).contains("the audit log was changed"));
+    assert!(incident.failed(3).contains("the audit log was changed"));
 }
 
 mod long {
