@@ -79,7 +79,7 @@ impl BucketReader {
     }
 
     /// Returns a file, or `None` if the server says that it does not exist, for example because it has
-    /// expired since it was listed.
+    /// expired since it was listed. Of a file that is longer than the format permits, the end may be missing.
     ///
     /// # Errors
     /// The file cannot be read.
@@ -87,7 +87,7 @@ impl BucketReader {
         if let Some(fetched) = self.ahead.remove(path) {
             return Ok(fetched?);
         }
-        let Some(folder) = series(path) else { return Ok(self.from.read(path).await?) };
+        let Some(folder) = series(path) else { return Ok(self.from.read_beginning(path).await?) };
         let next = following(&self.paths, folder, path);
         let log_of = |path: &str| LogPath::split(path).map(|(log, _)| log);
         self.ahead.retain(|other, _| {
@@ -97,8 +97,8 @@ impl BucketReader {
         // A tile of records is read twice if the tile of its leaves has expired.
         let lacking: Vec<&str> =
             next.into_iter().filter(|other| !self.ahead.contains_key(*other)).collect();
-        let reads: Vec<_> = lacking.iter().map(|other| self.from.read(other)).collect();
-        let (wanted, fetched) = tokio::join!(self.from.read(path), join_all(reads));
+        let reads: Vec<_> = lacking.iter().map(|other| self.from.read_beginning(other)).collect();
+        let (wanted, fetched) = tokio::join!(self.from.read_beginning(path), join_all(reads));
         self.ahead.extend(lacking.into_iter().map(str::to_owned).zip(fetched));
         Ok(wanted?)
     }
@@ -182,6 +182,15 @@ mod tests {
             let fetched = (number + 1).next_multiple_of(READ_AHEAD);
             assert_eq!(server.requests("GET /logs/a/").len(), fetched, "{path}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_file_that_is_too_long_is_left_to_the_verifier() {
+        let server = FakeBucket::start(Behaviour::default());
+        let mut reader = open(&server, &[tile("0", 0)]).await;
+        let length = usize::try_from(exequatur_archive::FILE_BYTES_MAX).unwrap() + 1;
+        server.state().files.insert(format!("a/{}", tile("0", 0)), "x".repeat(length));
+        assert_eq!(reader.read(&tile("0", 0)).await.unwrap().unwrap().len(), length);
     }
 
     #[tokio::test]

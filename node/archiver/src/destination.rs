@@ -11,7 +11,7 @@ use exequatur_policy::{
 use exequatur_providers::{Egress, EgressError, FetchLimits, TrustRoots};
 use futures_util::TryStreamExt as _;
 use object_store::{
-    Attribute, Attributes, ClientOptions, Error, HeaderMap, HeaderValue, ObjectStore,
+    Attribute, Attributes, ClientOptions, Error, GetResult, HeaderMap, HeaderValue, ObjectStore,
     ObjectStoreExt as _, PutMode, PutOptions, RetryConfig, RetryError,
     aws::{AmazonS3Builder, AwsAuthorizer, AwsCredential, Checksum},
     client::{HttpClient, HttpConnector, HttpRequest, HttpRequestBody},
@@ -22,8 +22,11 @@ use object_store::{
 
 use crate::credentials::{Credentials, CredentialsError, DEFAULT_PROFILE};
 
-/// The time limit for one file.
-const DEADLINE: Duration = Duration::from_secs(60);
+/// The time limit for one request, with its response.
+const DEADLINE: Duration = Duration::from_secs(30);
+/// The time within which a request that has failed is sent again. It is less than [`DEADLINE`], so that
+/// nobody waits several times for a server that hangs.
+const RETRY_WITHIN: Duration = Duration::from_secs(10);
 /// The maximum length of an error code. The longest ones of S3 have about 50 characters.
 const CODE_CHARS_MAX: usize = 64;
 /// The number of bytes after which the body of a response about a file is no longer read.
@@ -116,7 +119,11 @@ impl Destination {
             .with_bucket_name(&bucket.name)
             .with_access_key_id(&key_id)
             .with_secret_access_key(&secret)
-            .with_retry(RetryConfig { max_retries: 2, ..RetryConfig::default() })
+            .with_retry(RetryConfig {
+                max_retries: 2,
+                retry_timeout: RETRY_WITHIN,
+                ..RetryConfig::default()
+            })
             .with_http_connector(Connector(client.clone()));
         if let Some(token) = &token {
             builder = builder.with_token(token);
@@ -138,8 +145,34 @@ impl Destination {
     /// Returns the stored bytes of a file, whatever its `Content-Encoding` is, or `None` if there is no
     /// such file.
     pub(crate) async fn read(&self, path: &str) -> Result<Option<Vec<u8>>, DestinationError> {
-        let found = match self.files.get(&path.into()).await {
-            Ok(found) => found,
+        let Some(found) = self.get(path).await? else { return Ok(None) };
+        if found.meta.size > FILE_BYTES_MAX {
+            let reason = "it is longer than any file of an archive".to_owned();
+            return Err(DestinationError::Failed { path: path.to_owned(), reason });
+        }
+        Ok(Some(found.bytes().await.map_err(|error| failed(path, &error))?.into()))
+    }
+
+    /// Does the same, but of a file that is too long it returns a beginning that is too long as well. A
+    /// verifier holds that against the file's own log, and not against the whole bucket.
+    pub(crate) async fn read_beginning(
+        &self,
+        path: &str,
+    ) -> Result<Option<Vec<u8>>, DestinationError> {
+        let Some(found) = self.get(path).await? else { return Ok(None) };
+        let mut chunks = found.into_stream();
+        let mut bytes = Vec::new();
+        while bytes.len() as u64 <= FILE_BYTES_MAX
+            && let Some(chunk) = chunks.try_next().await.map_err(|error| failed(path, &error))?
+        {
+            bytes.extend_from_slice(&chunk);
+        }
+        Ok(Some(bytes))
+    }
+
+    async fn get(&self, path: &str) -> Result<Option<GetResult>, DestinationError> {
+        match self.files.get(&path.into()).await {
+            Ok(found) => Ok(Some(found)),
             Err(error) => {
                 let refusal = failed(path, &error);
                 // A missing bucket and a proxy answer with status 404 too, and say nothing about the file.
@@ -147,14 +180,9 @@ impl Destination {
                     Some(_) => refusal.code() == Some("NoSuchKey"),
                     None => matches!(error, Error::NotFound { .. }),
                 };
-                return if is_absent { Ok(None) } else { Err(refusal) };
+                if is_absent { Ok(None) } else { Err(refusal) }
             }
-        };
-        if found.meta.size > FILE_BYTES_MAX {
-            let reason = "it is longer than any file of an archive".to_owned();
-            return Err(DestinationError::Failed { path: path.to_owned(), reason });
         }
-        Ok(Some(found.bytes().await.map_err(|error| failed(path, &error))?.into()))
     }
 
     /// Returns the sorted paths, from the archive's root, of all files below a folder such as
@@ -315,6 +343,13 @@ fn failed(path: &str, error: &(dyn StdError + 'static)) -> DestinationError {
         let code = response.body().and_then(error_code).map(str::to_owned);
         return DestinationError::Refused { path, status: status.as_u16(), code };
     }
+    if causes()
+        .filter_map(|cause| cause.downcast_ref::<reqwest::Error>())
+        .any(reqwest::Error::is_timeout)
+    {
+        let reason = format!("the server has not answered within {} s", DEADLINE.as_secs());
+        return DestinationError::Failed { path, reason };
+    }
     // The outer errors repeat the URL, and the time that the request took.
     let text = causes().last().map_or_else(|| with_causes(error), ToString::to_string);
     DestinationError::Failed { path, reason: sanitise(&text) }
@@ -460,6 +495,21 @@ mod tests {
             let said = refusal(&body).await;
             assert!(said.contains(&format!("`{code}`")) && said.contains(step), "{said}");
             assert_eq!(said.contains("grant"), code == "AccessDenied", "{said}");
+        }
+    }
+
+    mod long {
+        use super::*;
+
+        #[tokio::test]
+        async fn a_server_that_hangs_is_asked_once() {
+            let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+            let mut server = FakeBucket::start(Behaviour::default());
+            server.settings.endpoint = format!("http://{}", listener.local_addr().unwrap());
+            let said = with_causes(&server.open().list("").await.unwrap_err());
+            assert!(said.contains("has not answered within 30 s"), "{said}");
+            listener.set_nonblocking(true).unwrap();
+            assert_eq!(listener.incoming().map_while(Result::ok).count(), 1);
         }
     }
 

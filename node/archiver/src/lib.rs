@@ -48,6 +48,9 @@ use self::{
 
 /// The time without a record after which any node archives the log of another one.
 const ABANDONED_AFTER: Ttl = Ttl::from_seconds(300);
+/// A turn is overdue when it has taken a whole interval, but not before this time: a busy machine may need
+/// longer than a very short interval.
+const OVERDUE_MIN: Duration = Duration::from_secs(10);
 /// The number of records that are verified and written together. It keeps the core for milliseconds.
 const STEP_RECORDS: u64 = 1_024;
 const DAY_SECONDS: u64 = 86_400;
@@ -157,35 +160,49 @@ pub struct TileReader<'a> {
 }
 
 impl Archiver {
-    /// Archives the logs as long as the node runs. An archive that fails degrades the node, and keeps
-    /// it in rotation. Never returns.
+    /// Archives the logs as long as the node runs. An archive that fails or is overdue degrades the
+    /// node, and keeps it in rotation. Never returns.
     pub async fn run(self, condition: Condition) -> Infallible {
-        let faults = std::sync::Mutex::new(BTreeMap::new());
+        let faults = std::sync::Mutex::new(BTreeMap::<String, String>::new());
         condition.ready();
-        let keep = async |archive: &AuditArchive, mut finished: Finished| loop {
-            let name = archive.name.clone();
-            let fault =
-                self.archive(archive, &mut finished).await.err().map(|error| with_causes(&error));
-            {
-                let mut faults = lock(&faults);
-                if let Some(error) = fault {
-                    let reason = format!("the audit archive `{name}` is behind: {error}");
-                    if faults.insert(name, reason).is_none() {
-                        tracing::warn!(
-                            archive = archive.name,
-                            error,
-                            "cannot archive the audit log: the node tries again"
-                        );
-                    }
-                } else if faults.remove(&name).is_some() {
-                    tracing::info!(archive = name, "archives the audit log again");
+        let report = |name: &str, fault: Option<String>| {
+            let mut faults = lock(&faults);
+            if let Some(error) = fault {
+                let reason = format!("the audit archive `{name}` is behind: {error}");
+                if faults.insert(name.to_owned(), reason).is_none() {
+                    tracing::warn!(
+                        archive = name,
+                        error,
+                        "cannot archive the audit log: the node tries again"
+                    );
                 }
-                match faults.values().cloned().reduce(|all, next| format!("{all}; {next}")) {
-                    Some(reasons) => condition.degraded(reasons),
-                    None => condition.ready(),
-                }
+            } else if faults.remove(name).is_some() {
+                tracing::info!(archive = name, "archives the audit log again");
             }
-            tokio::time::sleep(Duration::from_secs(archive.every.seconds().into())).await;
+            match faults.values().cloned().reduce(|all, next| format!("{all}; {next}")) {
+                Some(reasons) => condition.degraded(reasons),
+                None => condition.ready(),
+            }
+        };
+        let keep = async |archive: &AuditArchive, mut finished: Finished| loop {
+            let every = Duration::from_secs(archive.every.seconds().into());
+            let limit = every.max(OVERDUE_MIN);
+            let mut turn = Box::pin(self.archive(archive, &mut finished));
+            // An overdue turn goes on, because it may only have much to copy.
+            let outcome = match tokio::time::timeout(limit, &mut turn).await {
+                Ok(outcome) => outcome,
+                Err(_) => {
+                    // The fault of the last turn says more.
+                    let has_fault = lock(&faults).contains_key(archive.name.as_str());
+                    if !has_fault {
+                        report(&archive.name, Some(describe_overdue(limit)));
+                    }
+                    turn.as_mut().await
+                }
+            };
+            drop(turn);
+            report(&archive.name, outcome.err().map(|error| with_causes(&error)));
+            tokio::time::sleep(every).await;
         };
         let mut keeping = Vec::new();
         for archive in &self.archives {
@@ -337,6 +354,14 @@ impl Archiver {
         }
         Ok(())
     }
+}
+
+fn describe_overdue(limit: Duration) -> String {
+    format!(
+        "its turn has not ended within {} s. Unless the archive is catching up, check that its server or \
+         folder answers, and the database",
+        limit.as_secs()
+    )
 }
 
 impl<'a> TileReader<'a> {
