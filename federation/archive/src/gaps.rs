@@ -1,6 +1,6 @@
 //! Sorts the records that a bundle lacks into deleted and absent ones.
 
-use std::{borrow::Cow, collections::BTreeMap};
+use std::{borrow::Cow, collections::BTreeMap, ops::Range};
 
 use exequatur_audit::{DeletionFault, Deletions};
 use exequatur_core::time::UnixTime;
@@ -62,14 +62,19 @@ impl Findings {
     }
 
     /// Returns whether records or logs are missing that a reader would expect: the bundle reports a
-    /// loss, has a gap between its records or after the earlier checkpoint, or a log is missing or refused.
+    /// loss, has a gap between its records or after the earlier checkpoint, lacks records that an
+    /// archive has promised, or a log or a region is missing or refused. So it is if no log is left at all.
     ///
     /// This is the check of a bundle without a period. False does not mean that it is complete: only a
     /// [`PeriodCheck`](crate::PeriodCheck) shows that.
     #[must_use]
     pub fn has_gaps(&self) -> bool {
-        let is_incomplete = |log: &LogFindings| !log.losses.is_empty() || log.has_gap();
+        let is_incomplete = |log: &LogFindings| {
+            !log.losses.is_empty() || log.has_gap() || !log.lacking_promised().is_empty()
+        };
         !self.refused.is_empty()
+            || self.logs.is_empty()
+            || !self.missing_regions.is_empty()
             || !self.missing_logs.is_empty()
             || self.logs.iter().any(is_incomplete)
     }
@@ -150,6 +155,20 @@ impl LogFindings {
     fn end(&self) -> Option<UnixTime> {
         let has_last = self.proven.last().is_some_and(|records| records.end == self.size);
         self.cosigners.values().copied().max().or_else(|| self.last_at.filter(|_| has_last))
+    }
+
+    /// Returns the [promised](Self::promised) records that are absent.
+    #[must_use]
+    pub fn lacking_promised(&self) -> Vec<Range<u64>> {
+        let mut lacking = Vec::new();
+        for promised in &self.promised {
+            let parts = self
+                .absent
+                .iter()
+                .map(|gap| gap.start.max(promised.start)..gap.end.min(promised.end));
+            lacking.extend(parts.filter(|part| !part.is_empty()));
+        }
+        lacking
     }
 
     /// Returns whether records are absent between proven ones, or between the earlier checkpoint and them.

@@ -200,7 +200,7 @@ impl Keys {
         let witnesses = others.iter().map(|(region, _)| *region).collect::<BTreeSet<_>>().len();
         let quorum = quorum.unwrap_or(default_quorum(witnesses));
         if times.len() < quorum {
-            return Err(Fault::NoQuorum { cosigners: times.len(), quorum });
+            return Err(Fault::NoQuorum { cosigners: times.len(), quorum, witnesses });
         }
         Ok(Cosigners { times, witnesses })
     }

@@ -15,7 +15,10 @@ use exequatur_audit::{EventKind, Heartbeat, LogEnd, ORDER_MARGIN, RegionLog};
 use exequatur_core::time::UnixTime;
 use serde::Serialize;
 
-use crate::{Findings, Keys, LogFindings, LogPath, ProvenRecord, Repository, layout::is_object};
+use crate::{
+    Findings, Keys, LogFindings, LogPath, ProvenRecord, Repository, archive_regions,
+    layout::is_object,
+};
 
 /// The name of the file in a region's folder that names the period for which a bundle was made.
 pub const PERIOD: &str = "period";
@@ -36,8 +39,8 @@ pub struct Completeness {
     pub period: Range<UnixTime>,
     /// The worst verdict of a region.
     pub verdict: PeriodVerdict,
-    /// Each region of which the bundle has a log, also a refused or an expired one. Nothing is said about
-    /// others, such as a stand-in.
+    /// Each region of which the bundle has a file, or that is demanded. Nothing is said about others, such
+    /// as a stand-in.
     pub regions: Vec<RegionCompleteness>,
 }
 
@@ -92,6 +95,16 @@ pub enum Obstacle {
     FalseEnd { log: String, records: u64, size: u64 },
 }
 
+/// What the files [`PERIOD`] of a bundle say.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClaimedPeriod {
+    /// The time that the periods of the regions share. It is `None` if there is no such time, or if a region
+    /// names no period.
+    pub period: Option<Range<UnixTime>>,
+    /// The regions whose file is malformed. They have no part in `period`.
+    pub malformed: BTreeSet<String>,
+}
+
 /// The reason why the period of a bundle is unknown.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
@@ -143,34 +156,40 @@ pub(crate) fn is_period_file(path: &str) -> bool {
     path.split_once('/').is_some_and(|(_, file)| file == PERIOD)
 }
 
-/// Returns the period for which a bundle was made. Of several regions it is the time that their periods
-/// share. Returns `None` if there is no such time, or if a region names no period.
+/// Returns the period for which a bundle was made. An archive is made for none, so its file is not read.
 ///
 /// No signature covers the file. It proves nothing, and only says which period to check.
 ///
 /// # Errors
-/// A file cannot be read, or is malformed.
-pub fn claimed_period(files: &dyn Repository) -> Result<Option<Range<UnixTime>>, PeriodFileError> {
+/// A file cannot be read, or that of every region is malformed.
+pub fn claimed_period(files: &dyn Repository) -> Result<ClaimedPeriod, PeriodFileError> {
     let regions: BTreeSet<String> =
         files.paths().filter_map(LogPath::split).map(|(log, _)| log.region).collect();
+    let archives = archive_regions(files);
     let mut periods = Vec::new();
-    for region in &regions {
+    let mut malformed = BTreeSet::new();
+    for region in regions.difference(&archives) {
         let file = format!("{region}/{PERIOD}");
-        match files.read(&file, PERIOD_BYTES_MAX + 1) {
-            Ok(Some(bytes)) => {
-                let period = serde_json::from_slice::<Range<UnixTime>>(&bytes).ok();
-                let has_form = bytes.len() as u64 <= PERIOD_BYTES_MAX && is_object(&bytes);
-                let period = period.filter(|period| has_form && !period.is_empty());
-                periods.push(period.ok_or(PeriodFileError::Malformed { file })?);
-            }
-            Ok(None) => {}
+        let bytes = match files.read(&file, PERIOD_BYTES_MAX + 1) {
+            Ok(Some(bytes)) => bytes,
+            Ok(None) => continue,
             Err(source) => return Err(PeriodFileError::Unread { file, source }),
+        };
+        let period = serde_json::from_slice::<Range<UnixTime>>(&bytes).ok();
+        let has_form = bytes.len() as u64 <= PERIOD_BYTES_MAX && is_object(&bytes);
+        if let Some(period) = period.filter(|period| has_form && !period.is_empty()) {
+            periods.push(period);
+        } else {
+            malformed.insert(region.clone());
+        }
+        if malformed.len() == regions.len() {
+            return Err(PeriodFileError::Malformed { file });
         }
     }
-    let has_all = periods.len() == regions.len();
+    let has_all = periods.len() + malformed.len() == regions.len();
     let shared =
         periods.into_iter().reduce(|one, other| one.start.max(other.start)..one.end.min(other.end));
-    Ok(shared.filter(|shared| has_all && !shared.is_empty()))
+    Ok(ClaimedPeriod { period: shared.filter(|shared| has_all && !shared.is_empty()), malformed })
 }
 
 impl PeriodCheck {
@@ -202,8 +221,9 @@ impl PeriodCheck {
     pub fn decide(&self, findings: &Findings, keys: Option<&Keys>) -> Completeness {
         let verified = findings.logs.iter().map(|log| &log.path);
         let refused = findings.refused.iter().map(|log| &log.path);
-        let all = verified.chain(refused).chain(&findings.expired_logs);
-        let names: BTreeSet<&str> = all.map(|log| log.region.as_str()).collect();
+        let without_log = findings.missing_regions.iter().chain(&findings.expired_regions);
+        let all = verified.chain(refused).map(|log| &log.region).chain(without_log);
+        let names: BTreeSet<&str> = all.map(String::as_str).collect();
         let regions: Vec<_> =
             names.into_iter().map(|region| self.decide_region(region, findings, keys)).collect();
         let worst = regions.iter().map(|region| region.verdict).max();

@@ -12,7 +12,8 @@ use exequatur_ledger::{TreeHead, read_checkpoint};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    CHECKPOINT, FILE_BYTES_MAX, HEADS, Keys, LogPath, README, Tile,
+    CHECKPOINT, FILE_BYTES_MAX, HEADS, Keys, LogPath, README, Scope, Tile, archive_regions,
+    content::promised_records,
     expiry::{LogFiles, expiring_regions, head_of},
     gaps::GapFacts,
     layout::is_probe,
@@ -81,7 +82,17 @@ pub struct Findings {
     /// Logs that the bundle lacks, and that began after its end, as the keys say.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub later_logs: Vec<LaterLog>,
-    /// The regions that the keys name, and of which the bundle has no log.
+    /// The regions that have files or are [demanded](Scope::demanded), but have neither a verified nor a
+    /// refused log. Those in `expired_regions` are not among them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub missing_regions: BTreeSet<String>,
+    /// The same for regions that are not demanded, and whose logs may have expired.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub expired_regions: BTreeSet<String>,
+    /// The regions whose files are those of an archive.
+    #[serde(skip)]
+    pub archives: BTreeSet<String>,
+    /// The regions that the keys name, of which the bundle has no file, and about which nothing is said.
     pub other_regions: BTreeSet<String>,
     /// The number of files that belong to no checkpoint, and were not verified.
     pub unverified_files: u64,
@@ -95,6 +106,9 @@ pub struct RefusedLog {
     pub path: LogPath,
     /// Its first fault.
     pub reason: String,
+    /// True if that fault is too few cosignatures, which shows no change of a file.
+    #[serde(skip)]
+    pub lacks_cosignatures: bool,
     /// True if it only has too few cosignatures, and no earlier checkpoint may be waiting for it. A period
     /// is then judged as if the bundle lacked the log.
     #[serde(skip)]
@@ -137,6 +151,10 @@ pub struct LogFindings {
     pub deleted: Vec<Range<u64>>,
     /// The numbers of the other records.
     pub absent: Vec<Range<u64>>,
+    /// The numbers of the records that an archive says it has got, if nothing in it has expired. Each of
+    /// them that is absent is a gap.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub promised: Vec<Range<u64>>,
     /// The number of records from before the first head of an archive, of which it has no leaves.
     pub without_leaves: u64,
     /// The records before this number that an archive lacks count as expired, and are no gap.
@@ -205,6 +223,12 @@ pub enum Fault {
     Missing { file: String },
     #[error("`{file}` is malformed")]
     Malformed { file: String },
+    #[error("`{path}` is no regular file")]
+    Link { path: String },
+    #[error(
+        "the file `period` of its region is malformed: `--from` and `--to` together replace it"
+    )]
+    MalformedPeriod,
     #[error("the keys name no such log: get newer keys, or add those from the time of the log")]
     UnknownLog,
     #[error("no key of this log has signed its checkpoint")]
@@ -214,11 +238,10 @@ pub enum Fault {
     #[error("its checkpoint has a wrong signature")]
     WrongSignature,
     #[error(
-        "its checkpoint has {cosigners} of the {quorum} cosignatures that it needs: ask for a later \
-         export, because a witness that returns cosigns the newest checkpoint. `--quorum {cosigners}` \
-         accepts this one, with less proof that the region has shown no other log to others"
+        "its checkpoint has {cosigners} of the {quorum} cosignatures that it needs: {}",
+        advise_on_quorum(*cosigners, *quorum, *witnesses)
     )]
-    NoQuorum { cosigners: usize, quorum: usize },
+    NoQuorum { cosigners: usize, quorum: usize, witnesses: usize },
     #[error("the partial tiles do not give the root of the checkpoint")]
     Root,
     #[error("`{file}` does not match the tile above it")]
@@ -231,6 +254,20 @@ pub enum Fault {
     Forked { earlier: u64 },
     #[error("it was changed: {0}")]
     Deletion(DeletionFault),
+}
+
+fn advise_on_quorum(cosigners: usize, quorum: usize, witnesses: usize) -> String {
+    if quorum > witnesses {
+        return format!(
+            "`--quorum` demands more than the number of other regions that the keys name as witnesses, \
+             which is {witnesses}. Demand at most that number, or add the keys of further witnesses"
+        );
+    }
+    format!(
+        "a witness that returns cosigns the newest checkpoint, so ask for a later export, or verify an \
+         archive again then. `--quorum {cosigners}` accepts this one, with less proof that the region has \
+         shown no other log to others"
+    )
 }
 
 /// The head against which a log is verified.
@@ -250,7 +287,7 @@ impl Verifier<'_> {
         files: &dyn Repository,
         read: &mut dyn FnMut(ProvenRecord<'_>),
     ) -> Result<Findings, VerifyError> {
-        let (findings, first_fault) = self.judge(files, read)?;
+        let (findings, first_fault) = self.judge(files, &Scope::default(), read)?;
         first_fault.map_or(Ok(findings), Err)
     }
 
@@ -258,13 +295,27 @@ impl Verifier<'_> {
     /// records of such a log, which count for nothing.
     ///
     /// # Errors
-    /// A file cannot be read, there is no log or none for an earlier checkpoint, or the only log has a fault.
+    /// A file cannot be read, a bundle has no log, no log has the origin of an earlier checkpoint, or the
+    /// only log has a fault.
     pub fn verify_each(
         &self,
         files: &dyn Repository,
         read: &mut dyn FnMut(ProvenRecord<'_>),
     ) -> Result<Findings, VerifyError> {
-        match self.judge(files, read)? {
+        self.verify_within(files, &Scope::default(), read)
+    }
+
+    /// Does the same as [`Self::verify_each`], with the demands and the faults of a scope.
+    ///
+    /// # Errors
+    /// As for [`Self::verify_each`].
+    pub fn verify_within(
+        &self,
+        files: &dyn Repository,
+        scope: &Scope,
+        read: &mut dyn FnMut(ProvenRecord<'_>),
+    ) -> Result<Findings, VerifyError> {
+        match self.judge(files, scope, read)? {
             (findings, Some(fault)) if findings.logs.is_empty() && findings.refused.len() == 1 => {
                 Err(fault)
             }
@@ -276,6 +327,7 @@ impl Verifier<'_> {
     fn judge(
         &self,
         files: &dyn Repository,
+        scope: &Scope,
         read: &mut dyn FnMut(ProvenRecord<'_>),
     ) -> Result<(Findings, Option<VerifyError>), VerifyError> {
         let (mut findings, mut logs) = (Findings::default(), BTreeMap::<_, Vec<&str>>::new());
@@ -286,11 +338,18 @@ impl Verifier<'_> {
                 None => findings.unverified_files += 1,
             }
         }
+        for log in scope.linked_logs() {
+            logs.entry(log).or_default();
+        }
+        findings.archives = archive_regions(files);
         let mut unmatched: BTreeSet<&str> = self.earlier.iter().map(|note| origin(note)).collect();
         // An archive gets the tiles of a new log before its first checkpoint.
         let is_signed = |name: &&str| *name == CHECKPOINT || name.starts_with(HEADS);
         let mut missing = BTreeSet::new();
-        for (log, names) in logs.extract_if(.., |_, names| !names.iter().any(is_signed)) {
+        let unsigned = logs.extract_if(.., |log, names| {
+            !names.iter().any(is_signed) && scope.fault(log).is_none()
+        });
+        for (log, names) in unsigned {
             findings.unverified_files += names.len() as u64;
             missing.insert(log);
         }
@@ -298,6 +357,10 @@ impl Verifier<'_> {
         let mut faults = BTreeMap::<LogPath, Fault>::new();
         let mut verified_files = BTreeMap::<&LogPath, usize>::new();
         for (log, names) in &logs {
+            if let Some(fault) = scope.fault(log) {
+                faults.insert(log.clone(), fault);
+                continue;
+            }
             let may_expire = expiring.contains(log.region.as_str());
             let judged = self.choose_head(files, log, names).and_then(|chosen| {
                 let ChosenHead { note, head, unwitnessed_size } = chosen;
@@ -310,6 +373,9 @@ impl Verifier<'_> {
                 found.without_leaves = remains.without_leaves;
                 found.expired_before = remains.expired_before;
                 found.unwitnessed_size = unwitnessed_size;
+                if !may_expire {
+                    found.promised = promised_records(names, head.size);
+                }
                 unmatched.remove(origin(&note));
                 Ok(Some((found, remains.stored + 1)))
             });
@@ -338,25 +404,42 @@ impl Verifier<'_> {
         for (log, names) in &logs {
             let mut verified = verified_files.remove(log).unwrap_or(0);
             if let Some(fault) = faults.get(log) {
+                let lacks_cosignatures = matches!(fault, Fault::NoQuorum { .. });
                 findings.refused.push(RefusedLog {
                     path: log.clone(),
                     reason: fault.to_string(),
-                    is_dispensable: matches!(fault, Fault::NoQuorum { .. }) && unmatched.is_empty(),
+                    lacks_cosignatures,
+                    is_dispensable: lacks_cosignatures && unmatched.is_empty(),
                 });
                 verified = 0;
             }
             findings.unverified_files += names.len().saturating_sub(verified) as u64;
         }
         let first_fault = faults.pop_first().map(|(log, fault)| VerifyError::Log { log, fault });
-        if findings.logs.is_empty() && first_fault.is_none() {
+        // No exporter writes a bundle without a log. An archive may have lost its logs, or not have one yet.
+        let needs_verdict = !findings.archives.is_empty() || !scope.demanded.is_empty();
+        if findings.logs.is_empty() && first_fault.is_none() && !needs_verdict {
             return Err(VerifyError::Empty);
         }
         // The earlier checkpoint may be that of a refused log.
         if let Some(origin) = unmatched.pop_first().filter(|_| first_fault.is_none()) {
             return Err(VerifyError::NoSuchOrigin { origin: origin.to_owned() });
         }
+        let regions = scope.regions(files, self.keys);
+        for region in &regions {
+            if findings.logs.iter().any(|log| log.path.region == *region)
+                || findings.refused.iter().any(|log| log.path.region == *region)
+            {
+                continue;
+            }
+            if expiring.contains(region.as_str()) && !scope.demanded.contains(region) {
+                findings.expired_regions.insert(region.clone());
+            } else {
+                findings.missing_regions.insert(region.clone());
+            }
+        }
         for named in self.keys.iter().flat_map(|keys| keys.logs()) {
-            if logs.keys().all(|log| log.region != named.region) {
+            if !regions.contains(&named.region) {
                 findings.other_regions.insert(named.region.clone());
             } else if !logs.contains_key(named) && !missing.contains(named) {
                 let began_after = self.keys.and_then(|keys| keys.began_after(named));
@@ -431,6 +514,7 @@ impl Verifier<'_> {
             proven: Vec::new(),
             deleted: Vec::new(),
             absent: Vec::new(),
+            promised: Vec::new(),
             without_leaves: 0,
             expired_before: 0,
             unwitnessed_size: None,

@@ -335,6 +335,8 @@ fn one_of_two_witnesses_is_enough_unless_the_auditor_demands_more() {
     let refused = count_cosigners(&lists, &[], None).unwrap_err();
     assert!(refused.contains("0 of the 1") && refused.contains("`--quorum 0`"), "{refused}");
     assert_eq!(count_cosigners(&lists, &[], Some(0)), Ok(0));
+    let refused = count_cosigners(&lists, &["us", "ap"], Some(3)).unwrap_err();
+    assert!(refused.contains("which is 2") && !refused.contains("later export"), "{refused}");
 }
 
 #[test]

@@ -6,9 +6,9 @@ use std::{collections::BTreeMap, ops::Range};
 
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use exequatur_archive::{
-    Completeness, FilePart, Findings, KeyList, Keys, Obstacle, PeriodCheck,
+    ClaimedPeriod, Completeness, FilePart, Findings, KeyList, Keys, Obstacle, PeriodCheck,
     PeriodVerdict::{Complete, NotProven, PartlyDeleted},
-    Tile, Verifier, VerifyError, claimed_period,
+    Scope, Tile, Verifier, VerifyError, claimed_period,
 };
 use exequatur_audit::{Entry, Frontier, LogTile, Salts, TileContent, seal};
 use exequatur_core::time::UnixTime;
@@ -442,14 +442,59 @@ fn each_region_needs_its_own_heartbeat_and_deletions() {
 fn the_period_of_a_folder_is_what_all_its_regions_claim() {
     let mut files = Scene::of(&[token(1)]).with("us", A, &[token(1)], |_| true).files;
     files.insert("eu/period".to_owned(), br#"{"start":10,"end":50}"#.to_vec());
-    assert_eq!(claimed_period(&files).unwrap(), None);
+    assert_eq!(claimed_period(&files).unwrap().period, None);
     files.insert("us/period".to_owned(), br#"{"start":20,"end":60}"#.to_vec());
-    assert_eq!(claimed_period(&files).unwrap(), Some(at(20)..at(50)));
+    assert_eq!(claimed_period(&files).unwrap().period, Some(at(20)..at(50)));
     assert_eq!(Verifier::default().verify(&files, &mut |_| {}).unwrap().unverified_files, 0);
     let too_long = format!("{:1025}", r#"{"start":20,"end":60}"#);
     for malformed in [r#"{"start":20,"end":20}"#, "[20,60]", too_long.as_str()] {
         files.insert("us/period".to_owned(), malformed.into());
-        assert!(claimed_period(&files).is_err(), "{malformed}");
+        let claimed = claimed_period(&files).unwrap();
+        assert_eq!(claimed.period, Some(at(10)..at(50)), "{malformed}");
+        assert_eq!(Vec::from_iter(claimed.malformed), ["us"], "{malformed}");
+    }
+    files.insert("eu/period".to_owned(), b"junk".to_vec());
+    assert!(claimed_period(&files).is_err());
+    // An archive has no period.
+    files.extend(["eu/begun", "us/begun"].map(|path| (path.to_owned(), Vec::new())));
+    assert_eq!(claimed_period(&files).unwrap(), ClaimedPeriod::default());
+}
+
+#[test]
+fn a_region_with_files_but_no_log_is_not_proven() {
+    for (names, has_gaps) in [
+        (&["begun", "keys/1-a.json"][..], true),
+        (&["keys/1-a.json"][..], false),
+        (&["period"][..], true),
+        (&["other"][..], true),
+    ] {
+        let mut scene = Scene::of(&[beat(3_000, &[A])]).listing("us", A, 1, None);
+        assert!(scene.is_complete());
+        scene.files.extend(names.iter().map(|name| (format!("us/{name}"), Vec::new())));
+        let (findings, found) = scene.judge(PERIOD).unwrap();
+        let verdicts: Vec<_> = found.regions.iter().map(|region| region.verdict).collect();
+        assert_eq!(verdicts, [Complete, NotProven], "{names:?}");
+        assert_eq!(findings.has_gaps(), has_gaps, "{names:?}");
+    }
+}
+
+#[test]
+fn a_link_or_a_malformed_period_refuses_only_its_log_or_region() {
+    let log = [token(1)];
+    let files = Scene::of(&log).with("eu", B, &log, |_| true).with("us", A, &log, |_| true).files;
+    let one = |name: &str| [name.to_owned()].into();
+    for (scope, expected) in [
+        (Scope { links: one(&format!("eu/{A}/tile/x")), ..Scope::default() }, (2, 1, 0)),
+        (Scope { links: one("eu/keys/x"), ..Scope::default() }, (1, 2, 0)),
+        (Scope { links: one(&format!("us/{B}")), ..Scope::default() }, (3, 1, 0)),
+        (Scope { links: one("ap"), ..Scope::default() }, (3, 0, 1)),
+        (Scope { malformed_periods: one("us"), ..Scope::default() }, (2, 1, 0)),
+        (Scope { demanded: one("ap"), ..Scope::default() }, (3, 0, 1)),
+    ] {
+        let found = Verifier::default().verify_within(&files, &scope, &mut |_| {}).unwrap();
+        let counts = (found.logs.len(), found.refused.len(), found.missing_regions.len());
+        assert_eq!(counts, expected, "{scope:?}");
+        assert!(found.has_gaps());
     }
 }
 

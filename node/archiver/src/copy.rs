@@ -6,7 +6,8 @@
 use std::{collections::BTreeMap, ops::Range};
 
 use exequatur_archive::{
-    BEGUN, CHECKPOINT, EDGES, Edge, HEADS, KEYS, LogPath, Tile, Verifier, day_of_keys, head_of,
+    BEGUN, CHECKPOINT, CONTENT, ContentChange, EDGES, Edge, HEADS, KEYS, LogPath, Tile, Verifier,
+    day_of_keys, head_of,
 };
 use exequatur_audit::{Deletions, RecordFacts, TILE_WIDTH};
 use exequatur_core::time::UnixTime;
@@ -21,6 +22,9 @@ use crate::{
     heads::{Prover, SignedHead},
     progress::Progress,
 };
+
+/// The text of a file below [`CONTENT`]. Only its name counts.
+const CONTENT_TEXT: &str = "The archive has this content from this record on.\n";
 
 /// One log on its way into an archive.
 pub(crate) struct LogCopy<'a> {
@@ -90,6 +94,7 @@ impl LogCopy<'_> {
             Found::Cold | Found::Nothing => None,
         };
         if from < size {
+            Box::pin(self.declare_content(from)).await?;
             let edge = self.write_tiles(from, &signed, earlier).await?;
             self.write_head(&signed, &edge).await?;
             progress.raise(self.log, size).await?;
@@ -104,6 +109,24 @@ impl LogCopy<'_> {
 
     fn head_path(&self, size: u64) -> String {
         format!("{}/{HEADS}{size}", self.path)
+    }
+
+    /// Notes in the archive whether it gets the records from `from` on, unless it says so already. Verifiers
+    /// use the note only while nothing has expired, so it is not written after that.
+    async fn declare_content(&self, from: u64) -> Result<(), ArchiveError> {
+        let is_hashes = self.archive.content != ArchiveContent::Records;
+        let paths = self.to.list(&format!("{}/{CONTENT}", self.path)).await?;
+        let last =
+            paths.iter().filter_map(|path| ContentChange::parse(LogPath::split(path)?.1)).max();
+        if last.is_none_or(|last| last.is_hashes) == is_hashes
+            || look(self.to, &format!("{}/{BEGUN}", self.path.region)).await? == Found::Nothing
+        {
+            return Ok(());
+        }
+        // A position that was put back lies before the last change, which would otherwise still count.
+        let change =
+            ContentChange { from: last.map_or(from, |last| last.from.max(from)), is_hashes };
+        create(self.to, format!("{}/{change}", self.path), CONTENT_TEXT.as_bytes(), |_| true).await
     }
 
     /// Returns true if the archive must still have a record, provided that it has ever got it.

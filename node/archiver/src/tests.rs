@@ -607,3 +607,50 @@ async fn whatever_has_expired_the_rest_verifies_and_a_later_hole_is_a_gap() {
         });
     outcome.unwrap();
 }
+
+#[tokio::test]
+async fn an_archive_says_which_records_it_has_got_so_that_their_removal_is_a_gap() {
+    let mut archived = Archived::of_days(1).await;
+    for content in [ArchiveContent::Hashes, ArchiveContent::Records] {
+        archived.record(300).await;
+        let mut archiver = archived.archiver(&archived.database);
+        archiver.archives[0].content = content;
+        archived.turn_of(&archiver).await.unwrap();
+        let log = verify(&archived.files()).logs.remove(0);
+        assert!(log.lacking_promised().is_empty(), "{log:?}");
+    }
+    assert_eq!(verify(&archived.files()).logs[0].promised, [0..256, 600..900]);
+
+    let archived = Archived::of_days(2).await;
+    assert!(!verify(&archived.files()).has_gaps());
+    for removed in ["/entries/000", "/entries/002.p/", "/entries/"] {
+        let mut files = archived.files();
+        files.retain(|path, _| !path.contains(removed));
+        assert!(verify(&files).has_gaps(), "{removed}");
+        // So it is in an archive of 0.2.0.
+        files.retain(|path, _| !path.contains("/content/"));
+        assert!(!verify(&files).has_gaps(), "{removed}");
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_turn_that_hangs_is_reported_while_it_runs() {
+        let archived = Archived::new().await;
+        let mut archiver = archived.archiver(&archived.database);
+        archiver.archives[0].every = Ttl::from_seconds(1);
+        archiver.keys = Box::new(|| Box::pin(std::future::pending::<Result<KeyList, String>>()));
+        let health = Health::new();
+        let mut running = Box::pin(archiver.run(health.condition("archives")));
+        let is_reported = || health.faults().iter().any(|fault| fault.reason.contains("not ended"));
+        for _ in 0..1_000 {
+            if is_reported() {
+                break;
+            }
+            tokio::time::timeout(Duration::from_millis(100), &mut running).await.unwrap_err();
+        }
+        assert!(is_reported());
+    }
+}

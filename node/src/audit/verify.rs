@@ -38,10 +38,13 @@ a loss, has a gap between its records, or lacks a log. With --log, only that log
 
 Each log is judged alone: if one is refused, the others are still printed. An archive carries keys,
 which are compared with those of --keys. Without --keys they are used, and the exit code is 4 at best.
+A region that has files but no log is not proven. Name the regions that you expect with --region:
+otherwise nothing is said about one whose files are all gone.
 
 `exequatur drill report` and `exequatur audit incident` write statements. For one of them, the
 command verifies the signature, and asks a node of any region whose key it is. The time in the
 statement is the region's own claim. Exit code 3 if it is not genuine, or is about another file.
+Without --file, no file is compared.
 Exit code 4 if --file is the genuine report of a drill that has not passed, or if `iss` in the
 statement is now the issuer of another region than its signer.
 
@@ -75,10 +78,17 @@ pub(crate) struct Verify {
 impl Verify {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         match &self.path {
-            None => verify_logs::run(&self.log, &self.checkpoint, output),
+            None => {
+                self.trust.refuse_options()?;
+                verify_logs::run(&self.log, &self.checkpoint, output)
+            }
             Some(bundle)
                 if self.trust.has_keys() || bundle.is_dir() || bundle.starts_with("s3:") =>
             {
+                if self.file.is_some() {
+                    let text = "`--file` concerns only a signed statement: leave it out";
+                    return Err(CliError::new(Exit::Local, text));
+                }
                 let only = self.log.named();
                 let verdict = self.trust.verify(bundle, only, &self.checkpoint, &mut |_| {})?;
                 output.result(&verdict, |out| verdict.write(out))?;
@@ -92,6 +102,7 @@ impl Verify {
                 Err(CliError::new(Exit::Local, text))
             }
             Some(statement) => {
+                self.trust.refuse_options()?;
                 signed_file::verify(statement, self.file.as_deref(), self.log.connection(), output)
             }
         }

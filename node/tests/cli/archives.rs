@@ -100,6 +100,7 @@ fn a_folder_gets_records_or_only_hashes_once_it_exists() {
     assert!(alone.out.contains("(SHA-256 ") && !alone.out.contains("Proven:"), "{}", alone.out);
 
     a_bucket_gives_a_verdict_only_if_it_delivers_its_files(&audited);
+    what_an_archive_lacks_or_has_too_much_counts_against_its_region(&audited);
 
     // A log that is refused hides no other.
     audited
@@ -115,6 +116,39 @@ fn a_folder_gets_records_or_only_hashes_once_it_exists() {
     audited.record(256);
     audited.wait_for_fault("exists with other content");
     assert!(fs::read(&tile).unwrap() == b"other");
+}
+
+fn what_an_archive_lacks_or_has_too_much_counts_against_its_region(audited: &Audited) {
+    let after = |change: &str, arguments: &str| {
+        audited.shell(&format!("rm -rf shared; cp -r records shared; cd shared; {change}"));
+        audited.verify(arguments)
+    };
+    after("echo junk >eu-central/period", "shared").done();
+    let emptied = after("rm -r eu-central/*/tile/entries", "shared");
+    assert!(emptied.failed(4).contains("earlier versions"), "{}", emptied.err);
+    let other = "mkdir us; touch us/begun";
+    assert!(after(other, "shared").failed(4).contains("no log of us"));
+    after(other, "shared --region eu-central").done();
+    assert!(after(":", "shared --region us").failed(4).contains("no log of us"));
+    let linked = after("mkdir us; ln -s .. us/0000000000000001", "shared");
+    assert!(linked.failed(3).contains("is no regular file"), "{}", linked.err);
+    assert_eq!(linked.json()["logs"][0]["region"], "eu-central");
+    assert!(after(":", "shared/eu-central").failed(1).contains("give the place above it"));
+}
+
+#[test]
+fn options_that_would_have_no_effect_are_refused() {
+    let audited = Audited::with("");
+    for (arguments, option) in [
+        ("a.jwt --file a.json --quorum 2", "--quorum"),
+        ("a.jwt --file a.json --from 2026-10-01", "--from"),
+        ("a.jwt --region eu", "--region"),
+        ("--region eu", "--region"),
+        (". --file a.json", "--file"),
+    ] {
+        let answer = audited.run(&format!("audit verify {arguments}"));
+        assert!(answer.failed(1).contains(option), "{arguments}: {}", answer.err);
+    }
 }
 
 fn a_bucket_gives_a_verdict_only_if_it_delivers_its_files(audited: &Audited) {

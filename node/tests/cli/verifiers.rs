@@ -14,7 +14,7 @@ pub(crate) fn shared_findings(report: &Value) -> Value {
         let mut shared = members(
             log,
             "region log size root cosigners witnesses continues proven deleted absent \
-             without_leaves expired_before unwitnessed_size named_until",
+             without_leaves expired_before promised unwitnessed_size named_until",
         );
         shared["losses"] = map(&log["losses"], |loss| members(loss, "record of_log"));
         shared
@@ -29,7 +29,8 @@ pub(crate) fn shared_findings(report: &Value) -> Value {
     };
     let mut shared = members(
         report,
-        "missing_logs later_logs expired_logs unwitnessed_logs unverified_files unconfirmed_keys",
+        "missing_logs later_logs expired_logs unwitnessed_logs unverified_files unconfirmed_keys \
+         missing_regions expired_regions other_regions",
     );
     shared["logs"] = map(&report["logs"], log);
     shared["refused"] = map(&report["refused"], |refused| members(refused, "region log"));

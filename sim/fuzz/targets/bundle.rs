@@ -23,12 +23,10 @@ fuzz_target!(|input: &[u8]| {
     let keys = serde_json::from_slice::<KeyList>(rest).ok().and_then(|it| Keys::new(it.keys).ok());
     let verifier = Verifier { keys: keys.as_ref(), quorum: None, earlier: earlier.as_slice() };
     // A period without a length reaches the rule too.
-    let mut check = PeriodCheck::new(claimed_period(&files).ok().flatten().unwrap_or_default());
+    let period = claimed_period(&files).ok().and_then(|claimed| claimed.period);
+    let mut check = PeriodCheck::new(period.unwrap_or_default());
     if let Ok(findings) = verifier.verify(&files, &mut |record| check.note(record)) {
-        assert_eq!(
-            check.decide(&findings, keys.as_ref()).regions.is_empty(),
-            findings.logs.is_empty()
-        );
+        assert!(!check.decide(&findings, keys.as_ref()).regions.is_empty());
         for log in findings.logs {
             assert!(log.proven.iter().chain(&log.absent).all(|it| it.end <= log.size));
         }

@@ -57,6 +57,14 @@ fn first_variable(names: &[&str]) -> Option<String> {
 }
 
 impl BucketAccess {
+    /// Returns whether the command line has one of these options.
+    pub(super) const fn is_given(&self) -> bool {
+        self.s3_endpoint.is_some()
+            || self.s3_region.is_some()
+            || self.s3_credentials_file.is_some()
+            || self.s3_ca_file.is_some()
+    }
+
     /// Lists the files at a place of the form `BUCKET/PREFIX`.
     pub(super) fn open(&self, place: &str) -> Result<BucketFiles, CliError> {
         let url = format!("s3://{place}");
@@ -175,8 +183,8 @@ fn unread(url: &str, error: &BucketReadError) -> CliError {
         }
         BucketReadError::Remote(_) => {
             let text = format_args!(
-                "`{url}` cannot be read, so nothing is verified: {error}. Check the endpoint, the region \
-                 and the credentials, which need `s3:ListBucket` and `s3:GetObject`. Files in cold \
+                "`{url}` cannot be read, so nothing is verified: {error}. Check the server, the endpoint, \
+                 the region and the credentials, which need `s3:ListBucket` and `s3:GetObject`. Files in cold \
                  storage must be restored first"
             );
             CliError::new(Exit::Remote, text)

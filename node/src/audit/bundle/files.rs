@@ -8,7 +8,7 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-use exequatur_archive::{LogPath, Repository};
+use exequatur_archive::{LogPath, Repository, region_of, stored_regions};
 use indicatif::ProgressBar;
 
 use super::bucket::{BucketAccess, BucketFiles, bucket_place};
@@ -21,6 +21,8 @@ pub(super) struct BundleFiles {
     bucket: Option<BucketFiles>,
     /// The bytes of each file: in the tar file, or in the file itself. A bucket needs no places.
     places: BTreeMap<String, Range<u64>>,
+    /// The paths in a folder that are neither folders nor regular files. They are never opened.
+    links: BTreeSet<String>,
     /// Counts the files that were read, and disappears when it is dropped.
     progress: ProgressBar,
 }
@@ -45,6 +47,7 @@ impl BundleFiles {
             is_folder,
             bucket: None,
             places: BTreeMap::new(),
+            links: BTreeSet::new(),
             progress,
         };
         match if is_folder { files.list_folder() } else { files.list_tar() } {
@@ -62,7 +65,14 @@ impl BundleFiles {
         let places: BTreeMap<_, _> = bucket.paths().into_iter().map(|path| (path, 0..0)).collect();
         let progress = progress_bar("verifying");
         progress.set_length(places.len() as u64);
-        Ok(Self { root: root.to_owned(), is_folder: false, bucket: Some(bucket), places, progress })
+        Ok(Self {
+            root: root.to_owned(),
+            is_folder: false,
+            bucket: Some(bucket),
+            places,
+            links: BTreeSet::new(),
+            progress,
+        })
     }
 
     /// Fails if a file of a bucket could not be read, which says nothing against the archive.
@@ -70,7 +80,39 @@ impl BundleFiles {
         self.bucket.as_ref().map_or(Ok(()), BucketFiles::check)
     }
 
-    /// Leaves out the files of all logs but one, and returns the folders of those logs.
+    pub(super) const fn links(&self) -> &BTreeSet<String> {
+        &self.links
+    }
+
+    /// Fails if a folder or a bucket has nothing of any region. That is a wrong argument, and shows no change.
+    pub(super) fn check_place(&self) -> Result<(), CliError> {
+        let is_tar = !self.is_folder && self.bucket.is_none();
+        if is_tar || !stored_regions(self).is_empty() {
+            return Ok(());
+        }
+        let is_of_log = |path: &str| LogPath::split(path).is_some();
+        let hint = if self.paths().any(|path| is_of_log(&format!("region/{path}"))) {
+            "This looks like the folder of one region: give the place above it, with `--region NAME`"
+        } else {
+            "Give the same place as in `to` of the archive, or the folder into which a bundle was unpacked"
+        };
+        let text = format_args!(
+            "`{}` has no log, which would have files such as `REGION/LOG/checkpoint`. {hint}",
+            self.root.display()
+        );
+        Err(CliError::new(Exit::Local, text))
+    }
+
+    /// Leaves out the files of all other regions, and returns the names of those.
+    pub(super) fn select_regions(&mut self, regions: &BTreeSet<String>) -> BTreeSet<String> {
+        let others = &stored_regions(&*self) - regions;
+        self.places.retain(|path, _| regions.contains(region_of(path)));
+        self.links.retain(|path| regions.contains(region_of(path)));
+        self.progress.set_length(self.places.len() as u64);
+        others
+    }
+
+    /// Leaves out the files of all logs but one and of other regions, and returns the folders of those logs.
     pub(super) fn select(&mut self, log: &str) -> Result<Vec<String>, CliError> {
         let folder = |path: &str| LogPath::split(path).map(|(folder, _)| folder);
         let folders: BTreeSet<LogPath> =
@@ -84,7 +126,10 @@ impl BundleFiles {
             return Err(CliError::new(Exit::Local, text));
         }
         self.places.retain(|path, _| folder(path).is_none_or(|folder| folder.log == log));
-        self.progress.set_length(self.places.len() as u64);
+        self.links
+            .retain(|path| folder(&format!("{path}/")).is_none_or(|folder| folder.log == log));
+        let own = folders.into_iter().filter(|folder| folder.log == log);
+        self.select_regions(&own.map(|folder| folder.region).collect());
         Ok(others)
     }
 
@@ -96,8 +141,11 @@ impl BundleFiles {
                 let (path, about) = (folder.join(entry.file_name()), entry.metadata()?);
                 if about.is_dir() {
                     folders.push(path);
+                } else if about.is_file() {
+                    self.add(&path, Some(0..about.len()))?;
                 } else {
-                    self.add(&path, about.is_file().then_some(0..about.len()))?;
+                    // Several regions may write to one folder, so this counts only against its own.
+                    self.links.insert(path.to_string_lossy().into_owned());
                 }
             }
         }

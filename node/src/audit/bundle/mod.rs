@@ -9,6 +9,7 @@ mod period_tests;
 mod selection;
 
 use std::{
+    collections::BTreeSet,
     fs,
     io::{self, Write},
     ops::Range,
@@ -17,10 +18,10 @@ use std::{
 
 use clap::Args;
 use exequatur_archive::{
-    CarriedKeys, Completeness, Fault, Findings, KeyList, Keys, LogFindings, PeriodCheck,
-    PeriodFileError, ProvenRecord, Repository, Verifier, VerifyError, claimed_period,
+    CarriedKeys, ClaimedPeriod, Completeness, Fault, Findings, KeyList, Keys, LogFindings,
+    PeriodCheck, PeriodFileError, ProvenRecord, Repository, Scope, Verifier, VerifyError,
+    archive_regions, claimed_period,
 };
-use exequatur_core::time::UnixTime;
 use exequatur_ledger::read_checkpoint;
 use exequatur_platform::error_chain::with_causes;
 use exequatur_server::node::rfc3339;
@@ -31,7 +32,7 @@ use serde::Serialize;
 pub(super) use self::export::Bundle;
 use self::{
     bucket::BucketAccess,
-    completeness::NOT_CHECKED,
+    completeness::{NOT_CHECKED, RESTORE},
     files::{BundleFiles, refused},
 };
 use super::period::{Moment, period_within};
@@ -74,6 +75,10 @@ pub(super) struct Trust {
     /// none, completeness is not checked.
     #[arg(long, value_name = "TIME", value_parser = Moment::parse, requires = "keys")]
     to: Option<Moment>,
+    /// Judge only this region, which must have a log. Repeat the option for each region that you expect.
+    /// The default is every region that has a file in the bundle or the archive.
+    #[arg(long, value_name = "NAME")]
+    region: Vec<String>,
     #[command(flatten)]
     bucket: BucketAccess,
 }
@@ -90,7 +95,7 @@ pub(super) struct Verdict {
     proven: Vec<String>,
     not_in_the_file: Vec<String>,
     unprovable: Vec<&'static str>,
-    /// The logs of the bundle that `--log` has left out.
+    /// The logs of the bundle that `--log` or `--region` has left out.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     not_checked: Vec<String>,
     /// How the keys in an archive differ from those of `--keys`.
@@ -104,6 +109,25 @@ pub(super) struct Verdict {
 impl Trust {
     pub(super) fn has_keys(&self) -> bool {
         !self.keys.is_empty()
+    }
+
+    /// Fails if an option is given that only concerns bundles and archives. The parser does not see to that:
+    /// it drops the need for `--keys` as soon as another option excludes `--keys`.
+    pub(super) fn refuse_options(&self) -> Result<(), CliError> {
+        let options = [
+            ("`--quorum`", self.quorum.is_some()),
+            ("`--from`", self.from.is_some()),
+            ("`--to`", self.to.is_some()),
+            ("`--region`", !self.region.is_empty()),
+            ("an option `--s3-*`", self.bucket.is_given()),
+        ];
+        let Some((option, _)) = options.into_iter().find(|(_, is_given)| *is_given) else {
+            return Ok(());
+        };
+        let text = format_args!(
+            "{option} concerns only a bundle or an archive: leave it out, or name one with `--keys`"
+        );
+        Err(CliError::new(Exit::Local, text))
     }
 
     /// Verifies a bundle and that it continues earlier checkpoints, and judges its period. `read` gets
@@ -134,6 +158,12 @@ impl Trust {
         earlier: &[PathBuf],
         read: &mut dyn FnMut(ProvenRecord<'_>),
     ) -> Result<Verdict, CliError> {
+        files.check_place()?;
+        let demanded: BTreeSet<String> = self.region.iter().cloned().collect();
+        let mut not_checked = Vec::new();
+        if !demanded.is_empty() {
+            not_checked.extend(files.select_regions(&demanded).iter().map(|name| name_logs(name)));
+        }
         let carried =
             CarriedKeys::read(&*files).map_err(|error| CliError::unread(bundle, error))?;
         let keys = self.choose_keys(trusted, &carried)?;
@@ -141,10 +171,15 @@ impl Trust {
         let earlier = earlier.iter().map(|path| read_note(path)).collect::<Result<Vec<_>, _>>()?;
         let verifier = Verifier { keys: Some(&keys), quorum, earlier: &earlier };
         let only = only.map(|log| log.to_string());
-        let not_checked = only.as_deref().map(|log| files.select(log)).transpose()?;
-        let period = self.period(bundle, &*files, only.is_some())?;
+        if let Some(log) = &only {
+            not_checked.extend(files.select(log)?);
+        }
+        let claimed = self.read_period(bundle, &*files, only.is_some())?;
+        let period = period_within(self.from, self.to, claimed.period)?;
+        let scope =
+            Scope { demanded, malformed_periods: claimed.malformed, links: files.links().clone() };
         let mut check = period.clone().map(PeriodCheck::new);
-        let verified = verifier.verify_each(&*files, &mut |record| {
+        let verified = verifier.verify_within(&*files, &scope, &mut |record| {
             if let Some(check) = &mut check {
                 check.note(record);
             }
@@ -175,33 +210,37 @@ impl Trust {
                         Some(carried.names().iter().map(|name| with_fingerprint(name)).collect()),
                     )
                 };
-                Ok(Verdict {
-                    not_checked: not_checked.unwrap_or_default(),
-                    key_differences,
-                    unconfirmed_keys,
-                    ..Verdict::new(findings, completeness)
-                })
+                let mut verdict = Verdict::new(findings, completeness);
+                verdict.not_in_the_file.retain(|lacking| !not_checked.contains(lacking));
+                Ok(Verdict { not_checked, key_differences, unconfirmed_keys, ..verdict })
             }
             Err(error @ VerifyError::Log { fault: Fault::Unread { .. }, .. }) => Err(error.into()),
-            Err(error) => Err(refused(bundle, &with_causes(&error))),
+            Err(error) => {
+                let lacks_cosignatures =
+                    matches!(error, VerifyError::Log { fault: Fault::NoQuorum { .. }, .. });
+                let mut why = with_causes(&error);
+                if !lacks_cosignatures && !archive_regions(&*files).is_empty() {
+                    why = format!("{why}. {RESTORE}");
+                }
+                Err(refused(bundle, &why))
+            }
         }
     }
 
-    /// Returns the period to check. That of the bundle is about all logs, so one log is not held to it.
-    fn period(
+    /// Reads the bundle's own period, if it matters. It is about all logs, so one log is not held to it.
+    fn read_period(
         &self,
         bundle: &Path,
         files: &dyn Repository,
         is_one_log: bool,
-    ) -> Result<Option<Range<UnixTime>>, CliError> {
-        let claimed = match claimed_period(files) {
-            Ok(claimed) => claimed.filter(|_| !is_one_log),
-            Err(error @ PeriodFileError::Unread { .. }) => return Err(CliError::local(&error)),
-            Err(error @ PeriodFileError::Malformed { .. }) => {
-                return Err(refused(bundle, &error.to_string()));
-            }
-        };
-        period_within(self.from, self.to, claimed)
+    ) -> Result<ClaimedPeriod, CliError> {
+        if is_one_log || (self.from.is_some() && self.to.is_some()) {
+            return Ok(ClaimedPeriod::default());
+        }
+        claimed_period(files).map_err(|error| match &error {
+            PeriodFileError::Unread { .. } => CliError::local(&error),
+            PeriodFileError::Malformed { .. } => refused(bundle, &error.to_string()),
+        })
     }
 
     fn read_keys(&self) -> Result<Vec<KeyList>, CliError> {
@@ -252,6 +291,14 @@ impl Verdict {
                     ", which no record in it names as deleted"
                 };
                 lacking.push(format!("{}: {}{unnamed}", log.path, name_ranges(&log.absent)));
+            }
+            let removed = log.lacking_promised();
+            if !removed.is_empty() {
+                lacking.push(format!(
+                    "{}: of these, the archive has got {}, and nothing in it has expired",
+                    log.path,
+                    name_ranges(&removed)
+                ));
             }
             if !log.deleted.is_empty() {
                 let deleted = name_ranges(&log.deleted);
@@ -307,7 +354,9 @@ impl Verdict {
                 rfc3339(log.bundle_until)
             )
         }));
-        lacking.extend(findings.other_regions.iter().map(|name| format!("the logs of {name}")));
+        let without_log = findings.missing_regions.iter().chain(&findings.expired_regions);
+        lacking.extend(without_log.map(|name| format!("{name}: any log that can be verified")));
+        lacking.extend(findings.other_regions.iter().map(|name| name_logs(name)));
         lacking.push(STAND_INS.to_owned());
         lacking
             .push("records after the checkpoints, and the personal part of each record".to_owned());
@@ -317,9 +366,10 @@ impl Verdict {
         if findings.logs.iter().any(|log| (1..=log.witnesses / 2).contains(&log.cosigners.len())) {
             unprovable.push(FEW_WITNESSES);
         }
-        let conclusion = completeness
-            .as_ref()
-            .map_or_else(|| vec![NOT_CHECKED.to_owned()], completeness::describe);
+        let conclusion = match &completeness {
+            Some(found) => completeness::describe_with(found, &findings),
+            None => vec![NOT_CHECKED.to_owned()],
+        };
         Self {
             findings,
             completeness,
@@ -385,7 +435,12 @@ impl Verdict {
     pub(super) fn check_trust(&self) -> Result<(), CliError> {
         if !self.findings.refused.is_empty() {
             let count = count_with_noun(self.findings.refused.len() as u64, "log");
-            let text = format_args!("nothing is proven of {count}: {}", self.refusals().join("; "));
+            let mut text = format!("nothing is proven of {count}: {}", self.refusals().join("; "));
+            if self.findings.refused.iter().any(|log| {
+                !log.lacks_cosignatures && self.findings.archives.contains(&log.path.region)
+            }) {
+                text = format!("{text}. {RESTORE}");
+            }
             return Err(CliError::new(Exit::Refused, text));
         }
         if self.unconfirmed_keys.is_some() {
@@ -401,12 +456,9 @@ impl Verdict {
     /// Returns why the period is not proven. Without a period, it says whether the bundle lacks what a
     /// reader would expect.
     pub(super) fn shortfall(&self) -> Option<String> {
-        let text = "the bundle reports a loss, has a gap between its records, or lacks a log: ask \
-                    the region's operators why. A log may also have begun after the export. With \
-                    `--from` and `--to`, only that period counts";
         match &self.completeness {
-            Some(found) => completeness::shortfall(found),
-            None => self.findings.has_gaps().then(|| text.to_owned()),
+            Some(found) => completeness::shortfall_with(found, &self.findings),
+            None => self.findings.has_gaps().then(|| completeness::describe_gaps(&self.findings)),
         }
     }
 
@@ -415,6 +467,10 @@ impl Verdict {
         self.check_trust()?;
         self.shortfall().map_or(Ok(()), |text| Err(CliError::new(Exit::Degraded, text)))
     }
+}
+
+fn name_logs(region: &str) -> String {
+    format!("the logs of {region}")
 }
 
 /// Adds the SHA-256 of the verifier key, which is the last word of its name.

@@ -51,6 +51,8 @@ fn checkpoints_archive_and_deletion_go_on_without_one_of_three_regions() {
     });
     let one = format!("cosigned by 1 of 2 regions: {}", REGIONS[WITNESS].name);
     assert!(archived["proven"].to_string().contains(&one), "{archived}");
+    let unproven = verify(&world, &archive, &["--quorum", "2", "--to", "2999-01-01"]).unwrap_err();
+    assert!(unproven.contains("cosignatures") && !unproven.contains("ledger"), "{unproven}");
     assert!(size(&export_and_verify(&world, &[]).unwrap()) > last);
     let refused = export_and_verify(&world, &["--quorum", "2"]).unwrap_err();
     assert!(refused.contains("has 1 of the 2 cosignatures"), "{refused}");

@@ -53,6 +53,7 @@ def _options(arguments: Sequence[str] | None) -> argparse.Namespace:
     add("--quorum", metavar="N", type=int, help="how many witnesses must cosign, instead of half of them, rounded up")
     add("--from", metavar="TIME", dest="first", type=_moment, help="the first day or second of the period")
     add("--to", metavar="TIME", dest="last", type=_moment, help="the last day or second of the period")
+    add("--region", metavar="NAME", action="append", default=[], help="a region that must have a log; no other counts")
     options = parser.parse_args(arguments)
     if (options.quorum or 0) < 0:
         parser.error("the quorum is negative")
@@ -64,6 +65,12 @@ def _options(arguments: Sequence[str] | None) -> argparse.Namespace:
 def _verify(options: argparse.Namespace) -> tuple[Json, bool]:
     lists = [(path, read_file(path)) for path in options.keys]
     bundle = Bundle(options.bundle)
+    if bundle.is_folder and not bundle.regions:
+        raise ValueError(
+            f"{options.bundle} has no log, which would have files such as REGION/LOG/checkpoint: give the place in "
+            "`to` of the archive, or that of an unpacked bundle. For one region, add `--region NAME` to that"
+        )
+    bundle.select(options.region)
     carried = KeyNames.carried_by(bundle)
     if not lists and not carried.lists:
         raise ValueError("a bundle needs public keys: add `--keys FILE` with the keys from another region")
@@ -72,7 +79,7 @@ def _verify(options: argparse.Namespace) -> tuple[Json, bool]:
     earlier = [Checkpoint(read_file(path), path) for path in options.checkpoint]
     start = options.first.start if options.first else None
     end = options.last.end if options.last else None
-    report, falls_short = verify(bundle, keys, earlier, options.quorum, start, end)
+    report, falls_short = verify(bundle, keys, earlier, options.quorum, start, end, options.region)
     if not lists:
         report["unconfirmed_keys"] = carried.with_fingerprints()
     elif differences := carried.differences(KeyNames(lists)):
@@ -90,6 +97,8 @@ def _sentences(report: Json) -> Iterator[str]:
         yield f"{log['region']}/{log['log']}: {count}{names}"
     for log in report.get("unwitnessed_logs", ()):
         yield f"{log['region']}/{log['log']}: not verified, for too few cosignatures. The period does not need it"
+    for region in (*report.get("missing_regions", ()), *report.get("expired_regions", ())):
+        yield f"{region}: there is no log that can be verified"
     if not (completeness := report["completeness"]):
         yield "Completeness was not checked, so records may be missing. To check a period, give `--from` and `--to`."
         return
@@ -100,6 +109,8 @@ def _sentences(report: Json) -> Iterator[str]:
             details.append(f"the region has deleted at most {region['deleted']} of the period's records on time")
         verdict = region["verdict"].replace("_", " ")
         yield f"{region['region']}: {verdict}" + (f" ({', '.join(details)})" if details else "")
+    if report["other_regions"]:
+        yield f"Nothing is said about these regions, which the keys name too: {', '.join(report['other_regions'])}"
 
 
 def _say(text: str) -> None:

@@ -4,10 +4,13 @@ import io
 import os
 import re
 import tarfile
+from collections.abc import Collection
 
 FILE_BYTES_MAX = 17 << 20
 _HEADER_BYTES_MAX = 1 << 16
 LOG = re.compile("[0-9a-f]{16}")
+_OF_ARCHIVE = re.compile(rf"([^/]*)/(begun\Z|probe\Z|keys/|{LOG.pattern}/heads/)")
+_OF_BUNDLE = re.compile(rf"([^/]*)/(period\Z|{LOG.pattern}/)")
 
 
 class Refused(Exception):
@@ -17,6 +20,10 @@ class Refused(Exception):
 def require(condition: object, message: str) -> None:
     if not condition:
         raise Refused(message)
+
+
+def region_of(path: str) -> str:
+    return path.partition("/")[0]
 
 
 def read_file(path: str) -> bytes:
@@ -37,15 +44,34 @@ class Bundle:
 
     def __init__(self, path: str):
         self.files: dict[str, tuple[str, int, int]] = {}  # the file that holds it, the offset and the size
-        (self._list_folder if os.path.isdir(path) else self._list_tar)(path)
+        self.links: set[str] = set()  # what is in a folder, and is neither a folder nor a regular file
+        self.is_folder = os.path.isdir(path)
+        (self._list_folder if self.is_folder else self._list_tar)(path)
+
+    @property
+    def archives(self) -> set[str]:
+        """The regions that have a file which only an archive has."""
+        return {match[1] for match in map(_OF_ARCHIVE.match, self.files) if match}
+
+    @property
+    def regions(self) -> set[str]:
+        """The regions that have a file of the format, or any file in the folder of a log."""
+        return self.archives | {match[1] for match in map(_OF_BUNDLE.match, self.files) if match}
+
+    def select(self, regions: Collection[str]) -> None:
+        """Leaves out the files of all other regions, if any are given."""
+        if regions:
+            self.files = {name: place for name, place in self.files.items() if region_of(name) in regions}
+            self.links = {name for name in self.links if region_of(name) in regions}
 
     def _list_folder(self, path: str, prefix: str = "") -> None:
         for entry in list(os.scandir(path)):
             if entry.is_dir(follow_symlinks=False):
                 self._list_folder(entry.path, f"{prefix}{entry.name}/")
-            else:
-                require(entry.is_file(follow_symlinks=False), f"{prefix}{entry.name} is not a regular file")
+            elif entry.is_file(follow_symlinks=False):
                 self.files[prefix + entry.name] = (entry.path, 0, entry.stat().st_size)
+            else:
+                self.links.add(prefix + entry.name)
 
     def _list_tar(self, path: str) -> None:
         with _Headers(io.FileIO(path)) as file, tarfile.open(fileobj=file, mode="r:") as tar:

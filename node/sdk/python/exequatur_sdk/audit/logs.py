@@ -14,6 +14,24 @@ from .tiles import Tiles
 from .times import Borders, Period, Roster
 
 _HEAD = re.compile(r"heads/(0|[1-9][0-9]{0,19})(?:\.(0|[1-9][0-9]{0,19}))?")
+_CONTENT = re.compile(r"content/(0|[1-9][0-9]{0,19})\.(records|hashes)")
+
+
+def _promised(names: Sequence[str], size: int) -> list[Span]:
+    """Returns the records that an archive says it has got, as the paragraph "Content" defines them."""
+    matches = filter(None, map(_CONTENT.fullmatch, names))
+    changes = sorted((int(match[1]), match[2] == "hashes") for match in matches if is_number(int(match[1])))
+    promised = []
+    start = None
+    for number, is_hashes in changes:
+        if is_hashes and start is not None:
+            promised.append((start, number - number % 256))
+            start = None
+        elif not is_hashes and start is None:
+            start = number
+    if start is not None:
+        promised.append((start, size))
+    return spans.within(promised, 0, size)
 
 
 @dataclass
@@ -32,6 +50,7 @@ class Log:
     expired_before: int = 0
     verified_files: int = 0
     proven: list[Span] = field(default_factory=list)
+    promised: list[Span] = field(default_factory=list)
     last_times: dict[int, int] = field(default_factory=dict)  # of the last record of each proven range, by its number
     losses: list[Loss] = field(default_factory=list)
     deletions: list[Deletion] = field(default_factory=list)  # those that this log has, of any log of the region
@@ -58,6 +77,10 @@ class Log:
             return False
         start = max(min(self.proven[0][0], self.continues or self.size), self.expired_before)
         return bool(spans.within(self.absent, start, self.proven[-1][1]))
+
+    @property
+    def lacks_promised(self) -> bool:
+        return any(spans.within(self.absent, start, end) for start, end in self.promised)
 
     def note(self, number: int, record: Json) -> None:
         """Takes the next proven record. Raises Refused."""
@@ -102,6 +125,7 @@ class Log:
             "expired_before": self.expired_before,
         }
         optional = {"unwitnessed_size": self.unwitnessed_size, "named_until": self.named_until}
+        report |= {"promised": spans.as_json(self.promised)} if self.promised else {}
         return report | {name: value for name, value in optional.items() if value}
 
 
@@ -122,6 +146,7 @@ class LogVerifier:
         heads = [head for head in heads if is_number(head[0]) and is_number(head[1])]
         log = self._signed(region, number, heads)
         tiles = Tiles(self.bundle, f"{region}/{number}", names, log.size)
+        log.promised = [] if may_have_expired else _promised(names, log.size)
         sizes = sorted({size for size, _, _ in heads})
         leaves_from = sizes[0] if sizes else None
         if may_have_expired and not tiles.has_beginning:

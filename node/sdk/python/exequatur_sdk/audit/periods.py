@@ -14,16 +14,32 @@ _PERIOD_BYTES_MAX = 1024
 _VERDICTS = ("not_proven", "partly_deleted", "complete")
 
 
-def choose(bundle: Bundle, regions: Collection[str], start: int | None, end: int | None) -> Period | None:
+def claimed(bundle: Bundle, regions: Collection[str]) -> tuple[Period | None, dict[str, str]]:
+    """Returns the period that the regions share, and the fault of each region whose file is malformed.
+
+    Raises Refused if that of every region is.
+    """
+    stated = []
+    faults = {}
+    for region in sorted(set(regions) - bundle.archives):
+        if f"{region}/period" in bundle.files:
+            try:
+                stated.append(_read(bundle, f"{region}/period"))
+            except Refused as fault:
+                faults[region] = str(fault)
+                if len(faults) == len(regions):
+                    raise
+    if not stated or len(stated) + len(faults) < len(regions):
+        return None, faults
+    shared = Period(max(period.start for period in stated), min(period.end for period in stated))
+    return (shared if shared.start < shared.end else None), faults
+
+
+def choose(shared: Period | None, start: int | None, end: int | None) -> Period | None:
     """Returns the period to check: that of the bundle, with the ends that the auditor has given.
 
-    Raises Refused for a malformed file, and ValueError if the auditor's choice leaves no period.
+    Raises ValueError if the auditor's choice leaves no period.
     """
-    stated = [_read(bundle, f"{region}/period") for region in sorted(regions) if f"{region}/period" in bundle.files]
-    shared = None
-    if stated and len(stated) == len(regions):
-        shared = Period(max(period.start for period in stated), min(period.end for period in stated))
-        shared = shared if shared.start < shared.end else None
     if start is None and end is None:
         return shared
     if end is None:

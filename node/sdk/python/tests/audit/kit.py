@@ -166,6 +166,7 @@ class Scene:
         self.rows = [Signer("ap").row]
         self.more_lists = []
         self.earlier = []
+        self.links = []
 
     def log(self, records, log=A, region="eu", left_out=(), cosigners=("ap",)):
         self.put(tiles(records, left_out) | {"checkpoint": checkpoint(records, region, log, cosigners)}, log, region)
@@ -213,6 +214,8 @@ class Scene:
         for name, data in files.items():
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
             (folder / name).write_bytes(data)
+        for name in self.links:
+            (folder / "bundle" / name).symlink_to(folder / "bundle/README")
         return arguments
 
 

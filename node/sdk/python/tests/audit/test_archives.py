@@ -2,7 +2,7 @@
 
 import json
 
-from .kit import A, B, Case, Scene, Signer, beat, busy, checkpoint, ended, pruning, token, tree
+from .kit import A, B, Case, Scene, Signer, beat, busy, checkpoint, ended, period_options, pruning, token, tree
 
 RECORDS = busy(count=1099) + [beat(11_000, A)]
 DAY = 86_400
@@ -71,7 +71,7 @@ class Expiry(Case):
     def test_a_log_whose_partial_tile_has_expired_is_absent(self):
         scene = Scene().log([token(1)], B).archive(RECORDS, {1100: None}).without("tile/entries/000", "tile/1/000.p/4")
         self.assertEqual(self.check(0, scene)["expired_logs"], [{"region": "eu", "log": A}])
-        self.check(3, scene.without("checkpoint", log=B), says="no log")
+        self.check(4, scene.without("checkpoint", log=B), says="no log")
 
     def test_a_file_below_an_expired_tile_is_not_verified(self):
         scene = Scene().log([token(1)] * 65_537).without("tile/1/000")
@@ -89,6 +89,62 @@ class Expiry(Case):
         for until, reasons in ((999, []), (1000, ["expired_log"])):
             scene = Scene().archive([beat(3000, A, ended(B, 2, until))], {1: 0}).listing(B)
             self.assertEqual(self.reasons(scene), reasons)
+
+
+class Content(Case):
+    def begun(self, scene, *changes):
+        scene.files["eu/begun"] = b""
+        return scene.put({f"content/{change}": b"" for change in changes})
+
+    def test_promised_records_are_missed_at_both_ends_while_nothing_has_expired(self):
+        everything = [f"entries/{name}" for name in ("000", "001", "002", "003", "004.p/76")]
+        self.check(0, self.begun(archive(), "0.records"))
+        for removed in (everything[:1], everything[-1:], everything):
+            self.check(4, self.begun(archive(*removed), "0.records"))
+            self.check(0, self.begun(archive(*removed)))
+            self.check(0, archive(*removed).put({"content/0.records": b""}))
+
+    def test_the_content_may_change(self):
+        for changes, promised in (
+            (["300.records", "600.records"], [(300, 1100)]),
+            (["0.records", "300.hashes", "600.records"], [(0, 256), (600, 1100)]),
+            (["0.records", "0.hashes", "05.records", "7.other", f"{1 << 64}.records"], []),
+            (["0.records", "2000.hashes", "3000.records"], [(0, 1100)]),
+        ):
+            log = self.check(0, self.begun(archive(), *changes))["logs"][0]
+            self.assertEqual([tuple(span.values()) for span in log.get("promised", ())], promised)
+
+
+class Regions(Case):
+    PERIOD = period_options(1000, 2000)
+
+    def shared(self, *names):
+        scene = Scene().archive([beat(3000, A)], {1: 0}).listing(A, "us")
+        scene.files |= dict.fromkeys(names, b"")
+        return scene
+
+    def test_a_region_with_files_but_no_log_is_not_proven(self):
+        for names, code in ((["us/begun", "us/keys/a"], 4), (["us/keys/a"], 0), (["us/other"], 4), (["us/probe"], 4)):
+            self.check(code, self.shared(*names))
+            self.check(4, self.shared(*names), *self.PERIOD, says="us: not proven")
+            self.check(4, self.shared(*names), "--region", "us")
+            self.check(0, self.shared(*names), "--region", "eu", *self.PERIOD)
+        self.check(4, self.shared("ap/begun"), says="ap: there is no log")
+        self.check(0, self.shared("lost+found/a"), *self.PERIOD)
+
+    def test_a_region_without_files_is_named_and_can_be_demanded(self):
+        self.check(0, self.shared(), *self.PERIOD, says="which the keys name too: us")
+        report = self.check(4, self.shared(), "--region", "eu", "--region", "us", *self.PERIOD, says="us: not proven")
+        self.assertEqual((report["missing_regions"], report["other_regions"]), (["us"], []))
+
+    def test_the_folder_of_one_region_is_a_wrong_argument(self):
+        scene = self.shared()
+        scene.files = {name.removeprefix("eu/"): data for name, data in scene.files.items()}
+        self.check(1, scene, says="--region")
+
+    def test_the_probe_is_not_counted(self):
+        counts = {self.check(0, self.shared(*names))["unverified_files"] for names in ([], ["eu/probe"])}
+        self.assertEqual(len(counts), 1)
 
 
 class CarriedKeys(Case):

@@ -40,6 +40,7 @@ class Records(Case):
         log |= {"proven": [{"start": 0, "end": 600}], "deleted": [], "without_leaves": 0}
         scene = whole().put({"tile/0/002.p/5": b"", "tile/0/x000/001": b""})
         expected = {"logs": [log], "refused": [], "missing_logs": [], "unverified_files": 2, "completeness": None}
+        expected["other_regions"] = []
         self.assertEqual(self.check(0, scene, says="Completeness was not checked"), expected)
         for size in (1, 256, 257):
             self.check(0, whole(RECORDS[:size]))
@@ -85,7 +86,8 @@ class Records(Case):
         report = self.check(3, scene, says=f"error: eu/{A}: ")
         self.assertEqual([log["log"] for log in report["refused"]], [A])
         self.assertEqual([log["proven"] for log in report["logs"]], [[{"start": 0, "end": 9}]])
-        self.check(3, Scene(), says="no log")
+        self.check(3, whole().without("checkpoint"), says="no log")
+        self.check(1, Scene(), says="no log")
 
     def test_a_gap_a_loss_and_a_missing_log_are_reported(self):
         report = self.check(4, whole().without("tile/entries/001"))
@@ -201,12 +203,23 @@ class Files(Case):
         self.folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
         self.arguments = whole().write(self.folder)
 
-    def test_a_copy_of_the_package_reads_a_folder_without_links(self):
+    def test_a_copy_of_the_package_reads_a_folder(self):
         shutil.copytree(pathlib.Path(audit.__file__).parent, self.folder / "audit")
         command = [sys.executable, "-E", "-m", "audit", *self.arguments]
         subprocess.run(command, cwd=self.folder, check=True, capture_output=True)
-        (self.folder / "bundle/link").symlink_to("README")
-        self.assertRaises(audit.Refused, audit.Bundle, self.arguments[0])
+
+    def test_a_link_in_a_folder_counts_against_its_log_or_region(self):
+        for link, code, refused in (
+            (f"eu/{A}/tile/link", 3, [("eu", A)]),
+            ("eu/link", 3, [("eu", A), ("eu", B)]),
+            (f"us/{B}", 3, [("us", B)]),
+            ("ap", 4, []),
+        ):
+            scene = whole(RECORDS[:9]).log(RECORDS[:9], B).log(RECORDS[:9], region="us")
+            scene.links = [link]
+            report = self.check(code, scene)
+            self.assertEqual([(log["region"], log["log"]) for log in report["refused"]], refused)
+            self.assertEqual(report["logs"][-1]["region"], "us")
 
     def test_a_tar_file_has_only_plain_files(self):
         link = tarfile.TarInfo("link")

@@ -42,6 +42,16 @@ class Choice(Case):
             scene.files["eu/period"] = data
             self.check(3, scene, says="eu/period is not a period")
 
+    def test_a_malformed_period_concerns_only_its_region_and_only_if_it_is_needed(self):
+        scene = of(beat(3000, A)).log([beat(3000, A)], region="us").claiming(10, 50)
+        scene.files["us/period"] = b"junk"
+        report = self.check(3, scene, says="eu: complete")
+        self.assertEqual([log["region"] for log in report["refused"]], ["us"])
+        self.check(0, scene, *period_options(10, 50))
+        self.check(0, scene, "--region", "eu")
+        scene.files["us/begun"] = b""
+        self.assertIsNone(self.check(0, scene)["completeness"])
+
 
 class Completeness(Case):
     def test_a_period_needs_a_heartbeat_from_the_margin_after_it(self):
