@@ -203,6 +203,7 @@ mod tests {
         let listed = STEPS.iter().copied().chain(MUTANTS.iter().map(|(name, _)| *name));
         let settings = [
             ABSENCE_IS_SHORT,
+            AUDIT_CHECK_SOON,
             LOG_QUEUE_IS_SHORT,
             DELEGATED_AT_ONCE,
             EARLIER_BUILD,

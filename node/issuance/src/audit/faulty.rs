@@ -100,6 +100,8 @@ pub enum Fault {
     Forgets(StoreError),
     /// The append never returns.
     Hangs,
+    /// The append saves its data once it is notified.
+    Waits(Arc<tokio::sync::Notify>),
 }
 
 impl FaultyStore {
@@ -307,6 +309,10 @@ impl Store for FaultyStore {
                     Err(error)
                 }
                 Some(Fault::Hangs) => std::future::pending().await,
+                Some(Fault::Waits(gate)) => {
+                    gate.notified().await;
+                    self.real.append(base, batch).await
+                }
             }
         })
     }

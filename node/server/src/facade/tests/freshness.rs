@@ -106,6 +106,9 @@ async fn token_is_withheld_if_its_record_is_later_than_the_order_margin() {
     let lab = Lab::start().await;
     lab.confirm();
     let appends = lab.store.appends();
+    let gate = std::sync::Arc::new(tokio::sync::Notify::new());
+    lab.store
+        .expect([exequatur_issuance::audit::faulty::Fault::Waits(std::sync::Arc::clone(&gate))]);
     let suspend = async {
         while lab.store.appends() == appends {
             tokio::task::yield_now().await;
@@ -113,6 +116,7 @@ async fn token_is_withheld_if_its_record_is_later_than_the_order_margin() {
         let margin = exequatur_audit::ORDER_MARGIN.seconds();
         lab.clock.sleep(Duration::from_secs(u64::from(margin) + 1));
         lab.confirm();
+        gate.notify_one();
     };
     let (said, ()) = tokio::join!(lab.exchange(ORDERS), suspend);
     assert_eq!(said.error(), (503, "audit_unavailable".to_owned()));
