@@ -150,9 +150,12 @@ enum StreamError {
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error(
-        "has not copied record {} of log {log}: the database lacks it, or its rows do not match the \
-         log's tree. Run `exequatur audit verify --log {log}`",
-        records.start
+        "has not copied record {} of log {log}: the database lacks one of the records {} to {}, or the \
+         rows that prove them do not match the log's tree. Run `exequatur audit verify --log {log}`",
+        records.start,
+        // A proof is about whole tiles, so the false row may be one that was copied before.
+        records.start - records.start % TILE_WIDTH,
+        records.end.next_multiple_of(TILE_WIDTH).saturating_sub(1)
     )]
     Unproven { log: LogId, records: Range<u64> },
     #[error("cannot write to its destination")]

@@ -177,6 +177,7 @@ async fn a_changed_record_is_not_sent_and_follows_when_it_is_put_back() {
         }
         let fault = report.poll().concat();
         assert!(fault.contains(&format!("`soc` has not copied record 0 of log {log}")), "{fault}");
+        assert!(fault.contains("one of the records 0 to 255"), "{fault}");
         let position = lab.parts.store.stream_position("soc", log).await.unwrap().unwrap();
         assert_eq!(position.next, 0, "a restart does not skip the records");
 
