@@ -67,9 +67,12 @@ pub enum StoreError {
     #[error("a hold of audit records has begun or ended meanwhile: try again")]
     HoldsChanged,
     /// The database refused a statement.
-    #[error("the region's database refused a statement (`{code}`)")]
+    #[error(
+        "the region's database refused a statement (`{code}`): if somebody has changed its tables or \
+         their privileges, keep a copy and undo that, or restore a backup"
+    )]
     Refused {
-        /// SQLSTATE with the server's message, or SQLite's extended code.
+        /// SQLSTATE or SQLite's extended code, with the message if that quotes no data.
         code: String,
     },
 }

@@ -262,6 +262,11 @@ fn classify(error: sqlx::Error) -> StoreError {
         (_, 26) => StoreError::damaged("the file is not an SQLite database"),
         // Busy, locked, out of memory, read-only, interrupted, I/O error, cannot open.
         (_, 5..=10 | 14) => StoreError::Unavailable { code },
+        // This code stands for every fault of a statement. Its messages name tables and columns, and no values.
+        (_, 1) => {
+            let reason = error.as_database_error().map_or("", DatabaseError::message);
+            StoreError::Refused { code: format!("{code}: {reason}") }
+        }
         _ => StoreError::Refused { code },
     }
 }
@@ -286,6 +291,14 @@ mod tests {
         create(&path, &binding).await.unwrap();
         let store = open(&path, &binding, OpenMode::Write).await.unwrap();
         (directory, store)
+    }
+
+    #[tokio::test]
+    async fn a_missing_table_is_named() {
+        let pool = SqlitePool::connect("sqlite::memory:").await.unwrap();
+        let error = sqlx::query("SELECT 1 FROM audit_segment").execute(&pool).await;
+        let said = classify(error.unwrap_err()).to_string();
+        assert!(said.contains("no such table: audit_segment") && said.contains("backup"), "{said}");
     }
 
     fn large(n: u8) -> AppendItem {
