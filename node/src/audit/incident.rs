@@ -7,10 +7,10 @@ use exequatur_core::{fixed::Digest, time::UnixTime};
 use exequatur_issuance::statement::IncidentReport;
 use exequatur_ledger::KeyThumbprint;
 use exequatur_server::admin::audit::SignIncidentReport;
-use exequatur_store::Head;
+use exequatur_store::{Head, LogId};
 use exequatur_verify::jose::{KeyId, base64url};
 use indicatif::ProgressBar;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{
@@ -30,7 +30,8 @@ use super::{
 The report counts tokens by client and by service. It says when the first and the last token were
 issued, when the last one expires, and the size and root of the log. It names no person. The
 report is a JWT signed with the region's audit key, and `exequatur audit verify` verifies it in any
-region. Each node has its own log (`exequatur audit show --logs`): make a report for each.
+region. A report counts one log, and each node has its own. The command lists the region's other
+logs: make a report for each with --log.
 
 With --write, the node proves the records, counts and signs, so it must run. The command counts
 again to check it. The log of another node is counted as far as it is anchored. Without --write, the
@@ -58,6 +59,14 @@ struct Position {
     later_records: Option<NonZeroU64>,
 }
 
+#[derive(Serialize)]
+struct IncidentOutput<'a> {
+    #[serde(flatten)]
+    report: &'a IncidentReport,
+    /// The region's other logs, whose tokens the report does not count.
+    other_logs: &'a [String],
+}
+
 impl Incident {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         self.write.as_deref().map(refuse_existing).transpose()?;
@@ -70,10 +79,19 @@ impl Incident {
                 report
             }
         };
-        output.result(&report, |out| {
+        let (counted, found) =
+            self.log.read(async |logs, log| Ok((log, logs.found_logs().await?)))?;
+        let others = found.iter().map(|found| &found.log).filter(|log| **log != counted);
+        let other_logs: Vec<String> = others.map(LogId::to_string).collect();
+        output.result(&IncidentOutput { report: &report, other_logs: &other_logs }, |out| {
             writeln!(out, "tokens issued under the key: {}", report.incident.tokens())?;
             for (client, tokens) in report.incident.clients() {
                 writeln!(out, "  {tokens:>8}  {}", client.escape_debug())?;
+            }
+            writeln!(out, "counted: only log {counted}")?;
+            for log in &other_logs {
+                let file = if self.write.is_some() { " and another file" } else { "" };
+                writeln!(out, "not counted: log {log}. Run the command again with `--log {log}`{file}")?;
             }
             if let deleted @ 1.. = report.deleted_records {
                 writeln!(out, "not counted: the tokens among {deleted} records that were deleted")?;

@@ -352,6 +352,8 @@ mod long {
         assert_eq!(old.json()["later_logs"][0]["bundle_until"], end);
 
         let earlier = audited.log.file_name().unwrap().to_str().unwrap();
+        let incident = audited.run(&format!("audit incident {}", "A".repeat(43))).done();
+        assert!(incident.contains(&format!("not counted: log {earlier}.")), "{incident}");
         audited.run(&format!("audit verify all --keys keys.json --log {earlier}")).done();
         let one = format!("audit verify both.tar --keys keys.json --log {earlier} --output json");
         let one = audited.run(&one).json();
