@@ -1,8 +1,8 @@
 //! Gathers the evidence for the end of a log, anchors what remains of it, and saves its last checkpoint.
 
 use exequatur_audit::{
-    EndEvidence, EndStep, Entry, EventKind, Frontier, Gap, Growth, LogEnd, StopCause, StoppedLog,
-    TILE_WIDTH, Tail,
+    EndEvidence, EndStep, Entry, EventKind, Frontier, Gap, Growth, LogEnd, ORDER_MARGIN, StopCause,
+    StoppedLog, TILE_WIDTH, Tail,
 };
 use exequatur_core::time::UnixTime;
 use exequatur_store::{
@@ -76,10 +76,20 @@ impl HeartbeatWriter {
                 None
             }
         };
+        let mut proven_until = last_proven.and_then(|last| last.at);
+        let is_cut = |row: &&StoredLog| anchor.is_some_and(|anchor| row.edge.size() < anchor.size);
+        if last_proven.is_none()
+            && let Some(row) = row.filter(is_cut)
+        {
+            let found = self.authentic_until(row).await?;
+            // The log's own node knows best which records it has written behind the loss.
+            proven_until =
+                found.map(|at| gap.map_or(at, |gap| at.min(gap.lost_from.plus(ORDER_MARGIN))));
+        }
         let evidence = EndEvidence {
             stopped,
             anchored: anchor.or(checkpoint).map_or(0, |head| head.size),
-            anchored_until: last_proven.and_then(|last| last.at),
+            anchored_until: proven_until,
             tail,
             row_shows_loss: row
                 .is_some_and(|row| row.loss.is_some() || row.missed_failover(server)),
@@ -102,6 +112,27 @@ impl HeartbeatWriter {
                 Some(_) | None => Ok(Some(end)),
             },
         }
+    }
+
+    /// Returns the time of the latest record before a loss that an HMAC of the region proves.
+    ///
+    /// A halted node saves no edge, so the last record of one counts. It does authenticate an end behind the
+    /// loss. There only tokens and heartbeats count, which it never writes.
+    async fn authentic_until(&self, row: &StoredLog) -> Result<Option<UnixTime>, StoreError> {
+        let edges = self.store.audit_edges(row.log).await?;
+        let edge = edges.iter().rfind(|kept| (1..=row.edge.size()).contains(&kept.edge.size()));
+        let edge = edge.map(|kept| Head::from(&kept.edge));
+        let by_edge = self.last_record(row.log, edge).await?.and_then(|last| last.at);
+        let Some(end) = authentic_head(row) else { return Ok(by_edge) };
+        let logs = DatabaseLogs(self.store.as_ref());
+        let last = end.size.saturating_sub(TILE_WIDTH)..end.size;
+        let records = proven(prove_records(&logs, row.log, last, &end).await)?.unwrap_or_default();
+        let unhalted = [EventKind::TokenAuthorized.as_str(), EventKind::Heartbeat.as_str()];
+        let by_end = records
+            .iter()
+            .filter_map(|(_, sealed)| read_heading(&sealed.record))
+            .rfind(|heading| unhalted.contains(&heading.event.as_str()));
+        Ok(by_edge.max(by_end.map(|heading| heading.at)))
     }
 
     /// Saves the checkpoint of a log's anchor. Returns false if the ledger does not have it yet.

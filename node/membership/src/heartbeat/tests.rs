@@ -318,6 +318,17 @@ async fn a_tail_that_does_not_continue_the_anchor_is_not_anchored() {
 }
 
 #[tokio::test]
+async fn a_loss_without_a_checkpoint_begins_at_the_authentic_end() {
+    let mut region = Region::new().await;
+    region.write(OTHER, None, event()).await;
+    let (_, at) = region.write(OTHER, None, event()).await;
+    lock(&region.ledger.logs).anchors.insert(OTHER, Head { size: 5, root: [9; 32] });
+    region.remove_other();
+    let node = region.start().await;
+    assert_eq!(region.ends(&node).await, [open(OWN), ended(OTHER, region.lost(5, at))]);
+}
+
+#[tokio::test]
 async fn a_recorded_loss_counts_although_the_row_does_not_show_it() {
     let mut region = Region::new().await;
     let at = region.anchor_other().await;
