@@ -156,6 +156,13 @@ impl VerifierKey {
         self.check_log_signatures(note).contains(&Some(true))
     }
 
+    /// Returns whether all signatures of a note under this log's key are valid, or `None` if it has none.
+    /// It verifies each once, unlike [`Self::has_signed`] followed by [`Self::is_forged_in`].
+    #[must_use]
+    pub fn check(&self, note: &str) -> Option<bool> {
+        self.check_log_signatures(note).into_iter().flatten().reduce(|one, other| one && other)
+    }
+
     /// Returns the time at which this witness has cosigned a signed note, if it has.
     #[must_use]
     pub fn cosigned_at(&self, note: &str) -> Option<UnixTime> {

@@ -20,6 +20,7 @@ mod show;
 mod signed_file;
 mod source;
 mod statement;
+mod trusted;
 mod verifier_keys;
 mod verify;
 mod verify_logs;

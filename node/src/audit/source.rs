@@ -93,37 +93,8 @@ impl Log {
                 outcome
             });
         }
-        let configured = self.connection.files().load_or_copy()?;
-        let place = location(&configured.compiled.settings, &configured.directory);
-        let region = &configured.compiled.policy.region;
-        let own = log_binding(region, node_id(&configured)?);
-        runtime()?.block_on(async {
-            let mut opened = open(&place, &own, OpenMode::Read).await;
-            let own = opened.as_ref().ok().map(|store| store.log());
-            // A database is opened by the row of a log. Any one serves.
-            for log in anchored {
-                if matches!(opened, Err(OpenError::NoLog { .. })) {
-                    let other = Binding::exactly(region.clone(), *log);
-                    opened = open(&place, &other, OpenMode::Read).await;
-                }
-            }
-            if matches!(opened, Err(OpenError::NoLog { .. })) && !anchored.is_empty() {
-                return Err(tampering_error("the database has none of the anchored logs"));
-            }
-            let store = opened.map_err(|error| {
-                let is_here = matches!(
-                    error,
-                    OpenError::Url(_)
-                        | OpenError::File(_)
-                        | OpenError::UserFile(_)
-                        | OpenError::PasswordFile(_)
-                        | OpenError::OtherRegion { .. }
-                );
-                if is_here { CliError::local(&error) } else { CliError::remote(&error) }
-            })?;
-            let outcome = then(&DatabaseLogs(store.as_ref()), own).await;
-            store.close().await;
-            outcome
+        with_any_log(&self.connection, anchored, async |store, own| {
+            then(&DatabaseLogs(store), own).await
         })
     }
 
@@ -168,7 +139,48 @@ impl Log {
     }
 }
 
-fn unknown_log(place: &str, log: LogId) -> CliError {
+/// Opens the database of this machine for reading, although it may lack the node's own log. The arguments
+/// are as for [`Log::inspect`].
+pub(super) fn with_any_log<T>(
+    connection: &Connection,
+    anchored: &[LogId],
+    then: impl AsyncFnOnce(&dyn Store, Option<LogId>) -> Result<T, CliError>,
+) -> Result<T, CliError> {
+    let configured = connection.files().load_or_copy()?;
+    let place = location(&configured.compiled.settings, &configured.directory);
+    let region = &configured.compiled.policy.region;
+    let own = log_binding(region, node_id(&configured)?);
+    runtime()?.block_on(async {
+        let mut opened = open(&place, &own, OpenMode::Read).await;
+        let own = opened.as_ref().ok().map(|store| store.log());
+        // A database is opened by the row of a log. Any one serves.
+        for log in anchored {
+            if matches!(opened, Err(OpenError::NoLog { .. })) {
+                let other = Binding::exactly(region.clone(), *log);
+                opened = open(&place, &other, OpenMode::Read).await;
+            }
+        }
+        if matches!(opened, Err(OpenError::NoLog { .. })) && !anchored.is_empty() {
+            return Err(tampering_error("the database has none of the anchored logs"));
+        }
+        let store = opened.map_err(|error| {
+            let is_here = matches!(
+                error,
+                OpenError::Url(_)
+                    | OpenError::File(_)
+                    | OpenError::UserFile(_)
+                    | OpenError::PasswordFile(_)
+                    | OpenError::OtherRegion { .. }
+            );
+            if is_here { CliError::local(&error) } else { CliError::remote(&error) }
+        })?;
+        let outcome = then(store.as_ref(), own).await;
+        store.close().await;
+        outcome
+    })
+}
+
+pub(super) fn unknown_log(place: &str, log: LogId) -> CliError {
     let text = format_args!(
         "{place} has no audit log {log}: `exequatur audit show --logs` lists the logs. If `exequatur \
          status` lists this one, it was lost or deleted"

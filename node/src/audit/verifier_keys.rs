@@ -1,21 +1,18 @@
 //! `exequatur audit export keys`: prints the public keys that verify checkpoints and cosignatures.
 
 use clap::Args;
-use exequatur_archive::{AnchoredSize, KeyList, KeyRow};
-use exequatur_cluster::consensus::control::ClusterStatus;
-use exequatur_ledger::membership::ClusterId;
-use exequatur_server::admin::{audit::GetKeyHistory, status::GetStatus};
-use exequatur_store::LogId;
+use exequatur_archive::{KeyList, KeyRow};
 use serde::Serialize;
 
-use super::super::{CliError, Exit, Output, connection::Connection, run::system_seams};
+use super::trusted::Trusted;
+use crate::{CliError, Exit, Output, connection::Connection, operator::warn};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Each key is a verifier key (c2sp.org/signed-note), which other programs read. The command asks a
 node, whose region keeps the keys of every log that it has seen: also replaced keys, and those of
 removed regions and of earlier ledgers. Ask a node of another region than the one whose
-checkpoints you verify.
+checkpoints you verify. While the node of this machine is stopped, the command reads its files.
 
 By default, a verifier demands the cosignatures of half of the other witnesses, rounded up.
 Revoked keys and those of former witnesses are listed apart. The JSON form also has the present
@@ -44,13 +41,10 @@ struct PrintedKeys<'a> {
 
 impl VerifierKeys {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let status = self.connection.send(&GetStatus::default())?;
-        let cluster = ClusterId::from_hex(&status.cluster).ok_or_else(|| {
-            let text = "this node has not received the ledger yet: see `exequatur status`";
-            CliError::new(Exit::Remote, text)
-        })?;
-        let history = self.connection.send(&GetKeyHistory {})?;
-        let mut listed = history.key_list(&cluster, &self.trust_revoked_region);
+        let listed = Trusted::read(&self.connection).keys?.list(&self.trust_revoked_region);
+        if self.connection.is_stopped() {
+            warn("the node is stopped, so the list lacks the keys and revocations since then");
+        }
         for region in &self.trust_revoked_region {
             if !listed.keys.iter().chain(&listed.revoked).any(|row| row.region == *region) {
                 let text = format_args!(
@@ -60,7 +54,6 @@ impl VerifierKeys {
                 return Err(CliError::new(Exit::Local, text));
             }
         }
-        add_sizes(&mut listed, &status);
         let printed = PrintedKeys { list: &listed, ecdsa_keys: listed.ecdsa_keys() };
         output.result(&printed, |out| {
             let sections = [
@@ -88,19 +81,5 @@ impl VerifierKeys {
             }
             Ok(())
         })
-    }
-}
-
-/// Adds the size of each log that the present ledger has anchored. An earlier ledger's logs get none.
-fn add_sizes(listed: &mut KeyList, status: &ClusterStatus) {
-    let at = system_seams().clock.now();
-    let origins = format!("exequatur/{}/", status.cluster);
-    for log in &status.audit_logs {
-        let id = Some(LogId(log.log).to_string());
-        for row in &mut listed.keys {
-            if row.region == log.region && row.log == id && row.key.starts_with(&origins) {
-                row.anchored = Some(AnchoredSize { records: log.anchored, at });
-            }
-        }
     }
 }

@@ -15,15 +15,16 @@ use exequatur_server::{
     node::{Host, rfc3339},
 };
 use exequatur_store::{
-    Anchors, FoundLog, Head, LogId, LogReader, LogReport, LossRecord, SPAN_TILES_MAX, Step, Survey,
-    Verdict,
+    Anchors, CheckpointKeys, FoundLog, Head, LogId, LogReader, LogReport, LossRecord,
+    SPAN_TILES_MAX, Step, Survey, Verdict,
 };
 use serde::Serialize;
 
-use super::{Log, bundle::read_note, verify::tampering_error};
+use super::{Log, bundle::read_note, trusted::Trusted, verify::tampering_error};
 use crate::{
     CliError, Exit, Output,
     connection::Connection,
+    output::count_with_noun,
     run::{runtime, system_seams},
 };
 
@@ -70,6 +71,9 @@ struct VerifyOutput<'a> {
     /// Who has compared the personal parts and the columns with the records: `command` or `node`.
     personal_checked_by: &'static str,
     anchors: &'a LedgerView,
+    /// The reason why no signature of a saved checkpoint was verified.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    keys_error: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -87,6 +91,8 @@ struct LogOutput<'a> {
     /// The number of records that once had a personal part.
     erased: u64,
     deleted: u64,
+    /// The number of saved checkpoints whose signatures were not verified.
+    unchecked_checkpoints: u64,
     /// The record about what this log lacks.
     #[serde(skip_serializing_if = "Option::is_none")]
     loss: Option<&'a LossRecord>,
@@ -127,7 +133,9 @@ pub(super) fn run(
     selected.sort_by_key(|log| Some(*log) != own);
     view.wait_for_first_anchors(node, &found)?;
 
+    let trusted = Trusted::read(node);
     let mut survey = Survey::new(&selected);
+    survey.set_keys(trusted.checkpoint_keys());
     let mut anchors = view.with(&given);
     let is_widened = source.inspect(&known, async |logs, _| {
         read_to_end(&mut survey, logs, &anchors, &found).await?;
@@ -155,12 +163,33 @@ pub(super) fn run(
             .collect(),
         personal_checked_by: if node.is_local() { "command" } else { "node" },
         anchors: &view,
+        keys_error: trusted.keys.as_ref().err().map(CliError::to_string),
     };
     output.result(&verified, |out| {
         reports.iter().try_for_each(|report| write_log(out, report))?;
         verified.write_limits(out, node.is_local())
     })?;
     outcome(&reports, view.from)
+}
+
+/// Returns the verdicts on some logs, for a command that has found a fault and must name it.
+pub(super) fn examine(
+    source: &Log,
+    selected: &[LogId],
+    keys: Option<CheckpointKeys>,
+) -> Result<Vec<LogReport>, CliError> {
+    let anchors = LedgerView::read(source.connection())?.heads;
+    let known: Vec<LogId> = anchors.keys().copied().collect();
+    let mut survey = Survey::new(selected);
+    survey.set_keys(keys);
+    source.inspect(&known, async |logs, _| {
+        let found = logs.found_logs().await.map_err(|error| CliError::remote(&error))?;
+        read_to_end(&mut survey, logs, &anchors, &found).await?;
+        if survey.widen(logs).await.map_err(|error| CliError::remote(&error))? {
+            read_to_end(&mut survey, logs, &anchors, &found).await?;
+        }
+        survey.conclude(logs, &anchors).await.map_err(|error| CliError::remote(&error))
+    })
 }
 
 async fn read_to_end(
@@ -348,6 +377,7 @@ impl<'a> From<&'a LogReport> for LogOutput<'a> {
             without_personal: report.without_personal,
             erased: report.erased,
             deleted: report.deleted,
+            unchecked_checkpoints: report.unchecked_checkpoints,
             loss: report.loss.as_ref(),
             continues: report.continues.as_ref(),
         }
@@ -372,6 +402,9 @@ impl VerifyOutput<'_> {
                 let error = self.anchors.error.as_deref().unwrap_or_default();
                 writeln!(out, "anchors           none from the ledger: {error}")?;
             }
+        }
+        if let Some(error) = &self.keys_error {
+            writeln!(out, "keys              none, so no signature was verified: {error}")?;
         }
         if !is_local {
             writeln!(out, "personal parts    checked by the node, which does not send them")?;
@@ -439,6 +472,13 @@ fn write_log(out: &mut dyn Write, report: &LogReport) -> io::Result<()> {
             if is_proven { "after their period, as anchored records say" } else { "not proven" };
         writeln!(out, "deleted           {deleted} ({why})")?;
     }
+    if let unchecked @ 1.. = report.unchecked_checkpoints {
+        let count = count_with_noun(unchecked, "saved checkpoint");
+        writeln!(
+            out,
+            "not checked       the signatures of {count}, whose key is revoked or unknown"
+        )?;
+    }
     if let Some(LossRecord { log, loss, .. }) = &report.continues {
         writeln!(out, "continues         log {log}, which {}", loss.gap)?;
     }
@@ -458,6 +498,7 @@ mod tests {
             without_personal: 0,
             erased: 0,
             deleted: 0,
+            unchecked_checkpoints: 0,
             loss: None,
             continues: None,
         }

@@ -12,6 +12,7 @@ mod anchors;
 mod authenticated;
 mod backend;
 mod batch;
+mod checkpoint_keys;
 mod column;
 #[cfg(test)]
 mod conformance;
@@ -56,6 +57,7 @@ use futures_util::future::{BoxFuture, TryFutureExt as _};
 pub use anchors::{LEAVES_PAGE, StoredEdge};
 pub use authenticated::{AuthenticatedStore, EndMark, NoteFiles};
 pub use batch::{AdmittedBatch, admit, admit_again};
+pub use checkpoint_keys::{CheckpointKeys, Signatures};
 pub use deletions::Deletions;
 pub use error::{CopyError, HoldError, OpenError, StoreError};
 pub use live::LiveTokenKey;

@@ -94,12 +94,14 @@ impl Column {
 }
 
 /// A row of `final_head`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SpanHead {
     /// The column `size`.
     pub size: u64,
     /// The head in the note, or `None` if that is no checkpoint of this log. No signature was verified.
     pub head: Option<Head>,
+    /// The signed note. It is empty if the column is not text.
+    pub note: String,
 }
 
 /// A log of which any table has a row. Unlike a [`LogSummary`](crate::LogSummary), it can be read even

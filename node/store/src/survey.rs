@@ -10,6 +10,7 @@ use std::{
     collections::{BTreeSet, VecDeque},
     io::{Read as _, Write as _},
     ops::Range,
+    sync::Arc,
 };
 
 use exequatur_audit::{Deletions, EventKind, Frontier, Heartbeat};
@@ -18,8 +19,8 @@ use flate2::{Compression, bufread::ZlibDecoder, write::ZlibEncoder};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Anchors, FoundLog, Head, LogId, LogReader, LogRecord, LogWalk, LossRecord, RecordId, Step,
-    StoreError, VerifyError,
+    Anchors, CheckpointKeys, FoundLog, Head, LogId, LogReader, LogRecord, LogWalk, LossRecord,
+    RecordId, Step, StoreError, VerifyError,
     deletions::first_unnamed,
     recorded_loss::{LossClaim, find_loss},
     verify::frontier_bytes,
@@ -39,6 +40,8 @@ pub struct Survey {
     unverified: Option<u64>,
     /// True once the logs are read only for their deletions.
     is_widened: bool,
+    #[serde(skip)]
+    keys: Option<Arc<CheckpointKeys>>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -140,6 +143,8 @@ pub struct LogReport {
     pub erased: u64,
     /// The number of records of which only hashes remain.
     pub deleted: u64,
+    /// The number of saved checkpoints whose signatures were not verified, for want of their key.
+    pub unchecked_checkpoints: u64,
     /// The proven record about what this log lacks.
     pub loss: Option<LossRecord>,
     /// The first record of this log, if it continues one that lacks records.
@@ -256,7 +261,19 @@ impl Survey {
             claimed: Deletions::default(),
             unverified: None,
             is_widened: false,
+            keys: None,
         }
+    }
+
+    /// Sets the keys with which later steps verify saved checkpoints. [`Self::to_bytes`] does not keep them.
+    pub fn set_keys(&mut self, keys: Option<CheckpointKeys>) {
+        self.keys = keys.map(Arc::new);
+    }
+
+    /// Returns whether the next step verifies the signatures of saved checkpoints.
+    #[must_use]
+    pub const fn has_keys(&self) -> bool {
+        self.keys.is_some()
     }
 
     /// Returns the state as compressed JSON, or `None` if it cannot be encoded. It has no personal data.
@@ -307,6 +324,8 @@ impl Survey {
             reading.size = heads.map(|head| head.size).fold(reading.size, u64::max);
         }
         let Some(reading) = self.waiting.front_mut() else { return Ok(Step::Ended) };
+        // The other logs are read only for their deletions.
+        reading.walk.keys = self.keys.as_ref().filter(|_| !self.is_widened).map(Arc::clone);
         let step = reading.step(logs, anchors, tiles).await?;
         let Some(mut reading) = (step == Step::Ended).then(|| self.waiting.pop_front()).flatten()
         else {
@@ -397,6 +416,7 @@ impl Survey {
                 anchored: walk.matched,
                 without_personal: walk.without_personal,
                 erased: walk.erased,
+                unchecked_checkpoints: walk.unchecked_heads,
                 deleted: walk.lacking.iter().map(|(run, _)| run.end - run.start).sum(),
                 loss: if let LossClaim::Proven(record) = facts.claim {
                     Some(*record)
@@ -535,11 +555,26 @@ impl Survey {
         });
         let unverified = self.unverified.map(LogId);
         match unnamed {
-            Ok(None) => None,
+            Ok(None) => walk.spoiled_heads.map(describe_spoiled),
             Ok(Some(records)) => Some(VerifyError::Unrecorded { records, unverified }.to_string()),
             Err(fault) => Some(fault.to_string()),
         }
     }
+}
+
+/// Names the checkpoints with a wrong signature, by the first and the last size, and their repair.
+fn describe_spoiled((first, last): (u64, u64)) -> String {
+    let which = if first == last {
+        format!("the saved checkpoint of size {first} has a wrong signature")
+    } else {
+        format!(
+            "the saved checkpoints of sizes {first} and {last} have a wrong signature, as others between them may"
+        )
+    };
+    format!(
+        "{which}. A running node saves the newest one of each log again within two minutes. Restore the \
+         other rows of `final_head` from a backup, or delete them: a later checkpoint covers their records"
+    )
 }
 
 /// What the database says about a log besides its records.

@@ -4,7 +4,7 @@
 //! If the tips were replaced too, the tree narrows down its position. If the tree was replaced as
 //! well, the head that the federation knows reveals it.
 
-use std::ops::Range;
+use std::{ops::Range, sync::Arc};
 
 use exequatur_audit::{DeletionFault, Frontier, LeafError, TILE_HEIGHT, TILE_WIDTH};
 use exequatur_core::time::UnixTime;
@@ -12,12 +12,14 @@ use rangemap::RangeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Column, DatabaseLogs, LogId, LogReader, LogRecord, LogSpan, PersonalState, SpanHead, SpanRow,
-    Store, StoreError, error::name_records, format::Hashes, tip,
+    CheckpointKeys, Column, DatabaseLogs, LogId, LogReader, LogRecord, LogSpan, PersonalState,
+    Signatures, SpanHead, SpanRow, Store, StoreError, error::name_records, format::Hashes, tip,
 };
 
 /// The number of tiles that one step reads at most: about 8 MiB with 2 KiB a record.
 pub const SPAN_TILES_MAX: u64 = 16;
+/// The number of checkpoints whose signatures are verified before other tasks get a turn: a few milliseconds.
+const SIGNED_PER_TURN: usize = 8;
 
 /// The Merkle tree of an audit log at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,6 +118,15 @@ pub struct LogWalk {
     pub(crate) erased: u64,
     /// The runs of records of which only hashes remain, each with the time of the record before it.
     pub(crate) lacking: Vec<(Range<u64>, Option<UnixTime>)>,
+    /// The keys for the next step. Without them, no signature of a saved checkpoint is checked.
+    #[serde(skip)]
+    pub(crate) keys: Option<Arc<CheckpointKeys>>,
+    /// The number of saved checkpoints whose signatures were not checked.
+    #[serde(default)]
+    pub(crate) unchecked_heads: u64,
+    /// The sizes of the first and the last saved checkpoint with a wrong signature.
+    #[serde(default)]
+    pub(crate) spoiled_heads: Option<(u64, u64)>,
 }
 
 /// The first fault of each kind that does not end a walk. A changed record makes later trees differ too,
@@ -176,6 +187,9 @@ impl LogWalk {
             without_personal: 0,
             erased: 0,
             lacking: Vec::new(),
+            keys: None,
+            unchecked_heads: 0,
+            spoiled_heads: None,
         }
     }
 
@@ -222,6 +236,7 @@ impl LogWalk {
         }
         self.is_in_doubt = false;
         let step = checked?;
+        self.check_signatures(&span.heads, check.tree.size()).await;
         self.count(&span.rows, check.tree.size(), read);
         self.tree = check.tree;
         self.faults = check.faults;
@@ -248,6 +263,26 @@ impl LogWalk {
             without_personal: self.without_personal,
             deleted: self.lacking.into_iter().map(|(run, _)| run).collect(),
         })
+    }
+
+    /// Judges the saved checkpoints after the present tree, up to the size `end`.
+    async fn check_signatures(&mut self, heads: &[SpanHead], end: u64) {
+        // Two spans share the checkpoint at their border.
+        let sizes = self.tree.size() + 1..=end;
+        for turn in heads.chunks(SIGNED_PER_TURN) {
+            for SpanHead { size, note, .. } in turn.iter().filter(|head| sizes.contains(&head.size))
+            {
+                match self.keys.as_ref().map(|keys| keys.judge(LogId(self.log), *size, note)) {
+                    Some(Signatures::Valid) => {}
+                    Some(Signatures::Unchecked) | None => self.unchecked_heads += 1,
+                    Some(Signatures::Wrong) => {
+                        let first = self.spoiled_heads.map_or(*size, |(first, _)| first);
+                        self.spoiled_heads = Some((first, *size));
+                    }
+                }
+            }
+            tokio::task::yield_now().await;
+        }
     }
 
     /// Notes the records of checked rows, which end before record `end`.

@@ -20,6 +20,9 @@ use super::AuditLog;
 const ALL_KEPT: Ttl = Ttl::from_seconds(90 * 86_400);
 /// The time before another attempt while the database fails, or a head waits for cosignatures.
 const PAUSE: Duration = Duration::from_secs(1);
+/// The time after which the saved head is compared with its row. A writer of the database may have spoiled
+/// that, and the next head of an idle log is minutes away.
+const COMPARE_EVERY: Duration = Duration::from_secs(60);
 /// The time for which a head that verifiers accept by default waits for the other witnesses in service.
 /// A witness looks for heads once a second, and its last machine has its turn after four seconds.
 const WAIT_FOR_ALL: Duration = Duration::from_secs(5);
@@ -45,13 +48,15 @@ impl HeadKeeper {
         let mut applied = self.consensus.published();
         let (mut saved, mut logged) = (None, false);
         let mut wait = Wait::default();
+        let mut compared_at = Instant::now();
         loop {
             if self.log.history() != history {
                 // The database may have lost the head.
                 (history, saved) = (self.log.history(), None);
             }
             let name = LogName { region: self.consensus.own().region, log: self.store.log().0 };
-            match self.save(name, &mut saved, &mut wait).await {
+            let must_compare = compared_at.elapsed() >= COMPARE_EVERY;
+            match self.save(name, &mut saved, &mut wait, must_compare).await {
                 Ok(()) => logged = false,
                 Err(error) => {
                     if !logged {
@@ -65,22 +70,23 @@ impl HeadKeeper {
                     continue;
                 }
             }
-            if wait.looked_at.is_some() {
-                // The wait must also end if the ledger rests.
-                let _ = timeout(PAUSE, SharedLedger::follow(&mut applied)).await;
-            } else {
-                SharedLedger::follow(&mut applied).await;
+            if must_compare {
+                compared_at = Instant::now();
             }
+            // Both the wait and the time until the next comparison must also end if the ledger rests.
+            let pause = if wait.looked_at.is_some() { PAUSE } else { COMPARE_EVERY };
+            let _ = timeout(pause, SharedLedger::follow(&mut applied)).await;
         }
     }
 
     /// Saves the marked head of the ledger if it is due, and differs from `saved`, the one that was saved
-    /// last.
+    /// last. With `must_compare`, that one is saved again if its row differs.
     async fn save(
         &self,
         name: LogName,
         saved: &mut Option<SavedHead>,
         wait: &mut Wait,
+        must_compare: bool,
     ) -> Result<(), StoreError> {
         // The database may lack records of a halted log. Their checkpoint would spoil every later export.
         if self.log.authentic_head(LogId(name.log)).is_none() {
@@ -90,7 +96,7 @@ impl HeadKeeper {
         let Some(cosigning) = view.ledger.cosigning(name) else { return Ok(()) };
         let Cosigning { size, cosigners, .. } = cosigning;
         if let Some(same) = saved.filter(|saved| saved.size == size) {
-            if same.cosigners >= cosigners {
+            if same.cosigners >= cosigners && !must_compare {
                 return Ok(());
             }
         } else {
@@ -100,17 +106,19 @@ impl HeadKeeper {
             }
         }
         let Some(mut head) = view.ledger.final_head(name) else { return Ok(()) };
-        if let Some(earlier) = self.store.final_head(self.store.log(), size.checked_sub(1)).await? {
+        let store = self.store.as_ref();
+        let earlier = readable_head(store, store.log(), size.checked_sub(1)).await?;
+        if let Some(earlier) = &earlier {
             head.keep_cosignatures_of(&earlier.note);
         }
         let before = match saved {
             Some(saved) => Some(saved.anchored_at),
-            None => {
-                self.store.final_head(self.store.log(), None).await?.map(|head| head.anchored_at)
-            }
+            None => readable_head(store, store.log(), None).await?.map(|head| head.anchored_at),
         };
         let anchored_at = head.anchored_at;
-        self.store.keep_final_head(head, expires_at(before, anchored_at)).await?;
+        if earlier.is_none_or(|row| row.size != size || lines(&row.note) != lines(&head.note)) {
+            store.keep_final_head(head, expires_at(before, anchored_at)).await?;
+        }
         *saved = Some(SavedHead { size, cosigners, anchored_at });
         *wait = Wait::default();
         Ok(())
@@ -132,10 +140,8 @@ pub async fn restore_last_checkpoint(
     mut head: FinalHead,
 ) -> Result<(), StoreError> {
     let last = head.size.saturating_sub(1);
-    let saved = match store.final_head(log, Some(last)).await {
-        Err(StoreError::Damaged { .. }) => None,
-        saved => saved?.filter(|saved| saved.size == head.size),
-    };
+    let saved =
+        readable_head(store, log, Some(last)).await?.filter(|saved| saved.size == head.size);
     if let Some(saved) = saved {
         head.keep_cosignatures_of(&saved.note);
         // Cosignatures may be in any order.
@@ -151,6 +157,18 @@ pub async fn restore_last_checkpoint(
         }
     }
     store.keep_final_head_of(log, head, UnixTime::from_seconds(u64::MAX)).await
+}
+
+/// Reads a saved head. A malformed row counts as none, or it would prevent its own repair.
+async fn readable_head(
+    store: &dyn Store,
+    log: LogId,
+    record: Option<u64>,
+) -> Result<Option<FinalHead>, StoreError> {
+    match store.final_head(log, record).await {
+        Err(StoreError::Damaged { .. }) => Ok(None),
+        saved => saved,
+    }
 }
 
 fn lines(note: &str) -> Vec<&str> {

@@ -44,7 +44,7 @@ pub use log::{
     SavedRecord,
 };
 pub use personal::{PersonalReadError, read_personal_parts};
-pub use recheck::{AcceptError, Recheck, RecheckParts};
+pub use recheck::{AcceptError, CheckpointKeySource, Recheck, RecheckParts};
 pub use refusals::{
     COUNT_INTERVAL, CountedRefusals, CounterKey, KINDS_MAX, RECORDS_MAX, RefusalCount,
 };

@@ -12,6 +12,7 @@ use std::{
     collections::BTreeMap,
     convert::Infallible,
     path::{Path, PathBuf},
+    pin::Pin,
     sync::Arc,
     time::Duration,
 };
@@ -27,8 +28,8 @@ use exequatur_platform::{
     telemetry::{health::Condition, metrics::CheckMeters},
 };
 use exequatur_store::{
-    Anchors, DatabaseLogs, Head, LogId, LogReport, Note, RecordId, Step, Store, StoreError,
-    StoredLog, Survey, TrustedHeads, Verdict,
+    Anchors, CheckpointKeys, DatabaseLogs, Head, LogId, LogReport, Note, RecordId, Step, Store,
+    StoreError, StoredLog, Survey, TrustedHeads, Verdict,
 };
 use exequatur_verify::jose::base64url;
 use serde::{Deserialize, Serialize};
@@ -55,6 +56,10 @@ const SAVED_BYTES_MAX: usize = 4 * 1_024 * 1_024;
 /// The file with the time of the machine's first start, in seconds since 1970 and eight bytes.
 const FIRST_START_FILE: &str = "audit-check-since";
 
+/// Returns the keys of the region's checkpoints, or `None` if they cannot be read now.
+pub type CheckpointKeySource =
+    Box<dyn Fn() -> Pin<Box<dyn Future<Output = Option<CheckpointKeys>> + Send>> + Send + Sync>;
+
 /// What the background pass uses of a node.
 pub struct RecheckParts {
     /// The name of this node's note. It stays the same when the node begins another log.
@@ -65,6 +70,8 @@ pub struct RecheckParts {
     pub log: AuditLog,
     /// The anchors.
     pub heads: Arc<dyn TrustedHeads>,
+    /// The keys, which are read once for each pass.
+    pub keys: CheckpointKeySource,
     /// The clock.
     pub clock: Arc<dyn Clock>,
     /// The node's directory.
@@ -266,10 +273,14 @@ impl Recheck {
     }
 
     async fn step(&self) -> Result<Step, StoreError> {
-        let RecheckParts { store, heads, clock, meters, .. } = &self.parts;
+        let RecheckParts { store, heads, keys, clock, meters, .. } = &self.parts;
         let mut slot = self.state.lock().await;
         let state = slot.get_or_insert_default();
         let Some(survey) = &mut state.survey else { return Ok(Step::Ended) };
+        if !survey.has_keys() {
+            // Whoever spoils the keys must not stop the check of the records.
+            survey.set_keys(keys().await);
+        }
         let logs = DatabaseLogs(store.as_ref());
         // INVARIANT: read the anchors before the rows. A log that grows has later anchors.
         let anchors: Anchors =
@@ -517,6 +528,7 @@ mod tests {
                 store: Arc::clone(&self.store),
                 log: self.log.clone(),
                 heads: Arc::<Ledger>::clone(&self.ledger),
+                keys: Box::new(|| Box::pin(async { Some(CheckpointKeys::default()) })),
                 clock: Arc::new(SystemClock::start()),
                 directory: self.directory.path().to_owned(),
                 blocking: Arc::new(blocking::BlockingPool),
@@ -548,6 +560,24 @@ mod tests {
         region.pass(&task).await;
         assert!(health.faults().is_empty());
         assert!(region.start().await.1.faults().is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_checkpoint_without_its_signature_is_a_change_and_one_of_an_unknown_key_is_none() {
+        let (region, _writer) = Region::new().await;
+        let (task, health) = region.start().await;
+        let Head { size, root } = region.log.head();
+        let origin = format!("exequatur/00/1/{}", region.store.log().0);
+        let root = exequatur_verify::jose::base64_padded(&root);
+        for (signer, is_reported) in [("other", true), (origin.as_str(), false)] {
+            let note = format!("{origin}\n{size}\n{root}\n\n\u{2014} {signer} AAAAAAAA\n");
+            let head = exequatur_ledger::FinalHead { size, anchored_at: UnixTime::default(), note };
+            region.store.keep_final_head(head, UnixTime::default()).await.unwrap();
+            region.pass(&task).await;
+            let faults = health.faults();
+            assert_eq!(faults.len(), usize::from(is_reported), "{faults:?}");
+            assert!(faults.iter().all(|fault| fault.reason.contains("2100 has a wrong signature")));
+        }
     }
 
     #[tokio::test]

@@ -8,7 +8,7 @@ use exequatur_ledger::{
     IdentityKey, KeyPurpose, KeyState, KeyThumbprint, Ledger, LogName, TreeHead, VerifierKey,
     log_verifier_key, membership::ClusterId, read_checkpoint, witness_verifier_key,
 };
-use exequatur_store::LogId;
+use exequatur_store::{CheckpointKeys, LogId};
 use exequatur_verify::jose::from_base64url;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -156,6 +156,29 @@ impl KeyHistory {
             }
         }
         list
+    }
+
+    /// Returns the keys that verify the saved checkpoints of the region `name`. Revoked ones are left out.
+    #[must_use]
+    pub fn checkpoint_keys(&self, name: &str) -> CheckpointKeys {
+        let mut keys = CheckpointKeys::default();
+        for OwnedKey { region, public, key } in self.owned_keys() {
+            let is_own = region.last_seen.name == name;
+            if key.is_revoked || region.last_seen.is_revoked {
+                continue;
+            }
+            if key.purpose == KeyPurpose::Audit && is_own {
+                for number in &region.logs {
+                    let log = LogName { region: region.number, log: u64::from_be_bytes(number.0) };
+                    let text = log_verifier_key(&region.cluster, log, &public);
+                    keys.logs.entry(LogId(log.log)).or_default().extend(VerifierKey::parse(&text));
+                }
+            } else if key.purpose != KeyPurpose::Audit && !is_own && region.was_witness {
+                let text = witness_verifier_key(&region.cluster, region.number, &public);
+                keys.witnesses.extend(VerifierKey::parse(&text));
+            }
+        }
+        keys
     }
 
     /// Returns the region of the audit key with this thumbprint (RFC 7638).

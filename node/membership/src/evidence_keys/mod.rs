@@ -63,6 +63,23 @@ pub async fn read(database: &dyn Store, key: &RowKey) -> Result<KeyHistory, KeyH
     if stored.is_forged { Err(KeyHistoryError::Forged) } else { Ok(stored.history) }
 }
 
+/// Returns what [`KeyHistoryKeeper::current`] would, for a stopped node of `region`. `in_ledger` is
+/// [`KeyHistory::of_ledger`] of the ledger in its directory. `database` and `key` are as for [`read`].
+///
+/// # Errors
+/// As for [`read`].
+pub async fn read_stopped(
+    database: &dyn Store,
+    key: &RowKey,
+    region: &RegionId,
+    in_ledger: &KeyHistory,
+) -> Result<KeyHistory, KeyHistoryError> {
+    let mut history = read(database, key).await?;
+    history.add(in_ledger);
+    add_earlier_logs(&mut history, database, region).await?;
+    Ok(history)
+}
+
 /// Adds `history` to the history in a database, and writes nothing if the database has all of it. A
 /// revoked key stays revoked, whichever side says so. A row that is not authentic is replaced.
 /// `database` and `key` are as for [`read`], but the database must be open for writing.
@@ -149,11 +166,15 @@ async fn add_earlier_logs(
     store: &dyn Store,
     region: &RegionId,
 ) -> Result<(), StoreError> {
-    for stored in store.audit_logs().await? {
-        if !history.has_log(region.as_str(), stored.log)
-            && let Some(head) = store.final_head(stored.log, None).await?
-        {
-            history.add_signed_log(region.as_str(), &head.note);
+    // A malformed row must not withhold the keys with which the other rows are checked.
+    for found in store.found_logs().await? {
+        if history.has_log(region.as_str(), found.log) {
+            continue;
+        }
+        match store.final_head(found.log, None).await {
+            Ok(Some(head)) => history.add_signed_log(region.as_str(), &head.note),
+            Ok(None) | Err(StoreError::Damaged { .. }) => {}
+            Err(error) => return Err(error),
         }
     }
     Ok(())

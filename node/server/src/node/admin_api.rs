@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use exequatur_cluster::consensus::Consensus;
 use exequatur_control::{Failover, RegionControl};
-use exequatur_issuance::audit::{Recheck, RecheckParts};
+use exequatur_issuance::audit::{CheckpointKeySource, Recheck, RecheckParts};
 use exequatur_membership::{evidence_keys::KeyHistoryKeeper, resolve};
 use exequatur_operator::{
     AdminListener, AdminService, RoleSource, ServiceParts,
@@ -24,6 +24,17 @@ use crate::admin::{
     self, AdminParts, AuditLogs, CustodianSource, KeyStoreAccess, NodeView, OverviewSource,
     SubjectService, revocations::Revoker,
 };
+
+fn checkpoint_keys(keeper: KeyHistoryKeeper) -> CheckpointKeySource {
+    Box::new(move || {
+        let keeper = keeper.clone();
+        Box::pin(async move {
+            // The keeper's own task warns if the history cannot be read.
+            let history = keeper.current().await.ok()?;
+            Some(history.checkpoint_keys(keeper.region.as_str()))
+        })
+    })
+}
 
 /// Selects what the handlers need. Other regions' requests about a person are answered as long as the
 /// result exists.
@@ -56,6 +67,12 @@ pub(super) fn connect(
     };
     let configured = Arc::clone(&active.settings.configured.borrow());
     let directory = resolve(&configured.directory, &configured.compiled.settings.cluster.directory);
+    let key_history = KeyHistoryKeeper {
+        region: active.facade.load().policy().region.clone(),
+        consensus: Arc::clone(consensus),
+        documents: active.documents.known(),
+        store: Arc::clone(&serving.store),
+    };
     AdminParts {
         audit: state.audit.clone(),
         configured: active.settings.configured.subscribe(),
@@ -65,12 +82,7 @@ pub(super) fn connect(
         facade: active.facade.clone(),
         failover,
         health: Arc::clone(health),
-        key_history: KeyHistoryKeeper {
-            region: active.facade.load().policy().region.clone(),
-            consensus: Arc::clone(consensus),
-            documents: active.documents.known(),
-            store: Arc::clone(&serving.store),
-        },
+        key_history: key_history.clone(),
         key_store: KeyStoreAccess::new(
             Arc::clone(&serving.key_rotator.store),
             serving.seams.clone(),
@@ -89,6 +101,7 @@ pub(super) fn connect(
             store: Arc::clone(&serving.store),
             log: state.audit.clone(),
             heads: Arc::clone(&serving.heads),
+            keys: checkpoint_keys(key_history),
             clock: Arc::clone(&state.clock),
             directory,
             blocking: Arc::clone(&serving.seams.blocking),

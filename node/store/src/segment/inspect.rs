@@ -128,10 +128,10 @@ pub(crate) async fn find_logs(backend: &impl Backend) -> Result<Vec<FoundLog>, S
 }
 
 fn read_head(of: LogId, size: i64, note: &[u8]) -> SpanHead {
-    let read = str::from_utf8(note).ok().and_then(read_checkpoint);
-    let read = read.filter(|(name, _)| name.log == of.0 && size >= 0);
+    let note = str::from_utf8(note).unwrap_or_default();
+    let read = read_checkpoint(note).filter(|(name, _)| name.log == of.0 && size >= 0);
     let head = read.map(|(_, head)| Head { size: head.size, root: head.root.0 });
-    SpanHead { size: size.max(0).cast_unsigned(), head }
+    SpanHead { size: size.max(0).cast_unsigned(), head, note: note.to_owned() }
 }
 
 fn read_row(row: Columns, holds: &Holds) -> SpanRow {

@@ -146,6 +146,8 @@ struct EncodedHead {
     note_size: Option<u64>,
     /// The root in its note.
     note_root: Option<Digest>,
+    /// The signed note, or nothing if that is not text.
+    note: String,
 }
 
 impl From<SpanRow> for EncodedRow {
@@ -194,8 +196,9 @@ impl AuditRows {
     /// Returns the rows, or `None` if they are not in the form that this release sends.
     #[must_use]
     pub fn into_span(self) -> Option<LogSpan> {
-        let decode = |EncodedHead { size, note_size, note_root }| SpanHead {
+        let decode = |EncodedHead { size, note_size, note_root, note }| SpanHead {
             size,
+            note,
             head: note_size.zip(note_root).map(|(size, root)| Head { size, root: root.0 }),
         };
         Some(LogSpan {
@@ -218,8 +221,9 @@ pub(super) async fn get_audit_rows(
     let span = logs.in_turn(logs.reader().span(log.into(), tiles)).await;
     let mut span = span.map_err(AdminError::local)?;
     shorten(&mut span, index.saturating_add(1).saturating_mul(TILE_WIDTH));
-    let encode = |SpanHead { size, head }| EncodedHead {
+    let encode = |SpanHead { size, head, note }| EncodedHead {
         size,
+        note,
         note_size: head.map(|head| head.size),
         note_root: head.map(|head| FixedBytes(head.root)),
     };
@@ -236,9 +240,13 @@ pub(super) async fn get_audit_rows(
 /// Drops the tiles that do not fit into a reply, but none before record `end_min`.
 fn shorten(span: &mut LogSpan, end_min: u64) {
     let mut bytes = 0;
+    let mut heads = span.heads.iter().peekable();
     let first_too_many = span.rows.iter().find(|row| {
         let records = row.content.iter().flat_map(|content| &content.records);
         bytes += records.map(|record| record.sealed.record.len()).sum::<usize>();
+        while let Some(head) = heads.next_if(|head| head.size <= row.records.end) {
+            bytes += head.note.len();
+        }
         bytes > PAGE_BYTES_MAX
     });
     let Some(start) = first_too_many.map(|row| row.records.start) else { return };
