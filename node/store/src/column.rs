@@ -153,10 +153,13 @@ pub(super) fn to_log(row: LogColumns) -> Result<(StoredLog, i64), StoreError> {
 }
 
 /// Converts (`log`, `size`, `frontier`, `mac`) to a right edge.
-pub(super) fn to_edge(row: (i64, i64, Vec<u8>, Vec<u8>)) -> Result<StoredEdge, StoreError> {
+pub(super) fn to_edge(row: (i64, i64, Vec<u8>, Vec<u8>)) -> StoredEdge {
     let (log, size, frontier, mac) = row;
-    let (log, mac) = (LogId(log.cast_unsigned()), RowMac::from_column(&mac));
-    Ok(StoredEdge { log, edge: to_frontier(size, &frontier)?, mac })
+    let log = LogId(log.cast_unsigned());
+    match to_frontier(size, &frontier) {
+        Ok(edge) => StoredEdge { log, edge, mac: RowMac::from_column(&mac) },
+        Err(_) => StoredEdge::new(log, Frontier::empty()),
+    }
 }
 
 /// Converts (`size`, `anchored_at`, `note`) to a final head.
@@ -189,10 +192,22 @@ pub(super) fn to_end(size: i64, bytes: &[u8]) -> Result<(Frontier, Option<RowMac
 
 /// Converts the two columns of a log's right edge, which must agree on its size.
 fn to_frontier(size: i64, bytes: &[u8]) -> Result<Frontier, StoreError> {
-    let frontier = Frontier::from_bytes(bytes)
-        .map_err(|_| StoreError::damaged("the right edge of the audit tree is malformed"))?;
+    // No node starts on such a row, so the steps must work without one.
+    let frontier = Frontier::from_bytes(bytes).map_err(|_| {
+        StoreError::damaged(
+            "a row of `audit_log` has a malformed `frontier`, and `exequatur audit verify` names its \
+             log. Keep a copy of the database. Then set `size` and `frontier` to those of that log's \
+             greatest row in `audit_edge`, and delete its rows of `audit_segment` whose `first_seq` is \
+             not below the new `size`",
+        )
+    })?;
     if u64::try_from(size) != Ok(frontier.size()) {
-        return Err(StoreError::damaged("the audit log's size differs from the size of its tree"));
+        return Err(StoreError::damaged(
+            "a row of `audit_log` has another `size` than its tree, and `exequatur audit verify` names \
+             its log. Keep a copy of the database. Then set `size` to the number in the first 8 bytes \
+             of `frontier` (big-endian), and delete that log's rows of `audit_segment` whose \
+             `first_seq` is not below the new `size`",
+        ));
     }
     Ok(frontier)
 }

@@ -111,7 +111,7 @@ impl<B: Backend> Store for B {
             self,
             "SELECT log, size, frontier, mac FROM audit_edge WHERE log = $1 ORDER BY size",
             vec![log(of)],
-            column::to_edge,
+            |row| Ok(column::to_edge(row)),
         ))
     }
 

@@ -4,7 +4,10 @@ use std::{fs, process::Command};
 
 use exequatur_platform::net::loopback::free_port;
 use exequatur_policy::{client::SecretHash, config::secret_hash_text};
-use exequatur_testkit::http::{FORM, HttpRequest, basic};
+use exequatur_testkit::{
+    http::{FORM, HttpRequest, basic},
+    wait::wait_until,
+};
 use serde_json::Value;
 
 use crate::{
@@ -73,6 +76,46 @@ fn audit_commands_work_on_a_running_node_and_detect_tampering() {
         region.run(&["audit", "show", "--from", "0", "--count", "1"]).failed(1),
         "error: cannot read record 0 of the audit log: run `exequatur audit verify`\n"
     );
+}
+
+#[test]
+fn a_node_starts_after_the_steps_for_a_malformed_end_of_its_log() {
+    let region = Region::new();
+    region.run(&["init"]).done();
+    let python = |statements: &str| {
+        let program = format!(
+            "import sqlite3, sys\nsql = sqlite3.connect(sys.argv[1], isolation_level=None).execute\n{statements}"
+        );
+        run_to_end(Command::new("python3").args(["-c", &program]).arg(region.path("region.db")));
+    };
+    let from_tree = "[tree] = sql('SELECT frontier FROM audit_log').fetchone()\n\
+                     sql('UPDATE audit_log SET size = ?', [int.from_bytes(tree[:8], 'big')])";
+    let from_edge = "sql('UPDATE audit_log SET (size, frontier) = \
+                     (SELECT size, frontier FROM audit_edge ORDER BY size DESC LIMIT 1)')";
+    for (change, advice, step) in [
+        ("size = size + 1", "the first 8 bytes of `frontier`", from_tree),
+        ("frontier = zeroblob(1)", "greatest row in `audit_edge`", from_edge),
+    ] {
+        let node = region.serve();
+        wait_until("an anchor of all records", || {
+            let found = region.run(&["audit", "verify", "--output", "json"]);
+            found.code == Some(0) && found.json()["anchored"] == found.json()["records"]
+        });
+        // This kills the node.
+        drop(node);
+        python(&format!(
+            "sql('INSERT INTO audit_segment (log, first_seq, records, tip, newest, times, entries) \
+             SELECT log, (SELECT size FROM audit_log), records, tip, newest, times, entries \
+             FROM audit_segment WHERE first_seq = 0')\nsql('UPDATE audit_log SET {change}')"
+        ));
+        assert!(region.run(&["run"]).failed(1).contains(advice));
+        assert!(region.run(&["audit", "verify"]).failed(3).contains("missing or malformed (log "));
+        python(&format!(
+            "{step}\nsql('DELETE FROM audit_segment WHERE first_seq >= (SELECT size FROM audit_log)')"
+        ));
+    }
+    let _node = region.serve();
+    region.run(&["audit", "verify"]).done();
 }
 
 #[test]

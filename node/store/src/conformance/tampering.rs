@@ -341,6 +341,12 @@ pub(super) async fn a_malformed_row_is_reported_or_stops_no_reader(fixture: &Fix
     fixture.execute("UPDATE final_head SET anchored_at = -1").await;
     assert_eq!(store.final_head(store.log(), None).await, Ok(Some(head)));
 
+    let plant = "INSERT INTO audit_edge (log, size, frontier, mac) \
+                 SELECT log, 1, frontier, frontier FROM audit_log";
+    fixture.execute(plant).await;
+    let unreadable = crate::StoredEdge::new(store.log(), Frontier::empty());
+    assert_eq!(store.audit_edges(store.log()).await, Ok(vec![unreadable]));
+
     let plant = "INSERT INTO audit_log (log, writer_epoch, size, frontier) \
                  SELECT 5, 0, 0, frontier FROM audit_log";
     fixture.execute(plant).await;
