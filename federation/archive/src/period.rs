@@ -55,6 +55,9 @@ pub struct RegionCompleteness {
     pub deleted: u64,
     /// Why the period is not proven.
     pub obstacles: Vec<Obstacle>,
+    /// The time after which a log has no record, for each log that has ended. It only decides advice.
+    #[serde(skip)]
+    pub ended: BTreeMap<String, UnixTime>,
 }
 
 /// The verdict on a period, from the best to the worst.
@@ -252,6 +255,9 @@ impl PeriodCheck {
             verdict: PeriodVerdict::NotProven,
             deleted: 0,
             obstacles: Vec::new(),
+            ended: (heartbeats.named.iter())
+                .filter_map(|(log, named)| Some((log.clone(), named.end?.until)))
+                .collect(),
         };
         // The exporter could have left out a log with too few cosignatures. The last checkpoint of a lost
         // log may never get more, and must not spoil every later period.

@@ -1,12 +1,15 @@
 //! `exequatur audit export checkpoint`: prints a final head of an audit log as a C2SP signed note.
 
 use clap::Args;
+use exequatur_store::Signatures;
 use serde_json::json;
 
 use super::{
     super::{CliError, Exit, Output},
     Log,
-    checkpoint_choice::CheckpointChoice,
+    checkpoint_choice::{CheckpointChoice, why_unchecked},
+    trusted::Trusted,
+    verify::tampering_error,
 };
 use crate::{operator::warn, output::count_with_noun};
 
@@ -18,7 +21,8 @@ has a quorum, each record is covered by a final checkpoint within 20 seconds, or
 few witnesses answer. The database has all of them for 90 days, and then one of each hour.
 
 The output is a signed note (c2sp.org/tlog-checkpoint and c2sp.org/tlog-cosignature). Other
-programs can verify it with the keys that `exequatur audit export keys` prints in any region.
+programs can verify it with the keys that `exequatur audit export keys` prints in any region. The command
+verifies its signatures too. Exit code 3 if one is wrong. Without the log's key it only warns.
 
 Examples:
   exequatur audit export checkpoint > newest.checkpoint
@@ -30,15 +34,16 @@ pub(crate) struct Checkpoint {
     /// newest checkpoint.
     #[arg(long, value_name = "SEQ")]
     record: Option<u64>,
-    /// Consider only checkpoints that at least this many other regions have cosigned. The cosignatures
-    /// are counted, and not verified.
+    /// Consider only checkpoints that at least this many other regions have cosigned. Cosignatures of
+    /// unknown keys count too.
     #[arg(long, value_name = "N")]
     quorum: Option<usize>,
 }
 
 impl Checkpoint {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let choice = CheckpointChoice::new(&self.log, self.quorum);
+        let trusted = Trusted::read(self.log.connection());
+        let choice = CheckpointChoice::new(&trusted, self.quorum);
         let (log, found) = self
             .log
             .read(async |logs, log| Ok((log, choice.find(logs, log, self.record).await?)))?;
@@ -63,6 +68,19 @@ impl Checkpoint {
             );
             return Err(CliError::new(Exit::Local, text));
         };
+        match chosen.signatures {
+            Signatures::Valid => {}
+            Signatures::Unchecked => {
+                warn(&format!("the signature was not verified: {}", why_unchecked(&trusted)));
+            }
+            Signatures::Wrong => {
+                return Err(tampering_error(format_args!(
+                    "the saved checkpoint of size {} has a wrong signature. `exequatur audit verify \
+                     --log {log}` says whether records were changed too, and how to repair it",
+                    chosen.head.size
+                )));
+            }
+        }
         if let Some(shortage) = chosen.shortage(log) {
             warn(&shortage);
         }

@@ -3,13 +3,11 @@
 use std::collections::BTreeSet;
 
 use exequatur_archive::KeyList;
-use exequatur_ledger::{FinalHead, VerifierKey, default_quorum, membership::ClusterId};
-use exequatur_membership::evidence_keys::KeyHistory;
-use exequatur_server::admin::audit::GetKeyHistory;
-use exequatur_store::{EVIDENCE_KEYS_NOTE, LogId, LogReader, StoreError};
+use exequatur_ledger::{FinalHead, VerifierKey, default_quorum};
+use exequatur_store::{CheckpointKeys, LogId, LogReader, Signatures, StoreError};
 
-use super::Log;
-use crate::{CliError, output::count_with_noun};
+use super::trusted::Trusted;
+use crate::output::count_with_noun;
 
 /// The number of records in the first part of a log that is searched. Each earlier part is twice as long.
 const FIRST_SEARCH: u64 = 16;
@@ -17,22 +15,24 @@ const FIRST_SEARCH: u64 = 16;
 /// What the operator demands of a checkpoint, and the region's public keys.
 pub(super) struct CheckpointChoice {
     quorum: Option<usize>,
-    /// Empty if the keys cannot be read. Nobody has authenticated them: they only decide a warning, and
-    /// another encoding of a signature that they verify.
-    history: KeyHistory,
+    /// Both are empty if the keys cannot be read.
+    list: KeyList,
+    keys: CheckpointKeys,
 }
 
 /// A checkpoint for an auditor.
 pub(super) struct ChosenCheckpoint {
     pub(super) head: FinalHead,
+    /// The verdict on the saved note.
+    pub(super) signatures: Signatures,
     /// The number of cosignatures that verifiers demand, or `None` if the keys of the log are unknown.
     pub(super) demanded: Option<usize>,
 }
 
 impl CheckpointChoice {
-    /// Reads the keys from where the logs are. An export must also work without them.
-    pub(super) fn new(log: &Log, quorum: Option<usize>) -> Self {
-        Self { quorum, history: read_history(log).ok().flatten().unwrap_or_default() }
+    pub(super) fn new(trusted: &Trusted, quorum: Option<usize>) -> Self {
+        let list = trusted.keys.as_ref().map(|keys| keys.list(&[])).unwrap_or_default();
+        Self { quorum, list, keys: trusted.checkpoint_keys().unwrap_or_default() }
     }
 
     /// Returns the newest saved checkpoint with the demanded cosignatures, or the first such one that
@@ -47,10 +47,9 @@ impl CheckpointChoice {
         let Some(mut head) = search(read, record, self.quorum.unwrap_or(0)).await? else {
             return Ok(None);
         };
-        let cluster = head.note.split('/').nth(1).and_then(ClusterId::from_hex);
-        let keys = cluster.map(|cluster| self.history.key_list(&cluster, &[])).unwrap_or_default();
-        let witnesses = complete(&mut head.note, &keys);
-        Ok(Some(ChosenCheckpoint { head, demanded: self.quorum.or(witnesses.map(default_quorum)) }))
+        let signatures = self.keys.judge(log, head.size, &head.note);
+        let demanded = self.quorum.or(complete(&mut head.note, &self.list).map(default_quorum));
+        Ok(Some(ChosenCheckpoint { head, signatures, demanded }))
     }
 }
 
@@ -67,15 +66,12 @@ impl ChosenCheckpoint {
     }
 }
 
-fn read_history(log: &Log) -> Result<Option<KeyHistory>, CliError> {
-    if !log.connection().is_local() {
-        return log.connection().send(&GetKeyHistory {}).map(Some);
+/// Says why a checkpoint is [`Signatures::Unchecked`], as a clause.
+pub(super) fn why_unchecked(trusted: &Trusted) -> String {
+    match &trusted.keys {
+        Ok(_) => "the key of the checkpoint is revoked, or unknown to this region".to_owned(),
+        Err(error) => format!("the region's public keys cannot be read ({error})"),
     }
-    let notes = log.with_database(async |store| Ok(store.notes().await?))?;
-    Ok(notes.iter().find(|note| note.name == EVIDENCE_KEYS_NOTE).and_then(|note| {
-        // An HMAC follows the JSON.
-        serde_json::Deserializer::from_slice(&note.value).into_iter::<KeyHistory>().next()?.ok()
-    }))
 }
 
 /// Finds a checkpoint with at least `quorum` cosignatures, which are not verified. `read` is
@@ -166,7 +162,8 @@ mod tests {
     #[test]
     fn fewer_cosignatures_than_verifiers_demand_are_a_warning() {
         let shortage = |found, demanded| {
-            ChosenCheckpoint { head: head(9, found), demanded }.shortage(LogId(1))
+            ChosenCheckpoint { head: head(9, found), signatures: Signatures::Valid, demanded }
+                .shortage(LogId(1))
         };
         assert!(
             shortage(1, Some(2)).unwrap().contains("has 1 cosignature, and verifiers demand 2")

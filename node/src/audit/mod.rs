@@ -85,7 +85,13 @@ personal parts, but its records are pseudonymous personal data.
 The bundle names its period, and the command says whether it proves that period complete. That takes
 a heartbeat from after the period, which is written within 4 minutes. Until then the command writes
 the bundle, says what is missing, and exits with 4. Without --to, the period ends at the latest time
-that can be proven. If there is none yet, the bundle names no period.
+that can be proven. With neither --from nor --to, it is the newest stretch between losses that can be
+proven. If there is none, the bundle names no period, and with --from the exit code is 4.
+
+The command verifies the signatures of the checkpoints. Without keys it gives no good verdict, and exits
+with 4. It leaves out and names a log that is damaged, or whose key is revoked or unknown. Exit code 3,
+and no bundle, if the period needs a log with a change that `exequatur audit new-origin` has not
+recorded. Exit code 3 also if the database lacks an anchored log without a recorded loss.
 
 The command warns if a checkpoint has fewer cosignatures than verifiers demand by default. With
 --quorum it takes older checkpoints, which prove a period only as far as they reach.

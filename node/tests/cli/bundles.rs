@@ -21,10 +21,10 @@ use crate::{
     Answer,
     harness::{
         files::{CLIENT, SECRET},
-        process::run_to_end,
+        process::{Process, run_to_end},
         programs,
     },
-    region::{REGION, Region},
+    region::{REGION, Region, answers},
     verifiers::shared_findings,
 };
 
@@ -106,6 +106,14 @@ impl Audited {
         );
     }
 
+    /// Runs SQL statements on the region's database.
+    fn change_database(&self, statements: &str) {
+        let program =
+            "import sqlite3, sys; sqlite3.connect(sys.argv[1]).executescript(sys.argv[2])";
+        let mut python = Command::new("python3");
+        run_to_end(python.args(["-c", program]).arg(self.region.path("region.db")).arg(statements));
+    }
+
     /// Verifies a bundle, and checks that the verifier in Python agrees.
     pub(crate) fn verify(&self, bundle: &str) -> Answer {
         let arguments = format!("{bundle} --keys keys.json");
@@ -144,6 +152,8 @@ fn a_region_without_witnesses_is_audited_from_its_bundle() {
     records_are_found_by_time_client_and_event(&audited);
     both_verifiers_refuse_the_same_changes(&audited);
     other_tar_files_are_refused(&audited);
+    a_stopped_node_has_its_keys(&audited);
+    a_wrong_signature_is_a_change(&audited);
     a_changed_database_gives_no_bundle(&audited);
 }
 
@@ -196,9 +206,10 @@ fn a_report_counts_a_period(audited: &Audited) {
     // one of 0.2.0.
     let old = audited.run("audit export --to 2020-01-01 --out old.tar");
     assert!(old.failed(4).contains("has no heartbeat"));
-    let new = audited.run("audit export --from 2999-01-01 --out new.tar").done();
-    assert!(new.contains("names no period"), "{new}");
-    assert_eq!(audited.verify("new.tar").json()["logs"][0]["proven"][0]["start"], 512);
+    let future = audited.run("audit export --from 2999-01-01 --out new.tar");
+    assert!(future.failed(1).contains("give an earlier `--from`"));
+    let new = audited.run("audit export --from 2020-01-01 --out new.tar");
+    assert!(new.failed(4).contains("no period from 2020-01-01T00:00:00Z on is proven"));
     let old = evidence("old.tar --output json");
     assert!(old.failed(4).contains("to 2020-01-01T23:59:59Z is not proven"));
     assert_eq!(
@@ -272,6 +283,39 @@ fn other_tar_files_are_refused(audited: &Audited) {
     }
 }
 
+fn a_stopped_node_has_its_keys(audited: &Audited) {
+    let running: Value =
+        serde_json::from_slice(&fs::read(audited.region.path("keys.json")).unwrap()).unwrap();
+    let stopped = audited.run("audit export keys --output json").json();
+    let keys = |list: &Value| -> Vec<Value> {
+        list["keys"].as_array().unwrap().iter().map(|row| row["key"].clone()).collect()
+    };
+    assert_eq!(keys(&stopped), keys(&running));
+
+    audited.shell("mv cluster/raft.redb hidden.redb");
+    let without_keys = audited.run("audit export --out unverified.tar");
+    assert!(without_keys.failed(4).contains("no signature was verified"));
+    audited.shell("mv hidden.redb cluster/raft.redb");
+}
+
+/// Replaces eight characters within the last signature of each checkpoint.
+const SPOIL_SIGNATURES: &str = "UPDATE final_head SET note = CAST(substr(note, 1, length(note) - 30) \
+                                || 'AAAAAAAA' || substr(note, length(note) - 21) AS BLOB)";
+
+fn a_wrong_signature_is_a_change(audited: &Audited) {
+    assert!(!audited.run("audit verify").done().contains("not checked"));
+    audited.change_database(&format!(
+        "CREATE TABLE genuine AS SELECT * FROM final_head; {SPOIL_SIGNATURES}"
+    ));
+    for command in ["audit verify", "audit export --out spoiled.tar", "audit export checkpoint"] {
+        assert!(audited.run(command).failed(3).contains("a wrong signature"), "{command}");
+    }
+    assert!(!audited.region.path("spoiled.tar").exists());
+    audited.change_database(
+        "DELETE FROM final_head; INSERT INTO final_head SELECT * FROM genuine; DROP TABLE genuine",
+    );
+}
+
 fn a_changed_database_gives_no_bundle(audited: &Audited) {
     let change = "UPDATE audit_segment SET entries = (SELECT entries FROM audit_segment \
                   WHERE first_seq = 301) WHERE first_seq = 300";
@@ -279,12 +323,7 @@ fn a_changed_database_gives_no_bundle(audited: &Audited) {
         "import sqlite3; sqlite3.connect('region.db', isolation_level=None).execute('{change}')"
     );
     audited.shell(&format!("python3 -c \"{program}\""));
-    assert!(
-        audited
-            .run("audit export --out changed.tar")
-            .failed(1)
-            .contains("run `exequatur audit verify")
-    );
+    assert!(audited.run("audit export --out changed.tar").failed(3).contains("record 300"));
     assert!(!audited.region.path("changed.tar").exists());
     let incident = audited.run(&format!("audit incident {}", "A".repeat(43)));
     assert!(incident.failed(3).contains("the audit log was changed"));
@@ -332,6 +371,77 @@ mod long {
         assert_eq!(audited.verify("logs.tar").json()["completeness"], found);
     }
 
+    #[test]
+    fn a_node_repairs_its_newest_checkpoint_and_the_older_ones_can_be_deleted() {
+        let audited = Audited::new();
+        audited.change_database(SPOIL_SIGNATURES);
+        let _node = audited.region.serve();
+        wait_until("a true checkpoint", || audited.run("audit export checkpoint").code == Some(0));
+        audited.change_database(
+            "DELETE FROM final_head WHERE size < (SELECT max(size) FROM final_head)",
+        );
+        audited.run("audit verify").done();
+    }
+
+    #[test]
+    fn a_hidden_log_is_a_change() {
+        let audited = Audited::new();
+        let log = audited.log.file_name().unwrap().to_str().unwrap();
+        audited.change_database("DELETE FROM audit_log");
+        for options in [String::new(), format!(" --from 2020-01-01 --log {log}")] {
+            let export = audited.run(&format!("audit export --out hidden.tar{options}"));
+            assert!(export.failed(3).contains("the audit log was changed"));
+        }
+    }
+
+    #[test]
+    fn a_changed_log_that_has_ended_spoils_no_later_period() {
+        let audited = Audited::with("\n[audit]\nheartbeat = \"1s\"\n");
+        audited.run("init").done();
+        let mut run = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+        run.current_dir(audited.region.path(""))
+            .arg("run")
+            .env("FAILPOINTS", "audit-check-soon=return");
+        let mut node = Process::start(&mut run, &audited.region.path("run.log"));
+        answers(&mut node);
+        audited.record(9);
+        let old =
+            audited.run("audit verify --output json").json()["log"].as_str().unwrap().to_owned();
+        audited
+            .change_database("UPDATE audit_segment SET entries = zeroblob(9) WHERE first_seq = 0");
+        let export = |arguments: &str| {
+            audited.shell("rm -f logs.tar");
+            audited.run(&format!("audit export --out logs.tar{arguments}"))
+        };
+        assert!(export("").failed(3).contains("record 0: missing, unreadable"));
+        wait_until("a finding", || audited.run("audit new-origin").code == Some(0));
+
+        wait_until("a checkpoint of the record of the change", || {
+            export(" --from 2020-01-01").out.contains("recorded that it was changed")
+        });
+        assert!(export(" --from 2020-01-01").failed(4).contains("is proven"));
+
+        // A loss ends 20 seconds after its record, and a period needs a heartbeat 20 seconds later.
+        for heartbeats in [10, 20, 30, 40] {
+            wait_until("more heartbeats", || {
+                let shown = audited.run("audit show --last 1 --output json").json();
+                shown["records"][0]["seq"].as_u64() >= Some(heartbeats)
+            });
+        }
+        wait_until("a period after the change", || export("").code == Some(0));
+        let said = export("").done();
+        let left_out = format!("left out: log {old}");
+        for part in [left_out.as_str(), "eu-central: complete.", "Why the period begins"] {
+            assert!(said.contains(part), "{said}");
+        }
+        audited.region.file("keys.json", &audited.run("audit export keys --output json").done());
+        assert_eq!(audited.verify("logs.tar").json()["completeness"]["verdict"], "complete");
+
+        let number = u64::from_str_radix(&old, 16).unwrap().cast_signed();
+        audited.change_database(&format!("DELETE FROM audit_log WHERE log = {number}"));
+        assert!(export("").failed(3).contains(&format!("(log {old})")));
+    }
+
     /// Founds the ledger again, and checks that the new keys verify the logs of both ledgers.
     fn found_again_and_verify(audited: &Audited) {
         let end = audited.verify("all").json()["logs"][0]["last_at"].as_u64().unwrap();
@@ -362,6 +472,11 @@ mod long {
         assert_eq!(one["not_checked"].as_array().unwrap().len(), 1);
         let unknown = audited.run("audit verify all --keys keys.json --log 0000000000000001");
         assert!(unknown.failed(1).contains("has no log 0000000000000001"));
+
+        let number = u64::from_str_radix(earlier, 16).unwrap().cast_signed();
+        audited.change_database(&format!("UPDATE audit_segment SET entries = zeroblob(9) WHERE log = {number} AND first_seq > 512"));
+        let damaged = audited.run("audit export --out damaged.tar");
+        assert!(damaged.failed(3).contains(&format!("(log {earlier})")));
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Puts the verdict on a period into sentences. No other place calls a bundle complete.
 
+use std::collections::BTreeMap;
+
 use exequatur_archive::{Completeness, Findings, Obstacle, PeriodVerdict, RegionCompleteness};
 use exequatur_audit::ORDER_MARGIN;
 use exequatur_core::time::{Ttl, UnixTime};
@@ -132,7 +134,7 @@ fn give_reasons(
             .or_else(|| {
                 describe_in_archive(obstacle).filter(|_| findings.archives.contains(region))
             })
-            .unwrap_or_else(|| describe_obstacle(obstacle));
+            .unwrap_or_else(|| describe_obstacle(obstacle, &found.ended));
         if let Some(end) = obstacle.latest_end().filter(|end| *end > completeness.period.start) {
             // `--to` names the last second of a period.
             let last = rfc3339(end.minus(SECOND));
@@ -212,7 +214,19 @@ fn describe_last(last_at: Option<UnixTime>) -> String {
 }
 
 /// Returns the reason and the next step for a bundle. It begins in lower case.
-pub(super) fn describe_obstacle(obstacle: &Obstacle) -> String {
+/// `ended` is that of the obstacle's region.
+pub(super) fn describe_obstacle(obstacle: &Obstacle, ended: &BTreeMap<String, UnixTime>) -> String {
+    if let Obstacle::MissingLog { log, .. } | Obstacle::Unfinished { log, .. } = obstacle
+        && let Some(until) = ended.get(log)
+    {
+        let is_missing = matches!(obstacle, Obstacle::MissingLog { .. });
+        return format!(
+            "the bundle lacks {}log {log}, which has ended. Check it in the database with `exequatur \
+             audit verify --log {log}`, or begin a period after it with `--from {}`.",
+            if is_missing { "" } else { "the last records of " },
+            rfc3339(until.plus(SECOND))
+        );
+    }
     let margin = ORDER_MARGIN.seconds();
     match obstacle {
         Obstacle::NoRoster { known_at: None } => {
@@ -228,8 +242,8 @@ pub(super) fn describe_obstacle(obstacle: &Obstacle) -> String {
             rfc3339(*at)
         ),
         Obstacle::MissingLog { log, .. } => format!(
-            "the bundle lacks log {log}. Export again without `--log` when that log has a checkpoint. If \
-             its machine is stopped, start it, or remove it with `exequatur node remove`."
+            "the bundle lacks log {log}. An export of all logs has it once it has a checkpoint, or says \
+             why not. If its machine is stopped, start it, or remove it with `exequatur node remove`."
         ),
         Obstacle::Refused { log } => format!(
             "log {log} is refused, so none of its records counts. Ask the region's operators why, and \
@@ -285,7 +299,13 @@ mod tests {
 
     fn say(obstacles: Vec<Obstacle>, findings: &Findings) -> String {
         let verdict = PeriodVerdict::NotProven;
-        let region = RegionCompleteness { region: "eu".to_owned(), verdict, deleted: 0, obstacles };
+        let region = RegionCompleteness {
+            region: "eu".to_owned(),
+            verdict,
+            deleted: 0,
+            obstacles,
+            ended: BTreeMap::new(),
+        };
         let period = UnixTime::from_seconds(1)..UnixTime::from_seconds(2);
         describe_with(&Completeness { period, verdict, regions: vec![region] }, findings).join("\n")
     }
@@ -315,5 +335,22 @@ mod tests {
         let said = say(obstacles, &findings);
         assert!(said.contains("is refused") && !said.contains("heartbeat"), "{said}");
         assert!(said.contains("which the keys name too: us."), "{said}");
+    }
+
+    #[test]
+    fn the_next_step_for_an_ended_log_is_not_to_wait() {
+        let log = || "a".to_owned();
+        let ended = BTreeMap::from([(log(), UnixTime::from_seconds(9))]);
+        for obstacle in [
+            Obstacle::MissingLog { log: log(), unnamed_at: None },
+            Obstacle::Unfinished { log: log(), last_at: None },
+        ] {
+            assert!(describe_obstacle(&obstacle, &BTreeMap::new()).contains("start it"));
+            let said = describe_obstacle(&obstacle, &ended);
+            assert!(
+                !said.contains("start it") && said.contains("--from 1970-01-01T00:00:10Z"),
+                "{said}"
+            );
+        }
     }
 }

@@ -1,9 +1,9 @@
 //! `exequatur audit export`: writes the records of a period with their proofs into a tar file.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs::{self, File},
-    io::{self, BufWriter, Write as _},
+    io::{self, BufWriter, Seek as _, Write as _},
     ops::Range,
     os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
@@ -11,12 +11,13 @@ use std::{
 
 use clap::Args;
 use exequatur_archive::{
-    Completeness, Findings, LogFindings, LogPath, Obstacle, PERIOD, PeriodCheck, PeriodVerdict,
-    README, Verifier,
+    Completeness, Fault, Findings, Keys, LogFindings, LogPath, Obstacle, PERIOD, PeriodCheck,
+    PeriodVerdict, README, Verifier, VerifyError,
 };
-use exequatur_audit::TILE_WIDTH;
-use exequatur_core::time::UnixTime;
+use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_platform::error_chain::with_causes;
+use exequatur_server::node::rfc3339;
+use exequatur_store::{LogId, LogReader};
 use indicatif::ProgressBar;
 use serde::Serialize;
 
@@ -24,17 +25,19 @@ use super::{
     completeness::{describe, describe_obstacle, shortfall},
     describe_records,
     files::BundleFiles,
-    selection::{OPEN_END, Selection, mismatch},
+    plan::Plan,
+    selection::{OPEN_END, Selection, SelectionError},
 };
 use crate::{
     CliError, Exit, Output,
     audit::{
         Log,
-        checkpoint_choice::CheckpointChoice,
         period::{Moment, period},
+        trusted::Trusted,
     },
     keys::unwritten,
     output::{count_with_noun, progress_bar},
+    run::system_seams,
 };
 
 const README_TEXT: &str = "\
@@ -56,7 +59,7 @@ pub(crate) struct Bundle {
     #[arg(long, value_name = "FILE", required = true)]
     out: Option<PathBuf>,
     /// The first day in UTC (`2026-10-01`) or second (`2026-10-01T08:00:00Z`). The default is the
-    /// beginning of the logs.
+    /// beginning of the logs, or without `--to` the end of the last loss after which a period is proven.
     #[arg(long, value_name = "TIME", value_parser = Moment::parse)]
     from: Option<Moment>,
     /// The last day or second. The default is the latest time up to which the logs prove that the
@@ -77,16 +80,22 @@ struct ExportOutput {
     logs: Vec<LogFindings>,
     /// The records that may belong to the period, and that no checkpoint covers.
     left_out: Vec<LeftOut>,
-    /// The verdict on the period that the bundle names, if it names one.
+    /// The logs that are left out for a fault, each with that fault.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    unusable_logs: BTreeMap<String, String>,
+    /// The verdict on the period that the bundle names. Without verified signatures it is never a good one.
     completeness: Option<Completeness>,
     /// Without `--to`: why the period does not reach further, or why there is none.
     limited_by: Vec<Obstacle>,
     /// What verifiers may miss in the checkpoints.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
+    /// The sentences that follow the verdict, or stand for it.
+    #[serde(skip)]
+    remarks: Vec<String>,
     /// Why the bundle is not what was asked for.
     #[serde(skip)]
-    shortfall: Option<String>,
+    failure: Option<CliError>,
 }
 
 #[derive(Serialize)]
@@ -97,8 +106,29 @@ struct LeftOut {
 
 struct BundleWriter<'a> {
     path: &'a Path,
-    tar: tar::Builder<BufWriter<File>>,
+    tar: tar::Builder<BufWriter<&'a File>>,
     progress: ProgressBar,
+}
+
+/// What is the same for each attempt to write a bundle.
+struct Export<'a> {
+    path: &'a Path,
+    file: &'a File,
+    region: String,
+    period: Range<UnixTime>,
+    trusted: Trusted,
+    /// The keys as a verifier reads them. They can name logs that a period needs.
+    keys: Option<Keys>,
+}
+
+/// A bundle whose logs match their checkpoints. It lacks only the file of its period.
+struct Draft<'a> {
+    bundle: BundleWriter<'a>,
+    /// The numbers of the records around the period in each log.
+    runs: BTreeMap<LogPath, Range<u64>>,
+    findings: Findings,
+    /// The verdict on the period that was asked for, which may have no end.
+    asked: Completeness,
 }
 
 impl Bundle {
@@ -106,9 +136,18 @@ impl Bundle {
         // The parser of the arguments requires it.
         let path = self.out.as_deref().unwrap_or(Path::new(""));
         let period = period(self.from, self.to)?;
+        let now = system_seams().clock.now();
+        if period.start > now {
+            let text = format_args!(
+                "the period begins at {}, and it is only {}: give an earlier `--from`",
+                rfc3339(period.start),
+                rfc3339(now)
+            );
+            return Err(CliError::new(Exit::Local, text));
+        }
         let file = File::options().write(true).create_new(true).mode(0o600).open(path);
         let file = file.map_err(|error| unwritten(path, &error))?;
-        let written = self.write(path, file, &period);
+        let written = self.write(path, &file, period);
         let written = written.inspect_err(|_| drop(fs::remove_file(path)))?;
         output.result(&written, |out| {
             writeln!(out, "wrote `{}`", path.display())?;
@@ -116,36 +155,30 @@ impl Bundle {
                 let has = describe_records(log).unwrap_or_else(|| "only hashes".to_owned());
                 writeln!(out, "  {}: {has}", log.path)?;
             }
+            for (log, reason) in &written.unusable_logs {
+                writeln!(out, "left out: log {log}: {reason}")?;
+            }
             for LeftOut { log, records } in &written.left_out {
                 let count = count_with_noun(records.end - records.start, "record");
                 let why = match self.cosignatures() {
                     Some(demanded) => format!("no checkpoint with {demanded} covers"),
-                    None => "no checkpoint covers. A checkpoint needs up to a minute, and a leader of \
+                    None => {
+                        "no checkpoint covers. A checkpoint needs up to a minute, and a leader of \
                              the ledger"
-                        .to_owned(),
+                            .to_owned()
+                    }
                 };
                 writeln!(out, "left out: the last {count} of log {log}, which {why}")?;
             }
             for warning in &written.warnings {
                 writeln!(out, "warning: {warning}")?;
             }
-            match &written.completeness {
-                Some(completeness) => writeln!(out, "{}", describe(completeness).join("\n"))?,
-                None if self.can_prove_period() => {
-                    writeln!(out, "The bundle names no period, because it can prove none yet.")?;
-                }
-                None => writeln!(
-                    out,
-                    "The bundle names no period: with `--log` or `--hashes-only` it cannot prove one."
-                )?,
+            if let Some(completeness) = &written.completeness {
+                writeln!(out, "{}", describe(completeness).join("\n"))?;
             }
-            let why = if written.completeness.is_some() { "Why the period ends there" } else { "Why" };
-            for obstacle in &written.limited_by {
-                writeln!(out, "{why}: {}", describe_obstacle(obstacle))?;
-            }
-            Ok(())
+            written.remarks.iter().try_for_each(|remark| writeln!(out, "{remark}"))
         })?;
-        written.shortfall.map_or(Ok(()), |text| Err(CliError::new(Exit::Degraded, text)))
+        written.failure.map_or(Ok(()), Err)
     }
 
     /// Names what `--quorum` demands, if that is anything.
@@ -163,135 +196,271 @@ impl Bundle {
     fn write(
         &self,
         path: &Path,
-        file: File,
-        period: &Range<UnixTime>,
+        file: &File,
+        period: Range<UnixTime>,
     ) -> Result<ExportOutput, CliError> {
         let (region, _) = self.log.region_and_issuer()?;
-        let tar = tar::Builder::new(BufWriter::new(file));
-        let mut bundle = BundleWriter { path, tar, progress: progress_bar("writing") };
-        let mut written = ExportOutput::default();
-        bundle.add(README, README_TEXT.as_bytes())?;
-        let runs = self.write_logs(&mut bundle, &region, period, &mut written)?;
-        if runs.is_empty() {
-            if let Some(demanded) = self.cosignatures() {
-                let text = format_args!(
-                    "no log has a checkpoint with {demanded}: try again when the witnesses are back, or \
-                     lower `--quorum`"
-                );
-                return Err(CliError::new(Exit::Local, text));
+        let trusted = Trusted::read(self.log.connection());
+        let known = trusted.keys.as_ref().ok();
+        let keys = known.map(|keys| Keys::from_lists(&[keys.list(&[])])).transpose()?;
+        let mut plan = Plan::new(&self.log, &trusted, self.quorum, &period)?;
+        let export = Export { path, file, region, period, trusted, keys };
+        let mut draft = None;
+        // Each failure takes a log out of the plan.
+        while draft.is_none() && !plan.logs.is_empty() {
+            match self.write_logs(&export, &plan) {
+                Ok(written) => draft = Some(written),
+                Err(error) => plan.leave_out(error)?,
             }
-            let text = "no log has a final checkpoint yet: one takes up to a minute, and needs a \
-                        leader of the ledger. See `exequatur status --verbose`";
-            return Err(CliError::new(Exit::Local, text));
         }
-        bundle.progress.finish_and_clear();
-        bundle.tar.get_mut().flush().map_err(|error| unwritten(path, &error))?;
+        let asked = draft.as_ref().map(|draft| &draft.asked);
+        let change = plan.find_change(&self.log, &export.trusted, asked)?;
+        if let Some(change) = change.as_ref().filter(|change| change.is_needed) {
+            let text = format_args!(
+                "no bundle was written, because {}. `--log` exports each other log by itself",
+                change.error
+            );
+            return Err(CliError::new(Exit::Refused, text));
+        }
+        let Some(Draft { mut bundle, runs, findings, asked }) = draft else {
+            return Err(plan
+                .first_flaw("no bundle was written")
+                .unwrap_or_else(|| self.no_checkpoint()));
+        };
 
-        let (findings, asked) = self.check(path, period.clone())?;
-        if self.can_prove_period() && period.end == OPEN_END {
-            written.limited_by = limits(asked);
-            let end = written.limited_by.iter().filter_map(Obstacle::latest_end).min();
-            if let Some(end) = end.filter(|end| *end > period.start) {
-                let (_, found) = self.check(path, period.start..end)?;
-                if found.verdict == PeriodVerdict::NotProven {
-                    written.limited_by = limits(found);
-                } else {
-                    written.completeness = Some(found);
-                }
-            }
-        } else if self.can_prove_period() {
-            written.completeness = Some(asked);
-        }
+        let mut written = self.describe_plan(&plan);
+        let unproven = self.choose_period(&export, asked, &mut written)?;
         if let Some(completeness) = &written.completeness {
             let file = serde_json::to_vec(&completeness.period)?;
-            bundle.add(&format!("{region}/{PERIOD}"), &file)?;
+            bundle.add(&format!("{}/{PERIOD}", export.region), &file)?;
         }
         bundle.finish().map_err(|error| unwritten(path, &error))?;
 
-        let unproven = written.completeness.as_ref().and_then(shortfall);
+        let invalid = find_invalid_deletion(&findings);
+        let lacks_log = plan.first_flaw("the bundle is not whole");
+        let lacks_log = lacks_log.filter(|_| written.completeness.is_none());
+        if invalid.is_some() || plan.unverified.is_some() {
+            // The error takes the place of a verdict that verifiers may not share.
+            written.completeness =
+                written.completeness.filter(|found| found.verdict == PeriodVerdict::NotProven);
+            written.remarks.clear();
+        }
+        let unverified = plan.unverified.map(|why| {
+            format!(
+                "no signature was verified, so the bundle may prove nothing: {why}. Check it with \
+                 `exequatur audit verify FILE --keys KEYS`"
+            )
+        });
         // Records at the ends of the tiles do not matter if a period was asked for and is proven.
-        let counts_gaps = !self.hashes_only && (period.end == OPEN_END || !self.can_prove_period());
+        let counts_gaps = !self.hashes_only && (self.to.is_none() || !self.can_prove_period());
         let unexplained = find_unexplained(&findings, &runs).filter(|_| counts_gaps);
-        written.shortfall = find_invalid_deletion(&findings).or(unproven).or(unexplained);
+        let shortfall = unverified.or(unproven).or(unexplained);
+        written.failure = (change.map(|change| change.error))
+            .or_else(|| invalid.map(|text| CliError::new(Exit::Refused, text)))
+            .or_else(|| shortfall.map(|text| CliError::new(Exit::Degraded, text)))
+            .or(lacks_log);
         written.logs = findings.logs;
         Ok(written)
     }
 
-    /// Writes the files of the selected logs. Returns the numbers of the records around the period in each.
-    fn write_logs(
+    fn no_checkpoint(&self) -> CliError {
+        let text = match self.cosignatures() {
+            Some(demanded) => format!(
+                "no log has a checkpoint with {demanded}: try again when the witnesses are back, or \
+                 lower `--quorum`"
+            ),
+            None => {
+                "no log has a final checkpoint yet: one takes up to a minute, and needs a leader \
+                     of the ledger. See `exequatur status --verbose`"
+                    .to_owned()
+            }
+        };
+        CliError::new(Exit::Local, text)
+    }
+
+    /// Returns an output with what the plan leaves out.
+    fn describe_plan(&self, plan: &Plan) -> ExportOutput {
+        let mut written = ExportOutput::default();
+        for (log, records) in &plan.uncovered {
+            written.left_out.push(LeftOut { log: log.to_string(), records: records.clone() });
+        }
+        for (log, flawed) in &plan.flawed {
+            written.unusable_logs.insert(log.to_string(), flawed.reason.clone());
+        }
+        written.warnings.extend(plan.logs.values().filter_map(|log| log.shortage.clone()));
+        if let Some(demanded) = self.cosignatures() {
+            written.warnings.extend(plan.without_checkpoint.iter().map(|log| {
+                format!("log {log} is left out, because it has no checkpoint with {demanded}")
+            }));
+        }
+        written
+    }
+
+    /// Sets the period that the bundle names. Returns why it falls short of `--from` and `--to`, if it does.
+    fn choose_period(
         &self,
-        bundle: &mut BundleWriter<'_>,
-        region: &str,
-        period: &Range<UnixTime>,
+        export: &Export<'_>,
+        asked: Completeness,
         written: &mut ExportOutput,
-    ) -> Result<BTreeMap<LogPath, Range<u64>>, CliError> {
-        let ExportOutput { left_out, warnings, .. } = written;
-        let choice = CheckpointChoice::new(&self.log, self.quorum);
-        self.log.read(async |logs, first| {
-            let mut ids = vec![first];
-            if self.log.named().is_none() {
-                let all = logs.logs().await?;
-                ids.extend(all.iter().map(|summary| summary.log).filter(|id| *id != first));
+    ) -> Result<Option<String>, CliError> {
+        if !self.can_prove_period() {
+            let why = if self.hashes_only {
+                "it has no records."
+            } else {
+                "a period may need other logs. `exequatur audit verify --from --to` says whether one does."
+            };
+            written.remarks.push(format!("The bundle names no period, because {why}"));
+            return Ok(None);
+        }
+        if self.to.is_some() {
+            let unproven = shortfall(&asked);
+            written.completeness = Some(asked);
+            return Ok(unproven);
+        }
+        let ended = asked.regions.first().map(|region| region.ended.clone()).unwrap_or_default();
+        let starts = if self.from.is_some() { BTreeSet::new() } else { later_starts(&asked) };
+        for start in starts.into_iter().rev() {
+            let (_, open) = self.check(export, start..OPEN_END)?;
+            (written.completeness, written.limited_by) = self.find_end(export, open)?;
+            if written.completeness.is_some() {
+                written.remarks.push(
+                    "Why the period begins there: records are lost or missing before it. `--from` and \
+                     `--to` choose an earlier period."
+                        .to_owned(),
+                );
+                break;
             }
-            let progress = bundle.progress.clone();
-            let mut sink = |path: &str, content: &[u8]| bundle.add(path, content);
-            let mut selection = Selection::new(logs, &mut sink, period.clone(), !self.hashes_only);
-            for id in ids {
-                let log = LogPath { region: region.to_owned(), log: id.to_string() };
-                let chosen = choice.find(logs, id, None).await?;
-                match &chosen {
-                    Some(chosen) if chosen.demanded.is_none() => warnings.push(format!(
-                        "the key of log {id} was not found, so it is unknown whether its checkpoint has \
-                         enough cosignatures: verify the bundle with `exequatur audit verify`"
-                    )),
-                    Some(chosen) => warnings.extend(chosen.shortage(id)),
-                    None => warnings.extend(self.cosignatures().map(|demanded| {
-                        format!("log {id} is left out, because it has no checkpoint with {demanded}")
-                    })),
-                }
-                let head = chosen.map(|chosen| chosen.head);
-                let records = logs.records_between(id, period.clone()).await?;
-                // Nearly all files are the records and the leaves of the period's tiles.
-                let tiles = records.end.saturating_sub(records.start).div_ceil(TILE_WIDTH);
-                progress.inc_length(if self.hashes_only { tiles } else { 2 * tiles });
-                let size = head.as_ref().map_or(0, |head| head.size);
-                let records = records.start.max(size)..records.end;
-                if !records.is_empty() {
-                    left_out.push(LeftOut { log: log.log.clone(), records });
-                }
-                if let Some(head) = head {
-                    selection.add_log(id, log, &head).await?;
-                }
-            }
-            if !self.hashes_only {
-                selection.add_beginnings().await?;
-            }
-            if self.can_prove_period() {
-                selection.add_roster().await?;
-            }
-            selection.finish().await
+        }
+        if written.completeness.is_none() {
+            (written.completeness, written.limited_by) = self.find_end(export, asked)?;
+        }
+        let reasons: Vec<String> =
+            written.limited_by.iter().map(|obstacle| describe_obstacle(obstacle, &ended)).collect();
+        let is_proven = written.completeness.is_some();
+        if !is_proven {
+            written.remarks.push("The bundle names no period, because it proves none.".to_owned());
+        }
+        let why = if is_proven { "Why the period ends there" } else { "Why" };
+        written.remarks.extend(reasons.iter().map(|reason| format!("{why}: {reason}")));
+        Ok((!is_proven && self.from.is_some()).then(|| {
+            let from = rfc3339(export.period.start);
+            format!("no period from {from} on is proven: {}", reasons.join(" And "))
+        }))
+    }
+
+    /// Returns the longest proven beginning of a period without an end, and why it is no longer.
+    fn find_end(
+        &self,
+        export: &Export<'_>,
+        open: Completeness,
+    ) -> Result<(Option<Completeness>, Vec<Obstacle>), CliError> {
+        let start = open.period.start;
+        let limited_by = limits(open);
+        let end = limited_by.iter().filter_map(Obstacle::latest_end).min();
+        let Some(end) = end.filter(|end| *end > start) else { return Ok((None, limited_by)) };
+        let (_, found) = self.check(export, start..end)?;
+        Ok(if found.verdict == PeriodVerdict::NotProven {
+            (None, limits(found))
+        } else {
+            (Some(found), limited_by)
         })
     }
 
-    /// Verifies the files that were written, without the signatures, and judges a period.
+    /// Replaces the content of the file by the planned logs, and verifies them.
+    fn write_logs<'a>(
+        &self,
+        export: &Export<'a>,
+        plan: &Plan,
+    ) -> Result<Draft<'a>, SelectionError> {
+        let mut bundle = BundleWriter::begin(export.path, export.file)?;
+        // Nearly all files are the records and the leaves of the period's tiles.
+        let tiles: u64 = plan.logs.values().map(|log| log.tiles).sum();
+        bundle.progress.inc_length(if self.hashes_only { tiles } else { 2 * tiles });
+        let planned: Vec<LogId> = plan.logs.keys().copied().collect();
+        let selected = self.log.inspect(&planned, async |logs, _| {
+            Ok(self.select(logs, &mut bundle, export, plan).await)
+        });
+        bundle.progress.finish_and_clear();
+        let runs = selected??;
+        bundle.tar.get_mut().flush().map_err(|error| unwritten(export.path, &error))?;
+        let (findings, asked) = self.check(export, export.period.clone())?;
+        Ok(Draft { bundle, runs, findings, asked })
+    }
+
+    /// Adds the files of the planned logs. Returns the numbers of the records around the period in each.
+    async fn select(
+        &self,
+        logs: &dyn LogReader,
+        bundle: &mut BundleWriter<'_>,
+        export: &Export<'_>,
+        plan: &Plan,
+    ) -> Result<BTreeMap<LogPath, Range<u64>>, SelectionError> {
+        let mut sink = |path: &str, content: &[u8]| bundle.add(path, content);
+        let mut selection =
+            Selection::new(logs, &mut sink, export.period.clone(), !self.hashes_only);
+        for (id, planned) in &plan.logs {
+            let log = LogPath { region: export.region.clone(), log: id.to_string() };
+            selection.add_log(*id, log, &planned.head).await?;
+        }
+        if !self.hashes_only {
+            selection.add_beginnings().await?;
+        }
+        if self.can_prove_period() {
+            selection.add_roster().await?;
+        }
+        selection.finish().await
+    }
+
+    /// Verifies the files that were written against their checkpoints, and judges a period. The [`Plan`] has
+    /// verified the signatures, and too few cosignatures are only a warning here.
     fn check(
         &self,
-        path: &Path,
+        export: &Export<'_>,
         period: Range<UnixTime>,
-    ) -> Result<(Findings, Completeness), CliError> {
+    ) -> Result<(Findings, Completeness), SelectionError> {
         let mut check = PeriodCheck::new(period);
-        let files = BundleFiles::open(path)?;
+        let files = BundleFiles::open(export.path)?;
         let findings = Verifier::default().verify(&files, &mut |record| check.note(record));
-        let findings = findings.map_err(|error| {
+        let findings = findings.map_err(|error| self.blame(error))?;
+        let completeness = check.decide(&findings, export.keys.as_ref());
+        Ok((findings, completeness))
+    }
+
+    /// Names the log whose rows do not match its checkpoint.
+    fn blame(&self, error: VerifyError) -> SelectionError {
+        if let VerifyError::Log { log, fault } = &error
+            && !matches!(fault, Fault::Unread { .. })
+            && let Ok(number) = u64::from_str_radix(&log.log, 16)
+        {
             let other_cause = self.cosignatures().map(|_| {
                 ", or the records at the end of that older checkpoint were deleted on time, and the export \
                  works without `--quorum`"
             });
-            mismatch(&(with_causes(&error) + other_cause.unwrap_or_default()))
-        })?;
-        let completeness = check.decide(&findings, None);
-        Ok((findings, completeness))
+            let how = format!(
+                "its rows do not match its checkpoint ({}){}",
+                with_causes(fault),
+                other_cause.unwrap_or_default()
+            );
+            return SelectionError::Mismatch { log: LogId(number), how };
+        }
+        SelectionError::Other(error.into())
     }
+}
+
+/// Returns the first second after each loss, and after each ended log that the bundle lacks in part.
+fn later_starts(asked: &Completeness) -> BTreeSet<UnixTime> {
+    let mut ends = BTreeSet::new();
+    for region in &asked.regions {
+        for obstacle in &region.obstacles {
+            if let Obstacle::Lost { until, .. } = obstacle {
+                ends.insert(*until);
+            }
+            if let Obstacle::MissingLog { log, .. } | Obstacle::Unfinished { log, .. } = obstacle {
+                ends.extend(region.ended.get(log).copied());
+            }
+        }
+    }
+    ends.into_iter().map(|end| end.plus(Ttl::from_seconds(1))).collect()
 }
 
 /// Returns the obstacles that end a period first, and those that show no end.
@@ -325,7 +494,16 @@ fn find_unexplained(findings: &Findings, runs: &BTreeMap<LogPath, Range<u64>>) -
     ))
 }
 
-impl BundleWriter<'_> {
+impl<'a> BundleWriter<'a> {
+    /// Empties the file, and adds the README.
+    fn begin(path: &'a Path, mut file: &'a File) -> Result<Self, CliError> {
+        file.set_len(0).and_then(|()| file.rewind()).map_err(|error| unwritten(path, &error))?;
+        let tar = tar::Builder::new(BufWriter::new(file));
+        let mut bundle = Self { path, tar, progress: progress_bar("writing") };
+        bundle.add(README, README_TEXT.as_bytes())?;
+        Ok(bundle)
+    }
+
     fn add(&mut self, path: &str, content: &[u8]) -> Result<(), CliError> {
         let mut header = tar::Header::new_ustar();
         header.set_size(content.len() as u64);

@@ -6,6 +6,7 @@ mod export;
 mod files;
 #[cfg(test)]
 mod period_tests;
+mod plan;
 mod selection;
 
 use std::{

@@ -32,6 +32,17 @@ const RECENT_TILES: usize = 4;
 /// Takes the path and the content of a file.
 pub(super) type Sink<'a> = &'a mut dyn FnMut(&str, &[u8]) -> Result<(), CliError>;
 
+/// The reason why the files of a bundle are not whole.
+#[derive(Debug)]
+pub(super) enum SelectionError {
+    /// The rows of a log do not match its checkpoint, as the clause says. A bundle without it may succeed.
+    Mismatch {
+        log: LogId,
+        how: String,
+    },
+    Other(CliError),
+}
+
 /// The files of a bundle so far.
 pub(super) struct Selection<'a> {
     reader: &'a dyn LogReader,
@@ -114,11 +125,14 @@ impl<'a> Selection<'a> {
         id: LogId,
         path: LogPath,
         head: &FinalHead,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), SelectionError> {
         (self.sink)(&format!("{path}/{CHECKPOINT}"), head.note.as_bytes())?;
         let after = self.period.end.plus(ORDER_MARGIN);
-        let expected =
-            self.reader.records_between(id, self.period.start.minus(ORDER_MARGIN)..after).await?;
+        let expected = self
+            .reader
+            .records_between(id, self.period.start.minus(ORDER_MARGIN)..after)
+            .await
+            .map_err(unread(id))?;
         let tiles = head.size.div_ceil(TILE_WIDTH);
         let first = expected.start.min(head.size).saturating_sub(1) / TILE_WIDTH;
         let end = expected.end.div_ceil(TILE_WIDTH).max(first + 1).min(tiles);
@@ -155,7 +169,7 @@ impl<'a> Selection<'a> {
     }
 
     /// Adds the records before the period that the rule needs, and those that name the deleted ones.
-    pub(super) async fn add_beginnings(&mut self) -> Result<(), CliError> {
+    pub(super) async fn add_beginnings(&mut self) -> Result<(), SelectionError> {
         loop {
             self.explain_deletions().await?;
             let next = self.logs.iter().find(|(_, log)| !self.begins_early_enough(log));
@@ -173,7 +187,7 @@ impl<'a> Selection<'a> {
 
     /// Adds a heartbeat from after the period. The first one names no log that began later. The newest
     /// one knows of more logs that have ended, and is the only one for a period of 0.2.0.
-    pub(super) async fn add_roster(&mut self) -> Result<(), CliError> {
+    pub(super) async fn add_roster(&mut self) -> Result<(), SelectionError> {
         let after = self.period.end.plus(ORDER_MARGIN);
         for (id, tiles) in self.later_tiles() {
             let mut at = self.logs.get(&id).and_then(|log| log.last_at);
@@ -211,7 +225,7 @@ impl<'a> Selection<'a> {
 
     /// Adds the hashes that connect the tiles with the checkpoints. Returns the numbers of the records
     /// around the period in each log.
-    pub(super) async fn finish(self) -> Result<BTreeMap<LogPath, Range<u64>>, CliError> {
+    pub(super) async fn finish(self) -> Result<BTreeMap<LogPath, Range<u64>>, SelectionError> {
         let mut runs = BTreeMap::new();
         for (id, mut log) in self.logs {
             let mut reader = TileReader::new(self.reader, id);
@@ -256,7 +270,7 @@ impl<'a> Selection<'a> {
 
     /// Adds the tiles with the records that name the lacking ones. It gives up only after it has read
     /// all logs.
-    async fn explain_deletions(&mut self) -> Result<(), CliError> {
+    async fn explain_deletions(&mut self) -> Result<(), SelectionError> {
         let mut compared = 0;
         while self.logs.values().any(|log| !log.unexplained.is_empty()) {
             let Some((id, index, pruning)) = self.prunings.get(compared) else {
@@ -284,7 +298,7 @@ impl<'a> Selection<'a> {
     ///
     /// A record is deleted soon after the time for which it is kept. So the search begins that much after
     /// the period, in all logs, and continues with whatever is next to that time.
-    async fn search_next_tile(&mut self) -> Result<bool, CliError> {
+    async fn search_next_tile(&mut self) -> Result<bool, SelectionError> {
         let Some(mut cursors) = self.cursors.take() else {
             self.cursors = Some(self.begin_search().await?);
             return Ok(true);
@@ -305,7 +319,7 @@ impl<'a> Selection<'a> {
         Ok(has_next)
     }
 
-    async fn begin_search(&mut self) -> Result<Vec<Cursor>, CliError> {
+    async fn begin_search(&mut self) -> Result<Vec<Cursor>, SelectionError> {
         for (id, tiles) in self.later_tiles() {
             if self.kept_for.is_none() {
                 self.find_recent(id, tiles, |selection, _| selection.kept_for.is_some()).await?;
@@ -314,7 +328,8 @@ impl<'a> Selection<'a> {
         let from = self.time_of_deletion().start;
         let mut cursors = Vec::new();
         for (&id, log) in &self.logs {
-            let expected = self.reader.records_between(id, from..OPEN_END).await?;
+            let expected =
+                self.reader.records_between(id, from..OPEN_END).await.map_err(unread(id))?;
             let middle = expected.start.min(log.size) / TILE_WIDTH;
             for (tiles, is_backwards) in [(middle..log.tiles(), false), (0..middle, true)] {
                 cursors.push(Cursor { log: id, tiles, is_backwards, at: None });
@@ -336,7 +351,7 @@ impl<'a> Selection<'a> {
         id: LogId,
         tiles: Range<u64>,
         is_wanted: impl Fn(&Self, &TileFacts) -> bool,
-    ) -> Result<Option<(u64, TileFacts)>, CliError> {
+    ) -> Result<Option<(u64, TileFacts)>, SelectionError> {
         let mut newest = None;
         for (count, index) in (1..).zip(tiles.rev()) {
             let (_, facts) = self.read_tile(id, index).await?;
@@ -354,7 +369,7 @@ impl<'a> Selection<'a> {
     }
 
     /// Writes the records and the leaves of a tile, unless the bundle has them.
-    async fn add_tile(&mut self, id: LogId, index: u64) -> Result<TileFacts, CliError> {
+    async fn add_tile(&mut self, id: LogId, index: u64) -> Result<TileFacts, SelectionError> {
         let (source, mut facts) = self.read_tile(id, index).await?;
         let known_at = self.roster.as_ref().map(|roster| roster.known_at);
         let needed = known_at.unwrap_or_else(|| self.period.end.plus(ORDER_MARGIN));
@@ -376,7 +391,11 @@ impl<'a> Selection<'a> {
     }
 
     /// Reads a tile as far as the checkpoint covers it, and notes its `records_pruned`.
-    async fn read_tile(&mut self, id: LogId, index: u64) -> Result<(LogTile, TileFacts), CliError> {
+    async fn read_tile(
+        &mut self,
+        id: LogId,
+        index: u64,
+    ) -> Result<(LogTile, TileFacts), SelectionError> {
         let source = self.reader.tile(id, index).await.map_err(unread(id))?;
         let is_new = self.read.insert((id, index));
         let mut facts = TileFacts::default();
@@ -418,19 +437,35 @@ impl SelectedLog {
     }
 }
 
-fn unread(log: LogId) -> impl Fn(StoreError) -> CliError {
+/// Separates the faults of one log's rows from a database that fails.
+pub(super) fn unread(log: LogId) -> impl Fn(StoreError) -> SelectionError {
     move |error| {
-        let StoreError::Altered { records } = &error else { return error.into() };
-        mismatch(&format!("log {log} lacks records from number {} on", records.start))
+        // The numbers in the error are those of a whole tile, and would blame true records.
+        if matches!(error, StoreError::Altered { .. } | StoreError::Damaged { .. }) {
+            return SelectionError::Mismatch { log, how: "its rows cannot all be read".to_owned() };
+        }
+        SelectionError::Other(error.into())
     }
 }
 
-pub(super) fn mismatch(how: &str) -> CliError {
-    let text = format_args!(
-        "no bundle was written, because the database does not match its checkpoint ({how}): run \
-         `exequatur audit verify` for that log. `--log` exports each other log by itself"
-    );
-    CliError::new(Exit::Local, text)
+impl From<CliError> for SelectionError {
+    fn from(error: CliError) -> Self {
+        Self::Other(error)
+    }
+}
+
+impl From<SelectionError> for CliError {
+    fn from(error: SelectionError) -> Self {
+        match error {
+            SelectionError::Mismatch { log, how } => Self::new(
+                Exit::Refused,
+                format_args!(
+                    "log {log} cannot be exported: {how}. Run `exequatur audit verify --log {log}`"
+                ),
+            ),
+            SelectionError::Other(error) => error,
+        }
+    }
 }
 
 #[cfg(test)]

@@ -197,8 +197,13 @@ mod tests {
             collector.add(ProvenRecord { log: &log, seq: 0, at: day(*at), json: &json });
         }
         let verdict = PeriodVerdict::PartlyDeleted;
-        let region =
-            RegionCompleteness { region: log.region, verdict, deleted: 7, obstacles: vec![] };
+        let region = RegionCompleteness {
+            region: log.region,
+            verdict,
+            deleted: 7,
+            obstacles: vec![],
+            ended: [].into(),
+        };
         let found = Completeness { period: day(0)..day(10), verdict, regions: vec![region] };
         collector.finish(Verdict::new(Findings::default(), Some(found)), day(500))
     }
