@@ -53,13 +53,15 @@ pub trait NoteStore: Send + Sync {
     /// Returns all notes, ordered by name. There are a few, and one for each node.
     fn notes(&self) -> BoxFuture<'_, Result<Vec<Note>, StoreError>>;
 
-    /// Returns the same as [`Self::notes`] without [`EVIDENCE_KEYS_NOTE`], for callers that poll. That
-    /// note gains 120 bytes with each key for audit logs: about 1 MB for 30 regions in ten years, or
-    /// 3 MB if each of three machines has a key store of its own.
+    /// Returns the same as [`Self::notes`] without the large ones, for callers that poll.
+    ///
+    /// [`EVIDENCE_KEYS_NOTE`] gains 120 bytes with each key for audit logs: about 1 MB for 30 regions in
+    /// ten years, or 3 MB if each of three machines has a key store of its own. A note that begins with
+    /// [`CHECK_NOTE_PREFIX`] has up to 4 MiB, and stays after its node is removed.
     fn small_notes(&self) -> BoxFuture<'_, Result<Vec<Note>, StoreError>> {
         Box::pin(async move {
             let mut notes = self.notes().await?;
-            notes.retain(|note| note.name != EVIDENCE_KEYS_NOTE);
+            notes.retain(|note| is_small(&note.name));
             Ok(notes)
         })
     }
@@ -135,9 +137,13 @@ impl<B: Backend> NoteStore for B {
     }
 
     fn small_notes(&self) -> BoxFuture<'_, Result<Vec<Note>, StoreError>> {
-        const TEXT: &str =
-            "SELECT name, revision, value FROM region_note WHERE name <> $1 ORDER BY name";
-        Box::pin(page(self, TEXT, vec![Value::Bytes(EVIDENCE_KEYS_NOTE.to_vec())], to_note))
+        const TEXT: &str = "SELECT name, revision, value FROM region_note \
+                            WHERE name <> $1 AND substr(name, 1, length($2)) <> $2 ORDER BY name";
+        let values = vec![
+            Value::Bytes(EVIDENCE_KEYS_NOTE.to_vec()),
+            Value::Bytes(CHECK_NOTE_PREFIX.as_bytes().to_vec()),
+        ];
+        Box::pin(page(self, TEXT, values, to_note))
     }
 
     fn replace_note(&self, note: Note, before: u64) -> BoxFuture<'_, Result<bool, StoreError>> {
@@ -157,6 +163,11 @@ impl<B: Backend> NoteStore for B {
             Ok(self.change(text, values).await? == 1)
         })
     }
+}
+
+/// Returns whether [`NoteStore::small_notes`] includes the note of this name.
+pub(crate) fn is_small(name: &[u8]) -> bool {
+    name != EVIDENCE_KEYS_NOTE && !name.starts_with(CHECK_NOTE_PREFIX.as_bytes())
 }
 
 fn to_note((name, revision, value): (Vec<u8>, i64, Vec<u8>)) -> Result<Note, StoreError> {

@@ -51,7 +51,7 @@ const DOUBT_PAUSE: Duration = Duration::from_secs(120);
 const LOOK_PAUSE: Duration = Duration::from_secs(15);
 /// The interval at which the position is saved.
 const SAVE_INTERVAL: Duration = Duration::from_secs(300);
-/// The size of the largest survey that is saved. All nodes read all notes.
+/// The size of the largest survey that is saved. All nodes keep all notes in memory.
 const SAVED_BYTES_MAX: usize = 4 * 1_024 * 1_024;
 /// The file with the time of the machine's first start, in seconds since 1970 and eight bytes.
 const FIRST_START_FILE: &str = "audit-check-since";
@@ -336,7 +336,7 @@ impl Recheck {
     }
 
     async fn read_note(&self) -> Result<Option<Note>, StoreError> {
-        let notes = self.parts.store.small_notes().await?;
+        let notes = self.parts.store.notes().await?;
         Ok(notes.into_iter().find(|note| note.name == self.parts.note))
     }
 

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::{AuthenticatedStore, alarm::NOTES};
 use crate::{
     BACKUP_NOTE, CHECK_NOTE_PREFIX, EVIDENCE_KEYS_NOTE, HEAD_NOTE, LOG_LIST_NOTE, Note, NoteStore,
-    STREAMS_NOTE, SealedSecrets, StoreError,
+    STREAMS_NOTE, SealedSecrets, StoreError, notes::is_small,
 };
 
 /// The timelines of the database server, as far as the node knows them.
@@ -100,8 +100,7 @@ impl AuthenticatedStore {
 
     fn known_notes(&self, extent: Extent) -> BTreeMap<Vec<u8>, Note> {
         let known = lock(&self.known);
-        let wanted =
-            known.values().filter(|note| extent == Extent::All || note.name != EVIDENCE_KEYS_NOTE);
+        let wanted = known.values().filter(|note| extent == Extent::All || is_small(&note.name));
         wanted.map(|note| (note.name.clone(), note.clone())).collect()
     }
 

@@ -384,6 +384,9 @@ pub(super) async fn a_lost_note_of_the_background_pass_raises_no_alarm(fixture: 
     let name = format!("{}1", crate::CHECK_NOTE_PREFIX).into_bytes();
     let note = Note { name, revision: 1, value: "state".into() };
     assert!(node.store.write_note(note.clone()).await.unwrap());
+    // The writer of the log polls, and tokens wait for that.
+    assert_eq!(node.store.small_notes().await.unwrap(), []);
+    assert!(!node.reports("region_note"));
     for (change, is_reported) in
         [("DELETE FROM region_note", false), ("UPDATE region_note SET value = name", true)]
     {

@@ -18,5 +18,7 @@ pub(super) async fn one_of_two_concurrent_note_writers_succeeds(fixture: &Fixtur
     assert!(!store.write_note(note("a", 2, "other")).await.unwrap());
     assert!(store.write_note(note("0", 1, "")).await.unwrap());
     assert_eq!(store.notes().await.unwrap(), [note("0", 1, ""), note("a", 2, "two")]);
-    assert_eq!(store.small_notes().await.unwrap(), store.notes().await.unwrap());
+    let small = store.notes().await.unwrap();
+    assert!(store.write_note(note("audit check 1", 1, "state")).await.unwrap());
+    assert_eq!(store.small_notes().await.unwrap(), small);
 }

@@ -88,7 +88,8 @@ impl AuditWriter {
     /// Reads the note, and returns its revision.
     async fn read_last_loss(&mut self) -> Result<u64, AuditFault> {
         let read_at = Some(Instant::now());
-        let note = timed(self.store.notes()).await?.into_iter().find(|note| note.name == NOTE);
+        let note =
+            timed(self.store.small_notes()).await?.into_iter().find(|note| note.name == NOTE);
         let seconds = note.as_ref().and_then(|note| note.value.first_chunk()).copied();
         let refused_before = UnixTime::from_seconds(seconds.map_or(0, u64::from_be_bytes));
         self.last_loss = LastLoss { refused_before, read_at };

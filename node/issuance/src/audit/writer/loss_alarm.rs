@@ -150,7 +150,8 @@ impl LossAlarm {
 
     /// Returns the revision of the note, and its entries.
     async fn read(&self) -> Result<(u64, Vec<RecordedLoss>), AuditFault> {
-        let note = timed(self.store.notes()).await?.into_iter().find(|note| note.name == NOTE);
+        let note =
+            timed(self.store.small_notes()).await?.into_iter().find(|note| note.name == NOTE);
         let Some(Note { revision, value, .. }) = note else { return Ok((0, Vec::new())) };
         Ok((revision, value.chunks(ENTRY_BYTES).filter_map(RecordedLoss::from_bytes).collect()))
     }
