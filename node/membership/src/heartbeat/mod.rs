@@ -31,6 +31,8 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 const SURVEY_INTERVAL: Duration = Duration::from_secs(60);
 /// The time between two attempts to end a log.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// The number of failed attempts after which the pause grows. They outlast an election or a failover.
+const PROMPT_RETRIES: u32 = 30;
 /// The time limit for reading the list. A heartbeat does not wait longer, because other nodes take a
 /// log for abandoned after five minutes without a record.
 const SURVEY_MAX: Duration = Duration::from_secs(10);
@@ -76,6 +78,13 @@ struct Survey {
     history: KeyHistory,
 }
 
+/// Returns the pause after a number of failed attempts in a row. A fault may last for good, as when the
+/// ledger has no room for another log, and each attempt reads all logs and makes a proposal.
+fn retry_pause(failures: u32) -> Duration {
+    let doublings = failures.saturating_sub(PROMPT_RETRIES);
+    RETRY_INTERVAL.saturating_mul(2_u32.saturating_pow(doublings)).min(SURVEY_INTERVAL)
+}
+
 impl HeartbeatWriter {
     /// Runs as long as the node does. This method never returns.
     pub async fn run(self) -> Infallible {
@@ -99,28 +108,28 @@ impl HeartbeatWriter {
 
     async fn keep_ending(&self) -> Infallible {
         let mut is_done = true;
-        let mut has_failed = false;
+        let mut failures: u32 = 0;
         let mut was_halted = false;
         loop {
-            if is_done {
-                // Only this node may know of the loss, so the list gets it at once.
-                let has_halted = || !was_halted && self.log.halted().is_some();
-                self.wait(Instant::now(), SURVEY_INTERVAL, has_halted).await;
-            } else {
+            let began = Instant::now();
+            if !is_done {
                 sleep(RETRY_INTERVAL).await;
             }
+            let pause = if is_done { SURVEY_INTERVAL } else { retry_pause(failures) };
+            // Only this node may know of the loss, so the list gets it at once.
+            self.wait(began, pause, || !was_halted && self.log.halted().is_some()).await;
             was_halted = self.log.halted().is_some();
             let ended = Box::pin(self.end_stopped_logs()).await;
             // A series of failures is logged only once.
             if let Err(error) = &ended
-                && !has_failed
+                && failures == 0
             {
                 tracing::warn!(
                     error = with_causes(error),
                     "cannot update the list of the region's audit logs: the node tries again"
                 );
             }
-            has_failed = ended.is_err();
+            failures = if ended.is_err() { failures.saturating_add(1) } else { 0 };
             is_done = ended.unwrap_or(false);
         }
     }

@@ -210,6 +210,13 @@ fn ended(log: LogId, end: LogEnd) -> (String, Option<LogEnd>) {
     (log.to_string(), Some(end))
 }
 
+#[test]
+fn a_lasting_fault_is_tried_again_only_with_each_survey() {
+    for (failures, seconds) in [(0, 2), (30, 2), (31, 4), (34, 32), (35, 60), (u32::MAX, 60)] {
+        assert_eq!(retry_pause(failures).as_secs(), seconds, "{failures}");
+    }
+}
+
 #[tokio::test]
 async fn an_idle_node_writes_heartbeats_that_name_a_node_without_an_anchor() {
     let mut region = Region::new().await;
