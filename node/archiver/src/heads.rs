@@ -78,7 +78,7 @@ impl<'a> Prover<'a> {
                 }
             }
         }
-        let head = Head { size: head.size, root: head.root.0 };
+        let head = Head::from(head);
         Some(SignedHead { head, note, signatures: signers.len(), has_valid_key: has_valid_key? })
     }
 

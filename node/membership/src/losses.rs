@@ -27,7 +27,7 @@ impl Federation for NodeFederation {
         let (ledger, region) = (self.consensus.ledger(), self.consensus.own().region);
         let logs = ledger.logs().filter(|(name, _)| name.region == region);
         logs.map(|(name, row)| {
-            let head = Head { size: row.anchor.head.size, root: row.anchor.head.root.0 };
+            let head = Head::from(row.anchor.head);
             (LogId(name.log), (head, row.anchor.anchored_at))
         })
         .collect()

@@ -281,7 +281,7 @@ fn read_checkpoints(paths: &[PathBuf], only: Option<LogId>) -> Result<Anchors, C
             );
             return Err(CliError::new(Exit::Local, text));
         }
-        heads.entry(log).or_default().push(Head { size: head.size, root: head.root.0 });
+        heads.entry(log).or_default().push(Head::from(head));
     }
     Ok(heads)
 }
@@ -320,10 +320,7 @@ impl LedgerView {
         let region = Membership::from_config(&configured)?.number;
         let stopped = Survivor::open(&host, &configured)?;
         let logs = stopped.ledger().logs().filter(|(name, _)| name.region == region);
-        let heads = logs.map(|(name, row)| {
-            let head = row.anchor.head;
-            (LogId(name.log), vec![Head { size: head.size, root: head.root.0 }])
-        });
+        let heads = logs.map(|(name, row)| (LogId(name.log), vec![Head::from(row.anchor.head)]));
         let heads = heads.collect();
         let ledger_time = Some(stopped.ledger().time());
         Ok(Self { from: Source::StoppedNode, ledger_time, error: None, heads })

@@ -8,6 +8,7 @@ use std::{ops::Range, sync::Arc};
 
 use exequatur_audit::{DeletionFault, Frontier, LeafError, TILE_HEIGHT, TILE_WIDTH};
 use exequatur_core::time::UnixTime;
+use exequatur_ledger::TreeHead;
 use rangemap::RangeSet;
 use serde::{Deserialize, Serialize};
 
@@ -33,6 +34,12 @@ pub struct Head {
 impl From<&Frontier> for Head {
     fn from(frontier: &Frontier) -> Self {
         Self { size: frontier.size(), root: frontier.root() }
+    }
+}
+
+impl From<TreeHead> for Head {
+    fn from(head: TreeHead) -> Self {
+        Self { size: head.size, root: head.root.0 }
     }
 }
 

@@ -21,10 +21,7 @@ impl TrustedHeads for NodeHeads {
         let ledger = self.consensus.ledger();
         let region = self.consensus.own().region;
         let logs = ledger.logs().filter(|(name, _)| name.region == region);
-        logs.map(|(name, row)| {
-            (LogId(name.log), Head { size: row.anchor.head.size, root: row.anchor.head.root.0 })
-        })
-        .collect()
+        logs.map(|(name, row)| (LogId(name.log), Head::from(row.anchor.head))).collect()
     }
 
     fn newest(&self, log: LogId) -> Option<Head> {

@@ -186,5 +186,5 @@ impl Sealer {
 
 fn anchor_of(consensus: &Consensus, name: LogName) -> Option<Head> {
     let head = consensus.ledger().log(name).map(|row| row.anchor.head)?;
-    Some(Head { size: head.size, root: head.root.0 })
+    Some(Head::from(head))
 }

@@ -156,7 +156,7 @@ impl HeartbeatWriter {
         let saved = self.store.final_head(log, None).await?;
         let region = self.region.as_str();
         let head = saved.and_then(|saved| survey.history.signed_head(region, log, &saved.note));
-        Ok(head.map(|head| Head { size: head.size, root: head.root.0 }))
+        Ok(head.map(Head::from))
     }
 
     /// Compares the authentic end of a log with its anchor, and returns the next head to anchor.

@@ -72,9 +72,7 @@ impl LedgerLogs {
     pub fn of(ledger: &Ledger, own: Bearer, known_at: Option<UnixTime>) -> Self {
         let members = ledger.members().filter(|(_, row)| row.region == own.region);
         let anchors = ledger.logs().filter(|(name, _)| name.region == own.region);
-        let anchors = anchors.map(|(name, row)| {
-            (LogId(name.log), Head { size: row.anchor.head.size, root: row.anchor.head.root.0 })
-        });
+        let anchors = anchors.map(|(name, row)| (LogId(name.log), Head::from(row.anchor.head)));
         Self {
             known_at,
             node: own.node.bits(),

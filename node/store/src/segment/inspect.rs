@@ -130,7 +130,7 @@ pub(crate) async fn find_logs(backend: &impl Backend) -> Result<Vec<FoundLog>, S
 fn read_head(of: LogId, size: i64, note: &[u8]) -> SpanHead {
     let note = str::from_utf8(note).unwrap_or_default();
     let read = read_checkpoint(note).filter(|(name, _)| name.log == of.0 && size >= 0);
-    let head = read.map(|(_, head)| Head { size: head.size, root: head.root.0 });
+    let head = read.map(|(_, head)| Head::from(head));
     SpanHead { size: size.max(0).cast_unsigned(), head, note: note.to_owned() }
 }
 
