@@ -10,8 +10,8 @@ use exequatur_core::{
 };
 use exequatur_keystore::Signer;
 use exequatur_store::{
-    DatabaseLogs, Deletions, Head, LogId, LogReader, LogRecord, Store, StoreError, TrustedHeads,
-    VerifyError, provable_head, provable_heads, verify_each,
+    DatabaseLogs, DeletionCheck, Head, LogId, LogReader, LogRecord, Store, StoreError,
+    TrustedHeads, VerifyError, provable_head, provable_heads, verify_each,
 };
 use exequatur_verify::jose::KeyId;
 use rangemap::RangeSet;
@@ -88,7 +88,7 @@ struct Count {
     log: LogId,
     head: Head,
     incident: Incident,
-    deletions: Deletions,
+    deletions: DeletionCheck,
     deleted: RangeSet<u64>,
 }
 
@@ -180,7 +180,7 @@ impl Count {
     ) -> Result<Self, VerifyError> {
         let end = until.map_or(u64::MAX, |head| head.size);
         let mut incident = Incident::new(kid);
-        let mut deletions = Deletions::new(log);
+        let mut deletions = DeletionCheck::new(log);
         let note = |record: &LogRecord| {
             if record.seq < end {
                 // The node writes only JSON, so a log with other records does not match its tree.

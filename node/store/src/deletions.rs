@@ -3,17 +3,17 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use exequatur_audit::DeletionFault;
+use exequatur_audit::{DeletionFault, Deletions};
 use exequatur_core::time::UnixTime;
 use rangemap::RangeSet;
 
 use crate::{Head, LogId, LogReader, LogRecord, VerifyError, verify_each};
 
 /// What the verified records of one log say about deletions.
-pub struct Deletions {
+pub struct DeletionCheck {
     log: LogId,
     name: String,
-    named: exequatur_audit::Deletions,
+    named: Deletions,
     fault: Option<DeletionFault>,
     /// The time of each record that the next one does not follow, by the number of that next one.
     before: BTreeMap<u64, UnixTime>,
@@ -21,14 +21,14 @@ pub struct Deletions {
     last: Option<(u64, UnixTime)>,
 }
 
-impl Deletions {
+impl DeletionCheck {
     /// Begins to collect the deletions in a log.
     #[must_use]
     pub fn new(log: LogId) -> Self {
         Self {
             log,
             name: log.to_string(),
-            named: exequatur_audit::Deletions::default(),
+            named: Deletions::default(),
             fault: None,
             before: BTreeMap::new(),
             last: None,
@@ -99,7 +99,7 @@ impl Deletions {
 /// Returns the first lacking records of a log that no deletion names. Each run has the time of the record
 /// before it. A deletion beyond `size` is a fault even if no record is lacking yet.
 pub(crate) fn first_unnamed(
-    deletions: &exequatur_audit::Deletions,
+    deletions: &Deletions,
     log: LogId,
     size: u64,
     runs: impl Iterator<Item = (Range<u64>, Option<UnixTime>)>,

@@ -58,7 +58,7 @@ pub use anchors::{LEAVES_PAGE, StoredEdge};
 pub use authenticated::{AuthenticatedStore, EndMark, NoteFiles};
 pub use batch::{AdmittedBatch, admit, admit_again};
 pub use checkpoint_keys::{CheckpointKeys, Signatures};
-pub use deletions::Deletions;
+pub use deletions::DeletionCheck;
 pub use error::{CopyError, HoldError, OpenError, StoreError};
 pub use live::LiveTokenKey;
 pub use logs::{
