@@ -26,13 +26,9 @@ const WAIT: &str = "Verify again after the archive's next turn. If that does not
                     `exequatur status` in the region reports `audit_archives`, and whether `content` is \
                     `records`";
 
-/// Returns a sentence with the verdict of each region of a new bundle, and one for each obstacle.
-pub(super) fn describe(completeness: &Completeness) -> Vec<String> {
-    describe_with(completeness, &Findings::default())
-}
-
-/// Does the same for a bundle or an archive with these findings, which may show the true cause of an obstacle.
-pub(super) fn describe_with(completeness: &Completeness, findings: &Findings) -> Vec<String> {
+/// Returns a sentence with the verdict of each region, and one for each obstacle. `findings` may show the true
+/// cause of an obstacle. They are empty for a bundle that is being exported.
+pub(super) fn describe(completeness: &Completeness, findings: &Findings) -> Vec<String> {
     let period = describe_period(completeness);
     let mut sentences = Vec::new();
     for found in &completeness.regions {
@@ -65,13 +61,9 @@ pub(super) fn describe_with(completeness: &Completeness, findings: &Findings) ->
     sentences
 }
 
-/// Returns the text of an error with the first obstacle of a new bundle, unless the period is proven.
-pub(super) fn shortfall(completeness: &Completeness) -> Option<String> {
-    shortfall_with(completeness, &Findings::default())
-}
-
-/// Does the same for a bundle or an archive with these findings.
-pub(super) fn shortfall_with(completeness: &Completeness, findings: &Findings) -> Option<String> {
+/// Returns the text of an error with the first obstacle, unless the period is proven. `findings` are as for
+/// [`describe`].
+pub(super) fn shortfall(completeness: &Completeness, findings: &Findings) -> Option<String> {
     if completeness.verdict != PeriodVerdict::NotProven {
         return None;
     }
@@ -307,7 +299,7 @@ mod tests {
             ended: BTreeMap::new(),
         };
         let period = UnixTime::from_seconds(1)..UnixTime::from_seconds(2);
-        describe_with(&Completeness { period, verdict, regions: vec![region] }, findings).join("\n")
+        describe(&Completeness { period, verdict, regions: vec![region] }, findings).join("\n")
     }
 
     #[test]

@@ -174,7 +174,7 @@ impl Bundle {
                 writeln!(out, "warning: {warning}")?;
             }
             if let Some(completeness) = &written.completeness {
-                writeln!(out, "{}", describe(completeness).join("\n"))?;
+                writeln!(out, "{}", describe(completeness, &Findings::default()).join("\n"))?;
             }
             written.remarks.iter().try_for_each(|remark| writeln!(out, "{remark}"))
         })?;
@@ -313,7 +313,7 @@ impl Bundle {
             return Ok(None);
         }
         if self.to.is_some() {
-            let unproven = shortfall(&asked);
+            let unproven = shortfall(&asked, &Findings::default());
             written.completeness = Some(asked);
             return Ok(unproven);
         }

@@ -84,7 +84,7 @@ pub(super) struct Trust {
     bucket: BucketAccess,
 }
 
-/// The findings about a bundle, and the same in three lists of sentences.
+/// The findings about a bundle, and the same in lists of sentences.
 #[derive(Serialize)]
 pub(super) struct Verdict {
     #[serde(flatten)]
@@ -168,9 +168,8 @@ impl Trust {
         let carried =
             CarriedKeys::read(&*files).map_err(|error| CliError::unread(bundle, error))?;
         let keys = self.choose_keys(trusted, &carried)?;
-        let quorum = self.quorum;
         let earlier = earlier.iter().map(|path| read_note(path)).collect::<Result<Vec<_>, _>>()?;
-        let verifier = Verifier { keys: Some(&keys), quorum, earlier: &earlier };
+        let verifier = Verifier { keys: Some(&keys), quorum: self.quorum, earlier: &earlier };
         let only = only.map(|log| log.to_string());
         if let Some(log) = &only {
             not_checked.extend(files.select(log)?);
@@ -273,8 +272,9 @@ impl Trust {
 
 impl Verdict {
     pub(super) fn new(findings: Findings, completeness: Option<Completeness>) -> Self {
-        let (mut proven, mut lacking, mut unprovable) =
-            (Vec::new(), Vec::new(), UNPROVABLE.to_vec());
+        let mut proven = Vec::new();
+        let mut lacking = Vec::new();
+        let mut unprovable = UNPROVABLE.to_vec();
         for log in &findings.logs {
             let mut facts = vec![describe_checkpoint(log)];
             let continues =
@@ -368,7 +368,7 @@ impl Verdict {
             unprovable.push(FEW_WITNESSES);
         }
         let conclusion = match &completeness {
-            Some(found) => completeness::describe_with(found, &findings),
+            Some(found) => completeness::describe(found, &findings),
             None => vec![NOT_CHECKED.to_owned()],
         };
         Self {
@@ -458,7 +458,7 @@ impl Verdict {
     /// reader would expect.
     pub(super) fn shortfall(&self) -> Option<String> {
         match &self.completeness {
-            Some(found) => completeness::shortfall_with(found, &self.findings),
+            Some(found) => completeness::shortfall(found, &self.findings),
             None => self.findings.has_gaps().then(|| completeness::describe_gaps(&self.findings)),
         }
     }
