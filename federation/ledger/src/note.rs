@@ -338,7 +338,8 @@ impl Ledger {
     /// more are to come.
     #[must_use]
     pub fn final_head(&self, log: LogName) -> Option<FinalHead> {
-        let (cluster, marked) = (self.id()?.cluster, &self.log(log)?.marked);
+        let cluster = self.id()?.cluster;
+        let marked = &self.log(log)?.marked;
         let key = |region: RegionNumber, kid: KeyThumbprint| -> Option<IdentityKey> {
             self.key(region, kid)?.key.to_identity()
         };

@@ -17,7 +17,7 @@ use exequatur_ledger::FinalHead;
 use exequatur_platform::{blocking::BlockingPool, seams::Seams, telemetry::health::Health};
 use exequatur_policy::config::{ArchiveContent, ArchiveTarget};
 use exequatur_store::{
-    AuthenticatedStore, Head, NoteFiles, PersonIndex, RecordId, RowKey, StreamPosition,
+    AuthenticatedStore, Head, NoteFiles, PersonIndex, ProvenTile, RecordId, RowKey, StreamPosition,
 };
 use exequatur_verify::jose::{KeyId, base64_padded};
 use futures_util::future::try_join_all;
@@ -282,7 +282,7 @@ impl Archived {
         rows.pack(now, &Nobody).await.unwrap();
         let first = RecordId { log: LOG, seq: records.start / 256 * 256 };
         let content = self.database.tile(LOG, first.seq / 256).await.unwrap().content;
-        let tile = exequatur_store::ProvenTile { first, root: content.root().unwrap() };
+        let tile = ProvenTile { first, root: content.root().unwrap() };
         let records: rangemap::RangeSet<u64> = std::iter::once(records).collect();
         rows.delete_records(tile, &records, &rules, &Nobody).await.unwrap();
     }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Mutex};
 use exequatur_archiver::Archiver;
 use exequatur_audit::{
     Action, AuthorizedToken, Guest, Hold, PersonName, PersonRole, PersonalActor, PersonalData,
-    Retained, SubjectPage, SubjectQuery,
+    Pruning, Retained, SubjectPage, SubjectQuery,
 };
 use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_exchange::seal::{ReaderKey, Versions};
@@ -17,7 +17,10 @@ use exequatur_operator::{AdminError, Intent, RecordedAction, Recorder};
 use exequatur_platform::{entropy::SystemEntropy, seams::Seams};
 use exequatur_policy::config::{AuditStream, OnLoss, StreamFormat, StreamTarget};
 use exequatur_policy::operator::Operator;
-use exequatur_store::{DatabaseLogs, Head, StreamPosition, read_records, verify};
+use exequatur_store::{
+    DatabaseLogs, Head, StreamPosition, format::write_entries, read_records, verify,
+};
+use exequatur_verify::jose::base64_padded;
 use tokio::task::JoinSet;
 
 use super::*;
@@ -94,7 +97,7 @@ impl Lab {
     }
 
     async fn save_checkpoint(&self, Head { size, root }: Head) {
-        let root = exequatur_verify::jose::base64_padded(&root);
+        let root = base64_padded(&root);
         let note = format!("test/1/{}\n{size}\n{root}\n", self.0.store.log().0);
         let head = FinalHead { size, anchored_at: at(0), note };
         self.0.store.keep_final_head(head, at(0)).await.unwrap();
@@ -126,15 +129,13 @@ impl Lab {
 
     fn archiver(&self) -> Archiver {
         let Custodian { store, clock, .. } = &self.0;
-        let (region, directory) = (RegionId::new("eu").unwrap(), ".".into());
-        let (store, clock) = (Arc::clone(store), Arc::clone(clock));
         Archiver {
             archives: Vec::new(),
-            store,
-            region,
-            directory,
+            store: Arc::clone(store),
+            region: RegionId::new("eu").unwrap(),
+            directory: ".".into(),
             proxy: None,
-            clock,
+            clock: Arc::clone(clock),
             heads: Arc::new(BTreeMap::<LogId, Head>::new()),
             keys: Box::new(|| Box::pin(async { Err("there is no archive".to_owned()) })),
         }
@@ -322,7 +323,7 @@ async fn the_log_of_another_node_is_pruned_only_under_its_last_checkpoint() {
         () = recorded => {}
     }
     let records = read_records(&DatabaseLogs(own.as_ref()), log, size..size + 1).await.unwrap();
-    let pruning = exequatur_audit::Pruning::read(&records[0].sealed.record).unwrap();
+    let pruning = Pruning::read(&records[0].sealed.record).unwrap();
     assert_eq!((pruning.records.len(), pruning.records.first()), (1, Some(&(0..256))));
 }
 
@@ -418,7 +419,7 @@ async fn a_personal_part_in_another_record_is_neither_reported_nor_shown() {
     // With its salt, the part can be decrypted in the other record.
     let mut moved = page[1].sealed.clone();
     moved.salt = page[0].sealed.salt;
-    let entries = exequatur_store::format::write_entries(&[&moved]).unwrap();
+    let entries = write_entries(&[&moved]).unwrap();
     let entries: String = entries.iter().map(|byte| format!("{byte:02x}")).collect();
     let statement = format!(
         "UPDATE audit_segment SET entries = x'{entries}', \

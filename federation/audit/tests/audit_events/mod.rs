@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use exequatur_audit::{
-    Action, AuditRecord, AuthorizedToken, Border, Event, EventKind, ExportedEvent, Gap, Loss,
-    LossCause, Pruning, PublicRecord,
+    Action, AuditRecord, AuthorizedToken, Border, Event, EventKind, ExportedEvent, Gap, Heartbeat,
+    Loss, LossCause, Pruning, PublicRecord, RegionLog,
 };
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_verify::jose::KeyId;
@@ -278,12 +278,9 @@ fn node_events() -> Vec<Event> {
             requests_before: UnixTime::from_seconds(2),
             changes_before: UnixTime::from_seconds(1),
         }),
-        Event::Heartbeat(exequatur_audit::Heartbeat {
+        Event::Heartbeat(Heartbeat {
             known_at: UnixTime::from_seconds(2),
-            logs: vec![exequatur_audit::RegionLog {
-                log: "2316b439ae664495".to_owned(),
-                ended: None,
-            }],
+            logs: vec![RegionLog { log: "2316b439ae664495".to_owned(), ended: None }],
         }),
         Event::DrillEnded { drill: "hsm", why: "over", figures: serde_json::Value::Null },
         Event::DrillEnded { drill: "hsm", why: "no_quorum", figures: serde_json::Value::Null },

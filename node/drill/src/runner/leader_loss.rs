@@ -123,7 +123,7 @@ mod tests {
             let event = Event::OperatorActing { operator, action, target: None, reason: None };
             let mut record = serde_json::to_value(event).unwrap();
             record["at"] = 1_800_000_000_u64.into();
-            parse_begin_record(&record).map(|it| (it.operator, it.at.seconds()))
+            parse_begin_record(&record).map(|begun| (begun.operator, begun.at.seconds()))
         };
         assert_eq!(read(Action::BeginDrill), Some(("unix:0".to_owned(), 1_800_000_000)));
         assert_eq!(read(Action::Attest), None);

@@ -21,9 +21,9 @@ use exequatur_store::{
     AppendItem, AppendResult, AuditLogState, AuditLogStore, Binding, Claim, FoundLog, Head,
     IssuedToken, Location, LogClaim, LogId, LogSpan, Note, NoteStore, OpenMode, OutboxChanges,
     OutboxKey, OutboxMoment, OutboxQuery, OutboxState, PersonIndex, ProvenTile, PurgeCounts,
-    RecordId, Restoration, RestoreOutcome, RetentionStore, SealedSecrets, StatusList, Store,
-    StoreError, StoredEdge, StoredLog, StoredRecord, StoredRegistration, StoredRow, StreamPosition,
-    StreamStore, TokenData, TrustedHeads, create, open, testing::SqliteWriter,
+    RecordId, Restoration, RestoreOutcome, RetentionStore, RowKey, SealedSecrets, StatusList,
+    Store, StoreError, StoredEdge, StoredLog, StoredRecord, StoredRegistration, StoredRow,
+    StreamPosition, StreamStore, TokenData, TrustedHeads, create, open, testing::SqliteWriter,
 };
 use futures_util::future::BoxFuture;
 use tempfile::TempDir;
@@ -209,7 +209,7 @@ impl AuditLogStore for FaultyStore {
         self.real.close_log(stored, loss)
     }
 
-    fn set_end_key(&self, key: Option<Arc<exequatur_store::RowKey>>) {
+    fn set_end_key(&self, key: Option<Arc<RowKey>>) {
         self.real.set_end_key(key);
     }
 

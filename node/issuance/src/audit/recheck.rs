@@ -467,6 +467,7 @@ fn hurried(pause: Duration) -> Duration {
 mod tests {
     use exequatur_audit::{Salts, seal};
     use exequatur_exchange::seal::ReaderKey;
+    use exequatur_ledger::FinalHead;
     use exequatur_platform::{
         clock::SystemClock,
         entropy::SystemEntropy,
@@ -474,6 +475,7 @@ mod tests {
         telemetry::{health::Health, metrics::Metrics},
     };
     use exequatur_store::{AppendItem, ClaimStage, LogClaim, RowMac, StoredEdge};
+    use exequatur_verify::jose::base64_padded;
 
     use super::*;
     use crate::audit::{
@@ -568,10 +570,10 @@ mod tests {
         let (task, health) = region.start().await;
         let Head { size, root } = region.log.head();
         let origin = format!("exequatur/00/1/{}", region.store.log().0);
-        let root = exequatur_verify::jose::base64_padded(&root);
+        let root = base64_padded(&root);
         for (signer, is_reported) in [("other", true), (origin.as_str(), false)] {
             let note = format!("{origin}\n{size}\n{root}\n\n\u{2014} {signer} AAAAAAAA\n");
-            let head = exequatur_ledger::FinalHead { size, anchored_at: UnixTime::default(), note };
+            let head = FinalHead { size, anchored_at: UnixTime::default(), note };
             region.store.keep_final_head(head, UnixTime::default()).await.unwrap();
             region.pass(&task).await;
             let faults = health.faults();

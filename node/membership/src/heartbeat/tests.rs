@@ -2,7 +2,7 @@
 
 use std::sync::Mutex;
 
-use exequatur_audit::{Gap, LogEnd, Loss, LossCause, ORDER_MARGIN, Salts, seal};
+use exequatur_audit::{Frontier, Gap, LogEnd, Loss, LossCause, ORDER_MARGIN, Salts, seal};
 use exequatur_exchange::seal::ReaderKey;
 use exequatur_issuance::audit::{PersonalKeys, faulty::FaultyStore, open_log};
 use exequatur_ledger::FinalHead;
@@ -196,7 +196,7 @@ async fn claim(
     store: &dyn Store,
     log: LogId,
     predecessor: Option<LogId>,
-) -> Result<exequatur_audit::Frontier, StoreError> {
+) -> Result<Frontier, StoreError> {
     let server = store.log_state().await?.server;
     let stage = ClaimStage::Confirmed;
     store.claim_log(LogClaim { log, predecessor, mac: RowMac::default(), server, stage }).await

@@ -13,10 +13,11 @@ use super::{
     outbox::{claim, key, leaving, outstanding, row},
 };
 use crate::{
-    AGREEMENTS_NOTE, AppendItem, AuditLogStore as _, AuthenticatedStore, EVIDENCE_KEYS_NOTE,
-    EndMark, HEAD_NOTE, HOLDS_NOTE, IssuedToken, LogId, Note, NoteFiles, NoteStore as _,
-    OUTBOX_PAGE, REVOKED_KEYS_NOTE, Restoration, RowKey, STATUS_LISTS_MAX, StatusList, Store,
-    StoreError, StoredEdge, StoredRow, StreamPosition, StreamStore as _, format::write_tokens,
+    AGREEMENTS_NOTE, AppendItem, AuditLogStore as _, AuthenticatedStore, CHECK_NOTE_PREFIX,
+    EVIDENCE_KEYS_NOTE, EndMark, HEAD_NOTE, HOLDS_NOTE, IssuedToken, LogId, Note, NoteFiles,
+    NoteStore as _, OUTBOX_PAGE, REVOKED_KEYS_NOTE, Restoration, RowKey, STATUS_LISTS_MAX,
+    StatusList, Store, StoreError, StoredEdge, StoredRow, StreamPosition, StreamStore as _,
+    format::write_tokens,
 };
 
 /// A node that has just started.
@@ -381,7 +382,7 @@ pub(super) async fn keys_of_audit_logs_return_and_only_a_forgery_is_reported(fix
 
 pub(super) async fn a_lost_note_of_the_background_pass_raises_no_alarm(fixture: &Fixture) {
     let node = Node::new(&fixture.created().await);
-    let name = format!("{}1", crate::CHECK_NOTE_PREFIX).into_bytes();
+    let name = format!("{}1", CHECK_NOTE_PREFIX).into_bytes();
     let note = Note { name, revision: 1, value: "state".into() };
     assert!(node.store.write_note(note.clone()).await.unwrap());
     // The writer of the log polls, and tokens wait for that.

@@ -10,7 +10,7 @@ use super::{
     retention::{before, packed},
 };
 use crate::{
-    DatabaseLogs, Head, ProofError, RecordId, Store, format::write_entries, prove_edge,
+    DatabaseLogs, Head, ProofError, ProvenTile, RecordId, Store, format::write_entries, prove_edge,
     prove_records, prove_tiles,
 };
 
@@ -106,7 +106,7 @@ pub(super) async fn deleted_records_are_left_out_and_prove_the_others(fixture: &
     let records = RangeSet::from([0..300, 301..800]);
     for seq in [0, 256, 512, 768] {
         let root = store.tile(log, seq / 256).await.unwrap().content.root().unwrap();
-        let tile = crate::ProvenTile { first: RecordId { log, seq }, root };
+        let tile = ProvenTile { first: RecordId { log, seq }, root };
         store.retention().delete_records(tile, &records, &rules, &Persons).await.unwrap();
     }
     let head = &trees[1_030];

@@ -1,7 +1,10 @@
 //! Tests that `audit verify` detects changes by an attacker with write access to the database.
 
+use std::sync::Arc;
+
 use exequatur_audit::{Frontier, Hold, Holds, LeafError, Retention, Salts, seal};
 use exequatur_ledger::FinalHead;
+use exequatur_verify::jose::base64url;
 
 use super::{
     fixture::{
@@ -11,7 +14,7 @@ use super::{
 };
 use crate::{
     Anchors, AppendItem, Column, DatabaseLogs, HOLDS_NOTE, Head, LogId, LogWalk, Note, Step, Store,
-    StoreError, Survey, Verdict, VerifyError,
+    StoreError, StoredEdge, StoredLog, Survey, Verdict, VerifyError,
     format::{write_entries, write_times},
     tip, verify,
 };
@@ -19,7 +22,7 @@ use crate::{
 /// More than one page of records.
 const RECORDS: u32 = 600;
 
-async fn filled(fixture: &Fixture) -> std::sync::Arc<dyn Store> {
+async fn filled(fixture: &Fixture) -> Arc<dyn Store> {
     let store = fixture.created().await;
     fill(&*store, 0..RECORDS).await;
     store
@@ -181,7 +184,7 @@ fn with_json(n: u32, json: &str) -> AppendItem {
 }
 
 /// Returns a log of two tiles and a segment, and its anchor.
-async fn with_tiles(fixture: &Fixture) -> (std::sync::Arc<dyn Store>, Anchors) {
+async fn with_tiles(fixture: &Fixture) -> (Arc<dyn Store>, Anchors) {
     let store = fixture.created().await;
     append(&*store, (0..RECORDS).map(refusal).collect()).await;
     assert_eq!(store.retention().pack(at(9_000), &Persons).await, Ok(2));
@@ -344,7 +347,7 @@ pub(super) async fn a_malformed_row_is_reported_or_stops_no_reader(fixture: &Fix
     let plant = "INSERT INTO audit_edge (log, size, frontier, mac) \
                  SELECT log, 1, frontier, frontier FROM audit_log";
     fixture.execute(plant).await;
-    let unreadable = crate::StoredEdge::new(store.log(), Frontier::empty());
+    let unreadable = StoredEdge::new(store.log(), Frontier::empty());
     assert_eq!(store.audit_edges(store.log()).await, Ok(vec![unreadable]));
 
     let plant = "INSERT INTO audit_log (log, writer_epoch, size, frontier) \
@@ -385,13 +388,13 @@ pub(super) async fn a_log_that_no_heartbeat_names_is_not_ok(fixture: &Fixture) {
 
 pub(super) async fn a_loss_is_found_without_its_column(fixture: &Fixture) {
     let store = fixture.created().await;
-    store.close_log(&crate::StoredLog::empty(LogId(5)), None).await.unwrap();
+    store.close_log(&StoredLog::empty(LogId(5)), None).await.unwrap();
     let lost = serde_json::json!({
         "at": 1_000, "event": "records_lost", "of_log": LogId(5).to_string(),
         "cause": "failover", "lost_records": 0, "lost_from": 0, "lost_until": 1_000,
         "anchored_records": 0, "anchored_root": "", "intact_records": 0, "intact_root": "",
         "found_records": 0,
-        "found_root": exequatur_verify::jose::base64url(&Frontier::empty().root()),
+        "found_root": base64url(&Frontier::empty().root()),
     });
     append(&*store, vec![with_json(0, &lost.to_string())]).await;
     assert_eq!(judge_other(&*store).await, Verdict::Lost);

@@ -4,7 +4,7 @@
 use std::{fs, process::Command};
 
 use exequatur_audit::{Salts, seal};
-use exequatur_core::region::RegionId;
+use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_store::{
     AppendItem, Binding, IssuedToken, Location, LogId, OpenMode, format::write_tokens, open,
 };
@@ -136,7 +136,7 @@ fn a_token_whose_row_names_another_person_is_marked() {
     let forged = IssuedToken {
         list_id: status.list.bits(),
         index: status.index,
-        expires_at: exequatur_core::time::UnixTime::from_seconds(payload["exp"].as_u64().unwrap()),
+        expires_at: UnixTime::from_seconds(payload["exp"].as_u64().unwrap()),
         trailer: exequatur_ledger::trailer::Trailer::default().to_bytes(),
         kid: None,
         abroad: false,
@@ -179,7 +179,7 @@ fn forge_tail(lab: &Lab) -> (u64, u64) {
     runtime().block_on(async {
         let store = open(&location, &binding, OpenMode::Write).await.unwrap();
         let base = store.audit_tail().await.unwrap();
-        let recorded_at = exequatur_core::time::UnixTime::from_seconds(1);
+        let recorded_at = UnixTime::from_seconds(1);
         let item = AppendItem { record, recorded_at, ..AppendItem::default() };
         store.append(&base, vec![item]).await.unwrap();
         store.close().await;

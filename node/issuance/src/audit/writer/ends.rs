@@ -271,7 +271,7 @@ impl AuditWriter {
 mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
-    use exequatur_audit::{Gap, LossCause};
+    use exequatur_audit::{Gap, LossCause, Salts, seal};
     use exequatur_core::time::UnixTime;
     use exequatur_platform::{
         blocking::{BlockingExecutor, Job},
@@ -367,8 +367,8 @@ mod tests {
 
     /// Appends a record without the key.
     async fn forge(machine: &Machine) {
-        let salts = exequatur_audit::Salts { record: [1; 32], personal: [2; 32] };
-        let record = Some(exequatur_audit::seal(b"{}".to_vec(), None, &salts));
+        let salts = Salts { record: [1; 32], personal: [2; 32] };
+        let record = Some(seal(b"{}".to_vec(), None, &salts));
         let database = &machine.database;
         database.set_end_key(None);
         let base = database.audit_tail().await.unwrap();

@@ -11,6 +11,7 @@ use std::{convert::Infallible, panic::AssertUnwindSafe, sync::Arc, time::Duratio
 
 use axum::{Router, body::Body};
 use bytes::Bytes;
+use exequatur_audit::ORDER_MARGIN;
 use exequatur_platform::{entropy::Entropy, net::whole, telemetry::metrics::Metrics};
 use futures_util::FutureExt as _;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, Version, header};
@@ -35,7 +36,7 @@ const IN_FLIGHT_MAX: usize = 1_024;
 /// provider, then an HSM's deadline of 2 s with one retry, and a slow disk.
 const REQUEST: Duration = Duration::from_secs(16);
 // Otherwise a request within its time limit could be refused because its record is late.
-const _: () = assert!(REQUEST.as_secs() < exequatur_audit::ORDER_MARGIN.seconds() as u64);
+const _: () = assert!(REQUEST.as_secs() < ORDER_MARGIN.seconds() as u64);
 
 /// The time that a client should wait after an overload. Load shedding usually ends quickly.
 const OVERLOAD_RETRY_AFTER_SECONDS: u32 = 1;

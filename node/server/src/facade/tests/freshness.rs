@@ -1,13 +1,16 @@
 //! Tests of the endpoints while the revocation view gets older, before a decision and during a
 //! signature.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
+use exequatur_audit::ORDER_MARGIN;
 use exequatur_cluster::consensus::SharedLedger;
 use exequatur_core::time::Ttl;
+use exequatur_issuance::audit::faulty::Fault;
 use exequatur_platform::clock::{Clock as _, testing::HandClock};
 use exequatur_testkit::jwt::payload_of;
 use serde_json::{Value, json};
+use tokio::sync::Notify;
 
 use super::lab::{BANK, Lab, ORDERS};
 
@@ -106,14 +109,13 @@ async fn token_is_withheld_if_its_record_is_later_than_the_order_margin() {
     let lab = Lab::start().await;
     lab.confirm();
     let appends = lab.store.appends();
-    let gate = std::sync::Arc::new(tokio::sync::Notify::new());
-    lab.store
-        .expect([exequatur_issuance::audit::faulty::Fault::Waits(std::sync::Arc::clone(&gate))]);
+    let gate = Arc::new(Notify::new());
+    lab.store.expect([Fault::Waits(Arc::clone(&gate))]);
     let suspend = async {
         while lab.store.appends() == appends {
             tokio::task::yield_now().await;
         }
-        let margin = exequatur_audit::ORDER_MARGIN.seconds();
+        let margin = ORDER_MARGIN.seconds();
         lab.clock.sleep(Duration::from_secs(u64::from(margin) + 1));
         lab.confirm();
         gate.notify_one();
