@@ -1,4 +1,4 @@
-//! The public keys that an archive carries. Whoever can write the archive can write them too, so they
+//! The public keys that an archive carries. A writer of the archive can change them too, so they
 //! prove nothing until a witness confirms them.
 
 use std::{

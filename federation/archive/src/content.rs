@@ -1,7 +1,8 @@
 //! The files by which an archive says from which record on it has got records, or only hashes. Without
 //! them, an archive whose records were removed looks like one of hashes.
 //!
-//! Nobody signs these files. They reveal an accident, and only a period reveals whoever removes them too.
+//! These files are not signed. They reveal an accident. If an attacker removes them too, only the check of
+//! a period finds the gap.
 
 use std::{collections::BTreeSet, fmt, ops::Range};
 

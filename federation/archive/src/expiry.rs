@@ -31,7 +31,7 @@ const TIME_BYTES: usize = 8;
 /// The right edge of a tree, as an archive has it beside each head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Edge<'a> {
-    /// The time at which the file was written. Nobody has signed it.
+    /// The time at which the file was written. It is not signed.
     pub written_at: UnixTime,
     /// The partial tiles of hashes, one after the other from level 0 up.
     pub hashes: &'a [u8],
@@ -204,7 +204,7 @@ pub(crate) fn expiring_regions(files: &dyn Repository) -> BTreeSet<&str> {
 
 /// Returns the size up to which the files of a log are about as old as its oldest one.
 ///
-/// Whoever writes the archive can move this size. That gains nothing over deleting all earlier files:
+/// A writer of the archive can move this size. That gains nothing over deleting all earlier files:
 /// either way the records before the last hole count as expired.
 fn ragged_until(files: &dyn Repository, log: &LogPath, names: &[&str]) -> Result<u64, Fault> {
     let edges: BTreeSet<u64> =

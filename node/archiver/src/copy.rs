@@ -152,7 +152,7 @@ impl LogCopy<'_> {
 
     /// Returns the size and the file of the archive's newest head, which must be after `from`.
     ///
-    /// Every witness has genuine heads, so a head alone shows nothing: whoever can write the archive could
+    /// Every witness has genuine heads, so a head alone shows nothing: a writer of the archive could
     /// make the node skip records, and then delete them. So the archive must have the records before it.
     async fn take_over(
         &self,

@@ -25,7 +25,7 @@ use crate::credentials::{Credentials, CredentialsError, DEFAULT_PROFILE};
 /// The time limit for one request, with its response.
 const DEADLINE: Duration = Duration::from_secs(30);
 /// The time within which a request that has failed is sent again. It is less than [`DEADLINE`], so that
-/// nobody waits several times for a server that hangs.
+/// a caller does not wait several times for a server that hangs.
 const RETRY_WITHIN: Duration = Duration::from_secs(10);
 /// The maximum length of an error code. The longest ones of S3 have about 50 characters.
 const CODE_CHARS_MAX: usize = 64;

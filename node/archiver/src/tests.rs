@@ -50,7 +50,7 @@ impl Clock for SetClock {
     }
 }
 
-/// The records of these tests name nobody.
+/// The records of these tests name no person.
 struct Nobody;
 
 impl PersonIndex for Nobody {
@@ -330,7 +330,7 @@ async fn the_newest_head_replaces_a_position_that_is_forged_or_put_back() {
     }
 }
 
-/// Returns an archive in which somebody has replaced the third turn by its head and its last tile.
+/// Returns an archive in which an attacker has replaced the third turn by its head and its last tile.
 async fn with_planted_head() -> Archived {
     let mut archived = Archived::of_days(2).await;
     archived.set_day(2);
@@ -413,7 +413,7 @@ async fn an_archive_of_the_earlier_layout_verifies_and_is_continued() {
 }
 
 #[tokio::test]
-async fn a_head_that_somebody_puts_into_the_archive_permits_no_deletion() {
+async fn a_head_planted_in_the_archive_permits_no_deletion() {
     let mut archived = Archived::of_days(1).await;
     archived.record(300).await;
     archived.set_day(50);

@@ -1,6 +1,6 @@
 //! Proves rows of an audit log against a head that does not come from the database.
 //!
-//! A writer of the database can change a row, and put it back before anybody verifies the log. So a
+//! A writer of the database can change a row, and put it back before the log is verified. So a
 //! node signs, sends and deletes nothing on the strength of a row, unless it has proven the very bytes
 //! that it has read. A proof reads about `2 log(size)` tiles (RFC 6962 section 2.1.1).
 

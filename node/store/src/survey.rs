@@ -143,7 +143,7 @@ pub struct LogReport {
     pub erased: u64,
     /// The number of records of which only hashes remain.
     pub deleted: u64,
-    /// The number of saved checkpoints whose signatures were not verified, for want of their key.
+    /// The number of saved checkpoints whose signatures were not verified, because their key is not known.
     pub unchecked_checkpoints: u64,
     /// The proven record about what this log lacks.
     pub loss: Option<LossRecord>,
@@ -277,7 +277,7 @@ impl Survey {
     }
 
     /// Returns the state as compressed JSON, or `None` if it cannot be encoded. It has no personal data.
-    /// Whoever can change it decides the verdicts, so it must be authenticated.
+    /// It decides the verdicts, so it must be authenticated.
     #[must_use]
     pub fn to_bytes(&self) -> Option<Vec<u8>> {
         let mut encoder = ZlibEncoder::new(Vec::new(), Compression::fast());

@@ -7,7 +7,7 @@ use sqlx::{AssertSqlSafe, Connection as _, SqliteConnection, sqlite::SqliteConne
 
 use crate::{LogId, format};
 
-/// A connection of somebody who has no key of the region. Its methods panic if they fail.
+/// The connection of an attacker who has no key of the region. Its methods panic if they fail.
 pub struct SqliteWriter(SqliteConnection);
 
 impl SqliteWriter {

@@ -96,7 +96,7 @@ fn a_folder_gets_records_or_only_hashes_once_it_exists() {
 
     // The archive's own keys confirm nothing.
     let alone = audited.run("audit verify records");
-    assert!(alone.failed(4).contains("nobody has confirmed"));
+    assert!(alone.failed(4).contains("keys are not confirmed"));
     assert!(alone.out.contains("(SHA-256 ") && !alone.out.contains("Proven:"), "{}", alone.out);
 
     a_bucket_gives_a_verdict_only_if_it_delivers_its_files(&audited);
@@ -162,7 +162,7 @@ fn a_bucket_gives_a_verdict_only_if_it_delivers_its_files(audited: &Audited) {
     };
     assert!(verify("whole", " --keys keys.json").done().contains("records 0 to"));
     let alone = verify("whole", "");
-    assert!(alone.failed(4).contains("nobody has confirmed"));
+    assert!(alone.failed(4).contains("keys are not confirmed"));
     assert!(alone.out.contains("records 0 to") && !alone.out.contains("Proven:"), "{}", alone.out);
     for (bucket, reason) in
         [("refusing", "nothing is verified"), ("expiring", "since the files were listed")]

@@ -278,7 +278,7 @@ impl Recheck {
         let state = slot.get_or_insert_default();
         let Some(survey) = &mut state.survey else { return Ok(Step::Ended) };
         if !survey.has_keys() {
-            // Whoever spoils the keys must not stop the check of the records.
+            // Damaged keys must not stop the check of the records.
             survey.set_keys(keys().await);
         }
         let logs = DatabaseLogs(store.as_ref());

@@ -228,7 +228,7 @@ impl HeartbeatWriter {
     }
 }
 
-/// Returns the end of a log in the database if a node has written it. Anybody can write an empty one.
+/// Returns the end of a log in the database if a node has written it. An empty one needs no key.
 fn authentic_head(stored: &StoredLog) -> Option<Head> {
     (stored.is_authentic && stored.edge.size() > 0).then(|| Head::from(&stored.edge))
 }

@@ -275,7 +275,7 @@ impl HeartbeatWriter {
             if self.store.replace_note(note, before).await? {
                 return Ok(list);
             }
-            // Another node was first, or somebody keeps changing the row.
+            // Another node was first, or a writer of the database keeps changing the row.
             sleep(LOOK_INTERVAL).await;
         }
     }

@@ -64,7 +64,7 @@ impl RegionLedger for TestLedger {
 }
 
 struct Region {
-    /// The database as somebody without the region's key writes it.
+    /// The database as an attacker without the region's key writes it.
     database: Arc<dyn Store>,
     /// The same database, for SQL statements.
     faulty: Arc<FaultyStore>,
@@ -301,7 +301,7 @@ async fn the_forged_tail_of_a_removed_machine_counts_as_a_loss() {
     assert_eq!(region.ledger.logs().anchors[&OTHER].size, 1);
     assert_eq!(region.checkpoint(OTHER).await, Some(1));
 
-    // The end is decided once, also if somebody deletes the note.
+    // The end is decided once, even if the note is deleted.
     region.clock.pass(Duration::from_secs(100));
     let (_, revision) = node.read_list().await.unwrap();
     let deleted = Note { name: LOG_LIST_NOTE.to_vec(), revision: 0, value: Vec::new() };

@@ -102,7 +102,7 @@ pub(super) struct Verdict {
     /// How the keys in an archive differ from those of `--keys`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     key_differences: Vec<String>,
-    /// The archive's own keys with their fingerprints, if they were used for want of `--keys`.
+    /// The archive's own keys with their fingerprints, if they were used because `--keys` was not given.
     #[serde(skip_serializing_if = "Option::is_none")]
     unconfirmed_keys: Option<Vec<String>>,
 }
@@ -391,7 +391,7 @@ impl Verdict {
         if let Some(keys) = &self.unconfirmed_keys {
             writeln!(
                 out,
-                "The archive's own keys, which nobody has confirmed:\n  {}",
+                "The archive's own keys, which are not confirmed:\n  {}",
                 keys.join("\n  ")
             )?;
             writeln!(
@@ -432,7 +432,7 @@ impl Verdict {
             .collect()
     }
 
-    /// Fails if a log is refused, or if nobody has confirmed the keys.
+    /// Fails if a log is refused, or if the keys are not confirmed.
     pub(super) fn check_trust(&self) -> Result<(), CliError> {
         if !self.findings.refused.is_empty() {
             let count = count_with_noun(self.findings.refused.len() as u64, "log");
@@ -446,7 +446,7 @@ impl Verdict {
         }
         if self.unconfirmed_keys.is_some() {
             let text = format_args!(
-                "nobody has confirmed the archive's keys, and whoever can write the archive can have made \
+                "the archive's keys are not confirmed, and a writer of the archive can have made \
                  both keys and logs: add `--keys FILE` with the output of {COMMAND} in another region"
             );
             return Err(CliError::new(Exit::Degraded, text));

@@ -63,7 +63,7 @@ enum Flaw {
     UnknownKey,
 }
 
-/// A change that nobody has recorded.
+/// A change that is not recorded.
 pub(super) struct Change {
     pub(super) error: CliError,
     /// False if the period is proven without that log.
@@ -126,7 +126,7 @@ impl Plan {
     }
 
     /// Judges as `audit verify` does the logs whose faults keep a period from being proven, and those that the
-    /// database lacks. Returns the worst change that nobody has recorded. `asked` is the verdict on the period
+    /// database lacks. Returns the worst change that is not recorded. `asked` is the verdict on the period
     /// that the operator has asked for, or `None` if there is no bundle.
     pub(super) fn find_change(
         &mut self,

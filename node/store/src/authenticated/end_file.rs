@@ -72,7 +72,7 @@ pub(super) struct EndFile {
     saved: Mutex<EndNote>,
     /// Locked during a write. True if the last one has failed.
     has_failed: Mutex<bool>,
-    /// True while a write runs for which nobody waits. A disk that hangs must not collect them.
+    /// True while a write runs in the background. Such writes must not pile up if the disk hangs.
     is_saving: AtomicBool,
 }
 

@@ -291,7 +291,7 @@ impl StreamCopier {
             let Some(position) = position.filter(|position| position.next < head.size) else {
                 continue;
             };
-            // The time is the record's own: a false column could make the log look busy for ever.
+            // The time is the record's own: a false column could make the log look busy indefinitely.
             let next = position.next..position.next + 1;
             let proven = self.prove(log, next, &head).await?.unwrap_or_default();
             let is_recent = proven.first().is_some_and(|(_, sealed)| {

@@ -1,7 +1,7 @@
 //! Keeps the node from continuing, and so from anchoring, records that no node has written.
 //!
 //! A running writer has the log's right edge in memory. A starting one takes it from the database, where
-//! anybody with write access can add records. So from feature level 2 on each batch saves the region's
+//! any writer can add records. So from feature level 2 on each batch saves the region's
 //! HMAC of the edge, and the writer halts on an end that nothing proves.
 //!
 //! The node raises the [`EndMark`] in its directory only after the database has an HMAC. So a node that

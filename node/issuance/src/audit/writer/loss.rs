@@ -408,7 +408,7 @@ impl AuditWriter {
         let anchor = self.anchor(stored.log)?;
         let edges = timed(self.store.audit_edges(stored.log)).await?.into_iter();
         let intact = edges.map(|kept| kept.edge).rfind(|edge| edge.size() <= stored.edge.size());
-        // The gap's time is from a column, which whoever has cut the log can raise.
+        // The gap's time is from a column, which a writer of the database can raise.
         let sealed = anchor.into_iter().chain(intact.as_ref().map(Head::from)).collect();
         let proven_until = timed(Box::pin(self.proven_until(stored, sealed))).await?;
         gap.lost_from = gap.lost_from.min(proven_until.minus(ORDER_MARGIN));

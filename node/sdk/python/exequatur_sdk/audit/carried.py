@@ -1,6 +1,6 @@
 """The paragraph "Keys" of the section "Archives": the keys that an archive carries.
 
-Whoever can write the archive can write them too, so they prove nothing until a witness confirms them.
+A writer of the archive can change them too, so they prove nothing until a witness confirms them.
 """
 
 import base64

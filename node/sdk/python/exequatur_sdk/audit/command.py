@@ -89,7 +89,7 @@ def _verify(options: argparse.Namespace) -> tuple[Json, bool]:
 
 def _sentences(report: Json) -> Iterator[str]:
     if "unconfirmed_keys" in report:
-        yield "Nobody has confirmed the archive's keys. What follows is true only if they are genuine."
+        yield "The archive's keys are not confirmed. What follows is true only if they are genuine."
     yield from (f"A key differs: {difference}" for difference in report.get("key_differences", ()))
     for log in report["logs"]:
         count = f"cosigned by {len(log['cosigners'])} of {log['witnesses']} regions"
@@ -133,7 +133,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if report["refused"]:
         return 3
     if "unconfirmed_keys" in report:
-        _say("error: nobody has confirmed the archive's keys: add `--keys FILE` with the keys from another region")
+        _say("error: the archive's keys are not confirmed: add `--keys FILE` with the keys from another region")
         return 4
     if falls_short:
         has_period = report["completeness"] is not None

@@ -170,7 +170,7 @@ class CarriedKeys(Case):
     def test_the_keys_of_an_archive_never_give_success(self):
         scene = self.carrying()
         scene.rows = None
-        keys = self.check(4, scene, says="nobody has confirmed")["unconfirmed_keys"]
+        keys = self.check(4, scene, says="keys are not confirmed")["unconfirmed_keys"]
         self.assertRegex(keys[0], r"\Aap witness ap\+\S+ \(SHA-256 [\w-]{43}\)\Z")
         del scene.files["eu/keys/10-a.json"]
         self.check(1, scene, says="add `--keys FILE`")
