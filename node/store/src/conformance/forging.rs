@@ -382,7 +382,7 @@ pub(super) async fn keys_of_audit_logs_return_and_only_a_forgery_is_reported(fix
 
 pub(super) async fn a_lost_note_of_the_background_pass_raises_no_alarm(fixture: &Fixture) {
     let node = Node::new(&fixture.created().await);
-    let name = format!("{}1", CHECK_NOTE_PREFIX).into_bytes();
+    let name = format!("{CHECK_NOTE_PREFIX}1").into_bytes();
     let note = Note { name, revision: 1, value: "state".into() };
     assert!(node.store.write_note(note.clone()).await.unwrap());
     // The writer of the log polls, and tokens wait for that.
