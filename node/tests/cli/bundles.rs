@@ -194,7 +194,8 @@ fn a_report_counts_a_period(audited: &Audited) {
     };
     assert!(evidence("all.tar --out report.html").done().ends_with("wrote `report.html`\n"));
     let page = fs::read_to_string(audited.region.path("report.html")).unwrap();
-    assert!(page.contains("Events: 600 of refused,") && page.contains("<rect class=\"refusals\""));
+    assert!(page.contains("Events: 600 of refused,"), "{page}");
+    assert!(page.contains("<rect class=\"refusals\""), "{page}");
     assert!(evidence("all.tar").failed(1).contains("no destination"));
     let overdue = evidence("all.tar --drills-within 90d --output json");
     assert!(overdue.failed(4).contains("lately: evacuation, leader-loss, region-loss"));
