@@ -3,7 +3,8 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use exequatur_audit::{Pruning, SealedRecord, TILE_WIDTH};
+use exequatur_audit::{Deletions, RecordFacts, SealedRecord, TILE_WIDTH};
+use exequatur_core::time::UnixTime;
 use rangemap::RangeSet;
 
 use crate::{
@@ -65,15 +66,21 @@ async fn head_within(
     Ok(edges.iter().rfind(|kept| kept.edge.size() <= size).map(|kept| Head::from(&kept.edge)))
 }
 
-/// The records that proven `records_pruned` name, in all logs of a region.
+/// The records that proven `records_pruned` name, in all logs of a region, by the rule of [`Deletions`].
 ///
 /// A hash proves as well as the record that it replaces, so a writer of the database could hide a record
 /// from a reader. The logs are searched only when a record is lacking, and no record is searched twice.
 #[derive(Debug, Default)]
 pub struct RecordedDeletions {
-    /// The deleted records, by the number of their log in hexadecimal digits.
-    named: BTreeMap<String, RangeSet<u64>>,
+    named: Deletions,
     searched: BTreeMap<LogId, RangeSet<u64>>,
+}
+
+/// Consecutive records that a proof leaves out.
+struct LackingRun {
+    records: Range<u64>,
+    /// The time of the record before them, if that is proven.
+    before: Option<UnixTime>,
 }
 
 impl RecordedDeletions {
@@ -90,31 +97,42 @@ impl RecordedDeletions {
         records: Range<u64>,
         proven: &[(u64, SealedRecord)],
     ) -> Result<RangeSet<u64>, StoreError> {
-        let present: RangeSet<u64> = proven.iter().map(|(seq, _)| *seq..seq + 1).collect();
-        let lacking: RangeSet<u64> = present.gaps(&records).collect();
-        if self.unnamed(log, &lacking).is_empty() {
+        let lacking = lacking_runs(store, heads, log, records, proven).await?;
+        if lacking.is_empty() {
+            return Ok(RangeSet::new());
+        }
+        let size = DatabaseLogs(store).tail(log).await?.size();
+        if self.unnamed(log, size, &lacking).is_empty() {
             return Ok(RangeSet::new());
         }
         let mut logs = Vec::from_iter(provable_heads(store, heads).await?);
+        // INVARIANT: read the size after the heads, so that no true deletion under them reaches beyond it.
+        let size = DatabaseLogs(store).tail(log).await?.size();
         // Most deletions are recorded in the log itself.
         logs.sort_by_key(|(other, _)| *other != log);
         for (other, head) in logs {
             let mut next = 0;
             while let Some(page) = self.next_page(other, &(next..head.size))
-                && !self.unnamed(log, &lacking).is_empty()
+                && !self.unnamed(log, size, &lacking).is_empty()
             {
                 next = page.end;
                 self.search(store, other, page, &head).await?;
             }
         }
-        Ok(self.unnamed(log, &lacking))
+        Ok(self.unnamed(log, size, &lacking))
     }
 
-    fn unnamed(&self, log: LogId, lacking: &RangeSet<u64>) -> RangeSet<u64> {
-        match self.named.get(&log.to_string()) {
-            Some(named) => lacking.iter().flat_map(|run| named.gaps(run)).collect(),
-            None => lacking.clone(),
+    /// An invalid deletion excuses no record of its run. `audit verify` names the fault.
+    fn unnamed(&self, log: LogId, size: u64, lacking: &[LackingRun]) -> RangeSet<u64> {
+        let name = log.to_string();
+        let mut hidden = RangeSet::new();
+        for run in lacking {
+            match self.named.unnamed(&name, size, run.records.clone(), run.before) {
+                Ok(parts) => hidden.extend(parts),
+                Err(_) => hidden.insert(run.records.clone()),
+            }
         }
+        hidden
     }
 
     /// Returns the first records of a range that were not searched yet.
@@ -144,15 +162,54 @@ impl RecordedDeletions {
         };
         // A `records_pruned` that is hidden now stays unknown, so the records that it names count as hidden.
         self.searched.entry(log).or_default().insert(page);
+        let name = log.to_string();
         for (seq, record) in proven {
-            let Some(Pruning { of_log, records, .. }) = Pruning::read(&record.record) else {
-                continue;
-            };
-            // A node of 0.2.0 may have anchored a forged record that names future ones.
-            let end = if of_log == log.to_string() { seq } else { u64::MAX };
-            let earlier = records.into_iter().filter(|run| run.end <= end);
-            self.named.entry(of_log).or_default().extend(earlier);
+            // A node of 0.2.0 may have anchored a forged one. It names nothing, and `audit verify` reports it.
+            let _ = self.named.note(&name, seq, &record.record);
         }
         Ok(())
     }
+}
+
+/// Returns the runs of a range that `proven` lacks.
+async fn lacking_runs(
+    store: &dyn Store,
+    heads: &dyn TrustedHeads,
+    log: LogId,
+    records: Range<u64>,
+    proven: &[(u64, SealedRecord)],
+) -> Result<Vec<LackingRun>, StoreError> {
+    let present: RangeSet<u64> = proven.iter().map(|(seq, _)| *seq..seq + 1).collect();
+    let gaps: Vec<Range<u64>> = present.gaps(&records).collect();
+    let mut runs = Vec::new();
+    for gap in gaps {
+        let before = match gap.start.checked_sub(1) {
+            Some(seq) if seq < records.start => prove_time(store, heads, log, seq).await?,
+            Some(seq) => time_of(proven, seq),
+            None => None,
+        };
+        runs.push(LackingRun { records: gap, before });
+    }
+    Ok(runs)
+}
+
+/// Returns the time of a record, or `None` if the record is deleted or cannot be proven.
+async fn prove_time(
+    store: &dyn Store,
+    heads: &dyn TrustedHeads,
+    log: LogId,
+    seq: u64,
+) -> Result<Option<UnixTime>, StoreError> {
+    let Some(head) = provable_head(store, log, heads.newest(log)).await? else { return Ok(None) };
+    match prove_records(&DatabaseLogs(store), log, seq..seq + 1, &head).await {
+        Ok(proven) => Ok(time_of(&proven, seq)),
+        Err(ProofError::Mismatch { .. }) => Ok(None),
+        Err(ProofError::Store(error)) => Err(error),
+    }
+}
+
+/// Returns the time that a record states, because the column `times` is not in the tree.
+fn time_of(proven: &[(u64, SealedRecord)], seq: u64) -> Option<UnixTime> {
+    let (_, record) = proven.iter().find(|(found, _)| *found == seq)?;
+    Some(RecordFacts::read(&record.record, UnixTime::default()).at)
 }

@@ -221,6 +221,39 @@ async fn a_record_is_left_out_only_if_a_node_has_deleted_it() {
 }
 
 #[tokio::test]
+async fn an_invalid_deletion_excuses_no_record() {
+    const AT: u64 = 1_782_000_000;
+    // A cut-off in the future, one long before the predecessor, and records that the log does not have.
+    for (end, cutoff) in [(7, AT + 1), (7, AT - 100), (9_000, AT)] {
+        with_lab(async |lab| {
+            let (mut copier, _) = lab.stream();
+            let log = lab.parts.store.log();
+            lab.fill(300).await;
+            lab.database.hide(log, 5..7).await;
+            let cutoff = UnixTime::from_seconds(cutoff);
+            let pruning = Pruning {
+                of_log: log.to_string(),
+                records: std::iter::once(5..end).collect(),
+                requests_before: cutoff,
+                changes_before: cutoff,
+            };
+            let record =
+                AuditRecord::new(UnixTime::from_seconds(AT), None, Event::RecordsPruned(pruning));
+            lab.parts.log.record_only(&record).await.unwrap();
+            // The second pass begins at the lacking records, so its page lacks their predecessor.
+            for _ in 0..2 {
+                let error = copier.copy().await.unwrap_err();
+                assert!(
+                    matches!(&error, StreamError::Unproven { records, .. } if *records == (5..7)),
+                    "{error}"
+                );
+            }
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
 async fn a_deleted_position_makes_the_stream_skip_nothing() {
     with_lab(async |lab| {
         lab.record(&["key_made"; 2]).await;
