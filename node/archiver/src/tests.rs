@@ -129,6 +129,8 @@ fn read_folder(root: &Path, folder: &Path, files: &mut Files) {
 struct Archived {
     /// The database, as a writer without keys sees it.
     database: Arc<dyn Store>,
+    /// The same database, for SQL statements.
+    faulty: Arc<FaultyStore>,
     /// The same for a machine that has replaced the writer of the log.
     successor: Arc<dyn Store>,
     audit: AuditLog,
@@ -141,9 +143,9 @@ struct Archived {
 
 impl Archived {
     async fn new() -> Self {
-        let store = FaultyStore::new().await;
-        let successor: Arc<dyn Store> = store.for_node(LogId(2));
-        let database: Arc<dyn Store> = store;
+        let faulty = FaultyStore::new().await;
+        let successor: Arc<dyn Store> = faulty.for_node(LogId(2));
+        let database: Arc<dyn Store> = Arc::<FaultyStore>::clone(&faulty);
         let keys = Versions::only(ReaderKey::new(&[2; 32]));
         let (audit, writer) =
             open_log(Arc::clone(&database), Seams::system().entropy, keys).await.unwrap();
@@ -153,7 +155,7 @@ impl Archived {
         fs::create_dir(directory.path().join("archive")).unwrap();
         let clock = Arc::new(SetClock(AtomicU64::new(START)));
         let written = BTreeMap::new();
-        Self { database, successor, audit, clock, directory, written, _writer: tasks }
+        Self { database, faulty, successor, audit, clock, directory, written, _writer: tasks }
     }
 
     /// Returns a log with a turn of 300 records on each of some days.
@@ -458,6 +460,23 @@ async fn only_a_proven_head_and_its_verified_signatures_are_archived() {
 
     archived.turn().await.unwrap();
     assert_eq!(archived.files()[&format!("{FOLDER}/heads/10")], genuine.into_bytes());
+}
+
+#[tokio::test]
+async fn a_malformed_checkpoint_holds_back_only_its_own_log() {
+    let mut archived = Archived::new().await;
+    archived.record(10).await;
+    for plant in [
+        "INSERT INTO audit_log (log, writer_epoch, size, frontier) \
+         SELECT 5, 0, size, frontier FROM audit_log",
+        "INSERT INTO final_head (log, size, anchored_at, expires_at, note) \
+         VALUES (5, 10, 0, 0, X'ff')",
+    ] {
+        archived.faulty.execute(plant).await;
+    }
+    let error = archived.turn().await.unwrap_err();
+    assert!(matches!(error, ArchiveError::Unsigned(LogId(5))), "{error}");
+    assert_eq!(proven(&verify(&archived.files())), [(0, 10)]);
 }
 
 #[tokio::test]

@@ -169,8 +169,8 @@ pub(super) fn to_final_head(row: (i64, i64, Vec<u8>)) -> Result<FinalHead, Store
         size: u64::try_from(size).map_err(|_| StoreError::damaged("a head's size is negative"))?,
         // No verifier can check this time, so a false one must not keep the note from its readers.
         anchored_at: to_time(anchored_at).unwrap_or_default(),
-        note: String::from_utf8(note)
-            .map_err(|_| StoreError::damaged("the note of a final head is not text"))?,
+        // Readers refuse an empty note as they do any unsigned one, and go on with the other logs.
+        note: String::from_utf8(note).unwrap_or_default(),
     })
 }
 

@@ -165,7 +165,7 @@ impl<B: Backend> Store for B {
         const COVERING: &str = "SELECT size, anchored_at, note FROM final_head \
              WHERE log = $1 AND size > $2 ORDER BY size LIMIT 1";
         const NEWEST: &str = "SELECT size, anchored_at, note FROM final_head \
-             WHERE log = $1 ORDER BY size DESC LIMIT 1";
+             WHERE log = $1 AND size >= 0 ORDER BY size DESC LIMIT 1";
         let text = if record.is_some() { COVERING } else { NEWEST };
         let mut values = vec![log(of)];
         values.extend(record.map(seq));
