@@ -35,7 +35,7 @@ const FIRST_ANCHOR_PAUSE: Duration = Duration::from_millis(250);
 
 /// The reason of [`Verdict::Unlisted`].
 const UNLISTED: &str = "it has records but no anchor, and no heartbeat of the region names it. Unless \
-                        its machine is joining the region, somebody else has written it";
+                        its machine is joining the region, a writer of the database may have added it";
 
 /// The heads of the region's logs that the federation has stored.
 #[derive(Serialize)]
@@ -220,6 +220,7 @@ async fn read_to_end(
 /// A recorded change stays for years, and must not hide a new one behind the same exit code.
 fn outcome(reports: &[LogReport], source: Source) -> Result<(), CliError> {
     let mut undecided = None;
+    let mut unlisted = None;
     let mut recorded = None;
     for LogReport { log, verdict, .. } in reports {
         match verdict {
@@ -228,7 +229,7 @@ fn outcome(reports: &[LogReport], source: Source) -> Result<(), CliError> {
             }
             Verdict::Changed { is_recorded: true, .. } => recorded = Some(log),
             Verdict::Undecided { why } => undecided = Some(format!("log {log}: {why}")),
-            Verdict::Unlisted => undecided = Some(format!("log {log}: {UNLISTED}")),
+            Verdict::Unlisted => unlisted = Some(log),
             Verdict::Unchanged | Verdict::Unanchored | Verdict::Lost => {}
         }
     }
@@ -238,6 +239,14 @@ fn outcome(reports: &[LogReport], source: Source) -> Result<(), CliError> {
     };
     if let Some(why) = undecided {
         let text = format_args!("cannot check {why}. {step}, or give a later `--checkpoint`");
+        return Err(CliError::new(Exit::Remote, text));
+    }
+    // No waiting helps here: only the log's own machine can get it an anchor.
+    if let Some(log) = unlisted {
+        let text = format_args!(
+            "cannot check log {log}: {UNLISTED}. Start that machine, and let it join. If there is no \
+             such machine any more, check each other log with `exequatur audit verify --log LOG`"
+        );
         return Err(CliError::new(Exit::Remote, text));
     }
     let mut unanchored = reports.iter().filter(|report| report.verdict == Verdict::Unanchored);

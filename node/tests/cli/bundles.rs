@@ -396,6 +396,28 @@ mod long {
     }
 
     #[test]
+    fn the_advice_for_a_log_that_never_joined_checks_the_other_logs() {
+        let audited = Audited::with("\n[audit]\nheartbeat = \"1s\"\n");
+        audited.run("init").done();
+        let mut node = audited.region.serve();
+        wait_until("a heartbeat", || audited.run("audit show").out.contains("heartbeat"));
+        audited.record(1);
+        node.terminate();
+        let own =
+            audited.run("audit verify --output json").json()["log"].as_str().unwrap().to_owned();
+        audited.change_database(
+            "INSERT INTO audit_log (log, writer_epoch, size, frontier) \
+             SELECT 5, 0, size, frontier FROM audit_log; \
+             INSERT INTO audit_segment (log, first_seq, records, tip, newest, base, times, entries) \
+             SELECT 5, first_seq, records, tip, newest, base, times, entries FROM audit_segment",
+        );
+        let all = audited.run("audit verify");
+        assert!(all.failed(2).contains("`exequatur audit verify --log LOG`"), "{}", all.err);
+        let said = audited.run(&format!("audit verify --log {own}")).done();
+        assert!(said.contains("not checked       log 0000000000000005"), "{said}");
+    }
+
+    #[test]
     fn a_changed_log_that_has_ended_spoils_no_later_period() {
         let audited = Audited::with("\n[audit]\nheartbeat = \"1s\"\n");
         audited.run("init").done();
