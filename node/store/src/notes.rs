@@ -57,7 +57,7 @@ pub trait NoteStore: Send + Sync {
     ///
     /// [`EVIDENCE_KEYS_NOTE`] gains 120 bytes with each key for audit logs: about 1 MB for 30 regions in
     /// ten years, or 3 MB if each of three machines has a key store of its own. A note that begins with
-    /// [`CHECK_NOTE_PREFIX`] has up to 4 MiB, and stays after its node is removed.
+    /// [`CHECK_NOTE_PREFIX`] has up to 4 MiB, until its node is removed.
     fn small_notes(&self) -> BoxFuture<'_, Result<Vec<Note>, StoreError>> {
         Box::pin(async move {
             let mut notes = self.notes().await?;

@@ -19,7 +19,7 @@ use exequatur_platform::{
     clock::{Clock, within},
     error_chain::with_causes,
 };
-use exequatur_store::{Head, LOG_LIST_NOTE, LogId, Note, Store, StoreError};
+use exequatur_store::{CHECK_NOTE_PREFIX, Head, LOG_LIST_NOTE, LogId, Note, Store, StoreError};
 use tokio::time::{Instant, sleep, sleep_until};
 
 pub use self::ledger::{AnchorError, LedgerLogs, NodeLedger, RegionLedger, last_checkpoint};
@@ -202,6 +202,7 @@ impl HeartbeatWriter {
                     let may_lack_records = end.lost_from.is_some();
                     tracing::info!(%log, records = end.records, may_lack_records,
                         "an audit log of the region has ended");
+                    Box::pin(self.empty_check_notes(&survey.sighting)).await?;
                 }
                 Ok(None) => is_done = false,
                 Err(error) => fault = fault.or(Some(error)),
@@ -215,6 +216,23 @@ impl HeartbeatWriter {
             }
         }
         fault.map_or(Ok(is_done), Err)
+    }
+
+    /// Empties the notes with the background passes of removed nodes, which every node keeps in memory. A
+    /// deleted note would come back, because nodes restore what they have seen.
+    ///
+    /// This reads all large notes. So it runs only when a log ends, as one does after each removal.
+    async fn empty_check_notes(&self, sighting: &LogSighting) -> Result<(), StoreError> {
+        let name_of = |node: &u64| format!("{CHECK_NOTE_PREFIX}{node:016x}").into_bytes();
+        let names: Vec<Vec<u8>> = sighting.removed.iter().map(name_of).collect();
+        for Note { name, revision: before, value } in self.store.notes().await? {
+            if names.contains(&name) && !value.is_empty() {
+                let revision = sighting.now.seconds().max(before.saturating_add(1));
+                // If the revision has changed, another node was first.
+                self.store.replace_note(Note { name, revision, value: Vec::new() }, before).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn survey(&self) -> Result<Survey, ListError> {

@@ -238,6 +238,24 @@ async fn an_idle_node_writes_heartbeats_that_name_a_node_without_an_anchor() {
 }
 
 #[tokio::test]
+async fn the_check_note_of_a_removed_node_is_emptied() {
+    let mut region = Region::new().await;
+    region.anchor_other().await;
+    let node = region.start().await;
+    let names = [OWN, OTHER].map(|log| format!("{CHECK_NOTE_PREFIX}{log}").into_bytes());
+    for name in &names {
+        let note = Note { name: name.clone(), revision: 1, value: vec![7; 9] };
+        assert!(region.store.write_note(note).await.unwrap());
+    }
+    region.remove_other();
+    region.ends(&node).await;
+    let notes = region.store.notes().await.unwrap();
+    let sizes =
+        names.map(|name| notes.iter().find(|note| note.name == name).map(|note| note.value.len()));
+    assert_eq!(sizes, [Some(9), Some(0)]);
+}
+
+#[tokio::test]
 async fn a_node_that_is_cut_off_keeps_the_time_at_which_it_knew_the_ledger() {
     let mut region = Region::new().await;
     let node = region.start().await;
