@@ -58,6 +58,9 @@ pub const ABSENCE_IS_SHORT: &str = "absence-is-short";
 /// When set to `return`, no pause of the pass that reads audit logs again is longer than 200 ms.
 pub const AUDIT_CHECK_SOON: &str = "audit-check-soon";
 
+/// When set to `return`, a node writes a heartbeat each second, also at feature level 1.
+pub const HEARTBEAT_SOON: &str = "heartbeat-soon";
+
 /// When set to `return`, a log that nobody reads drops lines after the first few.
 pub const LOG_QUEUE_IS_SHORT: &str = "log-queue-is-short";
 
@@ -204,6 +207,7 @@ mod tests {
         let settings = [
             ABSENCE_IS_SHORT,
             AUDIT_CHECK_SOON,
+            HEARTBEAT_SOON,
             LOG_QUEUE_IS_SHORT,
             DELEGATED_AT_ONCE,
             EARLIER_BUILD,

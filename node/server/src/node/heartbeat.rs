@@ -8,6 +8,7 @@ use exequatur_membership::{
     evidence_keys::KeyHistoryKeeper,
     heartbeat::{HeartbeatWriter, NodeLedger},
 };
+use exequatur_platform::failpoint;
 
 use super::background_tasks::TaskParts;
 
@@ -31,6 +32,7 @@ impl HeartbeatParts {
         };
         let revisions = active.settings.configured.subscribe();
         let interval = move || {
+            failpoint!("heartbeat-soon", Duration::from_secs(1));
             let interval = revisions.borrow().compiled.settings.audit.heartbeat_interval();
             Duration::from_secs(interval.seconds().into())
         };

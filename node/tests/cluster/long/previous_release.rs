@@ -2,7 +2,11 @@
 //! database, and in another region. Until the feature level is raised, each must read all that the
 //! other writes.
 
+use std::fs;
+
 use exequatur_core::oauth::TokenType;
+use exequatur_platform::failpoints::HEARTBEAT_SOON;
+use exequatur_testkit::wait::retry;
 use serde_json::{Value, json};
 
 use super::{
@@ -85,12 +89,56 @@ fn assert_reads_everything(lab: &Lab, node: usize) {
         site.exequatur(words).done();
     }
     // A node writes its log in the background, so the log is read last.
-    let log = std::fs::read_to_string(site.path("run.log")).unwrap();
+    let log = fs::read_to_string(site.path("run.log")).unwrap();
     for complaint in
         ["not authentic", "cannot be read", "cannot decode", "unknown field", "unknown variant"]
     {
         assert!(!log.contains(complaint), "node {node}: {log}");
     }
+}
+
+/// Returns the tables of a stream on each machine, and of an archive in a folder that all machines share.
+fn audit_copies(lab: &Lab) -> String {
+    let archive = lab.sites[0].path("archive");
+    format!(
+        "[[audit.stream]]\nname = \"soc\"\nto = \"file:events.jsonl\"\nformat = \"json\"\n\n\
+         [[audit.archive]]\nname = \"shared\"\nto = \"file:{}\"\nevery = \"1s\"\n\
+         jurisdiction = \"EU\"\ncontent = \"records\"\n",
+        archive.display()
+    )
+}
+
+fn wait_for_stream(lab: &Lab, node: usize, text: &str) {
+    let path = lab.sites[node].path("events.jsonl");
+    wait_until(text, || fs::read_to_string(&path).is_ok_and(|events| events.contains(text)));
+}
+
+/// Checks that a machine issues a token, and that its stream and the archive get the record. `verifier`
+/// has this program, and must find no fault in the whole archive.
+fn assert_issues_and_copies(world: &World, node: usize, verifier: usize) {
+    world.exchange(node, "audited");
+    let lab = &world.lab;
+    let log = lab.sites[node].id().unwrap();
+    let shown =
+        wait_for("the log", || lab.sites[node].node.json(&["audit", "show", "--last", "1"]).ok());
+    let last = shown["records"][0]["seq"].as_u64().unwrap();
+    wait_for_stream(lab, node, &format!("\"{log}:{last}\""));
+
+    let site = &lab.sites[verifier];
+    let archive = lab.sites[0].path("archive").display().to_string();
+    let keys = site.path("verifier-keys.json").display().to_string();
+    let list = wait_for("the keys", || site.node.json(&["audit", "export", "keys"]).ok());
+    fs::write(&keys, list.to_string()).unwrap();
+    retry("an archive with the record", || {
+        let said =
+            site.exequatur(&["audit", "verify", &archive, "--keys", &keys, "--output", "json"]);
+        let verdict: Value = serde_json::from_str(&said.out).unwrap_or_default();
+        let has_record = verdict["logs"].as_array().into_iter().flatten().any(|found| {
+            let proven = &found["proven"][0];
+            found["log"] == log && proven["start"] == 0 && proven["end"].as_u64() > Some(last)
+        });
+        if said.code == Some(0) && has_record { Ok(()) } else { Err(said) }
+    });
 }
 
 fn raise_level(lab: &Lab, node: usize) {
@@ -105,10 +153,13 @@ fn machines_of_both_releases_share_a_database() {
     const NEW: usize = 1;
     let url = database("previous_release");
     let mut world = World::single_region_with(Plan::PREVIOUS, &url);
+    fs::create_dir(world.lab.sites[0].path("archive")).unwrap();
+    let copies = audit_copies(&world.lab);
     world.lab.grow(&url, 3, |lab, machine| {
         keep(lab, machine);
         allow_billing_call(lab, machine, "");
         lab.edit(machine, |text| format!("{text}\n[status_list]\npublish_every = \"1s\"\n"));
+        lab.edit(machine, |text| format!("{text}\n{copies}"));
     });
     let (from_before, mut login) = world.exchange_and_keep(NEW, "ada");
     let by_agent = world.token_by(NEW, "early agent");
@@ -116,6 +167,7 @@ fn machines_of_both_releases_share_a_database() {
     world.block(OLD, "blocked before");
     change_lifetime(&world, OLD, NEW, 601);
 
+    world.lab.run_with(NEW, &[("FAILPOINTS", &format!("{HEARTBEAT_SOON}=return"))]);
     world.lab.update(NEW);
     assert!(world.is_active(NEW, &from_before));
     world.wait_until_refused(NEW, "blocked before");
@@ -150,7 +202,10 @@ fn machines_of_both_releases_share_a_database() {
     world.exchange(NEW, "early agent");
     world.block(NEW, "early agent");
     assert_eq!(world.call(NEW, &by_agent).error_id(), "login_revoked");
+    // The older machine knows nothing of heartbeats either.
+    wait_for_stream(&world.lab, NEW, r#""event":"heartbeat""#);
     for machine in [OLD, NEW] {
+        assert_issues_and_copies(&world, machine, NEW);
         assert_reads_everything(&world.lab, machine);
     }
 
@@ -175,6 +230,7 @@ fn machines_of_both_releases_share_a_database() {
     for token in [&of_new, &at_level_2] {
         world.wait_until_ended(NEW, token);
     }
+    (0..3).for_each(|machine| assert_issues_and_copies(&world, machine, NEW));
     assert_reads_everything(&world.lab, NEW);
     world.lab.stop(2);
     world.lab.sites[2].node.program = Lab::previous_program();
