@@ -122,7 +122,7 @@ fn assert_issues_and_copies(world: &World, node: usize, verifier: usize) {
     let shown =
         wait_for("the log", || lab.sites[node].node.json(&["audit", "show", "--last", "1"]).ok());
     let last = shown["records"][0]["seq"].as_u64().unwrap();
-    wait_for_stream(lab, node, &format!("\"{log}:{last}\""));
+    wait_for_stream(lab, node, &format!("\"{log}:{last}:"));
 
     let site = &lab.sites[verifier];
     let archive = lab.sites[0].path("archive").display().to_string();
