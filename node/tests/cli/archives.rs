@@ -25,7 +25,11 @@ impl Audited {
         wait_until("the archive", || {
             self.shell(copy);
             let found = self.run(&format!("audit verify {folder} --keys keys.json --output json"));
-            found.code == Some(0) && found.json()["logs"][0]["size"] == size
+            let archived =
+                (found.code == Some(0)).then(|| found.json()["logs"][0]["size"].as_u64());
+            let archived = archived.flatten();
+            assert!(archived <= Some(size), "{}", self.run("audit show --last 3").out);
+            archived == Some(size)
         });
     }
 
