@@ -32,8 +32,9 @@ content      = "records"
 fn checkpoints_archive_and_deletion_go_on_without_one_of_three_regions() {
     let mut world = World::form_with(Plan::PRODUCT, |lab| {
         fs::create_dir(lab.sites[HOME].path("archive")).unwrap();
-        lab.edit(HOME, |text| format!("{text}{SETTINGS}"));
     });
+    world.lab.edit(HOME, |text| format!("{text}{SETTINGS}"));
+    world.lab.sites[HOME].exequatur(&["apply", "--yes", "--allow-irreversible"]).done();
     retry("a checkpoint of both witnesses", || export_and_verify(&world, &["--quorum", "2"]));
 
     world.lab.kill(LOST);
