@@ -166,8 +166,15 @@ impl AuditWriter {
         self.repair().await?;
         // No other node restores a file, and a restart must not end a halt.
         let on_loss = (self.losses()?.settings)().on_loss;
-        if self.halt.is_none() && (on_loss == OnLoss::Halt || !self.store.is_shared()) {
-            self.close_others(on_loss, Grace::None).await?;
+        if on_loss == OnLoss::Halt || !self.store.is_shared() {
+            let look = self.survey_logs().await?;
+            if self.halt.is_none() {
+                self.close_surveyed(look, on_loss, Grace::None).await?;
+            } else {
+                // A halted log records no gap. But the command that ends the halt must find these gaps
+                // due, or the tokens of a deleted continuation would stay valid until a second halt.
+                self.others.observe(&look, Grace::None);
+            }
         }
         Ok(continuity)
     }
