@@ -25,6 +25,7 @@ const PAGE: &str = include_str!("../../../../docs/operations.md");
 fn each_host_and_each_address_of_a_name_is_tried_and_proves_its_own_name() {
     let server = PostgresServer::start_primary().unwrap();
     let mut machines = Machines::start(&server.url(), 1);
+    machines.wait_for_first_anchor();
     machines.world.lab.stop(0);
     let (authority, data, port) = (Authority::new("db"), server.data(), server.address().port());
     authority.sign("db.example").write(&data, "tls");

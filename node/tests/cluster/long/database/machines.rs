@@ -61,6 +61,13 @@ impl Machines {
         }
     }
 
+    /// Waits until `audit verify` passes, which it does only with an anchor. A node that is stopped, or
+    /// cannot write to its database, gets none.
+    pub(super) fn wait_for_first_anchor(&self) {
+        let site = &self.world.lab.sites[0];
+        wait_until("a first anchor", || site.exequatur(&["audit", "verify"]).code == Some(0));
+    }
+
     /// Waits until each machine has its lock on this server.
     pub(super) fn wait_for_locks(&self, server: &PostgresServer) {
         let machines = self.world.lab.running().len().to_string();

@@ -69,6 +69,7 @@ fn nodes_follow_a_switchover_and_switchback() {
 fn an_idle_node_leaves_a_primary_that_is_set_to_read_only() {
     let server = PostgresServer::start_primary().unwrap();
     let mut machines = Machines::start(&server.url(), 1);
+    machines.wait_for_first_anchor();
     set(&server, "default_transaction_read_only = on");
     machines.world.lab.wait_for_log(0, READ_ONLY);
     wait_until_disconnected(&server);
