@@ -183,7 +183,7 @@ impl Region {
         let machines = self.machines.len();
         match step {
             Step::Tokens { machine, count, lag } => {
-                self.issue(machine % machines, count, lag).await
+                self.issue(machine % machines, count, lag).await;
             }
             Step::Pass(seconds) => {
                 Box::pin(self.pass(seconds)).await;
@@ -214,7 +214,7 @@ impl Region {
             Step::Backup => Box::pin(self.back_up()).await,
             Step::Restore { is_live } => Box::pin(self.restore(is_live)).await,
             Step::Rewind { machine, count } => {
-                Box::pin(self.rewind(machine % machines, count)).await
+                Box::pin(self.rewind(machine % machines, count)).await;
             }
             Step::AcceptLosses => {
                 for process in self.machines.iter().filter_map(|machine| machine.process.as_ref()) {
