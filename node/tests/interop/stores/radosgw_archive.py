@@ -66,9 +66,10 @@ class Radosgw(Store):
     def expire(self):
         """Lets a lifecycle rule expire all present files of the logs, and returns the names of those with records."""
         files, records = self.names("/tile/") | self.names("/heads/"), self.names("/tile/entries/")
-        rule = {"ID": "expire", "Status": "Enabled", "Filter": {"Prefix": "archive/"}, "Expiration": {"Days": 1}}
+        rule = {"ID": "expire", "Status": "Enabled", "Filter": {"Prefix": "archive/"}, "Expiration": {"Days": 4}}
         self.client.put_bucket_lifecycle_configuration(Bucket=self.bucket, LifecycleConfiguration={"Rules": [rule]})
-        wait_for("the expiry of the files", lambda: not files & self.names(), pause=0.5)
+        # A node's heartbeats keep its newest head younger than a day. With these days it needs more records for that.
+        wait_for("the expiry of the files", lambda: self.record(1) and not files & self.names(), seconds_max=30 * DAY)
         # With days this short, the rule would also expire the newer files before they are verified.
         self.client.delete_bucket_lifecycle(Bucket=self.bucket)
         return records
