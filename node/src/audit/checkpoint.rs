@@ -1,7 +1,7 @@
 //! `exequatur audit export checkpoint`: prints a final head of an audit log as a C2SP signed note.
 
 use clap::Args;
-use exequatur_store::Signatures;
+use exequatur_store::{LogId, Signatures};
 use serde_json::json;
 
 use super::{
@@ -42,32 +42,17 @@ pub(crate) struct Checkpoint {
 
 impl Checkpoint {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+        // A script may repeat the command until there is a checkpoint. That needs no keys, and so must not
+        // use up the node's rate limit for operators.
+        self.log.read(async |logs, log| {
+            logs.final_head(log, self.record).await?.map(drop).ok_or_else(|| self.missing(log))
+        })?;
         let trusted = Trusted::read(self.log.connection());
         let choice = CheckpointChoice::new(&trusted, self.quorum);
         let (log, found) = self
             .log
             .read(async |logs, log| Ok((log, choice.find(logs, log, self.record).await?)))?;
-        let Some(chosen) = found else {
-            if let Some(quorum) = self.quorum.filter(|quorum| *quorum > 0) {
-                let covering = self.record.map(|record| format!(" that covers record {record}"));
-                let text = format_args!(
-                    "log {log} has no checkpoint with {}{}: try again when the witnesses are back, or \
-                     lower `--quorum`",
-                    count_with_noun(quorum as u64, "cosignature"),
-                    covering.unwrap_or_default()
-                );
-                return Err(CliError::new(Exit::Local, text));
-            }
-            let missing = match self.record {
-                Some(record) => format!("no final checkpoint covers record {record} yet"),
-                None => "the log has no final checkpoint yet".to_owned(),
-            };
-            let text = format_args!(
-                "{missing}: one takes up to a minute, and needs a leader of the ledger. See \
-                 `exequatur status --verbose`"
-            );
-            return Err(CliError::new(Exit::Local, text));
-        };
+        let chosen = found.ok_or_else(|| self.missing(log))?;
         match chosen.signatures {
             Signatures::Valid => {}
             Signatures::Unchecked => {
@@ -89,5 +74,28 @@ impl Checkpoint {
         let printed =
             json!({ "records": head.size, "anchored_at": anchored_at, "note": head.note });
         output.result(&printed, |out| write!(out, "{}", head.note))
+    }
+
+    /// Returns the error for a log that has no such checkpoint.
+    fn missing(&self, log: LogId) -> CliError {
+        if let Some(quorum) = self.quorum.filter(|quorum| *quorum > 0) {
+            let covering = self.record.map(|record| format!(" that covers record {record}"));
+            let text = format_args!(
+                "log {log} has no checkpoint with {}{}: try again when the witnesses are back, or \
+                 lower `--quorum`",
+                count_with_noun(quorum as u64, "cosignature"),
+                covering.unwrap_or_default()
+            );
+            return CliError::new(Exit::Local, text);
+        }
+        let missing = match self.record {
+            Some(record) => format!("no final checkpoint covers record {record} yet"),
+            None => "the log has no final checkpoint yet".to_owned(),
+        };
+        let text = format_args!(
+            "{missing}: one takes up to a minute, and needs a leader of the ledger. See \
+             `exequatur status --verbose`"
+        );
+        CliError::new(Exit::Local, text)
     }
 }
