@@ -51,9 +51,9 @@ impl Clock for SetClock {
 }
 
 /// The records of these tests name no person.
-struct Nobody;
+struct NoPersons;
 
-impl PersonIndex for Nobody {
+impl PersonIndex for NoPersons {
     fn names(&self, _: &SealedRecord) -> Option<Vec<PersonName>> {
         Some(Vec::new())
     }
@@ -281,12 +281,12 @@ impl Archived {
             holds: Holds::default(),
         };
         let rows = self.database.retention();
-        rows.pack(now, &Nobody).await.unwrap();
+        rows.pack(now, &NoPersons).await.unwrap();
         let first = RecordId { log: LOG, seq: records.start / 256 * 256 };
         let content = self.database.tile(LOG, first.seq / 256).await.unwrap().content;
         let tile = ProvenTile { first, root: content.root().unwrap() };
         let records: rangemap::RangeSet<u64> = std::iter::once(records).collect();
-        rows.delete_records(tile, &records, &rules, &Nobody).await.unwrap();
+        rows.delete_records(tile, &records, &rules, &NoPersons).await.unwrap();
     }
 }
 

@@ -68,7 +68,7 @@ pub enum StoreError {
     HoldsChanged,
     /// The database refused a statement.
     #[error(
-        "the region's database refused a statement (`{code}`): if somebody has changed its tables or \
+        "the region's database refused a statement (`{code}`): if another program has changed its tables or \
          their privileges, keep a copy and undo that, or restore a backup"
     )]
     Refused {

@@ -78,7 +78,7 @@ struct Survey {
     history: KeyHistory,
 }
 
-/// Returns the pause after a number of failed attempts in a row. A fault may last for good, as when the
+/// Returns the pause after a number of failed attempts in a row. A fault may be permanent, as when the
 /// ledger has no room for another log, and each attempt reads all logs and makes a proposal.
 fn retry_pause(failures: u32) -> Duration {
     let doublings = failures.saturating_sub(PROMPT_RETRIES);
