@@ -1,4 +1,4 @@
-//! What a node has found out about the bucket of an archive, and what operators are told.
+//! The results of testing the bucket of an archive, and the warnings that `status` shows for them.
 //!
 //! An archive is evidence only if its files can be neither deleted nor replaced. A bucket that gives
 //! neither guarantee accepts every upload all the same, so the node tests both with a file of its own.

@@ -33,7 +33,7 @@ trust it, add --checkpoint, or verify a bundle.
 
 With --keys, FILE is a bundle of `exequatur audit export`, or a folder with bundles or an archive.
 The command needs no file of a region and asks no node. It says what is proven, what is not in the
-file, and what nobody can prove. Exit code 3 if the bundle proves nothing. Exit code 4 if its period,
+file, and what no check proves. Exit code 3 if the bundle proves nothing. Exit code 4 if its period,
 or that of --from and --to, is not proven complete. Without any period, exit code 4 if it reports
 a loss, has a gap between its records, or lacks a log. With --log, only that log of the bundle is verified.
 

@@ -2,7 +2,7 @@
 
 /// The version of the schema.
 pub(super) const VERSION: &str = "1.6.0";
-/// The id of an activity or a type that the schema lacks. The caption beside it then names it.
+/// The id "Other", for an activity or a type that the schema lacks. The event names it in the caption.
 pub(super) const OTHER: u32 = 99;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
