@@ -52,6 +52,11 @@ pub struct Guest {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct PersonName(pub [u8; 32]);
 
+/// The HMAC of a [`PersonName`] under a key that never leaves its region. The region finds a person's data by
+/// it, and can keep it after an erasure: without the key, a guessed id cannot be tested against it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct PersonDigest(pub [u8; 16]);
+
 /// The role of a person in a token.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
@@ -177,6 +182,12 @@ impl PersonName {
         Self::new("guest", home.as_str(), pseudonym)
     }
 
+    /// Returns the name under which the `sub` of one of the region's tokens leads to that token's record.
+    #[must_use]
+    pub fn of_pseudonym(sub: &str) -> Self {
+        Self::new("pseudonym", "", sub)
+    }
+
     fn new(kind: &str, authority: &str, value: &str) -> Self {
         Self(sha256(format!("{kind} {} {authority}{value}", authority.len()).as_bytes()))
     }
@@ -233,5 +244,11 @@ impl fmt::Debug for PersonalData {
 impl fmt::Debug for PersonName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("PersonName(redacted)")
+    }
+}
+
+impl fmt::Debug for PersonDigest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("PersonDigest(redacted)")
     }
 }

@@ -45,6 +45,12 @@ pub enum Feature {
     AutomaticFailover,
     /// The table of keys has 1,024 rows for a region, instead of 256.
     LargerKeyTable,
+    /// The ledger keeps the digests of erased persons, and each region says which erasures it has carried out.
+    Erasures,
+    /// A `[[resource]]` can give services the provider's id of a user.
+    ProviderSubjects,
+    /// The terms of an approval say how long the other region keeps records, and who else gets them.
+    OnwardTransfers,
 }
 
 impl Feature {
@@ -65,6 +71,9 @@ impl Feature {
             | Self::Tiebreakers
             | Self::LargerKeyTable
             | Self::Readmission
+            | Self::Erasures
+            | Self::ProviderSubjects
+            | Self::OnwardTransfers
             | Self::MinimumRevision
             | Self::HeartbeatSettings
             | Self::DrillNotices

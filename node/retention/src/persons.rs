@@ -1,6 +1,6 @@
 //! Reads the personal parts of records.
 
-use exequatur_audit::{PersonName, PersonalData, SealedRecord};
+use exequatur_audit::{PersonDigest, PersonName, PersonalData, SealedRecord};
 use exequatur_exchange::seal::DigestKey;
 use exequatur_issuance::audit::PersonalKeys;
 use exequatur_store::{PersonIndex, RecordId};
@@ -17,6 +17,12 @@ impl PersonalReader {
     #[must_use]
     pub fn new(keys: PersonalKeys) -> Self {
         Self { tags: keys.tag_key(), keys }
+    }
+
+    /// Returns the digest by which this region finds the data under a name.
+    #[must_use]
+    pub fn digest(&self, name: &PersonName) -> PersonDigest {
+        self.tags.person(name)
     }
 
     pub(crate) fn open(&self, record: &SealedRecord) -> Option<PersonalData> {

@@ -7,7 +7,7 @@
 use std::fmt;
 
 use aws_lc_rs::hmac;
-use exequatur_audit::PersonName;
+use exequatur_audit::{PersonDigest, PersonName};
 use exequatur_core::{fixed::FixedBytes, region::RegionNumber};
 use exequatur_ledger::trailer::{DIGEST_BYTES, SessionDigest, SubjectDigest};
 use exequatur_policy::subject::Subject;
@@ -63,6 +63,12 @@ impl DigestKey {
     #[must_use]
     pub fn unnamed_session(&self, reader: RegionNumber, subject: &Subject<'_>) -> SessionDigest {
         SessionDigest::from_fixed(self.digest("unnamed session", reader, subject))
+    }
+
+    /// Returns the digest by which the region finds and erases a person's data.
+    #[must_use]
+    pub fn person(&self, name: &PersonName) -> PersonDigest {
+        PersonDigest(self.tag(&[b"person", &name.0]))
     }
 
     /// Returns the tag of a person in one tile of an audit log. Tags of different tiles are unrelated.
