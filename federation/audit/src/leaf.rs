@@ -8,7 +8,7 @@
 
 use std::fmt;
 
-use aws_lc_rs::digest::{Context, SHA256};
+use exequatur_verify::jose::sha256;
 use tlog_tiles::record_hash;
 
 /// Length of a salt in bytes. It equals the hash length, so that guesses at a record cannot be
@@ -105,14 +105,11 @@ impl SealedRecord {
 }
 
 impl PersonalPart {
-    fn digest(&self) -> [u8; 32] {
-        let mut context = Context::new(&SHA256);
-        context.update(&self.salt);
-        context.update(&self.bytes);
-        let mut digest = [0; 32];
-        // SHA-256 gives exactly 32 bytes, so both sides of the copy have the same length.
-        digest.copy_from_slice(context.finish().as_ref());
-        digest
+    /// Returns the SHA-256 of the salt and the bytes, which a record has as its `personal_digest`.
+    #[must_use]
+    pub fn digest(&self) -> [u8; 32] {
+        // The salt has a fixed length, so the two parts cannot be confused.
+        sha256(&[self.salt.as_slice(), &self.bytes].concat())
     }
 }
 

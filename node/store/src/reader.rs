@@ -119,7 +119,7 @@ impl From<StoredRecord> for LogRecord {
     fn from(StoredRecord { seq, recorded_at, mut sealed, tip }: StoredRecord) -> Self {
         let personal = match &sealed.personal {
             None => PersonalState::Absent,
-            Some(_) if sealed.verify().is_ok() => PersonalState::Intact,
+            Some(part) if part.digest() == sealed.personal_digest => PersonalState::Intact,
             Some(_) => PersonalState::Changed,
         };
         sealed.erase_personal();

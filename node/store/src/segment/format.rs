@@ -12,16 +12,12 @@
 //! A [bundle](write_bundle) follows a format byte: 0 if it is stored as it is, followed by its
 //! CRC-32, and 1 for a zlib stream (RFC 1950), which has a checksum of its own. Numbers have their most significant byte first.
 
-use std::{
-    borrow::Cow,
-    collections::BTreeMap,
-    io::{Read as _, Write as _},
-};
+use std::{borrow::Cow, collections::BTreeMap, io::Write as _};
 
 use exequatur_audit::{PersonalPart, SealedRecord, TILE_WIDTH, read_bundle, write_bundle};
 use exequatur_core::time::UnixTime;
 use exequatur_ledger::trailer::TRAILER_BYTES;
-use flate2::{Compression, Crc, bufread::ZlibDecoder, write::ZlibEncoder};
+use flate2::{Compression, Crc, Decompress, FlushDecompress, Status, write::ZlibEncoder};
 
 use crate::{IssuedToken, RowMac};
 
@@ -191,13 +187,31 @@ fn read_value(column: &[u8]) -> Option<Cow<'_, [u8]>> {
             let (bundle, sum) = rest.split_last_chunk()?;
             (checksum(bundle) == *sum).then_some(bundle.into())
         }
-        (&ZLIB, stream) => {
-            let (mut decoder, mut bundle) = (ZlibDecoder::new(stream), Vec::new());
-            let length = (&mut decoder).take(BUNDLE_BYTES_MAX + 1).read_to_end(&mut bundle).ok()?;
-            let is_whole = length as u64 <= BUNDLE_BYTES_MAX && decoder.get_ref().is_empty();
-            is_whole.then_some(bundle.into())
-        }
+        (&ZLIB, stream) => inflate(stream).map(Cow::Owned),
         _ => None,
+    }
+}
+
+/// Returns the bundle in a zlib stream, or `None` unless the stream is whole, is followed by nothing, and
+/// gives at most [`BUNDLE_BYTES_MAX`].
+fn inflate(stream: &[u8]) -> Option<Vec<u8>> {
+    let mut inflater = Decompress::new(true);
+    // Records shrink to about a quarter. With room for all of them, one call does the work.
+    let mut bundle = Vec::with_capacity(stream.len().saturating_mul(6).min(1 << 20));
+    loop {
+        let rest = stream.get(usize::try_from(inflater.total_in()).ok()?..)?;
+        let status = inflater.decompress_vec(rest, &mut bundle, FlushDecompress::None).ok()?;
+        if bundle.len() as u64 > BUNDLE_BYTES_MAX {
+            return None;
+        }
+        if status == Status::StreamEnd {
+            return (inflater.total_in() == stream.len() as u64).then_some(bundle);
+        }
+        // A decoder that stops although it has room has run out of input.
+        if bundle.len() < bundle.capacity() {
+            return None;
+        }
+        bundle.reserve(bundle.len().max(1));
     }
 }
 
