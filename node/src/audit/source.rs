@@ -6,7 +6,8 @@ use clap::Args;
 use exequatur_membership::{location, log_binding, node_id};
 use exequatur_server::admin::audit::{FindAuditLogs, ListAuditLogs};
 use exequatur_store::{
-    Binding, DatabaseLogs, LogId, LogReader, LogSummary, OpenError, OpenMode, Store, open,
+    Binding, DatabaseLogs, LogId, LogReader, LogSummary, OpenError, OpenMode, ReadAhead, Store,
+    open,
 };
 
 use super::{remote::RemoteLogs, verify::tampering_error};
@@ -94,7 +95,7 @@ impl Log {
             });
         }
         with_any_log(&self.connection, anchored, async |store, own| {
-            then(&DatabaseLogs(store), own).await
+            then(&ReadAhead::new(&DatabaseLogs(store)), own).await
         })
     }
 

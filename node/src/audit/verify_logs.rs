@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeSet,
-    io::{self, IsTerminal as _, Write},
+    io::{self, Write},
     path::PathBuf,
     time::Duration,
 };
@@ -24,7 +24,7 @@ use super::{Log, bundle::read_note, trusted::Trusted, verify::tampering_error};
 use crate::{
     CliError, Exit, Output,
     connection::Connection,
-    output::count_with_noun,
+    output::{count_with_noun, progress_bar},
     run::{runtime, system_seams},
 };
 
@@ -198,20 +198,17 @@ async fn read_to_end(
     anchors: &Anchors,
     found: &[FoundLog],
 ) -> Result<(), CliError> {
-    let is_watched = io::stderr().is_terminal();
+    let progress = progress_bar("verifying");
     loop {
         let step = survey.step(logs, anchors, SPAN_TILES_MAX).await;
-        let is_last = !matches!(step, Ok(Step::Advanced | Step::Doubted));
-        if is_watched {
-            let progress = survey.position().filter(|_| !is_last).map(|at| {
-                let size = found.iter().find(|found| found.log == at.log).and_then(|log| log.size);
-                format!("log {}: {} of {} records", at.log, at.seq, size.unwrap_or(0).max(at.seq))
-            });
-            // The verdict does not depend on the terminal.
-            let _ = write!(io::stderr(), "\r\x1b[K{}", progress.unwrap_or_default());
+        if step.map_err(|error| CliError::remote(&error))? == Step::Ended {
+            return Ok(());
         }
-        if is_last {
-            return step.map(drop).map_err(|error| CliError::remote(&error));
+        if let Some(at) = survey.position() {
+            let size = found.iter().find(|found| found.log == at.log).and_then(|log| log.size);
+            progress.set_message(format!("verifying log {}", at.log));
+            progress.set_length(size.unwrap_or(0).max(at.seq));
+            progress.set_position(at.seq);
         }
     }
 }

@@ -26,6 +26,7 @@ mod outbox;
 mod postgres;
 mod proof;
 mod provable;
+mod read_ahead;
 mod reader;
 mod recorded_loss;
 mod retention;
@@ -80,6 +81,7 @@ pub use outbox::{
 pub use postgres::{FoundingLock, Hold, RegionNodes};
 pub use proof::{ProofError, TrustedHeads, prove_edge, prove_records, prove_tiles};
 pub use provable::{RecordedDeletions, provable_head, provable_heads};
+pub use read_ahead::ReadAhead;
 pub use reader::{DatabaseLogs, LogReader, LogRecord, LogSummary, PersonalState};
 pub use recorded_loss::{Anchors, LossRecord};
 pub use retention::{HOLDS_NOTE, PersonIndex, PersonRecords, ProvenTile, RetentionStore};

@@ -152,6 +152,7 @@ on_both! {
     tampering:
         an_untouched_log_verifies_with_and_without_personal_parts,
         a_changed_record_is_located_by_its_row,
+        spans_that_are_read_ahead_are_the_same_and_a_repeated_one_is_fresh,
         a_changed_personal_part_is_found_and_named,
         deleted_record_is_detected,
         a_changed_record_with_matching_tips_is_located_by_the_tree,

@@ -13,8 +13,8 @@ use super::{
     retention::proven_tile,
 };
 use crate::{
-    Anchors, AppendItem, Column, DatabaseLogs, HOLDS_NOTE, Head, LogId, LogWalk, Note, Step, Store,
-    StoreError, StoredEdge, StoredLog, Survey, Verdict, VerifyError,
+    Anchors, AppendItem, Column, DatabaseLogs, HOLDS_NOTE, Head, LogId, LogReader as _, LogWalk,
+    Note, ReadAhead, Step, Store, StoreError, StoredEdge, StoredLog, Survey, Verdict, VerifyError,
     format::{write_entries, write_times},
     tip, verify,
 };
@@ -328,6 +328,28 @@ pub(super) async fn a_log_verifies_while_it_grows_and_is_packed_and_erased(fixtu
         erase_before(&*store, u64::from(size) + 500).await;
     }
     assert_eq!(walk.finish().unwrap().head.size, 768);
+}
+
+pub(super) async fn spans_that_are_read_ahead_are_the_same_and_a_repeated_one_is_fresh(
+    fixture: &Fixture,
+) {
+    let (store, _) = with_tiles(fixture).await;
+    append(&*store, (600..1_500).map(refusal).collect()).await;
+    let log = store.log();
+    let logs = DatabaseLogs(&*store);
+    let ahead = ReadAhead::new(&logs);
+    for tile in 0..7 {
+        assert_eq!(ahead.span(log, tile..tile + 1).await, logs.span(log, tile..tile + 1).await);
+    }
+    ahead.span(log, 0..1).await.unwrap();
+    let first = ahead.span(log, 1..2).await.unwrap();
+    fixture.execute("UPDATE audit_tile SET tip = 7").await;
+    let again = ahead.span(log, 1..2).await.unwrap();
+    assert_ne!(again, first);
+    assert_eq!(Ok(again), logs.span(log, 1..2).await);
+    // Spans under way do not keep another read from its connection.
+    ahead.span(log, 2..3).await.unwrap();
+    assert_eq!(ahead.found_logs().await, logs.found_logs().await);
 }
 
 pub(super) async fn a_log_that_continues_itself_is_opened_and_reported(fixture: &Fixture) {

@@ -16,6 +16,7 @@ use crate::{
     StoreError, StoredRecord,
     backend::{Backend, Value::Number, log, seq},
     column,
+    error::PANIC,
 };
 
 /// The values of the first column of [`ROWS`], except that of segments.
@@ -72,7 +73,14 @@ pub(crate) async fn read_span(
     // INVARIANT: read the heads before the rows. A head is saved after its records.
     let heads: Vec<(i64, Vec<u8>)> = backend.rows(OpenMode::Read, HEADS, values.clone()).await?;
     let heads = heads.iter().map(|(size, note)| read_head(of, *size, note)).collect();
-    let mut rows: Vec<Columns> = backend.rows(OpenMode::Read, ROWS, values).await?;
+    let rows: Vec<Columns> = backend.rows(OpenMode::Read, ROWS, values).await?;
+    // In a task of its own, so that a caller with several spans under way uses several cores.
+    let holds = holds.clone();
+    let decoded = tokio::spawn(async move { decode_span(end, heads, rows, &holds) }).await;
+    decoded.map_err(|_| StoreError::unavailable(PANIC))
+}
+
+fn decode_span(end: u64, heads: Vec<SpanHead>, mut rows: Vec<Columns>, holds: &Holds) -> LogSpan {
     rows.sort_by_key(|(kind, first_seq, ..)| (*first_seq, *kind));
     let mut span = LogSpan { end, heads, ..LogSpan::default() };
     let has_log_row = rows.iter().any(|(kind, ..)| *kind == TAIL);
@@ -93,7 +101,7 @@ pub(crate) async fn read_span(
         // The log must not pass for an absent one: its row stops everything that lists the logs.
         span.last_row.get_or_insert(0);
     }
-    Ok(span)
+    span
 }
 
 /// Implements [`StreamStore::found_logs`](crate::StreamStore::found_logs).
