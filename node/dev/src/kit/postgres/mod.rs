@@ -9,7 +9,7 @@ mod relay;
 use std::{
     ffi::OsStr,
     fs::{self, OpenOptions},
-    io::{self, Write as _},
+    io::{self, BufWriter, Write},
     net::SocketAddr,
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
@@ -52,6 +52,15 @@ impl PostgresServer {
     /// PostgreSQL is not installed, or one of its programs failed.
     pub fn start_durable() -> io::Result<Self> {
         Self::start_with("")
+    }
+
+    /// Does the same for a server that can have no standby. It writes no log of the rows that a transaction
+    /// copies into a table which it has emptied.
+    ///
+    /// # Errors
+    /// PostgreSQL is not installed, or one of its programs failed.
+    pub fn start_for_copying() -> io::Result<Self> {
+        Self::start_with("wal_level = minimal\nmax_wal_senders = 0")
     }
 
     fn start_with(settings: &str) -> io::Result<Self> {
@@ -144,6 +153,37 @@ impl PostgresServer {
     pub fn query(&self, statements: &str) -> io::Result<String> {
         let mut psql = Command::new(program("psql")?);
         output(psql.args([&self.url(), "-XAtq", "-v", "ON_ERROR_STOP=1", "-c", statements]))
+    }
+
+    /// Runs statements in one transaction. `write` gives the data for the `COPY ... FROM STDIN` among them.
+    ///
+    /// # Errors
+    /// The server is not running, or refuses a statement or the data. Or `write` fails, and the rows until
+    /// then may be saved.
+    pub fn copy_in(
+        &self,
+        statements: &[&str],
+        write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let mut psql = Command::new(program("psql")?);
+        psql.arg(self.url()).args(["-Xq", "-v", "ON_ERROR_STOP=1", "--single-transaction"]);
+        for statement in statements {
+            psql.arg("-c").arg(statement);
+        }
+        let mut child =
+            psql.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
+        let input = child.stdin.take().ok_or_else(|| io::Error::other("psql has no input"));
+        let written = input.and_then(|input| {
+            let mut input = BufWriter::with_capacity(1 << 20, input);
+            write(&mut input)?;
+            input.flush()
+        });
+        // The server's reason says more than a broken pipe.
+        let ended = child.wait_with_output()?;
+        if !ended.status.success() {
+            return Err(io::Error::other(String::from_utf8_lossy(&ended.stderr).trim().to_owned()));
+        }
+        written
     }
 
     /// Writes the database `postgres` to a file with `pg_dump`.
