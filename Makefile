@@ -94,7 +94,7 @@ $(BENCHMARKS): bench-%:
 
 bench-exchange: ## one node: exchanges, introspections, start, memory; BASE=COMMIT, here and below, compares with that commit
 bench-apply: ## three machines on PostgreSQL under load: failed requests during 100 applies, and how long a change takes
-bench-audit: ## what archive and retention cost, a million records verified, one person's found and erased; 30 minutes
+bench-audit: ## what archive and retention cost, ten million records verified, one person's found and erased; 40 minutes
 bench-federation: ## three regions: revocations a second, when others refuse, and the loss of the leader
 bench-keycloak: ## exchanges and memory beside Keycloak's, and refreshes with its user API; 10 minutes (needs Maven)
 bench-keys: ## keys in PKCS#11 modules and in Vault: sessions, batches, a key that ends under load, a seal (needs micromamba)

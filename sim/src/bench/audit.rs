@@ -1,5 +1,5 @@
 //! `bench audit`: what archive and retention cost, and how long auditors and data protection officers
-//! wait. Every region is one node with SQLite.
+//! wait. Every region of this file is one node with SQLite. The rows on PostgreSQL are in `large_log`.
 
 use std::{
     fs::{self, File},
@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use super::{
     CONNECTIONS, Options, Run, TARGET,
+    large_log::Sizes,
     machine::{self, LoadCore},
     pace::Pace,
     report::ratios,
@@ -49,18 +50,38 @@ every = "10s"
 pub(crate) struct Arguments {
     #[command(flatten)]
     pub(super) options: Options,
-    /// Number of records that are verified and searched. A tenth of it shows the growth with retention.
+    /// Measure only these rows.
+    #[arg(long, value_enum, value_name = "ROWS", value_delimiter = ',')]
+    only: Vec<Rows>,
+    /// Number of records in SQLite that are verified and searched. A tenth of it shows the growth with retention.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(10_000..))]
     records: u32,
+    #[command(flatten)]
+    sizes: Sizes,
+}
+
+/// The groups of rows that can be measured separately.
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Rows {
+    /// Archive, retention, a bundle and an erasure with SQLite. These rows use no base.
+    Sqlite,
+    /// The search for one person and `audit verify` in a large log on PostgreSQL.
+    Postgres,
 }
 
 impl Arguments {
     pub(super) async fn measure(&self, run: &mut Run) -> Result<(), LabError> {
-        if self.options.base.is_some() {
-            return Err(
-                "this benchmark compares two configurations of one build: omit the base".into()
-            );
+        let wants = |rows| self.only.is_empty() || self.only.contains(&rows);
+        if wants(Rows::Postgres) {
+            Box::pin(self.sizes.measure(run)).await?;
         }
+        if wants(Rows::Sqlite) {
+            self.measure_sqlite(run).await?;
+        }
+        Ok(())
+    }
+
+    async fn measure_sqlite(&self, run: &mut Run) -> Result<(), LabError> {
         let _core = LoadCore::enter()?;
         let (mut large, mut pruned) = (start(run, "").await?, start(run, AT_WORK).await?);
         let before = [used_bytes(&mut large).await?, used_bytes(&mut pruned).await?];
@@ -131,8 +152,12 @@ async fn measure_load(run: &mut Run) -> Result<(), LabError> {
 
 async fn start(run: &Run, audit: &str) -> Result<Lab, LabError> {
     let setup = single_node(run);
-    let setup = Setup { tables: setup.tables.clone().map(|tables| tables + audit), ..setup };
-    let lab = run.start(&setup).await?.pop().ok_or("there is no program")?;
+    let tables = setup.tables.clone().map(|tables| tables + audit);
+    let setup = Setup { tables, keep_files: run.keep_files, ..setup };
+    // These rows compare two configurations of this build.
+    let program = run.programs.first().ok_or("there is no program")?;
+    let mut lab = Lab::form(program, &setup, &run.parties)?;
+    lab.start_all().await?;
     fs::create_dir(lab.node(0).path("archive"))?;
     Ok(lab)
 }

@@ -12,6 +12,7 @@ mod federation;
 mod floor;
 mod keycloak;
 mod keys;
+mod large_log;
 pub(crate) mod machine;
 mod pace;
 mod report;
@@ -50,7 +51,7 @@ pub(crate) enum Bench {
     /// Measure changes of the configuration on three machines under load: failed requests, the time
     /// until a new client gets tokens, and a plan of 5,000 clients.
     Apply(apply::Arguments),
-    /// Measure what archive and retention cost, the verifier of bundles, and the search for one person.
+    /// Measure what archive and retention cost, the verification of bundles and of the database, and the search for one person.
     Audit(audit::Arguments),
     /// Measure one node: token exchanges, compared with a server that does only the cryptography
     /// (the floor), introspections, start and memory.

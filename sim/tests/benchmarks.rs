@@ -1,0 +1,27 @@
+//! Small runs of benchmarks, which show that they still work. The tests check no figure.
+
+mod long {
+    use std::process::Command;
+
+    use exequatur_dev::kit::find_program;
+    use serde_json::Value;
+
+    /// The benchmark itself fails unless each search finds the person's records, and each log verifies.
+    #[test]
+    fn nodes_anchor_search_and_verify_a_log_that_the_benchmark_has_filled() {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur-sim"));
+        command.args(["bench", "audit", "--only", "postgres", "--searches", "1"]);
+        command.args(["--large", "30000", "--small", "20000", "--unpacked", "5000"]);
+        command.args(["--people", "300", "--days", "10"]);
+        let output =
+            command.arg("--base").arg(find_program("exequatur").unwrap()).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let rows: Value = serde_json::from_slice(&output.stdout).unwrap();
+        for name in
+            ["subject_report_ratio", "subject_report_growth", "verify_ratio", "record_bytes"]
+        {
+            assert!(rows[name].is_number(), "{name}: {rows}");
+        }
+        assert_eq!(rows.get("archive_ratio"), None);
+    }
+}
