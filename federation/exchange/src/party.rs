@@ -61,7 +61,9 @@ impl<'a> Pseudonyms<'a> {
     /// Returns a person's pseudonym.
     pub(crate) fn person(&self, subject: &Subject<'_>) -> String {
         match self.form {
-            SubjectForm::Base64url => self.pairwise.subject(self.sector, subject),
+            SubjectForm::Base64url | SubjectForm::Provider => {
+                self.pairwise.subject(self.sector, subject)
+            }
             SubjectForm::Lowercase => self.pairwise.lowercase_subject(self.sector, subject),
         }
     }
@@ -76,7 +78,7 @@ impl<'a> Pseudonyms<'a> {
     /// form cannot contain is replaced by its digest, so that two names are never equal.
     fn name(&self, name: String) -> String {
         match self.form {
-            SubjectForm::Base64url => name,
+            SubjectForm::Base64url | SubjectForm::Provider => name,
             SubjectForm::Lowercase => {
                 match name.strip_prefix("client:").filter(|id| is_plain(id)) {
                     Some(id) => format!("client-{id}"),

@@ -25,6 +25,7 @@ use crate::{
     details::DetailTypes,
     freshness::{Bounds, OnStale},
     permit::Permit,
+    provider_ids::ProviderIds,
     residency::{ClaimRule, ImportRule, TransferRule},
     subject::SubjectForm,
     trust::Upstream,
@@ -158,6 +159,8 @@ pub struct Resource {
     pub sector: String,
     /// The form of names in the tokens.
     pub subject: SubjectForm,
+    /// The users whose ids at the provider the tokens contain, or `None` if they contain none.
+    pub provider_ids: Option<ProviderIds>,
     /// The tenant whose users get tokens, or `None` for all users.
     pub tenant: Option<String>,
     /// The lifetime of the tokens.

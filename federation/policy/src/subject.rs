@@ -26,6 +26,9 @@ pub enum SubjectForm {
     /// Names contain only lower-case letters, digits, `.`, `-` and `_`, for services that use them
     /// as account names.
     Lowercase,
+    /// A user's `sub` is the id at the provider, for services that already have accounts under it.
+    /// All other names are as with base64url.
+    Provider,
 }
 
 impl SubjectForm {
@@ -35,6 +38,7 @@ impl SubjectForm {
         match self {
             Self::Base64url => "base64url",
             Self::Lowercase => "lowercase",
+            Self::Provider => "provider",
         }
     }
 }

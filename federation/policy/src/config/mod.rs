@@ -51,6 +51,7 @@ mod periods;
 mod preset;
 mod profile;
 mod provider_files;
+mod provider_ids;
 mod proxy;
 mod quasi;
 mod references;

@@ -15,7 +15,7 @@ use super::{
     key::At,
     listen, node,
     preset::Product,
-    proxy, quasi, references,
+    provider_ids, proxy, quasi, references,
     region_file::RegionFile,
     resource, roles,
     settings::{Listen, NodeSettings},
@@ -42,7 +42,8 @@ pub(super) fn compile(
 ) -> Option<(RegionPolicy, NodeSettings, RegionDescription)> {
     let here = federation.here.as_ref();
     let freshness = freshness::region(&root.revocation, report);
-    let tables = tables(root, here, freshness.as_ref(), federation, files, report);
+    let mut tables = tables(root, here, freshness.as_ref(), federation, files, report);
+    provider_ids::compile(&mut tables, report);
     claim::check_targets(&tables.rules, report);
     upstream::check_collisions(&tables.upstreams, federation, report);
     references::check(&tables, here, federation, report);

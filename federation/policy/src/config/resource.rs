@@ -17,7 +17,7 @@ use super::{
     freshness::{StaleMode, check_begins, staleness},
     key::{At, Key, List, Map, Required, strings},
     lifetime::token_ttl,
-    scalar::{Name, Period},
+    scalar::{Day, Name, Period},
     schema::Mark,
     uri,
 };
@@ -78,9 +78,16 @@ pub(super) struct ResourceTable {
     pub(super) sector: Key<Name>,
     /// Form of `sub`. "lowercase": without capital letters and colons, for services that make
     /// account names of it. A person's pseudonym is then written in hexadecimal digits, and the
-    /// client `job` is `client-job`. A change gives every user another `sub`.
+    /// client `job` is `client-job`. "provider": a person's id at the provider instead of a pseudonym,
+    /// for a service that already has accounts under it. Users of only one issuer and tenant may then
+    /// reach the service, and visitors from other regions are refused. A change gives every user another
+    /// `sub`.
     #[schemars(extend("default" = "base64url"))]
     pub(super) subject: Key<SubjectForm>,
+    /// Last day (UTC) on which its tokens get a person's id at the provider as `provider_sub`, beside the
+    /// pseudonym in `sub`; at most two years ahead. It is for a service that moves its accounts to
+    /// pseudonyms, and needs a `sector` of its own.
+    pub(super) provider_subject_until: Key<Day>,
     /// The only tenant whose users can get tokens for it.
     pub(super) tenant: Key<Name>,
     /// Lifetime of its tokens; at most 1h.
@@ -169,6 +176,8 @@ pub(super) fn compile(
         introspect_in: introspect_in.iter().filter_map(|id| RegionId::new(id).ok()).collect(),
         sector: table.sector.string()?,
         subject: table.subject.cloned()?,
+        // The module `provider_ids` sets it, because it depends on the upstreams.
+        provider_ids: None,
         tenant: table.tenant.string(),
         ttl,
         acr: table.acr.string(),

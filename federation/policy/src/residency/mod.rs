@@ -19,6 +19,7 @@ pub use rule::{
     ValueBounds, ValueKind,
 };
 pub use step::{ClaimOutcome, DropCause, RuleEffect, Step};
+pub(crate) use transfer::last_day;
 pub use transfer::{
     Destination, LegalBasis, LegalBasisCode, TransferLimits, TransferRule, expiry_notice,
 };

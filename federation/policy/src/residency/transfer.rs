@@ -167,7 +167,8 @@ pub fn expiry_notice(expires: UnixTime, now: UnixTime) -> Option<String> {
     })
 }
 
-fn last_day(expires: UnixTime) -> String {
+/// Returns the day (UTC) of the last second before `expires`, as `YYYY-MM-DD`.
+pub(crate) fn last_day(expires: UnixTime) -> String {
     let last = i64::try_from(expires.seconds()).unwrap_or(i64::MAX).saturating_sub(1);
     // Configuration files cannot contain dates after the year 9999 either.
     let last = Timestamp::from_second(last).unwrap_or(Timestamp::MAX);

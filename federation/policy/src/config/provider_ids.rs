@@ -1,0 +1,139 @@
+//! `subject = "provider"` and `provider_subject_until` of `[[resource]]`: decides whose ids a service
+//! gets, and refuses a file in which they could collide, or reach others than that service.
+
+use std::collections::BTreeSet;
+
+use super::{
+    diagnostic::{Location, Report},
+    key::At,
+    resource::ResourceTable,
+    scalar::Day,
+    tables::Tables,
+};
+use crate::{
+    provider_ids::{PROVIDER_SUBJECT_CLAIM, ProviderIds},
+    region_policy::{Resource, TokenForm},
+    subject::SubjectForm,
+};
+
+/// The sector of the resources that name none.
+const DEFAULT_SECTOR: &str = "default";
+
+/// Sets [`Resource::provider_ids`] of the resources that ask for them.
+pub(super) fn compile(tables: &mut Tables<'_>, report: &mut Report<'_>) {
+    let mut found = Vec::new();
+    for (table, resource) in &tables.resources {
+        found.push(asking_key(table).and_then(|location| {
+            check_readers(table, resource, report);
+            check_migration(table, resource, tables, report);
+            let (issuer, tenant) = only_source(resource, tables, location, report)?;
+            let until = table.provider_subject_until.get().map(Day::end);
+            Some(ProviderIds { issuer, tenant, until })
+        }));
+    }
+    for ((_, resource), ids) in tables.resources.iter_mut().zip(found) {
+        resource.provider_ids = ids;
+    }
+}
+
+/// Returns the location of the key with which a resource asks for the provider's ids.
+fn asking_key(table: &At<ResourceTable>) -> Option<&Location> {
+    if table.subject.get() == Some(&SubjectForm::Provider) {
+        return Some(&table.subject.location);
+    }
+    table.provider_subject_until.at().map(|day| &day.location)
+}
+
+/// Returns the only issuer and tenant whose users can get tokens for a resource.
+///
+/// It counts the users that the file asks for, not those that the federation has approved, so that a
+/// later approval cannot add a second source.
+fn only_source(
+    resource: &Resource,
+    tables: &Tables<'_>,
+    location: &Location,
+    report: &mut Report<'_>,
+) -> Option<(String, Option<String>)> {
+    let with_users = tables.upstreams.iter().filter(|(_, compiled)| compiled.users.is_some());
+    let mut sources: BTreeSet<(String, Option<String>)> = with_users
+        .flat_map(|(_, compiled)| &compiled.upstreams)
+        .filter(|upstream| resource.tenant.is_none() || upstream.tenant == resource.tenant)
+        .map(|upstream| (upstream.issuer.clone(), upstream.tenant.clone()))
+        .collect();
+    if sources.len() > 1 {
+        let issuers: Vec<String> =
+            sources.iter().take(2).map(|(issuer, _)| format!("{issuer:?}")).collect();
+        let message = format!(
+            "users of {} can get tokens for this service, and two of them could have the same id",
+            issuers.join(" and of ")
+        );
+        let hint = "the ids must come from one issuer: set `tenant` of the resource, keep only one \
+                    `[[upstream]]` with users in this region, or give the service pseudonyms";
+        report.error(location, message, Some(hint.to_owned()));
+        return None;
+    }
+    // An upstream with an error of its own is missing from the tables.
+    if sources.is_empty() && !report.has_errors() {
+        let message = "no `[[upstream]]` has users who can get tokens for this service";
+        let hint = "add the provider whose ids the service knows, or remove this key";
+        report.error(location, message, Some(hint.to_owned()));
+    }
+    sources.pop_first()
+}
+
+/// Checks that the id reaches only the service, and that nothing else can pose as the id.
+fn check_readers(table: &At<ResourceTable>, resource: &Resource, report: &mut Report<'_>) {
+    let is_wrapped = resource.form == TokenForm::Wrapped;
+    if is_wrapped && resource.subject == SubjectForm::Provider {
+        let message =
+            "a wrapped token hides personal data, but would show the provider's id in `sub`";
+        let hint = "choose \"opaque\" to hide the id, or \"jwt\"";
+        report.error(&table.token.location, message, Some(hint.to_owned()));
+    }
+    if !is_wrapped && !resource.introspect_in.is_empty() {
+        let message =
+            "other regions would read the provider's id in the tokens that they introspect";
+        let hint = "remove `introspect_in` while the service gets the provider's ids";
+        report.error(&table.introspect_in.location, message, Some(hint.to_owned()));
+    }
+    if resource.claims.iter().any(|claim| claim == PROVIDER_SUBJECT_CLAIM) {
+        let message = format!(
+            "the region writes `{PROVIDER_SUBJECT_CLAIM}` for this service, so no rule or import can"
+        );
+        report.error(&table.claims.location, message, Some("remove it from `claims`".to_owned()));
+    }
+}
+
+/// Checks `provider_subject_until`. A service that has both names of a user can translate the
+/// pseudonyms of its whole sector, so no service there may rely on them.
+fn check_migration(
+    table: &At<ResourceTable>,
+    resource: &Resource,
+    tables: &Tables<'_>,
+    report: &mut Report<'_>,
+) {
+    let Some(day) = table.provider_subject_until.at() else { return };
+    if resource.subject == SubjectForm::Provider {
+        let message = "`provider_subject_until` adds the provider's id to a pseudonym, but `sub` is \
+                       that id already";
+        let hint = "remove `subject` to move on to pseudonyms, or remove this key";
+        report.error(&day.location, message, Some(hint.to_owned()));
+        return;
+    }
+    let relying = tables.resources.iter().find(|(other_table, other)| {
+        other.sector == resource.sector && asking_key(other_table).is_none()
+    });
+    let message = match relying {
+        Some((_, other)) => format!(
+            "this service could tell who is behind the pseudonyms of {}, which has the same `sector`",
+            other.id
+        ),
+        // Every service that is added later would be in it.
+        None if resource.sector == DEFAULT_SECTOR => {
+            "`provider_subject_until` needs a `sector` of the service's own".to_owned()
+        }
+        None => return,
+    };
+    let hint = "write sector = \"NAME\", with a name that no other service has";
+    report.error(&day.location, message, Some(hint.to_owned()));
+}
