@@ -143,6 +143,9 @@ catalogue! {
     SUBJECT_TOKEN_SUBJECT_MISSING = "subject_token_subject_missing", 400 InvalidRequest,
         "The subject token names no subject (`sub`).",
         "Configure the provider to send `sub`, in the token or in its introspection response. If another claim identifies persons, set `subject` in `upstream.profile`.";
+    SUBJECT_ID_UNUSABLE = "subject_id_unusable", 400 InvalidRequest,
+        "The target gets the provider's ids as `sub`, and this user's id could be taken for another party's.",
+        "An id must not begin with `client:` or `client-sha256:`, or contain a control character. Give the user another id at the provider, or move the service to pseudonyms with `provider_subject_until`.";
     SUBJECT_TOKEN_ELSEWHERE = "subject_token_elsewhere", 400 InvalidRequest,
         "The subject token was issued by another region, or by a region that stands in for another.",
         "Exchange the token at the region that `iss` of the token names. For a service of this region, get a border grant there.";
@@ -212,6 +215,9 @@ catalogue! {
     TARGET_TENANT = "target_tenant", 400 InvalidTarget,
         "The target belongs to another tenant.",
         "Name a service of the tenant that the subject and the client belong to.";
+    TARGET_FOR_RESIDENTS = "target_for_residents", 400 InvalidTarget,
+        "The target knows its users by their ids at the provider, so it accepts no user of another region.",
+        "Move the service to pseudonyms: replace `subject` of its `[[resource]]` by `provider_subject_until` and a `sector`.";
     TRANSFER_NOT_ALLOWED = "transfer_not_allowed", 400 InvalidTarget,
         "No approved transfer rule allows this client to get a border grant for that region.",
         "Add a `[[transfer]]` that names the region and the client. Both regions must approve it: see `exequatur approve`.";

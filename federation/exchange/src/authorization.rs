@@ -38,7 +38,10 @@ use crate::{
 #[derive(Default)]
 pub(crate) struct TokenContent {
     pub(crate) kind: TokenKind,
+    /// The subject's pseudonym, or the name of a service.
     pub(crate) subject: String,
+    /// The person's id at the provider, if the target gets it.
+    pub(crate) provider_subject: Option<String>,
     pub(crate) expires: UnixTime,
     pub(crate) scope: String,
     pub(crate) actor: Option<Value>,

@@ -284,7 +284,7 @@ impl Denial {
             refusal::SUBJECT_TOKEN_SUBJECT_MISSING,
             refusal::REQUESTER_NOT_ALLOWED,
         ];
-        const USER: [RefusalId; 9] = [
+        const USER: [RefusalId; 10] = [
             refusal::ACTOR_NOT_ALLOWED,
             refusal::CLAIMS_NOT_ACCEPTED,
             refusal::CONDITION_NOT_MET,
@@ -292,6 +292,7 @@ impl Denial {
             refusal::HOME_REGION_UNKNOWN,
             refusal::SCOPE_NOT_ALLOWED,
             refusal::SERVICE_NOT_ALLOWED,
+            refusal::SUBJECT_ID_UNUSABLE,
             refusal::SUBJECT_TOKEN_CLAIMS,
             refusal::TARGET_TENANT,
         ];

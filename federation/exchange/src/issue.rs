@@ -5,6 +5,7 @@ use exequatur_policy::{
     freshness::{DataScope, Freshness},
     region_policy::TokenForm,
     residency::{Projection, ProjectionInput, project},
+    subject::SubjectForm,
 };
 
 use crate::{
@@ -80,13 +81,19 @@ impl IssueContext<'_> {
             stored.claims = claims.clone();
             stored
         });
+        let keeps_ids = match target {
+            TokenTarget::Resource(resource) => resource.subject == SubjectForm::Provider,
+            TokenTarget::Beyond(_) => false,
+        };
+        let kept_id = content.provider_subject.clone().filter(|_| keeps_ids);
         let token = UnsignedToken {
             kind: content.kind,
             typ,
             form,
             issuer: self.policy.issuer.clone(),
             home: self.policy.home_elsewhere().cloned(),
-            subject: content.subject,
+            subject: kept_id.unwrap_or(content.subject),
+            provider_subject: content.provider_subject,
             audience: audience.to_owned(),
             resource: behind.map(str::to_owned),
             client: client.clone(),

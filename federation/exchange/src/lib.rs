@@ -36,6 +36,7 @@ pub mod introspection;
 mod issue;
 mod party;
 pub mod policy_tests;
+mod provider_id;
 pub mod record;
 pub mod rehearsal;
 pub mod request;

@@ -4,6 +4,7 @@ use exequatur_audit::{AuditRecord, AuthorizedToken, Border, Event, PersonalActor
 use exequatur_core::{refusal::RefusalId, region::RegionId, time::UnixTime};
 use exequatur_policy::{
     client::ClientId,
+    provider_ids::PROVIDER_SUBJECT_CLAIM,
     region_policy::{RegionPolicy, TokenForm},
     residency::Destination,
 };
@@ -50,6 +51,8 @@ pub fn authorization_record(
         let to = to.map(|to| to.as_str().to_owned());
         Border { to, from, client, rule, purpose: purpose.name.clone(), legal_basis }
     });
+    // The public part says that the service got the id. Only the personal part has its value.
+    let id_claim = token.provider_subject.as_ref().map(|_| PROVIDER_SUBJECT_CLAIM.to_owned());
     let event = Event::TokenAuthorized(Box::new(AuthorizedToken {
         token_id: token.id.to_string(),
         home: token.home.clone(),
@@ -68,7 +71,7 @@ pub fn authorization_record(
         tenant,
         service: is_service,
         border,
-        claims: token.claims.members().keys().cloned().collect(),
+        claims: token.claims.members().keys().cloned().chain(id_claim).collect(),
         rules,
         expires: token.expires,
         stale: token.stale,

@@ -1,7 +1,9 @@
 //! Lays out tokens for signing, and limits their size.
 
 use exequatur_core::refusal::{self, Refusal};
+use exequatur_policy::{provider_ids::PROVIDER_SUBJECT_CLAIM, region_policy::TokenForm};
 use exequatur_verify::jose::{Algorithm, KeyId, SigningInput};
+use serde_json::Value;
 
 use crate::{
     seal::{SEALED_ACTORS_CLAIM, SEALED_READER_BYTES},
@@ -13,7 +15,8 @@ use crate::{
 const TOKEN_BYTES_MAX: usize = 2 * 1024;
 
 /// Returns the signing input. A token that would be too large because of the user's claims is
-/// refused. Data sealed for other regions is not counted, and neither are sealed actors.
+/// refused. Data sealed for other regions is not counted, and neither are sealed actors or the
+/// provider's id.
 pub(crate) fn build_signing_input(
     token: &UnsignedToken,
     key: &KeyId,
@@ -34,9 +37,24 @@ pub(crate) fn build_signing_input(
         .as_ref()
         .map_or(0, |claim| format!("\"{SEALED_ACTORS_CLAIM}\":{claim},").len().div_ceil(3) * 4);
     let sealed_bytes = readers * SEALED_READER_BYTES + actors;
-    if input.as_bytes().len() + signature_bytes > TOKEN_BYTES_MAX + sealed_bytes {
+    if input.as_bytes().len() + signature_bytes > TOKEN_BYTES_MAX + sealed_bytes + id_bytes(token) {
         let text = format!("the claims would make a token of more than {TOKEN_BYTES_MAX} bytes");
         return Err(refusal::SUBJECT_TOKEN_CLAIMS.because(text));
     }
     Ok(input)
+}
+
+/// Returns how much longer the provider's id makes a token than a pseudonym alone. It is not counted,
+/// so that no step of a service's migration locks out a user with many claims.
+fn id_bytes(token: &UnsignedToken) -> usize {
+    /// A pseudonym in base64url, with its quotes.
+    const PSEUDONYM_BYTES: usize = 45;
+    let id = token.provider_subject.as_deref().filter(|_| token.form != TokenForm::Wrapped);
+    let Some(id) = id else { return 0 };
+    let text = Value::from(id).to_string();
+    let mut bytes = format!("\"{PROVIDER_SUBJECT_CLAIM}\":{text},").len();
+    if token.subject == id {
+        bytes = (bytes + text.len()).saturating_sub(PSEUDONYM_BYTES);
+    }
+    bytes.div_ceil(3) * 4
 }

@@ -135,8 +135,11 @@ pub struct UnsignedToken {
     pub issuer: String,
     /// The subject's home region, if the issuing region is its stand-in (`exq_home`).
     pub home: Option<RegionId>,
-    /// A person's pseudonym for the resource's sector or the other region, or a service's name.
+    /// A person's pseudonym for the resource's sector or the other region, or a service's name. For a
+    /// resource that keeps the provider's ids, it is the person's id.
     pub subject: String,
+    /// The person's id at the provider (`provider_sub`), if the resource gets it.
+    pub provider_subject: Option<String>,
     /// The resource that the token is for, or the issuer of the other region or server.
     pub audience: String,
     /// The service behind that server which an identity assertion is for.

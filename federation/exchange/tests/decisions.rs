@@ -39,6 +39,7 @@ mod decisions {
     mod outside_servers;
     mod own_tokens;
     mod properties;
+    mod provider_ids;
     mod reach;
     mod recorded_tokens;
     mod records;

@@ -26,7 +26,8 @@ const PROMISES: &[(u16, &str, &str)] = &[
          home_region_elsewhere home_region_unknown introspection_unauthenticated \
          parameter_in_query parameter_missing parameter_repeated request_malformed \
          requested_token_type_unsupported requester_not_allowed service_not_allowed \
-         subject_ambiguous subject_token_algorithm subject_token_audience subject_token_bound \
+         subject_ambiguous subject_id_unusable \
+         subject_token_algorithm subject_token_audience subject_token_bound \
          subject_token_claims subject_token_elsewhere subject_token_expired \
          subject_token_key_ambiguous subject_token_kind subject_token_lifetime \
          subject_token_malformed subject_token_not_kept \
@@ -39,6 +40,7 @@ const PROMISES: &[(u16, &str, &str)] = &[
         400,
         "invalid_target",
         "call_not_allowed condition_not_met sender_constraint_required target_ambiguous \
+         target_for_residents \
          target_missing target_tenant target_unknown transfer_expired transfer_not_allowed \
          transfer_of_service",
     ),

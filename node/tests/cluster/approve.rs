@@ -100,6 +100,14 @@ fn a_border_carries_only_what_both_regions_have_approved() {
     world.approve(&second);
     assert_eq!(world.redeem(OTHER, &world.grant_with(true)).status, 200);
 
+    // An open border does not lead to a service that knows its users by the provider's ids.
+    lab.edit(OTHER, |text| text.replacen("[[resource]]", "[[resource]]\nsubject = 'provider'", 1));
+    wait_until("a node that applies its files", || {
+        let apply = ["apply", "--yes", "--overwrite", "--allow-irreversible"];
+        matches!(lab.sites[OTHER].exequatur(&apply).code, Some(0 | 4))
+    });
+    assert_eq!(world.redeem(OTHER, &world.grant_with(true)).error_id(), "target_for_residents");
+
     // A grant that is on its way gives no token after the receiver has withdrawn its purpose.
     let grant = world.grant_with(true);
     lab.edit(OTHER, |text| text.replace("purposes = [\"support\"]", "purposes = [\"billing\"]"));

@@ -38,6 +38,7 @@ use crate::{
     foreign::{CLOCK_SLACK, ForeignToken, ForeignTokenError},
     grants::border_grant::GRANT_TTL,
     party::{KnownParty, Pseudonyms},
+    provider_id,
     revocation::RevocableToken,
     seal::{SEALED_CLAIM, UnsealError},
     sealing,
@@ -219,6 +220,7 @@ pub(crate) fn redeem(
     // another region.
     let target = TokenTarget::Resource(resource);
     requester::check_tenants(context.client, &target, None)?;
+    provider_id::admit_visitor(resource)?;
     let floor = Floor::for_resource(resource);
     let login = Login::from_grant(payload, CLOCK_SLACK);
     let orders = context.policy.upstreams.values().map(|upstream| upstream.acr_order.as_slice());

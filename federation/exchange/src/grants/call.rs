@@ -39,6 +39,7 @@ use crate::{
     foreign::CLOCK_SLACK,
     grants::border_grant::{grant_content, outermost, permit, sector},
     party::{KnownParty, Pseudonyms},
+    provider_id,
     request::ExchangeRequest,
     revocation::is_other_region,
     sealing,
@@ -401,8 +402,14 @@ fn for_service(
         sealing::seal_for_call(context, token, trailer, identity, &subject.acting, asked.target)?;
     let scope = parent.scope(context, asked, &resource.scopes)?;
     subject.reach.check_service(resource)?;
+    let provider_subject = match identity.filter(|identity| !identity.is_service) {
+        Some(_) if asked.is_visitor => provider_id::admit_visitor(resource).map(|()| None)?,
+        Some(person) => provider_id::of_resident(context, resource, &person.subject)?,
+        None => None,
+    };
     let content = TokenContent {
         subject: pseudonyms.known(&subject.party),
+        provider_subject,
         expires: context.expiry(resource, freshness).min(token.expires()),
         scope,
         actor: actors.claim(&pseudonyms),

@@ -18,10 +18,10 @@ use crate::{
         revocation_check, scope,
     },
     context::IssueContext,
-    party::{KnownParty, Pseudonyms},
-    sealing,
+    party::{KnownParty, Pseudonyms, token_subject},
+    provider_id, sealing,
     stored_subject::StoredSubject,
-    verified::AdmittedToken,
+    verified::{AdmittedToken, Party},
 };
 
 /// The limit on a token's scopes, in addition to those of the resource.
@@ -127,8 +127,13 @@ pub(crate) fn issue(
             ..chain
         }))
     };
+    let provider_subject = match subject.party {
+        Party::Person(_) => provider_id::of_resident(context, resource, &token_subject(&subject))?,
+        Party::Service(_) => None,
+    };
     let content = TokenContent {
         subject: pseudonyms.party(&subject),
+        provider_subject,
         // No token is valid for longer than the tokens that it was issued for.
         expires: context.expiry(resource, freshness).min(subject.expires_with(actor.as_ref())),
         scope,

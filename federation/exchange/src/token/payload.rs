@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use exequatur_core::{issuer::publisher, time::UnixTime};
 use exequatur_policy::{
-    claims::UNREADABLE_CLAIM, details::Detail, region_policy::TokenForm, residency::TransferPurpose,
+    claims::UNREADABLE_CLAIM, details::Detail, provider_ids::PROVIDER_SUBJECT_CLAIM,
+    region_policy::TokenForm, residency::TransferPurpose,
 };
 use exequatur_verify::status_list::StatusClaim;
 use serde::Serialize;
@@ -77,6 +78,11 @@ impl UnsignedToken {
                 put("authorization_details", Made(details));
             }
         }
+        // The holder of a wrapped token reads no personal claim.
+        if let Some(id) = self.provider_subject.as_ref().filter(|_| self.form != TokenForm::Wrapped)
+        {
+            put(PROVIDER_SUBJECT_CLAIM, Text(id));
+        }
         if !self.scope.is_empty() {
             put("scope", Text(&self.scope));
         }
@@ -134,7 +140,12 @@ impl UnsignedToken {
         match self.form {
             TokenForm::Jwt => None,
             TokenForm::Opaque => Some(self.to_payload()),
-            TokenForm::Wrapped => Some(self.claims.clone().into_token_members()),
+            TokenForm::Wrapped => {
+                let mut stored = self.claims.clone().into_token_members();
+                let id = self.provider_subject.as_deref();
+                stored.extend(id.map(|id| (PROVIDER_SUBJECT_CLAIM.to_owned(), Value::from(id))));
+                Some(stored)
+            }
         }
     }
 }

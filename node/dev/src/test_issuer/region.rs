@@ -15,6 +15,7 @@ use exequatur_policy::{
         CompiledConfig, KeyLocation, Keys, Listen, NodeSettings, SourceFile, StatusLists,
         UpstreamFetch, compile, secret_hash_text,
     },
+    provider_ids::ProviderIds,
     region_policy::{RegionPolicy, Resource},
     residency::ClaimRule,
     trust::{HomeRegion, ServicesHome, Upstream, UserHome},
@@ -189,7 +190,13 @@ fn policy(
         let others = resource.introspect_as.into_iter().filter(|client| *client != id);
         let introspect_as = others.chain([id.clone()]).collect();
         let introspect_in = Vec::new();
-        (name, Resource { introspect_as, introspect_in, tenant: None, ..resource })
+        // The test's users stand for those of the region's provider.
+        let provider_ids = (resource.provider_ids).map(|ids| ProviderIds {
+            issuer: PROVIDER.to_owned(),
+            tenant: None,
+            ..ids
+        });
+        (name, Resource { introspect_as, introspect_in, provider_ids, tenant: None, ..resource })
     });
     let resources: BTreeMap<String, Resource> = resources.collect();
     let home = HomeRegion {

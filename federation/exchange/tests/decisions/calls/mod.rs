@@ -6,6 +6,7 @@ mod buckets;
 mod chains;
 mod conditions;
 mod properties;
+mod provider_ids;
 
 use std::{
     cell::{Cell, RefCell},

@@ -1,0 +1,50 @@
+//! Decides whether a token for a resource has the user's id at the provider.
+//!
+//! Only the grants that issue access tokens ask this module, and only about the subject. So border
+//! grants, identity assertions and `act` always have pseudonyms. An actor may be a user of another
+//! region, or a client whose id equals a user's.
+
+use exequatur_core::refusal::{self, Refusal};
+use exequatur_policy::{
+    provider_ids::is_usable_id,
+    region_policy::Resource,
+    subject::{Subject, SubjectForm},
+};
+
+use crate::context::IssueContext;
+
+/// Returns the id that a token for `resource` has of a person whose home is this region.
+///
+/// # Errors
+/// The id would be `sub`, and could be taken for another party's name.
+pub(crate) fn of_resident(
+    context: &IssueContext<'_>,
+    resource: &Resource,
+    person: &Subject<'_>,
+) -> Result<Option<String>, Refusal> {
+    let is_given = resource.gets_provider_id(person, context.now);
+    if is_given && is_usable_id(person.value) {
+        return Ok(Some(person.value.to_owned()));
+    }
+    // Beside a pseudonym, the id can be left out: the user then has no earlier account.
+    if resource.subject != SubjectForm::Provider {
+        return Ok(None);
+    }
+    let cause = if is_given {
+        "the id begins like the name of a client, or has a control character"
+    } else {
+        "the service has the ids of another issuer or tenant"
+    };
+    Err(refusal::SUBJECT_ID_UNUSABLE.because(cause))
+}
+
+/// Checks that a user of another region may get a token for `resource`.
+///
+/// A pseudonym would be among ids of any form there. A user who can choose an id at the provider could
+/// choose the visitor's pseudonym, and the service could not tell the two apart.
+pub(crate) fn admit_visitor(resource: &Resource) -> Result<(), Refusal> {
+    if resource.subject == SubjectForm::Provider {
+        return Err(refusal::TARGET_FOR_RESIDENTS.into());
+    }
+    Ok(())
+}
