@@ -63,6 +63,9 @@ pub struct StandInTerms {
     pub classes: BTreeSet<String>,
     /// The RSA algorithms of tokens.
     pub algorithms: BTreeSet<String>,
+    /// The resources whose tokens have the provider's ids of users. 0.2 refuses terms with this member.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub provider_ids: BTreeSet<String>,
     /// True if clients authenticate with certificates.
     pub certificate_clients: bool,
     /// The time in seconds for which the home region must be lost before the stand-in takes over without
@@ -146,6 +149,7 @@ impl StandInTerms {
             providers: &self.providers & &other.providers,
             hosts: &self.hosts & &other.hosts,
             classes: &self.classes & &other.classes,
+            provider_ids: &self.provider_ids & &other.provider_ids,
             algorithms: &self.algorithms & &other.algorithms,
             certificate_clients: self.certificate_clients && other.certificate_clients,
             // A longer time permits fewer failovers.

@@ -200,6 +200,36 @@ mod long {
     }
 
     #[test]
+    fn stand_in_gives_a_service_the_providers_ids_as_the_home_region_does() {
+        let home = REGIONS[HOME].name;
+        let world = World::form_after(prepare);
+        let keeping = "[[resource]]\nsubject = 'provider'";
+        world.lab.edit(HOME, |text| text.replacen("[[resource]]", keeping, 1));
+        let succeed = |node: usize, words: &[&str]| {
+            wait_until(&words.join(" "), || {
+                matches!(world.lab.sites[node].exequatur(words).code, Some(0 | 4))
+            });
+        };
+        succeed(HOME, &["apply", "--yes", "--overwrite", "--allow-irreversible"]);
+        wait_until("the new term", || {
+            world.lab.sites[OTHER].exequatur(&["approve"]).out.contains("the provider's ids")
+        });
+        succeed(OTHER, &["approve", home, "--yes"]);
+        assert_eq!(payload_of(&world.exchange(HOME, "ada").token)["sub"], "ada");
+        world.wait_for_status("us-east is ready to stand in");
+        succeed(HOME, &["region", "evacuate", home, "--stand-in", "us-east"]);
+        let reply = wait_for("a token of the stand-in", || {
+            Some(world.ask_stand_in("ada", home)).filter(|reply| reply.status == 200)
+        });
+        let there = payload_of(reply.member("access_token"));
+        assert_eq!(
+            [&there["sub"], &there["provider_sub"], &there["exq_home"]],
+            ["ada", "ada", home]
+        );
+        world.lab.finish();
+    }
+
+    #[test]
     fn stand_in_serves_users_with_unchanged_pseudonyms() {
         let home = REGIONS[HOME].name;
         let mut world = World::form_after(prepare);

@@ -34,12 +34,13 @@ impl Terms {
 
     /// Returns the same as [`Self::from_config`], as far as the federation can agree on it. Without
     /// `has_logins` ([`exequatur_ledger::Feature::LoginsInTerms`]), the terms have no classes of login,
-    /// and no automatic failover, which came with the same feature level.
+    /// no automatic failover and no ids of the provider, which came with the same feature level.
     pub(super) fn wanted(compiled: &CompiledConfig, to: &RegionId, has_logins: bool) -> Self {
         let mut terms = Self::from_config(compiled, to);
         if !has_logins {
             terms.transfers.values_mut().for_each(|transfer| transfer.acr = None);
             if let Some(stand_in) = &mut terms.stand_in {
+                stand_in.provider_ids.clear();
                 stand_in.failover_after = None;
             }
         }
@@ -49,6 +50,7 @@ impl Terms {
     /// Returns whether the terms have a member that 0.2 refuses.
     pub(super) fn needs_level_2(&self) -> bool {
         self.transfers.values().any(|transfer| transfer.acr.is_some())
+            || self.stand_in.as_ref().is_some_and(|terms| !terms.provider_ids.is_empty())
             || self.stand_in.as_ref().is_some_and(|terms| terms.failover_after.is_some())
     }
 
@@ -271,6 +273,10 @@ impl StandInTerms {
             providers: settings.upstreams.keys().cloned().collect(),
             hosts: providers.chain(clients).collect(),
             classes: resources().flat_map(|it| Self::resource_classes(policy, it)).collect(),
+            provider_ids: resources()
+                .filter(|resource| resource.provider_ids.is_some())
+                .map(|resource| resource.id.clone())
+                .collect(),
             algorithms: algorithms.map(|algorithm| algorithm.as_str().to_owned()).collect(),
             certificate_clients: methods.any(|auth| matches!(auth, ClientAuth::Certificate(_))),
             failover_after: policy.failover_after.map(Ttl::seconds),
@@ -298,6 +304,7 @@ impl StandInTerms {
             ("accepts tokens of", &self.providers),
             ("calls the hosts", &self.hosts),
             ("issues claims of the classes", &self.classes),
+            ("puts the provider's ids of users into tokens for", &self.provider_ids),
             ("signs with", &self.algorithms),
         ];
         let lists = lists.into_iter().filter(|(_, names)| !names.is_empty());

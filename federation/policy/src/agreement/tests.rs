@@ -894,6 +894,53 @@ fn stand_in_serves_nothing_beyond_the_approved_terms() {
 }
 
 #[test]
+fn a_stand_in_gives_the_providers_ids_only_after_it_has_approved_that() {
+    let mut world = World::new();
+    world.regions[EU].edit("[listen]", "stand_ins = { us-east = \"US\" }\n[listen]");
+    world.regions[US].text += STAND_IN;
+    world.approve(EU, US).unwrap();
+    world.approve(US, EU).unwrap();
+    let serve = |world: &mut World| {
+        world.talk();
+        let (home, compiled) = (world.name(EU), world.compiled(US));
+        let link = world.regions[US].agreements.link(&compiled, &home);
+        let terms = link.unwrap().approved().receives.stand_in.unwrap();
+        compiled.serve_copy(&home, &copy(&world.regions[EU].text), &terms, &[]).unwrap()
+    };
+    let before = world.compiled(EU);
+    let earlier_copy = copy(&world.regions[EU].text);
+    world.regions[EU].edit("[[resource]]", "[[resource]]\nsubject = 'provider'");
+    // The earlier copy would give the service pseudonyms.
+    assert!(earlier_copy.withdrawn_by(&copy(&world.regions[EU].text)).is_some());
+    let waiting = serve(&mut world);
+    assert!(waiting.policy.resources.is_empty());
+    assert!(waiting.faults.concat().contains("exequatur approve"), "{:?}", waiting.faults);
+
+    let at_home = Terms::proposed(&before, &world.compiled(EU), true);
+    for words in [at_home.concat(), world.proposal(US, EU).unwrap().words.concat()] {
+        assert!(words.contains("puts the provider's ids of users into tokens for"), "{words}");
+    }
+    world.approve(US, EU).unwrap();
+    let served = serve(&mut world).policy;
+    let resource = served.resource("https://api.eu-central.example/orders").unwrap();
+    let key = crate::subject::PairwiseKey::new(&[7; 32]);
+    let ada = crate::subject::Subject { issuer: PROVIDER, tenant: None, value: "ada" };
+    assert_eq!(resource.subject_of(&key, &ada), "ada");
+
+    // Moving on gives the service nothing new. The day survives the copy's JSON.
+    let moving = "sector = 'orders'\nprovider_subject_until = 2027-06-30";
+    world.regions[EU].edit("subject = 'provider'", moving);
+    let served = serve(&mut world).policy;
+    let resource = served.resource("https://api.eu-central.example/orders").unwrap();
+    assert_eq!(resource.migration_end(), Some(UnixTime::from_seconds(1_814_400_000)));
+    assert_eq!(world.proposal(US, EU), None);
+
+    // The id of terms without the setting is that of 0.2.0.
+    let terms = serde_json::to_string(&StandInTerms::default()).unwrap();
+    assert!(!terms.contains("provider_ids"), "{terms}");
+}
+
+#[test]
 fn missing_key_file_is_named_with_the_entries_that_match_no_provider() {
     let mut world = World::new();
     world.regions[EU].edit("[listen]", "stand_ins = { us-east = \"US\" }\n[listen]");

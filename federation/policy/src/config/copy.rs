@@ -59,6 +59,12 @@ impl StandInCopy {
             if let Some(rsa) = &rsa {
                 resource.entry("algorithm").or_insert_with(|| rsa.clone());
             }
+            // JSON has no dates. `Selection::value` reads the text back.
+            for (_, value) in resource.iter_mut() {
+                if let Value::Datetime(day) = value {
+                    *value = Value::String(day.to_string());
+                }
+            }
             let is_region = |to: &Value| to.as_str().is_some_and(|to| RegionId::new(to).is_ok());
             let calls = resource.get_mut("calls").and_then(Value::as_array_mut);
             calls
@@ -125,6 +131,11 @@ impl Selection<'_> {
     }
 
     fn value(&mut self, value: &mut Value, kind: &Kind, is_condition: bool) {
+        if kind.format() == Some(Format::Date)
+            && let Some(day) = value.as_str().and_then(|text| text.parse().ok())
+        {
+            *value = Value::Datetime(day);
+        }
         match (value, kind.format()) {
             (Value::Table(table), _) => self.table(table, kind.table().unwrap_or_default()),
             (Value::Array(items), _) => {

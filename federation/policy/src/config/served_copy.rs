@@ -148,7 +148,10 @@ impl ServedCopy {
                     && (it == own || rule.algorithms.contains(&it))
             };
             let classes = StandInTerms::resource_classes(&self.policy, resource);
-            let is_approved = classes.is_subset(&terms.classes) && algorithm.is_none_or(may_sign);
+            // With pseudonyms in their place, the service would open second accounts.
+            let may_name = resource.provider_ids.is_none() || terms.provider_ids.contains(id);
+            let is_approved =
+                may_name && classes.is_subset(&terms.classes) && algorithm.is_none_or(may_sign);
             (!is_approved).then(|| self.unapproved())
         };
         let left_out =
