@@ -117,6 +117,12 @@ impl Resource {
         self.provider_ids.as_ref()?.until
     }
 
+    /// Returns the [warning](migration_warning) about `provider_subject_until`, if it is due.
+    #[must_use]
+    pub fn migration_warning(&self, now: UnixTime) -> Option<String> {
+        migration_warning(&self.id, self.migration_end()?, now)
+    }
+
     /// Returns an error message if `provider_subject_until` is more than two years after `now`.
     #[must_use]
     pub fn migration_fault(&self, now: UnixTime) -> Option<String> {

@@ -17,8 +17,9 @@ use serde::{Deserialize, Serialize};
 use crate::{
     claims::Pointer,
     config::{ArchiveContent, Audit, CompiledConfig, period_text},
-    region_policy::RegionPolicy,
+    region_policy::{RegionPolicy, Resource},
     residency::{ClaimAction, ClaimRule, Destination},
+    subject::SubjectForm,
     trust::{ServicesHome, Upstream},
 };
 
@@ -384,6 +385,11 @@ fn resources(old: &RegionPolicy, new: &RegionPolicy) -> Vec<IrreversibleChange> 
         // A service that gets another `id` is recognised by its short name.
         let by_audience = || new.resource(before.audience.as_deref()?);
         let Some(after) = new.resource_by_id(&before.id).or_else(by_audience) else { continue };
+        changes.extend(provider_ids(before, after));
+        // While `sub` is the provider's id, no account depends on the sector.
+        if [before.subject, after.subject].contains(&SubjectForm::Provider) {
+            continue;
+        }
         let keys = [
             ("sector", before.sector != after.sector),
             ("subject", before.subject != after.subject),
@@ -397,6 +403,39 @@ fn resources(old: &RegionPolicy, new: &RegionPolicy) -> Vec<IrreversibleChange> 
         }
     }
     changes
+}
+
+/// Describes that a service begins to get the provider's ids, or no longer has them as `sub`.
+fn provider_ids(before: &Resource, after: &Resource) -> Option<IrreversibleChange> {
+    let change = |key: &str, effect: &str| {
+        let data = AffectedData::TokensFor(before.id.clone());
+        IrreversibleChange::new(format!("resource[{:?}].{key}", before.id), effect, data)
+    };
+    let has_claim = after.migration_end().is_some();
+    match [before, after].map(|resource| resource.subject == SubjectForm::Provider) {
+        [false, true] => Some(change(
+            "subject",
+            "every user's `sub` becomes the id at the provider. The service keeps the ids that it \
+             learns, and no longer finds accounts that it stores under pseudonyms",
+        )),
+        [true, false] if has_claim => Some(change(
+            "subject",
+            "every user's `sub` becomes a pseudonym. A service that does not find its accounts by \
+             `provider_sub` opens second ones",
+        )),
+        [true, false] => Some(
+            change(
+                "subject",
+                "every user's `sub` becomes a pseudonym, so the service no longer finds their accounts",
+            )
+            .with_advice("set `provider_subject_until` and a `sector`, so that tokens have both names"),
+        ),
+        [false, false] if has_claim && before.provider_ids.is_none() => Some(change(
+            "provider_subject_until",
+            "the service learns the provider's id behind the pseudonym of every user who gets a token",
+        )),
+        [false, false] | [true, true] => None,
+    }
 }
 
 /// Finds pseudonyms that get other values. The name of the claim is an input of the HMAC too.

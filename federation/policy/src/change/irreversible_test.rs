@@ -282,6 +282,11 @@ fn examples() -> Vec<(String, String, &'static str)> {
         ("transfer.id", edited("\"travel\"", "\"trips\""), "].id"),
         ("transfer.to", edited("https://travel.example", "https://login.travel.example"), "].to"),
         ("resource.sector", resource("sector = \"shop\"").replace("/orders", "/v2"), "sector"),
+        (
+            "resource.provider_subject_until",
+            resource("tenant = \"one\"\nsector = \"shop\"\nprovider_subject_until = 2027-06-30"),
+            "provider_subject_until",
+        ),
         ("resource.subject", resource("subject = \"lowercase\""), "].subject"),
         ("client", BASE.split_once("[[client]]\nid = \"blocked\"").unwrap().0.to_owned(), "client"),
         ("client.id", edited("\"blocked\"", "\"renamed\""), "].id"),

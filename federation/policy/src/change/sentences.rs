@@ -20,6 +20,7 @@ use crate::{
     permit::{Permit, Topic},
     region_policy::{RegionPolicy, Resource, TokenForm},
     residency::{ClaimAction, ClaimRule, Coarsening, TransferRule},
+    subject::SubjectForm,
     trust::{AssertionRules, Marker, ScopeRule, Upstream},
 };
 
@@ -332,7 +333,25 @@ fn describe_exposure(resource: &Resource, sentences: &mut Vec<(Topic, String)>) 
     for claims in readable {
         say(format!("everyone who holds a token for {id} can read its {claims}"));
     }
-    say(format!("{id} can link its users with other services of the sector `{sector}`"));
+    if resource.subject != SubjectForm::Provider {
+        say(format!("{id} can link its users with other services of the sector `{sector}`"));
+    }
+    if let Some(ids) = &resource.provider_ids {
+        let how = ids.last_day().map_or_else(
+            || "in place of pseudonyms".to_owned(),
+            |day| format!("beside their pseudonyms until {day}"),
+        );
+        say(format!(
+            "{id} gets the ids that its users have at {} {how}, and can link them with the provider \
+             and with everyone else who has these ids",
+            ids.issuer
+        ));
+        if *form == TokenForm::Jwt {
+            say(format!(
+                "everyone who holds a token for {id} can read the user's id at the provider"
+            ));
+        }
+    }
     let mut say = |text: String| sentences.push((Topic::Service, text));
     let age = max_staleness.seconds();
     say(format!("tokens for {id} are issued with a revocation view that is {age} s old"));

@@ -16,6 +16,7 @@ use crate::{
     calls::{CALLS_MAX, Call, Callee},
     client::{Client, Grant},
     region_policy::{Resource, TokenForm},
+    subject::SubjectForm,
 };
 
 /// Reports calls that no chain can make: unknown names, and chains that are too long.
@@ -212,7 +213,25 @@ fn warn_of_call(
         let hint = "write scopes = { \"SCOPE HERE\" = [\"SCOPE THERE\"] }".to_owned();
         report.warning(location, message, Some(hint));
     }
-    if callee.sector != caller.sector && callee.form != TokenForm::Opaque {
+    // The ids are no secret from a caller that has them as `sub`, or for at least as long.
+    let knows_ids = caller.provider_ids.as_ref().is_some_and(|ids| {
+        ids.until.is_none_or(|until| callee.migration_end().is_some_and(|end| end <= until))
+    });
+    let [caller_keeps_ids, callee_keeps_ids] =
+        [caller, callee].map(|resource| resource.subject == SubjectForm::Provider);
+    if callee.provider_ids.is_some() && !knows_ids && callee.form == TokenForm::Jwt {
+        let message = "the caller can read the person's id at the provider in the token for the \
+                       called service";
+        let hint = "set token = \"opaque\" for the called service".to_owned();
+        report.warning(location, message, Some(hint));
+    } else if callee_keeps_ids || callee.form == TokenForm::Opaque {
+        // The token shows the caller no pseudonym of the person.
+    } else if caller_keeps_ids {
+        let message = "the caller has the provider's ids, and can read the pseudonym that the called \
+                       service has for the person";
+        let hint = "set token = \"opaque\" for the called service".to_owned();
+        report.warning(location, message, Some(hint));
+    } else if callee.sector != caller.sector {
         let message = "the caller can read the name that the called service has for the person, \
                        because their `sector`s differ";
         let hint = "set token = \"opaque\" for the called service".to_owned();

@@ -296,6 +296,9 @@ fn check_selector(
     }
 }
 
+/// The linking claims in which providers have the id of a user.
+const USER_ID_CLAIMS: [&str; 5] = ["oid", "sub", "uid", "user_id", "userid"];
+
 fn check_linking(
     table: &At<ClaimTable>,
     action: &ClaimAction,
@@ -315,8 +318,14 @@ fn check_linking(
         let message = format!(
             "`{linking}` is the same at every service, so services could link a person's data"
         );
-        let hint = "drop it, or write action = \"pseudonymise\"";
-        report.error(table.source(), message, Some(hint.to_owned()));
+        let mut hint = "drop it, or write action = \"pseudonymise\"".to_owned();
+        if USER_ID_CLAIMS.contains(&linking.to_ascii_lowercase().as_str()) {
+            hint.push_str(
+                ". If a service has accounts under the provider's ids, write subject = \"provider\" \
+                 in its `[[resource]]`",
+            );
+        }
+        report.error(table.source(), message, Some(hint));
     }
 }
 
