@@ -406,6 +406,10 @@ pub struct Overview {
     pub logout_clients: Vec<LogoutClientOverview>,
     /// The transfer rules from and to that node's region. It does not know those between others.
     pub borders: Vec<BorderOverview>,
+    /// The resources of that node's region that have `provider_subject_until`, each with the time from
+    /// which its new tokens lack the provider's id. A node of 0.2.0 names none.
+    #[serde(default)]
+    pub provider_subjects_until: BTreeMap<String, UnixTime>,
     /// The keys that sign in that node's region.
     pub signing_keys: Vec<KeyOverview>,
     /// The last drill that has ended in that node's region.

@@ -176,6 +176,13 @@ fn check_named_files(
         Some(ValueFinding { severity: Severity::Warning, ..error("id", &rule.id, message) })
     });
     findings.extend(locate(&sources.region, expiring.collect()));
+    let migrating = configured.compiled.policy.resources.values().filter_map(|resource| {
+        let fault = resource.migration_fault(now).map(|message| (Severity::Error, message));
+        let warning = resource.migration_warning(now).map(|message| (Severity::Warning, message));
+        let (severity, message) = fault.or(warning)?;
+        Some(ValueFinding { severity, ..error("id", &resource.id, message) })
+    });
+    findings.extend(locate(&sources.region, migrating.collect()));
     let absent = missing.into_iter().filter(|fault| fault.kind == FileFaultKind::Absent);
     Ok(absent.map(|fault| fault.value).collect())
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use clap::Args;
 use exequatur_core::region::RegionId;
 use exequatur_policy::config::{ArchiveContent, CompiledConfig};
+use exequatur_policy::region_policy::{Resource, TokenForm};
 use serde::Serialize;
 
 use crate::{
@@ -36,6 +37,8 @@ struct Borders<'a> {
     revision: Option<u64>,
     transfers: Vec<Entry<'a>>,
     imports: Vec<Import<'a>>,
+    /// The services that get the provider's ids of users, here and from a stand-in.
+    provider_ids: Vec<ProviderIdEntry<'a>>,
     /// The version of the federation document that names the stand-ins. Without one, they are unknown.
     federation_version: Option<u64>,
     stand_ins: Vec<StandInEntry<'a>>,
@@ -87,6 +90,51 @@ struct Entry<'a> {
     /// The last day on which the rule holds.
     last_day: String,
     owner: &'a str,
+}
+
+/// A service that gets the provider's ids of the region's own users.
+#[derive(Serialize)]
+struct ProviderIdEntry<'a> {
+    resource: &'a str,
+    /// The provider's issuer.
+    issuer: &'a str,
+    /// The last day on which the id is beside the pseudonym, or `None` if the id is `sub`.
+    last_day: Option<String>,
+    /// True if everyone who holds a token can read the id, and not only the service.
+    is_readable: bool,
+}
+
+impl<'a> ProviderIdEntry<'a> {
+    fn new(resource: &'a Resource) -> Option<Self> {
+        let ids = resource.provider_ids.as_ref()?;
+        Some(Self {
+            resource: &resource.id,
+            issuer: &ids.issuer,
+            last_day: ids.last_day(),
+            is_readable: resource.form == TokenForm::Jwt,
+        })
+    }
+
+    fn write_all(entries: &[Self], out: &mut dyn std::io::Write) -> std::io::Result<()> {
+        if entries.is_empty() {
+            return Ok(());
+        }
+        writeln!(
+            out,
+            "\n## Services that get the provider's ids\n\nThese services can link the region's own users \
+             with the provider, and with everyone else who has the same ids. An erasure in the region \
+             does not end that. A stand-in gives them the same ids. No border grant has one.\n\n\
+             | service | ids of | as | readable by |\n|---|---|---|---|"
+        )?;
+        for entry in entries {
+            let claim = (entry.last_day.as_ref())
+                .map_or_else(|| "`sub`".to_owned(), |day| format!("`provider_sub`, until {day}"));
+            let readers = if entry.is_readable { "every holder of a token" } else { "the service" };
+            let resource = cell(entry.resource);
+            writeln!(out, "| {resource} | {} | {claim} | {readers} |", cell(entry.issuer))?;
+        }
+        Ok(())
+    }
 }
 
 /// The rules for users who arrive from another region.
@@ -147,6 +195,7 @@ impl<'a> Borders<'a> {
             region: policy.region.as_str(),
             transfers: transfers.collect(),
             imports: imports.collect(),
+            provider_ids: policy.resources.values().filter_map(ProviderIdEntry::new).collect(),
             revision: rules.revision,
             federation_version: rules.has_document.then_some(compiled.federation.version),
             stand_ins: stand_ins(compiled),
@@ -158,6 +207,7 @@ impl<'a> Borders<'a> {
 
     fn write(&self, out: &mut dyn std::io::Write) -> std::io::Result<()> {
         self.write_rules(out)?;
+        ProviderIdEntry::write_all(&self.provider_ids, out)?;
         self.write_stand_ins(out)?;
         let names = |regions: &BTreeSet<&str>| format_list(&Vec::from_iter(regions));
         writeln!(out, "\n## Other data\n")?;

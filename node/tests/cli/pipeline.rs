@@ -349,6 +349,27 @@ fn an_edit_changes_the_revision_in_force_and_only_files_that_equal_it() {
 }
 
 #[test]
+fn register_and_check_name_a_service_that_gets_the_providers_ids() {
+    let region = |keys: &str| {
+        Region::with(&REGION.replace("[[resource]]", &format!("[[resource]]\n{keys}")))
+    };
+    let register = |keys: &str| region(keys).run(&["region", "transfers"]).out;
+    let until = |day: &str| format!("sector = 'orders'\nprovider_subject_until = {day}");
+    assert!(!register("").contains("the provider's ids"));
+    assert!(
+        register("subject = 'provider'").contains("global | `sub` | every holder of a token |")
+    );
+    assert!(register(&until("2020-01-31")).contains("| `provider_sub`, until 2020-01-31 |"));
+    for (day, code, text) in
+        [("2020-01-31", 0, "since the end of 2020-01-31"), ("9999-12-31", 1, "two years ahead")]
+    {
+        let checked = region(&until(day)).run(&["config", "check"]);
+        let said = format!("{}{}", checked.out, checked.err);
+        assert!(checked.code == Some(code) && said.contains(text), "{said}");
+    }
+}
+
+#[test]
 fn a_checkout_without_the_document_leaves_out_no_stand_in_silently() {
     let alone = Region::new().run(&["config", "export"]);
     assert!(alone.failed(0).contains("warning: the result has only this region"), "{}", alone.err);

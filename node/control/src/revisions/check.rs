@@ -82,6 +82,7 @@ impl Checker {
             (failover, Feature::AutomaticFailover),
             (of_upstream, Feature::UpstreamSettings),
             (compiled.settings.audit.heartbeat_setting(), Feature::HeartbeatSettings),
+            (compiled.policy.provider_id_setting(), Feature::ProviderSubjects),
             (of_bucket, Feature::BucketSettings),
             (roles, Feature::RolesInRevision),
         ]

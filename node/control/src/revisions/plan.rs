@@ -204,7 +204,8 @@ impl Revisions {
         changes
     }
 
-    /// Returns what will not work as the file says: borders that expire, and stand-ins that cannot take over.
+    /// Returns what will not work as the file says: borders and claims that expire, and stand-ins that cannot
+    /// take over.
     fn outlook_warnings(&self, policy: &RegionPolicy) -> Vec<String> {
         let now = self.parts.seams.clock.now();
         let expiring = policy.transfers.values().filter_map(|rule| rule.expiry_warning(now));
@@ -213,7 +214,9 @@ impl Revisions {
             let why = StandInFault::NoQuorum.explain(policy.region.as_str(), stand_in.as_str());
             format!("{stand_in} cannot take over if this region is lost, because {why}")
         });
-        expiring.chain(unready).collect()
+        let ending =
+            policy.resources.values().filter_map(|resource| resource.migration_warning(now));
+        expiring.chain(ending).chain(unready).collect()
     }
 
     /// Returns a warning if a withdrawal for this `cause` concerns a stand-in that serves now.
@@ -311,6 +314,8 @@ impl Revisions {
         let new = &configured.compiled;
         let succession = Succession { old: &old.compiled, new };
         succession.check().map_err(|refusal| refusal_error(&refusal))?;
+        let now = self.parts.seams.clock.now();
+        new.policy.check_provider_ids(&old.compiled.policy, now).map_err(refused)?;
         let digest = encode(&content).1;
         let values = Fingerprint(new.policy.values.digest());
         let has_changes = self.state.fault.is_some()

@@ -305,6 +305,26 @@ async fn the_interval_of_heartbeats_waits_for_feature_level_2() {
 }
 
 #[tokio::test]
+async fn the_providers_ids_wait_for_feature_level_2() {
+    let [region, _] = Box::pin(Region::pair(1)).await;
+    let machine = region.start("").await;
+    for keys in ["subject = 'provider'", "sector = 'own'\nprovider_subject_until = 2020-01-01"] {
+        let tables = format!("{}{keys}\n", service("legacy"));
+        let error = machine.apply(&socket(), &tables).await.unwrap_err();
+        assert!(error.message.contains("needs feature level 2"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn the_providers_ids_cannot_stay_beside_pseudonyms_for_ever() {
+    let [region, _] = Box::pin(Region::pair(2)).await;
+    let keys = "sector = 'own'\nprovider_subject_until = 9999-12-31\n";
+    let tables = format!("{}{keys}", service("legacy"));
+    let error = region.start("").await.apply(&socket(), &tables).await.unwrap_err();
+    assert!(error.message.contains("more than two years ahead"), "{error}");
+}
+
+#[tokio::test]
 async fn new_keys_of_a_bucket_wait_for_the_feature_level_too() {
     let [region, _] = Box::pin(Region::pair(1)).await;
     let machine = region.start("").await;

@@ -866,6 +866,20 @@ fn a_waiting_request_and_an_expiring_border_are_warnings_in_text_and_page() {
 }
 
 #[test]
+fn the_end_of_provider_sub_is_a_warning_before_and_after() {
+    let Scene { overview, .. } = Scene::seen_by("eu-1", |scene| {
+        for (resource, days) in [("urn:ended", 0), ("urn:later", 40), ("urn:soon", 7)] {
+            let until = UnixTime::from_seconds(days * 86_400 + 1);
+            scene.overview.provider_subjects_until.insert(resource.to_owned(), until);
+        }
+    });
+    let found = warnings(&overview, NOW);
+    assert_eq!(found.len(), 2, "{found:?}");
+    assert!(found[0].contains("urn:ended have had no `provider_sub`"), "{found:?}");
+    assert!(found[1].contains("urn:soon expires within 7 days"), "{found:?}");
+}
+
+#[test]
 fn a_tiebreaker_is_not_said_to_serve_or_to_have_users() {
     let Scene { overview, .. } =
         Scene::seen_by("eu-1", |scene| scene.region("ap").is_tiebreaker = true);

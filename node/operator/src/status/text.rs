@@ -12,6 +12,7 @@ use exequatur_policy::{
     agreement::{Awaited, Proposal},
     drill::Drill,
     machine::MachineNames,
+    provider_ids::migration_warning,
     residency::expiry_notice,
     stand_in::would_help,
 };
@@ -100,6 +101,10 @@ pub fn warnings(overview: &Overview, now: UnixTime) -> Vec<String> {
             border.rule, border.to, from = border.from
         ))
     }));
+    let migrations = overview.provider_subjects_until.iter();
+    found.extend(
+        migrations.filter_map(|(resource, until)| migration_warning(resource, *until, now)),
+    );
     found.iter().map(|warning| printable(warning)).collect()
 }
 

@@ -151,6 +151,9 @@ async fn overview(
             .flat_map(|region| state.logout_channels.logout_clients(&region.policy))
             .collect(),
         borders: borders(&served, &state.revocations.current(), state.clock.now()),
+        provider_subjects_until: (served.own.policy.resources.values())
+            .filter_map(|resource| Some((resource.id.clone(), resource.migration_end()?)))
+            .collect(),
         signing_keys: signing_keys(&served, &state.revocations.ledger().load().ledger),
         last_drill: drills.last_outcome(),
         backup: backups.overview(),
