@@ -6,6 +6,7 @@
 
 mod census;
 mod holds;
+mod linked_part;
 mod persons;
 mod prune;
 mod subject;

@@ -32,4 +32,4 @@ pub use revocable::{
 pub use revoke::{RevokeDecision, bare_token, revoke};
 pub use unrevocable::NotRevocableError;
 pub(crate) use unrevocable::is_other_region;
-pub use view::RevocationView;
+pub use view::{BlockInForce, RevocationView};

@@ -41,6 +41,37 @@ pub struct RevocationView {
     local: Arc<PendingRevocations>,
 }
 
+/// A block that prevents new tokens.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BlockInForce {
+    /// What is blocked.
+    pub target: Target,
+    /// The latest of the target's blocks.
+    pub id: BlockId,
+    /// The time at which the last of them ends.
+    pub until: UnixTime,
+    /// True if the ledger blocks the target until then.
+    pub is_agreed: bool,
+}
+
+impl BlockInForce {
+    /// Returns the time of the operator's request, or of the provider's event.
+    #[must_use]
+    pub const fn since(&self) -> UnixTime {
+        UnixTime::from_seconds(self.id.millisecond() / 1_000)
+    }
+
+    /// Returns whether this revocation is the one that has made the block.
+    #[must_use]
+    pub fn is_made_by(&self, revoke: &Revoke) -> bool {
+        let Mode::Block(id) = revoke.mode else { return false };
+        // The ledger changes the microseconds of a provider's event, to note who has reported it.
+        let is_same_event =
+            matches!(self.target, Target::Account(_)) && id.millisecond() == self.id.millisecond();
+        revoke.target == self.target && (id == self.id || is_same_event)
+    }
+}
+
 impl RevocationView {
     /// Returns a view of pending revocations only, as before the first entry of the ledger.
     #[must_use]
@@ -206,6 +237,26 @@ impl RevocationView {
         let next = last.and_then(|last| last.number.checked_add(1)).unwrap_or_default();
         let number = u64::try_from(wall.as_micros()).unwrap_or_default().max(next);
         Revoke { mode: Mode::Block(BlockId { number }), ..revoke }
+    }
+
+    /// Returns the block of a target, or `None` if it has none now. A block that is only proposed
+    /// counts too.
+    #[must_use]
+    pub fn block_in_force(
+        &self,
+        owner: RegionNumber,
+        target: Target,
+        now: UnixTime,
+    ) -> Option<BlockInForce> {
+        let agreed = self
+            .cut(owner, &target)
+            .and_then(|cut| Some((cut.block.unwrap_or_default(), cut.blocked_until?)));
+        let blocks = self.proposed_blocks(owner, target).chain(agreed);
+        let (id, until) = blocks
+            .filter(|(_, until)| now < *until)
+            .reduce(|one, other| (one.0.max(other.0), one.1.max(other.1)))?;
+        let is_agreed = agreed.is_some_and(|(_, end)| end == until);
+        Some(BlockInForce { target, id, until, is_agreed })
     }
 
     fn proposed_blocks(

@@ -14,6 +14,7 @@ pub mod lost_records;
 mod node_view;
 pub mod nodes;
 mod parts;
+pub mod persons;
 pub mod regions;
 pub mod revisions;
 pub mod revocations;

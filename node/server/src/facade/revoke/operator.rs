@@ -6,15 +6,20 @@ use std::{sync::Arc, time::Duration};
 use exequatur_audit::{AuditRecord, Event};
 use exequatur_cluster::consensus::control::ControlError;
 use exequatur_exchange::revocation::{
-    self, NotRevocableError, OrderError, RevocationMode, RevocationTarget, RevocationView,
+    self, BlockInForce, NotRevocableError, OrderError, RevocationMode, RevocationTarget,
+    RevocationView,
 };
 use exequatur_issuance::{
     audit::{AuditItem, RecordError},
     stored_tokens::StoredTokenError,
 };
-use exequatur_ledger::{Objection, Revoke};
+use exequatur_ledger::{Objection, Revoke, Target};
 use exequatur_operator::{AdminError, Cause, RecordedAction};
 use exequatur_platform::{clock::within, entropy::EntropyError};
+use exequatur_policy::{
+    freshness::{self, DataScope},
+    subject::Subject,
+};
 use exequatur_revocation::{
     Draft, Outbox, Requester, RevocationImpact, RevocationTally, SendOutcome,
 };
@@ -94,6 +99,11 @@ pub(crate) enum RevokeError {
     NotBlocked,
     #[error("this region does not stand in for that region: see `[[stand_in]]` in the region file")]
     NoStandIn,
+    #[error(
+        "the node cannot tell what blocks this person, because its view of revocations is stale: see \
+         `exequatur status`, or ask another node of the region"
+    )]
+    StaleView,
     #[error("the ledger rejected the command: {0}")]
     Refused(Objection),
     #[error("nothing was done, because the audit log cannot record the action: {0}")]
@@ -121,6 +131,7 @@ impl From<RevokeError> for AdminError {
                 Cause::NotRevocable
             }
             RevokeError::Refused(_) => Cause::Refused,
+            RevokeError::StaleView => Cause::NoQuorum,
             RevokeError::Record(_) | RevokeError::Unsaved | RevokeError::Json(_) => {
                 Cause::AuditUnavailable
             }
@@ -132,7 +143,10 @@ impl From<RevokeError> for AdminError {
 
 impl Facade {
     /// Returns the state for the given home region: this region, or one that it stands in for.
-    fn for_home(self: &Arc<Self>, home: Option<&str>) -> Result<&Arc<Self>, RevokeError> {
+    pub(crate) fn for_home(
+        self: &Arc<Self>,
+        home: Option<&str>,
+    ) -> Result<&Arc<Self>, RevokeError> {
         let Some(home) = home.filter(|home| *home != self.policy.region.as_str()) else {
             return Ok(self);
         };
@@ -200,6 +214,37 @@ impl Facade {
             Some(facade.effect(&named, &revocations, &before, store).await)
         };
         Ok(RevocationReceipt { receipt: draft.receipt(), agreed, may_return, effect })
+    }
+
+    /// Returns the blocks of a person or service: at most one of operators, and then one of the provider.
+    ///
+    /// # Errors
+    /// The view is stale, even if the region still serves its own users with it.
+    pub(crate) fn blocks(
+        &self,
+        subject: &Subject<'_>,
+        is_service: bool,
+    ) -> Result<Vec<BlockInForce>, RevokeError> {
+        let SharedState { revocations, view_age, clock, .. } = &self.shared;
+        // The age is read first, so that the view is at least as new as it says.
+        if freshness::judge(&self.policy.freshness, DataScope::Border, &view_age.facts()).is_stale()
+        {
+            return Err(RevokeError::StaleView);
+        }
+        let view = revocations.current();
+        let now = clock.now();
+        let owner = self.policy.region_number;
+        let digests = self.seal.digest.all().map(|key| {
+            if is_service { key.service(owner, subject) } else { key.subject(owner, subject) }
+        });
+        let digests: Vec<_> = digests.map(|digest| digest.fixed()).collect();
+        let blocks = [Target::Subject, Target::Account].into_iter().filter_map(|target| {
+            let of_keys = digests
+                .iter()
+                .filter_map(|digest| view.block_in_force(owner, target(*digest), now));
+            of_keys.max_by_key(|block| (block.until, block.id))
+        });
+        Ok(blocks.collect())
     }
 
     /// Finds what a text revokes, for this region's users or those of a region that it stands in

@@ -1,0 +1,281 @@
+//! Finds the person behind the `sub` of a token, and what blocks a person.
+//!
+//! A pseudonym is an HMAC, so only the personal part of a token's record leads back from it. The person's
+//! id stays in the node: between the steps of a search, a client holds only the number of such a record.
+
+use exequatur_audit::{Guest, PersonName, PersonalData, SearchCursor};
+use exequatur_core::{region::RegionId, time::UnixTime};
+use exequatur_exchange::revocation::BlockInForce;
+use exequatur_ledger::Target;
+use exequatur_operator::{AdminError, Cause};
+use exequatur_policy::{region_policy::RegionPolicy, subject::Subject};
+use exequatur_retention::Custodian;
+use exequatur_store::RecordId;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use zeroize::Zeroizing;
+
+use super::{audit::LogNumber, parts::retention_error};
+use crate::facade::Facade;
+
+/// The person or service that a record names. It has no `Debug`, because it is personal data.
+pub(crate) struct LinkedPerson {
+    /// The provider's issuer at the time of the record. For a visitor it is that of the home region.
+    pub issuer: String,
+    pub tenant: Option<String>,
+    /// The id at the issuer. For a visitor it is the `sub` of the border grant.
+    pub value: Zeroizing<String>,
+    /// Is set if the person's home is another region.
+    pub guest: Option<Guest>,
+    /// True if the id is that of a service.
+    pub is_service: bool,
+    /// The home region, if this region has served the person as its stand-in. A guest without it is a
+    /// visitor, who has crossed a border.
+    pub served_for: Option<RegionId>,
+}
+
+/// The members of a token's record that say whose id its personal part has.
+#[derive(Deserialize)]
+struct TokenMembers {
+    home: Option<RegionId>,
+    tenant: Option<String>,
+    #[serde(default)]
+    service: bool,
+}
+
+/// A record whose personal part links a pseudonym to a person.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RecordLink {
+    /// The log.
+    pub log: LogNumber,
+    /// The number of the record.
+    pub seq: u64,
+}
+
+/// The state of a search for the person behind a pseudonym. The default is the beginning.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PseudonymSearch {
+    after: Option<SearchCursor>,
+    /// The latest record that was found.
+    link: Option<RecordLink>,
+    /// The number of rows and personal parts that could not be read.
+    unreadable: u64,
+}
+
+/// A block of a person or service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PersonBlock {
+    /// `operator`, or `provider` if an event of the identity provider has caused the block.
+    pub source: String,
+    /// The time of the operator's request, or of the provider's event. Of several, it is the latest.
+    pub since: UnixTime,
+    /// The time at which the block ends, unless it is lifted before.
+    pub until: UnixTime,
+    /// False if the ledger does not have the block yet, so that it is in force in this region only.
+    pub agreed: bool,
+}
+
+impl LinkedPerson {
+    /// Returns `None` if the public part is not that of a token.
+    pub(super) fn new(record: &[u8], personal: PersonalData) -> Option<Self> {
+        let TokenMembers { home, tenant, service } = serde_json::from_slice(record).ok()?;
+        Some(Self {
+            issuer: personal.issuer,
+            tenant,
+            value: Zeroizing::new(personal.subject),
+            guest: personal.guest,
+            is_service: service,
+            served_for: home,
+        })
+    }
+
+    /// Checks that another record with the same `sub` names the same person. Two persons can share a
+    /// `sub` where services get the provider's id, which is unique only within an issuer and a tenant.
+    fn check_same(&self, other: &Self) -> Result<(), AdminError> {
+        if self.issuer == other.issuer
+            && self.tenant == other.tenant
+            && self.value == other.value
+            && self.is_service == other.is_service
+            && self.served_for == other.served_for
+        {
+            return Ok(());
+        }
+        Err(AdminError::refused(format_args!(
+            "the `sub` is ambiguous: records link it to {} and to {}. A service with this `sub` gets the \
+             provider's id, so name the person with --upstream in place of --pseudonym",
+            self.describe(),
+            other.describe(),
+        )))
+    }
+
+    /// Returns where the person belongs, without the id.
+    pub(super) fn describe(&self) -> String {
+        let kind = if self.is_service { "service" } else { "user" };
+        let tenant = self.tenant.as_ref().map(|tenant| format!(", tenant `{tenant}`"));
+        let home = self.served_for.as_ref().map(|home| format!(", at home in `{home}`"));
+        let details: String = tenant.into_iter().chain(home).collect();
+        format!("a {kind} of `{}`{details}", self.issuer)
+    }
+}
+
+impl PseudonymSearch {
+    /// Searches for about a second. Returns the person and a record that links them once all records are
+    /// searched, and `None` before.
+    pub(super) async fn step(
+        &mut self,
+        custodian: &Custodian,
+        policy: &RegionPolicy,
+        sub: &str,
+    ) -> Result<Option<(RecordLink, LinkedPerson)>, AdminError> {
+        let mut known = match self.link {
+            Some(link) => Some((link, read_link(custodian, link, sub).await?)),
+            None => None,
+        };
+        let digest = custodian.persons.digest(&PersonName::of_pseudonym(sub));
+        let found = custodian.search(&digest, self.after).await.map_err(retention_error)?;
+        self.unreadable = self.unreadable.saturating_add(found.unreadable);
+        for record in found.records {
+            let Some(person) = LinkedPerson::new(&record.stored.sealed.record, record.personal)
+            else {
+                self.unreadable = self.unreadable.saturating_add(1);
+                continue;
+            };
+            if let Some((_, earlier)) = &known {
+                earlier.check_same(&person)?;
+            }
+            known = Some((RecordLink { log: record.log.into(), seq: record.stored.seq }, person));
+        }
+        self.link = known.as_ref().map(|(link, _)| *link);
+        // Stored entries come last, and have no `sub`.
+        self.after = found.next.filter(|next| !matches!(next, SearchCursor::StoredToken(_)));
+        // A service may have millions of records, and the name that the region gives it is unique.
+        let is_unique = known
+            .as_ref()
+            .is_some_and(|(_, person)| person.is_service && person.value.as_str() != sub);
+        if self.after.is_some() && !is_unique {
+            return Ok(None);
+        }
+        known.map(Some).ok_or_else(|| not_linked(policy, self.unreadable))
+    }
+}
+
+/// Finds the person behind the `sub` of a token, as long as a record links it. The error says why not, and
+/// what to do. A request that must outlast the deadline of a handler uses [`PseudonymSearch::step`].
+pub(crate) async fn find_by_pseudonym(
+    custodian: &Custodian,
+    policy: &RegionPolicy,
+    sub: &str,
+) -> Result<LinkedPerson, AdminError> {
+    let mut search = PseudonymSearch::default();
+    loop {
+        if let Some((_, person)) = search.step(custodian, policy, sub).await? {
+            return Ok(person);
+        }
+    }
+}
+
+/// Returns the person of a record, if it is that of a token with this `sub`. So a link that a client has
+/// made up leads to nobody whose pseudonym the client does not have.
+pub(super) async fn read_link(
+    custodian: &Custodian,
+    link: RecordLink,
+    sub: &str,
+) -> Result<LinkedPerson, AdminError> {
+    let id = RecordId { log: link.log.into(), seq: link.seq };
+    let part = custodian.read_linked_part(id).await.map_err(retention_error)?;
+    let part = part.filter(|(_, personal)| personal.regional_subject == sub);
+    let person =
+        part.and_then(|(stored, personal)| LinkedPerson::new(&stored.sealed.record, personal));
+    person.ok_or_else(|| {
+        let text = "the record that `link` names does not link this `sub`, or was erased since the \
+                    search: search again";
+        AdminError::new(Cause::NotRevocable, text)
+    })
+}
+
+fn not_linked(policy: &RegionPolicy, unreadable: u64) -> AdminError {
+    let region = &policy.region;
+    if unreadable > 0 {
+        return AdminError::local(format_args!(
+            "no readable record of `{region}` links this `sub` to a person, but {unreadable} rows or \
+             personal parts cannot be read: run `exequatur audit verify`, or name the person with \
+             --upstream and the id at the provider"
+        ));
+    }
+    let stand_ins: String = policy.stand_ins.iter().map(|other| format!(" `{other}`")).collect();
+    let stand_ins = if stand_ins.is_empty() {
+        stand_ins
+    } else {
+        format!(", which may be a stand-in:{stand_ins}")
+    };
+    AdminError::new(
+        Cause::NotRevocable,
+        format_args!(
+            "no record of `{region}` links this `sub` to a person. Copy it exactly, with its capital \
+             letters, and ask the region that has issued the token (`iss`){stand_ins}. After `audit.keep` \
+             or an erasure, name the person with --upstream and the id at the provider. For a client's \
+             own token, use `exequatur revoke client`"
+        ),
+    )
+}
+
+/// Returns what blocks this person now, by any version of the digest key.
+///
+/// # Errors
+/// The node's view of revocations is stale.
+pub(crate) fn blocks_of(
+    facade: &Facade,
+    user: &Subject<'_>,
+) -> Result<Vec<PersonBlock>, AdminError> {
+    Ok(facade.blocks(user, false)?.iter().map(PersonBlock::from).collect())
+}
+
+impl From<&BlockInForce> for PersonBlock {
+    fn from(block: &BlockInForce) -> Self {
+        let is_of_provider = matches!(block.target, Target::Account(_));
+        Self {
+            source: if is_of_provider { "provider" } else { "operator" }.to_owned(),
+            since: block.since(),
+            until: block.until,
+            agreed: block.is_agreed,
+        }
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// Returns the person of a record with these public members.
+    pub(in crate::admin) fn linked(record: &Value, issuer: &str, id: &str) -> LinkedPerson {
+        let personal = PersonalData {
+            issuer: issuer.to_owned(),
+            subject: id.to_owned(),
+            regional_subject: id.to_owned(),
+            actor: None,
+            guest: None,
+        };
+        LinkedPerson::new(record.to_string().as_bytes(), personal).unwrap()
+    }
+
+    #[test]
+    fn a_sub_of_two_persons_is_refused_without_their_ids() {
+        let first = linked(&json!({"client": "shop"}), "https://a.example", "marker");
+        let again = linked(&json!({"client": "bank"}), "https://a.example", "marker");
+        assert_eq!(first.check_same(&again), Ok(()));
+        for (other, named) in [
+            (linked(&json!({}), "https://b.example", "marker"), "`https://b.example`"),
+            (linked(&json!({"tenant": "t2"}), "https://a.example", "marker"), "tenant `t2`"),
+            (linked(&json!({"service": true}), "https://a.example", "marker"), "a service"),
+            (linked(&json!({"home": "us-east"}), "https://a.example", "marker"), "`us-east`"),
+            (linked(&json!({}), "https://a.example", "marker-2"), "ambiguous"),
+        ] {
+            let message = first.check_same(&other).unwrap_err().message;
+            assert!(message.contains(named) && !message.contains("marker"), "{message}");
+        }
+    }
+}
