@@ -2,6 +2,8 @@
 //! from a file or standard input, never from an argument, because other users of the machine can
 //! read arguments.
 
+mod check;
+mod person;
 mod show;
 
 use std::{
@@ -11,14 +13,21 @@ use std::{
 
 use clap::{Args, Subcommand, ValueEnum};
 use exequatur_core::{region::RegionId, time::Ttl};
+use exequatur_exchange::revocation::{RevocationMode, RevocationTarget, RevokedParty};
 use exequatur_operator::PersonalText;
-use exequatur_server::admin::revocations::{
-    BlockTarget, BlockedSubject, LiftBlock, RevocationRequest, RevokeClient, RevokeRegion,
-    RevokeSession, RevokeStatusList, RevokeSubject, RevokeToken, SuspendTransfer,
+use exequatur_server::admin::{
+    blocks::NamedSubject,
+    pseudonyms::{LiftPseudonymBlock, PseudonymRevocation, RevokePseudonym},
+    revocations::{
+        BlockTarget, BlockedSubject, LiftBlock, RequestedRevocation, RevocationReceipt,
+        RevocationRequest, RevokeClient, RevokeRegion, RevokeSession, RevokeStatusList,
+        RevokeSubject, RevokeToken, SuspendTransfer,
+    },
 };
 use exequatur_verify::status_list::ListId;
 use zeroize::Zeroizing;
 
+use self::person::PersonArguments;
 use super::{
     CliError, Exit, Output,
     connection::{Change, region},
@@ -42,6 +51,9 @@ The id of a user or session is read from the file in --from, or from standard in
 and `sid` for most providers, `oid` for Entra, `uid` for Okta. The file must contain nothing else.
 An e-mail address or a name matches no user.
 
+With --pseudonym, the file has the `sub` that a service has logged. The region finds the user for as
+long as a record links that `sub`, and never shows the id at the provider. This needs the database.
+
 Revoke a user in the user's home region. The output says how many valid tokens were revoked. If
 the region knows none, the user may belong to another region, or the id is wrong: the exit code is
 4, and the output shows the next command. The request is not forwarded, because the id must not
@@ -54,10 +66,14 @@ token matched.
 Examples:
   exequatur revoke subject --upstream global --from person.txt
   exequatur revoke subject --upstream global --from - --mode block --for 30d
+  exequatur revoke subject --pseudonym --from sub.txt --reason 'ticket 4711'
+  exequatur revoke check --upstream global --from person.txt
   exequatur revoke lift --upstream global --from person.txt
   exequatur revoke client orders-gateway --mode block --for 1h
   exequatur revoke region ap-southeast")]
 pub(super) enum Revoke {
+    /// Say whether a user or service is blocked, by whom and until when.
+    Check(check::Check),
     /// Revoke the tokens of a client, or block it.
     Client(Client),
     /// Lift the block of a user, service or client, or resume a transfer rule.
@@ -88,6 +104,8 @@ pub(super) struct Client {
     #[command(flatten)]
     home: Home,
     #[command(flatten)]
+    why: ReasonArguments,
+    #[command(flatten)]
     change: Change,
 }
 
@@ -100,8 +118,11 @@ pub(super) struct Lift {
     #[arg(long, value_name = "RULE", conflicts_with_all = ["client", "upstream", "from", "home"])]
     transfer: Option<String>,
     /// Name of the `[[upstream]]` of the blocked user or service.
-    #[arg(long, value_name = "NAME", required_unless_present_any = ["client", "transfer"], requires = "from")]
+    #[arg(long, value_name = "NAME", group = "person", required_unless_present_any = ["client", "transfer", "pseudonym"], requires = "from")]
     upstream: Option<String>,
+    /// The file has the `sub` of a token of this region, as a service has logged it.
+    #[arg(long, group = "person", requires = "from", conflicts_with_all = ["client", "transfer", "tenant", "service", "home"])]
+    pseudonym: bool,
     /// Tenant at the provider, if it has several.
     #[arg(long, value_name = "TENANT", requires = "upstream")]
     tenant: Option<String>,
@@ -111,11 +132,13 @@ pub(super) struct Lift {
     /// Who has blocked the user. A block of the other origin stays.
     #[arg(long, value_enum, default_value_t = Origin::Operator, conflicts_with_all = ["client", "transfer", "service"])]
     origin: Origin,
-    /// File with the id of the user or service, or `-` for standard input.
-    #[arg(long, value_name = "FILE", requires = "upstream")]
+    /// File with the id or the pseudonym of the user or service, or `-` for standard input.
+    #[arg(long, value_name = "FILE", requires = "person")]
     from: Option<PathBuf>,
     #[command(flatten)]
     home: Home,
+    #[command(flatten)]
+    why: ReasonArguments,
     #[command(flatten)]
     change: Change,
 }
@@ -125,6 +148,8 @@ pub(super) struct List {
     /// Id of the list: the 16 hexadecimal digits at the end of the URI in `status` of its tokens.
     #[arg(value_name = "LIST", value_parser = list_id)]
     list: ListId,
+    #[command(flatten)]
+    why: ReasonArguments,
     #[command(flatten)]
     change: Change,
 }
@@ -158,20 +183,21 @@ pub(super) struct Session {
     #[command(flatten)]
     home: Home,
     #[command(flatten)]
+    why: ReasonArguments,
+    #[command(flatten)]
     change: Change,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct Subject {
     #[command(flatten)]
-    of: ProviderArguments,
-    /// The subject is a service, by its client id at the provider.
-    #[arg(long)]
-    service: bool,
+    of: PersonArguments,
     #[command(flatten)]
     how: RevokeOptions,
     #[command(flatten)]
     home: Home,
+    #[command(flatten)]
+    why: ReasonArguments,
     #[command(flatten)]
     change: Change,
 }
@@ -181,6 +207,8 @@ pub(super) struct Token {
     /// File with the token, or `-` for standard input.
     #[arg(long, value_name = "FILE")]
     from: PathBuf,
+    #[command(flatten)]
+    why: ReasonArguments,
     #[command(flatten)]
     change: Change,
 }
@@ -196,13 +224,16 @@ pub(super) struct Transfer {
     #[arg(long = "for", value_name = "TIME", value_parser = Ttl::parse, default_value = "400d")]
     length: Ttl,
     #[command(flatten)]
+    why: ReasonArguments,
+    #[command(flatten)]
     change: Change,
 }
 
 /// Information for auditors.
 #[derive(Debug, Args)]
 pub(super) struct ReasonArguments {
-    /// Reason, in one line. Only the region that receives the request records it, in its audit log.
+    /// Reason, in one line of at most 200 characters. Only the region that receives the request records it,
+    /// in its audit log. Auditors read it and no erasure reaches it, so name a ticket, not a person.
     #[arg(long, value_name = "TEXT")]
     pub(super) reason: Option<String>,
 }
@@ -224,7 +255,7 @@ struct ProviderArguments {
     /// Tenant at the provider, if it has several.
     #[arg(long, value_name = "TENANT")]
     tenant: Option<String>,
-    /// File with the id of the user or session at the provider, or `-` for standard input.
+    /// File with the id of the session at the provider, or `-` for standard input.
     #[arg(long, value_name = "FILE")]
     from: PathBuf,
 }
@@ -258,21 +289,20 @@ enum Origin {
 impl Revoke {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         match self {
-            Self::Client(Client { client, how, home, change }) => {
+            Self::Check(check) => check.run(output),
+            Self::Client(Client { client, how, home, why, change }) => {
                 let request = RevokeClient {
                     client: client.clone(),
                     block: how.block()?,
                     home: home.home.clone(),
+                    reason: why.reason.clone(),
                 };
                 ask(output, &request, change)
             }
-            Self::Lift(lift) => {
-                let request = LiftBlock { target: lift.target()?, home: lift.home.home.clone() };
-                ask(output, &request, &lift.change)
-            }
+            Self::Lift(lift) => lift.run(output),
             Self::Show(show) => show.run(output),
-            Self::StatusList(List { list, change }) => {
-                ask(output, &RevokeStatusList { list: *list }, change)
+            Self::StatusList(List { list, why, change }) => {
+                ask(output, &RevokeStatusList { list: *list, reason: why.reason.clone() }, change)
             }
             Self::Region(Region { region, why, end_stand_in, change }) => ask(
                 output,
@@ -283,34 +313,74 @@ impl Revoke {
                 },
                 change,
             ),
-            Self::Session(Session { of, home, change }) => {
+            Self::Session(Session { of, home, why, change }) => {
                 let request = RevokeSession {
                     upstream: of.upstream.clone(),
                     tenant: of.tenant.clone(),
                     value: personal_value(&of.from)?,
                     home: home.home.clone(),
+                    reason: why.reason.clone(),
                 };
                 ask(output, &request, change)
             }
-            Self::Subject(Subject { of, service, how, home, change }) => {
-                let request = RevokeSubject {
-                    upstream: of.upstream.clone(),
-                    tenant: of.tenant.clone(),
-                    value: personal_value(&of.from)?,
-                    service: *service,
-                    block: how.block()?,
-                    home: home.home.clone(),
-                };
+            Self::Subject(subject) => subject.run(output),
+            Self::Token(Token { from, why, change }) => {
+                let request =
+                    RevokeToken { token: personal_value(from)?, reason: why.reason.clone() };
                 ask(output, &request, change)
             }
-            Self::Token(Token { from, change }) => {
-                ask(output, &RevokeToken { token: personal_value(from)? }, change)
-            }
-            Self::Transfer(Transfer { rule, length, change }) => {
-                ask(output, &SuspendTransfer { rule: rule.clone(), block: *length }, change)
+            Self::Transfer(Transfer { rule, length, why, change }) => {
+                let reason = why.reason.clone();
+                ask(output, &SuspendTransfer { rule: rule.clone(), block: *length, reason }, change)
             }
         }
     }
+}
+
+impl Subject {
+    fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+        let block = self.how.block()?;
+        let reason = self.why.reason.clone();
+        let command = block.map_or_else(
+            || "subject".to_owned(),
+            |length| format!("subject --mode block --for {length}"),
+        );
+        match self.of.subject(output, self.change.connection(), &command)? {
+            NamedSubject::Id(BlockedSubject { upstream, tenant, value, service }) => {
+                let home = self.home.home.clone();
+                let request =
+                    RevokeSubject { upstream, tenant, value, service, block, home, reason };
+                ask(output, &request, &self.change)
+            }
+            NamedSubject::Pseudonym(subject) => {
+                let PseudonymRevocation { upstream, tenant, service, revoked } =
+                    self.change.send(&RevokePseudonym { subject, block, reason })?.reply;
+                let party = RevokedParty {
+                    upstream: &upstream,
+                    tenant: tenant.as_deref(),
+                    value: "",
+                    service,
+                };
+                answer_without_id(
+                    output,
+                    party,
+                    block.map_or(RevocationMode::Cutoff, RevocationMode::Block),
+                    &revoked,
+                )
+            }
+        }
+    }
+}
+
+/// Reports the revocation of a subject whose id has stayed in the node.
+fn answer_without_id(
+    output: &mut Output<'_>,
+    party: RevokedParty<'_>,
+    measure: RevocationMode,
+    receipt: &RevocationReceipt,
+) -> Result<(), CliError> {
+    let target = RevocationTarget::Subject(party);
+    revoked::answer(output, &RequestedRevocation { target, measure, home: None }, receipt)
 }
 
 /// Sends a revocation to a node, and reports the result.
@@ -337,6 +407,22 @@ impl RevokeOptions {
 }
 
 impl Lift {
+    fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+        let reason = self.why.reason.clone();
+        let Some(from) = self.from.as_ref().filter(|_| self.pseudonym) else {
+            let request =
+                LiftBlock { target: self.target()?, home: self.home.home.clone(), reason };
+            return ask(output, &request, &self.change);
+        };
+        let account = self.origin == Origin::Provider;
+        let command = if account { "lift --origin provider" } else { "lift" };
+        let subject = person::link(output, self.change.connection(), from, command)?;
+        let lifted = self.change.send(&LiftPseudonymBlock { subject, account, reason })?.reply;
+        // The text of a lift names nothing of its party.
+        let party = RevokedParty { upstream: "", tenant: None, value: "", service: false };
+        answer_without_id(output, party, RevocationMode::Lift, &lifted)
+    }
+
     fn target(&self) -> Result<BlockTarget, CliError> {
         if let Some(rule) = &self.transfer {
             return Ok(BlockTarget::Transfer(rule.clone()));

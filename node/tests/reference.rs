@@ -32,6 +32,7 @@ const GUIDES: [(&str, &str); 23] = [
     ("exequatur region move-votes", "federation-setup.md#choose-which-of-two-regions-decides"),
     ("exequatur config export resource", "resource-servers.md#how-clients-find-the-region"),
     ("exequatur revoke", "../../federation/docs/revocation.md#what-is-revoked-everywhere"),
+    ("exequatur revoke check", "from-a-log-to-the-person.md#ask-whether-a-person-is-blocked"),
     ("exequatur run", "one-region.md#one-region"),
     ("exequatur region evacuate", "failover.md#evacuate-a-region"),
     ("exequatur region return", "failover.md#bring-a-region-back"),

@@ -43,6 +43,8 @@ actions! {
     Attest = "attest";
     /// Begin a drill.
     BeginDrill = "begin_drill";
+    /// Ask whether one person is blocked.
+    CheckBlock = "check_block";
     /// Confirm another region's request for an evacuation.
     ConfirmEvacuation = "confirm_evacuation";
     /// Confirm another region's request for a return to service.
@@ -55,6 +57,8 @@ actions! {
     EndDrill = "end_drill";
     /// Erase the data of a person.
     EraseSubject = "erase_subject";
+    /// Search for the record that links a pseudonym to a person, who is not shown.
+    FindPseudonym = "find_pseudonym";
     /// Add or end a legal hold. The target says which.
     Hold = "hold";
     /// Trust a new content of a file that no revision has.

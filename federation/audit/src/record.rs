@@ -159,6 +159,9 @@ pub enum Event {
         mode: &'static str,
         /// The receipt that identifies the revocations in the outbox.
         receipt: String,
+        /// The reason that the operator gave.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        reason: Option<String>,
     },
     /// An operator's action is about to take effect. The record is written first.
     OperatorActing {

@@ -11,7 +11,9 @@ use crate::{CliError, Output, connection::Connection, output::count_with_noun};
 #[command(after_help = "\
 Lists blocked clients, users and services, and suspended transfer rules, of this region and of those
 that it stands in for. Users and services have no names here: the ledger has only digests of their
-ids, one for each version of the digest key. Cut-offs are not listed, because they prevent no token.")]
+ids, one for each version of the digest key. Cut-offs are not listed, because they prevent no token.
+
+`exequatur revoke check` says whether one user or service is blocked, by whom and until when.")]
 pub(crate) struct Show {
     #[command(flatten)]
     connection: Connection,
@@ -36,6 +38,11 @@ impl Show {
             }
             if found.blocks.is_empty() && found.disabled_accounts.is_empty() {
                 writeln!(out, "this node's ledger has no block and no suspension of the region")?;
+            }
+            if !found.disabled_accounts.is_empty()
+                || found.blocks.iter().any(|block| block.kind == "subject")
+            {
+                writeln!(out, "to ask about one user or service: exequatur revoke check")?;
             }
             if found.pending > 0 {
                 let pending = count_with_noun(found.pending, "revocation");

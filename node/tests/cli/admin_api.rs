@@ -143,6 +143,8 @@ fn requests_need_the_roles_that_the_guide_names() {
             "responder",
             "revocations/subject revocations/client nodes/drain regions/state drills/begin",
         ),
+        ("responder", "pseudonyms/find pseudonyms/revoke blocks/check"),
+        ("admin", "pseudonyms/lift"),
         ("privacy", "subjects/report subjects/erase holds"),
         ("admin", "agreements/decide invites revocations/lift revocations/key revocations/region"),
         ("admin", "holds/release disclosures/keys audit/personal-data keys/rotate nodes/remove"),

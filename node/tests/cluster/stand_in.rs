@@ -266,8 +266,10 @@ mod long {
 
         // Operators of the stand-in end logins and clients of the other region in its name.
         let in_its_name = |words: &[&'static str]| [words, &["--home", home]].concat();
-        world.operate(OTHER, "ada", &in_its_name(&OF_PERSON)).done();
+        let by_pseudonym = ["subject", "--pseudonym", "--from", "value"];
+        world.operate(OTHER, there["sub"].as_str().unwrap(), &by_pseudonym).done();
         assert!(!world.is_active_at_stand_in(PATH, token));
+        world.operate(OTHER, "ada", &in_its_name(&OF_PERSON)).done();
         assert_eq!(world.ask_stand_in("ada", home).error_id(), "login_revoked");
         let edsger = world.ask_stand_in("edsger", home);
         let edsger = edsger.json["access_token"].as_str().unwrap();

@@ -154,7 +154,7 @@ impl MachineOperator {
         let upstream = UPSTREAM.to_owned();
         let value = personal(value)?;
         let (kind, done) = if session.is_some() {
-            let request = RevokeSession { upstream, tenant: None, value, home: None };
+            let request = RevokeSession { upstream, tenant: None, value, home: None, reason: None };
             ("session revoked", self.machine.send(&request).await)
         } else {
             let request = RevokeSubject {
@@ -164,6 +164,7 @@ impl MachineOperator {
                 service: false,
                 block: None,
                 home: None,
+                reason: None,
             };
             ("person revoked", self.machine.send(&request).await)
         };

@@ -186,6 +186,7 @@ fn operator_action<'e>(name: &'e str, target: &'e str, region: &'e str) -> Chang
         },
         Action::Attest => (other("Attest"), "drill report", first),
         Action::BeginDrill => (ACTIVATE, "drill", first),
+        Action::CheckBlock => (READ, "block", ""),
         Action::ConfirmEvacuation => (other("Confirm Evacuation"), "region", first),
         Action::ConfirmReturn => (other("Confirm Return"), "region", first),
         Action::DescribeChange => (other("Describe"), "change", target),
@@ -194,6 +195,7 @@ fn operator_action<'e>(name: &'e str, target: &'e str, region: &'e str) -> Chang
         // Their targets count what was found, and name no person.
         Action::EraseSubject => (DELETE, "personal data", ""),
         Action::ReportSubject => (READ, "personal data", ""),
+        Action::FindPseudonym => (READ, "pseudonym", ""),
         Action::Hold => match first {
             "add" => (CREATE, "legal hold", second),
             "end" => (DELETE, "legal hold", second),

@@ -28,12 +28,14 @@ pub(crate) const ACTIONS: &[(Action, &str, [&str; 3])] = &[
     (Action::Approve, "", ["Decide", "proposal", "proposal"]),
     (Action::Attest, "7f in us-east", ["Attest", "drill report", "7f"]),
     (Action::BeginDrill, "hsm 60 s", ["Activate", "drill", "hsm"]),
+    (Action::CheckBlock, "", ["Read", "block", "block"]),
     (Action::ConfirmEvacuation, "ap-south evacuated", ["Confirm Evacuation", "region", "ap-south"]),
     (Action::ConfirmReturn, "ap-south active", ["Confirm Return", "region", "ap-south"]),
     (Action::DescribeChange, "content 7f", ["Describe", "change", "content 7f"]),
     (Action::Drain, "", ["Deactivate", "node", "node"]),
     (Action::EndDrill, "", ["Deactivate", "drill", "drill"]),
     (Action::EraseSubject, "in us-east", ["Delete", "personal data", "personal data"]),
+    (Action::FindPseudonym, "", ["Read", "pseudonym", "pseudonym"]),
     (Action::Hold, "add case-1 {}", ["Create", "legal hold", "case-1"]),
     (Action::Hold, "end case-1", ["Delete", "legal hold", "case-1"]),
     (Action::LoadFile, "jwks", ["Update", "file", "jwks"]),
@@ -173,6 +175,7 @@ fn revocation_events() -> Vec<Event> {
         home: None,
         mode,
         receipt: "7f".to_owned(),
+        reason: None,
     };
     vec![
         by_provider("session", None),

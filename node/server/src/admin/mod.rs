@@ -4,6 +4,7 @@
 
 pub mod agreements;
 pub mod audit;
+pub mod blocks;
 pub mod copies;
 pub mod disclosures;
 pub mod drills;
@@ -15,6 +16,7 @@ mod node_view;
 pub mod nodes;
 mod parts;
 pub mod persons;
+pub mod pseudonyms;
 pub mod regions;
 pub mod revisions;
 pub mod revocations;
@@ -42,6 +44,7 @@ pub(crate) fn api() -> Api<AdminParts> {
     let mut api = Api::default();
     agreements::routes(&mut api);
     audit::routes(&mut api);
+    blocks::routes(&mut api);
     copies::routes(&mut api);
     disclosures::routes(&mut api);
     drills::routes(&mut api);
@@ -49,6 +52,7 @@ pub(crate) fn api() -> Api<AdminParts> {
     keys::routes(&mut api);
     lost_records::routes(&mut api);
     nodes::routes(&mut api);
+    pseudonyms::routes(&mut api);
     regions::routes(&mut api);
     revisions::routes(&mut api);
     revocations::routes(&mut api);

@@ -55,7 +55,7 @@ async fn revoke<R: RevocationRequest>(
     revoker: Revoker,
     request: Recorded<R>,
 ) -> Result<RevocationReceipt, AdminError> {
-    revoker.revoke(request.action(), &request.revocation()).await
+    revoker.revoke(request.action(), &request.revocation(), request.reason()).await
 }
 
 /// Revokes one token of the region.
@@ -64,6 +64,9 @@ async fn revoke<R: RevocationRequest>(
 pub struct RevokeToken {
     /// The token.
     pub token: PersonalText,
+    /// The reason, as one line of at most 200 characters. No erasure reaches it, so name no person.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
 }
 
 impl AdminRequest for RevokeToken {
@@ -83,6 +86,10 @@ impl RecordedRequest for RevokeToken {
 
     fn audit_target(&self) -> Option<String> {
         Some("token".to_owned())
+    }
+
+    fn reason(&self) -> Option<&str> {
+        self.reason.as_deref()
     }
 }
 
@@ -104,6 +111,9 @@ pub struct RevokeSession {
     pub value: PersonalText,
     /// The home region, if this region stands in for it.
     pub home: Option<String>,
+    /// The reason, as one line of at most 200 characters. No erasure reaches it, so name no person.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
 }
 
 impl AdminRequest for RevokeSession {
@@ -124,6 +134,10 @@ impl RecordedRequest for RevokeSession {
 
     fn audit_target(&self) -> Option<String> {
         Some("session".to_owned())
+    }
+
+    fn reason(&self) -> Option<&str> {
+        self.reason.as_deref()
     }
 }
 
@@ -157,6 +171,9 @@ pub struct RevokeSubject {
     pub block: Option<Ttl>,
     /// The home region, if this region stands in for it.
     pub home: Option<String>,
+    /// The reason, as one line of at most 200 characters. No erasure reaches it, so name no person.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
 }
 
 impl AdminRequest for RevokeSubject {
@@ -177,6 +194,10 @@ impl RecordedRequest for RevokeSubject {
 
     fn audit_target(&self) -> Option<String> {
         Some("subject".to_owned())
+    }
+
+    fn reason(&self) -> Option<&str> {
+        self.reason.as_deref()
     }
 }
 
@@ -203,6 +224,9 @@ pub struct RevokeClient {
     pub block: Option<Ttl>,
     /// The home region, if this region stands in for it.
     pub home: Option<String>,
+    /// The reason, as one line of at most 200 characters. No erasure reaches it, so name no person.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
 }
 
 impl AdminRequest for RevokeClient {
@@ -223,6 +247,10 @@ impl RecordedRequest for RevokeClient {
     fn audit_target(&self) -> Option<String> {
         Some("client".to_owned())
     }
+
+    fn reason(&self) -> Option<&str> {
+        self.reason.as_deref()
+    }
 }
 
 impl RevocationRequest for RevokeClient {
@@ -232,7 +260,7 @@ impl RevocationRequest for RevokeClient {
     }
 }
 
-fn measure(block: Option<Ttl>) -> RevocationMode {
+pub(super) fn measure(block: Option<Ttl>) -> RevocationMode {
     block.map_or(RevocationMode::Cutoff, RevocationMode::Block)
 }
 
@@ -242,6 +270,9 @@ fn measure(block: Option<Ttl>) -> RevocationMode {
 pub struct RevokeStatusList {
     /// The id at the end of the list's URI.
     pub list: ListId,
+    /// The reason, as one line of at most 200 characters. No erasure reaches it, so name no person.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
 }
 
 impl AdminRequest for RevokeStatusList {
@@ -262,6 +293,10 @@ impl RecordedRequest for RevokeStatusList {
     fn audit_target(&self) -> Option<String> {
         Some("list".to_owned())
     }
+
+    fn reason(&self) -> Option<&str> {
+        self.reason.as_deref()
+    }
 }
 
 impl RevocationRequest for RevokeStatusList {
@@ -278,6 +313,9 @@ pub struct SuspendTransfer {
     pub rule: String,
     /// The number of seconds, at most 400 days.
     pub block: Ttl,
+    /// The reason, as one line of at most 200 characters. No erasure reaches it, so name no person.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
 }
 
 impl AdminRequest for SuspendTransfer {
@@ -298,6 +336,10 @@ impl RecordedRequest for SuspendTransfer {
     fn audit_target(&self) -> Option<String> {
         Some("rule".to_owned())
     }
+
+    fn reason(&self) -> Option<&str> {
+        self.reason.as_deref()
+    }
 }
 
 impl RevocationRequest for SuspendTransfer {
@@ -315,6 +357,9 @@ pub struct LiftBlock {
     pub target: BlockTarget,
     /// The home region, if this region stands in for it.
     pub home: Option<String>,
+    /// The reason, as one line of at most 200 characters. No erasure reaches it, so name no person.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
 }
 
 impl AdminRequest for LiftBlock {
@@ -334,6 +379,10 @@ impl RecordedRequest for LiftBlock {
 
     fn audit_target(&self) -> Option<String> {
         Some(format!("lift {}", self.revocation().target.kind()))
+    }
+
+    fn reason(&self) -> Option<&str> {
+        self.reason.as_deref()
     }
 }
 
@@ -379,7 +428,7 @@ pub struct BlockedSubject {
 }
 
 impl BlockedSubject {
-    fn party(&self) -> RevokedParty<'_> {
+    pub(super) fn party(&self) -> RevokedParty<'_> {
         RevokedParty {
             upstream: &self.upstream,
             tenant: self.tenant.as_deref(),
@@ -481,7 +530,7 @@ async fn revoke_region(
     revoker: Revoker,
     request: Recorded<RevokeRegion>,
 ) -> Result<RevocationReceipt, AdminError> {
-    let revoked = revoker.revoke(request.action(), &request.revocation()).await;
+    let revoked = revoker.revoke(request.action(), &request.revocation(), request.reason()).await;
     // Both commands need a second region, so the first region proposes both.
     if request.end_stand_in && !revoked.as_ref().is_err_and(|error| error.cause != Cause::Pending) {
         let consensus = &revoker.consensus;
@@ -505,17 +554,19 @@ impl Revoker {
     /// # Errors
     /// The target does not exist or cannot be revoked in this way, or neither the database nor the ledger
     /// has confirmed the revocation.
-    async fn revoke(
+    pub(super) async fn revoke(
         &self,
         action: &RecordedAction,
         revocation: &RequestedRevocation<'_>,
+        reason: Option<&str>,
     ) -> Result<RevocationReceipt, AdminError> {
         let revoked = if let RevocationTarget::Region(name) = revocation.target {
             self.revoke_in_ledger(name, None).await
         } else if let RevocationTarget::Key(name, kid) = revocation.target {
             self.revoke_in_ledger(name, Some(kid)).await
         } else {
-            Box::pin(self.facade.load().revoke(action, revocation, self.store.as_ref())).await
+            Box::pin(self.facade.load().revoke(action, revocation, reason, self.store.as_ref()))
+                .await
         };
         Ok(revoked?)
     }

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::{
     agreements::{DecideProposal, InviteRegion, WithdrawInvite},
     holds::{AddHold, ReleaseHold},
+    pseudonyms::{LiftPseudonymBlock, RevokePseudonym},
     regions::SetRegionState,
     revocations::{LiftBlock, RevokeSubject},
 };
@@ -43,6 +44,8 @@ fn opposite_requests_have_different_ocsf_activities() {
 
     assert_eq!(example::<RevokeSubject>(), json!(["Revoke", "access", "subject"]));
     assert_eq!(example::<LiftBlock>(), json!(["Enable", "access", "subject"]));
+    assert_eq!(example::<RevokePseudonym>(), example::<RevokeSubject>());
+    assert_eq!(example::<LiftPseudonymBlock>(), example::<LiftBlock>());
 
     let rejection = DecideProposal::EXAMPLE.replace("true", "false");
     assert_eq!(example::<DecideProposal>()[0], "Approve");

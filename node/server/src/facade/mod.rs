@@ -24,7 +24,7 @@ mod router;
 pub mod stack;
 mod state;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod token;
 
 pub use message::{

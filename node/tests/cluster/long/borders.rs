@@ -2,7 +2,7 @@
 //! home decides.
 
 use exequatur_core::oauth::{GRANT_JWT_BEARER, GRANT_TOKEN_EXCHANGE, TokenType};
-use exequatur_testkit::jwt::header_of;
+use exequatur_testkit::jwt::{header_of, payload_of};
 use serde_json::{Value, json};
 
 use super::super::{
@@ -138,6 +138,24 @@ impl World {
 
 fn text(answer: &Value, name: &str) -> String {
     answer[name].as_str().unwrap_or_else(|| panic!("no {name} in {answer}")).to_owned()
+}
+
+#[test]
+fn the_pseudonym_of_a_visitor_leads_to_a_block_at_home() {
+    let world = World::form_after(open_the_border);
+    let [(_, token), (_, other)] = ["ada", "grace"].map(|person| world.cross(person));
+    let block = ["subject", "--mode", "block", "--for", "3600s", "--pseudonym", "--from", "value"];
+    let abroad = world.operate(ABROAD, &text(&payload_of(&token), "sub"), &block);
+    let at_home = abroad.out.trim().to_owned();
+    let advice = abroad.refused(3);
+    let command = format!("exequatur revoke {}", block.join(" ").replace("value", "FILE"));
+    assert!(advice.contains(REGIONS[HOME].name) && advice.contains(&command), "{advice}");
+
+    wait_until("the block", || world.operate(HOME, &at_home, &block).code == Some(0));
+    world.dies(&token);
+    assert_eq!(world.introspected(&other)["active"], true);
+    assert_eq!(world.ask_for_grant("ada").error_id(), "subject_blocked");
+    world.lab.finish();
 }
 
 #[test]

@@ -12,6 +12,7 @@ mod key_files;
 mod lost_machine;
 mod metrics;
 mod program;
+mod pseudonyms;
 mod rotation;
 mod secrets;
 mod silent_library;

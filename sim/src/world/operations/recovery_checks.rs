@@ -221,6 +221,7 @@ impl Operators {
             service: false,
             block: Some(BLOCKED_FOR),
             home: None,
+            reason: None,
         };
         let done = machine.send(&request).await;
         machine.note(&self.shared.trace, "block", &done);

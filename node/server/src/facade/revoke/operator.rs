@@ -160,6 +160,7 @@ impl Facade {
         self: &Arc<Self>,
         action: &RecordedAction,
         revocation: &RequestedRevocation<'_>,
+        reason: Option<&str>,
         store: &dyn Store,
     ) -> Result<RevocationReceipt, RevokeError> {
         let (measure, facade) = (revocation.measure, self.for_home(revocation.home)?);
@@ -202,6 +203,7 @@ impl Facade {
             home: facade.policy.home_elsewhere().cloned(),
             mode: mode(measure),
             receipt: draft.receipt(),
+            reason: reason.map(str::to_owned),
         };
         let record = AuditRecord::new(now, Some(action.id().to_string()), event);
         let item = draft.attach(AuditItem::from_record(&record)?);

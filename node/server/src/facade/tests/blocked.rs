@@ -1,15 +1,15 @@
-//! Tests of a client that an operator has blocked.
+//! Tests of a client or a person that an operator has blocked.
 
 use exequatur_core::time::Ttl;
 use exequatur_ledger::{BlockId, LedgerPosition, Mode, Revoke, Target};
 use exequatur_platform::{clock::Clock as _, telemetry::metrics::Endpoint};
-use exequatur_policy::client::ClientId;
+use exequatur_policy::{client::ClientId, subject::Subject};
 use exequatur_store::OutboxKey;
 use exequatur_verify::status_list::{ListId, StatusReference};
 use http_body_util::BodyExt as _;
 
-use super::lab::{Lab, ORDERS, PAYROLL, request};
-use crate::facade::pipeline::serve;
+use super::lab::{GLOBAL, Lab, ORDERS, PAYROLL, request};
+use crate::facade::{RevokeError, pipeline::serve};
 
 const ROW: OutboxKey = OutboxKey { receipt: [1; 16], position: 0 };
 
@@ -22,6 +22,21 @@ fn propose(lab: &Lab, client: &str, mode: Mode) {
         expires_at: lab.clock.now().plus(Ttl::from_seconds(60)),
     };
     lab.facade.shared.revocations.hold([(ROW, revoke)]);
+}
+
+const ADA: Subject<'static> = Subject { issuer: GLOBAL, tenant: None, value: "ada" };
+
+/// Blocks the person of the lab's tokens for a minute, in this region.
+fn block_ada(lab: &Lab) {
+    let owner = lab.facade.policy.region_number;
+    let revoke = Revoke {
+        owner,
+        target: lab.facade.seal.digest.newest().1.subject(owner, &ADA).target(),
+        mode: Mode::Block(BlockId::default()),
+        expires_at: lab.clock.now().plus(Ttl::from_seconds(60)),
+    };
+    lab.facade.shared.revocations.hold([(ROW, revoke)]);
+    decide(lab);
 }
 
 /// Decides the proposed revocation, so that it is in force in this region.
@@ -109,4 +124,21 @@ async fn an_open_feed_ends_with_the_block_of_its_client() {
         lab.facade.shared.feed.revoked(StatusReference { list: ListId::new(1), index: 7 });
         assert_eq!(feed.frame().await.is_some(), continues, "{client} is blocked");
     }
+}
+
+#[tokio::test]
+async fn only_a_fresh_view_says_what_blocks_a_person() {
+    let lab = Lab::start().await;
+    assert!(matches!(lab.facade.blocks(&ADA, false), Err(RevokeError::StaleView)));
+    lab.confirm();
+    assert!(lab.facade.blocks(&ADA, false).unwrap().is_empty());
+    block_ada(&lab);
+    let blocks = lab.facade.blocks(&ADA, false).unwrap();
+    let found: Vec<_> = blocks.iter().map(|block| (block.until, block.is_agreed)).collect();
+    assert_eq!(found, [(lab.clock.now().plus(Ttl::from_seconds(60)), false)]);
+    assert!(lab.facade.blocks(&ADA, true).unwrap().is_empty(), "a service with the same id");
+    lab.pass(3_600);
+    assert!(matches!(lab.facade.blocks(&ADA, false), Err(RevokeError::StaleView)));
+    lab.confirm();
+    assert!(lab.facade.blocks(&ADA, false).unwrap().is_empty(), "the block has ended");
 }

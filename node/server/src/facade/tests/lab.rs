@@ -65,7 +65,7 @@ use crate::facade::{
 };
 use exequatur_policy::rollout::StopLimits;
 
-const GLOBAL: &str = "https://login.example.com/realms/global";
+pub(crate) const GLOBAL: &str = "https://login.example.com/realms/global";
 pub(crate) const ORDERS: &str = "https://api.eu.example/orders";
 pub(crate) const BANK: &str = "https://api.eu.example/bank";
 /// A resource whose tokens are opaque.

@@ -5,5 +5,5 @@ mod faults;
 mod freshness;
 mod junk;
 mod keyless;
-pub(super) mod lab;
+pub(crate) mod lab;
 mod room;

@@ -1,0 +1,207 @@
+//! The request that says whether one person is blocked, by whom and until when.
+//!
+//! The ledger decides whether and until when, by digests that an erasure leaves alone. It names no
+//! operator. The row of the outbox that has made a block has a receipt, and the record with that receipt
+//! has the operator and the reason, or the provider's event. So no record has to name the person.
+
+use std::{sync::Arc, time::Duration};
+
+use exequatur_audit::Action;
+use exequatur_core::time::{Ttl, UnixTime};
+use exequatur_exchange::revocation::{self, BlockInForce, RevocationTarget};
+use exequatur_operator::{AdminError, AdminRequest, Api, Cause, Recorded, RecordedRequest, Route};
+use exequatur_platform::clock::within;
+use exequatur_policy::operator::Permission;
+use exequatur_store::{
+    DatabaseLogs, LogReader as _, OutboxKey, OutboxQuery, PAGE_RECORDS_MAX, Store, StoreError,
+    read_records,
+};
+use exequatur_verify::jose::base64url;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    parts::{AdminParts, CustodianSource},
+    persons::PersonBlock,
+    pseudonyms::LinkedPseudonym,
+    revocations::{BlockedSubject, Revoker},
+};
+use crate::facade::RevokeError;
+
+/// The longest time for which the record of a block is searched. The answer does not depend on it.
+const RECORD_SEARCH_MAX: Duration = Duration::from_secs(15);
+/// The time by which a provider may have dated an event later than its arrival.
+const EVENT_AHEAD_MAX: Ttl = Ttl::from_seconds(600);
+/// The time by which a record may be earlier than its receipt: it has the time at which its request began.
+const REQUEST_MAX: Ttl = Ttl::from_seconds(30);
+
+pub(super) fn routes(api: &mut Api<AdminParts>) {
+    api.with(|parts| (Arc::clone(&parts.custodian), parts.revoker.clone())).record(check_block);
+}
+
+/// Returns the blocks of one user or service. It fails while the node's view of revocations is stale. The
+/// audit log has the request, but neither the person nor the answer.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CheckBlock {
+    /// The user or service.
+    pub subject: NamedSubject,
+    /// The home region, if this region stands in for it. For a pseudonym, its record decides.
+    pub home: Option<String>,
+}
+
+/// A user or service.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum NamedSubject {
+    /// By the id at the provider, which also works after an erasure.
+    Id(BlockedSubject),
+    /// By the `sub` of a token.
+    Pseudonym(LinkedPseudonym),
+}
+
+impl AdminRequest for CheckBlock {
+    type Reply = SubjectBlocks;
+    const ROUTE: Route = Route::post("/v1/blocks/check");
+    const PERMISSION: Permission = Permission::Respond;
+}
+
+impl RecordedRequest for CheckBlock {
+    const ACTION: Action = Action::CheckBlock;
+    const EXAMPLE: &'static str =
+        r#"{"subject": {"id": {"upstream": "global", "value": "248289761001"}}}"#;
+    const KEEPS_REPLY: bool = false;
+}
+
+/// What blocks a user or service.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct SubjectBlocks {
+    /// The region whose blocks were checked.
+    pub region: String,
+    /// The blocks in force: at most one of operators, and one of the provider.
+    pub blocks: Vec<ExplainedBlock>,
+    /// Other regions that may be the home region. Their blocks were not checked.
+    pub elsewhere: Vec<String>,
+}
+
+/// A block and its cause.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ExplainedBlock {
+    /// The block.
+    #[serde(flatten)]
+    pub block: PersonBlock,
+    /// Its record, or `null` if that was not found: another region has made the block, a recovery has
+    /// lost the record, or the database has not answered in time.
+    pub record: Option<BlockRecord>,
+}
+
+/// Members of the record `operator_revoked` or `provider_revoked`, as the database has them.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct BlockRecord {
+    /// The receipt of the revocation.
+    pub receipt: String,
+    /// The operator who has asked for it.
+    pub operator: Option<String>,
+    /// The reason that the operator gave.
+    pub reason: Option<String>,
+    /// The name of the `[[upstream]]` that has sent the event.
+    pub upstream: Option<String>,
+    /// The type of that event, such as `account-disabled`.
+    pub signal: Option<String>,
+}
+
+async fn check_block(
+    (custodian, revoker): (CustodianSource, Revoker),
+    request: Recorded<CheckBlock>,
+) -> Result<SubjectBlocks, AdminError> {
+    let (subject, home) = match &request.subject {
+        NamedSubject::Id(subject) => (subject.clone(), request.home.clone()),
+        NamedSubject::Pseudonym(pseudonym) => {
+            let resolved = pseudonym.resolve(&custodian, &revoker.facade).await?;
+            (resolved.subject, resolved.home)
+        }
+    };
+    let facade = revoker.facade.load();
+    let served = facade.for_home(home.as_deref())?;
+    let policy = served.policy();
+    let user = revocation::subject(policy, subject.party()).map_err(RevokeError::from)?;
+    let in_force = served.blocks(&user, subject.service)?;
+    let mut homes = revocation::homes(policy, &RevocationTarget::Subject(subject.party()));
+    let is_home = homes.remove(&policy.region);
+    let elsewhere: Vec<String> = homes.iter().map(ToString::to_string).collect();
+    // "Not blocked" would be true of this region, and a script would take it for true of the person.
+    if in_force.is_empty() && !is_home && !elsewhere.is_empty() {
+        let text = format_args!(
+            "`{}` is not the home region of this upstream's subjects, and only that can tell: ask {}",
+            policy.region,
+            elsewhere.join(" or "),
+        );
+        return Err(AdminError::new(Cause::Refused, text));
+    }
+    let now = served.shared.clock.now();
+    let mut blocks = Vec::new();
+    for block in &in_force {
+        let search = Box::pin(find_record(revoker.store.as_ref(), block, now));
+        let record = match within(RECORD_SEARCH_MAX, search).await {
+            Ok(Ok(record)) => record,
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "cannot read the record of a block");
+                None
+            }
+            Err(_late) => None,
+        };
+        blocks.push(ExplainedBlock { block: block.into(), record });
+    }
+    Ok(SubjectBlocks { region: policy.region.to_string(), blocks, elsewhere })
+}
+
+/// Returns the record of the request that has made a block.
+async fn find_record(
+    store: &dyn Store,
+    block: &BlockInForce,
+    now: UnixTime,
+) -> Result<Option<BlockRecord>, StoreError> {
+    // Keys begin with the time of their request, which is not much earlier than the block's.
+    let earliest = u128::from(block.since().minus(EVENT_AHEAD_MAX).seconds()) << 96;
+    let mut after = OutboxKey { receipt: earliest.to_be_bytes(), position: 0 };
+    loop {
+        let rows = store.outbox(OutboxQuery { after: Some(after), beyond: Some(0), now }).await?;
+        let Some(last) = rows.last() else { return Ok(None) };
+        after = last.key;
+        // A recovery may have copied the block to a further row, which has no record.
+        for row in &rows {
+            if block.is_made_by(&row.revoke)
+                && let Some(record) = read_record(store, row.key).await?
+            {
+                return Ok(Some(record));
+            }
+        }
+    }
+}
+
+/// Returns the record that has the receipt of a row of the outbox, from any log of the region.
+async fn read_record(store: &dyn Store, key: OutboxKey) -> Result<Option<BlockRecord>, StoreError> {
+    let receipt = base64url(&key.receipt);
+    let asked = key.requested_at();
+    let period = asked.minus(REQUEST_MAX)..asked.plus(Ttl::from_seconds(2));
+    let logs = DatabaseLogs(store);
+    for summary in logs.logs().await? {
+        let mut unread = logs.records_between(summary.log, period.clone()).await?;
+        // The record is near the end of the period, so read backwards.
+        while !unread.is_empty() {
+            let start = unread.end.saturating_sub(PAGE_RECORDS_MAX.into()).max(unread.start);
+            for stored in read_records(&logs, summary.log, start..unread.end).await? {
+                let json = &stored.sealed.record;
+                if memchr::memmem::find(json, receipt.as_bytes()).is_some()
+                    && stored.verify().is_ok()
+                    && let Ok(record) = serde_json::from_slice::<BlockRecord>(json)
+                    && record.receipt == receipt
+                {
+                    return Ok(Some(record));
+                }
+            }
+            unread.end = start;
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,337 @@
+//! Requests that name a person by the `sub` that a service has logged.
+//!
+//! The search and the action are separate requests, because a search may take longer than one request
+//! may. No reply, record or error has the person's id at the provider, so these requests need no more
+//! than the roles that revoke and lift by that id.
+
+use std::{sync::Arc, time::Duration};
+
+use exequatur_audit::{Action, Guest};
+use exequatur_core::{region::RegionId, time::Ttl};
+use exequatur_exchange::revocation::{RevocationMode, RevocationTarget};
+use exequatur_operator::{
+    AdminError, AdminRequest, Api, Cause, Lane, PersonalText, Recorded, RecordedRequest, Route,
+};
+use exequatur_policy::{operator::Permission, region_policy::RegionPolicy, trust::Upstream};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::{
+    parts::{AdminParts, CustodianSource},
+    persons::{LinkedPerson, PseudonymSearch, RecordLink, read_link},
+    revocations::{BlockedSubject, RequestedRevocation, RevocationReceipt, Revoker, measure},
+};
+use crate::facade::ActiveFacade;
+
+/// The time after which a request begins no further step of a search. Each request leaves two records, so
+/// it should do more than one short step.
+const SEARCH_TIME: Duration = Duration::from_secs(1);
+
+pub(super) fn routes(api: &mut Api<AdminParts>) {
+    api.with(|parts| (Arc::clone(&parts.custodian), parts.facade.clone())).record(find_pseudonym);
+    api.with(|parts| (Arc::clone(&parts.custodian), parts.revoker.clone()))
+        .record(revoke_pseudonym)
+        .record(lift_pseudonym_block);
+}
+
+/// Searches for a record that links the `sub` of one of the region's tokens to a person or service. Repeat
+/// it while the reply is `searching`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FindPseudonym {
+    /// The `sub`. It is neither logged nor recorded.
+    pub pseudonym: PersonalText,
+    /// `searching` of the reply before, unchanged.
+    pub search: Option<PseudonymSearch>,
+}
+
+impl AdminRequest for FindPseudonym {
+    type Reply = PseudonymAnswer;
+    const ROUTE: Route = Route::post("/v1/pseudonyms/find");
+    const PERMISSION: Permission = Permission::Respond;
+}
+
+impl RecordedRequest for FindPseudonym {
+    const ACTION: Action = Action::FindPseudonym;
+    const EXAMPLE: &'static str = r#"{"pseudonym": "hT3kq0Zb8m1xYw5uVn7cRj2LsD9fGa4EoP6iKyXQ0Ms"}"#;
+    const KEEPS_REPLY: bool = false;
+}
+
+/// The result of a search so far.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum PseudonymAnswer {
+    /// The search continues from this state.
+    Searching(PseudonymSearch),
+    /// This record links the pseudonym to a user or service that this region can revoke.
+    Found(RecordLink),
+    /// The person has crossed a border, and only the home region can revoke them.
+    Visitor {
+        /// The home region.
+        home: RegionId,
+        /// The pseudonym by which the home region finds the person: the `sub` of the border grant.
+        pseudonym: PersonalText,
+    },
+}
+
+async fn find_pseudonym(
+    (custodian, facade): (CustodianSource, ActiveFacade),
+    request: Recorded<FindPseudonym>,
+) -> Result<PseudonymAnswer, AdminError> {
+    let custodian = custodian()?;
+    let facade = facade.load();
+    let began = Instant::now();
+    let mut search = request.search.unwrap_or_default();
+    loop {
+        let step = search.step(&custodian, facade.policy(), request.pseudonym.expose());
+        if let Some((link, person)) = Box::pin(step).await? {
+            let Some(guest) = visitor(&person) else { return Ok(PseudonymAnswer::Found(link)) };
+            let pseudonym =
+                PersonalText::try_from(guest.subject.clone()).map_err(AdminError::local)?;
+            return Ok(PseudonymAnswer::Visitor { home: guest.home.clone(), pseudonym });
+        }
+        if began.elapsed() >= SEARCH_TIME {
+            return Ok(PseudonymAnswer::Searching(search));
+        }
+    }
+}
+
+/// Returns the guest that a person is, if they have crossed a border.
+fn visitor(person: &LinkedPerson) -> Option<&Guest> {
+    person.guest.as_ref().filter(|_| person.served_for.is_none())
+}
+
+/// The `sub` of a token, and the record that `/v1/pseudonyms/find` has found for it.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct LinkedPseudonym {
+    /// The `sub`. It is neither logged nor recorded.
+    pub pseudonym: PersonalText,
+    /// `found` of the search.
+    pub link: RecordLink,
+}
+
+/// The person behind a pseudonym, as a revocation by id names them.
+pub(super) struct ResolvedSubject {
+    pub(super) subject: BlockedSubject,
+    /// The home region, if this region stands in for it.
+    pub(super) home: Option<String>,
+    /// False if the upstream had another `issuer` at the time of the record.
+    has_same_issuer: bool,
+}
+
+impl LinkedPseudonym {
+    /// Reads the person from the record, and finds their upstream in the revision in force.
+    pub(super) async fn resolve(
+        &self,
+        custodian: &CustodianSource,
+        facade: &ActiveFacade,
+    ) -> Result<ResolvedSubject, AdminError> {
+        let custodian = custodian()?;
+        let person = read_link(&custodian, self.link, self.pseudonym.expose()).await?;
+        if let Some(Guest { home, .. }) = visitor(&person) {
+            let text = format_args!(
+                "the person's home region is `{home}`: ask there, with the pseudonym that the search \
+                 returns here"
+            );
+            return Err(AdminError::new(Cause::NotRevocable, text));
+        }
+        let home = person.served_for.as_ref().map(ToString::to_string);
+        let facade = facade.load();
+        let served = facade.for_home(home.as_deref()).map_err(|_| {
+            let text = format_args!(
+                "the `sub` belongs to {}, for which this region no longer stands in: run the command \
+                 in that region, with the same pseudonym",
+                person.describe()
+            );
+            AdminError::new(Cause::NotRevocable, text)
+        })?;
+        let upstream = upstream_of(served.policy(), &person)?;
+        let subject = BlockedSubject {
+            upstream: upstream.name.clone(),
+            tenant: upstream.tenant.clone(),
+            value: PersonalText::try_from(person.value.as_str().to_owned())
+                .map_err(AdminError::local)?,
+            service: person.is_service,
+        };
+        Ok(ResolvedSubject { subject, home, has_same_issuer: upstream.issuer == person.issuer })
+    }
+}
+
+/// Returns the upstream that accepts the tokens of a person now. The issuer decides, and not the name in
+/// the record: that name may belong to another provider by now, at which the id is somebody else's.
+fn upstream_of<'p>(
+    policy: &'p RegionPolicy,
+    person: &LinkedPerson,
+) -> Result<&'p Upstream, AdminError> {
+    let with_issuer = |issuer: &str| {
+        let mut upstreams = policy.upstreams.values();
+        upstreams.find(|upstream| upstream.issuer == issuer && upstream.tenant == person.tenant)
+    };
+    let by_alias = || with_issuer(policy.issuer_of_subjects(&person.issuer));
+    with_issuer(&person.issuer).or_else(by_alias).ok_or_else(|| {
+        let text = format_args!(
+            "the `sub` belongs to {}, but no `[[upstream]]` has that issuer and tenant any more, so the \
+             region accepts no token of it. If the person has an account at another provider, name that \
+             one with --upstream",
+            person.describe()
+        );
+        AdminError::new(Cause::NotRevocable, text)
+    })
+}
+
+/// Revokes the logins and tokens of the user or service behind a pseudonym, at all services and in all
+/// regions, and may block new ones. Unlike a revocation by id, it needs the database.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RevokePseudonym {
+    /// The user or service.
+    pub subject: LinkedPseudonym,
+    /// The number of seconds for which no new token is issued either, at most 400 days.
+    pub block: Option<Ttl>,
+    /// The reason, as one line of at most 200 characters. No erasure reaches it, so name no person.
+    pub reason: Option<String>,
+}
+
+impl AdminRequest for RevokePseudonym {
+    type Reply = PseudonymRevocation;
+    const ROUTE: Route = Route::post("/v1/pseudonyms/revoke");
+    const PERMISSION: Permission = Permission::Respond;
+
+    fn lane(&self) -> Lane {
+        Lane::Urgent
+    }
+}
+
+impl RecordedRequest for RevokePseudonym {
+    const ACTION: Action = Action::Revoke;
+    const EXAMPLE: &'static str = r#"{"subject": {"pseudonym": "hT3kq0Zb8m1xYw5uVn7cRj2LsD9fGa4EoP6iKyXQ0Ms", "link": {"log": "0123456789abcdef", "seq": 7}}, "block": 3600}"#;
+
+    fn audit_target(&self) -> Option<String> {
+        Some("subject".to_owned())
+    }
+
+    fn reason(&self) -> Option<&str> {
+        self.reason.as_deref()
+    }
+}
+
+/// The revocation of the user or service behind a pseudonym.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct PseudonymRevocation {
+    /// The name of its `[[upstream]]`.
+    pub upstream: String,
+    /// The provider's tenant, if it has several.
+    pub tenant: Option<String>,
+    /// True if it is a service.
+    pub service: bool,
+    /// The revocation.
+    pub revoked: RevocationReceipt,
+}
+
+async fn revoke_pseudonym(
+    (custodian, revoker): (CustodianSource, Revoker),
+    request: Recorded<RevokePseudonym>,
+) -> Result<PseudonymRevocation, AdminError> {
+    let ResolvedSubject { subject, home, has_same_issuer } =
+        request.subject.resolve(&custodian, &revoker.facade).await?;
+    let revocation = RequestedRevocation {
+        target: RevocationTarget::Subject(subject.party()),
+        measure: measure(request.block),
+        home: home.as_deref(),
+    };
+    let mut revoked = revoker.revoke(request.action(), &revocation, request.reason()).await?;
+    if let Some(effect) = &mut revoked.effect {
+        // The record shows that the id is right, even if its last token has expired long ago.
+        effect.known |= has_same_issuer;
+    }
+    let BlockedSubject { upstream, tenant, service, .. } = subject;
+    Ok(PseudonymRevocation { upstream, tenant, service, revoked })
+}
+
+/// Lifts a block of the user or service behind a pseudonym. This gives access back, so it needs `admin`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct LiftPseudonymBlock {
+    /// The user or service.
+    pub subject: LinkedPseudonym,
+    /// True for the block of an account that the provider has disabled, false for that of an operator.
+    #[serde(default)]
+    pub account: bool,
+    /// The reason, as one line of at most 200 characters. No erasure reaches it, so name no person.
+    pub reason: Option<String>,
+}
+
+impl AdminRequest for LiftPseudonymBlock {
+    type Reply = RevocationReceipt;
+    const ROUTE: Route = Route::post("/v1/pseudonyms/lift");
+    const PERMISSION: Permission = Permission::Administer;
+
+    fn lane(&self) -> Lane {
+        Lane::Urgent
+    }
+}
+
+impl RecordedRequest for LiftPseudonymBlock {
+    const ACTION: Action = Action::Revoke;
+    const EXAMPLE: &'static str = r#"{"subject": {"pseudonym": "hT3kq0Zb8m1xYw5uVn7cRj2LsD9fGa4EoP6iKyXQ0Ms", "link": {"log": "0123456789abcdef", "seq": 7}}}"#;
+
+    fn audit_target(&self) -> Option<String> {
+        Some(if self.account { "lift account" } else { "lift subject" }.to_owned())
+    }
+
+    fn reason(&self) -> Option<&str> {
+        self.reason.as_deref()
+    }
+}
+
+async fn lift_pseudonym_block(
+    (custodian, revoker): (CustodianSource, Revoker),
+    request: Recorded<LiftPseudonymBlock>,
+) -> Result<RevocationReceipt, AdminError> {
+    let ResolvedSubject { subject, home, .. } =
+        request.subject.resolve(&custodian, &revoker.facade).await?;
+    let target = match (request.account, subject.service) {
+        (false, _) => RevocationTarget::Subject(subject.party()),
+        (true, false) => RevocationTarget::Enabled(subject.party(), Duration::ZERO),
+        // The lift would be that of a user with the same id.
+        (true, true) => {
+            let text =
+                "the `sub` belongs to a service, which only operators block: leave out --origin";
+            return Err(AdminError::new(Cause::NotRevocable, text));
+        }
+    };
+    let revocation =
+        RequestedRevocation { target, measure: RevocationMode::Lift, home: home.as_deref() };
+    revoker.revoke(request.action(), &revocation, request.reason()).await
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::{super::persons::tests::linked, *};
+    use crate::facade::tests::lab::policy;
+
+    #[test]
+    fn a_person_belongs_to_the_upstream_with_the_issuer_and_tenant_of_the_record() {
+        const FORMER: &str = "https://former.example";
+        let mut policy = policy();
+        let current = policy.upstreams.values().next().unwrap().clone();
+        let record = json!({"upstream": current.name, "tenant": current.tenant});
+        let person = linked(&record, &current.issuer, "marker");
+        assert_eq!(upstream_of(&policy, &person).unwrap().name, current.name);
+
+        let of_other_tenant = linked(&json!({"tenant": "other"}), &current.issuer, "marker");
+        let of_former_issuer = linked(&record, FORMER, "marker");
+        for person in [&of_other_tenant, &of_former_issuer] {
+            let message = upstream_of(&policy, person).unwrap_err().message;
+            assert!(message.contains(&person.issuer) && !message.contains("marker"), "{message}");
+        }
+
+        // The former issuer has become an alias.
+        policy.upstreams.insert(FORMER.to_owned(), current.clone());
+        assert_eq!(upstream_of(&policy, &of_former_issuer).unwrap().issuer, current.issuer);
+    }
+}

@@ -1,0 +1,109 @@
+//! The arguments that name a user or service, and the search for the one behind a pseudonym.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use exequatur_server::admin::{
+    blocks::NamedSubject,
+    pseudonyms::{FindPseudonym, LinkedPseudonym, PseudonymAnswer},
+    revocations::BlockedSubject,
+};
+use indicatif::{ProgressBar, ProgressFinish};
+use serde_json::json;
+
+use super::personal_value;
+use crate::{CliError, Exit, Output, connection::Connection};
+
+/// A user or service, by the id at a provider or by a service's `sub`.
+#[derive(Debug, Args)]
+pub(super) struct PersonArguments {
+    /// Name of the `[[upstream]]`.
+    #[arg(long, value_name = "NAME", required_unless_present = "pseudonym")]
+    upstream: Option<String>,
+    /// Tenant at the provider, if it has several.
+    #[arg(long, value_name = "TENANT")]
+    tenant: Option<String>,
+    /// The subject is a service, by its client id at the provider.
+    #[arg(long)]
+    service: bool,
+    /// The file has the `sub` of a token of this region, as a service has logged it.
+    #[arg(long, conflicts_with_all = ["upstream", "tenant", "service", "home"])]
+    pseudonym: bool,
+    /// File with the id at the provider or with the pseudonym, or `-` for standard input.
+    #[arg(long, value_name = "FILE")]
+    from: PathBuf,
+}
+
+impl PersonArguments {
+    /// Reads the file, and searches for a pseudonym as [`link`] does.
+    pub(super) fn subject(
+        &self,
+        output: &mut Output<'_>,
+        node: &Connection,
+        command: &str,
+    ) -> Result<NamedSubject, CliError> {
+        let (Some(upstream), false) = (&self.upstream, self.pseudonym) else {
+            return link(output, node, &self.from, command).map(NamedSubject::Pseudonym);
+        };
+        Ok(NamedSubject::Id(BlockedSubject {
+            upstream: upstream.clone(),
+            tenant: self.tenant.clone(),
+            value: personal_value(&self.from)?,
+            service: self.service,
+        }))
+    }
+}
+
+/// Searches for a record that links the pseudonym in a file, however long that takes. `command` has the
+/// words after `exequatur revoke`, for the advice to a region that is not the person's home.
+pub(super) fn link(
+    output: &mut Output<'_>,
+    node: &Connection,
+    from: &Path,
+    command: &str,
+) -> Result<LinkedPseudonym, CliError> {
+    let mut request = FindPseudonym { pseudonym: personal_value(from)?, search: None };
+    let progress = ProgressBar::new_spinner()
+        .with_message("searching the audit log for the pseudonym")
+        .with_finish(ProgressFinish::AndClear);
+    loop {
+        match node.send(&request).map_err(with_way_out)? {
+            PseudonymAnswer::Searching(search) => request.search = Some(search),
+            PseudonymAnswer::Found(link) => {
+                return Ok(LinkedPseudonym { pseudonym: request.pseudonym, link });
+            }
+            PseudonymAnswer::Visitor { home, pseudonym } => {
+                progress.finish_and_clear();
+                let pseudonym = pseudonym.expose();
+                let result = json!({ "home": home, "pseudonym": pseudonym });
+                let written = output.result(&result, |out| writeln!(out, "{pseudonym}"));
+                // A reader that has gone must not turn the refusal into the exit code 0.
+                written.or_else(ignore_closed_output)?;
+                let text = format_args!(
+                    "nothing was done: the person has come across a border, and their home region is \
+                     `{home}`. That region knows them by the pseudonym on standard output. Put it into \
+                     FILE, and run there: exequatur revoke {command} --pseudonym --from FILE"
+                );
+                return Err(CliError::new(Exit::Refused, text));
+            }
+        }
+        progress.tick();
+    }
+}
+
+/// Passes on every error but that of a standard output which its reader has closed.
+pub(super) fn ignore_closed_output(error: CliError) -> Result<(), CliError> {
+    if error.exit == Exit::Unread { Ok(()) } else { Err(error) }
+}
+
+/// Adds what still works to the error of a search that the node could not carry out.
+fn with_way_out(error: CliError) -> CliError {
+    if error.exit != Exit::Remote {
+        return error;
+    }
+    let text = format_args!(
+        "{error}\nonly the database links a pseudonym to a person. `exequatur revoke subject` works \
+         without it, with --upstream and the id at the provider"
+    );
+    CliError::new(Exit::Remote, text)
+}
