@@ -352,7 +352,10 @@ catalogue! {
         "An operator must find the cause: the log has the reason, and `exequatur status` shows the region's state.";
     LOGIN_REVOKED = "login_revoked", 400 InsufficientUserAuthentication,
         "The login session behind this token has been revoked.",
-        "The person must log in again (`max_age` 0). A blocked person gets no token until an operator ends the block.";
+        "The person must log in again (`max_age` 0).";
+    SUBJECT_BLOCKED = "subject_blocked", 400 InvalidRequest,
+        "The person or service behind this token, or one that acts for them, is blocked.",
+        "Show an error, and do not ask for a new login: it would be refused too. `exequatur revoke check` tells an operator who has made the block, and when it ends.";
     CLIENT_BLOCKED = "client_blocked", 400 UnauthorizedClient,
         "This client is blocked in the region.",
         "An operator of the region can end the block with `exequatur revoke lift`.";
@@ -502,6 +505,7 @@ mod tests {
             REFRESH_TOKEN_REUSED,
             REFRESH_TOKEN_UNACCEPTABLE,
             LOGIN_REVOKED,
+            SUBJECT_BLOCKED,
             SCOPE_NOT_ALLOWED,
             TOKEN_OF_ANOTHER_CLIENT,
         ];

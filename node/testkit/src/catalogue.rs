@@ -26,7 +26,7 @@ const PROMISES: &[(u16, &str, &str)] = &[
          home_region_elsewhere home_region_unknown introspection_unauthenticated \
          parameter_in_query parameter_missing parameter_repeated request_malformed \
          requested_token_type_unsupported requester_not_allowed service_not_allowed \
-         subject_ambiguous subject_id_unusable \
+         subject_ambiguous subject_blocked subject_id_unusable \
          subject_token_algorithm subject_token_audience subject_token_bound \
          subject_token_claims subject_token_elsewhere subject_token_expired \
          subject_token_key_ambiguous subject_token_kind subject_token_lifetime \

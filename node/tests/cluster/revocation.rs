@@ -402,7 +402,7 @@ mod long {
         let block = [&OF_PERSON[..], &["--mode", "block", "--for", "30d"]].concat();
         world.operate(0, "grace", &block).done();
         assert!(!world.is_active(0, &grace));
-        assert_eq!(world.try_exchange(0, "grace", 0).error_id(), "login_revoked");
+        assert_eq!(world.try_exchange(0, "grace", 0).error_id(), "subject_blocked");
         let lift = ["lift", "--upstream", "global", "--from", "value"];
         world.operate(0, "grace", &lift).lifted();
         assert!(!world.is_active(0, &grace), "a lifted block leaves a cut-off");

@@ -262,7 +262,7 @@ mod long {
             "it does not belong to a user of this region"
         );
         let blocked = world.ask_stand_in("grace", home);
-        assert_eq!((blocked.status, blocked.error_id()), (400, "login_revoked"), "{blocked:?}");
+        assert_eq!((blocked.status, blocked.error_id()), (400, "subject_blocked"), "{blocked:?}");
 
         // Operators of the stand-in end logins and clients of the other region in its name.
         let in_its_name = |words: &[&'static str]| [words, &["--home", home]].concat();

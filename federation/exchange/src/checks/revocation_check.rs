@@ -40,7 +40,10 @@ pub(crate) fn check<'a, 'policy: 'a>(
         RevocationStatus::Blocked if of_client == RevocationStatus::Blocked => {
             Err(refusal::CLIENT_BLOCKED.into())
         }
-        RevocationStatus::LoggedOut | RevocationStatus::Blocked => Err(login_revoked()),
+        // A new login does not help, so this refusal must not ask for one. It is the same for the
+        // subject and its actors, so that a client learns nothing about a party that `act` only names.
+        RevocationStatus::Blocked => Err(refusal::SUBJECT_BLOCKED.into()),
+        RevocationStatus::LoggedOut => Err(login_revoked()),
     }
 }
 
@@ -66,7 +69,8 @@ pub(crate) fn check_token(
     match revocations.login_status(&revocable, now) {
         RevocationStatus::Free => {}
         RevocationStatus::Undecided => return Err(refusal::REVOCATION_UNDECIDED.into()),
-        RevocationStatus::LoggedOut | RevocationStatus::Blocked => return Err(login_revoked()),
+        RevocationStatus::Blocked => return Err(refusal::SUBJECT_BLOCKED.into()),
+        RevocationStatus::LoggedOut => return Err(login_revoked()),
     }
     if !has_registered_clients(policy, token) {
         let text = "the client that got the token, or one before it, is no longer registered";

@@ -136,6 +136,7 @@ fn a_refusal_blames_the_client_only_for_its_token() {
         (refusal::REQUESTER_NOT_ALLOWED, invalid),
         (refusal::LOGIN_REVOKED, Denial::Unauthorized(ErrorCode::InsufficientUserAuthentication)),
         (refusal::PROOF_REPLAYED, Denial::Unauthorized(ErrorCode::InvalidDpopProof)),
+        (refusal::SUBJECT_BLOCKED, Denial::Forbidden),
         (refusal::HOME_REGION_ELSEWHERE, Denial::Forbidden),
         (refusal::SCOPE_NOT_ALLOWED, Denial::Forbidden),
         (refusal::CONDITION_NOT_MET, Denial::Forbidden),

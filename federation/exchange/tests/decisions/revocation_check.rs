@@ -120,11 +120,12 @@ fn a_blocked_person_gets_no_token_as_subject_or_actor() {
     let target = person(&world, "bob");
     revoke(&mut world, target, Mode::Block(BlockId::default()), NOW, true);
     let bob = with(&logged_in(), &json!({"sub": "bob", "auth_time": NOW}));
-    assert_eq!(refused(&world.ask(&bob)).id.as_str(), "login_revoked");
+    let refusal = refused(&world.ask(&bob));
+    assert_eq!((refusal.id.as_str(), refusal.hint), ("subject_blocked", None));
     assert!(world.ask(&logged_in()).decide().is_ok());
     let delegated = with(&logged_in(), &json!({"may_act": {"sub": "bob"}}));
     let ask = world.ask(&delegated).actor(&bob);
-    assert_eq!(refused(&ask).id.as_str(), "login_revoked");
+    assert_eq!(refused(&ask).id.as_str(), "subject_blocked");
 }
 
 #[test]
@@ -132,7 +133,7 @@ fn revoking_a_person_spares_service_with_same_name() {
     let mut world = numbered();
     let of_service = digest_key(&world).service(here(), &named("batch")).target();
     revoke(&mut world, of_service, Mode::Block(BlockId::default()), NOW, true);
-    assert_eq!(refused(&world.ask(&batch())).id.as_str(), "login_revoked");
+    assert_eq!(refused(&world.ask(&batch())).id.as_str(), "subject_blocked");
     let namesake = person(&world, "batch");
     revoke(&mut world, namesake, Mode::Block(BlockId::default()), NOW, true);
     assert!(world.ask(&batch()).decide().is_ok());
@@ -182,7 +183,7 @@ fn unreadable_login_time_precedes_every_cut_off() {
 fn empty_claim_does_not_hide_the_session() {
     let mut world = numbered();
     let target = session(&world, "s1");
-    revoke(&mut world, target, Mode::Block(BlockId::default()), NOW, true);
+    revoke(&mut world, target, Mode::Cutoff, NOW - 500, true);
     for empty in [json!(""), Value::Null] {
         let mut claims = with(&logged_in(), &json!({"session_state": "s1"}));
         claims["sid"] = empty;
@@ -209,7 +210,7 @@ fn a_blocked_service_in_act_is_found_by_the_claim_of_its_preset() {
     let mut world = numbered();
     let target = digest_key(&world).service(here(), &named("batch")).target();
     revoke(&mut world, target, Mode::Block(BlockId::default()), NOW, true);
-    for (client, refusal) in [("batch", "login_revoked"), ("other", "")] {
+    for (client, refusal) in [("batch", "subject_blocked"), ("other", "")] {
         let token = with(&ada(), &json!({"act": {"sub": "0d9b7a11", "azp": client}}));
         assert_eq!(world.ask(&token).refusal(), refusal);
     }

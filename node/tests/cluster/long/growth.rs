@@ -38,7 +38,7 @@ impl TokenPair {
             let blocked = world.sign(&world.claims("barbara", "eu-central", 0));
             let is_final = |answer: &Answer| answer.status != 503;
             let refused = world.ask_until(machine, "/token", &exchange_of(&blocked), is_final);
-            assert_eq!(refused.error_id(), "login_revoked", "{refused:?}");
+            assert_eq!(refused.error_id(), "subject_blocked", "{refused:?}");
             let again = world.exchange(machine, "grace");
             assert_eq!(user_and_key(&again), user_and_key(&self.valid));
         }

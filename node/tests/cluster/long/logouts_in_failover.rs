@@ -98,6 +98,7 @@ fn wait_until_ended(world: &World, node: usize, token: &TrackedToken) {
 #[test]
 fn a_logout_between_the_loss_and_the_evacuation_holds_at_the_stand_in_and_after_the_return() {
     const ENDED: [&str; 3] = ["ada", "grace", "joan"];
+    const REFUSALS: [&str; 3] = ["login_revoked", "subject_blocked", "login_revoked"];
     let mut world = World::form_with(Plan::PRODUCT, |lab| {
         prepare(lab);
         open_the_border(lab);
@@ -111,7 +112,7 @@ fn a_logout_between_the_loss_and_the_evacuation_holds_at_the_stand_in_and_after_
 
     // The home region may fail at any moment, so the stand-in does not wait for its silence.
     report_account(&world, STAND_IN, "disabled", "barbara", 4_000);
-    wait_until("the block at home", || refusal(&world, HOME, "barbara") == "login_revoked");
+    wait_until("the block at home", || refusal(&world, HOME, "barbara") == "subject_blocked");
     report_account(&world, STAND_IN, "enabled", "barbara", 3_500);
     wait_until("the release at home", || refusal(&world, HOME, "barbara").is_empty());
 
@@ -130,7 +131,7 @@ fn a_logout_between_the_loss_and_the_evacuation_holds_at_the_stand_in_and_after_
     }
 
     evacuate(&world);
-    assert_eq!(ENDED.map(|person| refusal(&world, STAND_IN, person)), ["login_revoked"; 3]);
+    assert_eq!(ENDED.map(|person| refusal(&world, STAND_IN, person)), REFUSALS);
     wait_until("the release that has waited", || refusal(&world, STAND_IN, "mary").is_empty());
     assert_eq!(push(&world, STAND_IN, &enabled).status, 202);
 
@@ -147,7 +148,7 @@ fn a_logout_between_the_loss_and_the_evacuation_holds_at_the_stand_in_and_after_
     });
 
     bring_back(&world);
-    assert_eq!(ENDED.map(|person| refusal(&world, HOME, person)), ["login_revoked"; 3]);
+    assert_eq!(ENDED.map(|person| refusal(&world, HOME, person)), REFUSALS);
     for (token, refresh_token) in &logins {
         assert!(!world.is_active(HOME, token));
         let form = [("grant_type", "refresh_token"), ("refresh_token", refresh_token)];

@@ -191,7 +191,7 @@ fn assert_returns(kept_files: &[&str], recover: impl FnOnce(&mut Lab, &Backup) -
         Some(world.try_exchange(EU, "grace", 0))
             .filter(|answer| answer.error_id() != "revocation_undecided")
     });
-    assert_eq!(blocked.error_id(), "login_revoked");
+    assert_eq!(blocked.error_id(), "subject_blocked");
     assert!(!world.is_active(EU, &of_eu));
     wait_until_replaced(&mut world.lab, US, &old_node, result["node"].as_str().unwrap());
     for node in [EU, US] {

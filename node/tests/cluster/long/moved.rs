@@ -33,7 +33,7 @@ fn a_user_with_another_home_region_is_a_new_user_there() {
     let block = [&OF_PERSON[..], &["--mode", "block", "--for", "30d"]].concat();
     world.operate(OLD, "ada", &block).done();
     assert!(!world.is_active(OLD, &old));
-    assert_eq!(refusal(OLD, &earlier), "login_revoked");
+    assert_eq!(refusal(OLD, &earlier), "subject_blocked");
     assert!(world.is_active(NEW, &new), "a block belongs to one region");
     world.exchange_token(NEW, &later);
     world.lab.finish();

@@ -43,7 +43,9 @@ impl World {
     /// Waits until a person gets no token at a node.
     fn wait_until_refused(&self, node: usize, person: &str) {
         wait_until("a refusal", || {
-            self.try_exchange(node, person, 0).error_id() == "login_revoked"
+            // 0.2.0 has no refusal of its own for a block.
+            let answer = self.try_exchange(node, person, 0);
+            ["subject_blocked", "login_revoked"].contains(&answer.error_id())
         });
     }
 
@@ -201,7 +203,7 @@ fn machines_of_both_releases_share_a_database() {
     // A token from before the update has no sealed actors, but begins no new chain.
     world.exchange(NEW, "early agent");
     world.block(NEW, "early agent");
-    assert_eq!(world.call(NEW, &by_agent).error_id(), "login_revoked");
+    assert_eq!(world.call(NEW, &by_agent).error_id(), "subject_blocked");
     // The older machine knows nothing of heartbeats either.
     wait_for_stream(&world.lab, NEW, r#""event":"heartbeat""#);
     for machine in [OLD, NEW] {

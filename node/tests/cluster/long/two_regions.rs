@@ -278,7 +278,7 @@ fn the_deciding_region_is_lost_and_returns_into_the_next_epoch() {
     assert_eq!(subject_of(&after), subject_of(&before));
     assert!(!world.is_active(EU, &before));
     assert_eq!(world.revoke_until_acknowledged(EU, &after.token).status, 200);
-    wait_until("the block", || world.try_exchange(EU, "grace", 0).error_id() == "login_revoked");
+    wait_until("the block", || world.try_exchange(EU, "grace", 0).error_id() == "subject_blocked");
     let log = world.lab.node(EU).log();
     assert!(!log.contains("founded the next epoch"), "the node began in the old epoch: {log}");
 }

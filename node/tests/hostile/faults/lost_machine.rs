@@ -108,7 +108,7 @@ fn a_block_that_was_lifted_does_not_return_with_the_next_ledger() {
     let mut lab = Lab::start();
     lab.issued();
     revoke(&lab, &["subject", "--mode", "block", "--for", "30d"]);
-    assert_eq!(outcome(&lab.send(&exchange(&lab))), (400, "login_revoked"));
+    assert_eq!(outcome(&lab.send(&exchange(&lab))), (400, "subject_blocked"));
     // Revocations are sent again in the order of their times, and this clock stands still.
     lab.clock.advance(1);
     revoke(&lab, &["lift"]);

@@ -236,7 +236,7 @@ class Helm(Component):
         require(self.region.is_active(after) and not self.region.is_active(before), "only earlier tokens have ended")
         # The login is later than the block, so a mere cut-off would let it pass.
         refused = self.region.exchange(sub=BLOCKED_USER, auth_time=int(time.time()))
-        require(refused.status_code == 400 and "login_revoked" in refused.text, "the block holds", refused.text)
+        require(refused.status_code == 400 and "subject_blocked" in refused.text, "the block holds", refused.text)
 
     def try_copy(self):
         """A file copied from a pod with an added container."""

@@ -124,7 +124,7 @@ class Client:
                 return token
             except ExequaturError as error:
                 now = time.monotonic()
-                if entry.token and now < entry.ends_at and error.id != "login_revoked":
+                if entry.token and now < entry.ends_at and error.id not in ("login_revoked", "subject_blocked"):
                     entry.renew_at = min(now + PAUSE_SECONDS, entry.ends_at)
                     return entry.token
                 entry.token = None

@@ -121,7 +121,8 @@ export class Client {
         return token;
       } catch (error) {
         const now = performance.now();
-        if (entry.token && now < entry.endsAt && !(error instanceof ExequaturError && error.id === 'login_revoked')) {
+        const isRevoked = error instanceof ExequaturError && ['login_revoked', 'subject_blocked'].includes(error.id ?? '');
+        if (entry.token && now < entry.endsAt && !isRevoked) {
           entry.renewAt = Math.min(now + 1000 * PAUSE_SECONDS, entry.endsAt);
           return entry.token;
         }

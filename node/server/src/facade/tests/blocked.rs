@@ -142,3 +142,22 @@ async fn only_a_fresh_view_says_what_blocks_a_person() {
     lab.confirm();
     assert!(lab.facade.blocks(&ADA, false).unwrap().is_empty(), "the block has ended");
 }
+
+#[tokio::test]
+async fn a_blocked_person_is_not_asked_to_log_in_again() {
+    let lab = Lab::start().await;
+    lab.confirm();
+    let earlier = lab.token(ORDERS).await;
+    block_ada(&lab);
+    lab.pass(10);
+    lab.confirm();
+    let after_new_login = lab.provider_token("new");
+    let refused = lab.exchange_token(&after_new_login, ORDERS).await;
+    assert_eq!(refused.error(), (400, "subject_blocked".to_owned()));
+    assert!(refused.json.get("max_age").is_none());
+    let form = [("token", after_new_login.as_str()), ("resource", ORDERS), ("swap", "true")];
+    let at_gateway = lab.post(Endpoint::Verify, &form, "*/*").await;
+    assert_eq!(at_gateway.error(), (403, "subject_blocked".to_owned()));
+    let introspected = lab.introspect(&earlier).await.json;
+    assert!(!introspected.to_string().contains("blocked"), "{introspected}");
+}

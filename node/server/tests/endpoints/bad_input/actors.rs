@@ -48,14 +48,14 @@ fn call(lab: &Lab, token: &str) -> OAuthRequest {
 }
 
 /// Checks that `end` ends the token of `exchange` and its chain, and no token of another agent.
-fn assert_ends(lab: &Lab, exchange: &OAuthRequest, end: impl FnOnce()) {
+fn assert_ends(lab: &Lab, exchange: &OAuthRequest, refusal: &str, end: impl FnOnce()) {
     let token = lab.issued_by(exchange);
     let next = lab.issued_by(&call(lab, &token));
     let of_colleague = lab.issued_by(&with_actor_token(lab, "colleague"));
     end();
     assert!(!lab.is_active(&token));
-    assert_eq!(settled(lab, &call(lab, &token)).error_id(), "login_revoked");
-    assert_eq!(settled(lab, exchange).error_id(), "login_revoked");
+    assert_eq!(settled(lab, &call(lab, &token)).error_id(), refusal);
+    assert_eq!(settled(lab, exchange).error_id(), refusal);
     for ended in [token, next] {
         let (path, _, index) = reference(&ended);
         until_revoked(lab, &path, index);
@@ -67,7 +67,7 @@ fn assert_ends(lab: &Lab, exchange: &OAuthRequest, end: impl FnOnce()) {
 #[test]
 fn a_disabled_agent_acts_no_more() {
     let lab = running();
-    assert_ends(&lab, &with_actor_token(&lab, "agent"), || {
+    assert_ends(&lab, &with_actor_token(&lab, "agent"), "subject_blocked", || {
         accept(&lab, &dated(&lab, DISABLED, "agent", lab.now()));
     });
 }
@@ -75,7 +75,7 @@ fn a_disabled_agent_acts_no_more() {
 #[test]
 fn the_logout_of_an_agent_ends_the_tokens_of_that_session() {
     let lab = running();
-    assert_ends(&lab, &with_actor_token(&lab, "agent"), || {
+    assert_ends(&lab, &with_actor_token(&lab, "agent"), "login_revoked", || {
         let logout = logouts::logout(&lab, "agent").with(&json!({"sub": null}));
         assert_eq!(settled(&lab, &logouts::request(&logout.sign(&lab.keys.es))).status, 200);
     });
@@ -87,7 +87,7 @@ fn a_disabled_agent_whom_the_provider_names_in_act_acts_no_more() {
     let latest = json!({"sub": "first"});
     let earlier = json!({"sub": "a service", "act": {"sub": "second"}});
     for (agent, act) in [("first", latest), ("second", earlier)] {
-        assert_ends(&lab, &with_act(&lab, act), || {
+        assert_ends(&lab, &with_act(&lab, act), "subject_blocked", || {
             accept(&lab, &dated(&lab, DISABLED, agent, lab.now()));
         });
     }

@@ -96,7 +96,7 @@ impl Withdrawal {
     /// out of service serves nothing either, which says nothing about the withdrawal.
     pub(super) fn is_refusal(self, answer: &str) -> bool {
         answer.contains(match self {
-            Self::BlockBeforeBackup | Self::BlockAfterBackup => "`login_revoked`",
+            Self::BlockBeforeBackup | Self::BlockAfterBackup => "`subject_blocked`",
             Self::RevokedToken => INACTIVE,
             Self::RemovedClient => "`client_authentication_failed`",
         })
