@@ -69,7 +69,9 @@ fn provider_and_operator_lift_only_their_own_blocks() {
     assert!(last_heard(&world, 1).is_u64());
     assert!(operate(&["lift"]).err.contains("--origin"));
     assert!(shown().contains("1 block of accounts"), "{}", shown());
-    let checked = operate(&["check"]);
+    let checked = wait_for("a fresh view", || {
+        Some(operate(&["check"])).filter(|checked| checked.code != Some(2))
+    });
     assert!(checked.out.contains("provider `global`, with `account-disabled`"), "{checked:?}");
     checked.refused(4);
     operate(&["lift", "--origin", "provider"]);
