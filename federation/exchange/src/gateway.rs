@@ -292,9 +292,8 @@ impl Denial {
             refusal::HOME_REGION_UNKNOWN,
             refusal::SCOPE_NOT_ALLOWED,
             refusal::SERVICE_NOT_ALLOWED,
-            refusal::SUBJECT_ID_UNUSABLE,
-
             refusal::SUBJECT_BLOCKED,
+            refusal::SUBJECT_ID_UNUSABLE,
             refusal::SUBJECT_TOKEN_CLAIMS,
             refusal::TARGET_TENANT,
         ];
