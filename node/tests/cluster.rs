@@ -60,6 +60,7 @@ mod cluster {
         mod monitoring;
         mod moved;
         mod names;
+        mod onward;
         mod partitions;
         mod paused;
         mod previous_release;

@@ -128,6 +128,12 @@ impl Tile {
         self.level > Some(0)
     }
 
+    /// Returns true for a file of records that lacks some of them.
+    #[must_use]
+    pub const fn is_thinned(self) -> bool {
+        self.is_thinned
+    }
+
     /// Returns the numbers of the records below the tile.
     #[must_use]
     pub fn records(self) -> Range<u64> {

@@ -2,13 +2,17 @@
 //!
 //! A hold wins over every period, and the minimum period over a person's request.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use exequatur_core::time::{Ttl, UnixTime};
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::IgnoredAny};
+use serde_json::Value;
 
-use crate::EventKind;
+use crate::{EventKind, SealedRecord};
 
 /// The records that have the same period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +34,37 @@ pub struct RecordFacts {
     pub class: RecordClass,
     /// The client that the record names.
     pub client: Option<String>,
+    /// The region of the user that it is about.
+    pub user: UserOrigin,
+}
+
+/// The region of the user that a record is about, as far as its public part shows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum UserOrigin {
+    /// The region of the log, or the record is about no user.
+    Here,
+    /// The region with this name, for which the log's region stands in, or from which the user has come.
+    Region(String),
+    /// Any other region. The record of a service's call for a visitor does not say which one.
+    Abroad,
+}
+
+impl UserOrigin {
+    /// Returns whether the user may belong to another region with this name.
+    #[must_use]
+    pub fn may_be(&self, home: &str) -> bool {
+        match self {
+            Self::Here => false,
+            Self::Region(name) => name == home,
+            Self::Abroad => true,
+        }
+    }
+
+    /// Returns whether the user may belong to one of these other regions.
+    #[must_use]
+    pub fn may_be_among(&self, homes: &BTreeSet<String>) -> bool {
+        homes.iter().any(|home| self.may_be(home))
+    }
 }
 
 /// Records that are neither deleted nor erased, as for a lawsuit.
@@ -66,6 +101,10 @@ pub struct Retention {
     pub changes: Ttl,
     /// The period in which no request of a person erases anything.
     pub minimum: Option<Ttl>,
+    /// What other regions have approved as `minimum` for their users, by the name of the region.
+    pub guest_minimums: BTreeMap<String, Option<Ttl>>,
+    /// The region to whose users the periods are limited. Without it, they apply to all records.
+    pub only_of: Option<String>,
     /// The holds.
     pub holds: Holds,
 }
@@ -127,6 +166,17 @@ impl EventKind {
 }
 
 impl RecordFacts {
+    /// Does the same as [`Self::read`] for a record that may never have had a personal part. The public part
+    /// alone does not tell a call for a visitor from a call with a client's own token.
+    #[must_use]
+    pub fn from_sealed(sealed: &SealedRecord, recorded_at: UnixTime) -> Self {
+        let mut facts = Self::read(&sealed.record, recorded_at);
+        if facts.user == UserOrigin::Abroad && sealed.personal_digest == [0; 32] {
+            facts.user = UserOrigin::Here;
+        }
+        facts
+    }
+
     /// Reads the public part of a record. One that this release does not understand is permanent, and
     /// counts as from `recorded_at` if it has no time.
     #[must_use]
@@ -136,13 +186,35 @@ impl RecordFacts {
             at: UnixTime,
             event: &'a str,
             client: Option<String>,
+            // Other events may use these names for other types.
+            home: Option<Value>,
+            border: Option<Value>,
+            service: Option<IgnoredAny>,
+            upstream: Option<IgnoredAny>,
+            parent_token_id: Option<IgnoredAny>,
         }
         match serde_json::from_slice(json) {
-            Ok(Members { at, event, client }) => {
+            Ok(Members { at, event, client, home, border, service, upstream, parent_token_id }) => {
+                let named = border.as_ref().and_then(|border| border.get("from")).or(home.as_ref());
+                // The chain of each user of this region begins with a token of one of its upstreams.
+                let is_call_for_visitor = event == EventKind::TokenAuthorized.as_str()
+                    && parent_token_id.is_some()
+                    && upstream.is_none()
+                    && service.is_none();
+                let user = match named.and_then(Value::as_str) {
+                    Some(region) => UserOrigin::Region(region.to_owned()),
+                    None if is_call_for_visitor => UserOrigin::Abroad,
+                    None => UserOrigin::Here,
+                };
                 let class = EventKind::find(event).map_or(RecordClass::Permanent, EventKind::class);
-                Self { at, class, client }
+                Self { at, class, client, user }
             }
-            Err(_) => Self { at: recorded_at, class: RecordClass::Permanent, client: None },
+            Err(_) => Self {
+                at: recorded_at,
+                class: RecordClass::Permanent,
+                client: None,
+                user: UserOrigin::Here,
+            },
         }
     }
 }
@@ -181,12 +253,22 @@ impl Retention {
     #[must_use]
     pub fn retains(&self, record: &RecordFacts) -> Option<Retained> {
         let hold = self.holds.covering(record).map(|name| Retained::Hold(Some(name.to_owned())));
-        let until = self.minimum.map(|minimum| record.at.plus(minimum));
+        let approved = self.guest_minimums.iter().filter(|(home, _)| record.user.may_be(home));
+        let minimum = approved.map(|(_, minimum)| *minimum).fold(self.minimum, Ord::min);
+        let until = minimum.map(|minimum| record.at.plus(minimum));
         hold.or_else(|| until.filter(|until| *until >= self.now).map(Retained::Minimum))
     }
 
+    /// Returns whether the periods apply to a record.
+    #[must_use]
+    pub fn is_for(&self, record: &RecordFacts) -> bool {
+        self.only_of.as_ref().is_none_or(|home| record.user.may_be(home))
+    }
+
     fn has_ended(&self, period: Ttl, record: &RecordFacts) -> bool {
-        record.at < self.now.minus(period) && self.holds.covering(record).is_none()
+        self.is_for(record)
+            && record.at < self.now.minus(period)
+            && self.holds.covering(record).is_none()
     }
 }
 
@@ -228,7 +310,51 @@ mod tests {
         let [personal, requests, changes, minimum] = [100, 200, 500, 50].map(Ttl::from_seconds);
         let hold = Hold { from: at(10), to: Some(at(20)), client: Some("held".to_owned()) };
         let holds = Holds { revision: 1, by_name: [("case".to_owned(), hold)].into() };
-        Retention { now: at(1_000), personal, requests, changes, minimum: Some(minimum), holds }
+        Retention {
+            now: at(1_000),
+            personal,
+            requests,
+            changes,
+            minimum: Some(minimum),
+            holds,
+            ..Retention::default()
+        }
+    }
+
+    #[test]
+    fn a_call_without_a_person_is_no_visitors() {
+        let json = br#"{"at":1,"event":"token_authorized","parent_token_id":"1"}"#;
+        for (digest, expected) in [(0, UserOrigin::Here), (1, UserOrigin::Abroad)] {
+            let sealed = SealedRecord {
+                record: json.to_vec(),
+                personal: None,
+                salt: Default::default(),
+                personal_digest: [digest; 32],
+                leaf: [0; 32],
+            };
+            assert_eq!(RecordFacts::from_sealed(&sealed, at(0)).user, expected);
+        }
+    }
+
+    #[test]
+    fn users_of_another_region_have_only_the_minimum_that_it_has_approved() {
+        let token = |members: &str| {
+            let json = format!(r#"{{"at":990,"event":"token_authorized",{members}}}"#);
+            RecordFacts::read(json.as_bytes(), at(0))
+        };
+        let rules = Retention { guest_minimums: [("eu".to_owned(), None)].into(), ..rules() };
+        for (members, is_retained) in [
+            (r#""upstream":"global""#, true),
+            (r#""upstream":"global","border":{"to":"eu"}"#, true),
+            (r#""upstream":"global","parent_token_id":"1""#, true),
+            (r#""service":true,"parent_token_id":"1""#, true),
+            (r#""upstream":"global","home":"ap""#, true),
+            (r#""upstream":"global","home":"eu""#, false),
+            (r#""border":{"from":"eu"}"#, false),
+            (r#""parent_token_id":"1""#, false),
+        ] {
+            assert_eq!(rules.retains(&token(members)).is_some(), is_retained, "{members}");
+        }
     }
 
     #[test]

@@ -2,6 +2,10 @@
 //!
 //! Tiles are written first, then `edges/SIZE` and `heads/SIZE`, and the position in the database last. So
 //! a copy that was interrupted is repeated. Every file is proven before it is written.
+//!
+//! An archive that another region has not approved gets only the leaves of the records of that region's
+//! users, in the files for deleted records. So it verifies, and has the region's own records. After the
+//! approval it gets the whole files beside those.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -37,6 +41,8 @@ pub(crate) struct LogCopy<'a> {
     pub(crate) log: LogId,
     pub(crate) path: LogPath,
     pub(crate) now: UnixTime,
+    /// The part of the log in which the archive may lack records that were withheld.
+    pub(crate) gaps: Range<u64>,
 }
 
 /// What an archive has at a path.
@@ -95,6 +101,9 @@ impl LogCopy<'_> {
         };
         if from < size {
             Box::pin(self.declare_content(from)).await?;
+            if !self.archive.withheld.is_empty() {
+                Progress::withheld(self.store, &self.archive.to).raise(self.log, size).await?;
+            }
             let edge = self.write_tiles(from, &signed, earlier).await?;
             self.write_head(&signed, &edge).await?;
             progress.raise(self.log, size).await?;
@@ -104,7 +113,20 @@ impl LogCopy<'_> {
             // The log has expired or is in cold storage, and is left alone.
             return Ok(true);
         }
+        Box::pin(self.fill_gaps(&signed)).await?;
         self.renew_checkpoint(&signed).await
+    }
+
+    /// Writes the records that were withheld, once all regions have approved the archive.
+    async fn fill_gaps(&self, signed: &SignedHead) -> Result<(), ArchiveError> {
+        if self.gaps.is_empty() || !self.archive.withheld.is_empty() {
+            return Ok(());
+        }
+        // Files that have expired must not come back.
+        let unexpired = self.first_unexpired(signed.head.size, &signed.head).await?;
+        self.write_tiles(unexpired.max(self.gaps.start), signed, None).await?;
+        let supplied = Progress::supplied(self.store, &self.archive.to);
+        Ok(supplied.raise(self.log, self.gaps.end).await?)
     }
 
     fn head_path(&self, size: u64) -> String {
@@ -329,6 +351,7 @@ impl LogCopy<'_> {
         let has_records = self.archive.content == ArchiveContent::Records;
         let logs = DatabaseLogs(self.store);
         let mut reader = TileReader::new(&logs, self.log);
+        reader.withholds.clone_from(&self.archive.withheld);
         let mut read = ProvenTiles::default();
         let wanted: Vec<Tile> =
             Tile::proving(records.clone(), signed.head.size, has_records).collect();
@@ -352,6 +375,14 @@ impl LogCopy<'_> {
             // A tile is written whole, also with the records that an earlier partial tile has.
             let written = records.start - records.start % TILE_WIDTH..records.end;
             read.lacking.extend(proven.gaps(&written));
+        }
+        for run in reader.withheld.iter() {
+            read.lacking.remove(run.clone());
+        }
+        // Only a full tile can lack records. The others of the last tile follow when it is full.
+        let partial = signed.head.size - signed.head.size % TILE_WIDTH..signed.head.size;
+        if !partial.is_empty() && reader.withheld.overlaps(&partial) {
+            read.lacking.remove(partial);
         }
         Ok(read)
     }
@@ -381,8 +412,12 @@ impl LogCopy<'_> {
     }
 
     async fn write_tile(&self, tile: Tile, file: &[u8]) -> Result<(), ArchiveError> {
-        create(self.to, format!("{}/{tile}", self.path), file, |kept| tile.is_same(kept, file))
-            .await
+        // No file is replaced, so one that lacks withheld records stays if the tile still is not whole.
+        let may_have_less = tile.is_thinned() && !self.gaps.is_empty();
+        let is_same = |kept: &[u8]| {
+            tile.is_same(kept, file) || may_have_less && tile.covers(file, tile, kept)
+        };
+        create(self.to, format!("{}/{tile}", self.path), file, is_same).await
     }
 
     async fn write_head(&self, signed: &SignedHead, hashes: &[u8]) -> Result<(), ArchiveError> {

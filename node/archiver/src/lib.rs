@@ -17,10 +17,16 @@ mod progress;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, convert::Infallible, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    path::PathBuf,
+    sync::Arc,
+    time::Duration,
+};
 
 use exequatur_archive::{BEGUN, CHECKPOINT, FilePart, KEYS, KeyList, LogPath, Tile, VerifyError};
-use exequatur_audit::LogTile;
+use exequatur_audit::{Entry, LogTile, RecordFacts, SealedRecord, TILE_WIDTH, TileContent};
 use exequatur_core::{
     region::RegionId,
     time::{Ttl, UnixTime},
@@ -33,6 +39,7 @@ use exequatur_providers::Egress;
 use exequatur_store::{LogId, LogReader, ProofError, Store, StoreError, TrustedHeads};
 use exequatur_verify::jose::sha256;
 use futures_util::future::{BoxFuture, join_all};
+use rangemap::RangeSet;
 
 pub use self::{
     bucket_reader::{BucketReadError, BucketReader},
@@ -157,6 +164,10 @@ pub struct TileReader<'a> {
     log: LogId,
     /// The tile that was read last, by its index. So records and their leaves are of the same moment.
     last: Option<(u64, LogTile)>,
+    /// The regions whose users' records are left out, as if they were deleted.
+    withholds: BTreeSet<String>,
+    /// The records that were left out so far.
+    withheld: RangeSet<u64>,
 }
 
 impl Archiver {
@@ -285,7 +296,10 @@ impl Archiver {
                 continue;
             }
             let path = LogPath { region: self.region.to_string(), log: log.to_string() };
+            let withheld = Progress::withheld(store, &archive.to).read(log).await?;
+            let supplied = Progress::supplied(store, &archive.to).read(log).await?;
             let copy = LogCopy {
+                gaps: supplied..withheld,
                 store,
                 prover: &prover,
                 archive,
@@ -367,8 +381,33 @@ fn describe_overdue(limit: Duration) -> String {
 impl<'a> TileReader<'a> {
     /// Creates a reader of a log.
     #[must_use]
-    pub const fn new(logs: &'a dyn LogReader, log: LogId) -> Self {
-        Self { logs, log, last: None }
+    pub fn new(logs: &'a dyn LogReader, log: LogId) -> Self {
+        Self { logs, log, last: None, withholds: BTreeSet::new(), withheld: RangeSet::new() }
+    }
+
+    /// Reads a tile, with only the leaf of each record that is withheld.
+    async fn source(&mut self, index: u64) -> Result<LogTile, StoreError> {
+        let mut source = self.logs.tile(self.log, index).await?;
+        if !self.withholds.is_empty()
+            && let TileContent::Entries(entries) = &mut source.content
+        {
+            for (seq, entry) in (index * TILE_WIDTH..).zip(entries) {
+                let Some(record) = entry.record() else { continue };
+                let facts = RecordFacts::from_sealed(record, UnixTime::default());
+                if !facts.user.may_be_among(&self.withholds) {
+                    continue;
+                }
+                // The proof covers only the leaf. Without this check, a writer of the database could keep
+                // any record from the archive by writing another region's name into it.
+                let computed = SealedRecord::from_entry(&record.to_entry());
+                if computed.is_none_or(|computed| computed.leaf != record.leaf) {
+                    return Err(StoreError::Altered { records: seq..seq + 1 });
+                }
+                *entry = Entry::Deleted(entry.leaf());
+                self.withheld.insert(seq..seq + 1);
+            }
+        }
+        Ok(source)
     }
 
     /// Returns the file of a tile, which is not verified, or `None` if its content was deleted. The file
@@ -381,7 +420,7 @@ impl<'a> TileReader<'a> {
         for index in tile.sources() {
             let source = match self.last.take().filter(|(last, _)| *last == index) {
                 Some((_, source)) => source,
-                None => self.logs.tile(self.log, index).await?,
+                None => self.source(index).await?,
             };
             let part = tile.part(&source).ok_or(StoreError::Altered { records: tile.records() })?;
             self.last = Some((index, source));

@@ -25,6 +25,16 @@ impl<'a> Progress<'a> {
         Self::new(store, "archive-day", to)
     }
 
+    /// The size of the newest head up to which records of other regions' users may have been withheld.
+    pub(crate) fn withheld(store: &'a dyn Store, to: &ArchiveTarget) -> Self {
+        Self::new(store, "archive-withheld", to)
+    }
+
+    /// The size up to which the place has got those records afterwards.
+    pub(crate) fn supplied(store: &'a dyn Store, to: &ArchiveTarget) -> Self {
+        Self::new(store, "archive-supplied", to)
+    }
+
     /// The name depends on the place alone: an archive that is renamed still has what it had.
     fn new(store: &'a dyn Store, kind: &str, to: &ArchiveTarget) -> Self {
         let place = match to {

@@ -194,6 +194,7 @@ impl Archived {
         let store =
             AuthenticatedStore::new(Arc::clone(database), RowKey::new(&[1; 32]), files, condition);
         let archive = AuditArchive {
+            withheld: [].into(),
             name: "local".to_owned(),
             to: ArchiveTarget::Folder("archive".to_owned()),
             jurisdiction: Jurisdiction::new("EU").unwrap(),
@@ -279,6 +280,7 @@ impl Archived {
             changes: period,
             minimum: None,
             holds: Holds::default(),
+            ..Retention::default()
         };
         let rows = self.database.retention();
         rows.pack(now, &NoPersons).await.unwrap();
@@ -672,4 +674,37 @@ mod long {
         }
         assert!(is_reported());
     }
+}
+
+#[tokio::test]
+async fn records_of_another_regions_users_arrive_only_after_its_approval() {
+    let mut archived = Archived::new().await;
+    let of_guest = Event::OperatorRevoked {
+        operator: "lead".to_owned(),
+        kind: "subject",
+        name: None,
+        home: Some(RegionId::new("ap").unwrap()),
+        mode: "block",
+        receipt: String::new(),
+    };
+    let of_guest = AuditRecord::new(archived.clock.now(), None, of_guest);
+    for own in [10, 580] {
+        archived.record(own).await;
+        archived.audit.record_only(&of_guest).await.unwrap();
+    }
+    archived.record(8).await;
+    let mut unapproved = archived.archiver(&archived.database);
+    unapproved.archives[0].withheld.insert("ap".to_owned());
+    archived.turn_of(&unapproved).await.unwrap();
+    assert_eq!(proven(&verify(&archived.files())), [(0, 10), (11, 512)]);
+    assert_eq!(archived.position().await, 600, "no deletion waits for the approval");
+
+    archived.record(200).await;
+    let mut unapproved = archived.archiver(&archived.database);
+    unapproved.archives[0].withheld.insert("ap".to_owned());
+    archived.turn_of(&unapproved).await.unwrap();
+    assert_eq!(proven(&verify(&archived.files())), [(0, 10), (11, 591), (592, 800)]);
+
+    archived.turn().await.unwrap();
+    assert_eq!(proven(&verify(&archived.files())), [(0, 800)]);
 }

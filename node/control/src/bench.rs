@@ -704,6 +704,10 @@ impl Installer for Node {
         Box::pin(async { (Arc::new(self.region.document.clone()), prepared) })
     }
 
+    fn current_approvals(&self) -> Arc<Approvals> {
+        Arc::clone(&self.approvals().borrow())
+    }
+
     fn set_standing(&self, standing: Option<Standing>) {
         let announcement = standing.map(|standing| standing.announcement);
         if *self.announcement.borrow() != announcement {

@@ -7,7 +7,7 @@ use exequatur_policy::{federation::FederationDocument, region_policy::RegionPoli
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::Trial;
+use crate::{Approvals, Trial};
 
 /// A revision with all that the node needs to serve it, such as keys and clients for providers. Only
 /// the [`Installer`] that has made it knows these parts.
@@ -49,6 +49,9 @@ pub trait Installer: Send + Sync {
     /// Returns the federation document that the node applies, and the revision that it serves. The node
     /// prepares that revision again when the document or an approval changes.
     fn installed(&self) -> BoxFuture<'_, (Arc<FederationDocument>, Arc<dyn Prepared>)>;
+
+    /// Returns the approvals that limit each revision now.
+    fn current_approvals(&self) -> Arc<Approvals>;
 
     /// Lets the node serve clients, or with `None`, refuse them because it lacks the revision in force.
     fn set_standing(&self, standing: Option<Standing>);

@@ -5,6 +5,7 @@
 //! rows. Deletions, holds and requests about persons are recorded before they take effect.
 
 mod census;
+mod guests;
 mod holds;
 mod linked_part;
 mod persons;
@@ -70,17 +71,23 @@ pub enum RetentionError {
 /// most an hour.
 #[must_use]
 pub fn interval(settings: &Audit) -> Duration {
-    Duration::from_secs((settings.keep.seconds() / 10).clamp(1, INTERVAL_MAX).into())
+    let approved = settings.guests.values().map(|terms| terms.keep);
+    Duration::from_secs(
+        (approved.fold(settings.keep.seconds(), u32::min) / 10).clamp(1, INTERVAL_MAX).into(),
+    )
 }
 
 impl Custodian {
-    /// Erases the personal parts that are due in all logs, and returns their number.
+    /// Erases the personal parts that are due in all logs, and returns the number of those that
+    /// `audit.keep` has ended.
     ///
     /// # Errors
     /// The clocks differ, the database fails, or the holds have changed.
     pub async fn erase_expired(&self) -> Result<u64, RetentionError> {
         let rules = self.rules(self.past.ok_or(RetentionError::Clock)?).await?;
-        Ok(self.store.retention().erase_expired(&rules, &self.persons).await?)
+        let erased = self.store.retention().erase_expired(&rules, &self.persons).await?;
+        Box::pin(self.erase_guests(&rules)).await?;
+        Ok(erased)
     }
 
     /// Returns a time before which `audit.keep` has erased every personal part, or `None` if a hold or a
@@ -97,7 +104,21 @@ impl Custodian {
 
     async fn rules(&self, now: UnixTime) -> Result<Retention, RetentionError> {
         let Audit { keep: personal, requests, changes, minimum, .. } = self.settings;
-        Ok(Retention { now, personal, requests, changes, minimum, holds: self.holds().await? })
+        let guests = self.settings.guests.iter();
+        let guest_minimums = guests
+            .map(|(home, terms)| (home.clone(), terms.minimum.map(Ttl::from_seconds)))
+            .collect();
+        let holds = self.holds().await?;
+        Ok(Retention {
+            now,
+            personal,
+            requests,
+            changes,
+            minimum,
+            guest_minimums,
+            only_of: None,
+            holds,
+        })
     }
 
     async fn record(&self, event: Event) -> Result<(), RetentionError> {

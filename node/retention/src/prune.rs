@@ -44,9 +44,13 @@ impl Custodian {
         for stored in self.store.audit_logs().await? {
             let is_abandoned = stored.last_recorded_at < rules.now.minus(ABANDONED_AFTER);
             if stored.log == self.store.log() || is_abandoned {
-                match self.prune_log(&stored, &rules, archives).await {
-                    Ok(records) => deleted += records,
-                    Err(error) => fault = fault.or(Some(error)),
+                let own = self.prune_log(&stored, &rules, archives).await;
+                let of_guests = Box::pin(self.prune_guests(&stored, &rules, archives)).await;
+                for outcome in [own, of_guests] {
+                    match outcome {
+                        Ok(records) => deleted += records,
+                        Err(error) => fault = fault.or(Some(error)),
+                    }
                 }
             }
         }
@@ -59,24 +63,12 @@ impl Custodian {
         rules: &Retention,
         archives: &Archiver,
     ) -> Result<u64, RetentionError> {
-        let store = self.store.as_ref();
-        let rows = store.retention();
+        let rows = self.store.retention();
         let log = stored.log;
         if rows.due_tiles(log, stored.edge.size(), rules).await?.is_empty() {
             return Ok(0);
         }
-        let Some(head) = self.anchor(log).await? else { return Ok(0) };
-        let mut end = head.size.min(archives.archived(log).await?);
-        if log != store.log() {
-            // A log that has lost its end gets no further checkpoint, and a deletion that reaches beyond
-            // the last one excuses nothing in a bundle. In the own log, the deletion waits for a later one.
-            end = end.min(store.final_head(log, None).await?.map_or(0, |saved| saved.size));
-        }
-        for stream in &self.settings.streams {
-            // A stream that is younger than a log's last writer never copies that log.
-            let position = stream_position(store, &stream.name, log).await?;
-            end = position.map_or(end, |position| end.min(position.next));
-        }
+        let Some((head, end)) = self.deletable(log, archives).await? else { return Ok(0) };
         let mut deleted = 0;
         // A tile stays due if it keeps a record for the sake of its predecessor.
         let mut visited = BTreeSet::new();
@@ -99,6 +91,29 @@ impl Custodian {
         }
     }
 
+    /// Returns the head that proves a log's records, and the number of the first one that must stay for a
+    /// checkpoint, an archive or a stream.
+    pub(crate) async fn deletable(
+        &self,
+        log: LogId,
+        archives: &Archiver,
+    ) -> Result<Option<(Head, u64)>, RetentionError> {
+        let store = self.store.as_ref();
+        let Some(head) = self.anchor(log).await? else { return Ok(None) };
+        let mut end = head.size.min(archives.archived(log).await?);
+        if log != store.log() {
+            // A log that has lost its end gets no further checkpoint, and a deletion that reaches beyond
+            // the last one excuses nothing in a bundle. In the own log, the deletion waits for a later one.
+            end = end.min(store.final_head(log, None).await?.map_or(0, |saved| saved.size));
+        }
+        for stream in &self.settings.streams {
+            // A stream that is younger than a log's last writer never copies that log.
+            let position = stream_position(store, &stream.name, log).await?;
+            end = position.map_or(end, |position| end.min(position.next));
+        }
+        Ok(Some((head, end)))
+    }
+
     /// Returns the head up to which a log may be pruned.
     async fn anchor(&self, log: LogId) -> Result<Option<Head>, StoreError> {
         let anchor = self.heads.anchored().remove(&log);
@@ -110,7 +125,7 @@ impl Custodian {
     }
 
     /// Proves tiles, by their first records in ascending order. Returns them with their records that are due.
-    async fn select(
+    pub(crate) async fn select(
         &self,
         log: LogId,
         firsts: &[u64],
@@ -164,7 +179,7 @@ impl Custodian {
     }
 
     /// Records that records are deleted, and waits until that is anchored and in a saved checkpoint.
-    async fn announce(
+    pub(crate) async fn announce(
         &self,
         log: LogId,
         records: &RangeSet<u64>,
@@ -203,8 +218,8 @@ impl Custodian {
     }
 }
 
-fn facts(entry: &Entry) -> Option<RecordFacts> {
-    entry.record().map(|sealed| RecordFacts::read(&sealed.record, UnixTime::default()))
+pub(crate) fn facts(entry: &Entry) -> Option<RecordFacts> {
+    entry.record().map(|sealed| RecordFacts::from_sealed(sealed, UnixTime::default()))
 }
 
 /// Returns whether a record is due, and verifiers will accept its deletion. `predecessor_at` is the time of

@@ -77,6 +77,7 @@ impl Lab {
             on_loss,
             streams,
             archives,
+            guests: BTreeMap::new(),
         };
         let (persons, past) = (PersonalReader::new(keys), Some(at(600).plus(DAY)));
         assert_eq!(store.retention().pack(at(9_000), &persons).await, Ok(2));
@@ -188,10 +189,15 @@ impl Lab {
 
 /// User 7 acts for user 8, and user 9 is a guest.
 fn token(n: u64) -> AuditRecord {
+    token_of(n, None)
+}
+
+/// Returns the record of a token that the region has issued as the stand-in of `home`, or for itself.
+fn token_of(n: u64, home: Option<RegionId>) -> AuditRecord {
     let text = |text: &str| text.to_owned();
     let token = AuthorizedToken {
         token_id: n.to_string(),
-        home: None,
+        home,
         client: if n < 100 { "first" } else { "later" }.into(),
         resource: text("orders"),
         form: None,
@@ -234,7 +240,14 @@ async fn records_are_deleted_unless_they_are_held_or_not_streamed() {
     let mut lab = Lab::new().await;
     let (name, to, format) =
         ("soc".to_owned(), StreamTarget::File("soc".to_owned()), StreamFormat::Json);
-    lab.0.settings.streams.push(AuditStream { name, to, format, events: None });
+    lab.0.settings.streams.push(AuditStream {
+        name,
+        to,
+        format,
+        events: None,
+        jurisdiction: None,
+        withheld: [].into(),
+    });
     let (store, log) = (Arc::clone(&lab.0.store), lab.0.store.log());
     store.move_stream("soc", None, StreamPosition::new(log, 511)).await.unwrap();
     lab.0.set_hold(&lab.action().await, "case", Some(hold(90, 110, Some("later")))).await.unwrap();
@@ -433,4 +446,48 @@ async fn a_personal_part_in_another_record_is_neither_reported_nor_shown() {
     assert_eq!((numbers, found.unreadable), (vec![13, 113, 213, 313, 413, 513], 1));
     let shown = read_personal_parts(store, &lab.0.persons.keys, store.log(), &[514].into()).await;
     assert!(matches!(shown, Err(PersonalReadError::Changed { seq: 514, .. })), "{shown:?}");
+}
+
+#[tokio::test]
+async fn records_of_another_regions_users_end_with_the_periods_that_it_has_approved() {
+    use exequatur_policy::agreement::Keeping;
+
+    let is_guest = |n: u64| n % 100 == 3;
+    let home = |n: u64| is_guest(n).then(|| RegionId::new("ap").unwrap());
+    let mut lab = Lab::with(|n| token_of(n, home(n))).await;
+    let long = Ttl::from_seconds(30 * DAY.seconds());
+    let settings = &mut lab.0.settings;
+    settings.keep = long;
+    settings.requests = long;
+    settings.changes = long;
+    let approved = Keeping {
+        keep: DAY.seconds(),
+        requests: 3 * DAY.seconds(),
+        changes: long.seconds(),
+        ..Keeping::BASIC
+    };
+    settings.guests.insert("ap".to_owned(), approved);
+    let store = Arc::clone(&lab.0.store);
+    let without_person = async || {
+        let mut erased = Vec::new();
+        for seq in 0..520 {
+            let page = store.audit_page(seq, 1).await.unwrap();
+            erased.extend(page[0].sealed.personal.is_none().then_some(seq));
+        }
+        erased
+    };
+
+    lab.0.past = Some(at(300).plus(DAY));
+    lab.0.erase_expired().await.unwrap();
+    assert_eq!(without_person().await, [3, 103, 203]);
+    lab.0.past = Some(at(600).plus(DAY));
+    lab.0.erase_expired().await.unwrap();
+    assert_eq!(without_person().await, [3, 103, 203, 303, 403, 503]);
+    assert_eq!(lab.prune().await.unwrap(), 0);
+
+    lab.0.past = Some(at(600 + 3 * 86_400));
+    assert_eq!(lab.prune().await.unwrap(), 6);
+    let content = store.tile(store.log(), 0).await.unwrap().content;
+    let entries = content.entries().unwrap();
+    assert!(entries[3].record().is_none() && entries[4].record().is_some());
 }

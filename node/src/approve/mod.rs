@@ -45,6 +45,8 @@ const ASKS_MAX: usize = 60;
 A border or a stand-in is open once both regions have approved it. A new region, and a change of a
 region's users, issuer or jurisdiction, needs every active region. The region whose file changes
 approves with `exequatur apply`, and the others with this command. It shows the terms and asks.
+This region also approves how long another one keeps records of its users, and which archives and
+streams get them.
 
 For a border or a stand-in, it adds `[[import]]` or `[[stand_in]]` to the revision in force, and to
 the region file if that equals the revision. Keys and the stand-in's copy then arrive by themselves.
@@ -279,20 +281,22 @@ impl Deciding<'_> {
             without_renewal: self.without_renewal,
         }))?;
         let has_keys = proposal.incoming.is_some() || proposal.outgoing.is_some();
-        let open = self.wait_for_delivery(has_keys, removes.then_some(proposal.id))?;
+        let has_terms = has_keys || proposal.keeping.is_some();
+        let open = self.wait_for_delivery(has_terms, removes.then_some(proposal.id))?;
         let shown = json!({ "region": region, "approved": approves, "words": proposal.words, "lines": lines, "open": open });
         output.result(&shown, |out| match open.as_slice() {
             _ if !approves => writeln!(out, "rejected"),
             [] if has_keys => writeln!(out, "approved by both regions, and the keys have arrived"),
+            [] if has_terms => writeln!(out, "approved, and {region} has confirmed it"),
             [] => writeln!(out, "approved by all active regions, and in force"),
-            open if !has_keys && open.iter().all(|open| open.subject == Subject::Border) => {
+            open if !has_terms && open.iter().all(|open| open.subject == Subject::Border) => {
                 writeln!(out, "approved by all active regions, and in force")?;
                 open.iter().try_for_each(|open| write_open(open, out))
             }
             open => writeln!(out, "approved here")
                 .and_then(|()| open.iter().try_for_each(|it| write_open(it, out))),
         })?;
-        if open.iter().any(|open| is_on_its_way(open, has_keys)) {
+        if open.iter().any(|open| is_on_its_way(open, has_terms)) {
             return Err(CliError::pending(
                 "the decision is not confirmed yet: the nodes keep trying",
             ));

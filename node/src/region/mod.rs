@@ -4,6 +4,7 @@
 mod failover;
 mod invite;
 mod move_votes;
+mod onward;
 mod remove;
 mod transfers;
 

@@ -4,10 +4,15 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use exequatur_core::region::RegionId;
-use exequatur_policy::config::{ArchiveContent, CompiledConfig};
-use exequatur_policy::region_policy::{Resource, TokenForm};
+use exequatur_policy::{
+    agreement::{Keeping, OnwardTransfer, Recipient},
+    config::{ArchiveContent, CompiledConfig},
+    region_policy::{Resource, TokenForm},
+};
+use exequatur_server::admin::agreements::ListOnwardTransfers;
 use serde::Serialize;
 
+use super::onward::write_onward;
 use crate::{
     CliError, Output,
     in_force::{Rules, RulesArguments},
@@ -49,6 +54,10 @@ struct Borders<'a> {
     introspected_in: BTreeSet<&'a str>,
     /// The archives that get audit records, which are pseudonymous personal data.
     archives: Vec<ArchiveEntry<'a>>,
+    /// The streams, which get the same records.
+    streams: BTreeSet<Recipient>,
+    /// What regions do with records of each other's users, or `None` if no node was asked.
+    onward_transfers: Option<Vec<OnwardTransfer>>,
 }
 
 #[derive(Serialize)]
@@ -66,7 +75,7 @@ struct StandInEntry<'a> {
     home_jurisdiction: &'a str,
     stand_in: &'a str,
     stand_in_jurisdiction: &'a str,
-    /// The time for which the stand-in keeps personal data. Only its own file has it.
+    /// The time for which the stand-in keeps personal data. At feature level 1, only its own file has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     keeps_seconds: Option<u32>,
 }
@@ -149,8 +158,14 @@ struct Import<'a> {
 impl Transfers {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let rules = self.rules.load()?;
-        let borders = Borders::new(&rules);
-        output.result(&borders, |out| borders.write(out))
+        let mut borders = Borders::new(&rules);
+        if rules.revision.is_some() {
+            borders.add_onward(self.rules.connection.send(&ListOnwardTransfers {})?);
+        }
+        output.result(&borders, |out| {
+            borders.write(out)?;
+            write_onward(borders.onward_transfers.as_deref(), &rules.configured.compiled, out)
+        })
     }
 }
 
@@ -192,6 +207,8 @@ impl<'a> Borders<'a> {
         });
         Self {
             archives: archives.collect(),
+            streams: Keeping::from_config(compiled).streams,
+            onward_transfers: None,
             region: policy.region.as_str(),
             transfers: transfers.collect(),
             imports: imports.collect(),
@@ -203,6 +220,17 @@ impl<'a> Borders<'a> {
             security_events_to: events.map(RegionId::as_str).collect(),
             introspected_in: readers.map(RegionId::as_str).collect(),
         }
+    }
+
+    fn add_onward(&mut self, transfers: Vec<OnwardTransfer>) {
+        for entry in &mut self.stand_ins {
+            let agreed = transfers.iter().find(|transfer| {
+                transfer.home.as_str() == entry.home && transfer.host.as_str() == entry.stand_in
+            });
+            let terms = agreed.and_then(|transfer| transfer.in_force.as_ref());
+            entry.keeps_seconds = terms.map(|terms| terms.keep).or(entry.keeps_seconds);
+        }
+        self.onward_transfers = Some(transfers);
     }
 
     fn write(&self, out: &mut dyn std::io::Write) -> std::io::Result<()> {
@@ -226,6 +254,9 @@ impl<'a> Borders<'a> {
             "- Regions that may introspect tokens, without claims of users: {}",
             names(&self.introspected_in)
         )?;
+        for Recipient { name, jurisdiction } in &self.streams {
+            writeln!(out, "- The stream `{name}` in {jurisdiction} gets audit events")?;
+        }
         self.archives.iter().try_for_each(|ArchiveEntry { name, jurisdiction, legal_basis }| {
             let basis = legal_basis.map(|code| format!(" ({code})")).unwrap_or_default();
             writeln!(out, "- The archive `{name}` in {jurisdiction} gets audit records{basis}")

@@ -192,7 +192,7 @@ mod long {
         let register =
             |region: usize| world.lab.sites[region].exequatur(&["region", "transfers"]).done();
         let row = "| eu-central (EU) | us-east (US) |";
-        assert!(register(HOME).contains(&format!("{row} `audit.keep` of us-east |")));
+        assert!(register(HOME).contains(&format!("{row} 400 days |")));
         assert!(
             register(OTHER).contains(&format!("{row} 400 days |"))
                 && !register(THIRD).contains(row)

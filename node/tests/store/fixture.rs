@@ -233,6 +233,7 @@ impl Fixture {
             changes: CHANGES,
             minimum: None,
             holds: Holds { revision: 2, ..Holds::default() },
+            ..Retention::default()
         };
         let persons = persons();
         for (log, index) in [(OWN, 0), (OWN, 1), (OLD, 0)] {
@@ -394,6 +395,7 @@ pub(super) fn archiver(
     directory: &Path,
 ) -> Archiver {
     let archive = AuditArchive {
+        withheld: [].into(),
         name: ARCHIVE.to_owned(),
         to: ArchiveTarget::Folder(ARCHIVE.to_owned()),
         jurisdiction: Jurisdiction::new("EU").unwrap(),

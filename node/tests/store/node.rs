@@ -234,6 +234,7 @@ impl Node {
             clock: Arc::new(StoppedClock),
             persons: persons(),
             settings: Audit {
+                guests: [].into(),
                 keep: PERSONAL,
                 requests: REQUESTS,
                 changes: CHANGES,
@@ -426,6 +427,8 @@ fn stream_settings() -> AuditStream {
         to: StreamTarget::File(EVENTS.to_owned()),
         format: StreamFormat::Json,
         events: None,
+        jurisdiction: None,
+        withheld: [].into(),
     }
 }
 

@@ -205,6 +205,7 @@ impl Agreements {
                 id,
                 outgoing: None,
                 incoming: None,
+                keeping: None,
                 is_approved: !needs_approval,
                 is_rejected,
                 words,

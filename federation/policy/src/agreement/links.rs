@@ -15,10 +15,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ArrivedCopy, DepositedRevision, HeldCopy, SignedStatement, Statement, changes::ChangeDecision,
-    invites::OpenInvite, renewal::KeyApproval,
+    ArrivedCopy, DepositedRevision, HeldCopy, SignedStatement, Statement,
+    changes::ChangeDecision,
+    invites::OpenInvite,
+    onward::{OnwardStatement, Permission},
+    renewal::KeyApproval,
 };
-use crate::{config::CompiledConfig, content::Fingerprint, terms::Terms};
+use crate::{config::CompiledConfig, content::Fingerprint, keeping::Keeping, terms::Terms};
 
 /// The time after which a proposal ends that the other region has not approved.
 pub const PROPOSAL_TTL: Ttl = Ttl::from_seconds(7 * 86_400);
@@ -48,6 +51,13 @@ pub struct Agreements {
     /// The new identity keys that operators have approved, until they are admitted.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) key_approvals: Vec<KeyApproval>,
+    /// What each region has approved for this one's records of its users. An entry never ends, because a
+    /// hold can keep such a record for any time. Empty at feature level 1.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub hosted: BTreeMap<RegionId, Keeping>,
+    /// What this region has approved for each other one's records of its users. Empty at feature level 1.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) permissions: BTreeMap<RegionId, Permission>,
 }
 
 /// How far a machine has followed the changes of its region and its federation.
@@ -89,6 +99,9 @@ pub struct Link {
     /// The copy in that package, if it has one with a label.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy: Option<ArrivedCopy>,
+    /// See [`Statement::onward`].
+    #[serde(default, skip_serializing_if = "OnwardStatement::is_empty")]
+    pub(super) onward: OnwardStatement,
 }
 
 /// The part of a [`Link`] that decides about requests.
@@ -128,6 +141,9 @@ pub struct Proposal {
     pub outgoing: Option<Terms>,
     /// What the other region offers, unless that is approved here.
     pub incoming: Option<Terms>,
+    /// What the other region would do with its records of this one's users, unless that is approved here.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keeping: Option<Keeping>,
     /// True if it needs no further decision in this region.
     pub is_approved: bool,
     /// True if operators of this region have rejected it.
@@ -194,6 +210,7 @@ impl Link {
             rejected_changes,
             package,
             copy: None,
+            onward: OnwardStatement::default(),
         }
     }
 
@@ -253,7 +270,7 @@ impl Link {
         let (offered, _) = &self.offered;
         let is_rejected = self.theirs().is_some_and(|theirs| theirs.rejects == Some(offered.id()));
         let awaited = if is_rejected { Awaited::Rejected } else { Awaited::Approval };
-        (*offered != self.outgoing()).then_some(awaited)
+        (*offered != self.outgoing()).then_some(awaited).or_else(|| self.awaited_keeping())
     }
 
     fn settle(&mut self, facts: &AgreementFacts<'_>, other: &RegionId, has_logins: bool) {
@@ -302,6 +319,7 @@ impl Link {
             rejected_changes: self.rejected_changes.clone(),
             key,
             package,
+            onward: self.onward.clone(),
         };
         // With the time in it, the number also grows after the database has lost a statement.
         let sequence = statement.sequence.saturating_add(1).max(facts.now.seconds() << 10);
@@ -343,6 +361,7 @@ impl Agreements {
 
     /// Drops what has expired, or is no longer in the files. The caller [is current](Self::is_current).
     pub fn settle(&mut self, facts: &AgreementFacts<'_>) {
+        let was_level_1 = !self.has_level_2();
         // Classes of login only narrow terms, so those of an open border need no approval.
         self.has_logins |= facts.has_logins;
         self.renew_links(facts);
@@ -355,9 +374,14 @@ impl Agreements {
             link.settle(facts, other, self.has_logins);
             link.rejected_changes = rejected.clone().collect();
         }
+        if self.has_level_2() {
+            self.settle_onward(facts.compiled, was_level_1);
+        }
         // A region without agreements has nothing to write for each revision.
-        let is_empty =
-            self.links.is_empty() && self.decisions.is_empty() && self.key_approvals.is_empty();
+        let is_empty = self.links.is_empty()
+            && self.decisions.is_empty()
+            && self.key_approvals.is_empty()
+            && self.hosted.is_empty();
         self.basis = if is_empty { Progress::default() } else { facts.progress };
     }
 
@@ -375,11 +399,21 @@ impl Agreements {
         let sent = outgoing.iter().flat_map(|terms| terms.describe(&policy.region, other, policy));
         let received =
             incoming.iter().flat_map(|terms| terms.describe(other, &policy.region, policy));
-        let words: Vec<String> = sent.chain(received).collect();
+        let keeping = self.unapproved_keeping(compiled, other);
+        let kept =
+            keeping.into_iter().flat_map(|terms| self.describe_keeping(compiled, other, terms));
+        let words: Vec<String> = sent.chain(received).chain(kept).collect();
         (!words.is_empty()).then(|| Proposal {
-            id: Fingerprint::of_json(&(binding, &outgoing, &incoming)),
+            // Without these terms, a node of 0.2 must compute the same id.
+            id: match keeping {
+                Some(terms) => Fingerprint::of_json(&(binding, &outgoing, &incoming, terms)),
+                None => Fingerprint::of_json(&(binding, &outgoing, &incoming)),
+            },
             is_approved: false,
-            is_rejected: outgoing.is_none() && link.rejected == incoming.as_ref().map(Terms::id),
+            is_rejected: outgoing.is_none()
+                && link.rejected == incoming.as_ref().map(Terms::id)
+                && keeping.is_none_or(|terms| self.has_rejected_keeping(other, terms)),
+            keeping: keeping.cloned(),
             outgoing,
             incoming,
             words,
@@ -404,7 +438,7 @@ impl Agreements {
             )
         })?;
         match &proposal.incoming {
-            None if !approves => Err(format!(
+            None if !approves && proposal.keeping.is_none() => Err(format!(
                 "`{other}` proposes nothing. To withdraw what this region sends, remove it from the region file"
             )),
             Some(terms) if approves && terms.consented(compiled, other) != *terms => Err(format!(
@@ -425,8 +459,11 @@ impl Agreements {
         id: Fingerprint,
         approves: bool,
     ) -> Result<(), String> {
-        let Proposal { outgoing, incoming, .. } =
+        let Proposal { outgoing, incoming, keeping, .. } =
             self.check_decision(facts.compiled, other, id, approves)?;
+        if let Some(terms) = keeping {
+            self.decide_keeping(other, terms, approves);
+        }
         let link = self.open_link(facts.compiled, other)?;
         if !approves {
             link.rejected = incoming.as_ref().map(Terms::id);

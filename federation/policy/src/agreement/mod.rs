@@ -9,12 +9,14 @@ mod changes;
 mod copies;
 mod invites;
 mod links;
+mod onward;
 mod renewal;
 mod statement;
 mod terms;
 #[cfg(test)]
 mod tests;
 
+pub use crate::keeping::{Keeping, Recipient};
 pub use crate::terms::{StandInTerms, Terms, TransferTerms};
 pub use changes::{ChangeFacts, OpenChange};
 pub use copies::{Acceptance, ArrivedCopy, CopyLabel, DepositedRevision, HeldCopy, StandInDuties};
@@ -22,6 +24,7 @@ pub use invites::{INVITE_TTL, InvitedRegion};
 pub use links::{
     AgreementFacts, Agreements, Approved, Awaited, Link, PROPOSAL_TTL, Progress, Proposal,
 };
+pub use onward::{HostTerms, OnwardStatement, OnwardTransfer};
 pub use renewal::Renewal;
 pub use statement::{SignedStatement, Statement};
 

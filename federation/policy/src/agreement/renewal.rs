@@ -352,6 +352,7 @@ impl Agreements {
             id,
             outgoing: None,
             incoming: None,
+            keeping: None,
             is_approved: self.key_approvals.iter().any(|approval| approval.ahead == Some(id)),
             is_rejected: false,
             words,

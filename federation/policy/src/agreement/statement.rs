@@ -6,6 +6,7 @@ use exequatur_ledger::{IdentityKey, Signature};
 use exequatur_verify::jose::{base64url, from_base64url};
 use serde::{Deserialize, Serialize};
 
+use super::OnwardStatement;
 use crate::{content::Fingerprint, terms::Terms};
 
 /// Separates the signatures of statements from all others of the identity key.
@@ -38,6 +39,9 @@ pub struct Statement {
     pub key: String,
     /// The digest of the secrets and the copy that go with what both have approved.
     pub package: Option<Fingerprint>,
+    /// What each does with records of the other's users. Empty at feature level 1.
+    #[serde(default, skip_serializing_if = "OnwardStatement::is_empty")]
+    pub onward: OnwardStatement,
 }
 
 /// A statement with the signature of its region's identity key.

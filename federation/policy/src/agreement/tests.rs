@@ -1,5 +1,7 @@
 //! Three regions that exchange statements and stage changes, without nodes or a ledger.
 
+mod onward;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};

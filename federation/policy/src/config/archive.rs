@@ -1,5 +1,7 @@
 //! `[[audit.archive]]`: copies of the audit logs in a folder or a bucket.
 
+use std::collections::BTreeSet;
+
 use exequatur_core::region::Jurisdiction;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -99,6 +101,7 @@ pub(super) fn archive(
         content,
         legal_basis,
         every,
+        withheld: BTreeSet::new(),
     })
 }
 

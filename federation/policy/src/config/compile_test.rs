@@ -218,6 +218,8 @@ fn a_stream_copies_the_events_that_it_lists_or_all() {
         to: StreamTarget::File("/var/log/a.jsonl".to_owned()),
         format: StreamFormat::Ocsf,
         events: Some(EventKind::ALL.into()),
+        jurisdiction: None,
+        withheld: [].into(),
     };
     assert_eq!(compiled(&listed).settings.audit.streams, std::slice::from_ref(&expected));
     let plain = compiled(&stream("to = \"stdout\"\nformat = \"json\""));

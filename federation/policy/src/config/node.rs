@@ -1,9 +1,9 @@
 //! The node's own settings: `[keys]`, `[store]`, `[audit]`, `[status_list]`, `[limits]`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_audit::{EventKind, HEARTBEAT_INTERVAL_MAX};
-use exequatur_core::{slot::SlotName, time::Ttl};
+use exequatur_core::{region::Jurisdiction, slot::SlotName, time::Ttl};
 use exequatur_ledger::rotation::{ROTATIONS_PER_OVERLAP_MAX, shortest_period};
 use exequatur_verify::jose::Algorithm;
 use schemars::JsonSchema;
@@ -193,6 +193,9 @@ pub(super) struct StreamTable {
     pub(super) format: Key<StreamFormat>,
     /// The events to copy. Without it, all events are copied.
     pub(super) events: Key<List<OneOf<EventKind>>>,
+    /// The jurisdiction of the system that finally gets the events. Without it, that of the region. Needs
+    /// feature level 2.
+    pub(super) jurisdiction: Key<String>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -361,7 +364,8 @@ pub(super) fn audit(
     }
     let (keep, minimum) = (keep.value.min(requests.value), minimum.map(|it| it.value));
     let (requests, changes) = (requests.value, changes.value);
-    Some(Audit { keep, requests, changes, minimum, heartbeat, on_loss, streams, archives })
+    let guests = BTreeMap::new();
+    Some(Audit { keep, requests, changes, minimum, heartbeat, on_loss, streams, archives, guests })
 }
 
 fn audit_stream(table: &At<StreamTable>, report: &mut Report<'_>) -> Option<AuditStream> {
@@ -381,11 +385,18 @@ fn audit_stream(table: &At<StreamTable>, report: &mut Report<'_>) -> Option<Audi
         }
     };
     let events = table.events.choices().into_iter().collect();
+    let jurisdiction = table.jurisdiction.text().and_then(|there| {
+        Jurisdiction::new(&there.value)
+            .inspect_err(|error| report.error(&there.location, error.to_string(), None))
+            .ok()
+    });
     Some(AuditStream {
         name: table.name.string()?,
         to: target,
         format: table.format.cloned()?,
         events: table.events.is_set.then_some(events),
+        jurisdiction,
+        withheld: BTreeSet::new(),
     })
 }
 

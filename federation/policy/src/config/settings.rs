@@ -15,7 +15,7 @@ use exequatur_verify::jose::Algorithm;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::{machine::MachineName, operator::Roles, residency::LegalBasisCode};
+use crate::{keeping::Keeping, machine::MachineName, operator::Roles, residency::LegalBasisCode};
 
 /// The settings of a region's node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -275,6 +275,9 @@ pub struct Audit {
     pub streams: Vec<AuditStream>,
     /// The copies of the logs, with their proofs.
     pub archives: Vec<AuditArchive>,
+    /// The terms for the records of other regions' users, by the name of the region. Only
+    /// [`approved_audit`](super::CompiledConfig::approved_audit) has any.
+    pub guests: BTreeMap<String, Keeping>,
 }
 
 impl Audit {
@@ -309,6 +312,9 @@ pub struct AuditArchive {
     pub legal_basis: Option<LegalBasisCode>,
     /// The interval of the copies.
     pub every: Ttl,
+    /// The regions whose users' records it does not get. Only
+    /// [`approved_audit`](super::CompiledConfig::approved_audit) has any.
+    pub withheld: BTreeSet<String>,
 }
 
 /// What an archive gets.
@@ -420,6 +426,10 @@ pub struct AuditStream {
     pub format: StreamFormat,
     /// The copied events, or `None` for all events.
     pub events: Option<BTreeSet<EventKind>>,
+    /// The jurisdiction of the system that gets them, or `None` for that of the region.
+    pub jurisdiction: Option<Jurisdiction>,
+    /// See [`AuditArchive::withheld`].
+    pub withheld: BTreeSet<String>,
 }
 
 /// The destination of an audit stream.

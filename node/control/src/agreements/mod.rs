@@ -37,7 +37,8 @@ use exequatur_operator::{AdminError, Recorder};
 use exequatur_platform::{clock::every, error_chain::with_causes, seams::Seams, sync::lock};
 use exequatur_policy::{
     agreement::{
-        AgreementFacts, Agreements, Approved, CopyLabel, HeldCopy, Link, Progress, SignedStatement,
+        AgreementFacts, Agreements, Approved, CopyLabel, HeldCopy, Keeping, Link, OnwardTransfer,
+        Progress, SignedStatement,
     },
     revision::Fingerprint,
 };
@@ -71,6 +72,11 @@ pub struct Approvals {
     pub links: BTreeMap<RegionId, (Approved, Option<Arc<Package>>)>,
     /// The copies that the region holds, with their packages. Without one, the copy of the link counts.
     pub copies: BTreeMap<RegionId, (HeldCopy, Arc<Package>)>,
+    /// See [`Agreements::hosted`].
+    pub hosted: BTreeMap<RegionId, Keeping>,
+    /// True if the node could not read the agreements since it has started. It must not take that for the
+    /// absence of terms in `hosted`.
+    pub is_unread: bool,
 }
 
 impl Approvals {
@@ -96,6 +102,8 @@ impl Approvals {
         }
         without_packages(&self.links).eq(without_packages(&other.links))
             && without_packages(&self.copies).eq(without_packages(&other.copies))
+            && self.hosted == other.hosted
+            && self.is_unread == other.is_unread
     }
 }
 
@@ -238,15 +246,41 @@ impl AgreementKeeper {
 
     /// Reads the agreements before the node serves, so that a restart closes no border.
     pub async fn begin(&self) {
+        // Also without peers: records of their users may have remained. The next attempt reports the cause.
+        if self.read(&mut *self.revision.lock().await).await.is_err() {
+            let unread = Approvals { is_unread: true, ..Approvals::default() };
+            self.served.approvals().send_replace(Arc::new(unread));
+        }
         if self.has_peers() {
-            // The next attempt reports the cause.
-            let _ = self.read(&mut *self.revision.lock().await).await;
             let _ = self.served.follow_approvals().await;
         }
     }
 
+    /// Returns what regions do with records of this one's users, and this one with those of theirs.
+    ///
+    /// # Errors
+    /// The node has not read the agreements yet.
+    pub fn onward_transfers(&self) -> Result<Vec<OnwardTransfer>, AdminError> {
+        if self.is_unread() {
+            return Err(AdminError::local(
+                "this node has not read the agreements from the database: see `exequatur status`",
+            ));
+        }
+        Ok(self.agreements().onward_transfers(&self.configured().compiled))
+    }
+
+    fn is_unread(&self) -> bool {
+        self.served.approvals().borrow().is_unread
+    }
+
     /// Follows the note and the configuration, and tells the other regions. Never returns.
     pub async fn run(self: Arc<Self>) -> Infallible {
+        let mut attempts = every(POLL_INTERVAL);
+        while self.is_unread() {
+            attempts.tick().await;
+            let read = Box::pin(self.read(&mut *self.revision.lock().await)).await;
+            *lock(&self.fault) = read.err().map(|error| with_causes(&error));
+        }
         // The sender lives as long as `self`.
         let _ = self.federation.has_peers().wait_for(|has_peers| *has_peers).await;
         let follow = async {
@@ -288,6 +322,9 @@ impl AgreementKeeper {
                 self.sealed.store.report_row("region_note");
             }
         }
+        if self.is_unread() {
+            Box::pin(self.publish(Agreements::clone(&self.agreements()))).await?;
+        }
         Ok(stored)
     }
 
@@ -295,7 +332,7 @@ impl AgreementKeeper {
     async fn publish(&self, agreements: Agreements) -> Result<(), SealedError> {
         let sender = self.served.approvals();
         let before = Arc::clone(&sender.borrow());
-        let mut approvals = Approvals::default();
+        let mut approvals = Approvals { hosted: agreements.hosted.clone(), ..Approvals::default() };
         for (region, link) in &agreements.links {
             let mut approved = link.approved();
             let package = match approved.package {

@@ -72,6 +72,8 @@ impl Checker {
             compiled.policy.upstreams.values().find_map(|upstream| upstream.level_2_setting);
         let archives = &compiled.settings.audit.archives;
         let of_bucket = archives.iter().find_map(|archive| archive.to.bucket()?.level_2_setting);
+        let mut streams = compiled.settings.audit.streams.iter();
+        let is_placed = streams.any(|stream| stream.jurisdiction.is_some());
         let roles = compiled.settings.roles.as_ref().map(|_| "`[roles]`");
         let failover = compiled.policy.failover_after.map(|_| "`region.failover`");
         // A region that has joined as a tiebreaker may not have the ledger yet.
@@ -84,6 +86,7 @@ impl Checker {
             (compiled.settings.audit.heartbeat_setting(), Feature::HeartbeatSettings),
             (compiled.policy.provider_id_setting(), Feature::ProviderSubjects),
             (of_bucket, Feature::BucketSettings),
+            (is_placed.then_some("`audit.stream.jurisdiction`"), Feature::OnwardTransfers),
             (roles, Feature::RolesInRevision),
         ]
         .into_iter()

@@ -357,6 +357,8 @@ impl Revisions {
         plan.undoes_lost = lost.and_then(|lost| undone_lost(lost, minimum, &revisions, new));
         plan.warnings.extend(gap.as_deref().map(gap_warning));
         plan.warnings.extend(self.outlook_warnings(&new.policy));
+        let approvals = self.parts.installer.current_approvals();
+        plan.warnings.extend(new.awaited_approvals(&approvals.hosted));
         if digests_differ {
             let text = "only some machines set keys of `[limits]`, so they need a new revision to agree on";
             plan.warnings.push(text.to_owned());

@@ -652,6 +652,7 @@ fn no_approval_is_advised_that_ends_a_serving_stand_in() {
             id: Fingerprint([0; 32]),
             outgoing: None,
             incoming: None,
+            keeping: None,
             is_approved,
             is_rejected: false,
             words: Vec::new(),

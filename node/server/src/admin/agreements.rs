@@ -11,7 +11,7 @@ use exequatur_operator::{
     model::{Decision, OpenAgreement},
 };
 use exequatur_policy::{
-    agreement::{InvitedRegion, Proposal},
+    agreement::{InvitedRegion, OnwardTransfer, Proposal},
     operator::Permission,
 };
 use exequatur_verify::jose::base64url;
@@ -23,6 +23,7 @@ use super::parts::AdminParts;
 pub(super) fn routes(api: &mut Api<AdminParts>) {
     api.with(|parts| Arc::clone(parts.control.agreements()))
         .read(list_agreements)
+        .read(list_onward_transfers)
         .record(decide)
         .record(invite_region)
         .record(withdraw_invite)
@@ -46,6 +47,24 @@ async fn list_agreements(
     _: Authorized<ListAgreements>,
 ) -> Result<Vec<OpenAgreement>, AdminError> {
     Ok(agreements.open_agreements().await)
+}
+
+/// Returns what other regions do with records of this one's users, and this one with those of theirs.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ListOnwardTransfers {}
+
+impl AdminRequest for ListOnwardTransfers {
+    type Reply = Vec<OnwardTransfer>;
+    const ROUTE: Route = Route::get("/v1/agreements/onward-transfers");
+    const PERMISSION: Permission = Permission::View;
+}
+
+async fn list_onward_transfers(
+    agreements: Arc<AgreementKeeper>,
+    _: Authorized<ListOnwardTransfers>,
+) -> Result<Vec<OnwardTransfer>, AdminError> {
+    agreements.onward_transfers()
 }
 
 /// Approves or rejects a proposal.

@@ -15,7 +15,7 @@ use exequatur_platform::{
     seams::Seams,
     telemetry::health::{Condition, Health},
 };
-use exequatur_policy::{machine::MachineName, trust::Upstream};
+use exequatur_policy::{config::AuditStream, machine::MachineName, trust::Upstream};
 use exequatur_retention::PersonalReader;
 use exequatur_revocation::ViewReport;
 use exequatur_store::{Store, TrustedHeads};
@@ -93,14 +93,17 @@ pub(super) fn region_tasks(serving: &TaskParts) -> Tasks {
 /// if one of them ends.
 async fn follow_revisions(serving: TaskParts, view: Condition) {
     let mut revisions = serving.active.settings.configured.subscribe();
-    let (mut streams, mut copiers) = (Vec::new(), Tasks::default());
+    let mut streams: Vec<AuditStream> = Vec::new();
+    let mut copiers = Tasks::default();
     loop {
         let configured = Arc::clone(&revisions.borrow_and_update());
         let mut tasks = revision_tasks(&serving, &view);
-        if streams != configured.compiled.settings.audit.streams {
-            streams.clone_from(&configured.compiled.settings.audit.streams);
+        // A change of the approvals builds the revision again, and so ends this round too.
+        let approved = serving.approved_audit().map(|audit| audit.streams).unwrap_or_default();
+        if streams != approved {
+            streams = approved;
             copiers.shutdown().await;
-            copiers = copy_audit_log(&serving, &configured);
+            copiers = copy_audit_log(&serving, &configured, &streams);
         }
         tokio::select! {
             biased;
@@ -160,9 +163,13 @@ fn revision_tasks(serving: &TaskParts, view: &Condition) -> Tasks {
 }
 
 /// Starts the copies of the audit log for other systems.
-fn copy_audit_log(serving: &TaskParts, configured: &LoadedConfig) -> Tasks {
+fn copy_audit_log(
+    serving: &TaskParts,
+    configured: &LoadedConfig,
+    streams: &[AuditStream],
+) -> Tasks {
     let TaskParts { state, store, health, seams, .. } = serving;
-    let (streams, mut parts) = (&configured.compiled.settings.audit.streams, Tasks::default());
+    let mut parts = Tasks::default();
     let Some(condition) = health.optional_condition("audit_streams", !streams.is_empty()) else {
         return parts;
     };

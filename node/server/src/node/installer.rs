@@ -139,6 +139,10 @@ impl Installer for NodeInstaller {
         })
     }
 
+    fn current_approvals(&self) -> Arc<Approvals> {
+        Arc::clone(&self.active.builder.approvals.borrow())
+    }
+
     fn set_standing(&self, standing: Option<Standing>) {
         let settings = &self.active.settings;
         self.state.lacks_revision.store(standing.is_none(), Ordering::Relaxed);

@@ -6,6 +6,7 @@ use exequatur_archiver::Archiver;
 use exequatur_membership::evidence_keys::KeyHistoryKeeper;
 use exequatur_operator::AdminError;
 use exequatur_platform::{clock::every, error_chain::with_causes};
+use exequatur_policy::config::Audit;
 use exequatur_retention::{Custodian, PersonalReader, RetentionError, interval};
 use exequatur_store::StoreError;
 
@@ -17,18 +18,29 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(600);
 
 impl TaskParts {
+    /// Returns `[audit]` of the revision in force, as other regions have approved it for the records of
+    /// their users. Returns `None` until the node has read those approvals.
+    pub(super) fn approved_audit(&self) -> Option<Audit> {
+        let approvals = Arc::clone(&self.active.builder.approvals.borrow());
+        let configured = Arc::clone(&self.active.settings.configured.borrow());
+        (!approvals.is_unread).then(|| configured.compiled.approved_audit(&approvals.hosted))
+    }
+
     /// Returns the part that ends the life of records, with the revision in force.
     pub(super) fn custodian(&self) -> Result<Custodian, AdminError> {
         let facade = self.active.facade.load();
         let lacks = "this node lacks the revision in force: see `exequatur status`";
         facade.check_revision().map_err(|_| AdminError::local(lacks))?;
+        let unread =
+            "this node has not read the agreements from the database: see `exequatur status`";
+        let settings = self.approved_audit().ok_or_else(|| AdminError::local(unread))?;
         Ok(Custodian {
             store: Arc::clone(&self.store),
             audit: self.state.audit.clone(),
             heads: Arc::clone(&self.heads),
             clock: Arc::clone(&self.seams.clock),
             persons: PersonalReader::new(facade.personal_keys().clone()),
-            settings: self.active.settings.configured.borrow().compiled.settings.audit.clone(),
+            settings,
             past: self.state.revocations.deletable_before(self.seams.clock.now()),
         })
     }
@@ -43,7 +55,8 @@ impl TaskParts {
             store: Arc::clone(&self.store),
         };
         Archiver {
-            archives: configured.compiled.settings.audit.archives.clone(),
+            // Without the approvals there is no custodian either, so no record is deleted meanwhile.
+            archives: self.approved_audit().map(|audit| audit.archives).unwrap_or_default(),
             store: Arc::clone(&self.store),
             region: configured.compiled.policy.region.clone(),
             directory: configured.directory.clone(),
@@ -71,7 +84,9 @@ pub(super) async fn apply_periods(serving: TaskParts) -> Infallible {
     let mut revisions = serving.active.settings.configured.subscribe();
     loop {
         look.tick().await;
-        let pause = interval(&revisions.borrow_and_update().compiled.settings.audit);
+        revisions.mark_unchanged();
+        let Some(settings) = serving.approved_audit() else { continue };
+        let pause = interval(&settings);
         if clock.monotonic() < ran_at + pause.min(pause_max) {
             continue;
         }

@@ -404,7 +404,12 @@ impl StreamCopier {
     /// Returns the lines for the selected events among these records.
     fn lines(&self, log: LogId, records: Vec<(u64, SealedRecord)>) -> Vec<u8> {
         let mut lines = Vec::new();
+        let withheld = &self.settings.withheld;
         for (seq, sealed) in records {
+            let user = || RecordFacts::from_sealed(&sealed, UnixTime::default()).user;
+            if !withheld.is_empty() && user().may_be_among(withheld) {
+                continue;
+            }
             let record = PublicRecord { log: log.0, seq, leaf: sealed.leaf, json: sealed.record };
             match ExportedEvent::from_record(&self.parts.region, &record) {
                 Ok(event) if self.selects(&event) => {

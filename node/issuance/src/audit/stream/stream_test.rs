@@ -53,6 +53,8 @@ impl Lab {
             to: StreamTarget::File("events.jsonl".to_owned()),
             format: StreamFormat::Json,
             events: None,
+            jurisdiction: None,
+            withheld: [].into(),
         };
         (Self { directory: tempfile::tempdir().unwrap(), database, clock, parts, settings }, writer)
     }
@@ -354,6 +356,23 @@ async fn a_position_that_another_process_has_moved_is_read_again() {
         lab.record(&["key_made"]).await;
         copier.copy().await.unwrap();
         assert_eq!(lab.copied(), [0, 0, 1], "a record is copied twice rather than never");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_stream_gets_no_record_of_users_whose_region_has_not_approved_it() {
+    with_lab(async |mut lab| {
+        lab.settings.withheld.insert("ap".to_owned());
+        let (mut copier, _) = lab.stream();
+        for member in [r#""home":"ap""#, r#""home":"us""#, r#""border":{"from":"ap"}"#, r#""a":1"#]
+        {
+            let record = format!(r#"{{"at":1782000000,"event":"token_authorized",{member}}}"#);
+            let item = AuditItem { record: Some(record.into_bytes()), ..AuditItem::default() };
+            assert!(lab.parts.log.record(item).await.is_ok());
+        }
+        assert!(copier.copy_once().await);
+        assert_eq!(lab.copied(), [1, 3]);
     })
     .await;
 }

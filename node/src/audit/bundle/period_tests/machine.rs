@@ -254,6 +254,7 @@ impl Process {
             clock: Arc::clone(clock),
             persons: PersonalReader::new(personal_keys()),
             settings: Audit {
+                guests: [].into(),
                 keep: Ttl::from_seconds(keep),
                 requests: Ttl::from_seconds(keep),
                 changes: Ttl::from_seconds(2 * keep),

@@ -1,0 +1,147 @@
+//! The second region keeps records of the users of the first.
+
+use super::{EU, IMPORT, TRANSFER, US, World};
+use crate::{
+    agreement::{Agreements, Awaited, Keeping},
+    config::Audit,
+};
+
+const DAY: u32 = 86_400;
+const WIDER: &str = r#"
+[audit]
+keep    = "2000d"
+minimum = "2000d"
+records = { requests = "2000d" }
+[[audit.archive]]
+name         = "far"
+to           = "file:planted"
+jurisdiction = "BR"
+content      = "records"
+legal_basis  = { code = "standard-clauses" }
+[[audit.stream]]
+name = "soc"
+to   = "stdout"
+"#;
+
+fn applied(world: &World) -> Audit {
+    world.compiled(US).approved_audit(&world.regions[US].agreements.hosted)
+}
+
+/// Returns whether the host applies all of [`WIDER`] to the first region's users. It applies all or nothing.
+fn is_wide(world: &World) -> bool {
+    let audit = applied(world);
+    let terms = &audit.guests["eu-central"];
+    let is_wide = audit.archives[0].withheld.is_empty();
+    assert_eq!(audit.streams[0].withheld.is_empty(), is_wide);
+    assert_eq!(terms.minimum, is_wide.then_some(2_000 * DAY));
+    assert_eq!(terms.keep, if is_wide { 2_000 * DAY } else { 400 * DAY });
+    assert_eq!(audit.keep.seconds(), 2_000 * DAY, "the host's own period waits for nobody");
+    is_wide
+}
+
+fn awaited(world: &World) -> Option<Awaited> {
+    world.regions[US].agreements.links[&world.name(EU)].awaited()
+}
+
+fn widened() -> World {
+    let mut world = World::with_border();
+    world.regions[US].text += WIDER;
+    world.talk();
+    world
+}
+
+#[test]
+fn the_defaults_need_no_further_approval() {
+    let world = World::with_border();
+    assert_eq!(Keeping::from_config(&world.compiled(US)), Keeping::BASIC);
+    assert_eq!((world.proposal(EU, US), awaited(&world)), (None, None));
+    assert!(world.regions[EU].agreements.hosted.is_empty());
+}
+
+#[test]
+fn wider_terms_wait_for_home_and_close_no_border() {
+    let mut world = World::with_border();
+    world.regions[US].text += WIDER;
+    assert!(!is_wide(&world), "also before the agreements have followed the revision");
+    let plan = world.compiled(US).awaited_approvals(&world.regions[US].agreements.hosted).concat();
+    assert!(plan.contains("`audit.minimum` of 2000d instead of none"), "{plan}");
+    world.talk();
+    assert!(!is_wide(&world) && world.link().unwrap().outgoing().has_border());
+    assert_eq!(awaited(&world), Some(Awaited::Approval));
+
+    let proposal = world.proposal(EU, US).unwrap();
+    let words = proposal.words.concat();
+    assert!(words.contains("the archive `far` in `BR`") && words.contains("`soc` in `US`"));
+    assert!(!serde_json::to_string(&world.regions[EU].agreements).unwrap().contains("planted"));
+    world.decide(EU, US, &proposal, false).unwrap();
+    assert!(!is_wide(&world) && world.proposal(EU, US).unwrap().is_rejected);
+    assert_eq!(awaited(&world), Some(Awaited::Rejected));
+
+    world.approve(EU, US).unwrap();
+    assert!(is_wide(&world) && awaited(&world).is_none());
+    let rows = world.regions[EU].agreements.onward_transfers(&world.compiled(EU));
+    assert_eq!(rows[0].in_force, Some(Keeping::from_config(&world.compiled(US))));
+}
+
+#[test]
+fn an_approval_counts_only_for_the_terms_that_were_shown() {
+    let mut world = widened();
+    let shown = world.proposal(EU, US).unwrap();
+    world.regions[US].edit("\"BR\"", "\"CN\"");
+    world.talk();
+    assert!(world.decide(EU, US, &shown, true).is_err());
+}
+
+#[test]
+fn narrower_terms_need_no_approval_but_the_way_back_does() {
+    let mut world = widened();
+    world.approve(EU, US).unwrap();
+    world.regions[US].edit(WIDER, "");
+    world.talk();
+    assert_eq!((world.proposal(EU, US), awaited(&world)), (None, None));
+    world.regions[US].text += WIDER;
+    world.talk();
+    assert!(!is_wide(&world));
+}
+
+#[test]
+fn the_terms_outlast_the_agreement() {
+    let mut world = World::with_border();
+    world.regions[US].edit(IMPORT, WIDER);
+    world.regions[EU].edit(TRANSFER, "");
+    world.talk();
+    assert!(!is_wide(&world));
+    let rows = world.regions[EU].agreements.onward_transfers(&world.compiled(EU));
+    assert!(!rows[0].is_open && rows[0].unapproved.is_some());
+    world.approve(EU, US).unwrap();
+    assert!(is_wide(&world));
+}
+
+#[test]
+fn a_home_region_that_has_lost_its_approval_takes_nothing_from_an_archive() {
+    let mut world = widened();
+    world.approve(EU, US).unwrap();
+    world.regions[EU].agreements = Agreements::default();
+    world.now = world.now.plus(crate::agreement::INVITE_TTL);
+    world.talk();
+    assert!(is_wide(&world) && world.proposal(EU, US).unwrap().keeping.is_some());
+}
+
+#[test]
+fn what_is_in_force_when_the_level_rises_stays_and_is_shown() {
+    for is_old in [true, false] {
+        let mut world = World { has_logins: !is_old, ..World::new() };
+        world.regions[EU].text += TRANSFER;
+        world.regions[US].text += &format!("{IMPORT}{WIDER}");
+        world.talk();
+        world.approve(EU, US).unwrap();
+        world.approve(US, EU).unwrap();
+        let stored = serde_json::to_string(&world.regions[US].agreements).unwrap();
+        assert_eq!(stored.contains("onward") || stored.contains("hosted"), !is_old);
+        world.has_logins = true;
+        world.talk();
+        assert_eq!((is_wide(&world), world.proposal(EU, US).is_none()), (is_old, is_old));
+        let rows = world.regions[EU].agreements.onward_transfers(&world.compiled(EU));
+        assert_eq!(rows[0].in_force.as_ref().unwrap().archives.len(), usize::from(is_old));
+    }
+}
