@@ -17,6 +17,7 @@ mod column;
 #[cfg(test)]
 mod conformance;
 mod deletions;
+mod erasure_orders;
 mod error;
 mod live;
 mod logs;
@@ -60,6 +61,7 @@ pub use authenticated::{AuthenticatedStore, EndMark, NoteFiles};
 pub use batch::{AdmittedBatch, admit, admit_again};
 pub use checkpoint_keys::{CheckpointKeys, Signatures};
 pub use deletions::DeletionCheck;
+pub use erasure_orders::{ERASURE_MARK_NOTE, ERASURES_NOTE, ErasureOrder, ErasureOrders};
 pub use error::{CopyError, HoldError, OpenError, StoreError};
 pub use live::LiveTokenKey;
 pub use logs::{

@@ -1,7 +1,7 @@
 //! The node's own copies of the notes from which it takes orders. With them, an old or missing row in
 //! the database brings back no earlier revision, withdrawn approval, revoked key or replaced key for
-//! backups, ends no hold, loses no key of an audit log, makes no stream skip records, and repeats no
-//! recovery, after a restart. The notes of single machines only inform, and have no copy.
+//! backups, ends no hold, loses no erasure and no key of an audit log, makes no stream skip records, and
+//! repeats no recovery, after a restart. The notes of single machines only inform, and have no copy.
 //!
 //! ```text
 //! revision u64 | value
@@ -24,14 +24,15 @@ use exequatur_platform::{
 
 use super::end_file::{END_FILE, EndFile};
 use crate::{
-    AGREEMENTS_NOTE, BACKUP_NOTE, EVIDENCE_KEYS_NOTE, HEAD_NOTE, HOLDS_NOTE, LOG_LIST_NOTE, Note,
-    RECOVERY_NOTE, REVOKED_KEYS_NOTE, STREAMS_NOTE,
+    AGREEMENTS_NOTE, BACKUP_NOTE, ERASURES_NOTE, EVIDENCE_KEYS_NOTE, HEAD_NOTE, HOLDS_NOTE,
+    LOG_LIST_NOTE, Note, RECOVERY_NOTE, REVOKED_KEYS_NOTE, STREAMS_NOTE,
 };
 
 /// The notes that have a copy, each with the name of its file in the node's directory.
-const COPIES: [(&[u8], &str); 9] = [
+const COPIES: [(&[u8], &str); 10] = [
     (AGREEMENTS_NOTE, "agreements"),
     (BACKUP_NOTE, "backup"),
+    (ERASURES_NOTE, "erasures"),
     (EVIDENCE_KEYS_NOTE, "evidence-keys"),
     (HEAD_NOTE, "head"),
     (HOLDS_NOTE, "holds"),

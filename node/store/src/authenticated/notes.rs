@@ -1,6 +1,9 @@
 //! Authenticates notes, and keeps them from going back. The node remembers the latest revision of
 //! each note, and writes it again if the database has a false, an older or no one. After a failover,
 //! and at a start with a restored database, an older or a missing one raises no alarm.
+//!
+//! [`ERASURE_MARK_NOTE`] is only authenticated. It describes the rows of its own database, so it must go
+//! back with them.
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
@@ -10,8 +13,9 @@ use tokio::time::Instant;
 
 use super::{AuthenticatedStore, alarm::NOTES};
 use crate::{
-    BACKUP_NOTE, CHECK_NOTE_PREFIX, EVIDENCE_KEYS_NOTE, HEAD_NOTE, LOG_LIST_NOTE, Note, NoteStore,
-    STREAMS_NOTE, SealedSecrets, StoreError, notes::is_small,
+    BACKUP_NOTE, CHECK_NOTE_PREFIX, ERASURE_MARK_NOTE, ERASURES_NOTE, EVIDENCE_KEYS_NOTE,
+    HEAD_NOTE, LOG_LIST_NOTE, Note, NoteStore, STREAMS_NOTE, SealedSecrets, StoreError,
+    notes::is_small,
 };
 
 /// The timelines of the database server, as far as the node knows them.
@@ -83,8 +87,10 @@ impl AuthenticatedStore {
     /// add again what the row lacks. The note of the last backup changes daily, and the list of logs
     /// hourly, so the same goes for them, and for the note of the streams, which grows with each new log.
     /// The note of a background pass changes within minutes, and an older one only makes the pass overdue.
+    /// The orders of erasures change when the ledger gets one, and nodes add again those that the row lacks.
     fn may_lag(&self, name: &[u8], row: Option<&Note>) -> bool {
         let changes_often = name.starts_with(CHECK_NOTE_PREFIX.as_bytes())
+            || name == ERASURES_NOTE
             || [EVIDENCE_KEYS_NOTE, BACKUP_NOTE, LOG_LIST_NOTE, STREAMS_NOTE].contains(&name);
         changes_often && row.is_none_or(|row| self.codes.0.open_note(row).is_some())
     }
@@ -119,8 +125,10 @@ impl AuthenticatedStore {
         let names = known.keys().map(Vec::as_slice).chain([HEAD_NOTE]);
         let mut all: BTreeMap<&[u8], Option<&Note>> = names.map(|name| (name, None)).collect();
         all.extend(rows.iter().map(|row| (row.name.as_slice(), Some(row))));
+        let mut mark = None;
         for (name, row) in all {
             match self.examine(name, row, known.get(name)) {
+                Finding::Current(note) if name == ERASURE_MARK_NOTE => mark = Some(note),
                 Finding::Current(note) => self.remember(note).await,
                 Finding::Forked if self.may_lag(name, row) => {}
                 Finding::Forked => self.alarm.raise(NOTES),
@@ -143,7 +151,9 @@ impl AuthenticatedStore {
         }
         self.alarm.set_lacks_head(false);
         lock(&self.timelines).of_notes = timeline;
-        Ok(self.known_notes(extent).into_values().filter(|note| note.revision > 0).collect())
+        let mut notes = self.known_notes(extent);
+        notes.extend(mark.map(|mark| (mark.name.clone(), mark)));
+        Ok(notes.into_values().filter(|note| note.revision > 0).collect())
     }
 
     async fn remember(&self, note: Note) {
@@ -190,7 +200,7 @@ impl NoteStore for AuthenticatedStore {
         Box::pin(async move {
             let sealed = self.codes.0.seal_note(note.clone());
             let is_saved = self.database.replace_note(sealed, before).await?;
-            if is_saved {
+            if is_saved && note.name != ERASURE_MARK_NOTE {
                 self.remember(note).await;
             }
             Ok(is_saved)

@@ -1,0 +1,96 @@
+//! The notes about erasures of persons: the orders that the ledger may not have yet, and the mark of
+//! how far the region has carried out those of the ledger.
+
+use std::{collections::BTreeMap, fmt};
+
+use exequatur_core::{fixed::FixedBytes, region::RegionNumber, time::UnixTime};
+use exequatur_ledger::{Erasure, ErasureId};
+use serde::{Deserialize, Serialize};
+
+use crate::StoreError;
+
+/// The name of the note with the region's [`ErasureOrders`]. Each machine has a copy in a file.
+pub const ERASURES_NOTE: &[u8] = b"erasures";
+
+/// The name of the note that says which erasures of the ledger are carried out in this database.
+///
+/// Unlike every other note it is neither copied nor repaired, and no backup may save it apart from the
+/// audit records: it must go back whenever they do. It exists from feature level 2 on, because a node of
+/// 0.2.0 would repair it.
+pub const ERASURE_MARK_NOTE: &[u8] = b"erasure mark";
+
+/// The value of [`ERASURES_NOTE`]: a JSON array, oldest order first.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct ErasureOrders(pub Vec<ErasureOrder>);
+
+/// An [`Erasure`] that an operator of this region has ordered. Its digests are never printed.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ErasureOrder {
+    id: FixedBytes<16>,
+    at: UnixTime,
+    expires_at: UnixTime,
+    own: FixedBytes<16>,
+    guests: BTreeMap<RegionNumber, FixedBytes<32>>,
+    /// The time at which a node has first seen the erasure in the ledger.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub in_ledger_since: Option<UnixTime>,
+}
+
+impl ErasureOrders {
+    /// Reads the value of the note, without its HMAC.
+    ///
+    /// # Errors
+    /// [`StoreError::Damaged`] if this release cannot read it.
+    pub fn from_bytes(value: &[u8]) -> Result<Self, StoreError> {
+        serde_json::from_slice(value)
+            .map_err(|_| StoreError::damaged("this release cannot read the note `erasures`"))
+    }
+
+    /// Returns the value of the note.
+    #[must_use]
+    pub fn to_bytes(&self) -> Vec<u8> {
+        serde_json::json!(self).to_string().into_bytes()
+    }
+
+    /// Adds the orders that this list lacks, as from a backup.
+    pub fn merge(&mut self, others: impl IntoIterator<Item = ErasureOrder>) {
+        let mut all: BTreeMap<_, _> = others.into_iter().map(|order| (order.id, order)).collect();
+        all.extend(self.0.drain(..).map(|order| (order.id, order)));
+        self.0.extend(all.into_values());
+        self.0.sort_by_key(|order| order.at);
+    }
+}
+
+impl ErasureOrder {
+    /// Returns the id of the erasure.
+    #[must_use]
+    pub const fn id(&self) -> ErasureId {
+        ErasureId(self.id)
+    }
+
+    /// Returns the time up to which data is erased.
+    #[must_use]
+    pub const fn at(&self) -> UnixTime {
+        self.at
+    }
+
+    /// Returns the erasure as it is proposed to the ledger.
+    #[must_use]
+    pub fn to_erasure(&self) -> Erasure {
+        let Self { id, at, expires_at, own, guests, in_ledger_since: _ } = self.clone();
+        Erasure { id: ErasureId(id), at, expires_at, own, guests }
+    }
+}
+
+impl From<Erasure> for ErasureOrder {
+    fn from(Erasure { id, at, expires_at, own, guests }: Erasure) -> Self {
+        Self { id: id.0, at, expires_at, own, guests, in_ledger_since: None }
+    }
+}
+
+impl fmt::Debug for ErasureOrder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ErasureOrder({})", self.id)
+    }
+}
