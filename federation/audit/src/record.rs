@@ -404,6 +404,12 @@ impl AuditRecord {
         self.personal.iter().flat_map(PersonalData::names).map(|(name, _)| name).collect()
     }
 
+    /// Returns the home region of the record's person, if that is another region.
+    #[must_use]
+    pub fn guest_home(&self) -> Option<&RegionId> {
+        Some(&self.personal.as_ref()?.guest.as_ref()?.home)
+    }
+
     /// Returns the time of the event.
     #[must_use]
     pub const fn at(&self) -> UnixTime {

@@ -3,13 +3,14 @@
 //! leaves the region.
 //!
 //! The plaintext is the number of persons that the data is about, their names, and a JSON object.
+//! The last name is a [`Stamp`], unless 0.2.0 has stored the data.
 
 mod lookups;
 
 use std::{sync::Arc, time::Duration};
 
 use exequatur_audit::{AuditRecord, PersonName};
-use exequatur_core::time::UnixTime;
+use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_exchange::{
     authorization::Authorization,
     seal::{SealError, SealKeys, UnsealError},
@@ -37,6 +38,52 @@ pub struct StoredTokens {
     /// Lookups for clients that exchange, refresh or revoke tokens. They are separate, so that
     /// questions about arbitrary tokens do not delay them.
     clients: Lookups,
+}
+
+/// Says when data was stored, and for a user of which region. An erasure needs both: it spares later data,
+/// and another region may erase only its own users.
+///
+/// A stamp has the form of a name, so that 0.2.0 takes it for one that nobody has:
+///
+/// ```text
+/// 16 zero bytes | digest of the guest's home region or zeros, 8 bytes | seconds u64
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stamp {
+    /// The time of the audit record that was saved with the data.
+    pub at: UnixTime,
+    home: [u8; 8],
+}
+
+impl Stamp {
+    /// Creates a stamp. `home` is `None` for a user of this region.
+    #[must_use]
+    pub fn new(at: UnixTime, home: Option<&RegionId>) -> Self {
+        let digest: Option<[u8; 8]> =
+            home.and_then(|home| PersonName::of_guest(home, "").0.first_chunk().copied());
+        Self { at, home: digest.unwrap_or_default() }
+    }
+
+    /// Returns the stamp among the names from [`split_stored`], if they have one.
+    #[must_use]
+    pub fn find(names: &[PersonName]) -> Option<Self> {
+        let (home, at) = names.last()?.0.strip_prefix(&[0; 16])?.split_first_chunk()?;
+        let at = UnixTime::from_seconds(u64::from_be_bytes(at.try_into().ok()?));
+        Some(Self { at, home: *home })
+    }
+
+    /// Returns whether the data is of a guest from `home`, or with `None` of a user of this region.
+    #[must_use]
+    pub fn is_of(self, home: Option<&RegionId>) -> bool {
+        self == Self::new(self.at, home)
+    }
+
+    fn to_name(self) -> PersonName {
+        let mut name = [0; 32];
+        let content = self.home.into_iter().chain(self.at.seconds().to_be_bytes());
+        name.iter_mut().skip(16).zip(content).for_each(|(byte, value)| *byte = value);
+        PersonName(name)
+    }
 }
 
 /// The party whose text causes a lookup.
@@ -128,7 +175,8 @@ impl StoredTokens {
         members: &Map<String, Value>,
         record: &AuditRecord,
     ) -> Result<StoredToken, StoredTokenError> {
-        let persons = record.persons();
+        let mut persons = record.persons();
+        persons.push(Stamp::new(record.at(), record.guest_home()).to_name());
         let mut content =
             Zeroizing::new(vec![u8::try_from(persons.len()).map_err(|_| SealError::Failed)?]);
         content.extend(persons.iter().flat_map(|name| name.0));
@@ -189,4 +237,19 @@ pub fn split_stored(content: &[u8]) -> Option<(Vec<PersonName>, &[u8])> {
     let (count, rest) = content.split_first()?;
     let (names, json) = rest.split_at_checked(usize::from(*count) * size_of::<PersonName>())?;
     Some((names.as_chunks().0.iter().copied().map(PersonName).collect(), json))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stamp_is_found_among_names_and_no_name_is_taken_for_one() {
+        let home = RegionId::new("us").unwrap();
+        let name = PersonName::of_guest(&home, "visitor");
+        let stamp = Stamp::new(UnixTime::from_seconds(1_800_000_000), Some(&home));
+        assert_eq!(Stamp::find(&[name, stamp.to_name()]), Some(stamp));
+        assert_eq!(Stamp::find(&[name]), None);
+        assert!(stamp.is_of(Some(&home)) && !stamp.is_of(None));
+    }
 }

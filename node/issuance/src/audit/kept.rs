@@ -49,6 +49,13 @@ impl KeptItem {
         self.append.record.as_ref().map(|record| record.leaf)
     }
 
+    /// Returns the time of the item's personal data, if it has any.
+    pub(super) fn personal_since(&self) -> Option<UnixTime> {
+        let AppendItem { record, recorded_at, stored_tokens, .. } = &self.append;
+        let has_part = record.as_ref().is_some_and(|record| record.personal.is_some());
+        (has_part || !stored_tokens.is_empty()).then_some(*recorded_at)
+    }
+
     fn bytes(&self) -> usize {
         let AppendItem { record, replays, outbox, acting, stored_tokens, .. } = &self.append;
         let record = record.iter().map(|record| {

@@ -1,7 +1,12 @@
 //! The handle on the audit log. It waits until a record is durable, or returns the reason why the
 //! record is not.
 
-use std::{collections::BTreeMap, ops::Deref, time::Duration};
+use std::{
+    collections::BTreeMap,
+    ops::Deref,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use exequatur_audit::{AuditRecord, Halt};
 use exequatur_core::{refusal, time::UnixTime};
@@ -12,7 +17,7 @@ use exequatur_exchange::{
     single_use::Replay,
     token::{TokenKind, UnsignedToken},
 };
-use exequatur_platform::{clock::within, failpoint};
+use exequatur_platform::{clock::within, failpoint, sync::lock};
 use exequatur_policy::region_policy::TokenForm;
 use exequatur_store::{AppendItem, Head, LogId, RowMac, StoreError, StreamPosition};
 use serde_json::Value;
@@ -252,6 +257,8 @@ pub(super) struct State {
     pub(super) history: LogHistory,
     pub(super) halt: Option<Halt>,
     pub(super) trouble: Option<AuditFault>,
+    /// See [`AuditLog::take_saved_again`].
+    pub(super) saved_again: Arc<Mutex<Option<UnixTime>>>,
 }
 
 /// The channel for the result of an item: the position of its record if it has one, or the reason
@@ -385,6 +392,13 @@ impl AuditLog {
             // The writer has ended, so the node is stopping.
             std::future::pending::<()>().await;
         }
+    }
+
+    /// Returns the time of the oldest personal data that the writer has saved again since the last call.
+    /// The writer knows of no erasure, so the caller must repeat those since that time.
+    #[must_use]
+    pub fn take_saved_again(&self) -> Option<UnixTime> {
+        lock(&self.state.borrow().saved_again).take()
     }
 
     /// Tells the writer that the log contradicted its anchor while it had this history. If a failover

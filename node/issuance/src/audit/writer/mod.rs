@@ -102,6 +102,8 @@ pub struct AuditWriter {
     /// True from the first sign that the database is another one until the log is repaired.
     is_repairing: bool,
     repairs: u64,
+    /// The time of the oldest personal data that the running repair may have saved again.
+    saving_again: Option<UnixTime>,
     /// The single-use values that the running repair has found to be used twice.
     reused: BTreeSet<[u8; 32]>,
     /// Revocations that apply when the running repair has ended.
@@ -139,7 +141,13 @@ pub async fn open_log(
     let (sender, queue) = mpsc::channel(QUEUE_MAX);
     let (commanding, commands) = mpsc::channel(1);
     let (head, history) = (Head::from(&stored.edge), LogHistory { log: stored.log, repairs: 0 });
-    let (state, watched) = watch::channel(State { head, history, halt: None, trouble: None });
+    let (state, watched) = watch::channel(State {
+        head,
+        history,
+        halt: None,
+        trouble: None,
+        saved_again: Arc::default(),
+    });
     let writer = AuditWriter {
         kept: KeptBatches::new(stored.edge, AuditWriter::kept_bytes_max(store.as_ref())),
         store,
@@ -161,6 +169,7 @@ pub async fn open_log(
         has_appended: false,
         is_repairing: false,
         repairs: 0,
+        saving_again: None,
         reused: BTreeSet::new(),
         unannounced: Vec::new(),
         at_start: None,

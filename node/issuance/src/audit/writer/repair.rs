@@ -7,7 +7,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use exequatur_audit::{Continuity, Frontier, LossEvidence};
-use exequatur_platform::{clock::within, failpoint};
+use exequatur_platform::{clock::within, failpoint, sync::lock};
 use exequatur_store::{
     AppendItem, AuditLogState, ClaimStage, Head, LEAVES_PAGE, LogClaim, Restoration,
     RestoreOutcome, RowMac, ServerIdentity, StoreError, StoredEdge,
@@ -93,6 +93,12 @@ impl AuditWriter {
         if std::mem::take(&mut self.is_repairing) {
             self.kept.renew();
             self.repairs += 1;
+        }
+        // Only now, because an erasure that is repeated earlier could miss the last batches.
+        if let Some(since) = self.saving_again.take() {
+            let state = self.state.borrow();
+            let mut saved_again = lock(&state.saved_again);
+            *saved_again = Some(saved_again.map_or(since, |known| known.min(since)));
         }
         let is_new_log = self.state.borrow().history.log != self.log;
         self.publish();
@@ -183,6 +189,9 @@ impl AuditWriter {
             let erased_before = now.minus((losses.settings)().keep);
             items.iter_mut().for_each(|item| item.expire(now, erased_before));
         }
+        // Before the transaction, whose outcome may stay unknown.
+        let personal = items.iter().filter_map(KeptItem::personal_since);
+        self.saving_again = personal.chain(self.saving_again).min();
         let tokens = || items.iter().filter(|item| item.append.issued.is_some());
         loop {
             let keys = tokens().flat_map(|item| &item.append.replays).map(|entry| entry.key);
