@@ -6,6 +6,8 @@
 
 mod census;
 mod guests;
+mod erase;
+mod erasures;
 mod holds;
 mod linked_part;
 mod persons;
@@ -24,6 +26,7 @@ use exequatur_platform::clock::Clock;
 use exequatur_policy::config::Audit;
 use exequatur_store::{LogId, Store, StoreError, TrustedHeads};
 
+pub use self::erasures::{Eraser, EraserParts, ErasureLedger, ProposalFuture, UnsentOrders};
 pub use self::{holds::HoldError, persons::PersonalReader};
 
 /// The longest interval between two searches for what is due.

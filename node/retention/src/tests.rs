@@ -1,5 +1,7 @@
 //! Tests with a real database and writer. The tests of the program have archives and several regions.
 
+mod erasures;
+
 use std::{collections::BTreeMap, sync::Mutex};
 
 use exequatur_archiver::Archiver;

@@ -14,10 +14,10 @@ use super::{
 };
 use crate::{
     AGREEMENTS_NOTE, AppendItem, AuditLogStore as _, AuthenticatedStore, CHECK_NOTE_PREFIX,
-    EVIDENCE_KEYS_NOTE, EndMark, HEAD_NOTE, HOLDS_NOTE, IssuedToken, LogId, Note, NoteFiles,
-    NoteStore as _, OUTBOX_PAGE, REVOKED_KEYS_NOTE, Restoration, RowKey, STATUS_LISTS_MAX,
-    StatusList, Store, StoreError, StoredEdge, StoredRow, StreamPosition, StreamStore as _,
-    format::write_tokens,
+    ERASURE_MARK_NOTE, ERASURES_NOTE, EVIDENCE_KEYS_NOTE, EndMark, HEAD_NOTE, HOLDS_NOTE,
+    IssuedToken, LogId, Note, NoteFiles, NoteStore as _, OUTBOX_PAGE, REVOKED_KEYS_NOTE,
+    Restoration, RowKey, STATUS_LISTS_MAX, StatusList, Store, StoreError, StoredEdge, StoredRow,
+    StreamPosition, StreamStore as _, format::write_tokens,
 };
 
 /// A node that has just started.
@@ -395,6 +395,30 @@ pub(super) async fn a_lost_note_of_the_background_pass_raises_no_alarm(fixture: 
         assert_eq!(node.store.notes().await.unwrap(), std::slice::from_ref(&note), "{change}");
         assert_eq!(node.reports("region_note"), is_reported, "{change}");
     }
+}
+
+pub(super) async fn orders_of_erasures_return_but_their_mark_goes_back(fixture: &Fixture) {
+    let database = fixture.created().await;
+    let node = Node::new(&database);
+    let note = |name: &[u8], revision| Note { name: name.into(), revision, value: "value".into() };
+    assert!(node.store.write_note(note(ERASURE_MARK_NOTE, 1)).await.unwrap());
+    fixture.execute("CREATE TABLE earlier AS SELECT * FROM region_note").await;
+    assert!(node.store.write_note(note(ERASURE_MARK_NOTE, 2)).await.unwrap());
+    assert!(node.store.write_note(note(ERASURES_NOTE, 1)).await.unwrap());
+    let later = [note(ERASURE_MARK_NOTE, 2), note(ERASURES_NOTE, 1)];
+    assert_eq!(node.store.small_notes().await.unwrap(), later);
+
+    fixture.execute("DELETE FROM region_note").await;
+    fixture.execute("INSERT INTO region_note SELECT * FROM earlier").await;
+    let earlier = [note(ERASURE_MARK_NOTE, 1), note(ERASURES_NOTE, 1)];
+    assert_eq!(node.store.small_notes().await.unwrap(), earlier);
+    assert!(!node.reports("region_note"));
+
+    // A forged mark would make the region skip erasures.
+    fixture.execute("UPDATE region_note SET value = name").await;
+    let node = node.restart(&database);
+    assert_eq!(node.store.notes().await.unwrap(), [note(ERASURES_NOTE, 1)]);
+    assert!(node.reports("region_note"));
 }
 
 pub(super) async fn a_restart_does_not_forget_the_revision_in_force(fixture: &Fixture) {

@@ -148,6 +148,7 @@ on_both! {
         a_restored_database_excuses_older_notes_but_no_forged_ones,
         keys_of_audit_logs_return_and_only_a_forgery_is_reported,
         a_lost_note_of_the_background_pass_raises_no_alarm,
+        orders_of_erasures_return_but_their_mark_goes_back,
         forged_rollout_note_is_not_treated_as_absent;
     tampering:
         an_untouched_log_verifies_with_and_without_personal_parts,

@@ -1,0 +1,257 @@
+//! Makes every region carry out every erasure, and again whenever its database has gone back.
+//!
+//! 1. `subject erase` saves an *order* in a note, of which each machine has a copy in a file.
+//! 2. A machine proposes the order to the ledger. Until that succeeds, each machine of the region carries
+//!    out the order by itself, again after each start and each failover.
+//! 3. In every region, one machine at a time carries out the erasures of the ledger, and then moves the
+//!    *mark* in the database. A failover or a restore takes the mark back with the data, so the erasure is
+//!    repeated although nothing has detected a loss.
+//! 4. A writer that saves its last batches again brings data back under a mark that may be current. Its
+//!    machine then reopens the erasures that cover those batches.
+//! 5. The region confirms its mark to the ledger, where `status` reads it.
+
+mod notes;
+mod pass;
+pub(crate) mod plan;
+mod proposing;
+mod working;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    error::Error,
+    pin::Pin,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use exequatur_audit::PersonName;
+use exequatur_core::{
+    fixed::FixedBytes,
+    region::{RegionId, RegionNumber},
+    time::{Ttl, UnixTime},
+};
+use exequatur_issuance::audit::AuditLog;
+use exequatur_ledger::{Command, Erasure, ErasureId, Ledger};
+use exequatur_operator::{AdminError, RecordedAction, Recorder};
+use exequatur_platform::{
+    clock::Clock,
+    entropy::{Entropy, draw},
+    error_chain::with_causes,
+    sync::lock,
+    telemetry::health::Health,
+};
+use exequatur_store::{ErasureOrder, ErasureOrders, Store};
+use tokio::sync::watch;
+
+use self::{
+    notes::Notes,
+    plan::{Revisit, is_ripe},
+};
+use crate::{Custodian, RetentionError};
+
+/// The interval at which the notes are read, for what other machines have done.
+const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+/// The shortest time for which the ledger keeps an erasure.
+const KEPT_MIN: Ttl = Ttl::from_seconds(400 * 86_400);
+/// The maximum number of orders in the note, which every machine polls.
+const ORDERS_MAX: usize = 4_096;
+/// The number of attempts to save an order while other requests change the note.
+const ATTEMPTS_MAX: usize = 16;
+
+/// The pending answer to a proposal. An error is the reason, as text for operators.
+pub type ProposalFuture<'a> = Pin<Box<dyn Future<Output = Result<(), String>> + Send + 'a>>;
+
+/// The federation, as far as erasures need it.
+pub trait ErasureLedger: Send + Sync {
+    /// Returns the state that this node has applied.
+    fn ledger(&self) -> Ledger;
+
+    /// Returns the regions of the federation document.
+    fn regions(&self) -> BTreeMap<RegionId, RegionNumber>;
+
+    /// Proposes a command, and waits until this node has applied it.
+    fn propose(&self, command: Command) -> ProposalFuture<'_>;
+}
+
+/// What an [`Eraser`] needs of a node.
+pub struct EraserParts {
+    /// The node's region.
+    pub region: RegionNumber,
+    /// The node's id.
+    pub node: String,
+    /// The database, whose notes are authenticated.
+    pub store: Arc<dyn Store>,
+    /// The node's log, whose writer says what it has saved again.
+    pub audit: AuditLog,
+    /// Records each pass before it acts.
+    pub recorder: Recorder,
+    /// The node's clock.
+    pub clock: Arc<dyn Clock>,
+    /// The source of ids.
+    pub entropy: Arc<dyn Entropy>,
+    /// Returns the keys and periods of the revision in force.
+    pub custodian: Arc<dyn Fn() -> Result<Custodian, AdminError> + Send + Sync>,
+    /// The federation.
+    pub federation: Arc<dyn ErasureLedger>,
+    /// Gets the condition `erasures` while passes fail.
+    pub health: Arc<Health>,
+}
+
+/// The orders that the ledger lacks, as this machine has last read them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct UnsentOrders {
+    /// Their number.
+    pub count: u64,
+    /// The time of the oldest one.
+    pub since: Option<UnixTime>,
+    /// The reason why the last proposal has failed.
+    pub fault: Option<String>,
+}
+
+/// Takes the orders of this region, and carries out the erasures of all regions.
+pub struct Eraser {
+    parts: EraserParts,
+    orders: Mutex<OrderState>,
+    /// Changes when there may be new work.
+    wakes: watch::Sender<()>,
+}
+
+/// What this machine knows of the orders that the ledger lacks.
+#[derive(Default)]
+struct OrderState {
+    /// All of them.
+    unsent: Vec<ErasureOrder>,
+    /// Those that are no longer left to their command.
+    released: BTreeSet<ErasureId>,
+    /// Those that this machine has carried out since its database has last gone back.
+    done: BTreeMap<ErasureId, Option<Revisit>>,
+    /// The reason why the last proposal of an order has failed.
+    fault: Option<String>,
+}
+
+impl OrderState {
+    fn is_released(&self, order: &ErasureOrder, now: UnixTime) -> bool {
+        self.released.contains(&order.id()) || is_ripe(order.at(), now)
+    }
+}
+
+impl Eraser {
+    /// Creates an eraser, which does nothing until it [runs](Self::run).
+    #[must_use]
+    pub fn new(parts: EraserParts) -> Self {
+        Self { parts, orders: Mutex::default(), wakes: watch::Sender::new(()) }
+    }
+
+    /// Proposes, carries out and confirms erasures as long as the node runs.
+    pub async fn run(&self) -> Infallible {
+        // A proposal waits long without a quorum, which must not delay an erasure.
+        tokio::select! {
+            biased;
+            never = Box::pin(self.keep_working()) => never,
+            never = Box::pin(self.keep_proposing()) => never,
+        }
+    }
+
+    /// Makes the eraser look for work at once. Call it when the ledger has a new erasure or feature level.
+    pub fn wake(&self) {
+        self.wakes.send_replace(());
+    }
+
+    /// Saves the order to erase the data of a user of this region up to now. `guests` has the user's name
+    /// in every other region that keeps records. The order is left alone until it is
+    /// [released](Self::release), or is a minute old.
+    ///
+    /// # Errors
+    /// The node's clock is not confirmed, the database fails, or too many orders wait for the ledger.
+    pub async fn order(
+        &self,
+        _: &RecordedAction,
+        name: &PersonName,
+        guests: BTreeMap<RegionNumber, FixedBytes<32>>,
+    ) -> Result<ErasureId, AdminError> {
+        let EraserParts { store, clock, entropy, custodian, .. } = &self.parts;
+        let custodian = custodian()?;
+        // With a wrong time, every repetition would spare old data or erase new data.
+        custodian.past.ok_or(RetentionError::Clock).map_err(failed)?;
+        let id = ErasureId(FixedBytes(draw(entropy.as_ref()).map_err(failed)?));
+        let at = clock.now();
+        // Until then, a restored backup can have personal parts that are not due.
+        let expires_at = at.plus(KEPT_MIN).max(at.plus(custodian.settings.keep));
+        let own = FixedBytes(custodian.persons.digest(name).0);
+        let order = ErasureOrder::from(Erasure { id, at, expires_at, own, guests });
+        for _ in 0..ATTEMPTS_MAX {
+            let notes = Notes::read(store.as_ref()).await.map_err(failed)?;
+            let orders = with_order(notes.orders.clone(), order.clone()).ok_or_else(|| {
+                AdminError::refused(format_args!(
+                    "{ORDERS_MAX} erasures wait for the ledger, and no more can: `exequatur status` says why"
+                ))
+            })?;
+            if notes.replace_orders(store.as_ref(), &orders).await.map_err(failed)? {
+                self.wake();
+                return Ok(id);
+            }
+        }
+        Err(AdminError::local("other requests keep changing the orders of erasures: try again"))
+    }
+
+    /// Lets this machine propose and carry out an order now. Returns its time, or `None` if the note has no
+    /// such order.
+    ///
+    /// # Errors
+    /// The database fails.
+    pub async fn release(&self, id: ErasureId) -> Result<Option<UnixTime>, AdminError> {
+        let notes = Notes::read(self.parts.store.as_ref()).await.map_err(failed)?;
+        let Some(order) = notes.orders.0.iter().find(|order| order.id() == id) else {
+            return Ok(None);
+        };
+        lock(&self.orders).released.insert(id);
+        self.wake();
+        Ok(Some(order.at()))
+    }
+
+    /// Returns whether something is held back of an order that the ledger lacks, or `None` if this machine
+    /// has not carried it out.
+    #[must_use]
+    pub fn holds_back(&self, id: ErasureId) -> Option<bool> {
+        let revisit = lock(&self.orders).done.get(&id).copied()?;
+        Some(revisit.is_some_and(|revisit| revisit.is_held_back))
+    }
+
+    /// Returns the number of those orders of which something is held back.
+    #[must_use]
+    pub fn orders_held_back(&self) -> u64 {
+        let state = lock(&self.orders);
+        state.done.values().flatten().filter(|revisit| revisit.is_held_back).count() as u64
+    }
+
+    /// Returns the orders that the ledger lacks.
+    #[must_use]
+    pub fn unsent(&self) -> UnsentOrders {
+        let state = lock(&self.orders);
+        UnsentOrders {
+            count: state.unsent.len() as u64,
+            since: state.unsent.iter().map(ErasureOrder::at).min(),
+            fault: state.fault.clone(),
+        }
+    }
+
+    /// Any region can choose any id, so the row must be this region's.
+    fn is_in(&self, ledger: &Ledger, order: &ErasureOrder) -> bool {
+        ledger.erasure(&order.id()).is_some_and(|row| row.home == self.parts.region)
+    }
+}
+
+/// Adds an order. In a full note it replaces the oldest one that the ledger has, if there is one.
+fn with_order(mut orders: ErasureOrders, order: ErasureOrder) -> Option<ErasureOrders> {
+    if orders.0.len() >= ORDERS_MAX {
+        let spare = orders.0.iter().position(|order| order.in_ledger_since.is_some())?;
+        orders.0.remove(spare);
+    }
+    orders.0.push(order);
+    Some(orders)
+}
+
+fn failed(error: impl Error + 'static) -> AdminError {
+    AdminError::local(with_causes(&error))
+}

@@ -1,0 +1,120 @@
+//! One pass over the database for some erasures.
+
+use std::collections::BTreeMap;
+
+use exequatur_audit::{PersonDigest, Retention, SearchCursor};
+use exequatur_issuance::stored_tokens::{Stamp, split_stored};
+use exequatur_store::StoredToken;
+use serde_json::{Map, Value};
+
+use super::{
+    notes::{MarkWriter, PassError},
+    plan::{Job, Outcome},
+};
+use crate::{Custodian, erase::facts};
+
+impl Custodian {
+    /// Carries out `jobs`, and returns their outcomes in the same order. It also deletes the stored entries
+    /// of the `waiting` jobs: those are handed out on request, and one reading finds them for any number of
+    /// persons.
+    pub(crate) async fn pass(
+        &self,
+        jobs: &[Job],
+        waiting: &[Job],
+        rules: &Retention,
+        mut writer: Option<&mut MarkWriter>,
+    ) -> Result<Vec<Outcome>, PassError> {
+        let mut by_person: BTreeMap<PersonDigest, Vec<&Job>> = BTreeMap::new();
+        for job in jobs.iter().chain(waiting) {
+            by_person.entry(job.person).or_default().push(job);
+        }
+        let is_readable = self.delete_entries(&by_person, writer.as_deref_mut()).await?;
+        // Also if nothing was found: a cache may have what another pass has deleted, and a reader of the
+        // notes must not learn whether the person was here.
+        self.announce_erasure().await?;
+        let mut outcomes = Vec::new();
+        for job in jobs {
+            let mut outcome = self.erase_parts_of(job, rules, writer.as_deref_mut()).await?;
+            outcome.is_held_back |= !is_readable;
+            outcomes.push(outcome);
+        }
+        self.store.retention().purge_erased().await?;
+        Ok(outcomes)
+    }
+
+    /// Returns false if an entry cannot be read, which may be that of any person.
+    async fn delete_entries(
+        &self,
+        jobs: &BTreeMap<PersonDigest, Vec<&Job>>,
+        mut writer: Option<&mut MarkWriter>,
+    ) -> Result<bool, PassError> {
+        let mut is_readable = true;
+        let mut after = None;
+        loop {
+            let rows = self.store.retention().stored_after(after).await?;
+            let Some(last) = rows.last() else { return Ok(is_readable) };
+            after = Some(last.id);
+            let mut ids = Vec::new();
+            for row in &rows {
+                match self.is_covered(row, jobs) {
+                    Some(true) => ids.push(row.id),
+                    Some(false) => {}
+                    None => is_readable = false,
+                }
+            }
+            self.store.retention().delete_stored(&ids).await?;
+            if let Some(writer) = &mut writer {
+                writer.renew().await?;
+            }
+        }
+    }
+
+    fn is_covered(
+        &self,
+        row: &StoredToken,
+        jobs: &BTreeMap<PersonDigest, Vec<&Job>>,
+    ) -> Option<bool> {
+        let content = self.persons.keys.open_stored(&row.id, &row.sealed).ok()?;
+        let (names, json) = split_stored(&content)?;
+        let stamp = Stamp::find(&names);
+        Some(names.iter().enumerate().any(|(position, name)| {
+            jobs.get(&self.persons.digest(name)).is_some_and(|jobs| {
+                let members: Map<String, Value> = serde_json::from_slice(json).unwrap_or_default();
+                jobs.iter().any(|job| job.covers_entry(position, stamp, row.expires_at, &members))
+            })
+        }))
+    }
+
+    async fn erase_parts_of(
+        &self,
+        job: &Job,
+        rules: &Retention,
+        mut writer: Option<&mut MarkWriter>,
+    ) -> Result<Outcome, PassError> {
+        let mut outcome = Outcome::default();
+        let mut after = None;
+        loop {
+            let found = self.search(&job.person, after).await?;
+            outcome.is_held_back |= found.unreadable > 0;
+            let mut erasable = Vec::new();
+            for record in &found.records {
+                let facts = facts(record);
+                if job.covers_record(facts.at, &record.personal, |name| self.persons.digest(name)) {
+                    match rules.retains(&facts) {
+                        Some(reason) => outcome.retain(&reason),
+                        None => erasable.push(record),
+                    }
+                }
+            }
+            self.erase_records(&erasable, rules).await?;
+            if let Some(writer) = &mut writer {
+                writer.renew().await?;
+            }
+            // The stored entries are done already.
+            after = found.next.filter(|next| !matches!(next, SearchCursor::StoredToken(_)));
+            if after.is_none() {
+                return Ok(outcome);
+            }
+        }
+    }
+}

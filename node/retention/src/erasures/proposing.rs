@@ -1,0 +1,172 @@
+//! Proposes this region's orders to the ledger, and confirms its mark.
+
+use std::{collections::BTreeSet, convert::Infallible};
+
+use exequatur_core::time::UnixTime;
+use exequatur_ledger::{Command, Feature, Ledger};
+use exequatur_platform::{clock::within, sync::lock};
+use exequatur_store::{ErasureOrder, ErasureOrders, StoreError};
+
+use super::{Eraser, LOOK_INTERVAL, notes::Notes, plan::Mark};
+
+/// The time for which the note keeps an order that the ledger has. If the federation loses its quorum and
+/// a new epoch lacks the erasure, the order is proposed again.
+const KEPT_SECONDS: u64 = 3 * 86_400;
+
+impl Eraser {
+    pub(super) async fn keep_proposing(&self) -> Infallible {
+        let mut wakes = self.wakes.subscribe();
+        loop {
+            wakes.mark_unchanged();
+            if let Err(error) = self.propose().await {
+                // The work on erasures reads the same notes, and reports a fault that lasts.
+                tracing::debug!(%error, "cannot read or save the orders of erasures");
+            }
+            let _ = within(LOOK_INTERVAL, wakes.changed()).await; // Either is a reason to look.
+        }
+    }
+
+    async fn propose(&self) -> Result<(), StoreError> {
+        let store = self.parts.store.as_ref();
+        let notes = Notes::read(store).await?;
+        let ledger = self.parts.federation.ledger();
+        let now = self.parts.clock.now();
+        let (orders, released) = {
+            let mut state = lock(&self.orders);
+            let is_in = |order: &ErasureOrder| self.is_in(&ledger, order);
+            let orders = tidy(notes.orders.clone(), std::mem::take(&mut state.unsent), is_in, now);
+            state.unsent = orders.0.iter().filter(|order| !is_in(order)).cloned().collect();
+            let ids: BTreeSet<_> = state.unsent.iter().map(ErasureOrder::id).collect();
+            state.done.retain(|id, _| ids.contains(id));
+            // An id that these notes lack may be that of a later order.
+            state.released.retain(|id| ledger.erasure(id).is_none() || ids.contains(id));
+            let released = state.unsent.iter().filter(|order| state.is_released(order, now));
+            (orders, released.cloned().collect::<Vec<_>>())
+        };
+        if orders != notes.orders {
+            // If another machine was faster, the next look examines what it has saved.
+            notes.replace_orders(store, &orders).await?;
+        }
+        if ledger.has_feature(Feature::Erasures) {
+            self.propose_orders(&released).await;
+            self.confirm(&ledger, &notes).await;
+        }
+        Ok(())
+    }
+
+    async fn propose_orders(&self, orders: &[ErasureOrder]) {
+        let mut fault = None;
+        let mut failures = 0;
+        for order in orders {
+            let command = Command::Erase(order.to_erasure());
+            if let Err(reason) = self.parts.federation.propose(command).await {
+                fault = Some(reason);
+                failures += 1;
+                // One order that is refused must not hold up the others, but a missing quorum fails all.
+                if failures == 3 {
+                    break;
+                }
+            }
+        }
+        let has_failed = fault.is_some();
+        let had_failed = std::mem::replace(&mut lock(&self.orders).fault, fault).is_some();
+        if has_failed && !had_failed {
+            tracing::warn!("an erasure is not in the ledger yet: `exequatur status` says why");
+            self.wake();
+        }
+    }
+
+    async fn confirm(&self, ledger: &Ledger, notes: &Notes) {
+        let Some(id) = ledger.id() else { return };
+        let progress = Mark::read(notes.mark.as_deref(), (id.cluster, id.epoch)).progress();
+        // A machine whose ledger is behind the mark leaves the confirmation to the others.
+        if progress.through > ledger.last_erasure()
+            || progress == ledger.erasure_progress(self.parts.region)
+        {
+            return;
+        }
+        if let Err(reason) = self.parts.federation.propose(Command::ConfirmErasures(progress)).await
+        {
+            // `status` shows the erasures as not confirmed meanwhile.
+            tracing::debug!(reason, "cannot confirm erasures: the node tries again");
+        }
+    }
+}
+
+/// Returns what the note should have. `known` are orders that this machine has read before: after a
+/// failover, two machines can save different notes under one revision, and only one of them lasts.
+fn tidy(
+    mut orders: ErasureOrders,
+    known: Vec<ErasureOrder>,
+    is_in_ledger: impl Fn(&ErasureOrder) -> bool,
+    now: UnixTime,
+) -> ErasureOrders {
+    let ids: BTreeSet<_> = orders.0.iter().map(ErasureOrder::id).collect();
+    orders.0.extend(
+        known.into_iter().filter(|order| !ids.contains(&order.id()) && !is_in_ledger(order)),
+    );
+    // A time is never taken back, because this machine's ledger may merely be behind.
+    orders.0.retain_mut(|order| {
+        !is_in_ledger(order) || now.since(*order.in_ledger_since.get_or_insert(now)) < KEPT_SECONDS
+    });
+    orders
+}
+
+#[cfg(test)]
+mod tests {
+    use exequatur_core::fixed::FixedBytes;
+    use exequatur_ledger::{Erasure, ErasureId};
+
+    use super::{
+        super::{ORDERS_MAX, with_order},
+        *,
+    };
+
+    const fn at(seconds: u64) -> UnixTime {
+        UnixTime::from_seconds(seconds)
+    }
+
+    fn order(n: u8) -> ErasureOrder {
+        ErasureOrder::from(Erasure {
+            id: ErasureId(FixedBytes([n; 16])),
+            at: at(1),
+            expires_at: at(2),
+            own: FixedBytes([n; 16]),
+            guests: [].into(),
+        })
+    }
+
+    #[test]
+    fn an_order_stays_until_the_ledger_has_had_it_for_days() {
+        let waiting = ErasureOrders(vec![order(1)]);
+        assert_eq!(tidy(waiting.clone(), Vec::new(), |_| false, at(9_000_000)), waiting);
+        let sent = tidy(waiting, Vec::new(), |_| true, at(9_000_000));
+        let sent = ErasureOrders::from_bytes(&sent.to_bytes()).unwrap();
+        let end = 9_000_000 + KEPT_SECONDS;
+        assert_eq!(tidy(sent.clone(), Vec::new(), |_| true, at(end - 1)), sent);
+        assert_eq!(
+            tidy(sent.clone(), Vec::new(), |_| false, at(end)),
+            sent,
+            "a new epoch lacks it"
+        );
+        assert!(tidy(sent, Vec::new(), |_| true, at(end)).0.is_empty());
+    }
+
+    #[test]
+    fn an_order_that_the_note_has_lost_is_added_again() {
+        let known = vec![order(1), order(2), order(3)];
+        let is_in_ledger = |asked: &ErasureOrder| asked.id() == order(3).id();
+        let orders = tidy(ErasureOrders(vec![order(1)]), known, is_in_ledger, at(5));
+        assert_eq!(orders.0, [order(1), order(2)]);
+    }
+
+    #[test]
+    fn a_full_note_gives_up_only_an_order_that_the_ledger_has() {
+        let mut full = ErasureOrders(vec![order(1); ORDERS_MAX]);
+        assert_eq!(with_order(full.clone(), order(2)), None);
+        full.0[7].in_ledger_since = Some(at(5));
+        let orders = with_order(full, order(2)).unwrap().0;
+        assert_eq!((orders.len(), orders.last()), (ORDERS_MAX, Some(&order(2))));
+        assert!(orders.iter().all(|order| order.in_ledger_since.is_none()));
+    }
+}

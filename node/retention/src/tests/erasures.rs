@@ -1,0 +1,59 @@
+//! Passes of ordered erasures over a real database.
+
+use exequatur_audit::{PersonDigest, PersonName};
+use exequatur_core::region::RegionId;
+
+use super::{ISSUER, Lab, at, hold};
+use crate::erasures::plan::{Home, Job};
+
+fn digest(lab: &Lab, user: &str) -> PersonDigest {
+    lab.0.persons.digest(&PersonName::at_provider(ISSUER, user))
+}
+
+/// Returns whether the erasure is held back.
+async fn pass(lab: &Lab, job: Job) -> bool {
+    let rules = lab.0.subject_rules(true).await.unwrap();
+    lab.0.pass(&[job], &[], &rules, None).await.unwrap()[0].is_held_back
+}
+
+async fn records(lab: &Lab, person: PersonDigest) -> Vec<u64> {
+    let mut numbers = Vec::new();
+    let mut after = None;
+    loop {
+        let found = lab.0.search(&person, after).await.unwrap();
+        numbers.extend(found.records.iter().map(|record| record.stored.seq));
+        after = found.next;
+        if after.is_none() {
+            numbers.sort_unstable();
+            numbers.dedup();
+            return numbers;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_pass_spares_later_records_and_finishes_when_a_hold_has_ended() {
+    let lab = Lab::new().await;
+    let person = digest(&lab, "user-3");
+    let job = Job::own(person, at(303), false);
+    lab.0.set_hold(&lab.action().await, "case", Some(hold(100, 199, None))).await.unwrap();
+    assert!(pass(&lab, job.clone()).await);
+    assert_eq!(records(&lab, person).await, [103, 403, 503]);
+
+    lab.0.set_hold(&lab.action().await, "case", None).await.unwrap();
+    assert!(!pass(&lab, job).await);
+    assert_eq!(records(&lab, person).await, [403, 503]);
+    assert_eq!(records(&lab, digest(&lab, "user-4")).await.len(), 6);
+}
+
+#[tokio::test]
+async fn another_region_erases_its_guest_but_no_user_of_this_one() {
+    let lab = Lab::new().await;
+    let home = RegionId::new("us").unwrap();
+    let visitor = lab.0.persons.digest(&PersonName::of_guest(&home, "visitor"));
+    for (person, before, after) in [(digest(&lab, "user-3"), 6, 6), (visitor, 1, 0)] {
+        assert_eq!(records(&lab, person).await.len(), before);
+        assert!(!pass(&lab, Job::guest(person, at(600), Home::Other(home.clone()))).await);
+        assert_eq!(records(&lab, person).await.len(), after);
+    }
+}
