@@ -420,6 +420,37 @@ pub struct Overview {
     /// The audit archives of that node's region. A node of 0.2.0 names none.
     #[serde(default)]
     pub archives: Vec<ArchiveOverview>,
+    /// The erasures of persons that are not complete. A node of 0.2.0 names none.
+    #[serde(default)]
+    pub erasures: ErasureOverview,
+}
+
+/// The erasures of persons that are not complete, in an overview.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ErasureOverview {
+    /// The number of this region's orders that the ledger lacks, so that no other region knows of them.
+    pub unsent: u64,
+    /// The time of the oldest of them.
+    pub unsent_since: Option<UnixTime>,
+    /// True if they wait for feature level 2.
+    pub waits_for_level: bool,
+    /// The reason why the node's last proposal of one has failed.
+    pub fault: Option<String>,
+    /// The regions in which something is open.
+    pub regions: Vec<OpenErasures>,
+}
+
+/// The erasures that are open in one region.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct OpenErasures {
+    /// The name of the region.
+    pub region: String,
+    /// The number of erasures in the ledger that it has not confirmed.
+    pub unconfirmed: u64,
+    /// The time at which the oldest of them was ordered.
+    pub since: Option<UnixTime>,
+    /// The number of erasures that a hold, `audit.minimum` or unreadable data keeps open there.
+    pub held_back: u64,
 }
 
 /// An audit archive in an overview.

@@ -9,7 +9,8 @@ use exequatur_operator::model::{
     TransmitterOverview, TrialOverview,
 };
 use exequatur_operator::status::text::{
-    describe_compared, describe_drill, describe_node, describe_region, printable, write_open,
+    describe_compared, describe_drill, describe_erasures, describe_node, describe_region,
+    printable, write_open,
 };
 use exequatur_platform::telemetry::health::Fault;
 use exequatur_policy::{
@@ -85,6 +86,7 @@ pub(super) fn write(
     for archive in &overview.archives {
         writeln!(out, "archive `{}`: {}", printable(&archive.name), describe_archive(archive))?;
     }
+    describe_erasures(&overview.erasures).iter().try_for_each(|line| writeln!(out, "{line}"))?;
     let heard = |at: Option<_>| {
         at.map_or_else(|| "not heard yet".to_owned(), |at| format!("last heard at {}", rfc3339(at)))
     };

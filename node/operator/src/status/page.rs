@@ -14,8 +14,8 @@ use super::{
     Condition, Outlook, Verdict,
     drawing::Drawing,
     text::{
-        describe_compared, describe_drill, describe_node, describe_region, format_duration,
-        format_seconds, quorum, role, warnings, write_open,
+        describe_compared, describe_drill, describe_erasures, describe_node, describe_region,
+        format_duration, format_seconds, quorum, role, warnings, write_open,
     },
 };
 use crate::model::{OpenAgreement, Overview, RegionOverview};
@@ -93,6 +93,7 @@ impl Observation {
             "approvals": String::from_utf8_lossy(&approvals).lines().collect::<Value>(),
             "transmitters": overview.transmitters,
             "logout_clients": overview.logout_clients,
+            "erasures": describe_erasures(&overview.erasures),
             "last_drill": last_drill,
             "last_drill_on": last_drill.and_then(|drill| Some(names.label(drill.node.as_ref()?))),
         });

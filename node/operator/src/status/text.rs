@@ -20,7 +20,8 @@ use jiff::Timestamp;
 
 use super::{Outlook, outlook::explain};
 use crate::model::{
-    DrillOverview, OpenAgreement, Overview, RegionOverview, Subject, TrialOverview, WaitingRequest,
+    DrillOverview, ErasureOverview, OpenAgreement, OpenErasures, Overview, RegionOverview, Subject,
+    TrialOverview, WaitingRequest,
 };
 
 /// Describes whether a region serves, which of its nodes answer, and its stand-ins.
@@ -106,6 +107,47 @@ pub fn warnings(overview: &Overview, now: UnixTime) -> Vec<String> {
         migrations.filter_map(|(resource, until)| migration_warning(resource, *until, now)),
     );
     found.iter().map(|warning| printable(warning)).collect()
+}
+
+/// Returns a line for each kind of erasure that is not complete, with the next step.
+#[must_use]
+pub fn describe_erasures(erasures: &ErasureOverview) -> Vec<String> {
+    let count = |count: u64| format!("{count} erasure{}", if count == 1 { "" } else { "s" });
+    let ordered = |since: Option<UnixTime>| {
+        let since = since.and_then(|at| Timestamp::from_second(at.seconds().try_into().ok()?).ok());
+        since.map(|at| format!(" (the oldest is of {at})")).unwrap_or_default()
+    };
+    let mut lines = Vec::new();
+    if erasures.unsent > 0 {
+        let step = match &erasures.fault {
+            _ if erasures.waits_for_level => {
+                "update every node, and run `exequatur node raise-level 2`".to_owned()
+            }
+            Some(fault) => format!("{fault}. The node tries again by itself"),
+            None => "the node sends an erasure within a minute".to_owned(),
+        };
+        let what = count(erasures.unsent);
+        let since = ordered(erasures.unsent_since);
+        lines.push(format!("the ledger lacks {what} of this region{since}: {step}"));
+    }
+    for OpenErasures { region, unconfirmed, since, held_back } in &erasures.regions {
+        if *unconfirmed > 0 {
+            lines.push(format!(
+                "{region} has not confirmed {}{}: it erases by itself once it runs; if it does run, \
+                 see `exequatur status` there",
+                count(*unconfirmed),
+                ordered(*since)
+            ));
+        }
+        if *held_back > 0 {
+            lines.push(format!(
+                "{region} holds back {} for a legal hold, `audit.minimum` or unreadable data, and \
+                 tries again by itself: see `exequatur audit hold list` and `exequatur audit verify` there",
+                count(*held_back)
+            ));
+        }
+    }
+    lines.iter().map(|line| printable(line)).collect()
 }
 
 fn describe_request(home: &str, request: &WaitingRequest, now: UnixTime) -> String {

@@ -8,6 +8,7 @@ pub mod blocks;
 pub mod copies;
 pub mod disclosures;
 pub mod drills;
+pub mod erasures;
 pub mod failover;
 pub mod holds;
 pub mod keys;
@@ -48,6 +49,7 @@ pub(crate) fn api() -> Api<AdminParts> {
     copies::routes(&mut api);
     disclosures::routes(&mut api);
     drills::routes(&mut api);
+    erasures::routes(&mut api);
     holds::routes(&mut api);
     keys::routes(&mut api);
     lost_records::routes(&mut api);

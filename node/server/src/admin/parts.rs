@@ -16,8 +16,8 @@ use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
 use super::{
-    audit::AuditLogs, keys::KeyStoreAccess, node_view::NodeView, revocations::Revoker,
-    subjects::SubjectService,
+    audit::AuditLogs, erasures::Erasures, keys::KeyStoreAccess, node_view::NodeView,
+    revocations::Revoker, subjects::SubjectService,
 };
 use crate::facade::ActiveFacade;
 
@@ -36,6 +36,7 @@ pub(crate) struct AdminParts {
     pub(crate) control: RegionControl,
     pub(crate) custodian: CustodianSource,
     pub(crate) drills: Arc<Drills>,
+    pub(crate) erasures: Erasures,
     pub(crate) facade: ActiveFacade,
     pub(crate) failover: Arc<Failover>,
     pub(crate) health: Arc<Health>,

@@ -10,19 +10,21 @@ use exequatur_operator::{
     AdminListener, AdminService, RoleSource, ServiceParts,
     model::{ArchiveOverview, Overview},
 };
+use exequatur_retention::Eraser;
 use exequatur_store::CHECK_NOTE_PREFIX;
 use tokio::sync::watch;
 
 use super::{
     background_tasks::TaskParts,
     backup_watch::BackupWatch,
+    erasures,
     inventory::{borders, signing_keys},
     overview::FederationWatch,
     tasks::Tasks,
 };
 use crate::admin::{
     self, AdminParts, AuditLogs, CustodianSource, KeyStoreAccess, NodeView, OverviewSource,
-    SubjectService, revocations::Revoker,
+    SubjectService, erasures::Erasures, revocations::Revoker,
 };
 
 fn checkpoint_keys(keeper: KeyHistoryKeeper) -> CheckpointKeySource {
@@ -45,6 +47,7 @@ pub(super) fn connect(
     federation: Arc<FederationWatch>,
     failover: Arc<Failover>,
     backups: Arc<BackupWatch>,
+    eraser: Arc<Eraser>,
 ) -> AdminParts {
     let TaskParts { active, state, health, drills, .. } = serving;
     let custodian: CustodianSource = Arc::new({
@@ -52,11 +55,18 @@ pub(super) fn connect(
         move || serving.custodian()
     });
     let overview: OverviewSource = Arc::new({
-        let sources =
-            Arc::new((serving.clone(), Arc::clone(&federation), control.clone(), backups));
+        let sources = Arc::new((
+            serving.clone(),
+            Arc::clone(&federation),
+            control.clone(),
+            backups,
+            Arc::clone(&eraser),
+        ));
         move || {
             let sources = Arc::clone(&sources);
-            Box::pin(async move { overview(&sources.0, &sources.1, &sources.2, &sources.3).await })
+            Box::pin(async move {
+                overview(&sources.0, &sources.1, &sources.2, &sources.3, &sources.4).await
+            })
         }
     });
     let view = NodeView {
@@ -79,6 +89,12 @@ pub(super) fn connect(
         consensus: Arc::clone(consensus),
         control,
         drills: Arc::clone(drills),
+        erasures: Erasures {
+            eraser,
+            facade: active.facade.clone(),
+            consensus: Arc::clone(consensus),
+            clock: Arc::clone(&state.clock),
+        },
         facade: active.facade.clone(),
         failover,
         health: Arc::clone(health),
@@ -131,6 +147,7 @@ async fn overview(
     federation: &FederationWatch,
     control: &RegionControl,
     backups: &BackupWatch,
+    eraser: &Eraser,
 ) -> Overview {
     let TaskParts { active, health, drills, state, .. } = serving;
     let (regions, configuration) = federation.observe().await;
@@ -158,6 +175,7 @@ async fn overview(
         last_drill: drills.last_outcome(),
         backup: backups.overview(),
         archives: archives(serving),
+        erasures: erasures::overview(serving, eraser),
     }
 }
 

@@ -123,6 +123,7 @@ impl Member {
             Arc::clone(&federation),
             failover,
             backups,
+            super::erasures::start(parts, serving),
         );
         parts.forever(admin.key_history.clone().run());
         parts.forever(self.heartbeat.connect(serving, admin.key_history.clone()).run());

@@ -9,6 +9,7 @@ mod backup_watch;
 mod ceremony;
 mod checkpoint_watch;
 mod configuration;
+mod erasures;
 mod facade;
 mod failover;
 mod file_access;

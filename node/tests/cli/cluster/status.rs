@@ -105,6 +105,9 @@ fn json_output_has_stable_names() {
     let rest = json!({
         "borders": [], "signing_keys": [], "last_drill": null, "next": null, "next_step": null,
         "backup": null,
+        "erasures": {
+            "unsent": 0, "unsent_since": null, "waits_for_level": false, "fault": null, "regions": [],
+        },
     });
     expected.as_object_mut().unwrap().extend(rest.as_object().unwrap().clone());
     assert_eq!(shown, expected);

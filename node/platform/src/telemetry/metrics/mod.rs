@@ -70,6 +70,10 @@ pub struct Metrics {
     pub backup_age: Gauge,
     /// The number of the region's secrets that this backup lacks.
     pub backup_lacking_secrets: Gauge,
+    /// The number of erasures that the ledger lacks, or that the slowest region has not confirmed.
+    pub erasures_open: Gauge,
+    /// The number of erasures of which this region holds something back.
+    pub erasures_held_back: Gauge,
     /// The metrics of signing.
     pub signer: SignerMeters,
     /// The metrics of the audit writer.
@@ -168,6 +172,16 @@ impl Metrics {
                 r,
                 "backup_lacking_secrets",
                 "The secrets that the last backup lacks",
+            ),
+            erasures_open: add(
+                r,
+                "erasures_open",
+                "The erasures that some region has not confirmed",
+            ),
+            erasures_held_back: add(
+                r,
+                "erasures_held_back",
+                "The erasures that this region holds back",
             ),
             signer: SignerMeters::register(r),
             audit: AuditMeters::register(r),
