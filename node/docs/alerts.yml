@@ -374,6 +374,15 @@ groups:
           summary: "the audit stream {{ $labels.stream }} of {{ $labels.instance }} is behind"
           runbook: operations.md#an-audit-stream-is-late
 
+      # Every region sees every erasure of the ledger. What is held back lawfully raises no alert.
+      - alert: ExequaturErasureWaits
+        expr: group by (namespace, region) (exequatur_erasures_open > 0)
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.region }} knows of an erasure that some region has not carried out"
+          runbook: operations.md#an-erasure-is-open
+
       # Every node of a region reports the same backup. The age is -1 in a region that has never made one.
       - alert: ExequaturBackupOutdated
         expr: >-

@@ -45,6 +45,7 @@ mod cluster {
         mod diverged;
         mod document;
         mod drills;
+        mod erasures;
         mod evacuated;
         mod failover;
         mod formed;

@@ -29,6 +29,7 @@ tests:
       - { series: 'exequatur_admin_certificate_not_after_seconds{instance="eu1"}', values: "86400x30" }
       - { series: 'exequatur_certificate_reload_failures_total{instance="eu1"}', values: "0+1x30" }
       - { series: 'exequatur_backup_age_seconds{instance="eu1"}', values: "259200x30" }
+      - { series: 'exequatur_erasures_open{instance="eu1"}', values: "1x30" }
       - { series: 'exequatur_view_state{instance="eu1", state="local"}', values: "1x30" }
       - { series: 'exequatur_revocations_pending{instance="eu1"}', values: "3x30" }
       - { series: 'exequatur_revocations_rejected_total{instance="eu1"}', values: "0 1x29" }
@@ -72,6 +73,7 @@ tests:
           - { labels: '{alertname="ExequaturAdminCertificateExpires"}', value: 1 }
           - { labels: '{alertname="ExequaturCertificateUnreadable"}', value: 1 }
           - { labels: '{alertname="ExequaturBackupOutdated"}', value: 1 }
+          - { labels: '{alertname="ExequaturErasureWaits"}', value: 1 }
           - { labels: '{alertname="ExequaturViewStale"}', value: 1 }
           - { labels: '{alertname="ExequaturRevocationsPending"}', value: 1 }
           - { labels: '{alertname="ExequaturRevocationsRejected"}', value: 1 }

@@ -122,6 +122,9 @@ fn each_alert_fires_for_a_fault_of_running_nodes() {
         "ExequaturCheckpointsLate",
     ];
     drill.step(&alone, Drill::lose_two_regions);
+    drill.step(&["ExequaturErasureWaits"], |drill| {
+        super::erasures::erase(&drill.world, HOME, "ada").refused(4);
+    });
     drill.step(&["ExequaturInvariantViolated"], Drill::start_without_the_block);
     drill.step(&["ExequaturRevocationsRejected"], Drill::lift_block_that_the_leader_lacks);
 }

@@ -1,5 +1,6 @@
 //! Faults of the region's database, on PostgreSQL servers with streaming replication.
 
+mod erasures;
 mod login;
 mod losses;
 mod machines;
