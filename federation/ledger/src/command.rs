@@ -13,7 +13,9 @@ use exequatur_verify::status_list::ListId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{IdentityKey, KeyPurpose, KeyThumbprint, Kind, LedgerKey, Signature};
+use super::{
+    Erasure, ErasureProgress, IdentityKey, KeyPurpose, KeyThumbprint, Kind, LedgerKey, Signature,
+};
 use crate::membership::{ClusterId, NodeId, NodeTicket};
 
 /// The maximum number of regions in a federation. Up to this number, two-region rules, medians and
@@ -512,6 +514,10 @@ replicable! {
         AnnounceDrill(AnnounceDrill),
         /// See [`RequestRegionState`].
         RequestRegionState(RequestRegionState),
+        /// See [`Erasure`].
+        Erase(Erasure),
+        /// Says how far the proposing region has carried out the erasures.
+        ConfirmErasures(ErasureProgress),
     }
 }
 
@@ -547,6 +553,8 @@ impl Command {
             Self::Leave(_) => Kind::Leave,
             Self::RaiseLevel(_) => Kind::RaiseLevel,
             Self::AnnounceDrill(_) => Kind::AnnounceDrill,
+            Self::Erase(_) => Kind::Erase,
+            Self::ConfirmErasures(_) => Kind::ConfirmErasures,
         }
     }
 

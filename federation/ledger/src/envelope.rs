@@ -61,6 +61,10 @@ pub enum Kind {
     RaiseLevel = 96,
     /// A proposal of [`super::AnnounceDrill`].
     AnnounceDrill = 112,
+    /// A proposal of an [`super::Erasure`].
+    Erase = 128,
+    /// A proposal of an [`super::ErasureProgress`].
+    ConfirmErasures = 129,
     /// A [`super::LogEntry`].
     LogEntry = 256,
     /// A [`super::Vote`].
@@ -147,7 +151,7 @@ pub struct Envelope<'a> {
 
 impl Kind {
     /// Every kind.
-    pub const ALL: [Self; 37] = [
+    pub const ALL: [Self; 39] = [
         Self::Genesis,
         Self::Revoke,
         Self::Tick,
@@ -167,6 +171,8 @@ impl Kind {
         Self::Leave,
         Self::RaiseLevel,
         Self::AnnounceDrill,
+        Self::Erase,
+        Self::ConfirmErasures,
         Self::LogEntry,
         Self::Vote,
         Self::LogState,

@@ -17,6 +17,7 @@ mod drill;
 mod ecdsa;
 mod entry;
 pub mod envelope;
+mod erasure;
 mod failover;
 mod feature;
 pub mod identity_text;
@@ -60,6 +61,10 @@ pub use entry::{
     Vote,
 };
 pub use envelope::{EnvelopeError, Kind};
+pub use erasure::{
+    ERASURE_AHEAD_MAX, ERASURE_DIGESTS_PER_REGION_MAX, ERASURE_LIFETIME_MAX,
+    ERASURES_PER_REGION_MAX, Erasure, ErasureId, ErasureProgress, ErasureRow,
+};
 pub use failover::{FailoverFacts, FailoverStep, LOST_AFTER, WaitingChange};
 pub use feature::Feature;
 pub use issuance::IssuanceBlock;

@@ -206,6 +206,8 @@ fn write_command(out: &mut Vec<u8>, command: &Command) {
         Command::Leave(c) => write(out, c),
         Command::RaiseLevel(c) => write(out, c),
         Command::AnnounceDrill(c) => write(out, c),
+        Command::Erase(c) => write(out, c),
+        Command::ConfirmErasures(c) => write(out, c),
     }
 }
 
@@ -236,6 +238,8 @@ fn read_command(kind: Kind, bytes: &[u8]) -> Result<(Command, &[u8]), EnvelopeEr
         Kind::Leave => as_command(bytes, Command::Leave),
         Kind::RaiseLevel => as_command(bytes, Command::RaiseLevel),
         Kind::AnnounceDrill => as_command(bytes, Command::AnnounceDrill),
+        Kind::Erase => as_command(bytes, Command::Erase),
+        Kind::ConfirmErasures => as_command(bytes, Command::ConfirmErasures),
         Kind::LogEntry
         | Kind::Vote
         | Kind::LogState

@@ -4,8 +4,8 @@
 //!
 //! - one [`Kind::SnapshotHead`] with the head, the pinned genesis digest and the running digest;
 //! - one [`Kind::SnapshotTable`] for each table, with its number in two bytes and its rows in the
-//!   order of their keys. Revocations have one table for each region that owns some. A table that
-//!   feature level 1 does not know is left out while it is empty;
+//!   order of their keys. Revocations have one table for each region that owns some, and erasures
+//!   have one for each page. A table that feature level 1 does not know is left out while it is empty;
 //! - one [`Kind::SnapshotEnd`] with the SHA-256 of all bytes before it.
 //!
 //! A reader encodes each decoded table again and compares the bytes, so it accepts only what this
@@ -22,7 +22,7 @@ use super::{
     EnvelopeError, Kind, LogId, Membership,
     envelope::{self, BODY_BYTES_MAX},
     proposal::{read, write},
-    state::{Owner, State},
+    state::{ErasureHead, ErasurePage, Erasures, Owner, State},
 };
 use crate::membership::LEVELS;
 
@@ -88,6 +88,8 @@ enum Number {
     Revocations = 11,
     Epochs = 12,
     Failovers = 13,
+    ErasureHead = 14,
+    Erasures = 15,
 }
 
 /// The first frame of a snapshot.
@@ -127,6 +129,12 @@ pub(super) fn seal<E>(
     if !state.failovers.is_empty() {
         put(table(Number::Failovers, &state.failovers))?;
     }
+    if state.erasures.head != ErasureHead::default() {
+        put(table(Number::ErasureHead, &state.erasures.head))?;
+    }
+    for page in state.erasures.pages() {
+        put(table(Number::Erasures, page))?;
+    }
     for (region, owner) in state.revocations.iter() {
         put(table(Number::Revocations, &(*region, Arc::clone(owner))))?;
     }
@@ -157,6 +165,7 @@ pub(super) fn open<E: From<SnapshotError>>(
         pending: frames.table(Number::Pending)?,
         epochs: frames.table(Number::Epochs)?,
         failovers: frames.optional_table(Number::Failovers)?,
+        erasures: frames.erasures()?,
         revocations: frames.owners()?,
     };
     if frames.digest.finish().as_ref() != digest {
@@ -251,6 +260,18 @@ impl<E: From<SnapshotError>> Frames<'_, E> {
         }
         let rows: T = self.table(number)?;
         if rows == T::default() { Err(SnapshotError::Form.into()) } else { Ok(rows) }
+    }
+
+    fn erasures(&mut self) -> Result<Erasures, E> {
+        let head: ErasureHead = self.optional_table(Number::ErasureHead)?;
+        let mut pages = Vec::new();
+        loop {
+            let page: ErasurePage = self.optional_table(Number::Erasures)?;
+            if page.is_empty() {
+                return Erasures::from_pages(head, pages).ok_or_else(|| SnapshotError::Form.into());
+            }
+            pages.push(page);
+        }
     }
 
     fn owners(&mut self) -> Result<super::state::Table<RegionNumber, Arc<Owner>>, E> {

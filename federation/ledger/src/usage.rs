@@ -3,7 +3,7 @@
 
 use exequatur_core::region::RegionNumber;
 
-use super::{Ledger, NODES_MAX, ROWS_PER_SHARD_MAX, SHARDS, rules, state::Owner};
+use super::{Feature, Ledger, NODES_MAX, ROWS_PER_SHARD_MAX, SHARDS, rules, state::Owner};
 
 /// The share of a table, in percent, from which on operators are warned. Tables in parts refuse the
 /// first rows somewhat before they are full.
@@ -101,6 +101,19 @@ impl Ledger {
                     ..of("audit logs", logs, rules::LOGS_PER_REGION_MAX)
                 },
             ]);
+            if self.has_feature(Feature::Erasures) {
+                let digests = self.state.regions.len() as u64;
+                let (rows, room) = self.state.erasures.rows_and_room(region, digests);
+                tables.push(TableUsage {
+                    table: "erasures",
+                    region: Some(region),
+                    rows,
+                    limit: rows + room,
+                    remedy: "a row is removed when it has expired, after 400 days or more, and every \
+                             region has carried it out and holds nothing back. `exequatur status` \
+                             shows which has not",
+                });
+            }
         }
         tables
     }

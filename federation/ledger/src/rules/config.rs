@@ -195,6 +195,7 @@ pub(super) fn take(state: &mut State, switch: &Switch) {
             end_identity(state, earlier, switch.at);
         }
     }
+    super::erasures::follow_regions(state, &before);
     let removed: Vec<RegionNumber> =
         before.keys().copied().filter(|region| !state.regions.contains_key(region)).collect();
     if !removed.is_empty() {

@@ -6,11 +6,11 @@ use exequatur_core::{fixed::List, region::RegionNumber, time::UnixTime};
 
 use super::{config::Switch, drills, genesis, revocations};
 use crate::{
-    Genesis, KeyThumbprint, LogName,
+    Erasure, Genesis, KeyThumbprint, LogName,
     membership::NodeId,
     state::{
-        ConfigRow, FailoverRow, KeyRow, LogRow, MemberRow, PendingAction, PendingRow, RegionRow,
-        State,
+        ConfigRow, Confirmed, FailoverRow, KeyRow, LogRow, MemberRow, PendingAction, PendingRow,
+        RegionRow, State,
     },
 };
 
@@ -39,6 +39,10 @@ pub(crate) enum Effect {
     Region(RegionNumber, Box<RegionRow>),
     /// A region's row and its drills change.
     Drills(Box<drills::Change>),
+    /// An erasure of this region is added.
+    Erase(RegionNumber, Box<Erasure>),
+    /// A region has confirmed erasures.
+    ConfirmErasures(RegionNumber, Confirmed),
     /// A node joins, or has a newer ticket.
     Join(NodeId, MemberRow),
     /// A node leaves.
@@ -78,6 +82,8 @@ pub(super) fn take(state: &mut State, effect: Effect) {
             Arc::make_mut(&mut state.regions).insert(region, *row);
         }
         Effect::Drills(change) => drills::take(state, *change),
+        Effect::Erase(home, erasure) => state.erasures.push(home, *erasure),
+        Effect::ConfirmErasures(region, confirmed) => state.erasures.confirm(region, confirmed),
         Effect::Join(node, row) => {
             Arc::make_mut(&mut state.members).insert(node, row);
         }

@@ -10,6 +10,7 @@ mod checkpoints;
 mod config;
 mod drills;
 mod effect;
+mod erasures;
 mod genesis;
 mod keys;
 mod members;
@@ -108,6 +109,8 @@ pub(super) fn judge(case: &Case<'_>, command: &Command) -> Judgement {
         Command::Leave(c) => members::leave(case, c),
         Command::RaiseLevel(c) => members::raise_level(case, c),
         Command::AnnounceDrill(c) => drills::announce(case, c),
+        Command::Erase(c) => erasures::erase(case, c),
+        Command::ConfirmErasures(c) => erasures::confirm(case, *c),
     }
 }
 

@@ -1,8 +1,8 @@
 //! Removes expired rows, based on replicated time. A leader can forge that time, so a block also
 //! stays until its owner has signed a time after its end.
 //!
-//! Each entry purges at most the part of one minute: the small tables, and the shards whose number
-//! modulo 60 equals the minute modulo 60. Every row is thus checked once an hour, and no entry
+//! Each entry purges at most the part of one minute: the small tables, and the shards and pages whose
+//! number modulo 60 equals the minute modulo 60. Every row is thus checked once an hour, and no entry
 //! costs more than a sixtieth of the tables. After a pause the next entries catch up, by an hour at
 //! most, which covers every part.
 
@@ -13,7 +13,7 @@ use exequatur_core::{
     time::{Ttl, UnixTime},
 };
 
-use super::{revocations::logout_lifetime, together::is_over};
+use super::{erasures, revocations::logout_lifetime, together::is_over};
 use crate::{
     KeyPurpose,
     rotation::DELEGATED_LIFETIME,
@@ -51,6 +51,7 @@ pub(crate) fn purge(state: &mut State) {
     federation.purged = next;
     let now = federation.time;
     small_tables(state, now);
+    erasures::purge(state, now, |page| page % ROUND == next % ROUND);
     let regions = &state.regions;
     let times = |owner: &RegionNumber| Times {
         now,
@@ -92,7 +93,7 @@ fn small_tables(state: &mut State, now: UnixTime) {
     }
 }
 
-fn is_past(expires_at: UnixTime, now: UnixTime) -> bool {
+pub(super) fn is_past(expires_at: UnixTime, now: UnixTime) -> bool {
     expires_at.plus(PURGE_MARGIN) < now
 }
 

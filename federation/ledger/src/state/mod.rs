@@ -5,6 +5,7 @@
 //! blocks no one.
 
 mod cut;
+mod erasures;
 mod logouts;
 mod rows;
 mod shards;
@@ -20,6 +21,7 @@ use super::{KeyThumbprint, LogName};
 use crate::membership::{EpochNotice, NodeId};
 
 pub use cut::{CutRow, Indexes, LedgerPosition, ListRow, Owner};
+pub(crate) use erasures::{Confirmed, ErasureHead, ErasurePage, Erasures};
 pub use logouts::{EndedLogin, LogoutTable, Logouts, login_key};
 pub use rows::{
     ConfigRow, Cosigner, FailoverRow, FederationRow, Head, KeyRow, KeyState, LogRow, MarkedHead,
@@ -60,6 +62,8 @@ pub(super) struct State {
     pub pending: Table<PendingAction, PendingRow>,
     /// The notices of all epochs that survivors founded, by epoch.
     pub epochs: Table<u32, EpochNotice>,
+    /// Empty at feature level 1.
+    pub erasures: Erasures,
     pub revocations: Table<RegionNumber, Arc<Owner>>,
 }
 

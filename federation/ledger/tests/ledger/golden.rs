@@ -608,8 +608,10 @@ fn the_committed_log_replays_to_the_same_outcomes_digest_and_snapshot() {
 fn golden_log_accepts_and_refuses_every_command() {
     let log = golden();
     for kind in Kind::ALL {
-        // The log is that of level 1, which has no announcements of drills and no requests with an end.
-        let is_later = [Kind::AnnounceDrill, Kind::RequestRegionState].contains(&kind);
+        // The log is that of level 1, which has no drills, no requests with an end and no erasures.
+        let is_later =
+            [Kind::AnnounceDrill, Kind::RequestRegionState, Kind::Erase, Kind::ConfirmErasures]
+                .contains(&kind);
         if kind.number() >= Kind::LogEntry.number() || is_later {
             continue;
         }
