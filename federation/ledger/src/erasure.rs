@@ -16,7 +16,7 @@ use exequatur_core::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::Ledger;
+use crate::{Command, Kind, Ledger, Proposal, envelope::FORMAT};
 
 /// The maximum number of one region's erasures in the ledger: 655 a day for 400 days.
 pub const ERASURES_PER_REGION_MAX: u64 = 1 << 18;
@@ -109,6 +109,24 @@ replicable! {
         /// The number of those rows that a legal hold, `audit.minimum` or unreadable data keeps open.
         pub held_back: u32,
     }
+}
+
+/// Returns the erasures that `home` has proposed, from the bytes of any file that contains log entries.
+///
+/// A proposal is found by its frame and its checksum alone. So the file may be damaged, and its node may be
+/// writing it. The result can have an erasure twice, and one that was never committed. No signature is
+/// verified.
+#[must_use]
+pub fn erasures_in_log(bytes: &[u8], home: RegionNumber) -> Vec<Erasure> {
+    let [high, low] = Kind::Erase.number().to_be_bytes();
+    let start = [FORMAT, high, low];
+    let places = bytes.windows(start.len()).enumerate().filter(|(_, window)| **window == start);
+    let read = |(place, _): (usize, &[u8])| {
+        let (proposal, _) = Proposal::open(bytes.get(place..)?).ok()?;
+        let Command::Erase(erasure) = proposal.command else { return None };
+        (proposal.header.region == home).then_some(erasure)
+    };
+    places.filter_map(read).collect()
 }
 
 impl Ledger {

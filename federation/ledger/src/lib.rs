@@ -63,7 +63,7 @@ pub use entry::{
 pub use envelope::{EnvelopeError, Kind};
 pub use erasure::{
     ERASURE_AHEAD_MAX, ERASURE_DIGESTS_PER_REGION_MAX, ERASURE_LIFETIME_MAX,
-    ERASURES_PER_REGION_MAX, Erasure, ErasureId, ErasureProgress, ErasureRow,
+    ERASURES_PER_REGION_MAX, Erasure, ErasureId, ErasureProgress, ErasureRow, erasures_in_log,
 };
 pub use failover::{FailoverFacts, FailoverStep, LOST_AFTER, WaitingChange};
 pub use feature::Feature;
@@ -90,11 +90,12 @@ pub use rules::{
     PURGE_MARGIN, REGIONS_GONE_MAX, REVOCATION_LIFETIME_MAX, RULES_PER_REGION_MAX,
     TOMBSTONES_PER_REGION_MAX, checkpoint_body, cosignature_message, logout_lifetime,
 };
-pub use snapshot::{SnapshotError, SnapshotHead, TABLE_BYTES_MAX};
+pub use snapshot::{SnapshotError, SnapshotHead, TABLE_BYTES_MAX, erasures_in_snapshot};
 pub use state::{
-    ConfigRow, Cosigner, CutRow, EndedLogin, FailoverRow, FederationRow, Head, Indexes, KeyRow,
-    KeyState, LedgerPosition, ListRow, LogRow, LogoutTable, Logouts, MarkedHead, MemberRow, Owner,
-    PendingAction, PendingRow, Quota, ROWS_PER_SHARD_MAX, RegionRow, RequestedChange, SHARDS,
-    ShardedMap, SharedRevocations, Spread, StagedPolicy, Window, Withdrawal, login_key,
+    ConfigRow, Cosigner, CutRow, EndedLogin, ErasureConfirmation, ErasureHead, FailoverRow,
+    FederationRow, Head, Indexes, KeyRow, KeyState, LedgerPosition, ListRow, LogRow, LogoutTable,
+    Logouts, MarkedHead, MemberRow, Owner, PendingAction, PendingRow, Quota, ROWS_PER_SHARD_MAX,
+    RegionRow, RequestedChange, SHARDS, ShardedMap, SharedRevocations, Spread, StagedPolicy,
+    Window, Withdrawal, login_key,
 };
 pub use usage::TableUsage;

@@ -19,7 +19,7 @@ use exequatur_core::{fixed::Digest, region::RegionNumber, replicable, replicable
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
-    EnvelopeError, Kind, LogId, Membership,
+    EnvelopeError, Erasure, Kind, LogId, Membership,
     envelope::{self, BODY_BYTES_MAX},
     proposal::{read, write},
     state::{ErasureHead, ErasurePage, Erasures, Owner, State},
@@ -177,6 +177,34 @@ pub(super) fn open<E: From<SnapshotError>>(
         return Err(SnapshotError::Level { got: federation.level }.into());
     }
     Ok((begin, state))
+}
+
+/// Adds the erasures of `home` in a snapshot of `length` bytes to `found`. `read` returns the bytes at an
+/// offset. Other tables are skipped, so this needs neither the genesis nor memory for a ledger.
+///
+/// # Errors
+/// Returns the first error of `read`, or the first damage that it meets. `found` has the rows before that.
+pub fn erasures_in_snapshot<E: From<SnapshotError>>(
+    length: u64,
+    mut read: impl FnMut(u64, usize) -> Result<Vec<u8>, E>,
+    home: RegionNumber,
+    found: &mut Vec<Erasure>,
+) -> Result<(), E> {
+    let end = length.checked_sub(END_BYTES as u64).ok_or(TRUNCATED)?;
+    let mut frames = Frames { read: &mut read, at: 0, end, digest: Context::new(&SHA256) };
+    // The first frame is no table, whatever its first bytes are.
+    frames.frame()?;
+    while frames.at < frames.end {
+        let page: ErasurePage = frames.optional_table(Number::Erasures)?;
+        let own = page.values().filter(|row| row.home == home);
+        found.extend(own.map(|row| row.erasure.clone()));
+        if page.is_empty() {
+            let head = frames.peek(envelope::FRAME_BYTES)?;
+            let size = envelope::stated_size(&head).map_err(SnapshotError::from)?;
+            frames.at = frames.at.saturating_add(size as u64);
+        }
+    }
+    if frames.at == frames.end { Ok(()) } else { Err(TRUNCATED.into()) }
 }
 
 /// Returns the frame of a table.

@@ -15,6 +15,7 @@ mod ledger {
     mod copies;
     mod drills;
     mod epochs;
+    mod erasures;
     mod failover;
     mod finality;
     mod genesis;

@@ -9,8 +9,8 @@ use crate::{
     Erasure, Genesis, KeyThumbprint, LogName,
     membership::NodeId,
     state::{
-        ConfigRow, Confirmed, FailoverRow, KeyRow, LogRow, MemberRow, PendingAction, PendingRow,
-        RegionRow, State,
+        ConfigRow, ErasureConfirmation, FailoverRow, KeyRow, LogRow, MemberRow, PendingAction,
+        PendingRow, RegionRow, State,
     },
 };
 
@@ -42,7 +42,7 @@ pub(crate) enum Effect {
     /// An erasure of this region is added.
     Erase(RegionNumber, Box<Erasure>),
     /// A region has confirmed erasures.
-    ConfirmErasures(RegionNumber, Confirmed),
+    ConfirmErasures(RegionNumber, ErasureConfirmation),
     /// A node joins, or has a newer ticket.
     Join(NodeId, MemberRow),
     /// A node leaves.

@@ -12,7 +12,7 @@ use super::{Case, Judgement, Verdict, effect::Effect, purge::is_past};
 use crate::{
     ERASURE_AHEAD_MAX, ERASURE_LIFETIME_MAX, Erasure, ErasureProgress, ErasureRow, Feature,
     Objection, REGIONS_MAX,
-    state::{Confirmed, RegionRow, State},
+    state::{ErasureConfirmation, RegionRow, State},
 };
 
 /// Judges an erasure. One that has expired is accepted too, because a region may never have seen it. So is
@@ -61,7 +61,7 @@ pub(super) fn confirm(case: &Case<'_>, progress: ErasureProgress) -> Judgement {
     } else {
         before.settled
     };
-    let confirmed = Confirmed { progress, settled };
+    let confirmed = ErasureConfirmation { progress, settled };
     Ok(Verdict::take(Effect::ConfirmErasures(case.header.region, confirmed)))
 }
 
@@ -78,17 +78,17 @@ pub(super) fn follow_regions(state: &mut State, before: &BTreeMap<RegionNumber, 
             // A new region has had no guests.
             None => {
                 let progress = ErasureProgress { through: last, held_back: 0 };
-                erasures.confirm(*region, Confirmed { progress, settled: last });
+                erasures.confirm(*region, ErasureConfirmation { progress, settled: last });
             }
             // The region was recovered, perhaps from a backup, and its old key may have been stolen.
             Some(earlier) if earlier.entry.identity != row.entry.identity => {
-                erasures.confirm(*region, Confirmed::default());
+                erasures.confirm(*region, ErasureConfirmation::default());
             }
             Some(_) => {}
         }
     }
     for region in before.keys().filter(|region| !regions.contains_key(region)) {
-        erasures.confirm(*region, Confirmed::default());
+        erasures.confirm(*region, ErasureConfirmation::default());
     }
 }
 

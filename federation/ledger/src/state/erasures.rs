@@ -25,14 +25,14 @@ replicable! {
         /// The number of the last row.
         pub last: u64,
         /// What each region has confirmed.
-        pub regions: Table<RegionNumber, Confirmed>,
+        pub regions: Table<RegionNumber, ErasureConfirmation>,
     }
 }
 
 replicable! {
     /// What a region has confirmed.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-    pub struct Confirmed {
+    pub struct ErasureConfirmation {
         /// Its last confirmation.
         pub progress: ErasureProgress,
         /// The number up to which it has confirmed all rows and held nothing back. A hold that stops a
@@ -95,7 +95,7 @@ impl Erasures {
         self.pages.get(&(number / PAGE_ROWS))?.get(number).map(|row| &**row)
     }
 
-    pub(crate) fn confirmed(&self, region: RegionNumber) -> Confirmed {
+    pub(crate) fn confirmed(&self, region: RegionNumber) -> ErasureConfirmation {
         self.head.regions.get(&region).copied().unwrap_or_default()
     }
 
@@ -127,9 +127,9 @@ impl Erasures {
     }
 
     /// Saves what a region has confirmed. The default has no row, so a ledger without erasures has no table.
-    pub(crate) fn confirm(&mut self, region: RegionNumber, confirmed: Confirmed) {
+    pub(crate) fn confirm(&mut self, region: RegionNumber, confirmed: ErasureConfirmation) {
         let regions: &mut BTreeMap<_, _> = Arc::make_mut(&mut self.head.regions);
-        if confirmed == Confirmed::default() {
+        if confirmed == ErasureConfirmation::default() {
             regions.remove(&region);
         } else {
             regions.insert(region, confirmed);

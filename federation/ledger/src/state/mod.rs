@@ -21,7 +21,8 @@ use super::{KeyThumbprint, LogName};
 use crate::membership::{EpochNotice, NodeId};
 
 pub use cut::{CutRow, Indexes, LedgerPosition, ListRow, Owner};
-pub(crate) use erasures::{Confirmed, ErasureHead, ErasurePage, Erasures};
+pub use erasures::{ErasureConfirmation, ErasureHead};
+pub(crate) use erasures::{ErasurePage, Erasures};
 pub use logouts::{EndedLogin, LogoutTable, Logouts, login_key};
 pub use rows::{
     ConfigRow, Cosigner, FailoverRow, FederationRow, Head, KeyRow, KeyState, LogRow, MarkedHead,
