@@ -1,14 +1,15 @@
 //! Reads a backup and its shares, from files or from standard input.
 
 use std::{
+    collections::BTreeSet,
     fmt::Display,
-    fs::File,
+    fs::{self, File},
     io::{self, BufRead, BufReader, Write},
     path::{Path, PathBuf},
 };
 
 use clap::Args;
-use exequatur_control::recovery::backup::Backup;
+use exequatur_control::recovery::backup::{Backup, BackupError};
 use exequatur_core::region::RegionId;
 use exequatur_keystore::recovery::DOCUMENT_BYTES_MAX;
 use exequatur_platform::{
@@ -18,7 +19,10 @@ use exequatur_platform::{
 use exequatur_store::SqliteImage;
 use zeroize::Zeroizing;
 
-use crate::{CliError, Exit, run::Runtime, stream::is_stream};
+use crate::{
+    CliError, Exit, files::parent, operator::warn, output::count_with_noun, run::Runtime,
+    stream::is_stream,
+};
 
 /// The arguments that name a backup and its shares. A command for which a backup is optional flattens an
 /// `Option` of this, and any other one requires `file`.
@@ -60,8 +64,13 @@ impl BackupInput {
     }
 
     /// Reads and authenticates the whole file. An SQLite database in it goes to `database`. Call this once,
-    /// because it may use standard input up.
-    pub(crate) fn open(&self, database: &mut dyn Write) -> Result<Backup, CliError> {
+    /// because it may use standard input up. With `later`, the result also has the erasures of those files,
+    /// and of the later backups in its own folder.
+    pub(crate) fn open(
+        &self,
+        database: &mut dyn Write,
+        later: Option<&[PathBuf]>,
+    ) -> Result<Backup, CliError> {
         let mut stdin = io::stdin().lock();
         let mut shares = Vec::new();
         for path in &self.shares {
@@ -77,7 +86,43 @@ impl BackupInput {
             let file = File::open(&self.file).map_err(|e| CliError::unread(&self.file, e))?;
             Backup::open(&mut BufReader::new(file), shares, database)
         };
-        opened.map_err(|error| self.refused(with_causes(&error)))
+        let mut backup = opened.map_err(|error| self.refused(with_causes(&error)))?;
+        let Some(later) = later else { return Ok(backup) };
+        for path in later {
+            let added = add_erasures(&mut backup, path, shares);
+            added.map_err(|error| CliError::unread(path, with_causes(&error)))?;
+        }
+        if !is_stream(&self.file) && self.file.is_file() {
+            self.add_erasures_beside(&mut backup, shares);
+        }
+        Ok(backup)
+    }
+
+    /// A file that does not open stops nothing, because the folder may have backups of other regions. The plan
+    /// names the time of the newest one that was read.
+    fn add_erasures_beside(&self, backup: &mut Backup, shares: [&[u8]; 2]) {
+        let folder = Path::new(".").join(parent(&self.file));
+        let listed = fs::read_dir(&folder).and_then(|entries| {
+            entries.map(|entry| Ok(entry?.path())).collect::<io::Result<BTreeSet<PathBuf>>>()
+        });
+        let paths = listed.unwrap_or_else(|error| {
+            warn(&format!("`{}` cannot be searched for later backups: {error}", folder.display()));
+            BTreeSet::new()
+        });
+        let mut unread = Vec::new();
+        let is_other = |path: &&PathBuf| path.file_name() != self.file.file_name();
+        for path in paths.iter().filter(is_other).filter(|path| path.is_file()) {
+            match add_erasures(backup, path, shares) {
+                Ok(()) | Err(BackupError::Foreign | BackupError::Truncated(0)) => {}
+                // Nothing shows that it is a backup.
+                Err(BackupError::Read(_)) if path.extension() != self.file.extension() => {}
+                Err(error) => unread.push(format!("`{}`: {}", path.display(), with_causes(&error))),
+            }
+        }
+        if let Some(last) = unread.last() {
+            let files = count_with_noun(unread.len(), "file");
+            warn(&format!("no erasures are taken from {files} beside the backup, such as {last}"));
+        }
     }
 
     /// Does the same as [`Self::open`], and also returns the SQLite database if the backup has one. That is
@@ -86,12 +131,18 @@ impl BackupInput {
         &self,
         runtime: &Runtime,
         directory: &Path,
+        later: Option<&[PathBuf]>,
     ) -> Result<(Backup, Option<SqliteImage>), CliError> {
         let mut image = runtime.block_on(SqliteImage::create(directory))?;
-        let backup = self.open(image.file())?;
+        let backup = self.open(image.file(), later)?;
         let image = backup.summary().database_bytes.is_some().then_some(image);
         Ok((backup, image))
     }
+}
+
+fn add_erasures(backup: &mut Backup, path: &Path, shares: [&[u8]; 2]) -> Result<(), BackupError> {
+    let file = File::open(path).map_err(BackupError::Read)?;
+    backup.add_erasures_of(&mut BufReader::new(file), shares)
 }
 
 fn read_share(path: &Path) -> Result<Zeroizing<Vec<u8>>, CliError> {

@@ -14,6 +14,7 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
+use exequatur_cluster::consensus::DataDirectory;
 use exequatur_control::recovery::backup::{BackupSource, BackupSummary, Draft};
 use exequatur_issuance::secrets::row_key;
 use exequatur_keystore::{
@@ -190,6 +191,16 @@ fn read_region(
     // The copies are read before the database, which therefore has all that they name.
     let own_notes: Vec<Note> =
         NoteFiles::open(&directory, &seams.blocking)?.at_start().cloned().collect();
+    // The ledger is read before the database too. Its newest erasures are still among the orders there.
+    let own = document.as_ref().and_then(|document| document.regions.get(region));
+    let number = own.map_or(configured.compiled.description.number, |own| own.number);
+    let ledger = DataDirectory::new(&directory).find_erasures(number);
+    for fault in &ledger.faults {
+        warn(&format!(
+            "the backup may lack erasures, because this machine's ledger cannot be read: {fault}. Make the \
+             next one on another machine"
+        ));
+    }
     let now = seams.clock.now();
     let runtime = runtime()?;
     let database = location(&configured.compiled.settings, &configured.directory);
@@ -205,6 +216,7 @@ fn read_region(
         secrets,
         document: document.as_ref(),
         own_notes: &own_notes,
+        erasures: &ledger.erasures,
     };
     let draft = runtime.block_on(Draft::read(&source, new_key, now, seams.entropy.as_ref()));
     runtime.block_on(async move { store.close().await });
@@ -294,7 +306,9 @@ fn describe(summary: &BackupSummary, out: &mut dyn Write) -> io::Result<()> {
     }
     let registrations = count_with_noun(summary.nodes, "registration");
     let revocations = count_with_noun(summary.revocations, "revocation");
-    writeln!(out, "state: {registrations}, {revocations}, the notes `{}`", notes.join("`, `"))?;
+    let erasures = count_with_noun(summary.erasures, "erasure");
+    let notes = notes.join("`, `");
+    writeln!(out, "state: {registrations}, {revocations}, {erasures}, the notes `{notes}`")?;
     match summary.database_bytes {
         Some(bytes) => writeln!(out, "database: SQLite, {} KiB", bytes.div_ceil(1_024)),
         None => {

@@ -68,7 +68,7 @@ impl Verify {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let runtime = runtime()?;
         let scratch = self.scratch.clone().unwrap_or_else(std::env::temp_dir);
-        let (backup, image) = self.input.open_with_database(&runtime, &scratch)?;
+        let (backup, image) = self.input.open_with_database(&runtime, &scratch, None)?;
         let summary = backup.summary();
         let checked = image.map(|mut image| runtime.block_on(image.check(&summary.region)));
         let audit_records =

@@ -75,6 +75,10 @@ Examples:
 pub(super) struct Recover {
     #[command(flatten)]
     input: Option<BackupInput>,
+    /// A later backup with the same shares, from which only the erasures of persons are taken. Those in the
+    /// folder of the backup are found without this. Can be given several times.
+    #[arg(long, value_name = "LATER", requires = "file")]
+    erasures_from: Vec<PathBuf>,
     /// An invite of another region. It lets a new identity key join, and has the present addresses.
     #[arg(long, value_name = "FILE")]
     invite: Option<PathBuf>,
@@ -294,17 +298,18 @@ impl Recover {
         runtime: &Runtime,
     ) -> Result<(Option<Backup>, Option<SqliteImage>), CliError> {
         let Some(input) = &self.input else { return Ok((None, None)) };
+        let later = Some(self.erasures_from.as_slice());
         let place = configured.map(|known| location(&known.compiled.settings, &known.directory));
         let directory = match place {
             Some(Location::Postgres { .. }) => {
-                return Ok((Some(input.open(&mut io::sink())?), None));
+                return Ok((Some(input.open(&mut io::sink(), later)?), None));
             }
             Some(Location::Sqlite { path }) => Path::new(".").join(parent(&path)),
             None => std::env::temp_dir(),
         };
         // `check_folders` says more about a folder that is missing.
         let directory = if directory.is_dir() { directory } else { std::env::temp_dir() };
-        let (backup, image) = input.open_with_database(runtime, &directory)?;
+        let (backup, image) = input.open_with_database(runtime, &directory, later)?;
         Ok((Some(backup), image))
     }
 

@@ -246,7 +246,75 @@ fn the_commands_that_it_replaces_name_it() {
 }
 
 mod long {
+    use exequatur_testkit::keys::Key;
+
     use super::*;
+    use crate::{
+        irreversible::{OLD, with_provider},
+        revisions::Running,
+    };
+
+    const ERASED: &str = "erased-person";
+    const KEPT: &str = "kept-person";
+
+    /// Returns a stopped region that has erased one of its two users after its backup.
+    fn erased_after_backup(key: &Key) -> (Region, Saved) {
+        let mut lab = Running::start_in(with_provider(key));
+        for person in [ERASED, KEPT] {
+            assert_eq!(lab.exchange(key, OLD, person).status, 200);
+        }
+        let saved = Saved::new(&lab.region);
+        assert!(personal_parts(&lab.region).contains(ERASED));
+        let person = lab.region.file("person", ERASED);
+        lab.run(&["subject", "erase", "--upstream", "global", "--from", &person]).done();
+        lab.node.terminate();
+        (lab.region, saved)
+    }
+
+    fn personal_parts(region: &Region) -> String {
+        region.run(&["audit", "show", "--last", "1000", "--personal", "--output", "json"]).out
+    }
+
+    fn assert_erases_again(region: &Region, saved: &Saved, command: &[&str]) {
+        let result = recovered(&saved.run(region, command));
+        assert!(result["plan"]["steps"].to_string().contains("were found (1)"), "{result}");
+        let mut node = region.serve();
+        wait_until("the repeated erasure", || {
+            let parts = personal_parts(region);
+            parts.contains(KEPT) && !parts.contains(ERASED)
+        });
+        node.terminate();
+    }
+
+    #[test]
+    fn an_erasure_is_repeated_from_a_later_backup() {
+        let key = Key::ec();
+        let (lost, saved) = erased_after_backup(&key);
+        let later = lost.path("later").display().to_string();
+        lost.run(&["backup", &later]).done();
+        let next = with_provider(&key);
+        let unknown = saved.run(&next, &["recover", "--dry-run"]).done();
+        assert!(
+            unknown.contains("--erasures-from") && !unknown.contains("were found"),
+            "{unknown}"
+        );
+        let named = [&RECOVER[..], &["--erasures-from", &later]].concat();
+        assert_erases_again(&next, &saved, &named);
+
+        fs::copy(&later, format!("{}.later", saved.arguments[0])).unwrap();
+        assert_erases_again(&with_provider(&key), &saved, &RECOVER);
+    }
+
+    #[test]
+    fn an_erasure_is_repeated_from_the_ledger_of_a_node_without_its_keys() {
+        let (region, saved) = erased_after_backup(&Key::ec());
+        lose_database(&region);
+        // The copy of the orders has an erasure only for some days.
+        for name in ["keys.sealed", "passphrase", "cluster/erasures"] {
+            fs::remove_file(region.path(name)).unwrap();
+        }
+        assert_erases_again(&region, &saved, &RECOVER);
+    }
 
     /// Loses everything, and recovers on a machine whose files have removed a client after the backup.
     fn recovers_from_a_backup(lost_url: &str, next_url: &str) {

@@ -146,6 +146,8 @@ pub(super) async fn back_up(
         secrets: &secrets,
         document: document.as_ref(),
         own_notes: &own_notes,
+        // Only a region without others needs them, and a simulated disk is no directory.
+        erasures: &[],
     };
     let draft =
         Box::pin(Draft::read(&source, new_key.as_ref(), seams.clock.now(), entropy)).await?;

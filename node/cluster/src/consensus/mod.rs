@@ -53,8 +53,8 @@ pub use convert::{
     StandInQuestion, VoterAnswer,
 };
 pub use disk::{
-    DataDirectory, DiskExecutor, DiskThread, Job, LogBytes, LogDisk, SnapshotBytes, SnapshotDisk,
-    Space,
+    DataDirectory, DiskExecutor, DiskThread, FoundErasures, Job, LogBytes, LogDisk, SnapshotBytes,
+    SnapshotDisk, Space,
 };
 pub use fault::{FaultSignal, StorageFault};
 pub use federation_map::FederationMap;

@@ -23,7 +23,7 @@ use tokio::sync::{oneshot, watch};
 use super::disk::{DiskExecutor, SnapshotBytes, SnapshotDisk};
 
 /// The suffix of a snapshot's file name.
-const SUFFIX: &str = ".snapshot";
+pub(super) const SUFFIX: &str = ".snapshot";
 /// The name of the file while a snapshot is being written.
 const UNFINISHED: &str = "unfinished";
 /// The number of stored snapshots. If the newest one is damaged, the previous one and the log after

@@ -1,6 +1,7 @@
 //! Backs a region up, and recovers one that has lost its machines, its database or its key store.
 
 pub mod backup;
+mod erasures;
 mod first_start;
 pub(crate) mod inquiry;
 mod procedure;
@@ -14,8 +15,8 @@ pub use inquiry::{
     SealedRevision, ask_regions,
 };
 pub use procedure::{
-    BackupFacts, DatabaseClaim, EarlierCutoff, FederationFacts, FilesFacts, Findings, FoundSecrets,
-    NodeFact, PlanRefusal, Recovered, RecoveryAction, RecoveryFailure, RecoveryPlan,
+    BackupFacts, DatabaseClaim, EarlierCutoff, ErasureFacts, FederationFacts, FilesFacts, Findings,
+    FoundSecrets, NodeFact, PlanRefusal, Recovered, RecoveryAction, RecoveryFailure, RecoveryPlan,
     RecoveryRequest, RegionFacts, RegionStorage, RevisionChoice, RevisionFacts, act,
     check_no_unfinished_recovery, decide, gather, reseal,
 };

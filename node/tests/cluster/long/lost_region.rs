@@ -27,6 +27,7 @@ const EU: usize = 0;
 const US: usize = 1;
 const AP: usize = 2;
 const HOME: &str = REGIONS[EU].name;
+const ERASED: &str = "erased-person";
 
 /// Changes the lifetime of tokens at one machine, and waits until another one issues such tokens.
 pub(super) fn change_lifetime(world: &World, at: usize, seen_at: usize, seconds: u64) {
@@ -142,7 +143,11 @@ fn recover_by_invite(lab: &mut Lab, backup: &Backup) -> Value {
     result
 }
 
-/// Loses the first region two revisions after its backup, and checks that `recover` brings all back.
+fn personal_parts(site: &Site) -> String {
+    site.exequatur(&["audit", "show", "--last", "10000", "--personal", "--output", "json"]).out
+}
+
+/// Loses the first region two revisions and an erasure after its backup, and checks that `recover` brings all back.
 fn assert_returns(kept_files: &[&str], recover: impl FnOnce(&mut Lab, &Backup) -> Value) {
     let mut world = World::form_with(Plan::PRODUCT, connect);
     let [of_eu, of_ap] = [EU, AP].map(|node| world.exchange(node, "ada"));
@@ -163,6 +168,8 @@ fn assert_returns(kept_files: &[&str], recover: impl FnOnce(&mut Lab, &Backup) -
     });
     let old_node = world.lab.sites[EU].id().unwrap().to_owned();
     let old_file = world.lab.sites[EU].node.read("region.toml").unwrap();
+    world.exchange(EU, ERASED);
+    assert!(personal_parts(&world.lab.sites[EU]).contains(ERASED));
     let backup = Backup::new(&world.lab.sites[EU]);
     let verify = [&["backup", "verify"][..], &backup.arguments()].concat();
     let saved = world.lab.sites[EU].node.json(&verify).unwrap()["revision"].as_u64().unwrap();
@@ -170,6 +177,9 @@ fn assert_returns(kept_files: &[&str], recover: impl FnOnce(&mut Lab, &Backup) -
     change_lifetime(&world, EU, EU, 601);
     change_lifetime(&world, EU, EU, 602);
     block(&world, EU, "grace");
+    fs::write(world.lab.sites[EU].path("person"), ERASED).unwrap();
+    let erase = ["subject", "erase", "--upstream", "global", "--from", "person"];
+    run_until(&world.lab.sites[EU], &erase, &[0]);
     // The command succeeds once the stand-in has confirmed its copy.
     run_until(&world.lab.sites[EU], &["apply", "--yes"], &[0]);
     world.lab.kill(EU);
@@ -193,6 +203,10 @@ fn assert_returns(kept_files: &[&str], recover: impl FnOnce(&mut Lab, &Backup) -
     });
     assert_eq!(blocked.error_id(), "subject_blocked");
     assert!(!world.is_active(EU, &of_eu));
+    wait_until("the repeated erasure", || {
+        let parts = personal_parts(&world.lab.sites[EU]);
+        parts.contains("\"ada\"") && !parts.contains(ERASED)
+    });
     wait_until_replaced(&mut world.lab, US, &old_node, result["node"].as_str().unwrap());
     for node in [EU, US] {
         let keys = keys_of_logs(&world.lab, node);

@@ -1,6 +1,7 @@
 //! The node's data directory, with the log in one file, and snapshots in a subdirectory.
 
 use std::{
+    error::Error,
     fs::{self, File, OpenOptions},
     io::{self, Read as _, Seek as _, SeekFrom},
     ops::Bound,
@@ -9,6 +10,8 @@ use std::{
     sync::Arc,
 };
 
+use exequatur_core::region::RegionNumber;
+use exequatur_ledger::{Erasure, erasures_in_log, erasures_in_snapshot};
 use redb::{BackendError, StorageBackend, backends::FileBackend};
 use rustix::{
     fs::{FallocateFlags, fallocate, statvfs},
@@ -16,6 +19,7 @@ use rustix::{
 };
 
 use super::{LogBytes, LogDisk, SnapshotBytes, SnapshotDisk, Space};
+use crate::consensus::snapshots::SUFFIX;
 
 /// The name of the log file.
 const LOG_FILE: &str = "raft.redb";
@@ -33,6 +37,15 @@ pub struct DataDirectory {
     path: PathBuf,
 }
 
+/// The erasures of one region that a data directory has.
+#[derive(Debug, Default)]
+pub struct FoundErasures {
+    /// The erasures. One may be here more than once.
+    pub erasures: Vec<Erasure>,
+    /// Each file that could not be read to its end, with the cause.
+    pub faults: Vec<String>,
+}
+
 impl DataDirectory {
     /// Creates a handle for an existing directory.
     #[must_use]
@@ -47,6 +60,46 @@ impl DataDirectory {
             file => LogFile::new(file?)?,
         };
         file.query_lock_range(Bound::Unbounded, Bound::Unbounded).map_err(io::Error::other)
+    }
+
+    /// Returns the erasures that `home` has proposed, for a backup or a recovery. This blocks, and needs no
+    /// key and no lock. The log of a node that runs may hide those of its last entries, and a damaged log
+    /// those in the damaged bytes.
+    #[must_use]
+    pub fn find_erasures(&self, home: RegionNumber) -> FoundErasures {
+        let mut found = FoundErasures::default();
+        let fault = |path: &Path, error: &dyn Error| format!("`{}`: {error}", path.display());
+        // The log comes first: what a node purges from it meanwhile is in a snapshot by then.
+        match fs::read(self.log_path()) {
+            Ok(bytes) => found.erasures = erasures_in_log(&bytes, home),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => found.faults.push(fault(&self.log_path(), &error)),
+        }
+        let names = self.names().unwrap_or_else(|error| {
+            found.faults.push(fault(&self.path.join(SNAPSHOTS), &error));
+            Vec::new()
+        });
+        for name in names.iter().filter(|name| name.ends_with(SUFFIX)) {
+            if let Err(error) = self.read_erasures(name, home, &mut found.erasures) {
+                found.faults.push(fault(&self.snapshot_path(name), &*error));
+            }
+        }
+        found
+    }
+
+    fn read_erasures(
+        &self,
+        snapshot: &str,
+        home: RegionNumber,
+        found: &mut Vec<Erasure>,
+    ) -> Result<(), Box<dyn Error>> {
+        let bytes = match self.open(snapshot) {
+            // The node deletes only the oldest of three snapshots.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            opened => opened?,
+        };
+        let read = |offset, size| bytes.read(offset, size).map_err(Box::<dyn Error>::from);
+        erasures_in_snapshot(bytes.length()?, read, home, found)
     }
 
     fn log_path(&self) -> PathBuf {

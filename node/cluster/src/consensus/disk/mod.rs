@@ -17,7 +17,7 @@ use redb::{Builder, Database, DatabaseError, StorageBackend};
 #[cfg(test)]
 use super::log_store::AnchorSink;
 
-pub use directory::DataDirectory;
+pub use directory::{DataDirectory, FoundErasures};
 pub use exequatur_platform::blocking::Job;
 pub use thread::DiskThread;
 

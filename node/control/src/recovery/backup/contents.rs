@@ -8,6 +8,8 @@ use exequatur_store::{Note, OutboxKey, OutboxState, StoredRow};
 use exequatur_verify::jose::{base64url, from_base64url};
 use serde::{Deserialize, Serialize};
 
+use crate::recovery::erasures::KnownErasures;
+
 /// What a backup has. It names no secret's value and no person.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct BackupSummary {
@@ -27,6 +29,8 @@ pub struct BackupSummary {
     pub nodes: usize,
     /// The number of the region's revocations that had not expired.
     pub revocations: usize,
+    /// The number of erasures of the region's users whose digests it has.
+    pub erasures: usize,
     /// The names of the notes, such as `agreements` and `holds`.
     pub notes: Vec<String>,
     /// The size of the SQLite database in bytes, if it has one.
@@ -56,6 +60,7 @@ pub(super) struct Contents {
     pub(super) revocations: Vec<Revocation>,
     /// The number of each audit log with the number of its records.
     pub(super) logs: Vec<(u64, u64)>,
+    pub(super) erasures: KnownErasures,
 }
 
 /// The revision in force.
@@ -170,6 +175,7 @@ impl Contents {
             revisions_without_files: self.revisions_without_files,
             nodes: self.registrations.iter().filter(|(_, document)| !document.0.is_empty()).count(),
             revocations: self.revocations.len(),
+            erasures: self.erasures.to_orders(true).0.len(),
             notes: self.notes.iter().map(|note| note.name.clone()).collect(),
             database_bytes,
         }

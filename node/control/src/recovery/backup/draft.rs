@@ -12,7 +12,7 @@ use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_exchange::seal::{ReaderKey, Versions};
 use exequatur_issuance::secrets::{revision_key, row_key};
 use exequatur_keystore::{Secrets, recovery::SharedKey};
-use exequatur_ledger::membership::Registration;
+use exequatur_ledger::{Erasure, membership::Registration};
 use exequatur_platform::entropy::Entropy;
 use exequatur_policy::{
     agreement::Agreements,
@@ -20,8 +20,8 @@ use exequatur_policy::{
     revision::{Fingerprint, Head, RevisionHeader},
 };
 use exequatur_store::{
-    AGREEMENTS_NOTE, BACKUP_NOTE, EVIDENCE_KEYS_NOTE, HEAD_NOTE, HOLDS_NOTE, Note, OutboxQuery,
-    REVOKED_KEYS_NOTE, RowKey, Store, StoreError, StoredRow,
+    AGREEMENTS_NOTE, BACKUP_NOTE, ERASURES_NOTE, EVIDENCE_KEYS_NOTE, HEAD_NOTE, HOLDS_NOTE, Note,
+    OutboxQuery, REVOKED_KEYS_NOTE, RowKey, Store, StoreError, StoredRow,
 };
 use serde::de::DeserializeOwned;
 use zeroize::Zeroizing;
@@ -56,6 +56,8 @@ pub struct BackupSource<'a> {
     /// This machine's copies of notes. One that is later than the database's counts instead, so that a
     /// writer of the database cannot bring back shares that were replaced.
     pub own_notes: &'a [Note],
+    /// The erasures of the region's users in this machine's ledger.
+    pub erasures: &'a [Erasure],
 }
 
 /// A backup that is not written yet.
@@ -88,7 +90,7 @@ impl Draft {
         now: UnixTime,
         entropy: &dyn Entropy,
     ) -> Result<Self, BackupError> {
-        let BackupSource { region, store, secrets, document, own_notes } = *source;
+        let BackupSource { region, store, secrets, document, own_notes, erasures } = *source;
         let rows = row_key(secrets)?;
         let seal = revision_key(secrets)?;
         let stored = store.notes().await?;
@@ -120,6 +122,10 @@ impl Draft {
         let mut objects = Objects { store, seal: &seal, kept: BTreeMap::new() };
         for name in CARRIED_NOTES {
             contents.notes.extend(find(name)?.as_ref().map(SavedNote::new));
+        }
+        contents.erasures.add_of_ledger(erasures.iter().cloned());
+        if find(ERASURES_NOTE)?.is_some_and(|note| !contents.erasures.add_note(&note)) {
+            return Err(BackupError::OtherRelease("the note `erasures`"));
         }
         // A region that is restored goes on with the same shares.
         contents.notes.push(SavedNote::new(&note));

@@ -4,8 +4,8 @@
 //! [`LastBackup`] tells how old the last one is.
 //!
 //! A backup has the secrets, the revisions, the federation documents, the registrations of all nodes, the
-//! revocations of the outbox with their epoch, and some notes with the objects that they name. With SQLite it
-//! also has the whole database. Of PostgreSQL it leaves out:
+//! revocations of the outbox with their epoch, the erasures, and some notes with the objects that they name.
+//! With SQLite it also has the whole database. Of PostgreSQL it leaves out:
 //!
 //! - The audit logs and the positions of streams in them, which are as large as the database.
 //! - Tokens and status lists. A list without its tokens would call tokens valid that the region cannot find to

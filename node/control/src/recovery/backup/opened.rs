@@ -5,6 +5,7 @@ use std::{
     io::{BufRead, Read, Write},
 };
 
+use exequatur_core::time::UnixTime;
 use exequatur_keystore::{
     Secret32, Secrets,
     recovery::{DOCUMENT_BYTES_MAX, SharedKey},
@@ -17,6 +18,7 @@ use super::{
     contents::{Contents, SavedNote},
     envelope::{ChunkReader, Part},
 };
+use crate::recovery::erasures::KnownErasures;
 
 /// A backup whose whole file was authenticated.
 pub struct Backup {
@@ -24,6 +26,8 @@ pub struct Backup {
     secrets: Secrets,
     document: Option<FederationDocument>,
     pub(super) contents: Contents,
+    /// The time of the newest backup whose erasures it has.
+    erasures_until: Option<UnixTime>,
 }
 
 impl Backup {
@@ -82,7 +86,45 @@ impl Backup {
             return Err(BackupError::OtherRelease("a revocation in it"));
         }
         let summary = contents.summary(&shared.region, &shared.id, &secrets, database_bytes);
-        Ok(Self { summary, secrets, document, contents })
+        Ok(Self { erasures_until: summary.made_at, summary, secrets, document, contents })
+    }
+
+    /// Adds the erasures of another backup with the same shares, if that is not older. This blocks, and reads
+    /// no SQLite database in the file: each chunk before it is authenticated by itself.
+    ///
+    /// # Errors
+    /// The shares are not the two of that file, or it is damaged, forged or no backup.
+    pub fn add_erasures_of(
+        &mut self,
+        input: &mut dyn BufRead,
+        shares: [&[u8]; 2],
+    ) -> Result<(), BackupError> {
+        let mut chunks = ChunkReader::begin(input, &SharedKey::combine(shares)?)?;
+        let mut json = Vec::new();
+        loop {
+            match chunks.read_chunk()? {
+                (Part::Secret, _) => {}
+                (Part::Contents, bytes) => json.extend_from_slice(bytes),
+                (Part::Database | Part::End, _) => break,
+            }
+        }
+        let other: Contents =
+            serde_json::from_slice(&json).map_err(|_| BackupError::OtherRelease("its content"))?;
+        if other.made_at >= self.summary.made_at {
+            self.contents.erasures.add(other.erasures);
+            self.erasures_until = self.erasures_until.max(other.made_at);
+        }
+        Ok(())
+    }
+
+    /// Returns its erasures with those that were added.
+    pub(in crate::recovery) const fn erasures(&self) -> &KnownErasures {
+        &self.contents.erasures
+    }
+
+    /// Returns the time of the newest backup whose erasures it has.
+    pub(in crate::recovery) const fn erasures_until(&self) -> Option<UnixTime> {
+        self.erasures_until
     }
 
     /// Returns what the backup has.

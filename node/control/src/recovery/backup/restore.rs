@@ -30,8 +30,8 @@ pub struct Restored {
 }
 
 impl Backup {
-    /// Restores everything except the secrets, an SQLite file and the note `head`. No node may run, and
-    /// `store` must be the database of the backup's region, open for writing with any log. That log gets no
+    /// Restores everything except the secrets, an SQLite file, the erasures and the note `head`. No node
+    /// may run, and `store` must be the database of the backup's region, open for writing with any log. That log gets no
     /// record. Revocations that have expired at `now` are left out.
     ///
     /// # Errors

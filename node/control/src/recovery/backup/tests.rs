@@ -13,12 +13,13 @@ use exequatur_keystore::{
     Secret32, Secrets,
     recovery::{RecoveryError, SharedKey, Shares},
 };
-use exequatur_ledger::{BlockId, Mode, Revoke, Target};
+use exequatur_ledger::{BlockId, Erasure, ErasureId, Mode, Revoke, Target};
 use exequatur_platform::entropy::SystemEntropy;
 use exequatur_policy::revision::{Fingerprint, RevisionContent};
 use exequatur_store::{
-    AppendItem, BACKUP_NOTE, HEAD_NOTE, HOLDS_NOTE, Lease, Note, OutboxKey, OutboxRow, OutboxState,
-    REVOKED_KEYS_NOTE, Store, StoredRegistration,
+    AppendItem, BACKUP_NOTE, ERASURE_MARK_NOTE, ERASURES_NOTE, ErasureOrder, ErasureOrders,
+    HEAD_NOTE, HOLDS_NOTE, Lease, Note, OutboxKey, OutboxRow, OutboxState, REVOKED_KEYS_NOTE,
+    Store, StoredRegistration,
 };
 use serde_json::json;
 use zeroize::Zeroizing;
@@ -35,6 +36,8 @@ const NOW: UnixTime = UnixTime::from_seconds(1_800_000_000);
 struct Site {
     store: Arc<dyn Store>,
     secrets: Secrets,
+    /// The erasures in its ledger.
+    erasures: Vec<Erasure>,
 }
 
 fn region() -> RegionId {
@@ -61,7 +64,7 @@ impl Site {
         for (byte, name) in (1..).zip(SECRETS) {
             secrets.add(name, Secret32::from_bytes([byte; 32]));
         }
-        Self { store: FaultyStore::new().await, secrets }
+        Self { store: FaultyStore::new().await, secrets, erasures: Vec::new() }
     }
 
     async fn draft(
@@ -76,6 +79,7 @@ impl Site {
             secrets: &self.secrets,
             document: None,
             own_notes,
+            erasures: &self.erasures,
         };
         Draft::read(&source, key, NOW, &SystemEntropy::default()).await
     }
@@ -189,6 +193,52 @@ async fn an_empty_database_gets_what_a_region_needs_and_nothing_of_its_machines(
     assert_eq!(backup.restore(empty.store.as_ref(), NOW).await.unwrap(), Restored::default());
     let next = open(&empty.back_up(None).await, &shares).unwrap();
     assert_eq!(next.summary().revocations, 2, "the rows are authentic, and the shares still open");
+}
+
+fn erasure(id: u8) -> Erasure {
+    Erasure {
+        id: ErasureId(FixedBytes([id; 16])),
+        at: NOW,
+        expires_at: UnixTime::from_seconds(1_900_000_000),
+        own: FixedBytes([id; 16]),
+        guests: [(RegionNumber::new(2).unwrap(), FixedBytes([id; 32]))].into(),
+    }
+}
+
+#[tokio::test]
+async fn the_erasures_of_all_backups_are_ordered_again_and_their_mark_stays_behind() {
+    let mut site = Site::new().await;
+    let mut order = ErasureOrder::from(erasure(2));
+    order.in_ledger_since = Some(NOW);
+    site.set_note(ERASURES_NOTE, 1, &ErasureOrders(vec![order]).to_bytes()).await;
+    site.set_note(ERASURE_MARK_NOTE, 1, b"mark").await;
+    site.erasures = vec![erasure(1), erasure(2), erasure(1)];
+    let (key, shares) = new_key();
+    let mut backup = open(&site.back_up(Some(&key)).await, &shares).unwrap();
+    assert_eq!(backup.summary().erasures, 2);
+    assert!(backup.note(ERASURE_MARK_NOTE).is_none());
+
+    site.erasures = vec![erasure(3)];
+    let later = site.back_up(None).await;
+    let mut add = |[first, second]: &Shares| {
+        backup.add_erasures_of(&mut later.as_slice(), [first.as_slice(), second.as_slice()])
+    };
+    assert!(matches!(add(&new_key().1), Err(BackupError::Shares(_))));
+    add(&shares).unwrap();
+
+    for (is_ledger_lost, ids) in [(false, vec![2, 4]), (true, vec![1, 2, 3, 4])] {
+        let store = Site::new().await.store;
+        let value = ErasureOrders(vec![erasure(4).into()]).to_bytes();
+        let present = Note { name: ERASURES_NOTE.to_vec(), revision: 5, value };
+        assert!(store.replace_note(present, 0).await.unwrap());
+        for _ in 0..2 {
+            backup.erasures().order_again(store.as_ref(), is_ledger_lost).await.unwrap();
+        }
+        let notes = store.notes().await.unwrap();
+        let note = notes.iter().find(|note| note.name == ERASURES_NOTE).unwrap();
+        let expected = ErasureOrders(ids.into_iter().map(|id| erasure(id).into()).collect());
+        assert_eq!((note.revision, ErasureOrders::from_bytes(&note.value).unwrap()), (6, expected));
+    }
 }
 
 #[tokio::test]

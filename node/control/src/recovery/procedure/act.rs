@@ -316,6 +316,8 @@ impl Restoration<'_> {
             Arc::new(AuthenticatedStore::new(Arc::clone(store), key, copies, condition));
         authenticated.begin_start();
         authenticated.notes().await?;
+        let is_ledger_lost = self.plan.lost.contains(&LostPart::Ledger);
+        self.findings.erasures.order_again(authenticated.as_ref(), is_ledger_lost).await?;
         if self.plan.revokes_token_keys() {
             revoke_token_keys(self.keys, authenticated.as_ref(), seams.clock.now()).await?;
         }

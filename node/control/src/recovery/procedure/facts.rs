@@ -67,8 +67,21 @@ pub struct RegionFacts {
     pub unfinished: Option<Recovery>,
     /// The nodes that its earlier attempts have made and given up again.
     pub interim_nodes: BTreeSet<NodeId>,
+    /// The erasures that the database, the backups and this machine's directories have.
+    pub erasures: ErasureFacts,
     /// What was found and cannot be used, as sentences.
     pub unusable: Vec<String>,
+}
+
+/// The erasures of the region's own users that were found.
+#[derive(Clone, Debug, Default)]
+pub struct ErasureFacts {
+    /// Their number.
+    pub count: usize,
+    /// The age in seconds of the newest backup that was read for them.
+    pub backup_age: Option<u64>,
+    /// What may have further ones, and could not be read.
+    pub unread: Vec<String>,
 }
 
 /// The end of the tokens that an earlier recovery has ordered.

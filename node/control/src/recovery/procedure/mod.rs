@@ -19,8 +19,8 @@ use exequatur_store::{Binding, OpenError, Store};
 
 pub use act::{Recovered, act, reseal};
 pub use facts::{
-    BackupFacts, DatabaseClaim, EarlierCutoff, FederationFacts, FilesFacts, NodeFact, RegionFacts,
-    RevisionFacts,
+    BackupFacts, DatabaseClaim, EarlierCutoff, ErasureFacts, FederationFacts, FilesFacts, NodeFact,
+    RegionFacts, RevisionFacts,
 };
 pub use gather::{Findings, RecoveryRequest, gather};
 pub use journal::check_no_unfinished_recovery;

@@ -551,6 +551,17 @@ fn describe_steps(facts: &RegionFacts, plan: &mut RecoveryPlan) {
         steps
             .extend(since_backup.iter().map(|line| format!("keep, from after the backup, {line}")));
     }
+    if plan.lost.contains(&LostPart::Ledger) {
+        if facts.erasures.count > 0 {
+            steps.push(format!(
+                "have the first node repeat the erasures that were found ({}), and keep them in the new \
+                 ledger",
+                facts.erasures.count
+            ));
+        }
+    } else if plan.lost.contains(&LostPart::Database) {
+        steps.push("have the first node repeat the erasures that the ledger has".to_owned());
+    }
     steps.push("leave a note, by which the first node records the recovery".to_owned());
     plan.steps = steps;
 }
@@ -584,6 +595,7 @@ fn describe_costs(facts: &RegionFacts, plan: &mut RecoveryPlan) {
             "blocks stay in the ledger. Revocations that had not reached it are gone".into()
         });
         costs.push(undone_withdrawals(facts));
+        costs.extend(unknown_erasures(facts, plan));
         if facts.federation.is_some() {
             costs.push(
                 "a border or stand-in whose approval was withdrawn since then may be approved again: \
@@ -596,6 +608,10 @@ fn describe_costs(facts: &RegionFacts, plan: &mut RecoveryPlan) {
                     .into(),
             );
         }
+    }
+    if is_alone || is_database_lost {
+        let unread = facts.erasures.unread.iter();
+        costs.extend(unread.map(|what| format!("erasures may be missed in {what}")));
     }
     if let Some(backup) = facts.backup.as_ref().filter(|backup| !backup.lacks_secrets.is_empty()) {
         costs.push(format!(
@@ -676,9 +692,32 @@ fn undone_withdrawals(facts: &RegionFacts) -> String {
         None => "the last commit that the database has".to_owned(),
     };
     format!(
-        "personal data that was erased may be back, and holds may be gone or back: repeat each \
-         `exequatur subject erase`, and each hold and release, since {since}"
+        "holds may be gone or back, and release 0.2 has kept no digest of an erased person: repeat each hold \
+         and release, and each `exequatur subject erase` of that release, since {since}"
     )
+}
+
+/// Names the erasures that no source can have. A node that stays has its ledger, and its copy of the orders.
+fn unknown_erasures(facts: &RegionFacts, plan: &RecoveryPlan) -> Option<String> {
+    if !plan.replaces_node {
+        return None;
+    }
+    let since = match facts.erasures.backup_age {
+        Some(age) => format!("the newest backup that was read, made {} ago", format_duration(age)),
+        None => "the last commit that the database has".to_owned(),
+    };
+    Some(if plan.lost.contains(&LostPart::Ledger) {
+        format!(
+            "nothing shows the erasures after {since}, except those that are left in this machine's \
+             directory, so their data may be back: name a later backup with --erasures-from, or repeat \
+             each `exequatur subject erase` since then"
+        )
+    } else {
+        format!(
+            "an erasure that had not reached the ledger, as at feature level 1 or without a quorum, may be \
+             undone if it came after {since}: repeat it"
+        )
+    })
 }
 
 fn describe_next(facts: &RegionFacts, plan: &mut RecoveryPlan) {

@@ -212,6 +212,30 @@ fn each_refusal_names_its_next_step() {
 }
 
 #[test]
+fn the_plan_names_only_the_erasures_that_no_source_can_have() {
+    let found: Change = |facts| {
+        let unread = vec!["`raft.redb`: it is locked".to_owned()];
+        facts.erasures = ErasureFacts { count: 7, backup_age: Some(3_600), unread };
+    };
+    let all_later = "nothing shows the erasures after the newest backup";
+    let not_in_ledger = "had not reached the ledger";
+    let cases: [(&[Change], &str, Option<&str>); 3] = [
+        (&[RESTORED, found], "erasures that the ledger has", None),
+        (&[NEW_MACHINE, FEDERATED, found], "erasures that the ledger has", Some(not_in_ledger)),
+        (&[NEW_MACHINE, found], "erasures that were found (7)", Some(all_later)),
+    ];
+    for (changes, step, cost) in cases {
+        let plan = decide(&facts(changes)).unwrap();
+        let costs = plan.costs.concat();
+        assert!(plan.steps.concat().contains(step), "{plan:?}");
+        assert!(costs.contains("may be missed in `raft.redb`"), "{costs}");
+        for text in [all_later, not_in_ledger] {
+            assert_eq!(costs.contains(text), cost == Some(text), "{costs}");
+        }
+    }
+}
+
+#[test]
 fn the_files_count_only_if_a_later_revision_may_be_lost() {
     use RevisionChoice::{Files, Found};
     let cases: [(&[Change], RevisionChoice, &str); 6] = [

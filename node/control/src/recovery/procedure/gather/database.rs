@@ -11,7 +11,9 @@ use exequatur_keystore::Secrets;
 use exequatur_ledger::membership::Registration;
 use exequatur_membership::MemberMachine;
 use exequatur_policy::{agreement::Agreements, federation::FederationDocument};
-use exequatur_store::{AGREEMENTS_NOTE, HEAD_NOTE, Note, RECOVERY_NOTE, Store, StoredLog};
+use exequatur_store::{
+    AGREEMENTS_NOTE, ERASURES_NOTE, HEAD_NOTE, Note, RECOVERY_NOTE, Store, StoredLog,
+};
 
 use crate::{
     BundleError, RevisionBundle, SealedStore, SealingKeys,
@@ -34,6 +36,8 @@ pub(super) struct Stored {
     /// The authentic note of the last recovery, with its revision.
     pub(super) recovery: Option<(u64, RecoveryNote)>,
     pub(super) agreements: Option<Note>,
+    /// The authentic note with the orders of erasures.
+    pub(super) erasures: Option<Note>,
     /// The revision of each note by its name, unless the notes were not read.
     pub(super) notes: Option<BTreeMap<Vec<u8>, u64>>,
     /// The audit logs, if the database could be read.
@@ -88,6 +92,7 @@ impl Stored {
             self.recovery = Some((note.revision, content));
         }
         self.agreements = find(AGREEMENTS_NOTE).and_then(|note| key.open_note(note));
+        self.erasures = find(ERASURES_NOTE).and_then(|note| key.open_note(note));
         let Some(head) = find(HEAD_NOTE) else { return Ok(()) };
         let Some(head) = key.open_note(head) else {
             self.unusable

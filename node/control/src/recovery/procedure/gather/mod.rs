@@ -28,10 +28,13 @@ use exequatur_store::{AGREEMENTS_NOTE, OpenError, RegionNodes};
 use self::database::{Stored, may_have_level_2};
 use super::{
     RecoveryFailure, RegionStorage,
-    facts::{BackupFacts, DatabaseClaim, NodeFact, RegionFacts},
+    facts::{BackupFacts, DatabaseClaim, ErasureFacts, NodeFact, RegionFacts},
     journal::Journal,
 };
-use crate::{CheckedRevision, Consent, OfflinePlan, recovery::backup::Backup};
+use crate::{
+    CheckedRevision, Consent, OfflinePlan,
+    recovery::{backup::Backup, erasures::KnownErasures},
+};
 
 /// The feature level at which every node gives reports.
 const REPORTS_LEVEL: u16 = 2;
@@ -72,6 +75,7 @@ pub struct Findings {
     pub(super) keys: Option<Arc<dyn KeyStore>>,
     pub(super) secrets: Option<Secrets>,
     pub(super) journal: Option<Journal>,
+    pub(super) erasures: KnownErasures,
 }
 
 /// What the sources say together, before the other regions are asked.
@@ -116,6 +120,7 @@ pub async fn gather(
         survey.compare_logs(&best.logs, "the ledger of the other regions");
     }
     survey.find_revision(&reports)?;
+    survey.find_erasures(machine);
     let Findings { facts, foreign_nodes, .. } = &mut survey.found;
     facts.lacks_addresses =
         facts.federation.is_some() && reports.is_empty() && foreign_nodes.is_empty();
@@ -246,6 +251,7 @@ impl<'a> Survey<'a> {
             keys,
             secrets,
             journal,
+            erasures: KnownErasures::default(),
         };
         let mut survey =
             Self { request, region, signer, ours, stored, nodes, announced: None, found };
@@ -289,6 +295,25 @@ impl<'a> Survey<'a> {
             survey.found.facts.pending_fingerprint = ours.as_ref().map(fingerprint);
         }
         Ok(survey)
+    }
+
+    fn find_erasures(&mut self, machine: &impl MemberMachine) {
+        let RecoveryRequest { files, backup, .. } = self.request;
+        let seams = machine.seams();
+        let mut known = backup.map(|backup| backup.erasures().clone()).unwrap_or_default();
+        let mut unread =
+            known.add_directories(&files.node_directory(), self.number(), &seams.blocking);
+        if self.stored.erasures.as_ref().is_some_and(|note| !known.add_note(note)) {
+            unread.push("the database's note `erasures`".to_owned());
+        }
+        self.found.facts.erasures = ErasureFacts {
+            count: known.to_orders(true).0.len(),
+            backup_age: backup
+                .and_then(Backup::erasures_until)
+                .map(|at| seams.clock.now().since(at)),
+            unread,
+        };
+        self.found.erasures = known;
     }
 
     fn identity_in(&self, document: &FederationDocument) -> Option<IdentityKey> {
