@@ -35,8 +35,9 @@ pub use log_end::{EndEvidence, EndStep, Tail};
 pub use log_list::{LogList, LogSighting, StopCause, StoppedLog};
 pub use loss::{Continuity, Gap, Halt, Loss, LossCause, LossEvidence};
 pub use person::{
-    Crossing, Guest, PersonDigest, PersonName, PersonRole, PersonalActor, PersonalData,
-    SearchCursor, SubjectPage, SubjectQuery, SubjectRecord,
+    Crossing, ErasureCounts, Guest, PersonDigest, PersonName, PersonRole, PersonalActor,
+    PersonalData, RecordPeriods, SearchCursor, StoredClaims, StoredKind, SubjectPage, SubjectQuery,
+    SubjectRecord,
 };
 pub use record::{AuditRecord, AuthorizedToken, Border, Event};
 pub use retention::{

@@ -3,10 +3,14 @@
 
 use std::{collections::BTreeSet, fmt};
 
-use exequatur_core::{region::RegionId, time::UnixTime};
+use exequatur_core::{
+    region::RegionId,
+    time::{Ttl, UnixTime},
+};
 use exequatur_verify::jose::sha256;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 use crate::Retained;
 
@@ -76,8 +80,15 @@ pub struct SubjectQuery {
     pub after: Option<SearchCursor>,
     /// True if what is found is erased.
     pub erases: bool,
-    /// The regions to which the person's crossings are [not erased](Retained::Crossing).
+    /// Always empty, and ignored. A region of 0.2.0 refuses a query without it.
     pub unfinished: BTreeSet<RegionId>,
+    /// True if the answer is to have the values of stored claims. A region of 0.2.0 has no use for them,
+    /// so it does not get them.
+    #[serde(default)]
+    pub wants_claims: bool,
+    /// True if the name is that [of a guest](PersonName::of_guest). The region that searches sets it.
+    #[serde(skip)]
+    pub is_guest: bool,
 }
 
 /// The last row that a search has read. It reads the tables in this order, so that records which are
@@ -102,11 +113,79 @@ pub struct SubjectPage {
     pub refresh_tokens: u64,
     /// The number of other entries with claims: opaque and wrapped tokens, and chains of calls.
     pub stored_claims: u64,
-    /// The number of rows and personal parts that could not be read. They may be the person's.
+    /// The content of the refresh tokens' entries and of the other ones. A region of 0.2.0 does not tell it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stored: Vec<StoredClaims>,
+    /// The region's periods. A region of 0.2.0 does not tell them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub periods: Option<RecordPeriods>,
+    /// The number of rows and personal parts that could not be read, once for each issuer that was
+    /// searched. They may be the person's.
     pub unreadable: u64,
     /// The place at which the search continues, unless it has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<SearchCursor>,
+}
+
+/// The times for which a region keeps the record of a token, in seconds, unless a hold extends them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RecordPeriods {
+    /// The period of the personal part.
+    pub personal: Ttl,
+    /// The period of the public part.
+    pub public: Ttl,
+    /// The period in which no request erases the personal part.
+    pub minimum: Option<Ttl>,
+}
+
+/// The claims that one or more stored entries have alike. They contain no token or other secret.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+pub struct StoredClaims {
+    /// The reason why they are stored.
+    pub kind: StoredKind,
+    /// The role of the person. The claims of an actor's entry are another person's, and are left out.
+    pub role: PersonRole,
+    /// The number of entries.
+    pub entries: u64,
+    /// The time at which the last entry expires.
+    pub until: UnixTime,
+    /// The values, by the names of the claims.
+    pub claims: Map<String, Value>,
+}
+
+/// The reason why a region stores claims.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum StoredKind {
+    /// A refresh token continues a login. The claims are those of the provider's token.
+    Login,
+    /// A service may exchange its token for one of the next service.
+    Call,
+    /// A service gets the claims of an opaque or wrapped token by introspection.
+    Token,
+}
+
+/// What an erasure has done in one region. It has no list of the records, which would tie them together
+/// for whoever keeps it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ErasureCounts {
+    /// The number of records whose personal part was erased.
+    pub records: u64,
+    /// The number of deleted refresh tokens, each with the claims of its login.
+    pub refresh_tokens: u64,
+    /// The number of other deleted entries with claims.
+    pub stored_claims: u64,
+    /// The number of records that a hold keeps.
+    pub kept_by_hold: u64,
+    /// The number of records that `audit.minimum` keeps.
+    pub kept_by_minimum: u64,
+    /// The number of rows and personal parts that could not be read, once for each issuer that was
+    /// searched. They may be the person's.
+    pub unreadable: u64,
+    /// The services and the servers outside the federation that got tokens.
+    pub services: BTreeSet<String>,
+    /// The home regions of the person, if the records are those of a guest.
+    pub homes: BTreeSet<RegionId>,
 }
 
 /// A token that names a person.
@@ -138,6 +217,9 @@ pub struct SubjectRecord {
     pub claims: Vec<String>,
     /// The border that it crosses or has crossed.
     pub border: Option<Crossing>,
+    /// True if a stand-in has issued it. A region of 0.2.0 does not tell that.
+    #[serde(default)]
+    pub by_stand_in: Option<bool>,
 }
 
 /// The part of a [`Border`](crate::Border) that concerns the person.
@@ -169,7 +251,8 @@ impl PersonalData {
 }
 
 impl PersonName {
-    /// Returns the name of a person by their id at a provider.
+    /// Returns the name of a person by their id at a provider. It needs no tenant, because the
+    /// configuration gives each tenant an issuer of its own.
     #[must_use]
     pub fn at_provider(issuer: &str, subject: &str) -> Self {
         Self::new("provider", issuer, subject)
@@ -201,11 +284,40 @@ impl SearchCursor {
 impl SubjectPage {
     /// Adds the next step of the search.
     pub fn extend(&mut self, later: Self) {
-        self.records.extend(later.records);
+        // A search that moves between machines of two releases may begin again.
+        let known: BTreeSet<_> = self.records.iter().filter_map(SubjectRecord::id).collect();
+        let is_new = |record: &SubjectRecord| record.id().is_none_or(|id| !known.contains(&id));
+        let records: Vec<_> = later.records.into_iter().filter(is_new).collect();
+        self.records.extend(records);
+        for stored in later.stored {
+            self.add_claims(stored);
+        }
+        self.periods = later.periods.or(self.periods);
         self.refresh_tokens = self.refresh_tokens.saturating_add(later.refresh_tokens);
         self.stored_claims = self.stored_claims.saturating_add(later.stored_claims);
         self.unreadable = self.unreadable.saturating_add(later.unreadable);
         self.next = later.next;
+    }
+
+    /// Adds the content of stored entries, to an equal content if there is one.
+    pub fn add_claims(&mut self, stored: StoredClaims) {
+        let equal = self.stored.iter_mut().find(|known| {
+            known.kind == stored.kind && known.role == stored.role && known.claims == stored.claims
+        });
+        match equal {
+            Some(known) => {
+                known.entries = known.entries.saturating_add(stored.entries);
+                known.until = known.until.max(stored.until);
+            }
+            None => self.stored.push(stored),
+        }
+    }
+
+    /// Returns the number of stored entries whose content the region has not told.
+    #[must_use]
+    pub fn entries_without_claims(&self) -> u64 {
+        let entries = self.refresh_tokens.saturating_add(self.stored_claims);
+        self.stored.iter().fold(entries, |rest, stored| rest.saturating_sub(stored.entries))
     }
 
     /// Returns whether nothing of the person was found.
@@ -223,7 +335,106 @@ impl SubjectPage {
                 *name = None;
             }
         }
+        for stored in &mut self.stored {
+            stored.claims.retain(|name, _| name != "sub");
+        }
         self
+    }
+
+    /// Reduces the page to what [`ErasureCounts`] has. A home region of 0.2.0 counts the items of
+    /// `records`, so each record leaves a blank one. `minimum_ends` is a time at which the minimum period
+    /// of all records has ended: that of a single record would tell its time.
+    #[must_use]
+    pub fn for_erasure(self, minimum_ends: UnixTime) -> Self {
+        let blank = |record: SubjectRecord| SubjectRecord {
+            log: String::new(),
+            seq: 0,
+            home: record.home,
+            role: PersonRole::Subject,
+            regional_subject: None,
+            retained: record.retained.map(|retained| match retained {
+                Retained::Hold(_) | Retained::Crossing => Retained::Hold(None),
+                Retained::Minimum(_) => Retained::Minimum(minimum_ends),
+            }),
+            at: UnixTime::from_seconds(0),
+            token_id: String::new(),
+            client: String::new(),
+            resource: record.resource,
+            scope: String::new(),
+            claims: Vec::new(),
+            border: record.border.and_then(|crossing| crossing.to).map(|to| Crossing {
+                to: Some(to),
+                purpose: String::new(),
+                legal_basis: String::new(),
+            }),
+            by_stand_in: None,
+        };
+        let mut records: Vec<_> = self.records.into_iter().map(blank).collect();
+        // The order of the log would be a pattern to search for.
+        records.sort_by_cached_key(|record| (record.resource.clone(), record.retained.clone()));
+        Self { records, stored: Vec::new(), periods: None, ..self }
+    }
+}
+
+impl SubjectRecord {
+    /// Returns the log and the number, unless the record is [blank](SubjectPage::for_erasure).
+    fn id(&self) -> Option<(&str, u64)> {
+        (!self.log.is_empty()).then_some((self.log.as_str(), self.seq))
+    }
+
+    /// Returns the region to which the person went with this token, if it is a border grant.
+    #[must_use]
+    pub fn visited(&self) -> Option<RegionId> {
+        self.border.as_ref()?.region()
+    }
+}
+
+impl ErasureCounts {
+    /// Counts what a step of an erasure has found.
+    #[must_use]
+    pub fn of_page(page: &SubjectPage) -> Self {
+        let mut counts = Self {
+            refresh_tokens: page.refresh_tokens,
+            stored_claims: page.stored_claims,
+            unreadable: page.unreadable,
+            ..Self::default()
+        };
+        for record in &page.records {
+            match record.retained {
+                None => counts.records += 1,
+                Some(Retained::Hold(_) | Retained::Crossing) => counts.kept_by_hold += 1,
+                Some(Retained::Minimum(_)) => counts.kept_by_minimum += 1,
+            }
+            counts.homes.extend(record.home.clone());
+            if record.visited().is_none() {
+                counts.services.insert(record.resource.clone());
+            }
+        }
+        counts
+    }
+
+    /// Adds the next step of the erasure.
+    pub fn extend(&mut self, later: Self) {
+        self.records = self.records.saturating_add(later.records);
+        self.refresh_tokens = self.refresh_tokens.saturating_add(later.refresh_tokens);
+        self.stored_claims = self.stored_claims.saturating_add(later.stored_claims);
+        self.kept_by_hold = self.kept_by_hold.saturating_add(later.kept_by_hold);
+        self.kept_by_minimum = self.kept_by_minimum.saturating_add(later.kept_by_minimum);
+        self.unreadable = self.unreadable.saturating_add(later.unreadable);
+        self.services.extend(later.services);
+        self.homes.extend(later.homes);
+    }
+
+    /// Returns whether a hold or `audit.minimum` has kept a record.
+    #[must_use]
+    pub const fn has_kept(&self) -> bool {
+        self.kept_by_hold > 0 || self.kept_by_minimum > 0
+    }
+
+    /// Returns whether nothing of the person was found.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.records == 0 && self.refresh_tokens == 0 && self.stored_claims == 0 && !self.has_kept()
     }
 }
 

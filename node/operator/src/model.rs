@@ -7,7 +7,6 @@ use std::{
     path::PathBuf,
 };
 
-use exequatur_audit::SubjectPage;
 use exequatur_cluster::consensus::control::{ClusterStatus, NodeStatus};
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_exchange::comparison::Comparison;
@@ -27,23 +26,6 @@ use exequatur_policy::{
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-
-/// What a step has found, and where else the user's data may be.
-#[derive(Clone, Serialize, Deserialize, JsonSchema)]
-pub struct SubjectAnswer {
-    /// The findings.
-    pub page: SubjectPage,
-    /// The node's region.
-    pub home: RegionId,
-    /// All regions of the federation.
-    pub regions: BTreeSet<RegionId>,
-    /// The regions that may stand in for the node's region.
-    pub stand_ins: BTreeSet<RegionId>,
-    /// The names of its archives that get records.
-    pub archives: Vec<String>,
-    /// The names of its audit streams.
-    pub streams: Vec<String>,
-}
 
 /// An operator's decision about a proposal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

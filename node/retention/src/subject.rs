@@ -1,45 +1,33 @@
-//! Finds and erases what this region has of one person. A search has steps of about a second, so that no
-//! request lasts long, however large the logs are.
+//! Says what this region has of one person, for a report or an erasure. A search has steps of about a
+//! second, so that no request lasts long, however large the logs are.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+mod claims;
 
 use exequatur_audit::{
-    Crossing, PersonName, PersonRole, RecordFacts, Retained, Retention, SearchCursor, SubjectPage,
-    SubjectQuery, SubjectRecord,
+    Crossing, PersonName, PersonRole, RecordFacts, RecordPeriods, Retention, StoredClaims,
+    StoredKind, SubjectPage, SubjectQuery, SubjectRecord,
 };
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::stored_login::StoredLogin;
 use exequatur_issuance::stored_tokens::split_stored;
 use exequatur_operator::RecordedAction;
-use exequatur_store::{LogId, StoredRecord};
 use serde::Deserialize;
-use tokio::time::Instant;
+use serde_json::Map;
 
-use crate::{Custodian, RetentionError};
+use crate::{
+    Custodian, RetentionError,
+    search::{FoundEntry, FoundRecord},
+};
 
-/// The time after which a step reads no more rows.
-const STEP: Duration = Duration::from_secs(1);
-/// The number of records or stored entries after which a step reads no more rows.
-const FOUND_MAX: usize = 256;
-
-/// What a step has found.
-#[derive(Default)]
-struct Findings {
-    page: SubjectPage,
-    /// The records whose personal part may be erased.
-    erasable: BTreeMap<LogId, BTreeSet<u64>>,
-    /// The ids of the stored data.
-    stored: Vec<[u8; 32]>,
-}
+/// The number of stored entries that one statement reads.
+const ENTRIES_AT_ONCE: usize = 64;
 
 /// The members of the record of a token that concern the person.
 #[derive(Deserialize)]
 struct Members {
     at: UnixTime,
     token_id: String,
+    /// Only a stand-in writes it.
+    home: Option<String>,
     client: String,
     resource: String,
     scope: String,
@@ -48,142 +36,169 @@ struct Members {
 }
 
 impl Custodian {
-    /// Carries out one step of a report or an erasure, whose outcome is recorded without the
-    /// person's name.
+    /// Carries out one step of a report or an erasure. The page of an erasure has only
+    /// [blank records](SubjectPage::for_erasure).
+    ///
+    /// The action's records get no count, not even those of a report: a reader of the database could
+    /// match it with the records that lack their personal part.
     ///
     /// # Errors
-    /// The database fails. The step can be repeated.
+    /// The database fails, or an erasure needs the time while the clocks differ. The step can be repeated.
     pub async fn serve_subject(
         &self,
-        action: &RecordedAction,
+        _action: &RecordedAction,
         name: &PersonName,
         query: &SubjectQuery,
     ) -> Result<SubjectPage, RetentionError> {
-        let needs_time = query.erases && self.settings.minimum.is_some();
-        let now = self.past.or_else(|| (!needs_time).then(|| self.clock.now()));
-        let rules = self.rules(now.ok_or(RetentionError::Clock)?).await?;
-        let Findings { page, erasable, stored } = self.search(name, query, &rules).await?;
-        let found = page.records.len();
-        let entries = stored.len();
-        if !query.erases {
-            action.set_target(format!("personal parts: {found}, stored entries: {entries}"));
-            return Ok(page);
-        }
-        let erased: usize = erasable.values().map(BTreeSet::len).sum();
-        action
-            .set_target(format!("personal parts: {erased} of {found}, stored entries: {entries}"));
-        if !page.is_empty() {
-            let rows = self.store.retention();
-            for (log, records) in &erasable {
-                rows.erase_parts(*log, records, &rules, &self.persons).await?;
+        let rules = self.subject_rules(query.erases).await?;
+        let found = self.search(&self.persons.digest(name), query.after).await?;
+        let mut page = SubjectPage {
+            periods: Some(self.periods()),
+            unreadable: found.unreadable,
+            next: found.next,
+            ..SubjectPage::default()
+        };
+        for record in &found.records {
+            match describe(record, &rules) {
+                Some(record) => page.records.push(record),
+                None => page.unreadable += 1,
             }
-            rows.delete_stored(&stored).await?;
+        }
+        for entry in &found.stored {
+            match claims::kind(&entry.members) {
+                StoredKind::Login => page.refresh_tokens += 1,
+                StoredKind::Call | StoredKind::Token => page.stored_claims += 1,
+            }
+        }
+        if query.erases {
+            self.erase_found(&found, &rules).await?;
+            let minimum = rules.minimum.unwrap_or_default();
+            return Ok(page.for_erasure(self.clock.now().plus(minimum)));
+        }
+        if query.wants_claims {
+            for entries in found.stored.chunks(ENTRIES_AT_ONCE) {
+                self.copy_claims(name, query.is_guest, entries, &mut page).await?;
+            }
         }
         Ok(page)
     }
 
-    async fn search(
-        &self,
-        name: &PersonName,
-        query: &SubjectQuery,
-        rules: &Retention,
-    ) -> Result<Findings, RetentionError> {
-        let (mut found, began) = (Findings::default(), Instant::now());
-        found.page.next = query.after.or(Some(SearchCursor::START));
-        while let Some(after) = found.page.next {
-            if let SearchCursor::StoredToken(id) = after {
-                self.search_stored(name, id, &mut found).await?;
-            } else {
-                let step = self.store.retention().find_person(name, after, &self.persons).await?;
-                found.page.unreadable += step.unreadable;
-                found.page.next = Some(step.next);
-                for (log, stored) in &step.records {
-                    found.add(*log, self.describe(name, *log, stored, query, rules));
-                }
-            }
-            if began.elapsed() >= STEP
-                || found.page.records.len().max(found.stored.len()) >= FOUND_MAX
-            {
-                break;
-            }
+    /// Returns the periods of the records of tokens.
+    #[must_use]
+    pub const fn periods(&self) -> RecordPeriods {
+        RecordPeriods {
+            personal: self.settings.keep,
+            public: self.settings.requests,
+            minimum: self.settings.minimum,
         }
-        Ok(found)
     }
 
-    async fn search_stored(
+    /// Adds the content of stored entries to a page. An entry is also found by the name of its actor, who
+    /// must not get the claims of its subject. Only the row's list of names tells the two apart.
+    async fn copy_claims(
         &self,
         name: &PersonName,
-        after: Option<[u8; 32]>,
-        found: &mut Findings,
+        is_guest: bool,
+        entries: &[FoundEntry],
+        page: &mut SubjectPage,
     ) -> Result<(), RetentionError> {
-        let tokens = self.store.retention().stored_after(after).await?;
-        found.page.next = tokens.last().map(|token| SearchCursor::StoredToken(Some(token.id)));
-        for token in tokens {
-            let content = self.persons.keys.open_stored(&token.id, &token.sealed);
-            match content.as_ref().ok().and_then(|content| split_stored(content)) {
-                None => found.page.unreadable += 1,
-                Some((names, json)) if names.contains(name) => {
-                    let members = serde_json::from_slice(json).unwrap_or_default();
-                    match StoredLogin::from_stored(&members) {
-                        Some(_) => found.page.refresh_tokens += 1,
-                        None => found.page.stored_claims += 1,
-                    }
-                    found.stored.push(token.id);
-                }
-                Some(_) => {}
-            }
+        let ids = entries.iter().map(|entry| entry.id).collect();
+        // An entry that has expired is still data until it is deleted.
+        let rows = self.store.stored_tokens(ids, UnixTime::from_seconds(0)).await?;
+        for entry in entries {
+            let sealed = rows.get(&entry.id);
+            let content =
+                sealed.and_then(|sealed| self.persons.keys.open_stored(&entry.id, sealed).ok());
+            // The entry may have gone since the search. The page then shows that a content is missing.
+            let Some((names, _)) = content.as_ref().and_then(|content| split_stored(content))
+            else {
+                continue;
+            };
+            let role = role_among(&names, name, is_guest);
+            page.add_claims(StoredClaims {
+                kind: claims::kind(&entry.members),
+                role,
+                entries: 1,
+                until: entry.expires_at,
+                claims: match role {
+                    PersonRole::Subject => claims::copy(&entry.members),
+                    PersonRole::Actor => Map::new(),
+                },
+            });
         }
         Ok(())
     }
+}
 
-    /// Returns `None` if the record is not that of a token, or its personal part does not match its digest.
-    fn describe(
-        &self,
-        name: &PersonName,
-        log: LogId,
-        stored: &StoredRecord,
-        query: &SubjectQuery,
-        rules: &Retention,
-    ) -> Option<SubjectRecord> {
-        let Members { at, token_id, client, resource, scope, claims, border } =
-            serde_json::from_slice(&stored.sealed.record).ok()?;
-        // The key of a part depends only on the salt, which can be copied to another record with it.
-        stored.sealed.verify().ok()?;
-        let personal = self.persons.open(&stored.sealed)?;
-        let (_, role) = personal.names().find(|(named, _)| named == name)?;
-        // The pseudonym, the claims and the crossing of an actor's record are another person's.
-        let is_subject = role == PersonRole::Subject;
-        let border = border.filter(|_| is_subject);
-        let visited = border.as_ref().and_then(Crossing::region);
-        let is_trace = visited.is_some_and(|region| query.unfinished.contains(&region));
-        let retained = rules.retains(&RecordFacts::read(&stored.sealed.record, stored.recorded_at));
-        Some(SubjectRecord {
-            log: log.to_string(),
-            seq: stored.seq,
-            home: personal.guest.map(|guest| guest.home),
-            role,
-            regional_subject: is_subject.then_some(personal.regional_subject),
-            retained: retained.or(is_trace.then_some(Retained::Crossing)),
-            at,
-            token_id,
-            client,
-            resource,
-            scope,
-            claims: if is_subject { claims } else { Vec::new() },
-            border,
-        })
+/// Returns the role of a name among those of a stored entry. They are in the order of
+/// [`exequatur_audit::PersonalData::names`]: the subject at its issuer, the subject as a guest if it is one,
+/// and then the same of the actor.
+fn role_among(names: &[PersonName], name: &PersonName, is_guest: bool) -> PersonRole {
+    if names.get(usize::from(is_guest)) == Some(name) {
+        PersonRole::Subject
+    } else {
+        PersonRole::Actor
     }
 }
 
-impl Findings {
-    fn add(&mut self, log: LogId, record: Option<SubjectRecord>) {
-        let Some(record) = record else {
-            self.page.unreadable += 1;
-            return;
-        };
-        if record.retained.is_none() {
-            self.erasable.entry(log).or_default().insert(record.seq);
+/// Returns `None` if the record is not that of a token.
+fn describe(found: &FoundRecord, rules: &Retention) -> Option<SubjectRecord> {
+    let FoundRecord { log, stored, personal, role } = found;
+    let Members { at, token_id, home, client, resource, scope, claims, border } =
+        serde_json::from_slice(&stored.sealed.record).ok()?;
+    // The pseudonym, the claims and the crossing of an actor's record are another person's.
+    let is_subject = *role == PersonRole::Subject;
+    Some(SubjectRecord {
+        log: log.to_string(),
+        seq: stored.seq,
+        home: personal.guest.as_ref().map(|guest| guest.home.clone()),
+        role: *role,
+        regional_subject: is_subject.then(|| personal.regional_subject.clone()),
+        retained: rules.retains(&RecordFacts::read(&stored.sealed.record, stored.recorded_at)),
+        at,
+        token_id,
+        client,
+        resource,
+        scope,
+        claims: if is_subject { claims } else { Vec::new() },
+        border: border.filter(|_| is_subject),
+        by_stand_in: Some(home.is_some()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use exequatur_audit::{Guest, PersonalActor, PersonalData};
+    use exequatur_core::region::RegionId;
+
+    use super::*;
+
+    #[test]
+    fn the_names_of_a_stored_entry_tell_its_subject_from_its_actor() {
+        let home = RegionId::new("eu").unwrap();
+        for (has_actor, is_guest) in [(false, false), (false, true), (true, false), (true, true)] {
+            let personal = PersonalData {
+                issuer: "provider".to_owned(),
+                subject: "ada".to_owned(),
+                regional_subject: "sub".to_owned(),
+                actor: has_actor.then(|| PersonalActor {
+                    issuer: "provider".to_owned(),
+                    subject: "bob".to_owned(),
+                }),
+                guest: is_guest.then(|| Guest {
+                    home: home.clone(),
+                    subject: "ada".to_owned(),
+                    actor: has_actor.then(|| "bob".to_owned()),
+                }),
+            };
+            let names: Vec<_> = personal.names().map(|(name, _)| name).collect();
+            for (id, role) in [("ada", PersonRole::Subject), ("bob", PersonRole::Actor)] {
+                let at_provider = PersonName::at_provider("provider", id);
+                assert_eq!(role_among(&names, &at_provider, false), role);
+                if is_guest {
+                    assert_eq!(role_among(&names, &PersonName::of_guest(&home, id), true), role);
+                }
+            }
         }
-        self.page.records.push(record);
     }
 }

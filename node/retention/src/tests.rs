@@ -6,8 +6,8 @@ use std::{collections::BTreeMap, sync::Mutex};
 
 use exequatur_archiver::Archiver;
 use exequatur_audit::{
-    Action, AuthorizedToken, Guest, Hold, PersonName, PersonRole, PersonalActor, PersonalData,
-    Pruning, Retained, SubjectPage, SubjectQuery,
+    Action, AuthorizedToken, ErasureCounts, Guest, Hold, PersonName, PersonRole, PersonalActor,
+    PersonalData, Pruning, Retained, SubjectPage, SubjectQuery, SubjectRecord,
 };
 use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_exchange::seal::{ReaderKey, Versions};
@@ -359,14 +359,28 @@ async fn a_hold_and_the_minimum_period_win_over_an_erasure() {
     lab.0.settings.minimum = Some(Ttl::from_seconds(DAY.seconds() + 150));
     lab.0.set_hold(&lab.action().await, "case", Some(hold(100, 199, None))).await.unwrap();
     let name = PersonName::at_provider(ISSUER, "user-7");
-    let erased = lab.serve(name, true).await.unwrap().records;
-    let actor = erased.iter().find(|record| record.role == PersonRole::Actor).unwrap();
+    let found = lab.serve(name, false).await.unwrap().records;
+    let actor = found.iter().find(|record| record.role == PersonRole::Actor).unwrap();
     assert!(
-        erased.len() == 7
+        found.len() == 7
             && actor.seq == 8
             && actor.regional_subject.is_none()
             && actor.claims.is_empty()
     );
+    let erased = lab.serve(name, true).await.unwrap();
+    let counts = ErasureCounts::of_page(&erased);
+    assert_eq!((counts.records, counts.kept_by_hold, counts.kept_by_minimum), (5, 1, 1));
+    assert_eq!(Vec::from_iter(counts.services), ["orders"]);
+    // Nothing tells one erased record from another, or leads to it.
+    let blank = serde_json::json!({
+        "log": "", "seq": 0, "home": null, "role": "subject", "regional_subject": null,
+        "retained": null, "at": 0, "token_id": "", "client": "", "resource": "orders", "scope": "",
+        "claims": [], "border": null, "by_stand_in": null,
+    });
+    for record in erased.records {
+        assert_ne!(record.retained, Some(Retained::Minimum(at(657).plus(DAY))));
+        assert_eq!(serde_json::json!(SubjectRecord { retained: None, ..record }), blank);
+    }
     let left = lab.serve(name, false).await.unwrap();
     let why = |page: SubjectPage| {
         Vec::from_iter(page.records.into_iter().map(|it| (it.seq, it.retained.unwrap())))
@@ -385,7 +399,8 @@ async fn a_hold_and_the_minimum_period_win_over_an_erasure() {
     let intent = Intent::new(Action::EraseSubject, None);
     lab.recorder().act(&Operator::node("ops"), intent, erase).await.unwrap();
     let recorded = lab.later_records().await;
-    assert!(recorded.contains(r#""action":"erase_subject","target":"personal parts: "#));
+    assert!(recorded.contains(r#""action":"erase_subject""#), "{recorded}");
+    assert!(!recorded.contains(r#""action":"erase_subject","target":""#), "{recorded}");
     assert!(!recorded.contains("user-") && !recorded.contains("pseudonym-"), "{recorded}");
 }
 

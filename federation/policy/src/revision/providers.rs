@@ -48,7 +48,8 @@ pub struct ProviderHistory {
 }
 
 /// An issuer and tenant under which a person is searched.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct SearchedIssuer {
     /// The issuer.
     pub issuer: String,
@@ -173,6 +174,25 @@ impl ProviderHistory {
                     ));
                 }
             }
+        }
+        scope
+    }
+
+    /// Returns the scope of a search for a user whom a record names under this issuer: that of the upstream
+    /// which has had the issuer, and of the `named` issuers.
+    #[must_use]
+    pub fn scope_from(&self, recorded: &SearchedIssuer, named: &[String]) -> SearchScope {
+        // The present upstreams come first, because a scope covers only the revisions up to its name.
+        let upstream = self.providers().find(|provider| {
+            let lineage = self.lineage(&provider.name, provider.tenant.as_deref());
+            lineage.iter().flatten().any(|former| former.issuer == recorded.issuer)
+        });
+        let mut scope = match upstream {
+            Some(provider) => self.scope(Some(&provider.name), provider.tenant.as_deref(), named),
+            None => self.scope(None, recorded.tenant.as_deref(), named),
+        };
+        if upstream.is_none() {
+            scope.issuers.insert(recorded.clone());
         }
         scope
     }
