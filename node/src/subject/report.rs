@@ -1,286 +1,286 @@
-//! What the regions have found or erased of a person, and what the command does not reach.
+//! `exequatur subject report`: gathers a copy of one person's data (GDPR Article 15).
+//!
+//! Standard output is for that person. Whatever the operator should do goes to standard error.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt::Display,
-    io::{self, Write},
+#[cfg(test)]
+mod tests;
+mod text;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use exequatur_audit::{SubjectPage, SubjectRecord};
+use exequatur_core::region::RegionId;
+use exequatur_server::admin::{
+    persons::PersonBlock,
+    subjects::{Processing, ReportSubject, ServiceAccount},
 };
-
-use exequatur_audit::{Crossing, PersonRole, Retained, SubjectPage, SubjectRecord};
-use exequatur_core::{region::RegionId, time::UnixTime};
-use exequatur_operator::model::SubjectAnswer;
-use exequatur_policy::revision::SearchScope;
-use exequatur_server::node::rfc3339;
+use futures_util::{StreamExt as _, stream};
 use serde::Serialize;
 
-use crate::{
-    CliError, Exit,
-    output::{count_with_noun, escape_controls},
+use super::{
+    Person,
+    search::{REGIONS_AT_ONCE, Search},
+    wording::{UNREADABLE, degraded_by, with_names, write_lines},
 };
+use crate::{CliError, Output, operator::note};
 
 #[derive(Serialize)]
-pub(super) struct Report {
-    /// True if the records without `retained`, the refresh tokens and the stored claims were erased.
-    erased: bool,
+struct Report {
+    /// The person's id at the issuers.
+    id: String,
     /// The issuers under which the person was searched.
     issuers: BTreeSet<String>,
+    services: Vec<ServiceUse>,
+    /// The blocks in the home region, or `None` if they could not be read.
+    blocks: Option<Vec<PersonBlock>>,
     regions: BTreeMap<RegionId, RegionReport>,
-    /// The reasons why data of the person may be under another issuer or id.
-    doubts: BTreeSet<String>,
-    not_reached: Vec<String>,
+    /// The members of the federation that were not asked.
+    not_searched: BTreeSet<RegionId>,
+    processing: Processing,
+    /// False if data may be missing in the places that were searched.
+    complete: bool,
+}
+
+/// A name that a service of the home region has, or would get, for the person.
+#[derive(Serialize)]
+struct ServiceUse {
+    service: String,
+    sub: String,
+    /// The number of recorded tokens with this name. A service may know the person without any, because
+    /// records expire.
+    records: usize,
+    /// True if the service now gets the person's id at the provider.
+    gets_provider_id: bool,
 }
 
 #[derive(Serialize)]
-pub(super) struct RegionReport {
+struct RegionReport {
     reason: Reason,
     #[serde(flatten)]
-    pub(super) found: SubjectPage,
-    /// The reason why the region has not finished its search.
-    pub(super) fault: Option<String>,
-    /// True if it is no member of the federation, and was not asked.
-    pub(super) has_left: bool,
+    found: SubjectPage,
+    /// False if the search has not ended, or the region has left the federation and was not asked.
+    searched: bool,
+    /// True if it is no member of the federation.
+    has_left: bool,
+    /// The reason why the search has not ended. It is for the operator.
+    #[serde(skip)]
+    fault: Option<String>,
 }
 
 /// The reason why a region is asked.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Reason {
+enum Reason {
     Home,
     Visited,
     StandIn,
     Named,
 }
 
-/// The number of records of one kind, and the time of the last one.
-type Tally<K> = BTreeMap<K, (u64, UnixTime)>;
-
-fn tally<K: Ord>(records: impl Iterator<Item = (UnixTime, K)>) -> Tally<K> {
-    let mut all = Tally::new();
-    for (at, kind) in records {
-        let (count, last) = all.entry(kind).or_default();
-        (*count, *last) = (*count + 1, at.max(*last));
-    }
-    all
+/// What only the home region tells.
+#[derive(Default)]
+struct Accounts {
+    services: Vec<ServiceAccount>,
+    blocks: Option<Vec<PersonBlock>>,
 }
 
-/// Returns a sentence that ends with these names, unless there are none.
-fn with_names<T: Display>(sentence: &str, names: impl IntoIterator<Item = T>) -> Option<String> {
-    let names: BTreeSet<String> = names.into_iter().map(|name| name.to_string()).collect();
-    (!names.is_empty()).then(|| format!("{sentence}: {}", Vec::from_iter(names).join(", ")))
+pub(super) fn run(person: &Person, output: &mut Output<'_>) -> Result<(), CliError> {
+    let (report, scope) = Search::run(person, "the regions search", async |search: &Search| {
+        Ok((gather(search, &person.also).await?, search.scope.clone()))
+    })?;
+    output.result(&report, |out| write_lines(out, &text::lines(&report)))?;
+    let removed = "not searched: the issuers of removed providers; `--issuer` searches them";
+    for text in report.notes().into_iter().chain(with_names(removed, &scope.removed)) {
+        note(&text);
+    }
+    let mut faults = report.faults();
+    faults
+        .extend(scope.doubts.iter().map(|doubt| format!("the report may be incomplete: {doubt}")));
+    degraded_by(&faults)
+}
+
+/// Asks the home region where the person went, and then those regions.
+async fn gather(search: &Search, also: &[RegionId]) -> Result<Report, CliError> {
+    let processing = &search.processing;
+    let mut home = RegionReport::new(Reason::Home);
+    let accounts = ask(search, &processing.home, &mut home.found).await?;
+    home.searched = true;
+    let mut others = BTreeMap::new();
+    others.extend(also.iter().map(|region| (region.clone(), Reason::Named)));
+    others.extend(processing.stand_ins.iter().map(|region| (region.clone(), Reason::StandIn)));
+    let visited = home.found.records.iter().filter_map(SubjectRecord::visited);
+    others.extend(visited.map(|region| (region, Reason::Visited)));
+    others.remove(&processing.home);
+    let asked = others.into_iter().map(|(region, reason)| ask_host(search, region, reason));
+    let mut regions: BTreeMap<_, _> =
+        stream::iter(asked).buffer_unordered(REGIONS_AT_ONCE).collect().await;
+    regions.insert(processing.home.clone(), home);
+    let id = search.id.expose().to_owned();
+    let mut report = Report::new(id, search.issuers(), accounts, regions, processing.clone());
+    report.complete &= search.scope.doubts.is_empty();
+    Ok(report)
+}
+
+async fn ask_host(search: &Search, region: RegionId, reason: Reason) -> (RegionId, RegionReport) {
+    let mut report = RegionReport::new(reason);
+    report.has_left = !search.processing.regions.contains_key(&region);
+    if !report.has_left {
+        let asked = ask(search, &region, &mut report.found).await;
+        report.searched = asked.is_ok();
+        report.fault = asked.err().map(|error| error.to_string());
+    }
+    (region, report)
+}
+
+/// Runs all steps in one region. `found` has the results of the steps before a failure.
+async fn ask(
+    search: &Search,
+    region: &RegionId,
+    found: &mut SubjectPage,
+) -> Result<Accounts, CliError> {
+    let first = search.send(&ReportSubject(search.step(region, None))).await?;
+    found.extend(first.page);
+    let mut after = first.next;
+    while after.is_some() {
+        let answer = search.send(&ReportSubject(search.step(region, after))).await?;
+        found.extend(answer.page);
+        after = answer.next;
+    }
+    found.records.sort_by_key(|record| record.at);
+    Ok(Accounts { services: first.services, blocks: first.blocks })
+}
+
+/// Joins the names that the configuration gives a person with those in the records. Only the records have
+/// the names at services that were removed or got another sector.
+fn service_uses(accounts: Vec<ServiceAccount>, records: &[SubjectRecord]) -> Vec<ServiceUse> {
+    let mut counts = BTreeMap::<(String, String), usize>::new();
+    let with_id = accounts.iter().filter(|account| account.gets_provider_id);
+    let with_id: BTreeSet<String> = with_id.map(|account| account.service.clone()).collect();
+    // A stand-in's guest has the services of another region.
+    if records.is_empty() || records.iter().any(|record| record.by_stand_in != Some(true)) {
+        counts.extend(accounts.into_iter().map(|account| ((account.service, account.sub), 0)));
+    }
+    for record in records.iter().filter(|record| destination(record).is_none()) {
+        if let Some(sub) = &record.regional_subject {
+            *counts.entry((record.resource.clone(), sub.clone())).or_default() += 1;
+        }
+    }
+    let all = counts.into_iter();
+    all.map(|((service, sub), records)| ServiceUse {
+        gets_provider_id: with_id.contains(&service),
+        service,
+        sub,
+        records,
+    })
+    .collect()
+}
+
+/// Returns the region or outside server to which a token has taken the person.
+fn destination(record: &SubjectRecord) -> Option<&str> {
+    record.border.as_ref()?.to.as_deref()
 }
 
 impl Report {
-    pub(super) fn new(
-        erased: bool,
-        scope: &SubjectAnswer,
-        search: &SearchScope,
+    fn new(
+        id: String,
+        issuers: BTreeSet<String>,
+        accounts: Accounts,
         regions: BTreeMap<RegionId, RegionReport>,
+        processing: Processing,
     ) -> Self {
-        let records = || regions.values().flat_map(|region| &region.found.records);
-        let leaves =
-            |record: &&SubjectRecord| record.border.as_ref().is_some_and(|it| it.to.is_some());
-        let outside = regions
-            .values()
-            .flat_map(RegionReport::crossings)
-            .filter(|(_, it)| it.region().is_none());
-        let fixed = |text: &str| Some(text.to_owned());
-        let places = [
-            fixed("the identity provider, and the clients"),
+        let home = regions.get(&processing.home);
+        let records = home.map(|home| home.found.records.as_slice()).unwrap_or_default();
+        let unasked = processing.regions.keys().filter(|region| !regions.contains_key(*region));
+        let not_searched = unasked.cloned().collect();
+        let services = service_uses(accounts.services, records);
+        let complete = accounts.blocks.is_some()
+            && records.iter().all(|record| record.home.is_none())
+            && regions.values().all(|region| region.obstacles().is_empty());
+        let blocks = accounts.blocks;
+        Self { id, issuers, services, blocks, regions, not_searched, processing, complete }
+    }
+
+    fn home_records(&self) -> &[SubjectRecord] {
+        let home = self.regions.get(&self.processing.home);
+        home.map(|home| home.found.records.as_slice()).unwrap_or_default()
+    }
+
+    /// Returns what the operator may have to search besides.
+    fn notes(&self) -> Vec<String> {
+        let others = self.processing.regions.keys().filter(|name| **name != self.processing.home);
+        let notes = [
             with_names(
-                "records under the issuers of removed providers; `--issuer` searches them",
-                &search.removed,
+                "not searched: former stand-ins, and visits whose records here are gone; `--also` asks \
+                 the other regions",
+                &self.not_searched,
             ),
             with_names(
-                "the services that got tokens",
-                records().filter(|it| !leaves(it)).map(|it| &it.resource),
-            ),
-            with_names(
-                "servers outside the federation",
-                outside.filter_map(|(_, it)| it.to.as_ref()),
-            ),
-            with_names(
-                "visits whose records here are erased, and former stand-ins; `--also` asks the other regions",
-                scope.regions.iter().filter(|region| !regions.contains_key(*region)),
-            ),
-            with_names(
-                "regions that have left the federation",
-                regions.iter().filter(|(_, it)| it.has_left).map(|(region, _)| region),
-            ),
-            fixed(
-                "the public parts of records, which are pseudonymous, for `audit.records` of each region",
-            ),
-            fixed("their copies in bundles, and in the archives and streams of each region"),
-            with_names(&format!("archives of {} with records", scope.home), &scope.archives),
-            with_names(&format!("audit streams of {}", scope.home), &scope.streams),
-            fixed("backups, and the free space and write-ahead logs of the databases"),
-            fixed(
-                "digests of the person in revocations, for up to 400 days, and in tokens until they expire",
+                "not searched: former home regions; run the command there, if the person's home has \
+                 been one of",
+                others,
             ),
         ];
-        Self {
-            erased,
-            issuers: search.issuers.iter().map(|searched| searched.issuer.clone()).collect(),
-            doubts: search.doubts.clone(),
-            not_reached: places.into_iter().flatten().collect(),
-            regions,
-        }
+        notes.into_iter().flatten().collect()
     }
 
-    pub(super) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
-        let mut regions: Vec<_> = self.regions.iter().filter(|(_, it)| !it.has_left).collect();
-        regions.sort_by_key(|(_, region)| region.reason);
-        let mut lines = Vec::new();
-        for (name, region) in regions {
-            lines.push(format!(
-                "{name} ({}): {}",
-                region.reason.as_str(),
-                region.summary(self.erased)
-            ));
-            let details = if self.erased { Vec::new() } else { region.tokens() };
-            lines.extend(
-                details
-                    .into_iter()
-                    .chain(region.obstacles(self.erased))
-                    .map(|it| format!("  {it}")),
+    /// Returns the reasons why the operator should not hand out the report as it is.
+    fn faults(&self) -> Vec<String> {
+        let mut faults = Vec::new();
+        for (name, region) in &self.regions {
+            let obstacles = region.obstacles().into_iter();
+            faults
+                .extend(obstacles.map(|why| format!("the report is incomplete in {name}: {why}")));
+        }
+        if self.blocks.is_none() {
+            faults.push(
+                "the report has no blocks, because the node's view of revocations is stale: see \
+                 `exequatur status`, and repeat the command"
+                    .to_owned(),
             );
         }
-        lines.extend(with_names("Searched under", &self.issuers));
-        lines.push("Not reached:".to_owned());
-        lines.extend(self.not_reached.iter().map(|place| format!("  {place}")));
-        // Other regions have written parts of the lines.
-        lines
-            .iter()
-            .try_for_each(|line| writeln!(out, "{}", escape_controls(&line.replace('\n', " "))))
-    }
-
-    /// Fails unless every region has finished, one has found something, and no other issuer or id may
-    /// have more.
-    pub(super) fn check(&self) -> Result<(), CliError> {
-        let unfinished = self.regions.iter().filter(|(_, region)| !region.is_finished(self.erased));
-        let what = if self.erased { "the erasure" } else { "the report" };
-        let incomplete =
-            with_names(&format!("{what} is incomplete in"), unfinished.map(|(name, _)| name));
-        let asked = self.regions.values().filter(|region| region.reason == Reason::Home);
-        let homes =
-            asked.flat_map(|it| &it.found.records).filter_map(|record| record.home.as_ref());
-        if let Some(text) = with_names(
-            "this region has stood in for the person's home: run the command also in",
-            homes,
-        ) {
-            return Err(CliError::new(Exit::Degraded, text));
+        let homes = |is_visitor: bool| {
+            let records = self.home_records().iter();
+            records
+                .filter(move |record| (record.by_stand_in == Some(false)) == is_visitor)
+                .filter_map(|record| record.home.as_ref())
+        };
+        faults.extend(with_names(
+            "this region has stood in for the person's home: with the report's id and --upstream, run \
+             the command also in",
+            homes(false),
+        ));
+        faults.extend(with_names(
+            "the person is a visitor here: with the report's id and --pseudonym, run the command also in",
+            homes(true),
+        ));
+        let is_empty = self.regions.values().all(|region| region.found.is_empty())
+            && self.blocks.as_ref().is_some_and(Vec::is_empty);
+        if is_empty && faults.is_empty() {
+            faults.push(
+                "nothing was found in the regions that were searched: the id is wrong, the person has \
+                 another home region, or all was erased before"
+                    .to_owned(),
+            );
         }
-        let mut faults = Vec::from_iter(match incomplete {
-            Some(text) => Some(format!("{text}. Nothing continues by itself: repeat the command when the causes have ended")),
-            None => self.regions.values().all(|region| region.found.is_empty()).then(|| {
-                "nothing was found: the id is wrong, the person has another home region, or all was erased before"
-                    .to_owned()
-            }),
-        });
-        faults.extend(self.doubts.iter().map(|doubt| format!("{what} may be incomplete: {doubt}")));
-        if faults.is_empty() {
-            Ok(())
-        } else {
-            Err(CliError::new(Exit::Degraded, faults.join("\n")))
-        }
-    }
-}
-
-impl Reason {
-    const fn as_str(self) -> &'static str {
-        match self {
-            Self::Home => "this region",
-            Self::Visited => "visited",
-            Self::StandIn => "stand-in",
-            Self::Named => "named",
-        }
+        faults
     }
 }
 
 impl RegionReport {
-    pub(super) fn new(reason: Reason) -> Self {
-        Self { reason, found: SubjectPage::default(), fault: None, has_left: false }
+    fn new(reason: Reason) -> Self {
+        let found = SubjectPage::default();
+        Self { reason, found, searched: false, has_left: false, fault: None }
     }
 
-    /// Returns the crossings by which the person has left the region.
-    pub(super) fn crossings(&self) -> impl Iterator<Item = (UnixTime, &Crossing)> {
-        let all = self.found.records.iter().filter_map(|it| Some((it.at, it.border.as_ref()?)));
-        all.filter(|(_, crossing)| crossing.to.is_some())
-    }
-
-    pub(super) fn is_finished(&self, erases: bool) -> bool {
-        let retains = erases && self.found.records.iter().any(|record| record.retained.is_some());
-        self.fault.is_none() && self.found.unreadable == 0 && !retains
-    }
-
-    fn summary(&self, erased: bool) -> String {
-        let SubjectPage { records, refresh_tokens, stored_claims, .. } = &self.found;
-        if self.found.is_empty() {
-            return if self.fault.is_some() { "unknown" } else { "nothing found" }.to_owned();
-        }
-        let count = records.iter().filter(|record| !erased || record.retained.is_none()).count();
-        format!(
-            "{}{}, {}, the stored claims of {}",
-            if erased { "erased the personal part of " } else { "" },
-            count_with_noun(count, "record"),
-            count_with_noun(*refresh_tokens, "refresh token"),
-            count_with_noun(*stored_claims, "token")
-        )
-    }
-
-    /// Returns a line for each kind of token.
-    fn tokens(&self) -> Vec<String> {
-        let kinds = self.found.records.iter();
-        let kinds =
-            kinds.map(|it| (it.at, (it.role, &it.client, &it.resource, &it.border, &it.claims)));
-        let lines = tally(kinds).into_iter().map(
-            |((role, client, resource, border, claims), (count, last))| {
-                let place = border.as_ref().and_then(|it| it.to.as_ref()).unwrap_or(resource);
-                let mut parts =
-                    vec![format!("{} for {place} by {client}", count_with_noun(count, "token"))];
-                parts.extend(border.iter().map(|it| {
-                    format!("across a border for `{}` ({})", it.purpose, it.legal_basis)
-                }));
-                parts.extend(
-                    (role == PersonRole::Actor).then(|| "acting for somebody else".to_owned()),
-                );
-                parts.push(format!("last at {}", rfc3339(last)));
-                parts.extend(with_names("claims", claims));
-                parts.join("; ")
-            },
-        );
-        lines.collect()
-    }
-
-    /// Returns a line for each reason why the region does not finish.
-    fn obstacles(&self, erased: bool) -> Vec<String> {
-        let kept = if erased { "kept" } else { "an erasure would keep" };
-        let retained = self.found.records.iter().filter_map(|record| {
-            Some(match record.retained.as_ref()? {
-                Retained::Minimum(until) => (*until, Retained::Minimum(UnixTime::default())),
-                other @ (Retained::Hold(_) | Retained::Crossing) => (record.at, other.clone()),
-            })
-        });
-        let lines = tally(retained).into_iter().map(|(reason, (count, last))| {
-            let why = match reason {
-                Retained::Hold(Some(name)) => format!("the hold `{name}` wins over an erasure"),
-                Retained::Hold(None) => "a hold of that region wins over an erasure".to_owned(),
-                Retained::Minimum(_) => {
-                    format!("`audit.minimum` wins over an erasure, until {}", rfc3339(last))
-                }
-                Retained::Crossing => {
-                    "the trace of a visit to a region that has not finished".to_owned()
-                }
-            };
-            format!("{kept} {}: {why}", count_with_noun(count, "record"))
-        });
-        let unreadable = (self.found.unreadable > 0).then(|| {
-            format!(
-                "{} cannot be read, and may be the person's: in that region, restart nodes that lack a new \
-                 `trailer` key, and run `exequatur audit verify`",
-                count_with_noun(self.found.unreadable, "item")
-            )
-        });
-        let fault = self.fault.iter().map(|fault| format!("not finished: {fault}"));
-        lines.chain(unreadable).chain(fault).collect()
+    /// Returns the reasons why the region's part is incomplete, for the operator.
+    fn obstacles(&self) -> Vec<String> {
+        let untold = "it has not told the values of all stored claims, as a node of 0.2.0 does not: \
+                      repeat the command after its update, or when those tokens have expired";
+        let reasons = [
+            self.fault.clone(),
+            (self.found.unreadable > 0).then(|| UNREADABLE.to_owned()),
+            (self.found.entries_without_claims() > 0).then(|| untold.to_owned()),
+        ];
+        reasons.into_iter().flatten().collect()
     }
 }

@@ -55,18 +55,18 @@ impl Running {
     }
 
     #[track_caller]
-    fn sub(&self, key: &Key, issuer: &str, person: &str) -> String {
+    pub(crate) fn sub(&self, key: &Key, issuer: &str, person: &str) -> String {
         let answer = self.exchange(key, issuer, person);
         assert_eq!(answer.status, 200, "{answer:?}");
         payload_of(answer.member("access_token"))["sub"].to_string()
     }
 
     /// Runs a command about a person.
-    fn about(&self, person: &str, words: &[&str]) -> Answer {
+    pub(crate) fn about(&self, person: &str, words: &[&str]) -> Answer {
         self.run(&[words, &["--from", &self.region.file("person", person)]].concat())
     }
 
-    fn block(&self, person: &str) {
+    pub(crate) fn block(&self, person: &str) {
         self.about(
             person,
             &["revoke", "subject", "--upstream", "global", "--mode", "block", "--for", "1d"],

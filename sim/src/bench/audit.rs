@@ -197,9 +197,11 @@ fn time_subject(lab: &Lab, verb: &str) -> Result<f64, LabError> {
     let began = Instant::now();
     let answer = node.json(&["subject", verb, "--upstream", "global", "--from", "person"])?;
     let seconds = began.elapsed().as_secs_f64();
-    let records = answer.pointer(&format!("/regions/{region}/records")).and_then(Value::as_array);
-    match records.map_or(0, Vec::len) {
-        found if found == PERSONS_RECORDS as usize => Ok(seconds),
+    let records = answer.pointer(&format!("/regions/{region}/records"));
+    // A report lists the records, and an erasure counts them.
+    let listed = records.and_then(Value::as_array).map(|records| records.len() as u64);
+    match listed.or_else(|| records?.as_u64()).unwrap_or(0) {
+        found if found == u64::from(PERSONS_RECORDS) => Ok(seconds),
         found => {
             Err(format!("`subject {verb}` has found {found} of {PERSONS_RECORDS} records").into())
         }

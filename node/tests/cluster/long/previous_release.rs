@@ -240,6 +240,40 @@ fn machines_of_both_releases_share_a_database() {
     assert!(refusal.contains("feature level 2"), "{refusal}");
 }
 
+/// Lets a person cross from the first region to the second, of which one has the previous release.
+fn assert_person_is_reported_and_erased(world: &World, home_is_updated: bool) {
+    world.cross("mary");
+    let home = &world.lab.sites[0];
+    fs::write(home.path("person"), "mary").unwrap();
+    let ask = |verb: &str| {
+        let said = home.exequatur(&[
+            "subject",
+            verb,
+            "--upstream",
+            "global",
+            "--from",
+            "person",
+            "--output",
+            "json",
+        ]);
+        let result: Value = serde_json::from_str(&said.out).unwrap();
+        (result["regions"][REGIONS[1].name].clone(), said)
+    };
+    let (abroad, said) = ask("report");
+    assert_eq!(abroad["records"].as_array().map(Vec::len), Some(1), "{said:?}");
+    let token_id = abroad["records"][0]["token_id"].as_str().unwrap().to_owned();
+
+    let (abroad, said) = ask("erase");
+    assert!(!said.out.contains(&token_id), "{said:?}");
+    if home_is_updated {
+        assert_eq!(abroad["records"], 1, "{said:?}");
+        assert!(said.refused(4).contains("`exequatur node raise-level 2`"));
+    } else {
+        assert_eq!(abroad["records"].as_array().map(Vec::len), Some(1), "{said:?}");
+        said.done();
+    }
+}
+
 /// Runs a border between two regions of which `updated` has this program.
 fn assert_border_works(updated: usize) {
     const HOME: usize = 0;
@@ -271,6 +305,8 @@ fn assert_border_works(updated: usize) {
     for region in [HOME, ABROAD] {
         assert_reads_everything(&world.lab, region);
     }
+
+    assert_person_is_reported_and_erased(&world, updated == HOME);
 
     // A node of 0.2.0 could not read a document with a tiebreaker.
     let invite = ["region", "invite", "third", "--jurisdiction", "CH", "--tiebreaker"];

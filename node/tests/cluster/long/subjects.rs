@@ -50,7 +50,8 @@ impl World {
         let answer = site.exequatur(
             &[&["subject", verb, "--upstream", "global", "--from", "person"], more].concat(),
         );
-        assert!(!format!("{}{}", answer.out, answer.err).contains(MARKER));
+        // Only the copy of the data has the person's id and claims.
+        assert!(!answer.err.contains(MARKER) && (verb == "report" || !answer.out.contains(MARKER)));
         answer
     }
 
@@ -79,18 +80,23 @@ impl World {
 }
 
 fn check_report(world: &World) {
-    let report = world.subject(MARKER, "report", &[]).done();
+    let said = world.subject(MARKER, "report", &[]);
+    for note in ["`--also` asks the other regions: ap-southeast", "former home regions"] {
+        assert!(said.err.contains(note), "{}", said.err);
+    }
+    let report = said.done();
     for part in [
-        "eu-central (this region): 2 records, 1 refresh token, the stored claims of 0 tokens",
-        "1 token for us-east by orders-gateway; across a border for `support` (standard-clauses)",
-        "us-east (visited): 2 records, 0 refresh tokens, the stored claims of 1 token",
-        "`--also` asks the other regions: ap-southeast",
-        "write-ahead logs",
+        "It has 2 records, 1 refresh token, the stored claims of 0 tokens",
+        "1 token for us-east, requested by orders-gateway",
+        "purpose: support; legal basis: standard contractual clauses",
+        "It has 2 records, 0 refresh tokens, the stored claims of 1 token",
+        "Stored to keep you logged in",
+        ") stood in for your home region, 1 time",
+        "These regions were not searched: ap-southeast",
     ] {
         assert!(report.contains(part), "{part}: {report}");
     }
     world.check_copies();
-    assert!(world.subject("nobody", "erase", &[]).refused(4).contains("nothing was found"));
     assert!(world.subject(MARKER, "erase", &["--also", "ada"]).refused(1).contains("has no `ada`"));
     let stand_in = &world.lab.sites[VISITED];
     std::fs::write(stand_in.path("person"), MARKER).unwrap();
@@ -105,6 +111,11 @@ fn check_report(world: &World) {
             .contains("operator=region:eu-central  action=report_subject")
     );
     assert!(!world.lab.sites[THIRD].exequatur(&asked).done().contains("_subject"));
+    let nobody = world.subject("nobody", "erase", &[]);
+    for part in ["us-east: nothing found as a guest", "former home regions", "kept in the ledger"] {
+        assert!(nobody.out.contains(part), "{part}: {}", nobody.out);
+    }
+    assert!(nobody.refused(4).contains("nothing was found"));
 }
 
 #[test]
@@ -125,31 +136,33 @@ fn a_person_is_reported_and_erased_in_every_region_that_has_served_them() {
 
     check_report(&world);
 
-    // A region is away, and then holds its records. The home region remembers the visit meanwhile.
+    // A region holds its records, and is away.
+    let hold = |world: &World, words: &[&str]| {
+        world.lab.sites[VISITED].exequatur(&[&["audit", "hold"], words].concat())
+    };
+    hold(&world, &["add", "secret-case", "--from", "2020-01-01"]).done();
     world.lab.stop(VISITED);
     let away = world.subject(MARKER, "erase", &[]);
-    assert!(away.out.contains("kept 1 record: the trace of a visit"), "{}", away.out);
-    assert!(away.refused(4).contains("incomplete in: eu-central, us-east"));
+    for part in ["(this region): erased the personal part of 2 records", "us-east: unknown"] {
+        assert!(away.out.contains(part), "{part}: {}", away.out);
+    }
+    assert!(away.refused(4).contains("incomplete in: us-east."));
     world.lab.start(VISITED);
-    let hold =
-        |words: &[&str]| world.lab.sites[VISITED].exequatur(&[&["audit", "hold"], words].concat());
-    wait_until("a hold", || hold(&["add", "secret-case", "--from", "2020-01-01"]).code == Some(0));
     let held = wait_for("an answer", || {
-        Some(world.subject(MARKER, "erase", &[])).filter(|it| it.out.contains("hold"))
+        let said = world.subject(MARKER, "erase", &[]);
+        said.out.contains("a hold").then_some(said)
     });
     assert!(
         held.out.contains("kept 2 records: a hold of that region")
             && !held.out.contains("secret-case")
     );
     held.refused(4);
-    hold(&["end", "secret-case"]).done();
-    let erased = world.subject(MARKER, "erase", &[]).done();
-    assert!(
-        erased.contains("us-east (visited): erased the personal part of 2 records"),
-        "{erased}"
-    );
-
-    world.subject(MARKER, "report", &["--also", "us-east,ap-southeast"]).refused(4);
+    // The erasure continues without another command.
+    hold(&world, &["end", "secret-case"]).done();
+    wait_until("the erasure of what was held", || {
+        let said = world.subject(MARKER, "report", &["--also", "us-east,ap-southeast"]);
+        said.code == Some(4) && said.err.contains("nothing was found")
+    });
     for node in [HOME, VISITED] {
         let parts = world.personal_parts(node);
         assert!(parts.len() == 2 && !parts.concat().contains(MARKER), "{parts:?}");

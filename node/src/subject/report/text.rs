@@ -1,0 +1,332 @@
+//! A report in the form that the person reads. It uses everyday words, and has no advice for operators.
+
+use std::collections::BTreeMap;
+
+use exequatur_audit::{
+    PersonRole, RecordPeriods, Retained, StoredClaims, StoredKind, SubjectPage, SubjectRecord,
+};
+use exequatur_core::{
+    region::RegionId,
+    time::{Ttl, UnixTime},
+};
+use exequatur_server::node::rfc3339;
+
+use super::{Reason, RegionReport, Report, destination};
+use crate::{
+    output::{count_with_noun, format_duration},
+    subject::wording::{amounts, list, with_names},
+};
+
+/// The number of tokens of one kind, and the times of the first and the last.
+struct Tally {
+    count: u64,
+    first: UnixTime,
+    last: UnixTime,
+}
+
+/// Returns the lines of a report. They are not escaped yet.
+pub(super) fn lines(report: &Report) -> Vec<String> {
+    let mut lines = vec![
+        "A copy of your data at the token service".to_owned(),
+        String::new(),
+        "When you use an application, the token service turns your login into a token: a short-lived pass".to_owned(),
+        "for one service. A claim is a statement about you in a token. All times are in UTC.".to_owned(),
+        String::new(),
+        format!("Your id: {}", report.id),
+        format!("It was given to you by: {}", list(&report.issuers)),
+    ];
+    if !report.complete {
+        lines.push("This copy may be incomplete.".to_owned());
+    }
+    let mut section = |title: &str, body: Vec<String>| {
+        lines.extend([String::new(), title.to_owned()]);
+        lines.extend(body.iter().map(|line| format!("  {line}")));
+    };
+    section("The names by which services know you", services(report));
+    section("Blocks of your account", blocks(report));
+    let mut regions: Vec<_> = report.regions.iter().collect();
+    regions.sort_by_key(|(_, region)| region.reason);
+    for (name, region) in regions {
+        section(&format!("Your data in {}", place(report, name)), holdings(region));
+    }
+    section("Where your data went outside your home region", abroad(report));
+    section("Why your data is used, and who may get it", purposes(report));
+    section("What this copy does not cover", limits(report));
+    section("Your rights", RIGHTS.map(str::to_owned).into());
+    lines
+}
+
+const RIGHTS: [&str; 3] = [
+    "You may ask for your data to be corrected or erased, or for its use to be restricted, and you may",
+    "object to its use. Claims come from your identity provider, and are corrected there. You may also",
+    "complain to a data protection authority.",
+];
+
+/// Returns the name of a region with its jurisdiction.
+fn place(report: &Report, region: &RegionId) -> String {
+    match report.processing.regions.get(region) {
+        Some(Some(jurisdiction)) => format!("{region} ({jurisdiction})"),
+        Some(None) | None => region.to_string(),
+    }
+}
+
+/// Does the same for the destination of a transfer, which may be a server outside the federation.
+fn destination_place(report: &Report, to: &str) -> String {
+    RegionId::new(to).map_or_else(|_| to.to_owned(), |region| place(report, &region))
+}
+
+fn services(report: &Report) -> Vec<String> {
+    let lines = report.services.iter().map(|service| {
+        let used = match service.records {
+            0 => "no token on record".to_owned(),
+            count => format!("{} on record", count_with_noun(count, "token")),
+        };
+        let id = if service.gets_provider_id { "; it gets your id" } else { "" };
+        format!("{}: {} ({used}){id}", service.service, service.sub)
+    });
+    or_else(lines.collect(), "No service of this region is open to you.")
+}
+
+fn blocks(report: &Report) -> Vec<String> {
+    let Some(blocks) = &report.blocks else {
+        return vec!["They could not be read.".to_owned()];
+    };
+    let lines = blocks.iter().map(|block| {
+        let by = if block.source == "operator" { "an operator" } else { "your identity provider" };
+        format!("Blocked by {by} at {}, until {}.", rfc3339(block.since), rfc3339(block.until))
+    });
+    or_else(lines.collect(), "None is in force in this region.")
+}
+
+fn holdings(region: &RegionReport) -> Vec<String> {
+    if region.has_left {
+        return vec!["This region is no longer connected, and was not searched.".to_owned()];
+    }
+    let SubjectPage { records, refresh_tokens, stored_claims, .. } = &region.found;
+    let is_whole = region.searched && region.found.unreadable == 0;
+    let mut lines = Vec::new();
+    if !is_whole {
+        lines.push("This region could not be searched completely.".to_owned());
+    }
+    if region.found.is_empty() {
+        let nothing = if region.reason == Reason::Home {
+            "Nothing was found."
+        } else {
+            "Nothing was found of you as a guest from your home region."
+        };
+        lines.extend(is_whole.then(|| nothing.to_owned()));
+        return lines;
+    }
+    lines.push(format!(
+        "It has {}.",
+        amounts(records.len() as u64, *refresh_tokens, *stored_claims)
+    ));
+    lines.extend(tokens(records));
+    lines.extend(region.found.stored.iter().flat_map(stored));
+    let untold = region.found.entries_without_claims();
+    if untold > 0 {
+        let tokens = count_with_noun(untold, "token");
+        lines
+            .push(format!("This region has not told the values of the stored claims of {tokens}."));
+    }
+    lines.extend(periods(region.found.periods));
+    lines.extend(retained(records));
+    lines
+}
+
+/// Returns a line for each kind of token.
+fn tokens(records: &[SubjectRecord]) -> Vec<String> {
+    let kinds = records.iter().map(|record| {
+        let place = destination(record).unwrap_or(record.resource.as_str());
+        (record.at, (record.role, place, &record.client, &record.scope, &record.claims))
+    });
+    let lines = tally(kinds).into_iter().map(|((role, place, client, scope, claims), tally)| {
+        let count = count_with_noun(tally.count, "token");
+        let mut parts = vec![format!("{count} for {place}, requested by {client}"), tally.when()];
+        parts.extend((role == PersonRole::Actor).then(|| "you acted for somebody else".to_owned()));
+        parts.extend(with_names("permissions", scope.split_whitespace()));
+        parts.extend(with_names("claims", claims));
+        parts.join("; ")
+    });
+    lines.collect()
+}
+
+fn stored(stored: &StoredClaims) -> Vec<String> {
+    let why = match stored.kind {
+        StoredKind::Login => "to keep you logged in",
+        StoredKind::Call => "so that a service can call another one for you",
+        StoredKind::Token => "for a service that asks about your token",
+    };
+    let head = format!("Stored {why}, until {}", rfc3339(stored.until));
+    if stored.role == PersonRole::Actor {
+        return vec![format!("{head}: that you acted for somebody else")];
+    }
+    // As JSON, a value shows where it begins and ends.
+    let claims = stored.claims.iter().map(|(name, value)| format!("  {name}: {value}"));
+    std::iter::once(format!("{head}:")).chain(claims).collect()
+}
+
+fn periods(periods: Option<RecordPeriods>) -> Vec<String> {
+    let Some(RecordPeriods { personal, public, minimum }) = periods else {
+        return vec!["This region has not told how long it keeps records.".to_owned()];
+    };
+    let time = |period: Ttl| format_duration(period.seconds().into());
+    let mut lines = vec![format!(
+        "A record names you for {}. Without your id, it is kept for {} in all.",
+        time(personal),
+        time(public)
+    )];
+    lines.extend(minimum.map(|minimum| {
+        format!("For its first {}, a record is not erased on request.", time(minimum))
+    }));
+    lines
+}
+
+/// The name of a hold is left out: it may be that of a case about somebody else.
+fn retained(records: &[SubjectRecord]) -> Option<String> {
+    let held = records.iter().filter(|record| matches!(record.retained, Some(Retained::Hold(_))));
+    let held = held.count();
+    (held > 0).then(|| {
+        format!(
+            "For legal reasons, {} must be kept until further notice.",
+            count_with_noun(held, "record")
+        )
+    })
+}
+
+fn abroad(report: &Report) -> Vec<String> {
+    let records = report.regions.values().flat_map(|region| &region.found.records);
+    let crossings = records.filter_map(|record| {
+        let crossing = record.border.as_ref()?;
+        let to = crossing.to.as_deref()?;
+        let terms = (&crossing.purpose, &crossing.legal_basis);
+        Some((record.at, (to, terms, &record.regional_subject, &record.claims)))
+    });
+    let mut lines = Vec::new();
+    for ((to, (purpose, legal_basis), sub, claims), times) in tally(crossings) {
+        lines.push(format!("To {}, {}:", destination_place(report, to), times.how_often()));
+        lines.push(format!("  purpose: {purpose}; legal basis: {}", basis(legal_basis)));
+        lines.extend(sub.iter().map(|sub| format!("  your name there: {sub}")));
+        lines.push(format!("  {}", claims_or_none(claims)));
+    }
+    for (name, region) in report.regions.iter().filter(|(_, region)| region.reason != Reason::Home)
+    {
+        // A region of 0.2.0 does not say which tokens it has issued as a stand-in. Those that have crossed
+        // a border are not among them.
+        let kinds = region.found.records.iter().filter_map(|record| match record.by_stand_in {
+            Some(true) => Some((record.at, "stood in")),
+            None if record.border.is_none() => Some((record.at, "may have stood in")),
+            Some(false) | None => None,
+        });
+        for (verb, tally) in tally(kinds) {
+            let place = place(report, name);
+            lines.push(format!("{place} {verb} for your home region, {}:", tally.how_often()));
+            lines.push(
+                "  a stand-in gets the whole token of your identity provider, with your id and all its claims"
+                    .to_owned(),
+            );
+        }
+    }
+    or_else(lines, "The records that were found show no such place.")
+}
+
+fn purposes(report: &Report) -> Vec<String> {
+    let processing = &report.processing;
+    let mut lines = vec![
+        "Your data comes from your identity provider. It is used to give you access to services, and to".to_owned(),
+        "prove later who got access. Fixed rules decide automatically whether you get a token.".to_owned(),
+    ];
+    lines.extend(processing.services.iter().map(|(service, claims)| {
+        format!("The service {service} may get your name there; {}", claims_or_none(claims))
+    }));
+    lines.extend(processing.transfers.iter().map(|transfer| {
+        format!(
+            "{} may get a name for you; {}; purposes: {}; legal basis: {}",
+            destination_place(report, &transfer.to),
+            claims_or_none(&transfer.claims),
+            list(&transfer.purposes),
+            basis(&transfer.legal_basis)
+        )
+    }));
+    lines.extend(processing.stand_ins.iter().map(|region| {
+        format!("{} may stand in while your home region is out of service.", place(report, region))
+    }));
+    lines.extend(processing.archives.iter().map(|archive| {
+        let legal =
+            archive.legal_basis.iter().map(|code| format!("; legal basis: {}", basis(code)));
+        format!(
+            "The archive {} ({}) gets the records without your id{}",
+            archive.name,
+            archive.jurisdiction,
+            legal.collect::<String>()
+        )
+    }));
+    lines.extend(with_names(
+        "Monitoring systems get the records without your id",
+        &processing.streams,
+    ));
+    lines
+}
+
+fn limits(report: &Report) -> Vec<String> {
+    let mut lines = vec![
+        "What your identity provider, the applications and the services have themselves."
+            .to_owned(),
+        "Backups, ended logins, and records that no longer name you.".to_owned(),
+        "The values of claims in past tokens: a record has only their names.".to_owned(),
+    ];
+    if report.processing.regions.len() > 1 {
+        lines.push("What another region has from a time when it was your home region.".to_owned());
+        lines.push(
+            "The names that other regions give you for their services, and their blocks."
+                .to_owned(),
+        );
+    }
+    lines.extend(with_names("These regions were not searched", &report.not_searched));
+    lines
+}
+
+fn claims_or_none(claims: &[String]) -> String {
+    with_names("claims", claims).unwrap_or_else(|| "no claims".to_owned())
+}
+
+/// Returns the code of a legal basis in words.
+fn basis(code: &str) -> &str {
+    match code {
+        "adequacy-decision" => "an adequacy decision",
+        "binding-corporate-rules" => "binding corporate rules",
+        "consent" => "your consent",
+        "contract" => "a contract with you",
+        "same-jurisdiction" => "the same jurisdiction",
+        "standard-clauses" => "standard contractual clauses",
+        other => other,
+    }
+}
+
+fn or_else(lines: Vec<String>, otherwise: &str) -> Vec<String> {
+    if lines.is_empty() { vec![otherwise.to_owned()] } else { lines }
+}
+
+fn tally<K: Ord>(tokens: impl Iterator<Item = (UnixTime, K)>) -> BTreeMap<K, Tally> {
+    let mut all = BTreeMap::new();
+    for (at, kind) in tokens {
+        let tally = all.entry(kind).or_insert(Tally { count: 0, first: at, last: at });
+        tally.count += 1;
+        tally.first = tally.first.min(at);
+        tally.last = tally.last.max(at);
+    }
+    all
+}
+
+impl Tally {
+    fn when(&self) -> String {
+        if self.first == self.last {
+            return format!("at {}", rfc3339(self.last));
+        }
+        format!("from {} to {}", rfc3339(self.first), rfc3339(self.last))
+    }
+
+    fn how_often(&self) -> String {
+        format!("{} {}", count_with_noun(self.count, "time"), self.when())
+    }
+}
