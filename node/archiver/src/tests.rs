@@ -9,7 +9,7 @@ use std::{
 
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use exequatur_archive::{CarriedKeys, Findings, KeyRow, Keys, Verifier};
-use exequatur_audit::{AuditRecord, Event, Holds, PersonName, Pruning, Retention, SealedRecord};
+use exequatur_audit::{AuditRecord, Event, Holds, Pruning, Retention};
 use exequatur_core::{region::Jurisdiction, time::UnixTime};
 use exequatur_exchange::seal::{ReaderKey, Versions};
 use exequatur_issuance::audit::{AuditLog, faulty::FaultyStore, open_log};
@@ -17,7 +17,7 @@ use exequatur_ledger::FinalHead;
 use exequatur_platform::{blocking::BlockingPool, seams::Seams, telemetry::health::Health};
 use exequatur_policy::config::{ArchiveContent, ArchiveTarget};
 use exequatur_store::{
-    AuthenticatedStore, Head, NoteFiles, PersonIndex, ProvenTile, RecordId, RowKey, StreamPosition,
+    AuthenticatedStore, Head, NoteFiles, ProvenTile, RecordId, RowKey, StreamPosition,
 };
 use exequatur_verify::jose::{KeyId, base64_padded};
 use futures_util::future::try_join_all;
@@ -47,19 +47,6 @@ impl Clock for SetClock {
 
     fn monotonic(&self) -> Duration {
         Duration::ZERO
-    }
-}
-
-/// The records of these tests name no person.
-struct NoPersons;
-
-impl PersonIndex for NoPersons {
-    fn names(&self, _: &SealedRecord) -> Option<Vec<PersonName>> {
-        Some(Vec::new())
-    }
-
-    fn tag(&self, _: &PersonName, _: RecordId) -> [u8; 4] {
-        [0; 4]
     }
 }
 
@@ -283,12 +270,12 @@ impl Archived {
             ..Retention::default()
         };
         let rows = self.database.retention();
-        rows.pack(now, &NoPersons).await.unwrap();
+        rows.pack(now).await.unwrap();
         let first = RecordId { log: LOG, seq: records.start / 256 * 256 };
         let content = self.database.tile(LOG, first.seq / 256).await.unwrap().content;
         let tile = ProvenTile { first, root: content.root().unwrap() };
         let records: rangemap::RangeSet<u64> = std::iter::once(records).collect();
-        rows.delete_records(tile, &records, &rules, &NoPersons).await.unwrap();
+        rows.delete_records(tile, &records, &rules).await.unwrap();
     }
 }
 

@@ -84,6 +84,9 @@ pub const DATABASE_STATEMENT: &str = "database-statement";
 /// Is passed before each use of a session with PostgreSQL, also of the one with the lock.
 pub const DATABASE_SESSION: &str = "database-session";
 
+/// Comes just before the index of persons is changed. The simulated database has no such index.
+pub const AUDIT_INDEX: &str = "audit-index";
+
 /// Steps at which a crash, a pause or a panic must cause no damage.
 #[rustfmt::skip]
 pub const STEPS: &[&str] = &[
@@ -217,7 +220,7 @@ mod tests {
             USED_LONG_AGO,
         ];
         let mut listed: Vec<&str> = listed.chain(settings).collect();
-        listed.extend([DATABASE_SESSION, DATABASE_STATEMENT]);
+        listed.extend([AUDIT_INDEX, DATABASE_SESSION, DATABASE_STATEMENT]);
         listed.extend(RECOVERY_STEPS);
         listed.sort_unstable();
         assert_eq!(found.keys().collect::<Vec<_>>(), listed);

@@ -18,7 +18,7 @@ use super::{
     error::PANIC,
     live::LiveTokens,
     logs::OwnLog,
-    segment::PackedTile,
+    segment::{Change, PackedTile},
 };
 use Value::{Bytes, Number, Optional, OptionalBytes};
 
@@ -129,6 +129,12 @@ pub(super) trait Backend: Send + Sync + 'static {
     fn replace_segments(
         &self,
         tile: PackedTile,
+    ) -> impl Future<Output = Result<bool, StoreError>> + Send;
+
+    /// Runs statements in one transaction. Returns false and changes nothing if a required one finds no row.
+    fn change_together(
+        &self,
+        changes: Vec<Change>,
     ) -> impl Future<Output = Result<bool, StoreError>> + Send;
 
     /// Runs an operation that uses the driver, so that it neither panics nor waits for a server

@@ -86,7 +86,10 @@ pub use provable::{RecordedDeletions, provable_head, provable_heads};
 pub use read_ahead::ReadAhead;
 pub use reader::{DatabaseLogs, LogReader, LogRecord, LogSummary, PersonalState};
 pub use recorded_loss::{Anchors, LossRecord};
-pub use retention::{HOLDS_NOTE, PersonIndex, PersonRecords, ProvenTile, RetentionStore};
+pub use retention::{
+    HOLDS_NOTE, INDEX_STEP_RECORDS, IndexRules, IndexStep, IndexedLog, PersonIndex, PersonRecords,
+    ProvenTile, RetentionStore,
+};
 pub use row_mac::{RowKey, RowMac};
 pub use secrets::SealedSecrets;
 pub use segment::{format, tip};

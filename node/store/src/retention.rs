@@ -3,38 +3,80 @@
 
 use std::collections::BTreeSet;
 
-use exequatur_audit::{PersonName, Retention, SealedRecord, SearchCursor};
-use exequatur_core::time::UnixTime;
+use exequatur_audit::{PersonDigest, PersonalPart, Retention, SearchCursor};
+use exequatur_core::time::{Ttl, UnixTime};
 use futures_util::future::BoxFuture;
 use rangemap::RangeSet;
 use sqlx::AssertSqlSafe;
+use zeroize::Zeroizing;
 
 use crate::{
     LogId, RecordId, StoreError, StoredRecord, StoredToken,
     backend::{Backend, Value::Bytes, log, page, seq, time},
     column,
-    segment::{DUE_TILES, Rewriter, find_person, pack},
+    segment::{DUE_TILES, Rewriter, find_person, index_step, indexed_logs, pack},
 };
 
 /// The name of the note with the holds.
 pub const HOLDS_NOTE: &[u8] = b"holds";
+
+/// The largest number of records that one step of work on the index decrypts.
+pub const INDEX_STEP_RECORDS: u64 = 4_096;
 
 /// The number of ids in a statement that deletes stored data.
 const DELETED_AT_ONCE: usize = 64;
 
 /// Reads the personal parts of records, with keys that the database does not have.
 pub trait PersonIndex: Send + Sync {
-    /// Returns the names in the personal part of a record, or `None` if it cannot be read.
-    fn names(&self, record: &SealedRecord) -> Option<Vec<PersonName>>;
+    /// Returns the names in the personal part of the record with this salt, or `None` if it cannot be read.
+    fn names(&self, salt: &[u8; 32], part: &PersonalPart) -> Option<Vec<PersonDigest>>;
 
-    /// Returns the tag of a name in the tile that begins with a record. Without the key, a tag reveals
-    /// no name, and cannot be linked to the tags of other tiles.
-    fn tag(&self, name: &PersonName, tile: RecordId) -> [u8; 4];
+    /// Returns the key that encrypts the index. All nodes of the region have the same one.
+    fn index_key(&self) -> Zeroizing<[u8; 32]>;
+}
+
+/// What a step of work on the index of persons goes by.
+#[derive(Clone, Copy, Debug)]
+pub struct IndexRules {
+    /// The node's time. A wrong one changes only when work is done.
+    pub now: UnixTime,
+    /// The period of personal parts.
+    pub keep: Ttl,
+    /// True if no node can erase parts without their entries any more, as 0.2.0 does. A review then renews the
+    /// runs from before.
+    pub is_final: bool,
+    /// The revision of the holds, if existing runs are reviewed: they lose the entries of expired parts, and
+    /// the traces of erasures.
+    pub review: Option<u64>,
+    /// True if the step leaves a log alone on which another node works.
+    pub takes_turns: bool,
+}
+
+/// The outcome of a step of work on the index. A number is the record with which the next step begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IndexStep {
+    /// More may be left to do.
+    Next(u64),
+    /// Nothing is left to do until the log grows.
+    Done(u64),
+    /// Nothing was changed, because another node works on the log or has changed its index meanwhile.
+    Busy,
+}
+
+/// A log, and how much of it the index covers. The numbers are not authenticated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct IndexedLog {
+    /// The log.
+    pub log: LogId,
+    /// The number of its records.
+    pub size: u64,
+    /// The number of its records that no run covers.
+    pub unindexed: u64,
 }
 
 /// What one step of a search has found.
 pub struct PersonRecords {
-    /// The records that name the person: fewer than 512.
+    /// The records that name the person: fewer than 1,024.
     pub records: Vec<(LogId, StoredRecord)>,
     /// The number of rows and personal parts that could not be read.
     pub unreadable: u64,
@@ -58,20 +100,12 @@ pub struct ProvenTile {
 pub trait RetentionStore: Send + Sync {
     /// Packs the records of all logs into tiles if they and their tokens are from before a time, and
     /// deletes such tokens from the other rows. Returns the number of new tiles.
-    fn pack<'a>(
-        &'a self,
-        before: UnixTime,
-        persons: &'a dyn PersonIndex,
-    ) -> BoxFuture<'a, Result<u64, StoreError>>;
+    fn pack(&self, before: UnixTime) -> BoxFuture<'_, Result<u64, StoreError>>;
 
     /// Erases the personal parts that are due in all logs, with their salts. Returns their number.
-    fn erase_expired<'a>(
-        &'a self,
-        rules: &'a Retention,
-        persons: &'a dyn PersonIndex,
-    ) -> BoxFuture<'a, Result<u64, StoreError>>;
+    fn erase_expired<'a>(&'a self, rules: &'a Retention) -> BoxFuture<'a, Result<u64, StoreError>>;
 
-    /// Erases the personal parts of these records of a log.
+    /// Erases the personal parts of these records of a log, together with their entries in the index.
     fn erase_parts<'a>(
         &'a self,
         log: LogId,
@@ -99,16 +133,28 @@ pub trait RetentionStore: Send + Sync {
         tile: ProvenTile,
         records: &'a RangeSet<u64>,
         rules: &'a Retention,
-        persons: &'a dyn PersonIndex,
     ) -> BoxFuture<'a, Result<(), StoreError>>;
 
     /// Searches some rows of all logs for the records of a person.
     fn find_person<'a>(
         &'a self,
-        name: &'a PersonName,
+        person: &'a PersonDigest,
         after: SearchCursor,
         persons: &'a dyn PersonIndex,
     ) -> BoxFuture<'a, Result<PersonRecords, StoreError>>;
+
+    /// Returns all logs, with the number of records that the index of persons lacks.
+    fn indexed_logs(&self) -> BoxFuture<'_, Result<Vec<IndexedLog>, StoreError>>;
+
+    /// Makes at most one change to the index of a log, for its whole tiles before the record `end`. The first
+    /// step is `from` record 0. A step decrypts at most [`INDEX_STEP_RECORDS`], or merges about 3 MiB.
+    fn index_step<'a>(
+        &'a self,
+        from: RecordId,
+        end: u64,
+        rules: &'a IndexRules,
+        persons: &'a dyn PersonIndex,
+    ) -> BoxFuture<'a, Result<IndexStep, StoreError>>;
 
     /// Returns the next stored data of tokens after an id, also expired data. An empty result is the end.
     fn stored_after(
@@ -121,20 +167,12 @@ pub trait RetentionStore: Send + Sync {
 }
 
 impl<B: Backend> RetentionStore for B {
-    fn pack<'a>(
-        &'a self,
-        before: UnixTime,
-        persons: &'a dyn PersonIndex,
-    ) -> BoxFuture<'a, Result<u64, StoreError>> {
-        Box::pin(pack(self, before, persons))
+    fn pack(&self, before: UnixTime) -> BoxFuture<'_, Result<u64, StoreError>> {
+        Box::pin(pack(self, before))
     }
 
-    fn erase_expired<'a>(
-        &'a self,
-        rules: &'a Retention,
-        persons: &'a dyn PersonIndex,
-    ) -> BoxFuture<'a, Result<u64, StoreError>> {
-        Box::pin(async move { Rewriter { backend: self, rules, persons }.erase_expired().await })
+    fn erase_expired<'a>(&'a self, rules: &'a Retention) -> BoxFuture<'a, Result<u64, StoreError>> {
+        Box::pin(async move { Rewriter { backend: self, rules }.erase_expired().await })
     }
 
     fn erase_parts<'a>(
@@ -144,8 +182,8 @@ impl<B: Backend> RetentionStore for B {
         rules: &'a Retention,
         persons: &'a dyn PersonIndex,
     ) -> BoxFuture<'a, Result<(), StoreError>> {
-        let rewriter = Rewriter { backend: self, rules, persons };
-        Box::pin(async move { rewriter.erase_parts(log, records).await })
+        let rewriter = Rewriter { backend: self, rules };
+        Box::pin(async move { rewriter.erase_parts(log, records, persons).await })
     }
 
     fn due_tiles<'a>(
@@ -165,19 +203,32 @@ impl<B: Backend> RetentionStore for B {
         tile: ProvenTile,
         records: &'a RangeSet<u64>,
         rules: &'a Retention,
-        persons: &'a dyn PersonIndex,
     ) -> BoxFuture<'a, Result<(), StoreError>> {
-        let rewriter = Rewriter { backend: self, rules, persons };
+        let rewriter = Rewriter { backend: self, rules };
         Box::pin(async move { rewriter.delete_records(tile, records).await })
     }
 
     fn find_person<'a>(
         &'a self,
-        name: &'a PersonName,
+        person: &'a PersonDigest,
         after: SearchCursor,
         persons: &'a dyn PersonIndex,
     ) -> BoxFuture<'a, Result<PersonRecords, StoreError>> {
-        Box::pin(find_person(self, name, after, persons))
+        Box::pin(find_person(self, person, after, persons))
+    }
+
+    fn indexed_logs(&self) -> BoxFuture<'_, Result<Vec<IndexedLog>, StoreError>> {
+        Box::pin(indexed_logs(self))
+    }
+
+    fn index_step<'a>(
+        &'a self,
+        from: RecordId,
+        end: u64,
+        rules: &'a IndexRules,
+        persons: &'a dyn PersonIndex,
+    ) -> BoxFuture<'a, Result<IndexStep, StoreError>> {
+        Box::pin(index_step(self, from, end, rules, persons))
     }
 
     fn stored_after(

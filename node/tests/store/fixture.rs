@@ -41,9 +41,9 @@ use exequatur_platform::{clock::Clock, seams::Seams, telemetry::health::Health};
 use exequatur_policy::config::{ArchiveContent, ArchiveTarget, AuditArchive};
 use exequatur_retention::PersonalReader;
 use exequatur_store::{
-    AppendItem, AuthenticatedStore, Binding, EndMark, HOLDS_NOTE, Head, LOG_LIST_NOTE, LogId, Note,
-    NoteFiles, OpenMode, ProvenTile, RecordId, RowKey, STREAMS_NOTE, Store, StoredEdge,
-    StreamPosition, TrustedHeads, open,
+    AppendItem, AuthenticatedStore, Binding, EndMark, HOLDS_NOTE, Head, IndexRules, IndexStep,
+    LOG_LIST_NOTE, LogId, Note, NoteFiles, OpenMode, ProvenTile, RecordId, RowKey, STREAMS_NOTE,
+    Store, StoredEdge, StreamPosition, TrustedHeads, open,
 };
 use exequatur_verify::jose::{base64_padded, sha256};
 use rangemap::RangeSet;
@@ -199,7 +199,10 @@ impl Fixture {
 
     async fn write_and_archive(&self, store: &Arc<dyn Store>, directory: &Path) {
         self.append(&**store, &[0..600, 600..780]).await;
-        assert_eq!(store.retention().pack(NOW, &persons()).await, Ok(4));
+        assert_eq!(store.retention().pack(NOW).await, Ok(4));
+        for (log, end) in [(OWN, 256), (OWN, 780), (OLD, 276)] {
+            index(&**store, log, end).await;
+        }
         for (log, size) in [(OWN, 600), (OWN, 780), (OLD, 266)] {
             self.anchor(&**store, log, size).await;
         }
@@ -235,13 +238,12 @@ impl Fixture {
             holds: Holds { revision: 2, ..Holds::default() },
             ..Retention::default()
         };
-        let persons = persons();
         for (log, index) in [(OWN, 0), (OWN, 1), (OLD, 0)] {
             let root = store.tile(log, index).await.unwrap().content.root().unwrap();
             let tile = ProvenTile { first: RecordId { log, seq: index * TILE_WIDTH }, root };
-            store.retention().delete_records(tile, &due(log), &rules, &persons).await.unwrap();
+            store.retention().delete_records(tile, &due(log), &rules).await.unwrap();
         }
-        assert!(store.retention().erase_expired(&rules, &persons).await.unwrap() > 0);
+        assert!(store.retention().erase_expired(&rules).await.unwrap() > 0);
     }
 
     async fn append(&self, store: &dyn Store, batches: &[Range<u64>]) {
@@ -263,6 +265,15 @@ impl Fixture {
         store.keep_audit_edge(StoredEdge::new(log, tree.clone()), 0).await.unwrap();
         store.keep_final_head_of(log, checkpoint(log, Head::from(tree)), NOW).await.unwrap();
     }
+}
+
+/// Adds a run to the index of persons.
+async fn index(store: &dyn Store, log: LogId, end: u64) {
+    let rules =
+        IndexRules { now: NOW, keep: PERSONAL, is_final: true, review: None, takes_turns: true };
+    let step =
+        store.retention().index_step(RecordId { log, seq: 0 }, end, &rules, &persons()).await;
+    assert!(matches!(step, Ok(IndexStep::Next(_))), "{step:?}");
 }
 
 /// Returns the time of a record.

@@ -145,12 +145,12 @@ async fn search(
     heads: &BTreeMap<LogId, Head>,
     truth: &Truth<'_>,
 ) -> BTreeSet<(LogId, u64)> {
-    let name = PersonName::at_provider(ISSUER, "user-0");
     let persons = persons();
+    let person = persons.digest(&PersonName::at_provider(ISSUER, "user-0"));
     let mut found = BTreeSet::new();
     let mut cursor = SearchCursor::START;
     while !matches!(cursor, SearchCursor::StoredToken(_)) {
-        let step = store.retention().find_person(&name, cursor, &persons).await.unwrap();
+        let step = store.retention().find_person(&person, cursor, &persons).await.unwrap();
         assert_eq!(step.unreadable, 0);
         for (log, record) in step.records {
             if record.seq < heads[&log].size {

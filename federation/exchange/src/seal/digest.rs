@@ -11,6 +11,7 @@ use exequatur_audit::{PersonDigest, PersonName};
 use exequatur_core::{fixed::FixedBytes, region::RegionNumber};
 use exequatur_ledger::trailer::{DIGEST_BYTES, SessionDigest, SubjectDigest};
 use exequatur_policy::subject::Subject;
+use zeroize::Zeroizing;
 
 /// The digest key of a home region: its holder can test guesses about users.
 #[derive(Clone)]
@@ -69,6 +70,16 @@ impl DigestKey {
     #[must_use]
     pub fn person(&self, name: &PersonName) -> PersonDigest {
         PersonDigest(self.tag(&[b"person", &name.0]))
+    }
+
+    /// Returns the key that encrypts the region's index of persons.
+    #[must_use]
+    pub fn index_key(&self) -> Zeroizing<[u8; 32]> {
+        // No input of a digest begins like this one, because each begins with the length of its label.
+        let derived = hmac::sign(&self.0, b"exequatur person index");
+        let mut key = Zeroizing::new([0; 32]);
+        key.copy_from_slice(derived.as_ref());
+        key
     }
 
     /// Returns the tag of a person in one tile of an audit log. Tags of different tiles are unrelated.

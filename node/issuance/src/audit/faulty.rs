@@ -9,7 +9,7 @@ use std::{
     },
 };
 
-use exequatur_audit::{Frontier, Holds, LogTile, PersonName, Retention, SealedRecord, TILE_WIDTH};
+use exequatur_audit::{Frontier, Holds, LogTile, Retention, TILE_WIDTH};
 use exequatur_core::{
     region::RegionId,
     time::{Ttl, UnixTime},
@@ -20,10 +20,10 @@ use exequatur_policy::config::OnLoss;
 use exequatur_store::{
     AppendItem, AppendResult, AuditLogState, AuditLogStore, Binding, Claim, FoundLog, Head,
     IssuedToken, Location, LogClaim, LogId, LogSpan, Note, NoteStore, OpenMode, OutboxChanges,
-    OutboxKey, OutboxMoment, OutboxQuery, OutboxState, PersonIndex, ProvenTile, PurgeCounts,
-    RecordId, Restoration, RestoreOutcome, RetentionStore, RowKey, SealedSecrets, StatusList,
-    Store, StoreError, StoredEdge, StoredLog, StoredRecord, StoredRegistration, StoredRow,
-    StreamPosition, StreamStore, TokenData, TrustedHeads, create, open, testing::SqliteWriter,
+    OutboxKey, OutboxMoment, OutboxQuery, OutboxState, ProvenTile, PurgeCounts, RecordId,
+    Restoration, RestoreOutcome, RetentionStore, RowKey, SealedSecrets, StatusList, Store,
+    StoreError, StoredEdge, StoredLog, StoredRecord, StoredRegistration, StoredRow, StreamPosition,
+    StreamStore, TokenData, TrustedHeads, create, open, testing::SqliteWriter,
 };
 use futures_util::future::BoxFuture;
 use tempfile::TempDir;
@@ -65,19 +65,6 @@ pub struct WriterHead(pub AuditLog);
 impl TrustedHeads for WriterHead {
     fn anchored(&self) -> BTreeMap<LogId, Head> {
         [(self.0.history().log, self.0.head())].into()
-    }
-}
-
-/// Stands for a writer of the database, who has no key for personal parts.
-struct NoPersons;
-
-impl PersonIndex for NoPersons {
-    fn names(&self, _: &SealedRecord) -> Option<Vec<PersonName>> {
-        None
-    }
-
-    fn tag(&self, _: &PersonName, _: RecordId) -> [u8; 4] {
-        [0; 4]
     }
 }
 
@@ -158,11 +145,11 @@ impl FaultyStore {
         let index = records.start / TILE_WIDTH;
         let seq = index * TILE_WIDTH;
         let rows = self.real.retention();
-        rows.pack(UnixTime::from_seconds(u32::MAX.into()), &NoPersons).await.unwrap();
+        rows.pack(UnixTime::from_seconds(u32::MAX.into())).await.unwrap();
         let root = self.real.tile(log, index).await.unwrap().content.root().unwrap();
         let tile = ProvenTile { first: RecordId { log, seq }, root };
         let records = std::iter::once(records).collect();
-        rows.delete_records(tile, &records, &Retention::default(), &NoPersons).await.unwrap();
+        rows.delete_records(tile, &records, &Retention::default()).await.unwrap();
     }
 
     async fn connect(&self) -> SqliteWriter {

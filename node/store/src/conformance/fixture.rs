@@ -2,7 +2,7 @@
 
 use std::{fmt::Write as _, ops::Range, str::FromStr, sync::Arc};
 
-use exequatur_audit::{Frontier, PersonName, Retention, Salts, SealedRecord, seal};
+use exequatur_audit::{Frontier, PersonDigest, PersonalPart, Retention, Salts, seal};
 use exequatur_core::{fixed::FixedBytes, region::RegionId, time::UnixTime};
 use exequatur_ledger::{
     FinalHead, login_key,
@@ -15,10 +15,11 @@ use sqlx::{
     sqlite::SqliteConnectOptions,
 };
 use tempfile::TempDir;
+use zeroize::Zeroizing;
 
 use crate::{
     AppendItem, AppendOutcome, Binding, ClaimStage, IssuedToken, Location, LogClaim, LogId,
-    LoginFiles, OpenError, OpenMode, PersonIndex, RecordId, ReplayEntry, RowMac, Store, StoreError,
+    LoginFiles, OpenError, OpenMode, PersonIndex, ReplayEntry, RowMac, Store, StoreError,
     StoredToken, create, open,
 };
 
@@ -163,20 +164,19 @@ pub(super) fn item(n: u32) -> AppendItem {
 /// one person.
 pub(super) struct Persons;
 
-pub(super) const fn person(n: u8) -> PersonName {
-    PersonName([n; 32])
+pub(super) const fn person(n: u8) -> PersonDigest {
+    PersonDigest([n; 16])
 }
 
 impl PersonIndex for Persons {
-    fn names(&self, record: &SealedRecord) -> Option<Vec<PersonName>> {
-        let text = str::from_utf8(&record.personal.as_ref()?.bytes).ok()?;
-        let number: u32 = text.strip_prefix("person ")?.parse().ok()?;
+    fn names(&self, _: &[u8; 32], part: &PersonalPart) -> Option<Vec<PersonDigest>> {
+        let number: u32 =
+            str::from_utf8(&part.bytes).ok()?.strip_prefix("person ")?.parse().ok()?;
         Some(vec![person((number % 100).try_into().ok()?)])
     }
 
-    fn tag(&self, name: &PersonName, tile: RecordId) -> [u8; 4] {
-        let [.., a, b, c] = tile.seq.to_be_bytes();
-        [name.0[0], a, b, c]
+    fn index_key(&self) -> Zeroizing<[u8; 32]> {
+        Zeroizing::new([5; 32])
     }
 }
 
@@ -189,7 +189,7 @@ pub(super) fn final_head(log: LogId, tree: &Frontier) -> FinalHead {
 /// Erases the personal parts from before a second, and returns their number.
 pub(super) async fn erase_before(store: &dyn Store, second: u64) -> u64 {
     let rules = Retention { now: at(second), ..Retention::default() };
-    store.retention().erase_expired(&rules, &Persons).await.unwrap()
+    store.retention().erase_expired(&rules).await.unwrap()
 }
 
 /// Returns the outcome of an item with a replay entry that exists already.

@@ -7,6 +7,7 @@ mod failing;
 mod fixture;
 mod forging;
 mod holding;
+mod indexing;
 mod login;
 mod maintenance;
 mod notes;
@@ -118,6 +119,19 @@ on_both! {
         two_erasures_at_once_bring_nothing_back,
         what_cannot_be_read_is_counted,
         stored_data_is_listed_and_deleted;
+    indexing:
+        a_search_opens_only_the_persons_parts_and_the_last_ones,
+        many_small_runs_become_one_and_an_erasure_meanwhile_stays,
+        a_run_is_not_saved_after_an_erasure_of_what_it_has_read,
+        an_erasure_reaches_a_run_that_is_saved_meanwhile,
+        a_reader_sees_neither_who_has_records_nor_who_was_erased,
+        the_records_of_a_busy_person_come_in_steps,
+        false_rows_of_the_index_hide_nothing_and_are_replaced,
+        a_run_does_not_cover_other_records_with_its_numbers,
+        what_the_index_could_not_read_is_counted,
+        expired_parts_leave_the_index_and_held_ones_stay,
+        an_index_from_beside_an_earlier_release_is_built_again,
+        nodes_take_turns_and_outlast_one_that_dies;
     panics:
         a_panic_of_the_driver_is_an_error_and_the_next_statement_works;
     proving:

@@ -7,8 +7,8 @@ use exequatur_platform::failpoints::fail;
 use tokio::{runtime::Handle, task::block_in_place};
 
 use super::fixture::{
-    Fixture, MAC, Persons, append, at, continue_log, erase_before, fill, indexes_found, issuing,
-    item, once, replayed,
+    Fixture, MAC, append, at, continue_log, erase_before, fill, indexes_found, issuing, item, once,
+    replayed,
 };
 use crate::{AppendItem, AppendOutcome, IssuedToken, Store, StoredRecord, verify};
 
@@ -56,14 +56,14 @@ pub(super) async fn packing_changes_nothing_that_is_read(fixture: &Fixture) {
         (records(&*store).await, public, leaves, verify(&*store, None).await.unwrap())
     };
     let before = read().await;
-    assert_eq!(store.retention().pack(at(LATE), &Persons).await.unwrap(), 2);
+    assert_eq!(store.retention().pack(at(LATE)).await.unwrap(), 2);
     assert_eq!(rows(fixture, "audit_tile").await, ["0+256", "256+256"]);
     assert_eq!(rows(fixture, "audit_segment").await, ["512+38", "550+50"]);
     assert!(read().await == before);
     // The tokens of an incomplete tile are deleted too.
     assert_eq!(indexes_found(&*fixture.reader().await).await, [0; 0]);
     fill(&*store, 600..768).await;
-    assert_eq!(store.retention().pack(at(LATE), &Persons).await.unwrap(), 1);
+    assert_eq!(store.retention().pack(at(LATE)).await.unwrap(), 1);
     assert_eq!(store.log_state().await.unwrap().stored.last_recorded_at, at(1_767));
     assert_eq!(erase_before(&*store, 1_300).await, 293);
     assert_eq!(verify(&*store, None).await.unwrap().without_personal, 300);
@@ -76,14 +76,14 @@ pub(super) async fn a_live_token_holds_back_only_its_own_tile(fixture: &Fixture)
     append(&*store, vec![AppendItem { issued, ..item(9) }]).await;
     fill(&*store, 10..768).await;
     // The last record of the third tile is from this second.
-    assert_eq!(store.retention().pack(at(1_767), &Persons).await.unwrap(), 1);
-    assert_eq!(store.retention().pack(at(LATE), &Persons).await.unwrap(), 1);
+    assert_eq!(store.retention().pack(at(1_767)).await.unwrap(), 1);
+    assert_eq!(store.retention().pack(at(LATE)).await.unwrap(), 1);
     assert_eq!(rows(fixture, "audit_tile").await, ["256+256", "512+256"]);
     assert_eq!(indexes_found(&*fixture.reader().await).await, [9]);
     assert_eq!(verify(&*store, None).await.unwrap().head.size, 768);
-    assert_eq!(store.retention().pack(at(LATE + 1), &Persons).await.unwrap(), 1);
+    assert_eq!(store.retention().pack(at(LATE + 1)).await.unwrap(), 1);
     // The clock jumps back.
-    assert_eq!(store.retention().pack(at(0), &Persons).await.unwrap(), 0);
+    assert_eq!(store.retention().pack(at(0)).await.unwrap(), 0);
     assert_eq!(verify(&*store, None).await.unwrap().head.size, 768);
 }
 
@@ -91,14 +91,14 @@ pub(super) async fn the_log_of_another_node_is_packed_five_minutes_later(fixture
     let store = fixture.created().await;
     fill(&*store, 0..256).await;
     continue_log(&*store, u64::MAX, MAC).await.unwrap();
-    assert_eq!(store.retention().pack(at(1_255 + 300), &Persons).await.unwrap(), 0);
-    assert_eq!(store.retention().pack(at(1_256 + 300), &Persons).await.unwrap(), 1);
+    assert_eq!(store.retention().pack(at(1_255 + 300)).await.unwrap(), 0);
+    assert_eq!(store.retention().pack(at(1_256 + 300)).await.unwrap(), 1);
 }
 
 pub(super) async fn tiles_and_periods_are_read_from_both_tables(fixture: &Fixture) {
     let store = fixture.created().await;
     fill(&*store, 0..800).await;
-    assert_eq!(store.retention().pack(at(1_600), &Persons).await.unwrap(), 2);
+    assert_eq!(store.retention().pack(at(1_600)).await.unwrap(), 2);
     for (index, count) in [(1, 256), (2, 256), (3, 32)] {
         let LogTile { base: mut tree, content } = store.tile(store.log(), index).await.unwrap();
         let entries = content.entries().unwrap();
@@ -128,8 +128,8 @@ pub(super) async fn packing_brings_back_no_part_that_was_erased_meanwhile(fixtur
     let erase =
         move || block_in_place(|| Handle::current().block_on(erase_before(&*eraser, 1_007)));
     fail::cfg_callback("audit-pack", move || _ = erase()).unwrap();
-    assert_eq!(store.retention().pack(at(LATE), &Persons).await.unwrap(), 0);
-    assert_eq!(store.retention().pack(at(LATE), &Persons).await.unwrap(), 1);
+    assert_eq!(store.retention().pack(at(LATE)).await.unwrap(), 0);
+    assert_eq!(store.retention().pack(at(LATE)).await.unwrap(), 1);
     fail::remove("audit-pack");
     assert_eq!(verify(&*store, None).await.unwrap().without_personal, 7);
 }
@@ -143,11 +143,8 @@ pub(super) async fn two_packers_and_a_reader_run_at_once(fixture: &Fixture) {
             assert!(records(&*store).await == before);
         }
     };
-    let (one, other, ()) = tokio::join!(
-        store.retention().pack(at(LATE), &Persons),
-        store.retention().pack(at(LATE), &Persons),
-        reading
-    );
+    let (one, other, ()) =
+        tokio::join!(store.retention().pack(at(LATE)), store.retention().pack(at(LATE)), reading);
     assert_eq!(one.unwrap() + other.unwrap(), 6);
     assert!(records(&*store).await == before);
 }
@@ -156,7 +153,7 @@ pub(super) async fn packing_can_be_interrupted_at_each_step(fixture: &Fixture) {
     let store = fixture.created().await;
     fill(&*store, 0..256).await;
     for steps in 1.. {
-        let (mut packing, mut left) = (store.retention().pack(at(LATE), &Persons), steps);
+        let (mut packing, mut left) = (store.retention().pack(at(LATE)), steps);
         let interrupted = std::future::poll_fn(|cx| {
             left -= 1;
             let polled = packing.as_mut().poll(cx).map(|done| Some(done.unwrap()));
@@ -184,6 +181,6 @@ pub(super) async fn altered_segments_stay_and_hold_back_no_other_tile(fixture: &
     ] {
         assert_eq!(fixture.execute(change).await, 1);
     }
-    assert_eq!(store.retention().pack(at(LATE), &Persons).await.unwrap(), 1);
+    assert_eq!(store.retention().pack(at(LATE)).await.unwrap(), 1);
     assert_eq!(rows(fixture, "audit_tile").await, ["1024+256"]);
 }

@@ -6,7 +6,7 @@ use exequatur_audit::{Frontier, TileContent};
 use rangemap::RangeSet;
 
 use super::{
-    fixture::{Fixture, Persons, fill, item},
+    fixture::{Fixture, fill, item},
     retention::{before, packed},
 };
 use crate::{
@@ -107,7 +107,7 @@ pub(super) async fn deleted_records_are_left_out_and_prove_the_others(fixture: &
     for seq in [0, 256, 512, 768] {
         let root = store.tile(log, seq / 256).await.unwrap().content.root().unwrap();
         let tile = ProvenTile { first: RecordId { log, seq }, root };
-        store.retention().delete_records(tile, &records, &rules, &Persons).await.unwrap();
+        store.retention().delete_records(tile, &records, &rules).await.unwrap();
     }
     let head = &trees[1_030];
     let tiles = prove_tiles(&DatabaseLogs(&*store), log, 0..9, &Head::from(head)).await.unwrap();

@@ -37,7 +37,7 @@ pub(super) async fn packed(fixture: &Fixture) -> (Arc<dyn Store>, Vec<Frontier>)
         trees.push(tree);
     }
     append(&*store, items).await;
-    assert_eq!(store.retention().pack(at(9_000), &Persons).await, Ok(4));
+    assert_eq!(store.retention().pack(at(9_000)).await, Ok(4));
     (store, trees)
 }
 
@@ -52,7 +52,7 @@ pub(super) async fn proven_tile(store: &dyn Store, seq: u64) -> ProvenTile {
     ProvenTile { first: RecordId { log, seq }, root }
 }
 
-async fn hold(store: &dyn Store, revision: u64, seconds: Option<Range<u64>>) -> Holds {
+pub(super) async fn hold(store: &dyn Store, revision: u64, seconds: Option<Range<u64>>) -> Holds {
     let note = Note { name: HOLDS_NOTE.into(), revision, value: Vec::new() };
     assert!(store.write_note(note).await.unwrap());
     let hold =
@@ -61,7 +61,11 @@ async fn hold(store: &dyn Store, revision: u64, seconds: Option<Range<u64>>) -> 
 }
 
 /// Returns the numbers of a person's records, and what could not be read. `between` runs after each step.
-async fn find(store: &dyn Store, number: u8, between: impl AsyncFn()) -> (BTreeSet<u64>, u64) {
+pub(super) async fn find(
+    store: &dyn Store,
+    number: u8,
+    between: impl AsyncFn(),
+) -> (BTreeSet<u64>, u64) {
     let (mut found, mut unreadable, mut after) = (BTreeSet::new(), 0, SearchCursor::START);
     while !matches!(after, SearchCursor::StoredToken(_)) {
         let step = store.retention().find_person(&person(number), after, &Persons).await.unwrap();
@@ -81,7 +85,7 @@ pub(super) async fn deleted_records_leave_the_tree_and_the_others(fixture: &Fixt
     let records = RangeSet::from([0..300, 301..800]);
     for seq in rows.due_tiles(log, 1_024, &rules).await.unwrap() {
         let tile = proven_tile(&*store, seq).await;
-        rows.delete_records(tile, &records, &rules, &Persons).await.unwrap();
+        rows.delete_records(tile, &records, &rules).await.unwrap();
     }
     assert_eq!(rows.due_tiles(log, 1_024, &rules).await.unwrap(), [0; 0]);
     assert_eq!(rows.due_tiles(log, 1_024, &before(10_301)).await.unwrap(), [256, 768]);
@@ -116,7 +120,7 @@ pub(super) async fn a_tile_that_changes_after_its_proof_stays(fixture: &Fixture)
                 WHERE first_seq = 0";
     fixture.execute(swap).await;
     let all = std::iter::once(0..256).collect();
-    let deleted = store.retention().delete_records(tile, &all, &before(9_000), &Persons).await;
+    let deleted = store.retention().delete_records(tile, &all, &before(9_000)).await;
     assert_eq!(deleted, Err(StoreError::Altered { records: 0..256 }));
     assert_eq!(store.audit_page(0, 256).await.unwrap().len(), 256);
 }
@@ -130,7 +134,7 @@ pub(super) async fn false_times_erase_nothing_early(fixture: &Fixture) {
     ] {
         fixture.execute(&format!("UPDATE audit_tile {forgery}")).await;
     }
-    assert_eq!(store.retention().erase_expired(&before(900), &Persons).await, Ok(0));
+    assert_eq!(store.retention().erase_expired(&before(900)).await, Ok(0));
     let kept = fixture.texts("SELECT '' || count(personal) FROM audit_tile").await;
     assert_eq!(kept, ["4"]);
 }
@@ -147,9 +151,9 @@ pub(super) async fn a_hold_that_begins_meanwhile_stops_the_change(fixture: &Fixt
     let tile = proven_tile(&*store, 0).await;
     let all = std::iter::once(0..256).collect();
     let changed = Err(StoreError::HoldsChanged);
-    assert_eq!(rows.delete_records(tile, &all, &rules, &Persons).await, changed);
+    assert_eq!(rows.delete_records(tile, &all, &rules).await, changed);
     assert_eq!(rows.erase_parts(log, &[1].into(), &rules, &Persons).await, changed);
-    assert_eq!(rows.erase_expired(&rules, &Persons).await.map(drop), changed);
+    assert_eq!(rows.erase_expired(&rules).await.map(drop), changed);
     fail::remove("audit-rewrite");
     let verified = verify(&*store, None).await.unwrap();
     assert!(verified.deleted.is_empty() && verified.without_personal == 0);
@@ -159,15 +163,15 @@ pub(super) async fn held_rows_are_read_again_only_when_the_holds_change(fixture:
     let (store, _) = packed(fixture).await;
     let (log, rows) = (store.log(), store.retention());
     let rules = Retention { holds: hold(&*store, 1, Some(1_700..2_027)).await, ..before(9_000) };
-    assert_eq!(rows.erase_expired(&rules, &Persons).await, Ok(703));
+    assert_eq!(rows.erase_expired(&rules).await, Ok(703));
     assert_eq!(rows.due_tiles(log, 1_024, &rules).await.unwrap(), [0, 256, 512]);
     fail::cfg("audit-rewrite", "panic").unwrap();
-    assert_eq!(rows.erase_expired(&rules, &Persons).await, Ok(0));
+    assert_eq!(rows.erase_expired(&rules).await, Ok(0));
     fail::remove("audit-rewrite");
     assert_eq!(find(&*store, 25, async || {}).await, ([725, 825, 925, 1_025].into(), 0));
 
     let rules = Retention { holds: hold(&*store, 2, None).await, ..rules };
-    assert_eq!(rows.erase_expired(&rules, &Persons).await, Ok(327));
+    assert_eq!(rows.erase_expired(&rules).await, Ok(327));
     assert_eq!(rows.due_tiles(log, 1_024, &rules).await.unwrap(), [0, 256, 512, 768]);
 }
 
@@ -175,22 +179,12 @@ pub(super) async fn a_person_is_found_and_erased_while_records_are_packed(fixtur
     let store = fixture.created().await;
     fill(&*store, 0..7_000).await;
     let (rows, expected) = (store.retention(), (0..70).map(|n| n * 100 + 7).collect());
-    let pack = async || _ = rows.pack(at(7_900), &Persons).await.unwrap();
+    let pack = async || _ = rows.pack(at(7_900)).await.unwrap();
     assert_eq!(find(&*store, 7, pack).await, (BTreeSet::clone(&expected), 0));
     rows.erase_parts(store.log(), &expected, &before(0), &Persons).await.unwrap();
     assert_eq!(find(&*store, 7, async || {}).await, (BTreeSet::new(), 0));
     assert_eq!(find(&*store, 8, async || {}).await.0.len(), 70);
     assert_eq!(verify(&*store, None).await.unwrap().without_personal, 70);
-    let tags = fixture.texts("SELECT DISTINCT '' || length(tags) FROM audit_tile").await;
-    assert_eq!(tags, ["400"]);
-    for forged in [
-        "substr(tags, 41)",
-        "(SELECT tags FROM audit_tile WHERE first_seq = 0)",
-        "substr(tags, 1, 0)",
-    ] {
-        fixture.execute(&format!("UPDATE audit_tile SET tags = {forged}")).await;
-        assert_eq!(find(&*store, 8, async || {}).await.0.len(), 70, "{forged}");
-    }
 }
 
 pub(super) async fn two_erasures_at_once_bring_nothing_back(fixture: &Fixture) {
@@ -220,7 +214,7 @@ pub(super) async fn what_cannot_be_read_is_counted(fixture: &Fixture) {
     );
     append(&*store, vec![AppendItem { record: Some(record), ..item(0) }]).await;
     fill(&*store, 1..350).await;
-    assert_eq!(store.retention().pack(at(9_000), &Persons).await, Ok(1));
+    assert_eq!(store.retention().pack(at(9_000)).await, Ok(1));
     fixture.set_column(300, "personal", b"?").await;
     assert_eq!(find(&*store, 7, async || {}).await, ([7, 107, 207].into(), 2));
     assert_eq!(find(&*store, 200, async || {}).await, (BTreeSet::new(), 2));

@@ -8,9 +8,7 @@ use sqlx::Connection as _;
 
 use super::{
     failing::{WAITING, connect},
-    fixture::{
-        Fixture, Persons, append, at, binding, claim, fill, indexes_found, issuing, item, once,
-    },
+    fixture::{Fixture, append, at, binding, claim, fill, indexes_found, issuing, item, once},
 };
 use crate::{AppendOutcome, OpenMode, Store, StoreError, create, open, verify};
 
@@ -138,7 +136,7 @@ async fn a_search_continues_after_the_last_segment_that_it_read_was_packed() {
         let (store, other) = (machine(fixture, 1).await, machine(fixture, 2).await);
         fill(&*other, 0..256).await;
         store.follow_issued().await.unwrap();
-        assert_eq!(other.retention().pack(at(10_000), &Persons).await.unwrap(), 1);
+        assert_eq!(other.retention().pack(at(10_000)).await.unwrap(), 1);
         append(&*other, vec![issuing(256)]).await;
         assert_eq!(indexes_found(&*store).await.last(), Some(&256));
     };

@@ -7,9 +7,7 @@ use exequatur_ledger::FinalHead;
 use exequatur_verify::jose::base64url;
 
 use super::{
-    fixture::{
-        Fixture, Persons, append, at, erase_before, fill, final_head, indexes_found, issuing, item,
-    },
+    fixture::{Fixture, append, at, erase_before, fill, final_head, indexes_found, issuing, item},
     retention::proven_tile,
 };
 use crate::{
@@ -72,7 +70,7 @@ pub(super) async fn a_changed_personal_part_is_found_and_named(fixture: &Fixture
 
 pub(super) async fn deleted_record_is_detected(fixture: &Fixture) {
     let store = filled(fixture).await;
-    assert_eq!(store.retention().pack(at(1_256), &Persons).await.unwrap(), 1);
+    assert_eq!(store.retention().pack(at(1_256)).await.unwrap(), 1);
     for (deletion, records) in [
         ("DELETE FROM audit_segment WHERE first_seq = 550", 550..600),
         ("DELETE FROM audit_segment WHERE first_seq = 300", 300..350),
@@ -187,7 +185,7 @@ fn with_json(n: u32, json: &str) -> AppendItem {
 async fn with_tiles(fixture: &Fixture) -> (Arc<dyn Store>, Anchors) {
     let store = fixture.created().await;
     append(&*store, (0..RECORDS).map(refusal).collect()).await;
-    assert_eq!(store.retention().pack(at(9_000), &Persons).await, Ok(2));
+    assert_eq!(store.retention().pack(at(9_000)).await, Ok(2));
     let anchors = anchor(&*store).await;
     (store, anchors)
 }
@@ -241,7 +239,7 @@ pub(super) async fn a_hold_excuses_only_its_own_records(fixture: &Fixture) {
     let hold = Hold { from: at(1_000), to: Some(at(1_299)), client: None };
     let holds = Holds { revision: 1, by_name: [("case".to_owned(), hold)].into() };
     let rules = Retention { now: at(1_400), holds, ..Retention::default() };
-    assert_eq!(store.retention().erase_expired(&rules, &Persons).await, Ok(100));
+    assert_eq!(store.retention().erase_expired(&rules).await, Ok(100));
     verify(&*store, None).await.unwrap();
     fixture.execute("UPDATE audit_tile SET personal_since = NULL").await;
     let expected = VerifyError::Column { seq: 256, column: Column::Held };
@@ -300,7 +298,7 @@ pub(super) async fn only_an_anchored_record_permits_a_deletion(fixture: &Fixture
     let records = std::iter::once(0..300).collect();
     for seq in [0, 256] {
         let tile = proven_tile(&*store, seq).await;
-        store.retention().delete_records(tile, &records, &rules, &Persons).await.unwrap();
+        store.retention().delete_records(tile, &records, &rules).await.unwrap();
     }
     assert_changed(&judge(&*store, log, &early).await, "records 0 to 299 were deleted");
     let pruned = format!(
@@ -324,7 +322,7 @@ pub(super) async fn a_log_verifies_while_it_grows_and_is_packed_and_erased(fixtu
         let step = walk.step(&logs, &anchors[&store.log()], 1, |_| {}).await.unwrap();
         assert_eq!(step, if size == 1_200 { Step::Ended } else { Step::Advanced });
         append(&*store, (size..size + 300).map(refusal).collect()).await;
-        store.retention().pack(at(9_000), &Persons).await.unwrap();
+        store.retention().pack(at(9_000)).await.unwrap();
         erase_before(&*store, u64::from(size) + 500).await;
     }
     assert_eq!(walk.finish().unwrap().head.size, 768);

@@ -23,7 +23,7 @@ mod route;
 mod session;
 
 use exequatur_audit::Frontier;
-use sqlx::{Connection as _, FromRow, Postgres, SqlSafeStr, postgres::PgRow};
+use sqlx::{AssertSqlSafe, Connection as _, FromRow, Postgres, SqlSafeStr, postgres::PgRow};
 
 use super::{
     AppendItem, AppendResult, OUTBOX_PAGE, OpenMode, OutboxKey, OutboxMoment, OutboxState,
@@ -33,7 +33,7 @@ use super::{
     error::{POOL_MODE, without_code},
     live::LiveTokens,
     logs::OwnLog,
-    segment::{DELETE_SEGMENTS, INSERT_TILE, PackedTile},
+    segment::{Change, DELETE_SEGMENTS, INSERT_TILE, PackedTile},
 };
 
 use pool::{Pool, PoolSession};
@@ -230,6 +230,20 @@ impl Backend for PostgresStore {
             && insert.execute(&mut *tx).await.map_err(classify)?.rows_affected() == 1;
         if is_packed { tx.commit().await } else { tx.rollback().await }.map_err(classify)?;
         Ok(is_packed)
+    }
+
+    async fn change_together(&self, changes: Vec<Change>) -> Result<bool, StoreError> {
+        let mut connection = self.connection().await?;
+        let mut tx = connection.begin().await.map_err(classify)?;
+        for Change { text, values, is_required } in changes {
+            let done = query::<Postgres>(AssertSqlSafe(text), values).execute(&mut *tx).await;
+            if done.map_err(classify)?.rows_affected() == 0 && is_required {
+                tx.rollback().await.map_err(classify)?;
+                return Ok(false);
+            }
+        }
+        tx.commit().await.map_err(classify)?;
+        Ok(true)
     }
 
     fn guard<T: Send>(

@@ -1,162 +1,273 @@
-//! Finds the records of one person. Segments are decrypted, and tiles only if their tags match.
+//! Finds the records of one person: by the [index](super::index) where a sound run covers them, and elsewhere
+//! by decrypting every personal part. A search goes through each log once, in the order of the records.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeMap, ops::Range};
 
-use exequatur_audit::{PersonName, SearchCursor};
-use exequatur_verify::jose::sha256;
-use sqlx::AssertSqlSafe;
+use exequatur_audit::{PersonDigest, SearchCursor, TILE_WIDTH};
 
-use super::read::{Blob, Parts, RowColumns, Table, decode};
+use super::{
+    index::{Index, Run, Tag, next_row, read_range, read_records},
+    read::{RowColumns, records_of, visit_parts},
+};
 use crate::{
-    LogId, OpenMode, PersonIndex, PersonRecords, RecordId, StoreError, StoredRecord,
-    backend::{Backend, Value::Number},
+    INDEX_STEP_RECORDS, LogId, PersonIndex, PersonRecords, RecordId, StoreError, StoredRecord,
+    backend::Backend, column,
 };
 
-/// The number of tiles whose tags one statement reads: about 2 MiB.
-const TAGS_AT_ONCE: usize = 2_048;
-/// The number of segments that one statement reads.
-const SEGMENTS_AT_ONCE: usize = 128;
-/// The number of tiles that one step decrypts.
-const TILES_AT_ONCE: usize = 16;
-/// The number of the person's records after which a step ends.
+/// The number of heads that one statement reads.
+const HEADS_AT_ONCE: usize = 512;
+/// The number of buckets after which no further run is looked up with them.
+const BUCKETS_MAX: usize = 640;
+/// The number of times that a step looks up runs or decrypts a range.
+const ROUNDS: usize = 8;
+/// The number of the person's records after which a step ends with their tile.
 const FOUND_MAX: usize = 256;
 
-/// The column `log`, and the [`RowColumns`].
-type SegmentColumns = (i64, i64, i64, i64, Blob, Blob, Blob, Blob);
-
-struct Search<'a> {
-    name: &'a PersonName,
+struct Search<'a, B> {
+    backend: &'a B,
+    person: &'a PersonDigest,
     persons: &'a dyn PersonIndex,
-    found: PersonRecords,
+    records: Vec<(LogId, StoredRecord)>,
+    unreadable: u64,
 }
 
-/// Returns the column `tags` of a tile with these records, or `None` if a personal part cannot be read.
-pub(super) fn tags(
-    persons: &dyn PersonIndex,
-    tile: RecordId,
-    records: &[StoredRecord],
-) -> Option<Vec<u8>> {
-    let mut tags = BTreeSet::new();
-    for record in records.iter().filter(|record| record.sealed.personal.is_some()) {
-        tags.extend(persons.names(&record.sealed)?.iter().map(|name| persons.tag(name, tile)));
+/// What the index says about the records from some tile on.
+enum Lookup {
+    /// Before the record `end`, only `hits` and the tiles in `unindexed` can be the person's.
+    Covered { hits: Vec<u64>, unindexed: Vec<u64>, end: u64 },
+    /// No run covers the records before this one.
+    Uncovered(u64),
+    /// A bucket of this run is missing or false.
+    Unsound(Run),
+}
+
+/// Returns the cursor before a tile. 0.2.0 reads all segments of the log from it, those of later logs, and
+/// all tiles. So it misses nothing if it gets the next step.
+fn to_cursor(next: RecordId) -> SearchCursor {
+    SearchCursor::Segment(
+        next.log.0.cast_signed(),
+        (-2_i64).saturating_sub(column::from_seq(next.seq)),
+    )
+}
+
+/// Returns the tile with which a search goes on, or `None` after the last record. 0.2.0 reads the rows in
+/// another order, so the search begins again after one of its steps.
+fn from_cursor(cursor: SearchCursor) -> Option<RecordId> {
+    match cursor {
+        SearchCursor::Segment(log, place @ ..=-2) => {
+            let seq = place.abs_diff(-2);
+            Some(RecordId { log: LogId(log.cast_unsigned()), seq: seq - seq % TILE_WIDTH })
+        }
+        SearchCursor::Segment(..) | SearchCursor::Tile(..) => {
+            Some(RecordId { log: LogId(i64::MIN.cast_unsigned()), seq: 0 })
+        }
+        SearchCursor::StoredToken(_) => None,
     }
-    let tags: Vec<u8> = tags.into_iter().flatten().collect();
-    Some([tags.as_slice(), &code(persons, tile, &tags)].concat())
-}
-
-/// Returns the code that follows the tags of a tile. Without it, a writer of the database could hide
-/// records from a search. An older column is no danger, because a tile only loses tags.
-fn code(persons: &dyn PersonIndex, tile: RecordId, tags: &[u8]) -> [u8; 4] {
-    persons.tag(&PersonName(sha256(&[b"tags ", tags].concat())), tile)
-}
-
-/// Returns whether a column `tags` is authentic, and lacks a name.
-fn excludes(persons: &dyn PersonIndex, tile: RecordId, column: &[u8], name: &PersonName) -> bool {
-    column.split_last_chunk().is_some_and(|(tags, found)| {
-        *found == code(persons, tile, tags)
-            && !tags.as_chunks().0.contains(&persons.tag(name, tile))
-    })
 }
 
 /// Implements [`RetentionStore::find_person`](crate::RetentionStore::find_person).
-pub(crate) async fn find_person(
-    backend: &impl Backend,
-    name: &PersonName,
+pub(crate) async fn find_person<B: Backend>(
+    backend: &B,
+    person: &PersonDigest,
     after: SearchCursor,
     persons: &dyn PersonIndex,
 ) -> Result<PersonRecords, StoreError> {
-    let found = PersonRecords { records: Vec::new(), unreadable: 0, next: after };
-    let mut search = Search { name, persons, found };
-    match after {
-        SearchCursor::Segment(log, first_seq) => search.segments(backend, log, first_seq).await?,
-        SearchCursor::Tile(log, first_seq) => search.tiles(backend, log, first_seq).await?,
-        SearchCursor::StoredToken(_) => {}
-    }
-    Ok(search.found)
+    let mut search = Search { backend, person, persons, records: Vec::new(), unreadable: 0 };
+    let next = match from_cursor(after) {
+        Some(from) => search.step(from).await?.map_or(SearchCursor::StoredToken(None), to_cursor),
+        None => after,
+    };
+    Ok(PersonRecords { records: search.records, unreadable: search.unreadable, next })
 }
 
-impl Search<'_> {
-    async fn segments(
-        &mut self,
-        backend: &impl Backend,
-        log: i64,
-        seq: i64,
-    ) -> Result<(), StoreError> {
-        let text = format!(
-            "SELECT log, {} FROM audit_segment WHERE (log, first_seq) > ($1, $2) \
-             AND personal IS NOT NULL ORDER BY log, first_seq LIMIT {SEGMENTS_AT_ONCE}",
-            Table::Segments.columns(Parts::All)
-        );
-        let values = vec![Number(log), Number(seq)];
-        let rows: Vec<SegmentColumns> =
-            backend.rows(OpenMode::Read, AssertSqlSafe(text), values).await?;
-        let is_last = rows.len() < SEGMENTS_AT_ONCE;
-        for (log, first_seq, count, tip, entries, times, personal, hashes) in rows {
-            if self.found.records.len() >= FOUND_MAX {
-                return Ok(());
+impl<B: Backend> Search<'_, B> {
+    /// Returns the tile with which the next step begins, or `None` after the last one.
+    async fn step(&mut self, mut from: RecordId) -> Result<Option<RecordId>, StoreError> {
+        for _ in 0..ROUNDS {
+            let Some(next) = next_row(self.backend, from).await? else { return Ok(None) };
+            if self.is_full() {
+                return Ok(Some(next));
             }
-            self.read(log, (first_seq, count, tip, entries, times, personal, hashes));
-            self.found.next = SearchCursor::Segment(log, first_seq);
-            tokio::task::yield_now().await;
+            from = RecordId { log: next.log, seq: self.round(next).await? };
         }
-        if is_last {
-            self.found.next = SearchCursor::Tile(i64::MIN, -1);
-        }
-        Ok(())
+        Ok(Some(from))
     }
 
-    async fn tiles(
-        &mut self,
-        backend: &impl Backend,
-        log: i64,
-        seq: i64,
-    ) -> Result<(), StoreError> {
-        let text = format!(
-            "SELECT log, first_seq, tags FROM audit_tile WHERE (log, first_seq) > ($1, $2) \
-             ORDER BY log, first_seq LIMIT {TAGS_AT_ONCE}"
-        );
-        let values = vec![Number(log), Number(seq)];
-        let rows: Vec<(i64, i64, Blob)> =
-            backend.rows(OpenMode::Read, AssertSqlSafe(text), values).await?;
-        let (is_last, mut opened) = (rows.len() < TAGS_AT_ONCE, 0);
-        let select = format!(
-            "SELECT {} FROM audit_tile WHERE log = $1 AND first_seq = $2",
-            Table::Tiles.columns(Parts::All)
-        );
-        for (log, first_seq, tags) in rows {
-            if opened >= TILES_AT_ONCE || self.found.records.len() >= FOUND_MAX {
-                return Ok(());
+    /// Searches some tiles, and returns the first record after them.
+    async fn round(&mut self, from: RecordId) -> Result<u64, StoreError> {
+        let index = Index::new(self.backend, from.log, self.persons)?;
+        let tag = Tag::of(self.person);
+        let mut lookup = look_up(&index, from.seq, tag).await?;
+        if let Lookup::Unsound(suspect) = lookup {
+            // A merge may have replaced the buckets after the head was read.
+            lookup = look_up(&index, from.seq, tag).await?;
+            if let Lookup::Unsound(run) = &lookup
+                && run.id == suspect.id
+            {
+                // The search is complete without this, also in a database that it cannot change.
+                let _ = index.discard(run).await;
             }
-            let tile = RecordId { log: LogId(log.cast_unsigned()), seq: first_seq.cast_unsigned() };
-            if !tags.is_some_and(|tags| excludes(self.persons, tile, &tags, self.name)) {
-                let (text, values) =
-                    (AssertSqlSafe(select.clone()), vec![Number(log), Number(first_seq)]);
-                let row = backend.rows(OpenMode::Read, text, values).await?;
-                row.into_iter().for_each(|row| self.read(log, row));
-                opened += 1;
+        }
+        let until = match lookup {
+            Lookup::Covered { hits, unindexed, end } => {
+                return self.read_covered(from.log, &hits, &unindexed, end).await;
             }
-            self.found.next = SearchCursor::Tile(log, first_seq);
-        }
-        if is_last {
-            self.found.next = SearchCursor::StoredToken(None);
-        }
-        Ok(())
-    }
-
-    fn read(&mut self, log: i64, row: RowColumns) {
-        let Some(content) = decode(row) else {
-            self.found.unreadable += 1;
-            return;
+            Lookup::Uncovered(until) => until,
+            Lookup::Unsound(run) => run.records.end,
         };
-        for record in content.records.into_iter().filter(|record| record.sealed.personal.is_some())
-        {
-            match self.persons.names(&record.sealed) {
-                None => self.found.unreadable += 1,
-                Some(names) if names.contains(self.name) => {
-                    self.found.records.push((LogId(log.cast_unsigned()), record));
+        self.decrypt(from.log, from.seq..until.min(from.seq + INDEX_STEP_RECORDS)).await
+    }
+
+    /// Reads what a [`Lookup::Covered`] names, or the first tiles of it. Returns the first record after that.
+    async fn read_covered(
+        &mut self,
+        of: LogId,
+        mut hits: &[u64],
+        unindexed: &[u64],
+        mut end: u64,
+    ) -> Result<u64, StoreError> {
+        if let Some(last) = hits.get(FOUND_MAX.saturating_sub(self.records.len())) {
+            end = (last + 1).next_multiple_of(TILE_WIDTH);
+        }
+        for (tile, decrypted) in unindexed.iter().zip(0_u64..) {
+            if *tile >= end {
+                break;
+            }
+            let (before, later) = hits.split_at(hits.partition_point(|hit| hit < tile));
+            self.read_hits(of, before).await?;
+            if self.is_full() || decrypted * TILE_WIDTH >= INDEX_STEP_RECORDS {
+                return Ok(*tile);
+            }
+            self.decrypt(of, *tile..*tile + TILE_WIDTH).await?;
+            hits = later;
+        }
+        let (before, _) = hits.split_at(hits.partition_point(|hit| *hit < end));
+        self.read_hits(of, before).await?;
+        Ok(end)
+    }
+
+    /// Reads these records, which are sorted, and decrypts no others.
+    async fn read_hits(&mut self, of: LogId, mut hits: &[u64]) -> Result<(), StoreError> {
+        while !hits.is_empty() {
+            let (rows, wanted) = read_records(self.backend, of, &mut hits).await?;
+            for hit in wanted {
+                self.unreadable += u64::from(!rows.iter().any(|row| records_of(row).contains(hit)));
+            }
+            for row in &rows {
+                self.read_row(of, row, Some(wanted));
+            }
+        }
+        Ok(())
+    }
+
+    /// Decrypts all parts of whole tiles, or of the first ones. Returns the first record after those.
+    async fn decrypt(&mut self, of: LogId, records: Range<u64>) -> Result<u64, StoreError> {
+        let mut tile = records.start;
+        for row in read_range(self.backend, of, &records).await? {
+            let first = records_of(&row).start;
+            if first >= tile + TILE_WIDTH {
+                tile = first - first % TILE_WIDTH;
+                if self.is_full() {
+                    return Ok(tile);
+                }
+                tokio::task::yield_now().await;
+            }
+            self.read_row(of, &row, None);
+        }
+        Ok(records.end)
+    }
+
+    fn read_row(&mut self, of: LogId, row: &RowColumns, wanted: Option<&[u64]>) {
+        let visited = visit_parts(row, |part| {
+            if wanted.is_some_and(|wanted| !wanted.contains(&part.seq)) {
+                return;
+            }
+            match self.persons.names(part.salt, &part.personal) {
+                None => self.unreadable += 1,
+                Some(names) if names.contains(self.person) => {
+                    self.records.extend(part.into_record().map(|record| (of, record)));
                 }
                 Some(_) => {}
             }
+        });
+        self.unreadable += u64::from(visited.is_none());
+    }
+
+    const fn is_full(&self) -> bool {
+        self.records.len() >= FOUND_MAX
+    }
+}
+
+/// Looks a tag up in the runs that follow each other without a gap, from the one with the record `from` on.
+async fn look_up<B: Backend>(
+    index: &Index<'_, B>,
+    from: u64,
+    tag: Tag,
+) -> Result<Lookup, StoreError> {
+    let heads = index.heads(from, HEADS_AT_ONCE).await?;
+    let (mut runs, mut wanted) = (Vec::new(), Vec::new());
+    let mut reach = from;
+    for (_, head) in heads {
+        let Some(run) = head else { continue };
+        if runs.is_empty() && run.records.start > from {
+            return Ok(Lookup::Uncovered(run.records.start));
+        }
+        if run.records.start > reach || wanted.len() >= BUCKETS_MAX {
+            break;
+        }
+        wanted.extend(run.buckets_of(tag));
+        reach = run.records.end;
+        runs.push(run);
+    }
+    if runs.is_empty() {
+        return Ok(Lookup::Uncovered(u64::MAX));
+    }
+    let mut read = index.buckets(&wanted).await?;
+    let (mut hits, mut unindexed) = (Vec::new(), Vec::new());
+    let mut end = from;
+    for run in runs {
+        let Some(found) = hits_in(index, &run, tag, &mut read) else {
+            if end == from {
+                return Ok(Lookup::Unsound(run));
+            }
+            break;
+        };
+        hits.extend(found.into_iter().filter(|hit| *hit >= end));
+        unindexed.extend(run.unindexed.iter().copied().filter(|tile| *tile >= end));
+        end = run.records.end;
+    }
+    // Two names of one record may have the same tag.
+    hits.dedup();
+    Ok(Lookup::Covered { hits, unindexed, end })
+}
+
+/// Returns the records of a run that have a tag, in order, or `None` if a bucket is missing or false.
+fn hits_in<B: Backend>(
+    index: &Index<'_, B>,
+    run: &Run,
+    tag: Tag,
+    read: &mut BTreeMap<u64, Vec<u8>>,
+) -> Option<Vec<u64>> {
+    let mut hits = Vec::new();
+    for bucket in run.buckets_of(tag) {
+        let entries = index.open(run, bucket, read)?.into_iter().filter(|entry| entry.tag() == tag);
+        hits.extend(entries.map(|entry| run.records.start + entry.offset()));
+    }
+    Some(hits)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_search_that_moves_between_releases_misses_nothing() {
+        let next = RecordId { log: LogId(u64::MAX), seq: 512 };
+        assert_eq!(from_cursor(to_cursor(next)), Some(next));
+        // 0.2.0 reads the segments after this place.
+        assert_eq!(to_cursor(next), SearchCursor::Segment(-1, -514));
+        for of_earlier_release in [SearchCursor::Segment(7, 0), SearchCursor::Tile(7, -2)] {
+            assert_eq!(from_cursor(of_earlier_release), from_cursor(SearchCursor::START));
         }
     }
 }

@@ -7,7 +7,7 @@
 //! | `live` | a bundle with each issued token; encrypted as a whole from feature level 2 on, with the format byte 2 |
 //! | `times` | the recording time of each record, in eight bytes |
 //! | `hashes` | the position in the tile and the leaf of each deleted record, or only the root of the tile |
-//! | `tags` | four bytes for each name of a person, sorted, and a code of four bytes over them |
+//! | `tags` | only in tiles of 0.2.0, which searches by them and decrypts a tile without them |
 //!
 //! A [bundle](write_bundle) follows a format byte: 0 if it is stored as it is, followed by its
 //! CRC-32, and 1 for a zlib stream (RFC 1950), which has a checksum of its own. Numbers have their most significant byte first.
@@ -167,7 +167,7 @@ fn read_token(mut entry: &[u8]) -> Option<IssuedToken> {
     Some(IssuedToken { list_id, index, expires_at, trailer, kid, abroad: flags & ABROAD != 0, mac })
 }
 
-fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
+pub(super) fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
     let (part, rest) = bytes.split_first_chunk()?;
     *bytes = rest;
     Some(*part)
@@ -181,7 +181,7 @@ fn write_value(bundle: &[u8], is_compressed: bool) -> Option<Vec<u8>> {
     encoder.write_all(bundle).and_then(|()| encoder.finish()).ok()
 }
 
-fn read_value(column: &[u8]) -> Option<Cow<'_, [u8]>> {
+pub(super) fn read_value(column: &[u8]) -> Option<Cow<'_, [u8]>> {
     match column.split_first()? {
         (&PLAIN, rest) => {
             let (bundle, sum) = rest.split_last_chunk()?;

@@ -7,6 +7,7 @@
 
 mod find;
 pub mod format;
+mod index;
 mod inspect;
 mod pack;
 mod read;
@@ -17,6 +18,7 @@ use exequatur_core::time::UnixTime;
 
 pub(crate) use self::{
     find::find_person,
+    index::{Change, index_step, indexed_logs},
     inspect::{find_logs, read_span},
     pack::{DELETE_SEGMENTS, INSERT_TILE, PackedTile, pack},
     read::{Parts, read_page, read_tile, records_between},

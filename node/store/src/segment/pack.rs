@@ -8,12 +8,12 @@ use exequatur_audit::{Frontier, TILE_WIDTH};
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_platform::failpoint;
 
-use super::{RecordRow, find::tags, read::decode, tip};
+use super::{RecordRow, read::decode, tip};
 use crate::{
-    LogId, OpenMode, PersonIndex, RecordId, StoreError, StoredRecord,
+    LogId, OpenMode, StoreError, StoredRecord,
     backend::{
         Backend,
-        Value::{self, Number, Optional, OptionalBytes},
+        Value::{self, Number, Optional},
         change_all, log, time,
     },
     column,
@@ -40,10 +40,10 @@ pub(crate) const DELETE_SEGMENTS: &str = "DELETE FROM audit_segment \
      WHERE log = $1 AND first_seq >= $2 AND first_seq < $2 + 256 \
      RETURNING first_seq, tip, revision";
 
-/// Inserts [`RecordRow::into_values`] and two more columns, unless the tile exists.
+/// Inserts [`RecordRow::into_values`] and `requests_since`, unless the tile exists.
 pub(crate) const INSERT_TILE: &str = "INSERT INTO audit_tile (log, first_seq, records, base, tip, \
-     newest, personal_since, entries, times, personal, requests_since, tags) \
-     VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12) ON CONFLICT DO NOTHING";
+     newest, personal_since, entries, times, personal, requests_since) \
+     VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11) ON CONFLICT DO NOTHING";
 
 /// The columns of [`SELECT_SEGMENTS`].
 type SegmentColumns = (i64, Option<Vec<u8>>, i64, i64, i64, Vec<u8>, Vec<u8>, Option<Vec<u8>>);
@@ -60,18 +60,14 @@ pub(crate) struct PackedTile {
 
 /// Packs the segments of all logs whose records and tokens are from before `before`, and deletes
 /// such tokens from the segments that remain. Returns the number of new tiles.
-pub(crate) async fn pack<B: Backend>(
-    backend: &B,
-    before: UnixTime,
-    persons: &dyn PersonIndex,
-) -> Result<u64, StoreError> {
+pub(crate) async fn pack<B: Backend>(backend: &B, before: UnixTime) -> Result<u64, StoreError> {
     let text = "SELECT log FROM audit_log ORDER BY log";
     let logs: Vec<(i64,)> = backend.rows(OpenMode::Read, text, Vec::new()).await?;
     let (own, others_before) = (backend.own_log(), before.minus(OTHERS_AFTER));
     let mut tiles = 0;
     for of in logs.into_iter().map(|(id,)| LogId(id.cast_unsigned())) {
         let before = if of == own { before } else { others_before };
-        tiles += pack_log(backend, of, before, persons).await?;
+        tiles += pack_log(backend, of, before).await?;
     }
     let text = format!(
         "UPDATE audit_segment SET live = NULL, live_until = NULL WHERE (log, first_seq) IN \
@@ -83,12 +79,7 @@ pub(crate) async fn pack<B: Backend>(
     Ok(tiles)
 }
 
-async fn pack_log(
-    backend: &impl Backend,
-    of: LogId,
-    before: UnixTime,
-    persons: &dyn PersonIndex,
-) -> Result<u64, StoreError> {
+async fn pack_log(backend: &impl Backend, of: LogId, before: UnixTime) -> Result<u64, StoreError> {
     let (mut tiles, mut after) = (0, -1);
     loop {
         let values = vec![log(of), Number(after), time(before)];
@@ -97,19 +88,14 @@ async fn pack_log(
             return Ok(tiles);
         }
         for (first_seq,) in due {
-            tiles += u64::from(pack_tile(backend, of, first_seq, persons).await?);
+            tiles += u64::from(pack_tile(backend, of, first_seq).await?);
             after = first_seq;
         }
     }
 }
 
 /// Returns false if the segments stay: they are damaged, or another node was faster.
-async fn pack_tile(
-    backend: &impl Backend,
-    of: LogId,
-    first_seq: i64,
-    persons: &dyn PersonIndex,
-) -> Result<bool, StoreError> {
+async fn pack_tile(backend: &impl Backend, of: LogId, first_seq: i64) -> Result<bool, StoreError> {
     let place = vec![log(of), Number(first_seq)];
     let rows: Vec<SegmentColumns> =
         backend.rows(OpenMode::Read, SELECT_SEGMENTS, place.clone()).await?;
@@ -125,9 +111,8 @@ async fn pack_tile(
     };
     failpoint!("audit-pack");
     let oldest = records.iter().map(|record| column::from_time(record.recorded_at)).min();
-    let (mut row, first) =
-        (tile.into_values(of), RecordId { log: of, seq: first_seq.cast_unsigned() });
-    row.extend([Optional(oldest), OptionalBytes(tags(persons, first, &records))]);
+    let mut row = tile.into_values(of);
+    row.push(Optional(oldest));
     let packed = PackedTile { place, segments, row };
     backend.guard(backend.replace_segments(packed)).await
 }

@@ -2,7 +2,9 @@
 
 use std::ops::Range;
 
-use exequatur_audit::{Entry, Frontier, LogTile, TILE_WIDTH, TileContent};
+use exequatur_audit::{
+    Entry, Frontier, LogTile, PersonalPart, SealedRecord, TILE_WIDTH, TileContent, read_bundle,
+};
 use exequatur_core::time::UnixTime;
 use sqlx::AssertSqlSafe;
 
@@ -18,6 +20,8 @@ use crate::{
 pub(crate) enum Parts {
     Public,
     All,
+    /// All parts of a row that has personal parts, and no entries of another one.
+    IfPersonal,
 }
 
 /// The columns `first_seq`, `records`, `tip`, `entries`, `times`, `personal` and `hashes`.
@@ -39,6 +43,24 @@ pub(super) struct RowContent {
     pub(super) hashes: Hashes,
 }
 
+/// A record with a personal part, whose leaf was not computed.
+pub(super) struct RowPart<'a> {
+    pub(super) seq: u64,
+    pub(super) salt: &'a [u8; 32],
+    pub(super) personal: PersonalPart,
+    entry: &'a [u8],
+    recorded_at: UnixTime,
+    tip: Option<i64>,
+}
+
+impl RowPart<'_> {
+    pub(super) fn into_record(self) -> Option<StoredRecord> {
+        let Self { seq, personal, entry, recorded_at, tip, .. } = self;
+        let sealed = SealedRecord { personal: Some(personal), ..SealedRecord::from_entry(entry)? };
+        Some(StoredRecord { seq, recorded_at, sealed, tip })
+    }
+}
+
 impl Table {
     pub(super) const fn name(self) -> &'static str {
         match self {
@@ -50,9 +72,13 @@ impl Table {
     /// Returns the expressions for [`RowColumns`].
     pub(super) fn columns(self, parts: Parts) -> String {
         const NULL: &str = "nullif(base, base)";
-        let personal = if matches!(parts, Parts::All) { "personal" } else { NULL };
+        let personal = if matches!(parts, Parts::Public) { NULL } else { "personal" };
+        let entries = match parts {
+            Parts::Public | Parts::All => "entries",
+            Parts::IfPersonal => "CASE WHEN personal IS NOT NULL THEN entries END",
+        };
         let hashes = if self == Self::Tiles { "hashes" } else { NULL };
-        format!("first_seq, records, tip, entries, times, {personal}, {hashes}")
+        format!("first_seq, records, tip, {entries}, times, {personal}, {hashes}")
     }
 }
 
@@ -221,8 +247,35 @@ fn join_rows(
     if missing.is_empty() { Ok(missing.start.min(wanted.end)) } else { Err(missing) }
 }
 
-fn records_of((first_seq, records, ..): &RowColumns) -> Range<u64> {
+pub(super) fn records_of((first_seq, records, ..): &RowColumns) -> Range<u64> {
     first_seq.cast_unsigned()..first_seq.saturating_add(*records).cast_unsigned()
+}
+
+/// Passes the personal parts of a row to `take`. Unlike [`decode`], it hashes nothing. Returns `None` if the
+/// row has personal parts, and a column is malformed or has another number of records.
+pub(super) fn visit_parts(row: &RowColumns, mut take: impl FnMut(RowPart<'_>)) -> Option<()> {
+    let (_, _, tip, entries, times, Some(personal), hashes) = row else { return Some(()) };
+    let all = records_of(row);
+    let bundle = format::read_value(entries.as_ref()?)?;
+    let entries = read_bundle(&bundle)?;
+    let times = format::read_times(times.as_ref()?)?;
+    let parts = format::read_personal(personal)?;
+    let hashes = format::read_hashes(hashes.as_deref().unwrap_or_default())?;
+    let numbers: Vec<u64> = all.clone().take(257).filter(|seq| !hashes.has(*seq)).collect();
+    if [entries.len(), times.len(), parts.len()] != [numbers.len(); 3] {
+        return None;
+    }
+    for (((seq, entry), recorded_at), part) in
+        numbers.into_iter().zip(entries).zip(times).zip(parts)
+    {
+        // An entry begins with the salt and the digest of the personal part.
+        let (salt, _) = entry.split_first_chunk::<32>().filter(|(_, rest)| rest.len() >= 32)?;
+        if let Some(personal) = part {
+            let tip = (seq + 1 == all.end).then_some(*tip);
+            take(RowPart { seq, salt, personal, entry, recorded_at, tip });
+        }
+    }
+    Some(())
 }
 
 /// Returns the content of a row, or `None` if a column is malformed or has another number of records.

@@ -12,8 +12,8 @@ use rangemap::RangeSet;
 use sqlx::AssertSqlSafe;
 
 use super::{
-    find::tags,
     format::{self, Hashes},
+    index::{Change, remove_entries},
     personal_columns,
     read::{Blob, Parts, RowContent, Table, decode},
     too_long,
@@ -47,7 +47,6 @@ type Columns = (i64, i64, i64, i64, i64, i64, Blob, Blob, Blob, Blob);
 pub(crate) struct Rewriter<'a, B> {
     pub(crate) backend: &'a B,
     pub(crate) rules: &'a Retention,
-    pub(crate) persons: &'a dyn PersonIndex,
 }
 
 /// A row as it was read.
@@ -112,7 +111,8 @@ impl<B: Backend> Rewriter<'_, B> {
                         continue;
                     };
                     let erased = erase(&mut content, |record| self.rules.erases(&facts(record)));
-                    total += erased * u64::from(self.write(&place, &content, false).await?);
+                    total +=
+                        erased * u64::from(self.write(&place, &content, false, Vec::new()).await?);
                 }
             }
         }
@@ -124,6 +124,7 @@ impl<B: Backend> Rewriter<'_, B> {
         &self,
         of: LogId,
         records: &BTreeSet<u64>,
+        persons: &dyn PersonIndex,
     ) -> Result<(), StoreError> {
         const HAS_RECORD: &str = "log = $1 AND first_seq >= $2 AND first_seq <= $3 \
              AND first_seq + records > $3";
@@ -136,8 +137,13 @@ impl<B: Backend> Rewriter<'_, B> {
                 for (place, content) in self.read(table, select(table, HAS_RECORD), values).await? {
                     let mut content =
                         content.ok_or(StoreError::Altered { records: record..end })?;
-                    let is_erased = erase(&mut content, |it| records.contains(&it.seq)) == 0
-                        || self.write(&place, &content, false).await?;
+                    let mut erased = content.records.clone();
+                    erased.retain(|found| {
+                        found.sealed.personal.is_some() && records.contains(&found.seq)
+                    });
+                    let in_index = remove_entries(self.backend, of, &erased, persons).await?;
+                    let is_erased = erase(&mut content, |found| records.contains(&found.seq)) == 0
+                        || self.write(&place, &content, false, in_index).await?;
                     let last = content.records.last().map_or(record, |last| last.seq.max(record));
                     end = if is_erased { last + 1 } else { record };
                 }
@@ -178,7 +184,7 @@ impl<B: Backend> Rewriter<'_, B> {
             if content.records.is_empty() && heads.is_empty() {
                 content.hashes = Hashes::Root(tile.root);
             }
-            if self.write(&place, &content, true).await? {
+            if self.write(&place, &content, true, Vec::new()).await? {
                 return Ok(());
             }
         }
@@ -223,15 +229,17 @@ impl<B: Backend> Rewriter<'_, B> {
             Some(place.newest).filter(|it| held.is_none() && *it >= column::from_time(before));
         let mut columns = vec![("personal_since", Optional(since)), ("held", Optional(held))];
         columns.extend(held.or(since).is_none().then_some(("personal", OptionalBytes(None))));
-        self.update(place, columns).await
+        self.update(place, columns, Vec::new()).await
     }
 
-    /// Replaces a row. Returns false if it has changed since it was read.
+    /// Replaces a row together with the changes `in_index`. Returns false if the row or the index has changed
+    /// since it was read.
     async fn write(
         &self,
         place: &Place,
         RowContent { records, hashes }: &RowContent,
         has_deleted: bool,
+        in_index: Vec<Change>,
     ) -> Result<bool, StoreError> {
         let holds = &self.rules.holds;
         let all = records.iter().map(|record| (record.sealed.personal.is_some(), facts(record)));
@@ -248,11 +256,11 @@ impl<B: Backend> Rewriter<'_, B> {
             ("personal", OptionalBytes(personal_columns(&times, &parts)?.map(|(_, it)| it))),
         ];
         if place.table == Table::Tiles {
-            let first = RecordId { log: place.log, seq: place.first_seq.cast_unsigned() };
             columns.extend([
                 ("requests_since", since(&|_, class| class == RecordClass::Request)),
                 ("changes_since", since(&|_, class| class == RecordClass::Change)),
-                ("tags", OptionalBytes(tags(self.persons, first, records))),
+                // The tags that 0.2.0 has written would still name erased persons.
+                ("tags", OptionalBytes(None)),
             ]);
         }
         if has_deleted {
@@ -263,10 +271,15 @@ impl<B: Backend> Rewriter<'_, B> {
                 ("hashes", Bytes(format::write_hashes(hashes))),
             ]);
         }
-        self.update(place, columns).await
+        self.update(place, columns, in_index).await
     }
 
-    async fn update(&self, place: &Place, columns: Vec<(&str, Value)>) -> Result<bool, StoreError> {
+    async fn update(
+        &self,
+        place: &Place,
+        columns: Vec<(&str, Value)>,
+        mut in_index: Vec<Change>,
+    ) -> Result<bool, StoreError> {
         let set = (7..).zip(&columns).map(|(number, (name, _))| format!("{name} = ${number}"));
         let text = format!(
             "UPDATE {} SET {}, revision = revision + 1 \
@@ -278,9 +291,16 @@ impl<B: Backend> Rewriter<'_, B> {
         let row =
             [log(place.log), Number(place.first_seq), Number(place.tip), Number(place.revision)];
         let values = holds.iter().cloned().chain(row).chain(columns.into_iter().map(|(_, it)| it));
-        let values = values.collect();
+        let values: Vec<Value> = values.collect();
         failpoint!("audit-rewrite");
-        if self.backend.change(AssertSqlSafe(text), values).await? > 0 {
+        let is_written = if in_index.is_empty() {
+            self.backend.change(AssertSqlSafe(text), values).await? > 0
+        } else {
+            // Either half alone would leave an entry, or a part, that no later search finds.
+            in_index.push(Change { text, values, is_required: true });
+            self.backend.guard(self.backend.change_together(in_index)).await?
+        };
+        if is_written {
             return Ok(true);
         }
         let text = AssertSqlSafe(format!("SELECT {HOLDS} WHERE {HOLDS} = $2"));

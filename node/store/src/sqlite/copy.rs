@@ -316,20 +316,21 @@ fn sync_directory(file: &Path) -> io::Result<()> {
 mod tests {
     use std::{collections::BTreeSet, sync::Arc};
 
-    use exequatur_audit::{PersonName, Retention, Salts, SealedRecord, seal};
+    use exequatur_audit::{PersonDigest, PersonalPart, Retention, Salts, seal};
+    use zeroize::Zeroizing;
 
     use super::*;
-    use crate::{AppendItem, Binding, LogId, OpenMode, PersonIndex, RecordId, Store, create, open};
+    use crate::{AppendItem, Binding, LogId, OpenMode, PersonIndex, Store, create, open};
 
     struct NoPersons;
 
     impl PersonIndex for NoPersons {
-        fn names(&self, _record: &SealedRecord) -> Option<Vec<PersonName>> {
+        fn names(&self, _: &[u8; 32], _: &PersonalPart) -> Option<Vec<PersonDigest>> {
             None
         }
 
-        fn tag(&self, _name: &PersonName, _tile: RecordId) -> [u8; 4] {
-            [0; 4]
+        fn index_key(&self) -> Zeroizing<[u8; 32]> {
+            Zeroizing::new([0; 32])
         }
     }
 
@@ -391,7 +392,7 @@ mod tests {
         assert!(!copy.exists());
 
         abandon();
-        store.retention().erase_expired(&rules, &NoPersons).await.unwrap();
+        store.retention().erase_expired(&rules).await.unwrap();
         assert!(!copy.exists());
         abandon();
         let records = BTreeSet::new();
@@ -399,7 +400,7 @@ mod tests {
         assert!(!copy.exists());
 
         let _in_use = SqliteSnapshot::take(&path).await.unwrap();
-        store.retention().erase_expired(&rules, &NoPersons).await.unwrap();
+        store.retention().erase_expired(&rules).await.unwrap();
         assert!(copy.exists());
     }
 

@@ -29,7 +29,7 @@ use super::{
     error::without_code,
     live::LiveTokens,
     logs::OwnLog,
-    segment::{DELETE_SEGMENTS, INSERT_TILE, PackedTile},
+    segment::{Change, DELETE_SEGMENTS, INSERT_TILE, PackedTile},
 };
 
 pub use copy::{Installation, SqliteImage, SqliteSnapshot};
@@ -213,10 +213,29 @@ impl Backend for SqliteStore {
         close_after_failure(connection, result).await
     }
 
+    async fn change_together(&self, changes: Vec<Change>) -> Result<bool, StoreError> {
+        let mut connection = self.writer.acquire().await.map_err(classify)?;
+        let result = change_on(&mut connection, changes).await.map_err(classify);
+        close_after_failure(connection, result).await
+    }
+
     async fn close_connections(&self) {
         self.readers.close().await;
         self.writer.close().await;
     }
+}
+
+async fn change_on(connection: &mut SqliteConnection, changes: Vec<Change>) -> sqlx::Result<bool> {
+    let mut tx = connection.begin_with("BEGIN IMMEDIATE").await?;
+    for Change { text, values, is_required } in changes {
+        let done = query::<Sqlite>(AssertSqlSafe(text), values).execute(&mut *tx).await?;
+        if done.rows_affected() == 0 && is_required {
+            tx.rollback().await?;
+            return Ok(false);
+        }
+    }
+    tx.commit().await?;
+    Ok(true)
 }
 
 async fn replace_on(connection: &mut SqliteConnection, tile: PackedTile) -> sqlx::Result<bool> {
@@ -314,7 +333,7 @@ mod tests {
     async fn a_full_database_saves_nothing_and_recovers_when_there_is_space() {
         let (_directory, store) = new_database().await;
         let limit = |pages: &'static str| sqlx::query(pages).execute(&store.writer);
-        limit("PRAGMA max_page_count = 50").await.unwrap();
+        limit("PRAGMA max_page_count = 52").await.unwrap();
 
         let mut saved = 0;
         let base = loop {
@@ -331,11 +350,11 @@ mod tests {
         // The limit applies to one connection, and a failed append closes its connection.
         assert_eq!(store.audit_tail().await.unwrap(), base);
         assert_eq!(store.audit_page(saved, 10).await.unwrap(), []);
-        limit("PRAGMA max_page_count = 50").await.unwrap();
+        limit("PRAGMA max_page_count = 52").await.unwrap();
         assert_eq!(store.append(&base, vec![large(2)]).await.unwrap_err(), StoreError::Full);
 
         // An empty append must fail too while the database is full.
-        limit("PRAGMA max_page_count = 50").await.unwrap();
+        limit("PRAGMA max_page_count = 52").await.unwrap();
         assert_eq!(store.append(&base, Vec::new()).await.unwrap_err(), StoreError::Full);
 
         store.append(&base, Vec::new()).await.unwrap();

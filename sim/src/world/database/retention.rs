@@ -1,12 +1,13 @@
-//! The methods of the simulated database that end the life of records. It has no tiles, so it deletes no
-//! records, and no operator of a world asks about a person.
+//! The methods of the simulated database that end the life of records. It has no tiles, so it deletes and
+//! indexes no records, and no operator of a world asks about a person.
 
 use std::{collections::BTreeSet, future::ready};
 
-use exequatur_audit::{PersonName, RecordFacts, Retention, SearchCursor};
+use exequatur_audit::{PersonDigest, RecordFacts, Retention, SearchCursor};
 use exequatur_core::time::UnixTime;
 use exequatur_store::{
-    LogId, PersonIndex, PersonRecords, ProvenTile, RetentionStore, StoreError, StoredToken,
+    IndexRules, IndexStep, IndexedLog, LogId, PersonIndex, PersonRecords, ProvenTile, RecordId,
+    RetentionStore, StoreError, StoredToken,
 };
 use futures_util::future::BoxFuture;
 use rangemap::RangeSet;
@@ -20,11 +21,11 @@ fn refuse<'a, T: Send + 'a>() -> Answer<'a, T> {
 }
 
 impl RetentionStore for Connection {
-    fn pack(&self, _: UnixTime, _: &dyn PersonIndex) -> Answer<'_, u64> {
+    fn pack(&self, _: UnixTime) -> Answer<'_, u64> {
         Box::pin(ready(Ok(0)))
     }
 
-    fn erase_expired(&self, rules: &Retention, _: &dyn PersonIndex) -> Answer<'_, u64> {
+    fn erase_expired(&self, rules: &Retention) -> Answer<'_, u64> {
         let rules = rules.clone();
         self.change(move |tables| {
             let records = tables.logs.values_mut().flat_map(|log| &mut log.records);
@@ -48,23 +49,31 @@ impl RetentionStore for Connection {
         refuse()
     }
 
-    fn delete_records(
-        &self,
-        _: ProvenTile,
-        _: &RangeSet<u64>,
-        _: &Retention,
-        _: &dyn PersonIndex,
-    ) -> Answer<'_, ()> {
+    fn delete_records(&self, _: ProvenTile, _: &RangeSet<u64>, _: &Retention) -> Answer<'_, ()> {
         refuse()
     }
 
     fn find_person(
         &self,
-        _: &PersonName,
+        _: &PersonDigest,
         _: SearchCursor,
         _: &dyn PersonIndex,
     ) -> Answer<'_, PersonRecords> {
         refuse()
+    }
+
+    fn indexed_logs(&self) -> Answer<'_, Vec<IndexedLog>> {
+        Box::pin(ready(Ok(Vec::new())))
+    }
+
+    fn index_step(
+        &self,
+        from: RecordId,
+        _: u64,
+        _: &IndexRules,
+        _: &dyn PersonIndex,
+    ) -> Answer<'_, IndexStep> {
+        Box::pin(ready(Ok(IndexStep::Done(from.seq))))
     }
 
     fn stored_after(&self, _: Option<[u8; 32]>) -> Answer<'_, Vec<StoredToken>> {

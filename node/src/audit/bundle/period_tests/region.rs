@@ -376,7 +376,7 @@ impl Region {
         let mut log = process.log().clone();
         let now = self.clock.now();
         self.due_before = self.due_before.max(now.minus(Ttl::from_seconds(keep)));
-        custodian.store.retention().pack(now, &custodian.persons).await.unwrap();
+        custodian.store.retention().pack(now).await.unwrap();
         let mut pruning = Box::pin(custodian.prune(&archiver));
         // The pruner rests while its record gets a checkpoint, so its first look finds that.
         loop {
