@@ -5,13 +5,17 @@
 //! rows. Deletions, holds and requests about persons are recorded before they take effect.
 
 mod census;
-mod guests;
 mod erase;
 mod erasures;
+mod guests;
 mod holds;
+mod index;
 mod linked_part;
 mod persons;
 mod prune;
+mod search;
+#[cfg(test)]
+mod search_tests;
 mod subject;
 #[cfg(test)]
 mod tests;
@@ -26,8 +30,13 @@ use exequatur_platform::clock::Clock;
 use exequatur_policy::config::Audit;
 use exequatur_store::{LogId, Store, StoreError, TrustedHeads};
 
-pub use self::erasures::{Eraser, EraserParts, ErasureLedger, ProposalFuture, UnsentOrders};
-pub use self::{holds::HoldError, persons::PersonalReader};
+pub use self::{
+    erasures::{Eraser, EraserParts, ErasureLedger, ProposalFuture, UnsentOrders},
+    holds::HoldError,
+    index::IndexPass,
+    persons::PersonalReader,
+    search::{Findings, FoundEntry, FoundRecord},
+};
 
 /// The longest interval between two searches for what is due.
 const INTERVAL_MAX: u32 = 3_600;
@@ -88,7 +97,7 @@ impl Custodian {
     /// The clocks differ, the database fails, or the holds have changed.
     pub async fn erase_expired(&self) -> Result<u64, RetentionError> {
         let rules = self.rules(self.past.ok_or(RetentionError::Clock)?).await?;
-        let erased = self.store.retention().erase_expired(&rules, &self.persons).await?;
+        let erased = self.store.retention().erase_expired(&rules).await?;
         Box::pin(self.erase_guests(&rules)).await?;
         Ok(erased)
     }

@@ -1,9 +1,12 @@
 //! Reads the personal parts of records.
 
-use exequatur_audit::{PersonDigest, PersonName, PersonalData, SealedRecord};
+use exequatur_audit::{
+    PersonDigest, PersonName, PersonRole, PersonalData, PersonalPart, SealedRecord,
+};
 use exequatur_exchange::seal::DigestKey;
 use exequatur_issuance::audit::PersonalKeys;
-use exequatur_store::{PersonIndex, RecordId};
+use exequatur_store::PersonIndex;
+use zeroize::Zeroizing;
 
 /// The keys that open the personal parts of records and the stored data of tokens.
 #[derive(Clone)]
@@ -26,17 +29,27 @@ impl PersonalReader {
     }
 
     pub(crate) fn open(&self, record: &SealedRecord) -> Option<PersonalData> {
-        let json = self.keys.open_stored(&record.salt, &record.personal.as_ref()?.bytes).ok()?;
-        serde_json::from_slice(&json).ok()
+        self.open_part(&record.salt, record.personal.as_ref()?)
+    }
+
+    fn open_part(&self, salt: &[u8; 32], part: &PersonalPart) -> Option<PersonalData> {
+        serde_json::from_slice(&self.keys.open_stored(salt, &part.bytes).ok()?).ok()
     }
 }
 
+/// Returns the names under which a search finds a record: those of its persons, and the `sub` of its token.
+pub(crate) fn names_in(personal: &PersonalData) -> impl Iterator<Item = (PersonName, PersonRole)> {
+    let pseudonym = PersonName::of_pseudonym(&personal.regional_subject);
+    personal.names().chain([(pseudonym, PersonRole::Subject)])
+}
+
 impl PersonIndex for PersonalReader {
-    fn names(&self, record: &SealedRecord) -> Option<Vec<PersonName>> {
-        Some(self.open(record)?.names().map(|(name, _)| name).collect())
+    fn names(&self, salt: &[u8; 32], part: &PersonalPart) -> Option<Vec<PersonDigest>> {
+        let personal = self.open_part(salt, part)?;
+        Some(names_in(&personal).map(|(name, _)| self.digest(&name)).collect())
     }
 
-    fn tag(&self, name: &PersonName, tile: RecordId) -> [u8; 4] {
-        self.tags.tile_tag(name, tile.log.0, tile.seq)
+    fn index_key(&self) -> Zeroizing<[u8; 32]> {
+        self.tags.index_key()
     }
 }

@@ -85,7 +85,7 @@ impl Custodian {
             let (tiles, records) = self.select(log, &due, &head, rules).await?;
             self.announce(log, &records, rules).await?;
             for tile in tiles {
-                rows.delete_records(tile, &records, rules, &self.persons).await?;
+                rows.delete_records(tile, &records, rules).await?;
             }
             deleted += records.iter().map(|range| range.end - range.start).sum::<u64>();
         }

@@ -28,15 +28,15 @@ use tokio::task::JoinSet;
 use super::*;
 
 const DAY: Ttl = Ttl::from_seconds(86_400);
-const ISSUER: &str = "https://login.example";
+pub(crate) const ISSUER: &str = "https://login.example";
 
 const fn at(seconds: u64) -> UnixTime {
     UnixTime::from_seconds(seconds)
 }
 
-struct Lab(
-    Custodian,
-    Arc<FaultyStore>,
+pub(crate) struct Lab(
+    pub(crate) Custodian,
+    pub(crate) Arc<FaultyStore>,
     Arc<Anchors>,
     #[expect(dead_code, reason = "it ends the writer")] JoinSet<()>,
 );
@@ -53,7 +53,7 @@ impl TrustedHeads for Anchors {
 
 impl Lab {
     /// Returns a log of two tiles and a bit. Record `n` is from the second `n`, and of the user `n % 100`.
-    async fn new() -> Self {
+    pub(crate) async fn new() -> Self {
         Self::with(token).await
     }
 
@@ -82,7 +82,7 @@ impl Lab {
             guests: BTreeMap::new(),
         };
         let (persons, past) = (PersonalReader::new(keys), Some(at(600).plus(DAY)));
-        assert_eq!(store.retention().pack(at(9_000), &persons).await, Ok(2));
+        assert_eq!(store.retention().pack(at(9_000)).await, Ok(2));
         let anchors = Arc::new(Anchors::default());
         let heads = Arc::clone(&anchors) as Arc<dyn TrustedHeads>;
         let custodian =

@@ -16,13 +16,13 @@ use exequatur_platform::{
     telemetry::health::{Condition, Health},
 };
 use exequatur_policy::{config::AuditStream, machine::MachineName, trust::Upstream};
-use exequatur_retention::PersonalReader;
 use exequatur_revocation::ViewReport;
 use exequatur_store::{Store, TrustedHeads};
 
 use super::{
     active::ActiveRevision,
     maintenance::{Conditions, Maintenance, RevisionView},
+    person_index::{index_own_log, measure_index, review_index},
     retention::apply_periods,
     tasks::Tasks,
 };
@@ -68,7 +68,6 @@ pub(super) fn region_tasks(serving: &TaskParts) -> Tasks {
             move || RevisionView::from(&*active)
         }),
         conditions: Conditions::register(health),
-        persons: PersonalReader::new(active.facade.load().personal_keys().clone()),
         revocations: Arc::clone(&state.revocations),
         indexes: Arc::clone(&state.indexes),
         metrics: Arc::clone(&state.metrics),
@@ -78,6 +77,9 @@ pub(super) fn region_tasks(serving: &TaskParts) -> Tasks {
     };
     parts.spawn(maintenance.run());
     parts.forever(apply_periods(serving.clone()));
+    parts.forever(index_own_log(serving.clone()));
+    parts.forever(review_index(serving.clone()));
+    parts.forever(measure_index(serving.clone()));
     if store.is_shared() {
         parts.forever(Arc::clone(&state.view_age).watch_pauses());
     }

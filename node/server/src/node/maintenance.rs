@@ -18,7 +18,6 @@ use exequatur_platform::{
     },
 };
 use exequatur_providers::{Introspector, IssuerStatus, KeySets, UserApiClient};
-use exequatur_retention::PersonalReader;
 use exequatur_revocation::{SharedView, StatusIndexes};
 use exequatur_store::Store;
 use futures_util::{StreamExt as _, stream};
@@ -73,7 +72,6 @@ pub(super) struct Maintenance {
     pub(super) audit: AuditLog,
     pub(super) counted: Arc<CountedRefusals>,
     pub(super) revision: Box<dyn Fn() -> RevisionView + Send + Sync>,
-    pub(super) persons: PersonalReader,
     pub(super) revocations: Arc<SharedView>,
     pub(super) indexes: Arc<StatusIndexes>,
     pub(super) metrics: Arc<Metrics>,
@@ -110,7 +108,7 @@ impl Maintenance {
             let Some(before) = self.deletable_before() else { continue };
             if let Err(error) = self.store.purge(before).await {
                 tracing::warn!(%error, "cannot delete expired rows from the database");
-            } else if let Err(error) = self.store.retention().pack(before, &self.persons).await {
+            } else if let Err(error) = self.store.retention().pack(before).await {
                 tracing::warn!(%error, "cannot pack audit records");
             }
         }

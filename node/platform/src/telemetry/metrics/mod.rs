@@ -135,6 +135,8 @@ pub struct AuditMeters {
     pub records: Counter,
     /// The number of records that were saved again, because the database had lost them.
     pub restored: Counter,
+    /// The number of records in the region's logs that the index of persons does not cover.
+    pub unindexed: Gauge,
     /// The number of records per transaction.
     pub batch_records: Histogram,
     /// The time of a commit in seconds.
@@ -337,7 +339,12 @@ impl AuditMeters {
         registry.register("audit_fsync_seconds", "Time of one commit", fsync_seconds.clone());
         let records = add(registry, "audit_records", "Audit records committed");
         let restored = add(registry, "audit_records_restored", "Lost audit records saved again");
-        Self { records, restored, batch_records, fsync_seconds }
+        let unindexed = add(
+            registry,
+            "audit_unindexed_records",
+            "Audit records that a search for a person decrypts",
+        );
+        Self { records, restored, unindexed, batch_records, fsync_seconds }
     }
 }
 

@@ -34,7 +34,7 @@ async fn maintenance_of(ledger: SharedLedger, wall: UnixTime) -> (Maintenance, T
     let store: Arc<dyn Store> = FaultyStore::new().await;
     let personal = Versions::only(ReaderKey::new(&[2; 32]));
     let (audit, _writer) =
-        open_log(Arc::clone(&store), Arc::clone(&seams.entropy), personal.clone()).await.unwrap();
+        open_log(Arc::clone(&store), Arc::clone(&seams.entropy), personal).await.unwrap();
     let issuer_keys = KeySets::new([], KeyAges::STANDARD, Arc::clone(&seams.clock)).unwrap();
     let issuer_keys = Arc::new(issuer_keys);
     let directory = tempfile::tempdir().unwrap();
@@ -47,7 +47,6 @@ async fn maintenance_of(ledger: SharedLedger, wall: UnixTime) -> (Maintenance, T
             introspectors: Vec::new(),
             user_apis: Vec::new(),
         }),
-        persons: PersonalReader::new(personal),
         revocations: Arc::new(SharedView::new(RegionNumber::FIRST, ledger)),
         indexes: Arc::new(StatusIndexes::new(&list, Arc::clone(&seams.entropy))),
         metrics: Arc::new(Metrics::new()),

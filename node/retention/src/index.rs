@@ -1,0 +1,133 @@
+//! Keeps the index of persons up to date. A search is complete without it, but slow.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use exequatur_audit::TILE_WIDTH;
+use exequatur_store::{IndexRules, IndexStep, LogId, RecordId};
+use tokio::time::{Instant, sleep};
+
+use crate::{Custodian, RetentionError};
+
+/// Background work rests three times as long as a step has taken, but no longer than this. On a busy machine
+/// most of a step is waiting, and the index must still keep up with the log.
+const REST_MAX: Duration = Duration::from_millis(500);
+/// The pause after a step that another node has prevented.
+const BUSY_PAUSE: Duration = Duration::from_millis(250);
+/// The number of such steps in a row after which a log is left to the other node for now.
+const BUSY_MAX: u32 = 8;
+
+/// How far a pass over the index has come. A new one begins at the first record of each log.
+#[derive(Default)]
+pub struct IndexPass {
+    /// The record with which the next step in each log begins.
+    positions: BTreeMap<LogId, u64>,
+    /// The number of tiles of each log for which nothing is left to do.
+    finished: BTreeMap<LogId, u64>,
+}
+
+impl IndexPass {
+    /// Returns whether the pass has done all that the first `size` records of a log need.
+    #[must_use]
+    pub fn has_finished(&self, log: LogId, size: u64) -> bool {
+        self.finished.get(&log) == Some(&(size / TILE_WIDTH))
+    }
+}
+
+/// The kind of work that a pass does.
+#[derive(Clone, Copy)]
+struct Work {
+    is_final: bool,
+    reviews: bool,
+    is_background: bool,
+}
+
+impl Custodian {
+    /// Brings the index of all logs up to date, as fast as possible. The last records of a log, which fill no
+    /// tile, stay without it. `is_final` is true from feature level 2 on, when no node erases without the index.
+    ///
+    /// # Errors
+    /// The database fails.
+    pub async fn update_index(&self, is_final: bool) -> Result<(), RetentionError> {
+        let work = Work { is_final, reviews: true, is_background: false };
+        self.index_logs(&mut IndexPass::default(), work).await
+    }
+
+    /// Does the same from where `pass` has stopped, with pauses and in turns with other nodes. Only a new pass
+    /// looks at old runs, so only that removes what has expired.
+    ///
+    /// # Errors
+    /// The database fails. The pass can go on later.
+    pub async fn review_index(
+        &self,
+        pass: &mut IndexPass,
+        is_final: bool,
+    ) -> Result<(), RetentionError> {
+        self.index_logs(pass, Work { is_final, reviews: true, is_background: true }).await
+    }
+
+    /// Indexes the first `size` records of one log in the background, and leaves existing runs to the review.
+    ///
+    /// # Errors
+    /// The database fails. The pass can go on later.
+    pub async fn extend_index(
+        &self,
+        pass: &mut IndexPass,
+        log: LogId,
+        size: u64,
+        is_final: bool,
+    ) -> Result<(), RetentionError> {
+        self.index_log(pass, log, size, Work { is_final, reviews: false, is_background: true })
+            .await
+    }
+
+    async fn index_logs(&self, pass: &mut IndexPass, work: Work) -> Result<(), RetentionError> {
+        for found in self.store.retention().indexed_logs().await? {
+            if !pass.has_finished(found.log, found.size) {
+                self.index_log(pass, found.log, found.size, work).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn index_log(
+        &self,
+        pass: &mut IndexPass,
+        log: LogId,
+        size: u64,
+        work: Work,
+    ) -> Result<(), RetentionError> {
+        let review = if work.reviews { Some(self.holds().await?.revision) } else { None };
+        let mut prevented = 0;
+        while prevented < BUSY_MAX {
+            let rules = IndexRules {
+                now: self.clock.now(),
+                keep: self.settings.keep,
+                is_final: work.is_final,
+                review,
+                takes_turns: work.is_background,
+            };
+            let from = RecordId { log, seq: pass.positions.get(&log).copied().unwrap_or_default() };
+            let began = Instant::now();
+            match self.store.retention().index_step(from, size, &rules, &self.persons).await? {
+                IndexStep::Done(position) => {
+                    pass.positions.insert(log, position);
+                    pass.finished.insert(log, size / TILE_WIDTH);
+                    break;
+                }
+                IndexStep::Next(position) => {
+                    pass.positions.insert(log, position);
+                    prevented = 0;
+                    if work.is_background {
+                        sleep((began.elapsed() * 3).min(REST_MAX)).await;
+                    }
+                }
+                IndexStep::Busy if work.is_background => {
+                    prevented += 1;
+                    sleep(BUSY_PAUSE).await;
+                }
+                IndexStep::Busy => {}
+            }
+        }
+        Ok(())
+    }
+}

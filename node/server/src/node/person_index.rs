@@ -1,0 +1,80 @@
+//! Keeps the index by which a person's records are found, so that no request pays for it.
+
+use std::{convert::Infallible, time::Duration};
+
+use exequatur_ledger::Feature;
+use exequatur_platform::{clock::every, error_chain::with_causes};
+use exequatur_retention::{IndexPass, RetentionError, interval};
+use exequatur_store::INDEX_STEP_RECORDS;
+
+use super::background_tasks::TaskParts;
+
+/// The interval at which the node looks at the size of its log, which it has in memory.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval at which it asks the database about all logs.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Follows the node's own log. That has a task of its own, because a review can last for days after an update.
+pub(super) async fn index_own_log(serving: TaskParts) -> Infallible {
+    let (mut look, mut pass) = (every(LOOK_INTERVAL), IndexPass::default());
+    loop {
+        look.tick().await;
+        let log = serving.store.log();
+        let size = serving.state.audit.head().size / INDEX_STEP_RECORDS * INDEX_STEP_RECORDS;
+        if size == 0 || pass.has_finished(log, size) {
+            continue;
+        }
+        let Ok(custodian) = serving.custodian() else { continue };
+        if let Err(error) = custodian.extend_index(&mut pass, log, size, is_final(&serving)).await {
+            warn(&error);
+            tokio::time::sleep(REVIEW_INTERVAL).await;
+        }
+    }
+}
+
+/// Indexes what is left in all logs, also in those of machines that are gone or run 0.2.0. It looks at the old
+/// runs as often as personal parts expire.
+pub(super) async fn review_index(serving: TaskParts) -> Infallible {
+    let clock = &serving.seams.clock;
+    let (mut pass, mut began) = (IndexPass::default(), clock.monotonic());
+    let mut pause = REVIEW_INTERVAL;
+    loop {
+        if let Ok(custodian) = serving.custodian() {
+            let period = interval(&custodian.settings);
+            if clock.monotonic() >= began + period {
+                pass = IndexPass::default();
+                began = clock.monotonic();
+            }
+            pause = period.min(REVIEW_INTERVAL);
+            if let Err(error) = custodian.review_index(&mut pass, is_final(&serving)).await {
+                warn(&error);
+                pause = REVIEW_INTERVAL;
+            }
+        }
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// Reports how many records a search must decrypt.
+pub(super) async fn measure_index(serving: TaskParts) -> Infallible {
+    let mut look = every(REVIEW_INTERVAL);
+    loop {
+        look.tick().await;
+        // The review reports a database that fails.
+        let Ok(logs) = serving.store.retention().indexed_logs().await else { continue };
+        let records = logs.iter().map(|log| log.unindexed).fold(0, u64::saturating_add);
+        serving.state.metrics.audit.unindexed.set(i64::try_from(records).unwrap_or(i64::MAX));
+    }
+}
+
+/// Returns whether no node of 0.2.0 can run any more, which would erase parts and leave their entries.
+fn is_final(serving: &TaskParts) -> bool {
+    serving.state.revocations.ledger().load().ledger.has_feature(Feature::Erasures)
+}
+
+fn warn(error: &RetentionError) {
+    tracing::warn!(
+        error = with_causes(error),
+        "cannot update the index of persons, so a search may be slow: the node tries again"
+    );
+}
