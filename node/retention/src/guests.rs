@@ -138,7 +138,7 @@ impl Custodian {
                     self.announce(log, &records, &sweep.rules).await?;
                     let rows = self.store.retention();
                     for tile in tiles {
-                        rows.delete_records(tile, &records, rules, &self.persons).await?;
+                        rows.delete_records(tile, &records, rules).await?;
                     }
                     deleted += records.iter().map(|range| range.end - range.start).sum::<u64>();
                 }
