@@ -72,6 +72,11 @@ pub(super) trait Backend: Send + Sync + 'static {
     /// Removes the copies of the database that killed processes have left, because no erasure reaches them.
     fn remove_abandoned_copies(&self) {}
 
+    /// Implements [`RetentionStore::purge_erased`](crate::RetentionStore::purge_erased).
+    fn truncate_log(&self) -> impl Future<Output = Result<(), StoreError>> + Send {
+        std::future::ready(Ok(()))
+    }
+
     /// Returns the identity of the server.
     fn server(&self) -> impl Future<Output = Result<ServerIdentity, StoreError>> + Send;
 

@@ -164,6 +164,14 @@ pub trait RetentionStore: Send + Sync {
 
     /// Deletes the stored data with these ids.
     fn delete_stored<'a>(&'a self, ids: &'a [[u8; 32]]) -> BoxFuture<'a, Result<(), StoreError>>;
+
+    /// Removes from SQLite's files what was erased or deleted before this call: it moves the write-ahead
+    /// log into the database, and truncates it. It does nothing on PostgreSQL, whose log is the server's.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::Unavailable`] if a reader, such as a backup, needs the log for more than some
+    /// seconds. The old data is then still in the files, and the call can be repeated.
+    fn purge_erased(&self) -> BoxFuture<'_, Result<(), StoreError>>;
 }
 
 impl<B: Backend> RetentionStore for B {
@@ -229,6 +237,10 @@ impl<B: Backend> RetentionStore for B {
         persons: &'a dyn PersonIndex,
     ) -> BoxFuture<'a, Result<IndexStep, StoreError>> {
         Box::pin(index_step(self, from, end, rules, persons))
+    }
+
+    fn purge_erased(&self) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(self.guard(self.truncate_log()))
     }
 
     fn stored_after(

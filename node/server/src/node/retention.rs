@@ -118,8 +118,11 @@ async fn erase_and_prune(custodian: &Custodian, archives: &Archiver) -> Result<(
     if let records @ 1.. = custodian.erase_expired().await? {
         tracing::info!(records, "erased expired personal data from the audit log");
     }
+    // Also if nothing was due: the last attempt may have failed, and expired tokens were deleted since.
+    // A failure does not keep records from being deleted.
+    let purged = custodian.store.retention().purge_erased().await;
     if let records @ 1.. = custodian.prune(archives).await? {
         tracing::info!(records, "deleted expired records of the audit log");
     }
-    Ok(())
+    Ok(purged?)
 }

@@ -9,6 +9,7 @@ mod append;
 mod chunk;
 mod copy;
 mod open;
+mod truncate;
 
 use std::{
     path::PathBuf,
@@ -90,6 +91,10 @@ impl Backend for SqliteStore {
 
     fn remove_abandoned_copies(&self) {
         copy::remove_abandoned_snapshot(&self.path);
+    }
+
+    async fn truncate_log(&self) -> Result<(), StoreError> {
+        truncate::truncate_log(&self.path, &self.writer).await
     }
 
     async fn server(&self) -> Result<ServerIdentity, StoreError> {
@@ -302,7 +307,7 @@ mod tests {
     };
 
     /// Creates a new database and returns it with its directory.
-    async fn new_database() -> (tempfile::TempDir, SqliteStore) {
+    pub(super) async fn new_database() -> (tempfile::TempDir, SqliteStore) {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("region.db");
         let region = RegionId::new("eu-central").unwrap();

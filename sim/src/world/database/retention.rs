@@ -35,6 +35,11 @@ impl RetentionStore for Connection {
         })
     }
 
+    /// The simulated database has no files.
+    fn purge_erased(&self) -> Answer<'_, ()> {
+        Box::pin(ready(Ok(())))
+    }
+
     fn due_tiles(&self, _: LogId, _: u64, _: &Retention) -> Answer<'_, Vec<u64>> {
         Box::pin(ready(Ok(Vec::new())))
     }
