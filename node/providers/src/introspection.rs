@@ -68,6 +68,8 @@ struct Answers {
     inactive: LruCache<[u8; 32], Duration>,
     /// The tokens that were active when they were last introspected.
     proven: LruCache<[u8; 32], ()>,
+    /// The number of times that `active` was emptied.
+    generation: u64,
 }
 
 /// The reason why a provider's introspection endpoint cannot be used.
@@ -148,6 +150,7 @@ impl Introspector {
                 active: LruCache::new(ANSWERS_MAX),
                 inactive: LruCache::new(ANSWERS_MAX),
                 proven: LruCache::sparse(PROVEN_MAX),
+                generation: 0,
             }),
             endpoint_state: Mutex::default(),
         })
@@ -165,12 +168,12 @@ impl Introspector {
         token: &str,
     ) -> Result<Option<Arc<VerifiedToken>>, IntrospectionError> {
         let digest = sha256(token.as_bytes());
-        let is_proven = {
+        let (is_proven, generation) = {
             let answers = lock(&self.answers);
             if let Some(known) = answers.find(&digest, self.clock.monotonic()) {
                 return Ok(known);
             }
-            answers.proven.contains(&digest)
+            (answers.proven.contains(&digest), answers.generation)
         };
         let questions = if is_proven { &self.proven } else { &self.unproven };
         let _permit = questions.begin(client).ok_or(IntrospectionError::Busy)?;
@@ -188,8 +191,19 @@ impl Introspector {
             self.note(verified.as_ref().err());
         }
         let verified = verified?;
-        lock(&self.answers).keep(digest, asked_at, verified.clone());
+        let mut answers = lock(&self.answers);
+        // The response may be about a person who was erased while the provider answered.
+        if answers.generation == generation {
+            answers.keep(digest, asked_at, verified.clone());
+        }
         Ok(verified)
+    }
+
+    /// Forgets the responses with claims, also those that are on their way. Only digests of tokens stay.
+    pub fn forget_answers(&self) {
+        let mut answers = lock(&self.answers);
+        answers.generation += 1;
+        answers.active.clear();
     }
 
     /// Checks the endpoint with a made-up token until it answers, so that wrong credentials are

@@ -71,6 +71,17 @@ impl Bench {
 }
 
 #[tokio::test]
+async fn a_forgotten_response_is_asked_for_again() {
+    let bench = Bench::new(Pages::open(), false);
+    bench.answer(true);
+    assert!(bench.ask("web", "a").await.unwrap().is_some());
+    bench.answer(false);
+    assert!(bench.ask("web", "a").await.unwrap().is_some());
+    bench.introspector.forget_answers();
+    assert!(bench.ask("web", "a").await.unwrap().is_none());
+}
+
+#[tokio::test]
 async fn credentials_are_in_the_header_or_in_the_form() {
     for (post, header, form) in [
         (false, Some("Basic ZXUrY2VudHJhbDpzMyUyQmNyZXQlMkYlM0Q="), ""),

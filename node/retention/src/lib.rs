@@ -4,6 +4,7 @@
 //! [`exequatur_audit::Retention`] has the rules, and [`exequatur_store::RetentionStore`] changes the
 //! rows. Deletions, holds and requests about persons are recorded before they take effect.
 
+mod caches;
 mod census;
 mod erase;
 mod erasures;
@@ -31,6 +32,7 @@ use exequatur_policy::config::Audit;
 use exequatur_store::{LogId, Store, StoreError, TrustedHeads};
 
 pub use self::{
+    caches::{ANNOUNCEMENT_INTERVAL, announced_erasure},
     erasures::{Eraser, EraserParts, ErasureLedger, ProposalFuture, UnsentOrders},
     holds::HoldError,
     index::IndexPass,

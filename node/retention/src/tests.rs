@@ -41,6 +41,20 @@ pub(crate) struct Lab(
     #[expect(dead_code, reason = "it ends the writer")] JoinSet<()>,
 );
 
+#[tokio::test]
+async fn each_announcement_of_an_erasure_has_a_new_number() {
+    let lab = Lab::new().await;
+    let store = lab.0.store.as_ref();
+    assert_eq!(announced_erasure(store).await, Ok(0));
+    // Two machines announce at once.
+    let both = tokio::join!(lab.0.announce_erasure(), lab.0.announce_erasure());
+    assert!(matches!(both, (Ok(()), Ok(()))), "{both:?}");
+    let first = announced_erasure(store).await.unwrap();
+    assert!(first > 2, "a database that has gone back would repeat a count");
+    lab.0.announce_erasure().await.unwrap();
+    assert!(announced_erasure(store).await.unwrap() > first);
+}
+
 /// Stands for the ledger.
 #[derive(Default)]
 struct Anchors(Mutex<BTreeMap<LogId, Head>>);

@@ -143,6 +143,16 @@ impl UserApiClient {
         AccountFacts::Unanswered(since.unwrap_or_else(|| self.requests.clock.now()))
     }
 
+    /// Forgets all answers, also those that are on their way. The next refresh of each user asks again.
+    pub fn forget_answers(&self) {
+        lock(&self.answers).clear();
+    }
+
+    /// Forgets the oldest answers, as far as they no longer count.
+    pub fn forget_expired(&self) {
+        remove_expired(&mut lock(&self.answers), self.requests.clock.monotonic());
+    }
+
     /// Sends the control request, and notes whether the API has an outage.
     pub async fn check(&self) {
         let now = self.requests.clock.now();
@@ -235,12 +245,7 @@ impl UserApiClient {
         if let Some(known) = answers.peek(&key).filter(|known| known.get().is_none_or(counts)) {
             return Arc::clone(known);
         }
-        let is_over = |question: &Arc<OnceCell<Answer>>| {
-            question.get().map_or(Arc::strong_count(question) == 1, |answer| answer.until <= now)
-        };
-        while answers.peek_lru().is_some_and(|(_, oldest)| is_over(oldest)) {
-            answers.pop_lru();
-        }
+        remove_expired(&mut answers, now);
         let question = Arc::default();
         answers.put(key, Arc::clone(&question));
         question
@@ -283,4 +288,13 @@ async fn in_time<T>(work: impl Future<Output = Result<T, ApiFault>>) -> Result<T
     within(WAIT_MAX, work)
         .await
         .unwrap_or(Err(ApiFault::Fetch(FetchError::Deadline { limit: WAIT_MAX })))
+}
+
+fn remove_expired(answers: &mut LruCache<[u8; 32], Arc<OnceCell<Answer>>>, now: Duration) {
+    let is_over = |question: &Arc<OnceCell<Answer>>| {
+        question.get().map_or(Arc::strong_count(question) == 1, |answer| answer.until <= now)
+    };
+    while answers.peek_lru().is_some_and(|(_, oldest)| is_over(oldest)) {
+        answers.pop_lru();
+    }
 }

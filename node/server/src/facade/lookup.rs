@@ -44,6 +44,7 @@ pub(super) async fn find_opaque(
     if let Some(known) = facade.tokens.find(&digest) {
         return Ok(Some(known));
     }
+    let generation = facade.tokens.generation();
     let stored = find_stored(facade, digest, sender).await?;
     // A stand-in stores the tokens of all its issuers in one database.
     let issuer = facade.policy.issuer.as_str();
@@ -51,7 +52,7 @@ pub(super) async fn find_opaque(
     let token = stored.and_then(|stored| RegionalToken::from_stored(&stored, issuer));
     let Some(token) = token else { return Ok(None) };
     let token = Arc::new(token.open(&facade.seal));
-    facade.tokens.keep(&digest, &token);
+    facade.tokens.keep_stored(&digest, &token, generation);
     Ok(Some(token))
 }
 
@@ -62,11 +63,12 @@ pub(super) async fn add_stored_claims(
     token: Arc<RegionalToken>,
 ) -> Result<Option<Arc<RegionalToken>>, StoredTokenError> {
     let Some(id) = token.stored_id() else { return Ok(Some(token)) };
+    let generation = facade.tokens.generation();
     let Some(stored) = find_stored(facade, id, LookupSender::Stranger).await? else {
         return Ok(None);
     };
     let token = Arc::new(Arc::unwrap_or_clone(token).complete(stored));
-    facade.tokens.keep(&sha256(text.as_bytes()), &token);
+    facade.tokens.keep_stored(&sha256(text.as_bytes()), &token, generation);
     Ok(Some(token))
 }
 

@@ -41,4 +41,4 @@ pub use state::{
     Facade,
     documents::{Documents, DocumentsError},
 };
-pub(crate) use state::{ServedRegion, SharedState};
+pub(crate) use state::{ServedRegion, SharedState, forgetting::forget_personal_data};

@@ -26,7 +26,7 @@ use super::{
     retention::apply_periods,
     tasks::Tasks,
 };
-use crate::facade::SharedState;
+use crate::facade::{SharedState, forget_personal_data};
 
 /// The parts of a node from which its tasks are created.
 #[derive(Clone)]
@@ -76,6 +76,8 @@ pub(super) fn region_tasks(serving: &TaskParts) -> Tasks {
         directory: resolve(&configured.directory, &configured.compiled.settings.cluster.directory),
     };
     parts.spawn(maintenance.run());
+    let endpoints = active.facade.clone();
+    parts.forever(forget_personal_data(Arc::clone(store), move || endpoints.load()));
     parts.forever(apply_periods(serving.clone()));
     parts.forever(index_own_log(serving.clone()));
     parts.forever(review_index(serving.clone()));

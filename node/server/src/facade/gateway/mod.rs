@@ -20,6 +20,7 @@ use exequatur_exchange::{
     },
     introspection::Introspection,
 };
+use exequatur_policy::region_policy::TokenForm;
 use exequatur_verify::jose::{ProofRequest, base64url, sha256};
 use http::{HeaderMap, HeaderName, HeaderValue, header::AUTHORIZATION, request::Parts};
 
@@ -248,6 +249,7 @@ async fn exchange(
         ("resource", conditions.resource()),
         ("scope", scope.as_str()),
     ]);
+    let generation = call.facade.swapped.generation();
     let issued = exchange_for_gateway(call, client, &form).await?;
     let text = issued.token.as_str();
     let found = TokenLookup::find(call.facade, text).await?;
@@ -258,8 +260,9 @@ async fn exchange(
             token: Arc::clone(regional),
             headers: headers.clone(),
             until: reusable_until(&issued.authorization),
+            is_stored: !matches!(issued.authorization.token.form, TokenForm::Jwt),
         };
-        call.facade.swapped.keep(key, swapped);
+        call.facade.swapped.keep(key, swapped, generation);
     }
     Ok(TokenVerdict { token, as_of, headers })
 }

@@ -27,6 +27,7 @@ use serde_json::json;
 use crate::facade::{
     call::fresh_nonce,
     pipeline::serve,
+    state::forgetting::Forget,
     tests::lab::{Lab, ORDERS, PAYROLL, by_gateway, files, policy, read},
 };
 
@@ -53,6 +54,22 @@ async fn swapped(lab: &Lab, resource: &str, global_token: &str) -> String {
     let said = swap(lab, resource, global_token).await;
     assert_eq!(said.status, 200);
     said.header("authorization").strip_prefix("Bearer ").unwrap().to_owned()
+}
+
+#[tokio::test]
+async fn exchanged_tokens_are_forgotten_after_an_erasure() {
+    let lab = Lab::start().await;
+    lab.confirm();
+    let global_token = lab.provider_token("1");
+    let signed = swapped(&lab, ORDERS, &global_token).await;
+    let opaque = swapped(&lab, PAYROLL, &global_token).await;
+    lab.facade.forget(Forget::Old);
+    assert_eq!(swapped(&lab, PAYROLL, &global_token).await, opaque);
+    lab.facade.forget(Forget::StoredClaims);
+    assert_ne!(swapped(&lab, PAYROLL, &global_token).await, opaque);
+    assert_eq!(swapped(&lab, ORDERS, &global_token).await, signed, "it needs no database");
+    lab.facade.forget(Forget::Everything);
+    assert_ne!(swapped(&lab, ORDERS, &global_token).await, signed);
 }
 
 #[tokio::test]

@@ -3,6 +3,9 @@
 //! A hit saves only the signature check. The caller must still check the token's times, its
 //! issuer's current keys and its revocation. A token is cached when it is used for the second time,
 //! because most tokens are exchanged only once.
+//!
+//! For an opaque or wrapped token, a hit also saves the query for its stored claims. So an erasure must
+//! empty the cache: see [`forgetting`](super::forgetting).
 
 use std::{
     num::NonZeroUsize,
@@ -24,7 +27,19 @@ pub(crate) struct TokenCache<T> {
     meters: CacheMeters,
 }
 
+/// The number of times that a cache was emptied. A request takes it before it reads the database. If it
+/// has changed when the answer arrives, the answer may be from before an erasure, and is not cached.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Generation(u64);
+
+impl Generation {
+    pub(super) const fn advance(&mut self) {
+        self.0 += 1;
+    }
+}
+
 struct CacheState<T> {
+    generation: Generation,
     tokens: LruCache<[u8; 32], Arc<T>>,
     /// Parts of the digests of tokens that were used once; a newer token replaces an older one. A
     /// false match only caches a token one use too early.
@@ -35,7 +50,11 @@ impl<T> TokenCache<T> {
     /// Creates an empty cache.
     #[must_use]
     pub(crate) fn new(meters: CacheMeters) -> Self {
-        let kept = CacheState { tokens: LruCache::new(ENTRIES_MAX), seen: vec![0; SEEN_MAX] };
+        let kept = CacheState {
+            generation: Generation::default(),
+            tokens: LruCache::new(ENTRIES_MAX),
+            seen: vec![0; SEEN_MAX],
+        };
         Self { kept: Mutex::new(kept), meters }
     }
 
@@ -47,16 +66,39 @@ impl<T> TokenCache<T> {
         found
     }
 
-    /// Caches a verified token if this is not its first use.
+    /// Caches a verified token if this is not its first use. It must have only what its sender has sent.
     pub(crate) fn keep(&self, digest: &[u8; 32], token: &Arc<T>) {
+        lock(&self.kept).keep(digest, token);
+    }
+
+    /// Returns the argument for a later call of [`Self::keep_stored`].
+    pub(crate) fn generation(&self) -> Generation {
+        lock(&self.kept).generation
+    }
+
+    /// Caches a token with claims from the database, unless the cache was emptied since `read_in`.
+    pub(crate) fn keep_stored(&self, digest: &[u8; 32], token: &Arc<T>, read_in: Generation) {
         let mut kept = lock(&self.kept);
-        if kept.was_seen_before(digest) {
-            kept.tokens.put(*digest, Arc::clone(token));
+        if kept.generation == read_in {
+            kept.keep(digest, token);
         }
+    }
+
+    /// Forgets all tokens.
+    pub(super) fn empty(&self) {
+        let mut kept = lock(&self.kept);
+        kept.generation.advance();
+        kept.tokens.clear();
     }
 }
 
 impl<T> CacheState<T> {
+    fn keep(&mut self, digest: &[u8; 32], token: &Arc<T>) {
+        if self.was_seen_before(digest) {
+            self.tokens.put(*digest, Arc::clone(token));
+        }
+    }
+
     fn was_seen_before(&mut self, digest: &[u8; 32]) -> bool {
         let [slot, mark] = [0, 8].map(|at| {
             let part = digest.get(at..at + 8).and_then(|bytes| bytes.try_into().ok());
@@ -99,5 +141,19 @@ mod tests {
         assert_eq!(lock(&cache.kept).tokens.len(), ENTRIES_MAX.get());
         assert_eq!(cache.find(&digests[0]), None);
         assert!(cache.find(digests.last().unwrap()).is_some());
+    }
+
+    #[test]
+    fn a_lookup_that_has_raced_an_erasure_is_not_cached() {
+        let cache = cache();
+        let digest = sha256(b"a");
+        let token = Arc::new(1);
+        cache.keep(&digest, &token);
+        let before = cache.generation();
+        cache.empty();
+        cache.keep_stored(&digest, &token, before);
+        assert_eq!(cache.find(&digest), None);
+        cache.keep_stored(&digest, &token, cache.generation());
+        assert_eq!(cache.find(&digest), Some(token));
     }
 }

@@ -3,6 +3,7 @@
 mod cache;
 mod counted_signals;
 pub(super) mod documents;
+pub(super) mod forgetting;
 pub(super) mod forwarded_logouts;
 pub(super) mod logout_channels;
 mod outages;

@@ -17,6 +17,7 @@ use http::HeaderMap;
 use lru::LruCache;
 use tokio::sync::{Mutex as AsyncMutex, MutexGuard as AsyncMutexGuard};
 
+use super::cache::Generation;
 use crate::facade::message::refused::RequestRefusal;
 
 /// The maximum number of cached tokens. With about 8 KiB for each, they use 64 MiB.
@@ -32,14 +33,21 @@ pub(crate) struct SwappedToken {
     pub(crate) headers: HeaderMap,
     /// The time from which a new token is needed.
     pub(crate) until: UnixTime,
+    /// True if the token is opaque or wrapped, so that its claims are from the database.
+    pub(crate) is_stored: bool,
 }
 
 /// Regional tokens by gateway, global token, resource and scopes.
 pub(crate) struct SwappedTokens {
-    kept: Mutex<LruCache<[u8; 32], Arc<SwappedToken>>>,
+    kept: Mutex<KeptTokens>,
     /// The exchanges in progress.
     turns: Mutex<HashMap<[u8; 32], Slot>>,
     meters: CacheMeters,
+}
+
+struct KeptTokens {
+    generation: Generation,
+    tokens: LruCache<[u8; 32], Arc<SwappedToken>>,
 }
 
 /// The refusal of the exchange in progress, for the requests that wait for it.
@@ -55,21 +63,43 @@ pub(crate) struct ExchangeTurn<'t> {
 impl SwappedTokens {
     /// Creates an empty cache.
     pub(crate) fn new(meters: CacheMeters) -> Self {
-        let kept = Mutex::new(LruCache::sparse(TOKENS_MAX));
+        let tokens = LruCache::sparse(TOKENS_MAX);
+        let kept = Mutex::new(KeptTokens { generation: Generation::default(), tokens });
         Self { kept, turns: Mutex::default(), meters }
     }
 
     /// Returns the token under a key, unless a new one is needed.
     pub(crate) fn find(&self, key: &[u8; 32], now: UnixTime) -> Option<Arc<SwappedToken>> {
-        let found = lock(&self.kept).get(key).filter(|token| now < token.until).map(Arc::clone);
+        let found =
+            lock(&self.kept).tokens.get(key).filter(|token| now < token.until).map(Arc::clone);
         let meter = if found.is_some() { &self.meters.hits } else { &self.meters.misses };
         meter.inc();
         found
     }
 
-    /// Caches a token.
-    pub(crate) fn keep(&self, key: [u8; 32], token: SwappedToken) {
-        lock(&self.kept).put(key, Arc::new(token));
+    /// Returns the argument for a later call of [`Self::keep`].
+    pub(crate) fn generation(&self) -> Generation {
+        lock(&self.kept).generation
+    }
+
+    /// Caches a token, unless tokens were forgotten since its exchange began.
+    pub(crate) fn keep(&self, key: [u8; 32], token: SwappedToken, began_in: Generation) {
+        let mut kept = lock(&self.kept);
+        if kept.generation == began_in {
+            kept.tokens.put(key, Arc::new(token));
+        }
+    }
+
+    /// Forgets the tokens that meet a condition, and those of the exchanges in progress.
+    pub(super) fn forget(&self, condition: impl Fn(&SwappedToken) -> bool) {
+        let mut kept = lock(&self.kept);
+        kept.generation.advance();
+        kept.remove(condition);
+    }
+
+    /// Forgets the tokens that are of no use any more.
+    pub(super) fn forget_expired(&self, now: UnixTime) {
+        lock(&self.kept).remove(|token| token.until <= now);
     }
 
     /// Returns the place of a request that needs a new token, or `None` if too many are waiting.
@@ -82,6 +112,16 @@ impl SwappedTokens {
         }
         let slot = Arc::clone(turns.entry(key).or_default());
         Some(ExchangeTurn { tokens: self, key, slot })
+    }
+}
+
+impl KeptTokens {
+    fn remove(&mut self, condition: impl Fn(&SwappedToken) -> bool) {
+        let found = self.tokens.iter().filter(|(_, token)| condition(token));
+        let keys: Vec<[u8; 32]> = found.map(|(key, _)| *key).collect();
+        for key in keys {
+            self.tokens.pop(&key);
+        }
     }
 }
 
