@@ -1,6 +1,9 @@
 //! Results on standard output: text for people, or one JSON object for programs.
 
-use std::io::{self, Write};
+use std::{
+    io::{self, Write},
+    time::Duration,
+};
 
 use clap::ValueEnum;
 pub(crate) use exequatur_operator::status::text::{count_with_noun, format_duration};
@@ -97,6 +100,18 @@ pub(crate) fn escape_controls(text: &str) -> String {
         }
     }
     escaped
+}
+
+/// Returns a display like [`progress_bar`] for a step of unknown length. It counts the time by itself.
+pub(crate) fn spinner(doing: &'static str) -> ProgressBar {
+    let style = ProgressStyle::with_template("{spinner} {msg}, {elapsed} so far");
+    let style = style.unwrap_or_else(|_| ProgressStyle::default_spinner());
+    let spinner = ProgressBar::new_spinner().with_style(style).with_message(doing);
+    let spinner = spinner.with_finish(ProgressFinish::AndClear);
+    if !spinner.is_hidden() {
+        spinner.enable_steady_tick(Duration::from_millis(200));
+    }
+    spinner
 }
 
 /// Returns a bar on standard error, which is hidden unless that is a terminal. Dropping it clears it.

@@ -9,7 +9,10 @@ use exequatur_store::{LogId, LogReader, LogRecord, PAGE_RECORDS_MAX, read_record
 use serde::Deserialize;
 
 use super::{
-    super::CliError,
+    super::{
+        CliError,
+        output::{progress_bar, spinner},
+    },
     Log,
     period::{Moment, period},
 };
@@ -70,12 +73,17 @@ impl Filter {
         period: &Range<UnixTime>,
         count: usize,
     ) -> Result<Vec<LogRecord>, CliError> {
+        let locating = spinner("finding the period");
         let mut unread = logs.records_between(log, period.clone()).await?;
+        drop(locating);
+        let progress = progress_bar("searching");
+        progress.set_length(unread.end.saturating_sub(unread.start));
         let mut found = Vec::new();
         while !unread.is_empty() && found.len() < count {
             let start = unread.end.saturating_sub(PAGE_RECORDS_MAX.into()).max(unread.start);
             let page = read_records(logs, log, start..unread.end).await?;
             found.extend(page.into_iter().filter(|record| self.selects(period, record)));
+            progress.inc(unread.end - start);
             unread.end = start;
         }
         Ok(found)

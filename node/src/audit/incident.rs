@@ -9,7 +9,6 @@ use exequatur_ledger::KeyThumbprint;
 use exequatur_server::admin::audit::SignIncidentReport;
 use exequatur_store::{Head, LogId};
 use exequatur_verify::jose::{KeyId, base64url};
-use indicatif::ProgressBar;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -17,6 +16,7 @@ use super::{
     super::{
         CliError, Exit, Output,
         keys::{refuse_existing, thumbprint, write},
+        output::spinner,
         run::system_seams,
     },
     Log,
@@ -118,6 +118,7 @@ impl Incident {
         let kid = KeyId::new(&base64url(self.kid.bytes()));
         let (_, issuer) = self.log.region_and_issuer()?;
         self.log.read(async |logs, log| {
+            let _progress = spinner("reading the log");
             let report = IncidentReport::read(logs, log, kid, until, issuer, now).await;
             report.map_err(|error| verify_error(&error))
         })
@@ -126,12 +127,11 @@ impl Incident {
     /// Waits until the node has made and signed the report. Each request waits for some seconds.
     fn ask_for_statement(&self) -> Result<String, CliError> {
         let request = SignIncidentReport { log: self.log.selected()?.into(), kid: self.kid };
-        let progress = ProgressBar::new_spinner().with_message("the node reads the log");
+        let _progress = spinner("the node reads the log");
         loop {
             if let Some(statement) = self.log.connection().send(&request)?.statement {
                 return Ok(statement);
             }
-            progress.tick();
         }
     }
 

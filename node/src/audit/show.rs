@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{
-    super::{CliError, Exit, Output},
+    super::{CliError, Exit, Output, output::progress_bar},
     Log, chain,
     filter::Filter,
     logs, personal,
@@ -238,6 +238,8 @@ async fn search(
     is_meant: impl Fn(&LogRecord) -> bool,
 ) -> Result<Vec<LogRecord>, CliError> {
     let mut found: Vec<LogRecord> = Vec::new();
+    let progress = progress_bar("searching");
+    progress.set_length(end);
     while end > 0 {
         let start = end.saturating_sub(u64::from(PAGE_RECORDS_MAX));
         let mut page = read_records(logs, log, start..end).await?;
@@ -250,6 +252,7 @@ async fn search(
         if begun.is_some() && oldest < begun {
             break;
         }
+        progress.inc(end - start);
         end = start;
     }
     Ok(found)

@@ -20,7 +20,11 @@ use exequatur_store::SqliteImage;
 use zeroize::Zeroizing;
 
 use crate::{
-    CliError, Exit, files::parent, operator::warn, output::count_with_noun, run::Runtime,
+    CliError, Exit,
+    files::parent,
+    operator::warn,
+    output::{count_with_noun, spinner},
+    run::Runtime,
     stream::is_stream,
 };
 
@@ -80,6 +84,7 @@ impl BackupInput {
             return Err(self.refused("it needs two shares: give --shares once, with both"));
         };
         let shares = [first.as_slice(), second.as_slice()];
+        let _progress = spinner("opening the backup");
         let opened = if is_stream(&self.file) {
             Backup::open(&mut stdin, shares, database)
         } else {

@@ -32,7 +32,7 @@ use crate::{
     action_log::record_share,
     keys::{refuse_existing, secrets},
     operator::warn,
-    output::count_with_noun,
+    output::{count_with_noun, spinner},
     run::{runtime, system_seams},
     stream::{is_stream, refuse_terminal},
 };
@@ -202,6 +202,7 @@ fn read_region(
         ));
     }
     let now = seams.clock.now();
+    let _progress = spinner("reading the database");
     let runtime = runtime()?;
     let database = location(&configured.compiled.settings, &configured.directory);
     let snapshot = match &database {
@@ -229,6 +230,7 @@ fn write(
     out: &mut dyn Write,
     entropy: &dyn Entropy,
 ) -> Result<BackupSummary, CliError> {
+    let _progress = spinner("writing the backup");
     let mut out = BufWriter::new(out);
     Ok(match database {
         Some(mut file) => draft.write(Some(&mut file), &mut out, entropy)?,

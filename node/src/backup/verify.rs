@@ -15,7 +15,7 @@ use serde::Serialize;
 use super::{BackupInput, describe};
 use crate::{
     CliError, Exit, Files, Output,
-    output::{count_with_noun, format_duration},
+    output::{count_with_noun, format_duration, spinner},
     run::{Runtime, runtime, system_seams},
 };
 
@@ -70,7 +70,10 @@ impl Verify {
         let scratch = self.scratch.clone().unwrap_or_else(std::env::temp_dir);
         let (backup, image) = self.input.open_with_database(&runtime, &scratch, None)?;
         let summary = backup.summary();
-        let checked = image.map(|mut image| runtime.block_on(image.check(&summary.region)));
+        let checked = image.map(|mut image| {
+            let _progress = spinner("checking the database");
+            runtime.block_on(image.check(&summary.region))
+        });
         let audit_records =
             checked.transpose().map_err(|error| self.input.refused(with_causes(&error)))?;
         let comparison = self.compare(&runtime, &backup)?;

@@ -12,7 +12,10 @@ use exequatur_archive::{LogPath, Repository, region_of, stored_regions};
 use indicatif::ProgressBar;
 
 use super::bucket::{BucketAccess, BucketFiles, bucket_place};
-use crate::{CliError, Exit, output::progress_bar};
+use crate::{
+    CliError, Exit,
+    output::{progress_bar, spinner},
+};
 
 /// A tar file, a folder or a bucket.
 pub(super) struct BundleFiles {
@@ -50,7 +53,10 @@ impl BundleFiles {
             links: BTreeSet::new(),
             progress,
         };
-        match if is_folder { files.list_folder() } else { files.list_tar() } {
+        let listing = spinner("listing the files");
+        let listed = if is_folder { files.list_folder() } else { files.list_tar() };
+        drop(listing);
+        match listed {
             Ok(()) => files.progress.set_length(files.places.len() as u64),
             Err(ListError::Unread(error)) => return Err(CliError::unread(root, error)),
             Err(ListError::Malformed(why)) => return Err(refused(root, &why)),
@@ -61,7 +67,9 @@ impl BundleFiles {
     /// Opens a tar file, a folder, or `s3://BUCKET/PREFIX`.
     pub(super) fn open_any(root: &Path, access: &BucketAccess) -> Result<Self, CliError> {
         let Some(place) = bucket_place(root) else { return Self::open(root) };
+        let listing = spinner("listing the files");
         let bucket = access.open(place)?;
+        drop(listing);
         let places: BTreeMap<_, _> = bucket.paths().into_iter().map(|path| (path, 0..0)).collect();
         let progress = progress_bar("verifying");
         progress.set_length(places.len() as u64);

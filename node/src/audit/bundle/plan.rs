@@ -20,6 +20,7 @@ use crate::{
         verify::tampering_error,
         verify_logs::examine,
     },
+    output::spinner,
 };
 
 /// The logs of a bundle, and those that it cannot have.
@@ -189,6 +190,7 @@ impl Plan {
         is_cut: bool,
         period: &Range<UnixTime>,
     ) -> Result<(), SelectionError> {
+        let _progress = spinner("finding the period");
         let chosen = choice.find(logs, log, None).await.map_err(unread(log))?;
         let records = logs.records_between(log, period.clone()).await.map_err(unread(log))?;
         let size = chosen.as_ref().map_or(0, |chosen| chosen.head.size);
