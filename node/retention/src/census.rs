@@ -13,7 +13,7 @@ use exequatur_policy::change::{AffectedData, Count};
 use exequatur_store::StoreError;
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::{Map, Value};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use crate::{Custodian, RetentionError};
 
@@ -75,7 +75,11 @@ impl Custodian {
         let deadline = Instant::now() + COUNTING_MAX;
         let mut is_complete = true;
         for stored in self.store.audit_logs().await? {
-            let records = self.store.records_between(stored.log, whole.clone()).await?;
+            let search = self.store.records_between(stored.log, whole.clone());
+            let Ok(records) = timeout_at(deadline, search).await else {
+                return Ok((numbers, false));
+            };
+            let records = records?;
             if records.is_empty() {
                 continue;
             }

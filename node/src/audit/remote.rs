@@ -44,6 +44,8 @@ impl<'a> RemoteLogs<'a> {
         loop {
             match self.node.send(&request).await {
                 Err(error) if error.cause() == Some(Cause::RateLimited) && pauses < PAUSES_MAX => {}
+                // The node continues a long search as long as it is asked for the result.
+                Err(error) if error.cause() == Some(Cause::InProgress) => pauses = 0,
                 answer => return answer.map_err(|error| self.fail(error)),
             }
             pauses += 1;

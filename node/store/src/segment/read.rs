@@ -170,6 +170,14 @@ pub(crate) async fn read_tile(
     Ok(LogTile { base, content: content.ok_or(altered(TILE_WIDTH))?.into_tile() })
 }
 
+/// The number of records whose rows one statement scans, so that it ends long before PostgreSQL's
+/// `statement_timeout`. It is a number of whole tiles, so packing hides nothing. The short logs of tests
+/// need several statements too.
+const SCANNED_AT_ONCE: u64 = if cfg!(test) { TILE_WIDTH } else { 512 * TILE_WIDTH };
+
+/// The size of a log, the ends of a period in the scanned rows, and the next tile and segment.
+type ScanColumns = (Option<i64>, Option<i64>, Option<i64>, Option<i64>, Option<i64>);
+
 /// Implements [`StreamStore::records_between`](crate::StreamStore::records_between). It reads the
 /// small columns of all rows, because a clock may have been set back.
 pub(crate) async fn records_between(
@@ -181,16 +189,37 @@ pub(crate) async fn records_between(
     // `newest` is too late in a tile with deleted records, so the time of its first record counts too.
     let text = "SELECT (SELECT size FROM audit_log WHERE log = $1), \
          min(CASE WHEN newest >= $2 THEN first_seq END), \
-         max(CASE WHEN newest < $3 THEN first_seq + records WHEN has_begun = 1 THEN first_seq END) \
+         max(CASE WHEN newest < $3 THEN first_seq + records WHEN has_begun = 1 THEN first_seq END), \
+         (SELECT min(first_seq) FROM audit_tile WHERE log = $1 AND first_seq >= $6), \
+         (SELECT min(first_seq) FROM audit_segment WHERE log = $1 AND first_seq >= $6) \
          FROM (SELECT first_seq, records, newest, CASE WHEN hashes IS NULL THEN 0 \
          WHEN length(times) > 0 AND times < $4 THEN 1 ELSE 0 END AS has_begun \
-         FROM audit_tile WHERE log = $1 UNION ALL \
-         SELECT first_seq, records, newest, 0 FROM audit_segment WHERE log = $1) AS all_rows";
-    let end = Bytes(format::write_times(&[period.end]));
-    let values = vec![log(of), time(period.start), time(period.end), end];
-    let row: Option<(Option<i64>, Option<i64>, Option<i64>)> =
-        backend.rows(OpenMode::Read, text, values).await?.pop();
-    let (size, start, end) = row.unwrap_or_default();
+         FROM audit_tile WHERE log = $1 AND first_seq >= $5 AND first_seq < $6 UNION ALL \
+         SELECT first_seq, records, newest, 0 FROM audit_segment \
+         WHERE log = $1 AND first_seq >= $5 AND first_seq < $6) AS all_rows";
+    let end_time = Bytes(format::write_times(&[period.end]));
+    let mut start: Option<i64> = None;
+    let mut end: Option<i64> = None;
+    let mut first = 0_u64;
+    let size = loop {
+        let after = first.saturating_add(SCANNED_AT_ONCE);
+        let values = vec![
+            log(of),
+            time(period.start),
+            time(period.end),
+            end_time.clone(),
+            seq(first),
+            seq(after),
+        ];
+        let row: Option<ScanColumns> = backend.rows(OpenMode::Read, text, values).await?.pop();
+        let (size, least, greatest, next_tile, next_segment) = row.unwrap_or_default();
+        start = start.or(least);
+        end = end.max(greatest);
+        // Rows lead the scan, not `size`: a false size or number must not make it endless.
+        let next = next_tile.into_iter().chain(next_segment).min().map(column::to_seq);
+        let Some(next) = next.transpose()?.filter(|next| *next >= after) else { break size };
+        first = next - next % TILE_WIDTH;
+    };
     let [size, start, end] = [size, start.or(size), end].map(|it| column::to_seq(it.unwrap_or(0)));
     let (size, start) = (size?, start?);
     let mut end = (end?.max(start) / TILE_WIDTH + 1) * TILE_WIDTH;

@@ -6,6 +6,7 @@
 
 mod encoding;
 mod keys;
+mod resumable;
 mod rows;
 
 use std::{collections::BTreeSet, ops::Range, sync::Arc, time::Duration};
@@ -37,6 +38,7 @@ pub use self::encoding::{
     EncodedTileContent, LogAnswer, LogNumber, PageEntry, PersonalPartState, Tree,
 };
 pub use self::keys::GetKeyHistory;
+use self::resumable::Resumable;
 pub use self::rows::{AuditRows, FindAuditLogs, FoundAuditLogs, GetAuditRows};
 use super::parts::AdminParts;
 use crate::facade::ActiveFacade;
@@ -45,6 +47,8 @@ use crate::facade::ActiveFacade;
 const PAGE_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// The maximum number of records whose personal parts one request reads.
 const PERSONAL_RECORDS_MAX: usize = 10_000;
+/// The time for which one request waits for the search for a period.
+const PERIOD_WAIT: Duration = Duration::from_secs(5);
 /// The time for which one request waits for an incident report.
 const INCIDENT_WAIT: Duration = Duration::from_secs(5);
 /// The time without a request after which nobody is taken to wait for an incident report.
@@ -78,7 +82,11 @@ pub(crate) struct AuditLogs {
     turn: Mutex<()>,
     /// The one incident report that the node is making.
     incident: Mutex<Option<PendingIncident>>,
+    /// The one search for a period. It reads all rows of a log, so it does not hold `turn`.
+    period: PeriodSearch,
 }
+
+type PeriodSearch = Resumable<(LogId, Range<UnixTime>), Result<Range<u64>, StoreError>>;
 
 struct PendingIncident {
     request: SignIncidentReport,
@@ -105,6 +113,7 @@ impl AuditLogs {
             clock,
             turn: Mutex::default(),
             incident: Mutex::default(),
+            period: Resumable::default(),
         }
     }
 
@@ -256,7 +265,7 @@ async fn get_audit_tile(
 }
 
 /// Returns numbers of records, among which are all records of a period. Some at the ends may be of other
-/// times.
+/// times. In a very long log the search takes minutes: repeat the request while it fails with `in_progress`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FindAuditPeriod {
@@ -283,7 +292,10 @@ async fn find_audit_period(
     request: Authorized<FindAuditPeriod>,
 ) -> Result<Range<u64>, AdminError> {
     let FindAuditPeriod { log, from, before } = request.into_inner();
-    let records = logs.in_turn(logs.reader().records_between(log.into(), from..before)).await;
+    let log = LogId::from(log);
+    let store = Arc::clone(&logs.store);
+    let search = async move { store.records_between(log, from..before).await };
+    let records = logs.period.resume((log, from..before), PERIOD_WAIT, search).await?;
     records.map_err(AdminError::local)
 }
 
