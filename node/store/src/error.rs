@@ -284,6 +284,9 @@ fn is_transient_code(code: &str) -> bool {
         || wrong.iter().any(|words| code.contains(words)))
 }
 
+/// The code of a purge that a reader of SQLite has prevented.
+pub(super) const LOG_IN_USE: &str = "a reader needs the write-ahead log";
+
 /// Returns the message of [`StoreError::Unavailable`]: the cause that the code stands for, and the
 /// next step.
 fn explain(code: &str) -> String {
@@ -299,6 +302,11 @@ fn explain(code: &str) -> String {
         ("refuses the login", "issuing resumes when the files of `[store]` have valid credentials")
     } else if code.contains(POOL_MODE) {
         ("shares its sessions", "set `pool_mode = session`, and restart the pooler")
+    } else if code == LOG_IN_USE {
+        (
+            "still has erased data in its files",
+            "try again when the reader, such as a backup, has ended",
+        )
     } else if code == PANIC {
         ("has a fault in its driver", "the node continues; please report the panic in its log")
     } else {

@@ -7,16 +7,13 @@ use sqlx::{Connection as _, SqliteConnection, SqlitePool};
 use tokio::time::sleep;
 
 use super::{classify, open::options};
-use crate::StoreError;
+use crate::{StoreError, error::LOG_IN_USE};
 
 /// The time for which one attempt waits for readers. No token is issued meanwhile.
 const READERS_WAIT: Duration = Duration::from_millis(50);
 /// The pause between two attempts, in which the node writes.
 const PAUSE: Duration = Duration::from_millis(250);
 const ATTEMPTS: u32 = 10;
-
-const IN_USE: &str = "a reader, such as a backup, still needs SQLite's write-ahead log, so erased data \
-                      is still in the files: try again when the reader has ended";
 
 /// Moves the whole log of the database at `path` into that file, and truncates the log.
 pub(super) async fn truncate_log(path: &Path, writer: &SqlitePool) -> Result<(), StoreError> {
@@ -44,37 +41,23 @@ async fn truncate_on(
         }
         sleep(PAUSE).await;
     }
-    Err(StoreError::unavailable(IN_USE))
+    Err(StoreError::unavailable(LOG_IN_USE))
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
-    use exequatur_audit::{PersonName, Retention, Salts, SealedRecord, seal};
+    use exequatur_audit::{Salts, seal};
     use exequatur_core::time::UnixTime;
 
     use super::{
         super::{SqliteStore, tests::new_database},
         *,
     };
-    use crate::{AppendItem, PersonIndex, RecordId, Store, StoredToken};
+    use crate::{AppendItem, Store, StoredToken};
 
     const PART: &[u8] = b"the personal part of Ada";
     const ENTRY: &[u8] = b"the stored claims of Ada";
     const ID: [u8; 32] = [7; 32];
-
-    struct NoNames;
-
-    impl PersonIndex for NoNames {
-        fn names(&self, _: &SealedRecord) -> Option<Vec<PersonName>> {
-            Some(Vec::new())
-        }
-
-        fn tag(&self, _: &PersonName, _: RecordId) -> [u8; 4] {
-            [0; 4]
-        }
-    }
 
     /// Saves a personal part, and an entry that is larger than a page.
     async fn plant(store: &SqliteStore) {
@@ -90,10 +73,9 @@ mod tests {
     }
 
     async fn erase(store: &SqliteStore) {
-        let rows = store.retention();
-        let records = BTreeSet::from([0]);
-        rows.erase_parts(store.log(), &records, &Retention::default(), &NoNames).await.unwrap();
-        rows.delete_stored(&[ID]).await.unwrap();
+        let erase = sqlx::query("UPDATE audit_segment SET personal = NULL");
+        assert_eq!(erase.execute(&store.writer).await.unwrap().rows_affected(), 1);
+        store.retention().delete_stored(&[ID]).await.unwrap();
     }
 
     /// Returns whether a file of the directory has the personal part, and whether one has the entry.
@@ -126,7 +108,10 @@ mod tests {
         let mut reading = store.readers.begin().await.unwrap();
         sqlx::query("SELECT id FROM stored_token").fetch_all(&mut *reading).await.unwrap();
         erase(&store).await;
-        assert_eq!(store.retention().purge_erased().await, Err(StoreError::unavailable(IN_USE)));
+        assert_eq!(
+            store.retention().purge_erased().await,
+            Err(StoreError::unavailable(LOG_IN_USE))
+        );
         assert_eq!(remains(directory.path()), [true, true]);
         reading.rollback().await.unwrap();
         store.retention().purge_erased().await.unwrap();
