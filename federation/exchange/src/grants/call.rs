@@ -275,7 +275,7 @@ pub(crate) fn issue(
     revocation_check::check(context, [])?;
     // A stolen signing key makes tokens about which nothing is stored.
     let subject = subject.ok_or_else(|| {
-        let text = "the region has not issued the token, or its service had no `calls` then";
+        let text = "the region has not issued the token, its service had no `calls` then, or its subject was erased";
         refusal::SUBJECT_TOKEN_NOT_KEPT.because(text)
     })?;
     let trailer = token.sealed();

@@ -172,7 +172,7 @@ mod tests {
             }
         };
         tokio::select! {
-            _ = forget_personal_data(Arc::clone(store), || Arc::clone(&lab.facade)) => {}
+            never = forget_personal_data(Arc::clone(store), || Arc::clone(&lab.facade)) => match never {},
             waited = within(Duration::from_secs(60), forgotten) => assert!(waited.is_ok()),
         }
         assert_inactive(&lab, &token).await;
