@@ -284,7 +284,7 @@ impl Denial {
             refusal::SUBJECT_TOKEN_SUBJECT_MISSING,
             refusal::REQUESTER_NOT_ALLOWED,
         ];
-        const USER: [RefusalId; 10] = [
+        const USER: [RefusalId; 11] = [
             refusal::ACTOR_NOT_ALLOWED,
             refusal::CLAIMS_NOT_ACCEPTED,
             refusal::CONDITION_NOT_MET,

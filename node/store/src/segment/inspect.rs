@@ -6,6 +6,7 @@ use exequatur_audit::{EventKind, Holds, RecordClass, RecordFacts, TILE_WIDTH};
 use exequatur_core::time::UnixTime;
 use exequatur_ledger::read_checkpoint;
 use sqlx::AssertSqlSafe;
+use tokio::task::JoinSet;
 
 use super::{
     format::Hashes,
@@ -76,8 +77,9 @@ pub(crate) async fn read_span(
     let rows: Vec<Columns> = backend.rows(OpenMode::Read, ROWS, values).await?;
     // In a task of its own, so that a caller with several spans under way uses several cores.
     let holds = holds.clone();
-    let decoded = tokio::spawn(async move { decode_span(end, heads, rows, &holds) }).await;
-    decoded.map_err(|_| StoreError::unavailable(PANIC))
+    let mut task = JoinSet::new();
+    task.spawn(async move { decode_span(end, heads, rows, &holds) });
+    task.join_next().await.and_then(Result::ok).ok_or_else(|| StoreError::unavailable(PANIC))
 }
 
 fn decode_span(end: u64, heads: Vec<SpanHead>, mut rows: Vec<Columns>, holds: &Holds) -> LogSpan {
