@@ -108,6 +108,44 @@ replicable! {
         pub through: u64,
         /// The number of those rows that a legal hold, `audit.minimum` or unreadable data keeps open.
         pub held_back: u32,
+        /// The number of the first row that is held back, or 0 if none is.
+        pub first_held_back: u64,
+        /// The number of the last such row, or 0.
+        pub last_held_back: u64,
+    }
+}
+
+impl ErasureProgress {
+    /// Returns the progress through a row. `held_back` has the numbers of the rows that stay open, each
+    /// once.
+    #[must_use]
+    pub fn new(through: u64, held_back: impl IntoIterator<Item = u64>) -> Self {
+        let numbers: Vec<u64> = held_back.into_iter().collect();
+        Self {
+            through,
+            held_back: numbers.len().try_into().unwrap_or(u32::MAX),
+            first_held_back: numbers.iter().copied().min().unwrap_or(0),
+            last_held_back: numbers.iter().copied().max().unwrap_or(0),
+        }
+    }
+
+    /// Returns whether the region has carried out a row, and certainly holds nothing of it back. Of a row
+    /// between two that are held back, the ledger does not know that.
+    #[must_use]
+    pub fn has_settled(&self, number: u64) -> bool {
+        number <= self.through && !(self.first_held_back..=self.last_held_back).contains(&number)
+    }
+
+    /// Returns whether some set of rows has this count and these ends.
+    pub(crate) fn is_consistent(&self) -> bool {
+        let Self { through, held_back, first_held_back: first, last_held_back: last } = *self;
+        if held_back == 0 {
+            return first == 0 && last == 0;
+        }
+        (1..=last).contains(&first)
+            && last <= through
+            && (held_back == 1) == (first == last)
+            && u64::from(held_back) <= last - first + 1
     }
 }
 
@@ -151,6 +189,6 @@ impl Ledger {
     /// erasures before that, and one with a new identity key begins at 0.
     #[must_use]
     pub fn erasure_progress(&self, region: RegionNumber) -> ErasureProgress {
-        self.state.erasures.confirmed(region).progress
+        self.state.erasures.confirmed(region)
     }
 }

@@ -92,10 +92,10 @@ pub use rules::{
 };
 pub use snapshot::{SnapshotError, SnapshotHead, TABLE_BYTES_MAX, erasures_in_snapshot};
 pub use state::{
-    ConfigRow, Cosigner, CutRow, EndedLogin, ErasureConfirmation, ErasureHead, FailoverRow,
-    FederationRow, Head, Indexes, KeyRow, KeyState, LedgerPosition, ListRow, LogRow, LogoutTable,
-    Logouts, MarkedHead, MemberRow, Owner, PendingAction, PendingRow, Quota, ROWS_PER_SHARD_MAX,
-    RegionRow, RequestedChange, SHARDS, ShardedMap, SharedRevocations, Spread, StagedPolicy,
-    Window, Withdrawal, login_key,
+    ConfigRow, Cosigner, CutRow, EndedLogin, ErasureHead, FailoverRow, FederationRow, Head,
+    Indexes, KeyRow, KeyState, LedgerPosition, ListRow, LogRow, LogoutTable, Logouts, MarkedHead,
+    MemberRow, Owner, PendingAction, PendingRow, Quota, ROWS_PER_SHARD_MAX, RegionRow,
+    RequestedChange, SHARDS, ShardedMap, SharedRevocations, Spread, StagedPolicy, Window,
+    Withdrawal, login_key,
 };
 pub use usage::TableUsage;

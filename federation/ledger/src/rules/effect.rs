@@ -6,11 +6,11 @@ use exequatur_core::{fixed::List, region::RegionNumber, time::UnixTime};
 
 use super::{config::Switch, drills, genesis, revocations};
 use crate::{
-    Erasure, Genesis, KeyThumbprint, LogName,
+    Erasure, ErasureProgress, Genesis, KeyThumbprint, LogName,
     membership::NodeId,
     state::{
-        ConfigRow, ErasureConfirmation, FailoverRow, KeyRow, LogRow, MemberRow, PendingAction,
-        PendingRow, RegionRow, State,
+        ConfigRow, FailoverRow, KeyRow, LogRow, MemberRow, PendingAction, PendingRow, RegionRow,
+        State,
     },
 };
 
@@ -42,7 +42,7 @@ pub(crate) enum Effect {
     /// An erasure of this region is added.
     Erase(RegionNumber, Box<Erasure>),
     /// A region has confirmed erasures.
-    ConfirmErasures(RegionNumber, ErasureConfirmation),
+    ConfirmErasures(RegionNumber, ErasureProgress),
     /// A node joins, or has a newer ticket.
     Join(NodeId, MemberRow),
     /// A node leaves.

@@ -12,7 +12,7 @@ use super::{Case, Judgement, Verdict, effect::Effect, purge::is_past};
 use crate::{
     ERASURE_AHEAD_MAX, ERASURE_LIFETIME_MAX, Erasure, ErasureProgress, ErasureRow, Feature,
     Objection, REGIONS_MAX,
-    state::{ErasureConfirmation, RegionRow, State},
+    state::{RegionRow, State},
 };
 
 /// Judges an erasure. One that has expired is accepted too, because a region may never have seen it. So is
@@ -46,23 +46,13 @@ pub(super) fn erase(case: &Case<'_>, erasure: &Erasure) -> Judgement {
 pub(super) fn confirm(case: &Case<'_>, progress: ErasureProgress) -> Judgement {
     check_level(case)?;
     let table = &case.state.erasures;
-    if progress.through > table.head.last || u64::from(progress.held_back) > progress.through {
+    if progress.through > table.head.last || !progress.is_consistent() {
         return Err(Objection::Invalid);
     }
-    let before = table.confirmed(case.header.region);
-    if before.progress == progress {
+    if table.confirmed(case.header.region) == progress {
         return Ok(Verdict::duplicate());
     }
-    // A lower number shows that the database went back, and a hold may keep what came back with it.
-    let settled = if progress.held_back == 0 {
-        progress.through
-    } else if progress.through < before.progress.through {
-        0
-    } else {
-        before.settled
-    };
-    let confirmed = ErasureConfirmation { progress, settled };
-    Ok(Verdict::take(Effect::ConfirmErasures(case.header.region, confirmed)))
+    Ok(Verdict::take(Effect::ConfirmErasures(case.header.region, progress)))
 }
 
 const fn check_level(case: &Case<'_>) -> Result<(), Objection> {
@@ -76,19 +66,16 @@ pub(super) fn follow_regions(state: &mut State, before: &BTreeMap<RegionNumber, 
     for (region, row) in &**regions {
         match before.get(region) {
             // A new region has had no guests.
-            None => {
-                let progress = ErasureProgress { through: last, held_back: 0 };
-                erasures.confirm(*region, ErasureConfirmation { progress, settled: last });
-            }
+            None => erasures.confirm(*region, ErasureProgress::new(last, [])),
             // The region was recovered, perhaps from a backup, and its old key may have been stolen.
             Some(earlier) if earlier.entry.identity != row.entry.identity => {
-                erasures.confirm(*region, ErasureConfirmation::default());
+                erasures.confirm(*region, ErasureProgress::default());
             }
             Some(_) => {}
         }
     }
     for region in before.keys().filter(|region| !regions.contains_key(region)) {
-        erasures.confirm(*region, ErasureConfirmation::default());
+        erasures.confirm(*region, ErasureProgress::default());
     }
 }
 
@@ -104,7 +91,7 @@ pub(super) fn purge(state: &mut State, now: UnixTime, is_due: impl Fn(u64) -> bo
 fn is_dead(state: &State, row: &ErasureRow, now: UnixTime) -> bool {
     let expires_at = row.erasure.expires_at;
     let is_settled = |region: &RegionNumber| {
-        !row.concerns(*region) || state.erasures.confirmed(*region).settled >= row.number
+        !row.concerns(*region) || state.erasures.confirmed(*region).has_settled(row.number)
     };
     // A leader can forge replicated time, but not the time that the home region has signed.
     is_past(expires_at, now)

@@ -25,19 +25,7 @@ replicable! {
         /// The number of the last row.
         pub last: u64,
         /// What each region has confirmed.
-        pub regions: Table<RegionNumber, ErasureConfirmation>,
-    }
-}
-
-replicable! {
-    /// What a region has confirmed.
-    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-    pub struct ErasureConfirmation {
-        /// Its last confirmation.
-        pub progress: ErasureProgress,
-        /// The number up to which it has confirmed all rows and held nothing back. A hold that stops a
-        /// later erasure does not keep these rows in the ledger.
-        pub settled: u64,
+        pub regions: Table<RegionNumber, ErasureProgress>,
     }
 }
 
@@ -95,7 +83,7 @@ impl Erasures {
         self.pages.get(&(number / PAGE_ROWS))?.get(number).map(|row| &**row)
     }
 
-    pub(crate) fn confirmed(&self, region: RegionNumber) -> ErasureConfirmation {
+    pub(crate) fn confirmed(&self, region: RegionNumber) -> ErasureProgress {
         self.head.regions.get(&region).copied().unwrap_or_default()
     }
 
@@ -127,9 +115,9 @@ impl Erasures {
     }
 
     /// Saves what a region has confirmed. The default has no row, so a ledger without erasures has no table.
-    pub(crate) fn confirm(&mut self, region: RegionNumber, confirmed: ErasureConfirmation) {
+    pub(crate) fn confirm(&mut self, region: RegionNumber, confirmed: ErasureProgress) {
         let regions: &mut BTreeMap<_, _> = Arc::make_mut(&mut self.head.regions);
-        if confirmed == ErasureConfirmation::default() {
+        if confirmed == ErasureProgress::default() {
             regions.remove(&region);
         } else {
             regions.insert(region, confirmed);

@@ -21,7 +21,7 @@ use super::{KeyThumbprint, LogName};
 use crate::membership::{EpochNotice, NodeId};
 
 pub use cut::{CutRow, Indexes, LedgerPosition, ListRow, Owner};
-pub use erasures::{ErasureConfirmation, ErasureHead};
+pub use erasures::ErasureHead;
 pub(crate) use erasures::{ErasurePage, Erasures};
 pub use logouts::{EndedLogin, LogoutTable, Logouts, login_key};
 pub use rows::{

@@ -36,8 +36,9 @@ fn erase(world: &mut World, id: u16, home: u16) {
 }
 
 #[track_caller]
-fn confirm(world: &mut World, number: u16, through: u64, held_back: u32) -> Outcome {
-    propose(world, number, Command::ConfirmErasures(ErasureProgress { through, held_back }))
+fn confirm(world: &mut World, number: u16, through: u64, held_back: &[u64]) -> Outcome {
+    let progress = ErasureProgress::new(through, held_back.iter().copied());
+    propose(world, number, Command::ConfirmErasures(progress))
 }
 
 fn numbers(world: &World, after: u64) -> Vec<u64> {
@@ -108,15 +109,15 @@ fn a_region_cannot_erase_the_future_or_confirm_it() {
     ] {
         assert_eq!(propose(&mut world, 1, Command::Erase(invalid)), refused(Objection::Invalid));
     }
-    assert_eq!(confirm(&mut world, 2, 1, 0), refused(Objection::Invalid));
+    assert_eq!(confirm(&mut world, 2, 1, &[]), refused(Objection::Invalid));
     let endless = Erasure { at: latest, expires_at: at(NOW + 100_000 * DAY), ..valid };
     assert_eq!(propose(&mut world, 1, Command::Erase(endless.clone())), Outcome::Applied);
     let kept = &world.ledger.erasure(&endless.id).unwrap().erasure;
     assert_eq!(kept.expires_at, at(NOW).plus(ERASURE_LIFETIME_MAX));
     assert_eq!(propose(&mut world, 1, Command::Erase(endless)), Outcome::Duplicate);
-    assert_eq!(confirm(&mut world, 2, 1, 2), refused(Objection::Invalid));
-    assert_eq!(confirm(&mut world, 2, 1, 1), Outcome::Applied);
-    assert_eq!(confirm(&mut world, 2, 1, 1), Outcome::Duplicate);
+    assert_eq!(confirm(&mut world, 2, 1, &[2]), refused(Objection::Invalid));
+    assert_eq!(confirm(&mut world, 2, 1, &[1]), Outcome::Applied);
+    assert_eq!(confirm(&mut world, 2, 1, &[1]), Outcome::Duplicate);
     assert_eq!(world.ledger.erasure_progress(region(3)), ErasureProgress::default());
 }
 
@@ -126,9 +127,9 @@ fn a_row_stays_until_it_has_expired_and_no_region_needs_it() {
     for id in 1..=3 {
         erase(&mut world, id, 1);
     }
-    confirm(&mut world, 1, 3, 0);
-    confirm(&mut world, 2, 3, 0);
-    confirm(&mut world, 3, 1, 0);
+    confirm(&mut world, 1, 3, &[]);
+    confirm(&mut world, 2, 3, &[]);
+    confirm(&mut world, 3, 1, &[]);
     tick_for_an_hour(&mut world);
     assert_eq!(numbers(&world, 0), [1, 2, 3], "nothing has expired");
     world.now += 401 * DAY;
@@ -136,14 +137,14 @@ fn a_row_stays_until_it_has_expired_and_no_region_needs_it() {
     assert_eq!(numbers(&world, 0), [1, 2, 3], "a leader alone can have made up that time");
 
     // Home signs the time, and the third region holds something of a later row back.
-    confirm(&mut world, 1, 2, 0);
-    confirm(&mut world, 3, 3, 1);
+    confirm(&mut world, 1, 2, &[]);
+    confirm(&mut world, 3, 3, &[2]);
     tick_for_an_hour(&mut world);
     assert_eq!(numbers(&world, 0), [2, 3]);
-    confirm(&mut world, 3, 3, 0);
+    confirm(&mut world, 3, 3, &[]);
     tick_for_an_hour(&mut world);
     assert_eq!(numbers(&world, 0), [3], "the database of home has gone back");
-    confirm(&mut world, 1, 3, 0);
+    confirm(&mut world, 1, 3, &[]);
     tick_for_an_hour(&mut world);
     assert!(numbers(&world, 0).is_empty());
 
@@ -154,11 +155,40 @@ fn a_row_stays_until_it_has_expired_and_no_region_needs_it() {
 }
 
 #[test]
+fn a_region_that_always_holds_something_back_keeps_only_those_rows() {
+    let mut world = World::at_level(3, 2);
+    for id in 1..=5 {
+        erase(&mut world, id, 1);
+    }
+    world.now += 401 * DAY;
+    confirm(&mut world, 1, 5, &[]);
+    confirm(&mut world, 2, 5, &[]);
+    confirm(&mut world, 3, 5, &[2, 4]);
+    tick_for_an_hour(&mut world);
+    assert_eq!(numbers(&world, 0), [2, 3, 4]);
+    confirm(&mut world, 3, 5, &[4]);
+    tick_for_an_hour(&mut world);
+    assert_eq!(numbers(&world, 0), [4]);
+
+    let valid = ErasureProgress::new(5, [2, 4]);
+    for invalid in [
+        ErasureProgress { held_back: 0, ..valid },
+        ErasureProgress { held_back: 1, ..valid },
+        ErasureProgress { held_back: 4, ..valid },
+        ErasureProgress { first_held_back: 0, ..valid },
+        ErasureProgress { first_held_back: 5, ..valid },
+    ] {
+        let outcome = propose(&mut world, 3, Command::ConfirmErasures(invalid));
+        assert_eq!(outcome, refused(Objection::Invalid));
+    }
+}
+
+#[test]
 fn progress_follows_new_readmitted_and_removed_regions() {
     let mut world = World::at_level(3, 2);
     erase(&mut world, 1, 1);
     for number in 1..=3 {
-        confirm(&mut world, number, 1, 0);
+        confirm(&mut world, number, 1, &[]);
     }
     let mut regions = entries(3);
     regions[2].identity = identity(9);
@@ -169,8 +199,8 @@ fn progress_follows_new_readmitted_and_removed_regions() {
 
     world.now += 401 * DAY;
     // Home signs the time.
-    confirm(&mut world, 1, 0, 0);
-    confirm(&mut world, 1, 1, 0);
+    confirm(&mut world, 1, 0, &[]);
+    confirm(&mut world, 1, 1, &[]);
     tick_for_an_hour(&mut world);
     assert_eq!(numbers(&world, 0), [1], "the recovered region may have the data again");
     switch(&mut world, &[1, 2], 3, &entries(2));
@@ -216,8 +246,8 @@ fn command(home: u16) -> impl Strategy<Value = Command> {
         (0_u16..8, 1..3 * DAY).prop_map(move |(id, lifetime)| {
             Command::Erase(Erasure { expires_at: at(NOW + lifetime), ..erasure(id, home) })
         }),
-        (0_u64..5, 0_u32..2).prop_map(|(through, held_back)| {
-            Command::ConfirmErasures(ErasureProgress { through, held_back })
+        (0_u64..5, prop::collection::btree_set(1_u64..5, 0..3)).prop_map(|(through, held_back)| {
+            Command::ConfirmErasures(ErasureProgress::new(through, held_back))
         }),
         Just(Command::Tick(Tick {})),
     ]
@@ -238,7 +268,7 @@ proptest! {
             let after = numbers(&world, 0);
             for gone in before.iter().filter(|number| !after.contains(number)) {
                 for number in 1..=3 {
-                    prop_assert!(world.ledger.erasure_progress(region(number)).through >= *gone);
+                    prop_assert!(world.ledger.erasure_progress(region(number)).has_settled(*gone));
                 }
             }
             let (_, restored) = Ledger::restore(&world.snapshot(), world.ledger.genesis()).unwrap();

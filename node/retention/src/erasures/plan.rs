@@ -189,11 +189,8 @@ impl Mark {
 
     /// Returns what the region tells the ledger.
     pub(super) fn progress(&self) -> ErasureProgress {
-        let held_back = self.open.values().filter(|revisit| revisit.is_held_back).count();
-        ErasureProgress {
-            through: self.through,
-            held_back: held_back.try_into().unwrap_or(u32::MAX),
-        }
+        let held_back = self.open.iter().filter(|(_, revisit)| revisit.is_held_back);
+        ErasureProgress::new(self.through, held_back.map(|(number, _)| *number))
     }
 
     /// Makes what is held back due if the rules have changed.
@@ -335,7 +332,7 @@ mod tests {
     fn a_mark_counts_only_in_its_epoch() {
         let saved = serde_json::to_vec(&mark()).unwrap();
         let progress = |value: &[u8], epoch| Mark::read(Some(value), (LEDGER.0, epoch)).progress();
-        assert_eq!(progress(&saved, 1), ErasureProgress { through: 3, held_back: 1 });
+        assert_eq!(progress(&saved, 1), ErasureProgress::new(3, [2]));
         assert_eq!(progress(&saved, 2), ErasureProgress::default());
         assert_eq!(progress(b"unreadable", 1), ErasureProgress::default());
     }
@@ -349,7 +346,7 @@ mod tests {
         mark.follow_rules((1, None), at(2_000));
         assert_eq!(mark.due(at(2_000), 3), [2]);
         mark.settle(2, None);
-        assert_eq!(mark.progress(), ErasureProgress { through: 3, held_back: 0 });
+        assert_eq!(mark.progress(), ErasureProgress::new(3, []));
     }
 
     #[test]

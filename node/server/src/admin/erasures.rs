@@ -151,10 +151,10 @@ pub enum ErasureStage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RegionErasure {
-    /// It has carried out the erasure, and holds nothing back.
+    /// It has carried out the erasure, and holds nothing of it back.
     CarriedOut,
     /// It has carried out the erasure as far as it may. A hold, `audit.minimum` or unreadable data keeps
-    /// some erasure open there, which need not be this one.
+    /// this erasure open there, or both an earlier and a later one.
     CarriedOutAndSomeHeldBack,
     /// It has not confirmed the erasure.
     Waiting,
@@ -210,7 +210,9 @@ impl Erasures {
         let regions = regions.map(|(name, number)| {
             let progress = ledger.erasure_progress(*number);
             let holds_back = match row {
-                Some(row) => (progress.through >= row.number).then_some(progress.held_back > 0),
+                Some(row) => {
+                    (progress.through >= row.number).then_some(!progress.has_settled(row.number))
+                }
                 None => self.eraser.holds_back(id).filter(|_| *number == own),
             };
             let done = match holds_back {
