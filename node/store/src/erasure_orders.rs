@@ -35,6 +35,10 @@ pub struct ErasureOrder {
     /// The time at which a node has first seen the erasure in the ledger.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub in_ledger_since: Option<UnixTime>,
+    /// True if it comes from an earlier ledger or a backup. There can be as many of these as a ledger
+    /// holds, so they do not count towards the limit of new orders.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_recovered: bool,
 }
 
 impl ErasureOrders {
@@ -78,14 +82,14 @@ impl ErasureOrder {
     /// Returns the erasure as it is proposed to the ledger.
     #[must_use]
     pub fn to_erasure(&self) -> Erasure {
-        let Self { id, at, expires_at, own, guests, in_ledger_since: _ } = self.clone();
+        let Self { id, at, expires_at, own, guests, .. } = self.clone();
         Erasure { id: ErasureId(id), at, expires_at, own, guests }
     }
 }
 
 impl From<Erasure> for ErasureOrder {
     fn from(Erasure { id, at, expires_at, own, guests }: Erasure) -> Self {
-        Self { id: id.0, at, expires_at, own, guests, in_ledger_since: None }
+        Self { id: id.0, at, expires_at, own, guests, in_ledger_since: None, is_recovered: false }
     }
 }
 

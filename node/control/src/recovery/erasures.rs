@@ -102,6 +102,7 @@ impl KnownErasures {
         // Nodes drop an order some days after a ledger has got it, and that may have been another ledger.
         for order in &mut orders.0 {
             order.in_ledger_since = None;
+            order.is_recovered = true;
         }
         if orders == present {
             return Ok(());

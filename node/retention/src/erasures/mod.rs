@@ -54,7 +54,8 @@ use crate::{Custodian, RetentionError};
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 /// The shortest time for which the ledger keeps an erasure.
 const KEPT_MIN: Ttl = Ttl::from_seconds(400 * 86_400);
-/// The maximum number of orders in the note, which every machine polls.
+/// The maximum number of orders in the note, which every machine polls. Recovered orders are in
+/// addition, until the ledger has them.
 const ORDERS_MAX: usize = 4_096;
 /// The number of attempts to save an order while other requests change the note.
 const ATTEMPTS_MAX: usize = 16;
@@ -244,8 +245,10 @@ impl Eraser {
 
 /// Adds an order. In a full note it replaces the oldest one that the ledger has, if there is one.
 fn with_order(mut orders: ErasureOrders, order: ErasureOrder) -> Option<ErasureOrders> {
-    if orders.0.len() >= ORDERS_MAX {
-        let spare = orders.0.iter().position(|order| order.in_ledger_since.is_some())?;
+    if orders.0.iter().filter(|order| !order.is_recovered).count() >= ORDERS_MAX {
+        let is_spare =
+            |order: &ErasureOrder| !order.is_recovered && order.in_ledger_since.is_some();
+        let spare = orders.0.iter().position(is_spare)?;
         orders.0.remove(spare);
     }
     orders.0.push(order);

@@ -7,11 +7,13 @@ use exequatur_ledger::{Command, Feature, Ledger};
 use exequatur_platform::{clock::within, sync::lock};
 use exequatur_store::{ErasureOrder, ErasureOrders, StoreError};
 
-use super::{Eraser, LOOK_INTERVAL, notes::Notes, plan::Mark};
+use super::{Eraser, LOOK_INTERVAL, ORDERS_MAX, notes::Notes, plan::Mark};
 
 /// The time for which the note keeps an order that the ledger has. If the federation loses its quorum and
 /// a new epoch lacks the erasure, the order is proposed again.
 const KEPT_SECONDS: u64 = 3 * 86_400;
+/// The number of orders that are proposed before the note is read again.
+const PROPOSED_AT_ONCE: usize = 512;
 
 impl Eraser {
     pub(super) async fn keep_proposing(&self) -> Infallible {
@@ -57,7 +59,8 @@ impl Eraser {
     async fn propose_orders(&self, orders: &[ErasureOrder]) {
         let mut fault = None;
         let mut failures = 0;
-        for order in orders {
+        // The latest ones, so that a new order does not wait for all that a recovery has found.
+        for order in orders.iter().skip(orders.len().saturating_sub(PROPOSED_AT_ONCE)) {
             let command = Command::Erase(order.to_erasure());
             if let Err(reason) = self.parts.federation.propose(command).await {
                 fault = Some(reason);
@@ -109,6 +112,13 @@ fn tidy(
     orders.0.retain_mut(|order| {
         !is_in_ledger(order) || now.since(*order.in_ledger_since.get_or_insert(now)) < KEPT_SECONDS
     });
+    // After a recovery, the note returns to its size as fast as the ledger takes the orders.
+    let mut surplus = orders.0.len().saturating_sub(ORDERS_MAX);
+    orders.0.retain(|order| {
+        let is_dropped = surplus > 0 && order.is_recovered && is_in_ledger(order);
+        surplus -= usize::from(is_dropped);
+        !is_dropped
+    });
     orders
 }
 
@@ -117,10 +127,7 @@ mod tests {
     use exequatur_core::fixed::FixedBytes;
     use exequatur_ledger::{Erasure, ErasureId};
 
-    use super::{
-        super::{ORDERS_MAX, with_order},
-        *,
-    };
+    use super::{super::with_order, *};
 
     const fn at(seconds: u64) -> UnixTime {
         UnixTime::from_seconds(seconds)
@@ -158,6 +165,18 @@ mod tests {
         let is_in_ledger = |asked: &ErasureOrder| asked.id() == order(3).id();
         let orders = tidy(ErasureOrders(vec![order(1)]), known, is_in_ledger, at(5));
         assert_eq!(orders.0, [order(1), order(2)]);
+    }
+
+    #[test]
+    fn recovered_orders_leave_room_for_new_ones_and_go_once_the_ledger_has_them() {
+        let mut recovered = order(1);
+        recovered.is_recovered = true;
+        let full = ErasureOrders(vec![recovered; ORDERS_MAX + 9]);
+        let orders =
+            with_order(ErasureOrders::from_bytes(&full.to_bytes()).unwrap(), order(2)).unwrap();
+        assert_eq!(tidy(orders.clone(), Vec::new(), |_| false, at(5)).0.len(), ORDERS_MAX + 10);
+        let sent = tidy(orders, Vec::new(), |_| true, at(5)).0;
+        assert_eq!((sent.len(), sent.last().unwrap().id()), (ORDERS_MAX, order(2).id()));
     }
 
     #[test]

@@ -236,7 +236,10 @@ async fn the_erasures_of_all_backups_are_ordered_again_and_their_mark_stays_behi
         }
         let notes = store.notes().await.unwrap();
         let note = notes.iter().find(|note| note.name == ERASURES_NOTE).unwrap();
-        let expected = ErasureOrders(ids.into_iter().map(|id| erasure(id).into()).collect());
+        let mut expected = ErasureOrders(ids.into_iter().map(|id| erasure(id).into()).collect());
+        for order in &mut expected.0 {
+            order.is_recovered = true;
+        }
         assert_eq!((note.revision, ErasureOrders::from_bytes(&note.value).unwrap()), (6, expected));
     }
 }
