@@ -6,7 +6,8 @@ use exequatur_core::region::RegionId;
 use exequatur_operator::{AdminClient, AdminRequest, PersonalText};
 use exequatur_policy::revision::SearchScope;
 use exequatur_server::admin::subjects::{
-    GetProcessing, IdentifySubject, ListProviders, Processing, SubjectCursor, SubjectStep,
+    GetProcessing, Identification, IdentifySubject, ListProviders, Processing, SubjectCursor,
+    SubjectStep,
 };
 use indicatif::{ProgressBar, ProgressFinish};
 use tokio::time::sleep;
@@ -66,7 +67,13 @@ impl Search {
             return Err(CliError::new(Exit::Local, text));
         }
         if person.pseudonym {
-            let found = send(&client, &IdentifySubject { pseudonym: given }).await?;
+            let mut request = IdentifySubject { pseudonym: given, search: None };
+            let found = loop {
+                match send(&client, &request).await? {
+                    Identification::Searching(search) => request.search = Some(search),
+                    Identification::Found(found) => break found,
+                }
+            };
             let scope = history.scope_from(&found.issuer, &person.issuers);
             return Ok(Self { client, id: found.value, scope, processing, guest_of: found.home });
         }

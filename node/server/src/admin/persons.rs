@@ -3,6 +3,8 @@
 //! A pseudonym is an HMAC, so only the personal part of a token's record leads back from it. The person's
 //! id stays in the node: between the steps of a search, a client holds only the number of such a record.
 
+use std::time::Duration;
+
 use exequatur_audit::{Guest, PersonName, PersonalData, SearchCursor};
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_exchange::revocation::BlockInForce;
@@ -13,10 +15,15 @@ use exequatur_retention::Custodian;
 use exequatur_store::RecordId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 use super::{audit::LogNumber, parts::retention_error};
 use crate::facade::Facade;
+
+/// The time after which a request begins no further step of a search. Each request leaves two records, so
+/// it should do more than one short step.
+const SEARCH_TIME: Duration = Duration::from_secs(1);
 
 /// The person or service that a record names. It has no `Debug`, because it is personal data.
 pub(crate) struct LinkedPerson {
@@ -122,8 +129,23 @@ impl LinkedPerson {
 
 impl PseudonymSearch {
     /// Searches for about a second. Returns the person and a record that links them once all records are
-    /// searched, and `None` before.
-    pub(super) async fn step(
+    /// searched, and `None` before. The error says why no record links them, and what to do.
+    pub(super) async fn advance(
+        &mut self,
+        custodian: &Custodian,
+        policy: &RegionPolicy,
+        sub: &str,
+    ) -> Result<Option<(RecordLink, LinkedPerson)>, AdminError> {
+        let began = Instant::now();
+        loop {
+            let found = Box::pin(self.step(custodian, policy, sub)).await?;
+            if found.is_some() || began.elapsed() >= SEARCH_TIME {
+                return Ok(found);
+            }
+        }
+    }
+
+    async fn step(
         &mut self,
         custodian: &Custodian,
         policy: &RegionPolicy,
@@ -158,21 +180,6 @@ impl PseudonymSearch {
             return Ok(None);
         }
         known.map(Some).ok_or_else(|| not_linked(policy, self.unreadable))
-    }
-}
-
-/// Finds the person behind the `sub` of a token, as long as a record links it. The error says why not, and
-/// what to do. A request that must outlast the deadline of a handler uses [`PseudonymSearch::step`].
-pub(crate) async fn find_by_pseudonym(
-    custodian: &Custodian,
-    policy: &RegionPolicy,
-    sub: &str,
-) -> Result<LinkedPerson, AdminError> {
-    let mut search = PseudonymSearch::default();
-    loop {
-        if let Some((_, person)) = search.step(custodian, policy, sub).await? {
-            return Ok(person);
-        }
     }
 }
 

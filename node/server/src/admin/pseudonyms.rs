@@ -15,7 +15,6 @@ use exequatur_operator::{
 use exequatur_policy::{operator::Permission, region_policy::RegionPolicy, trust::Upstream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
 
 use super::{
     parts::{AdminParts, CustodianSource},
@@ -23,10 +22,6 @@ use super::{
     revocations::{BlockedSubject, RequestedRevocation, RevocationReceipt, Revoker, measure},
 };
 use crate::facade::ActiveFacade;
-
-/// The time after which a request begins no further step of a search. Each request leaves two records, so
-/// it should do more than one short step.
-const SEARCH_TIME: Duration = Duration::from_secs(1);
 
 pub(super) fn routes(api: &mut Api<AdminParts>) {
     api.with(|parts| (Arc::clone(&parts.custodian), parts.facade.clone())).record(find_pseudonym);
@@ -81,20 +76,12 @@ async fn find_pseudonym(
 ) -> Result<PseudonymAnswer, AdminError> {
     let custodian = custodian()?;
     let facade = facade.load();
-    let began = Instant::now();
     let mut search = request.search.unwrap_or_default();
-    loop {
-        let step = search.step(&custodian, facade.policy(), request.pseudonym.expose());
-        if let Some((link, person)) = Box::pin(step).await? {
-            let Some(guest) = visitor(&person) else { return Ok(PseudonymAnswer::Found(link)) };
-            let pseudonym =
-                PersonalText::try_from(guest.subject.clone()).map_err(AdminError::local)?;
-            return Ok(PseudonymAnswer::Visitor { home: guest.home.clone(), pseudonym });
-        }
-        if began.elapsed() >= SEARCH_TIME {
-            return Ok(PseudonymAnswer::Searching(search));
-        }
-    }
+    let found = search.advance(&custodian, facade.policy(), request.pseudonym.expose()).await?;
+    let Some((link, person)) = found else { return Ok(PseudonymAnswer::Searching(search)) };
+    let Some(guest) = visitor(&person) else { return Ok(PseudonymAnswer::Found(link)) };
+    let pseudonym = PersonalText::try_from(guest.subject.clone()).map_err(AdminError::local)?;
+    Ok(PseudonymAnswer::Visitor { home: guest.home.clone(), pseudonym })
 }
 
 /// Returns the guest that a person is, if they have crossed a border.

@@ -36,7 +36,7 @@ use tokio::{sync::Mutex, time::Instant};
 
 use super::{
     parts::{AdminParts, CustodianSource, retention_error},
-    persons::{PersonBlock, blocks_of, find_by_pseudonym},
+    persons::{PersonBlock, PseudonymSearch, blocks_of},
 };
 use crate::facade::ActiveFacade;
 
@@ -190,12 +190,25 @@ async fn erase_subject(
     Ok(ErasedSubject { counts: ErasureCounts::of_page(&page), next })
 }
 
-/// Returns the person behind the `sub` of a token, as long as a record links the two.
+/// Returns the person behind the `sub` of a token, as long as a record links the two. Repeat it while the
+/// reply is `searching`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct IdentifySubject {
     /// The `sub`. It is neither logged nor recorded.
     pub pseudonym: PersonalText,
+    /// `searching` of the reply before, unchanged.
+    pub search: Option<PseudonymSearch>,
+}
+
+/// The result of a search for a person so far.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Identification {
+    /// The search continues from this state.
+    Searching(PseudonymSearch),
+    /// The person.
+    Found(IdentifiedSubject),
 }
 
 /// A person as the records name them.
@@ -210,7 +223,7 @@ pub struct IdentifiedSubject {
 }
 
 impl AdminRequest for IdentifySubject {
-    type Reply = IdentifiedSubject;
+    type Reply = Identification;
     const ROUTE: Route = Route::post("/v1/subjects/identify");
     const PERMISSION: Permission = Permission::Privacy;
 }
@@ -228,16 +241,18 @@ impl RecordedRequest for IdentifySubject {
 async fn identify_subject(
     subjects: Arc<SubjectService>,
     request: Recorded<IdentifySubject>,
-) -> Result<IdentifiedSubject, AdminError> {
+) -> Result<Identification, AdminError> {
     let facade = subjects.facade.load();
     let custodian = (subjects.custodian)()?;
-    let person = find_by_pseudonym(&custodian, facade.policy(), request.pseudonym.expose()).await?;
-    Ok(IdentifiedSubject {
+    let mut search = request.search.unwrap_or_default();
+    let found = search.advance(&custodian, facade.policy(), request.pseudonym.expose()).await?;
+    let Some((_, person)) = found else { return Ok(Identification::Searching(search)) };
+    Ok(Identification::Found(IdentifiedSubject {
         value: PersonalText::try_from(person.value.as_str().to_owned())
             .map_err(AdminError::local)?,
         issuer: SearchedIssuer { issuer: person.issuer, tenant: person.tenant },
         home: person.guest.map(|guest| guest.home),
-    })
+    }))
 }
 
 /// Returns what the configuration says about the data of all users: who may get it, why, and for how long
