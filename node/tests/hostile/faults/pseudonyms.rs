@@ -75,6 +75,40 @@ fn a_person_is_blocked_checked_and_released_by_a_pseudonym() {
 }
 
 #[test]
+fn the_commands_of_the_guide_work_in_their_order() {
+    let page = include_str!("../../../docs/from-a-log-to-the-person.md");
+    let lab = Lab::start();
+    let token = lab.issued();
+    // Commands stand in blocks and in sentences. Those with the file are complete.
+    let commands = page
+        .split(['`', '\n'])
+        .filter_map(|part| part.trim().strip_prefix("exequatur "))
+        .filter(|command| command.contains(" --from sub.txt"));
+    let mut answers = Vec::new();
+    for command in commands {
+        let command = command.replace(" --from sub.txt", "");
+        let (words, quoted) = command.trim_end_matches('\'').split_once(" '").unzip();
+        let words: Vec<&str> = words.unwrap_or(&command).split(' ').chain(quoted).collect();
+        answers.push(run(&lab, &[&words], &sub(&token)));
+    }
+    let [(0, blocked), (4, checked), (0, _)] = answers.as_slice() else { panic!("{answers:?}") };
+    let expected = page.split_once("Expect `").unwrap().1.split_once('`').unwrap().0;
+    assert!(blocked.contains(expected), "{blocked}");
+    for part in [
+        "blocked in ",
+        " until ",
+        "by the operator ",
+        ", last at ",
+        "reason: ticket 4711",
+        "receipt: ",
+    ] {
+        assert!(page.contains(part) && checked.contains(part), "{part}: {checked}");
+    }
+    assert!(!lab.is_active(&token));
+    assert_eq!(run(&lab, &[&CHECK, &BY_PSEUDONYM], &sub(&token)).0, 0);
+}
+
+#[test]
 fn after_an_erasure_only_the_id_leads_to_a_block() {
     let lab = Lab::start();
     let id = format!("person-{MARKER}");
