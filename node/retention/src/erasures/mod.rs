@@ -7,7 +7,8 @@
 //!    *mark* in the database. A failover or a restore takes the mark back with the data, so the erasure is
 //!    repeated although nothing has detected a loss.
 //! 4. A writer that saves its last batches again brings data back under a mark that may be current. Its
-//!    machine then reopens the erasures that cover those batches.
+//!    machine then reopens the erasures that cover those batches. If it crashes before that, any machine
+//!    finds the old records behind the ends of the logs, which the mark has.
 //! 5. The region confirms its mark to the ledger, where `status` reads it.
 
 mod notes;

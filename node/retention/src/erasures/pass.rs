@@ -2,16 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use exequatur_audit::{PersonDigest, Retention, SearchCursor};
+use exequatur_audit::{PersonDigest, Retention, SearchCursor, TILE_WIDTH};
+use exequatur_core::time::UnixTime;
 use exequatur_issuance::stored_tokens::{Stamp, split_stored};
 use exequatur_store::StoredToken;
 use serde_json::{Map, Value};
 
 use super::{
     notes::{MarkWriter, PassError},
-    plan::{Job, Outcome},
+    plan::{Job, LogEnds, Outcome},
 };
-use crate::{Custodian, erase::facts};
+use crate::{Custodian, erase::facts, prune};
 
 impl Custodian {
     /// Carries out `jobs`, and returns their outcomes in the same order. It also deletes the stored entries
@@ -40,6 +41,32 @@ impl Custodian {
         }
         self.store.retention().purge_erased().await?;
         Ok(outcomes)
+    }
+
+    /// Returns where the logs end `now`, and the time of the oldest record that was saved again since they
+    /// ended at `before`. A writer saves such records first, so one tile of each log shows them.
+    pub(crate) async fn find_late_records(
+        &self,
+        before: &LogEnds,
+        now: UnixTime,
+    ) -> Result<(LogEnds, Option<UnixTime>), PassError> {
+        let mut ends = LogEnds { at: now, sizes: BTreeMap::new() };
+        let mut oldest = None;
+        for stored in self.store.audit_logs().await? {
+            let name = stored.log.to_string();
+            let from = before.sizes.get(&name).copied().unwrap_or(0);
+            ends.sizes.insert(name, stored.edge.size());
+            if stored.edge.size() <= from || *before == LogEnds::default() {
+                continue;
+            }
+            let content = self.store.tile(stored.log, from / TILE_WIDTH).await?.content;
+            let entries = (from - from % TILE_WIDTH..).zip(content.entries().unwrap_or_default());
+            let times = entries
+                .filter(|(seq, _)| *seq >= from)
+                .filter_map(|(_, entry)| Some(prune::facts(entry)?.at));
+            oldest = times.filter(|at| before.is_late(*at)).chain(oldest).min();
+        }
+        Ok((ends, oldest))
     }
 
     /// Returns false if an entry cannot be read, which may be that of any person.

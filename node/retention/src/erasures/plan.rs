@@ -76,6 +76,25 @@ pub(super) struct Mark {
     rules: RulesVersion,
     /// The node that is at work.
     pub(super) worker: Option<String>,
+    /// Where the logs ended before the last pass.
+    #[serde(default)]
+    pub(super) ends: LogEnds,
+}
+
+/// The sizes of all logs at one time. An older record behind such an end was saved again after a failover.
+/// So every machine can see that, also if the writer has crashed before it could reopen an erasure.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LogEnds {
+    pub(crate) at: UnixTime,
+    /// The number of records, by the name of the log. A log that is missing had none.
+    pub(crate) sizes: BTreeMap<String, u64>,
+}
+
+impl LogEnds {
+    /// Returns whether a record behind its log's end is too old to have been in flight.
+    pub(crate) fn is_late(&self, record: UnixTime) -> bool {
+        record.plus(IN_FLIGHT) < self.at
+    }
 }
 
 impl Job {

@@ -26,11 +26,13 @@ use crate::Custodian;
 /// the other little, and an interrupted pass loses little.
 const PASS_MAX: usize = 32;
 /// The age of the erasures that a node on a shared database repeats at its start. Its last run may have
-/// saved batches again, and ended before it could reopen them.
+/// saved stored claims again whose records are later than the order, and ended before it could reopen it.
 const REPEATED_AT_START: Ttl = Ttl::from_seconds(86_400);
 /// The time by which a refresh may follow an order and still precede its pass. It stores the claims of the
 /// earlier login again.
 const REFRESHED_WITHIN: Ttl = Ttl::from_seconds(3_600);
+/// The interval at which an idle machine looks for records that another one has saved again.
+const EXAMINE_INTERVAL: Duration = Duration::from_secs(60);
 /// The operator in the records of a pass.
 const OPERATOR: &str = "erasures";
 /// The longest pause after a failure. Each attempt may leave two audit records.
@@ -49,6 +51,8 @@ struct Memory {
     rules: RulesVersion,
     /// The revision of the mark, and the time at which this machine has first seen it.
     seen: (u64, Instant),
+    /// The time at which this machine has last looked for records that were saved again.
+    examined_at: Instant,
 }
 
 impl Eraser {
@@ -61,6 +65,7 @@ impl Eraser {
             repeats_orders: true,
             rules: (0, None),
             seen: (0, Instant::now()),
+            examined_at: Instant::now(),
         };
         let mut wakes = self.wakes.subscribe();
         let mut failures = 0_u32;
@@ -187,9 +192,12 @@ impl Eraser {
             revision: notes.mark_revision,
             saved_at: Instant::now(),
         };
-        if let Some(since) = memory.repeat_since {
+        let reopen = |mark: &mut Mark, since: UnixTime| {
             let covers = |row: &&ErasureRow| job(row).is_some_and(|job| job.until >= since);
-            writer.mark.reopen(ledger.erasures_after(0).filter(covers).map(|row| row.number), last);
+            mark.reopen(ledger.erasures_after(0).filter(covers).map(|row| row.number), last);
+        };
+        if let Some(since) = memory.repeat_since {
+            reopen(&mut writer.mark, since);
             // Also if nothing has changed: this ends the pass of another machine, whose search may have
             // gone by before the data was back.
             writer.save().await.map_err(failed)?;
@@ -206,6 +214,19 @@ impl Eraser {
 
         writer.mark.follow_rules(memory.rules, now);
         let before = writer.mark.through;
+        let is_idle = before >= last && writer.mark.due(now, last).is_empty();
+        if self.parts.store.is_shared()
+            && (!is_idle || memory.examined_at.elapsed() >= EXAMINE_INTERVAL)
+        {
+            let (ends, late) =
+                custodian.find_late_records(&writer.mark.ends, now).await.map_err(failed)?;
+            memory.examined_at = Instant::now();
+            // Whatever save has the new ends also has the erasures that the old ones have reopened.
+            writer.mark.ends = ends;
+            if let Some(since) = late {
+                reopen(&mut writer.mark, since);
+            }
+        }
         let mut repeated = writer.mark.due(now, last);
         if repeated.is_empty() && before >= last {
             return Ok(false);

@@ -4,7 +4,7 @@ use exequatur_audit::{PersonDigest, PersonName};
 use exequatur_core::region::RegionId;
 
 use super::{ISSUER, Lab, at, hold};
-use crate::erasures::plan::{Home, Job};
+use crate::erasures::plan::{Home, Job, LogEnds};
 
 fn digest(lab: &Lab, user: &str) -> PersonDigest {
     lab.0.persons.digest(&PersonName::at_provider(ISSUER, user))
@@ -28,6 +28,20 @@ async fn records(lab: &Lab, person: PersonDigest) -> Vec<u64> {
             numbers.dedup();
             return numbers;
         }
+    }
+}
+
+#[tokio::test]
+async fn an_old_record_behind_the_end_of_a_log_shows_that_it_was_saved_again() {
+    let lab = Lab::new().await;
+    let (ends, late) = lab.0.find_late_records(&LogEnds::default(), at(600)).await.unwrap();
+    assert_eq!(late, None);
+    // The first of these was in flight.
+    for (second, expected) in [(590, None), (530, Some(at(530)))] {
+        lab.0.audit.record_only(&super::token(second)).await.unwrap();
+        let (later, late) = lab.0.find_late_records(&ends, at(700)).await.unwrap();
+        assert_eq!(late, expected);
+        assert_eq!(lab.0.find_late_records(&later, at(800)).await.unwrap().1, None);
     }
 }
 
