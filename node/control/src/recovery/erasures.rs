@@ -11,7 +11,7 @@ use std::{
     sync::Arc,
 };
 
-use exequatur_cluster::consensus::DataDirectory;
+use exequatur_cluster::{consensus::DataDirectory, identity::ClusterDirectory};
 use exequatur_core::region::RegionNumber;
 use exequatur_ledger::Erasure;
 use exequatur_platform::{blocking::BlockingExecutor, error_chain::with_causes};
@@ -116,6 +116,28 @@ impl KnownErasures {
         Err("another process has changed the erasures: stop all nodes, and run the command again"
             .into())
     }
+}
+
+/// Returns the region's erasures in the ledgers that this machine had before the one in `directory`: that
+/// of a lone region which has joined a federation, a replaced one, or an earlier epoch. The second list has a
+/// sentence for each thing that could not be read. This blocks.
+#[must_use]
+pub fn former_erasures(directory: &Path, home: RegionNumber) -> (Vec<Erasure>, Vec<String>) {
+    let (mut erasures, mut faults) = (Vec::new(), Vec::new());
+    let directories = with_former_directories(directory).unwrap_or_else(|error| {
+        faults.push(format!("the folder around `{}`: {error}", directory.display()));
+        Vec::new()
+    });
+    // A name sorts before those that extend it.
+    for path in directories.into_iter().skip(1).filter(|path| path.is_dir()) {
+        // The region may have had another number there. With a wrong one, the digests match nothing.
+        let node = ClusterDirectory::new(path.clone()).open();
+        let number = node.map_or(home, |node| node.ticket.description.region);
+        let found = DataDirectory::new(path).find_erasures(number);
+        erasures.extend(found.erasures);
+        faults.extend(found.faults);
+    }
+    (erasures, faults)
 }
 
 /// Returns a node's directory with each `NAME.before-…` beside it, which a recovery or a new epoch leaves.

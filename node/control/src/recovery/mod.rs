@@ -6,6 +6,7 @@ mod first_start;
 pub(crate) mod inquiry;
 mod procedure;
 
+pub use erasures::former_erasures;
 pub use first_start::{
     FoundRecovery, LostPart, RecoveredRevision, Recovery, RecoveryFinisher, RecoveryNode,
     RecoveryNote, RecoveryNoteError, RevisionOrigin, UsedBackup, leave_recovery_note,

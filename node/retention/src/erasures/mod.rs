@@ -197,6 +197,21 @@ impl Eraser {
         Err(AdminError::local("other requests keep changing the orders of erasures: try again"))
     }
 
+    /// Orders erasures of an earlier ledger of this region again, unless they have expired or the present
+    /// ledger has them.
+    pub fn adopt(&self, erasures: Vec<Erasure>) {
+        let former = to_recovered(erasures, self.parts.region, self.parts.clock.now());
+        {
+            // The proposing half adds to the note whatever this list has and the ledger lacks.
+            let mut state = lock(&self.orders);
+            let mut orders = ErasureOrders(std::mem::take(&mut state.unsent));
+            let ledger = self.parts.federation.ledger();
+            orders.merge(former.into_iter().filter(|order| !self.is_in(&ledger, order)));
+            state.unsent = orders.0;
+        }
+        self.wake();
+    }
+
     /// Lets this machine propose and carry out an order now. Returns its time, or `None` if the note has no
     /// such order.
     ///
@@ -242,6 +257,20 @@ impl Eraser {
     fn is_in(&self, ledger: &Ledger, order: &ErasureOrder) -> bool {
         ledger.erasure(&order.id()).is_some_and(|row| row.home == self.parts.region)
     }
+}
+
+/// Returns the orders for those erasures of an earlier ledger that have not expired.
+fn to_recovered(erasures: Vec<Erasure>, home: RegionNumber, now: UnixTime) -> Vec<ErasureOrder> {
+    let current = erasures.into_iter().filter(|erasure| erasure.expires_at > now);
+    current
+        .map(|mut erasure| {
+            // Another region may have had this number, and the ledger refuses a guest at home.
+            erasure.guests.remove(&home);
+            let mut order = ErasureOrder::from(erasure);
+            order.is_recovered = true;
+            order
+        })
+        .collect()
 }
 
 /// Adds an order. In a full note it replaces the oldest one that the ledger has, if there is one.

@@ -124,10 +124,13 @@ fn tidy(
 
 #[cfg(test)]
 mod tests {
-    use exequatur_core::fixed::FixedBytes;
+    use exequatur_core::{fixed::FixedBytes, region::RegionNumber};
     use exequatur_ledger::{Erasure, ErasureId};
 
-    use super::{super::with_order, *};
+    use super::{
+        super::{to_recovered, with_order},
+        *,
+    };
 
     const fn at(seconds: u64) -> UnixTime {
         UnixTime::from_seconds(seconds)
@@ -177,6 +180,18 @@ mod tests {
         assert_eq!(tidy(orders.clone(), Vec::new(), |_| false, at(5)).0.len(), ORDERS_MAX + 10);
         let sent = tidy(orders, Vec::new(), |_| true, at(5)).0;
         assert_eq!((sent.len(), sent.last().unwrap().id()), (ORDERS_MAX, order(2).id()));
+    }
+
+    #[test]
+    fn an_erasure_of_an_earlier_ledger_is_ordered_again_until_it_expires() {
+        let home = RegionNumber::new(2).unwrap();
+        let guests = [(home, FixedBytes([0; 32]))].into();
+        let current = Erasure { expires_at: at(9), guests, ..order(1).to_erasure() };
+        let known = to_recovered(vec![current, order(2).to_erasure()], home, at(5));
+        let orders = tidy(ErasureOrders::default(), known, |_| false, at(5)).0;
+        let [adopted] = orders.as_slice() else { panic!("{orders:?}") };
+        assert_eq!(adopted.id(), order(1).id());
+        assert!(adopted.is_recovered && adopted.to_erasure().guests.is_empty());
     }
 
     #[test]

@@ -3,10 +3,11 @@
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
 use exequatur_cluster::consensus::{Consensus, SharedLedger};
+use exequatur_control::recovery::former_erasures;
 use exequatur_core::region::{RegionId, RegionNumber};
 use exequatur_ledger::{Command, Feature, Ledger};
 use exequatur_operator::model::{ErasureOverview, OpenErasures};
-use exequatur_platform::clock::every;
+use exequatur_platform::{blocking, clock::every};
 use exequatur_retention::{Eraser, EraserParts, ErasureLedger, ProposalFuture, UnsentOrders};
 
 use super::{background_tasks::TaskParts, tasks::Tasks};
@@ -58,8 +59,31 @@ pub(super) fn start(tasks: &mut Tasks, serving: &TaskParts) -> Arc<Eraser> {
     let running = Arc::clone(&eraser);
     tasks.forever(async move { running.run().await });
     tasks.forever(follow_ledger(Arc::clone(consensus), Arc::clone(&eraser)));
+    tasks.forever(adopt_former(serving.clone(), Arc::clone(&eraser)));
     tasks.forever(keep_metrics(serving.clone(), Arc::clone(&eraser)));
     eraser
+}
+
+/// Gives the eraser the erasures of this machine's earlier ledgers, once after each start.
+async fn adopt_former(serving: TaskParts, eraser: Arc<Eraser>) -> Infallible {
+    // Before that, all of them would seem to be missing.
+    let mut published = serving.consensus.published();
+    while serving.consensus.ledger().id().is_none() {
+        SharedLedger::follow(&mut published).await;
+    }
+    let directory = serving.active.settings.configured.borrow().node_directory();
+    let home = serving.consensus.own().region;
+    let read = move || former_erasures(&directory, home);
+    let (erasures, faults) = blocking::run(Arc::clone(&serving.seams.blocking), read)
+        .await
+        .unwrap_or_else(|error| (Vec::new(), vec![error.to_string()]));
+    for fault in faults {
+        tracing::warn!(fault, "cannot read all erasures of an earlier ledger of this machine");
+    }
+    if !erasures.is_empty() {
+        eraser.adopt(erasures);
+    }
+    std::future::pending().await
 }
 
 /// Wakes the eraser for each new erasure, and not for the many other entries of the ledger.
