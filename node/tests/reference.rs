@@ -14,7 +14,7 @@ use exequatur_cli::Cli;
 use exequatur_policy::config::{KeyDoc, keys};
 
 /// Guides to commands: the command, and the address of the guide from `node/docs`.
-const GUIDES: [(&str, &str); 23] = [
+const GUIDES: [(&str, &str); 24] = [
     ("exequatur backup", "backup.md#back-up"),
     ("exequatur apply", "changes.md#change-the-configuration"),
     ("exequatur plan", "changes.md#change-the-configuration"),

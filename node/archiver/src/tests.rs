@@ -274,7 +274,7 @@ impl Archived {
         let first = RecordId { log: LOG, seq: records.start / 256 * 256 };
         let content = self.database.tile(LOG, first.seq / 256).await.unwrap().content;
         let tile = ProvenTile { first, root: content.root().unwrap() };
-        let records: rangemap::RangeSet<u64> = std::iter::once(records).collect();
+        let records: RangeSet<u64> = std::iter::once(records).collect();
         rows.delete_records(tile, &records, &rules).await.unwrap();
     }
 }
@@ -522,6 +522,7 @@ async fn a_turn_writes_four_files_and_a_bucket_gets_one_checkpoint_a_day() {
         let head = archived.audit.head();
         let heads = BTreeMap::from([(LOG, head)]);
         let copy = LogCopy {
+            gaps: 0..0,
             store: &*archiver.store,
             prover: &Prover::new(&*archiver.store, &heads, "eu", &key_list()),
             archive,
@@ -673,6 +674,7 @@ async fn records_of_another_regions_users_arrive_only_after_its_approval() {
         home: Some(RegionId::new("ap").unwrap()),
         mode: "block",
         receipt: String::new(),
+        reason: None,
     };
     let of_guest = AuditRecord::new(archived.clock.now(), None, of_guest);
     for own in [10, 580] {

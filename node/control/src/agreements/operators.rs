@@ -211,7 +211,7 @@ impl AgreementKeeper {
     ) -> Result<(), AdminError> {
         let intent =
             Intent::new(Action::Approve, Some(format!("part of the apply {}", apply.id())));
-        self.recorder.act(apply.operator(), intent, approval).await
+        Box::pin(self.recorder.act(apply.operator(), intent, approval)).await
     }
 
     /// Returns the regions for which the next apply approves what it sends. With this region itself, it

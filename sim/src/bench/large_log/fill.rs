@@ -10,8 +10,8 @@ use std::{
     thread,
 };
 
-use exequatur::Files;
 use exequatur_audit::{Frontier, SealedRecord, TILE_WIDTH};
+use exequatur_cli::Files;
 use exequatur_core::time::UnixTime;
 use exequatur_dev::kit::{Node, REGION_FILE, postgres::PostgresServer};
 use exequatur_issuance::secrets::{own_keys, row_key};
