@@ -126,7 +126,7 @@ enum Command {
     /// Test how a running federation copes with a failure, and write the report.
     #[command(subcommand)]
     Drill(drill::Drill),
-    /// List or erase what all regions have of one person.
+    /// List or erase what all regions have of one person, or convert ids to pseudonyms.
     #[command(subcommand)]
     Subject(subject::Subject),
     /// Read, export, verify and hold the audit log.

@@ -63,6 +63,8 @@ actions! {
     Hold = "hold";
     /// Trust a new content of a file that no revision has.
     LoadFile = "load_file";
+    /// Convert ids of users to the pseudonyms of a service. The target has their number and the service.
+    MapSubjects = "map_subjects";
     /// Move all votes to another region.
     MoveVotes = "move_votes";
     /// Begin a new audit log.

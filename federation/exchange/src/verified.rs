@@ -53,7 +53,7 @@ pub use self::{
 };
 
 /// Longest accepted subject, in bytes (OpenID Connect Core section 2 allows 255 characters).
-pub(crate) const SUBJECT_BYTES_MAX: usize = 255;
+pub const SUBJECT_BYTES_MAX: usize = 255;
 /// Longest accepted name of a service, in bytes (SPIFFE ID section 2.3).
 const SERVICE_BYTES_MAX: usize = 2_048;
 

@@ -2,6 +2,7 @@
 //! standard input, never from an argument.
 
 mod erase;
+mod map;
 mod report;
 mod search;
 mod wording;
@@ -45,6 +46,9 @@ pub(super) enum Subject {
     Report(Person),
     /// Erase the personal parts of a person's audit records, and their stored logins and claims.
     Erase(Person),
+    /// Convert a file of users' ids at the provider to the pseudonyms that a service gets.
+    #[command(after_help = map::HELP)]
+    Map(map::Map),
 }
 
 #[derive(Debug, Args)]
@@ -77,6 +81,7 @@ impl Subject {
         match self {
             Self::Report(person) => report::run(person, output),
             Self::Erase(person) => erase::run(person, output),
+            Self::Map(map) => map.run(output),
         }
     }
 }

@@ -40,6 +40,7 @@ mod retention;
 mod revisions;
 mod stand_in;
 mod status;
+mod subject_map;
 mod subject_requests;
 mod test_issuer;
 mod token;

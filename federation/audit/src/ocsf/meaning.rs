@@ -202,6 +202,7 @@ fn operator_action<'e>(name: &'e str, target: &'e str, region: &'e str) -> Chang
             _ => (UPDATE, "legal hold", target),
         },
         Action::LoadFile => (UPDATE, "file", target),
+        Action::MapSubjects => (READ, "personal data", target),
         Action::MoveVotes => (other("Move Votes"), "region", target),
         Action::NewOrigin => (CREATE, "audit log", target),
         Action::Plan => (READ, "configuration", target),

@@ -39,6 +39,7 @@ pub(crate) const ACTIONS: &[(Action, &str, [&str; 3])] = &[
     (Action::Hold, "add case-1 {}", ["Create", "legal hold", "case-1"]),
     (Action::Hold, "end case-1", ["Delete", "legal hold", "case-1"]),
     (Action::LoadFile, "jwks", ["Update", "file", "jwks"]),
+    (Action::MapSubjects, "ids: 2, resource: a", ["Read", "personal data", "ids: 2, resource: a"]),
     (Action::MoveVotes, "us-east", ["Move Votes", "region", "us-east"]),
     (Action::NewOrigin, "", ["Create", "audit log", "audit log"]),
     (Action::Plan, "content 7f", ["Read", "configuration", "content 7f"]),

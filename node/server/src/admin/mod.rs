@@ -22,6 +22,7 @@ pub mod regions;
 pub mod revisions;
 pub mod revocations;
 pub mod status;
+pub mod subject_map;
 pub mod subjects;
 #[cfg(test)]
 mod tests;
@@ -59,6 +60,7 @@ pub(crate) fn api() -> Api<AdminParts> {
     revisions::routes(&mut api);
     revocations::routes(&mut api);
     status::routes(&mut api);
+    subject_map::routes(&mut api);
     subjects::routes(&mut api);
     api.with(|_| ()).read(get_open_api);
     api
