@@ -63,6 +63,8 @@ pub(crate) struct Arguments {
 /// The groups of rows that can be measured separately.
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Rows {
+    /// `subject map` of a million ids.
+    Map,
     /// Archive, retention, a bundle and an erasure with SQLite. These rows use no base.
     Sqlite,
     /// The search for one person and `audit verify` in a large log on PostgreSQL.
@@ -74,6 +76,10 @@ impl Arguments {
         let wants = |rows| self.only.is_empty() || self.only.contains(&rows);
         if wants(Rows::Postgres) {
             Box::pin(self.sizes.measure(run)).await?;
+        }
+        if wants(Rows::Map) {
+            let seconds = time_map(&start(run, "").await?)?;
+            run.report.add("subject_map_million_s", &[vec![seconds]]);
         }
         if wants(Rows::Sqlite) {
             self.measure_sqlite(run).await?;
@@ -188,6 +194,23 @@ fn time_verification(lab: &Lab, records: u32) -> Result<f64, LabError> {
         return Err(format!("the bundle proves {proven:?} of {records} records").into());
     }
     Ok(seconds)
+}
+
+/// Returns the seconds that `subject map` takes for a million ids.
+fn time_map(lab: &Lab) -> Result<f64, LabError> {
+    const IDS: usize = 1_000_000;
+    let node = lab.node(0);
+    let prefix = subject_prefix(REGIONS[0].name);
+    let ids: Vec<String> = (0..IDS).map(|user| format!("{prefix}-8000-{user:012x}")).collect();
+    node.write("ids", &ids.join("\n"))?;
+    let service = ["subject", "map", "--resource", TARGET.resource, "--upstream", "global"];
+    let began = Instant::now();
+    node.run(&[service.as_slice(), &["--from", "ids", "--out", "table.csv"]].concat())?;
+    let seconds = began.elapsed().as_secs_f64();
+    match node.read("table.csv")?.lines().skip(1).count() {
+        IDS => Ok(seconds),
+        rows => Err(format!("`subject map` has written {rows} of {IDS} rows").into()),
+    }
 }
 
 /// Returns the seconds that a verb of `exequatur subject` takes.
