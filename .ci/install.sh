@@ -95,6 +95,7 @@ install_packages() {
     compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || missing+=(postgresql)
     command -v curl >/dev/null || missing+=(curl)
     command -v jq >/dev/null || missing+=(jq)
+    command -v pgrep >/dev/null || missing+=(procps)
     compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1' >/dev/null || missing+=(libfaketime)
     [[ -x /usr/sbin/nginx ]] || missing+=(nginx-light)
     [[ -x /usr/sbin/haproxy ]] || missing+=(haproxy)

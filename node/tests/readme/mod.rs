@@ -38,8 +38,9 @@ use super::harness::{
 /// Commands that do not end by themselves, each with the test that runs it.
 const RUN_ELSEWHERE: [(&str, &str); 1] = [("exequatur run", "node/tests/cli/region.rs")];
 
-/// The page whose commands need Keycloak. `node/tests/interop/providers/keycloak.py` runs them.
-const RUN_BY_INTEROP: &str = "node/docs/keycloak.md";
+/// The pages whose commands need Keycloak. `providers/keycloak.py` and `services/accounts.py` in
+/// `node/tests/interop` run them.
+const RUN_BY_INTEROP: [&str; 2] = ["node/docs/existing-accounts.md", "node/docs/keycloak.md"];
 
 /// Tells SoftHSM2 where its slots are.
 const SLOTS: &str = "export SOFTHSM2_CONF=$PWD/softhsm2.conf";
@@ -63,7 +64,10 @@ struct DocumentedCommand<'a> {
 fn documented_commands_work() {
     let mut commands = 0;
     let mut wrong = Vec::new();
-    for path in paths(&["md"]).into_iter().filter(|path| !path.ends_with(RUN_BY_INTEROP)) {
+    for path in paths(&["md"])
+        .into_iter()
+        .filter(|path| !RUN_BY_INTEROP.iter().any(|page| path.ends_with(page)))
+    {
         let text = fs::read_to_string(&path).unwrap();
         let name = path.strip_prefix(root()).unwrap().display();
         commands += shown(&text).len();

@@ -32,6 +32,15 @@ SERVICES = {"job": {}, "light-job": LIGHTWEIGHT, "daemon": WITH_SESSION, "light-
 EXCHANGERS = {"backend": EXCHANGING, "light-backend": EXCHANGING | LIGHTWEIGHT}
 
 
+def shell_environment(directory, program, path):
+    """Returns the variables of a shell that has `exequatur` and Keycloak's commands, besides those of `path`."""
+    (directory / "exequatur").symlink_to(program)
+    # The second compiler costs more than it saves in a short run. `kcadm.sh` keeps its login in `user.home`.
+    options = f"-XX:TieredStopAtLevel=1 -Duser.home={directory}"
+    java = {"JAVA_HOME": f"{PACKAGES}/java", "JAVA_OPTS_APPEND": options, "KC_OPTS": options}
+    return java | {"PATH": f"{directory}:{PACKAGES}/keycloak/bin:{PACKAGES}/java/bin:{path}"}
+
+
 class Shop:
     """The page's application, as a client of a region or of its stand-in."""
 
@@ -163,12 +172,8 @@ class Keycloak(Component):
     def open_guide(self):
         os.environ["EXEQUATUR_OPERATOR"] = "interop"
         self.eu = self.new_node("eu", "127.0.0.1")
-        (self.directory / "exequatur").symlink_to(self.program)
-        # The second compiler costs more than it saves in a short run. `kcadm.sh` keeps its login in `user.home`.
-        options = f"-XX:TieredStopAtLevel=1 -Duser.home={self.directory}"
-        java = {"JAVA_HOME": f"{PACKAGES}/java", "JAVA_OPTS_APPEND": options, "KC_OPTS": options}
-        path = f"{self.directory}:{PACKAGES}/keycloak/bin:{PACKAGES}/java/bin:{os.environ['PATH']}"
-        self.guide = Guide("keycloak.md", self.eu.directory, PATH=path, **java)
+        variables = shell_environment(self.directory, self.program, os.environ["PATH"])
+        self.guide = Guide("keycloak.md", self.eu.directory, **variables)
 
     def follow_steps(self):
         for heading in [heading for heading in self.guide.sections if heading[0].isdigit()][1:]:
