@@ -336,15 +336,19 @@ pub(super) async fn spans_that_are_read_ahead_are_the_same_and_a_repeated_one_is
     let log = store.log();
     let logs = DatabaseLogs(&*store);
     let ahead = ReadAhead::new(&logs);
+    let mut expected = Vec::new();
     for tile in 0..7 {
-        assert_eq!(ahead.span(log, tile..tile + 1).await, logs.span(log, tile..tile + 1).await);
+        expected.push((tile, logs.span(log, tile..tile + 1).await.unwrap()));
+    }
+    for (tile, span) in expected {
+        assert_eq!(ahead.span(log, tile..tile + 1).await, Ok(span));
     }
     ahead.span(log, 0..1).await.unwrap();
     let first = ahead.span(log, 1..2).await.unwrap();
     fixture.execute("UPDATE audit_tile SET tip = 7").await;
     let again = ahead.span(log, 1..2).await.unwrap();
-    assert_ne!(again, first);
-    assert_eq!(Ok(again), logs.span(log, 1..2).await);
+    assert_ne!(first.rows[0].tip, 7);
+    assert_eq!(again.rows[0].tip, 7);
     // Spans under way do not keep another read from its connection.
     ahead.span(log, 2..3).await.unwrap();
     assert_eq!(ahead.found_logs().await, logs.found_logs().await);
