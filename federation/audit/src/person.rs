@@ -82,8 +82,8 @@ pub struct SubjectQuery {
     pub erases: bool,
     /// Always empty, and ignored. A region of 0.2.0 refuses a query without it.
     pub unfinished: BTreeSet<RegionId>,
-    /// True if the answer is to have the values of stored claims. A region of 0.2.0 has no use for them,
-    /// so it does not get them.
+    /// True if the answer is to have the values of stored claims, and the `sub` of each token. A region of
+    /// 0.2.0 has no use for them, so it does not get them.
     #[serde(default)]
     pub wants_claims: bool,
     /// True if the name is that [of a guest](PersonName::of_guest). The region that searches sets it.
@@ -199,7 +199,7 @@ pub struct SubjectRecord {
     pub home: Option<RegionId>,
     /// The role of the person.
     pub role: PersonRole,
-    /// The person's `sub` in the token. Other regions do not learn it.
+    /// The person's `sub` in the token. The home region learns it only for a report.
     pub regional_subject: Option<String>,
     /// The reason why a request does not erase the personal part.
     pub retained: Option<Retained>,
@@ -326,17 +326,23 @@ impl SubjectPage {
         self.records.is_empty() && self.refresh_tokens == 0 && self.stored_claims == 0
     }
 
-    /// Removes what the person's home region does not learn.
+    /// Removes what the person's home region does not learn by this query.
+    ///
+    /// The names at this region's services are the person's data, so a copy has them. They give home no
+    /// new power: it can already get a token in the name of each of its users.
     #[must_use]
-    pub fn for_home(mut self) -> Self {
+    pub fn for_home(mut self, query: &SubjectQuery) -> Self {
+        let is_copy = query.wants_claims && !query.erases;
         for record in &mut self.records {
-            record.regional_subject = None;
+            if !is_copy {
+                record.regional_subject = None;
+            }
             if let Some(Retained::Hold(name)) = &mut record.retained {
                 *name = None;
             }
         }
-        for stored in &mut self.stored {
-            stored.claims.retain(|name, _| name != "sub");
+        if !is_copy {
+            self.stored.clear();
         }
         self
     }

@@ -404,7 +404,10 @@ async fn a_hold_and_the_minimum_period_win_over_an_erasure() {
         why(left.clone()),
         [(107, Retained::Hold(Some("case".to_owned()))), minimum.clone()]
     );
-    assert_eq!(why(left.for_home()), [(107, Retained::Hold(None)), minimum]);
+    assert_eq!(
+        why(left.for_home(&SubjectQuery::default())),
+        [(107, Retained::Hold(None)), minimum]
+    );
     let custodian = &lab.0;
     let query = SubjectQuery { erases: true, ..SubjectQuery::default() };
     let erase = |action| async move {
@@ -430,6 +433,20 @@ async fn a_region_finds_only_its_own_guests() {
             records,
             "{home} {pseudonym}"
         );
+    }
+}
+
+#[tokio::test]
+async fn home_learns_the_name_of_a_guest_at_a_service_only_for_a_copy_of_the_data() {
+    let lab = Lab::new().await;
+    let name = PersonName::of_guest(&RegionId::new("us").unwrap(), "visitor");
+    let page = lab.serve(name, false).await.unwrap();
+    for (wants_claims, erases, is_told) in
+        [(true, false, true), (false, false, false), (true, true, false)]
+    {
+        let query = SubjectQuery { wants_claims, erases, ..SubjectQuery::default() };
+        let told = page.clone().for_home(&query);
+        assert_eq!(told.records[0].regional_subject.is_some(), is_told, "{query:?}");
     }
 }
 

@@ -539,16 +539,17 @@ impl SubjectResponder for SubjectService {
             let name = PersonName::of_guest(home, &pseudonym);
             let query = SubjectQuery { is_guest: true, ..query };
             let action = if query.erases { EraseSubject::ACTION } else { ReportSubject::ACTION };
+            let query = &query;
             let search = |action| async move {
                 (self.custodian)()?
-                    .serve_subject(&action, &name, &query)
+                    .serve_subject(&action, &name, query)
                     .await
                     .map_err(retention_error)
             };
             let operator = Operator::node(&format!("region:{home}"));
             let page = self.recorder.act(&operator, Intent::new(action, None), search).await;
             let page = page.map_err(|error| ControlError::Local(error.message))?;
-            Ok(json!(page.for_home()).to_string().into())
+            Ok(json!(page.for_home(query)).to_string().into())
         })
     }
 }

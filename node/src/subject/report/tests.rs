@@ -66,6 +66,7 @@ fn a_report_says_what_a_region_of_the_previous_release_cannot_tell() {
         "billing: at-billing (no token on record); it gets your id",
         "To us (US), 1 time at 1970-01-01T00:01:00Z:\n    purpose: support; legal basis: standard contractual",
         "your name there: at-us\n    claims: roles",
+        "This region has not told your name at orders.",
         "us (US) may have stood in for your home region",
         "has not told the values of the stored claims of 1 token",
         "These regions were not searched: ap",
@@ -98,4 +99,12 @@ fn what_others_wrote_begins_no_line_and_controls_no_terminal() {
     let text = written(&report);
     assert_eq!(text.matches("\nYour rights").count(), 1);
     assert!(!text.contains('\u{1b}'));
+}
+
+#[test]
+fn a_report_has_the_names_at_the_services_of_a_visited_region() {
+    let abroad = [record("support", Some("at-support"), &Value::Null)];
+    let report = report(answered(Reason::Home, &[], 0), answered(Reason::Visited, &abroad, 0));
+    let text = written(&report);
+    assert!(text.contains("Your name at support: at-support"), "{text}");
 }

@@ -1,6 +1,6 @@
 //! A report in the form that the person reads. It uses everyday words, and has no advice for operators.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_audit::{
     PersonRole, RecordPeriods, Retained, StoredClaims, StoredKind, SubjectPage, SubjectRecord,
@@ -122,6 +122,9 @@ fn holdings(region: &RegionReport) -> Vec<String> {
         amounts(records.len() as u64, *refresh_tokens, *stored_claims)
     ));
     lines.extend(tokens(records));
+    if region.reason != Reason::Home {
+        lines.extend(names_abroad(records));
+    }
     lines.extend(region.found.stored.iter().flat_map(stored));
     let untold = region.found.entries_without_claims();
     if untold > 0 {
@@ -147,6 +150,18 @@ fn tokens(records: &[SubjectRecord]) -> Vec<String> {
         parts.extend(with_names("permissions", scope.split_whitespace()));
         parts.extend(with_names("claims", claims));
         parts.join("; ")
+    });
+    lines.collect()
+}
+
+/// Returns a line for each name that another region has given a service for the person.
+fn names_abroad(records: &[SubjectRecord]) -> Vec<String> {
+    let own = records.iter().filter(|record| record.role == PersonRole::Subject);
+    let names: BTreeSet<_> =
+        own.map(|record| (&record.resource, &record.regional_subject)).collect();
+    let lines = names.into_iter().map(|(service, sub)| match sub {
+        Some(sub) => format!("Your name at {service}: {sub}"),
+        None => format!("This region has not told your name at {service}."),
     });
     lines.collect()
 }
@@ -278,7 +293,7 @@ fn limits(report: &Report) -> Vec<String> {
     if report.processing.regions.len() > 1 {
         lines.push("What another region has from a time when it was your home region.".to_owned());
         lines.push(
-            "The names that other regions give you for their services, and their blocks."
+            "Blocks in other regions, and your names at their services for which no record is left."
                 .to_owned(),
         );
     }
