@@ -10,7 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_audit::{SubjectPage, SubjectRecord};
 use exequatur_core::region::RegionId;
+use exequatur_policy::agreement::{Keeping, OnwardTransfer};
 use exequatur_server::admin::{
+    agreements::ListOnwardTransfers,
     persons::PersonBlock,
     subjects::{Processing, ReportSubject, ServiceAccount},
 };
@@ -37,6 +39,8 @@ struct Report {
     /// The members of the federation that were not asked.
     not_searched: BTreeSet<RegionId>,
     processing: Processing,
+    /// The terms on which other regions now keep and pass on records of the home region's users.
+    terms_abroad: BTreeMap<RegionId, Keeping>,
     /// False if data may be missing in the places that were searched.
     complete: bool,
 }
@@ -117,8 +121,16 @@ async fn gather(search: &Search, also: &[RegionId]) -> Result<Report, CliError> 
     regions.insert(processing.home.clone(), home);
     let id = search.id.expose().to_owned();
     let mut report = Report::new(id, search.issuers(), accounts, regions, processing.clone());
+    report.terms_abroad =
+        terms_abroad(search.send(&ListOnwardTransfers {}).await?, &processing.home);
     report.complete &= search.scope.doubts.is_empty();
     Ok(report)
+}
+
+/// Selects the terms for the users of `home`, by the region that keeps their records.
+fn terms_abroad(transfers: Vec<OnwardTransfer>, home: &RegionId) -> BTreeMap<RegionId, Keeping> {
+    let own = transfers.into_iter().filter(|transfer| transfer.home == *home);
+    own.filter_map(|transfer| Some((transfer.host, transfer.in_force?))).collect()
 }
 
 async fn ask_host(search: &Search, region: RegionId, reason: Reason) -> (RegionId, RegionReport) {
@@ -197,7 +209,18 @@ impl Report {
             && records.iter().all(|record| record.home.is_none())
             && regions.values().all(|region| region.obstacles().is_empty());
         let blocks = accounts.blocks;
-        Self { id, issuers, services, blocks, regions, not_searched, processing, complete }
+        let terms_abroad = BTreeMap::new();
+        Self {
+            id,
+            issuers,
+            services,
+            blocks,
+            regions,
+            not_searched,
+            processing,
+            terms_abroad,
+            complete,
+        }
     }
 
     fn home_records(&self) -> &[SubjectRecord] {

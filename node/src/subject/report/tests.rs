@@ -108,3 +108,28 @@ fn a_report_has_the_names_at_the_services_of_a_visited_region() {
     let text = written(&report);
     assert!(text.contains("Your name at support: at-support"), "{text}");
 }
+
+#[test]
+fn a_report_says_to_whom_a_visited_region_passes_its_records_on() {
+    let abroad = [record("support", None, &Value::Null)];
+    let mut report = report(answered(Reason::Home, &[], 0), answered(Reason::Visited, &abroad, 0));
+    assert!(written(&report).contains("us (US) has not told who else gets its records."));
+    let transfer = |home: &str, archive: &str| OnwardTransfer {
+        home: region(home),
+        host: region("us"),
+        in_force: Some(Keeping {
+            archives: serde_json::from_value(json!([{ "name": archive, "jurisdiction": "BR" }]))
+                .unwrap(),
+            ..Keeping::BASIC
+        }),
+        unapproved: None,
+        is_open: true,
+    };
+    report.terms_abroad =
+        terms_abroad(vec![transfer("eu", "far"), transfer("ap", "other")], &region("eu"));
+    let text = written(&report);
+    assert!(
+        text.contains("us (US) gives its records, without your id, to the archive far (BR)."),
+        "{text}"
+    );
+}

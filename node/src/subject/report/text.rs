@@ -241,8 +241,28 @@ fn abroad(report: &Report) -> Vec<String> {
                     .to_owned(),
             );
         }
+        if region.reason == Reason::Visited || !region.found.records.is_empty() {
+            lines.extend(passed_on(report, name));
+        }
     }
     or_else(lines, "The records that were found show no such place.")
+}
+
+/// Returns who else gets the records that another region has written about the person.
+fn passed_on(report: &Report, host: &RegionId) -> Vec<String> {
+    let place = place(report, host);
+    let Some(terms) = report.terms_abroad.get(host) else {
+        return vec![format!("{place} has not told who else gets its records.")];
+    };
+    let archives = terms.archives.iter().map(|archive| ("archive", archive));
+    let streams = terms.streams.iter().map(|stream| ("monitoring system", stream));
+    let lines = archives.chain(streams).map(|(kind, recipient)| {
+        format!(
+            "{place} gives its records, without your id, to the {kind} {} ({}).",
+            recipient.name, recipient.jurisdiction
+        )
+    });
+    lines.collect()
 }
 
 fn purposes(report: &Report) -> Vec<String> {
