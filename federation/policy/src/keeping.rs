@@ -27,14 +27,17 @@ pub struct Keeping {
     pub streams: BTreeSet<Recipient>,
 }
 
-/// An archive or a stream of a host. Its address stays with the host, which may have to change it to
-/// repair an archive.
+/// An archive or a stream of a host.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct Recipient {
     /// Its name in the host's file.
     pub name: String,
     /// The jurisdiction in which it is.
     pub jurisdiction: String,
+    /// The digest of an archive's address. Another place gets all earlier records too, so it is a further
+    /// recipient. A stream has none, because its `to` only says where a collector picks the events up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub place: Option<Fingerprint>,
 }
 
 impl Keeping {

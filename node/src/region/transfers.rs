@@ -254,7 +254,7 @@ impl<'a> Borders<'a> {
             "- Regions that may introspect tokens, without claims of users: {}",
             names(&self.introspected_in)
         )?;
-        for Recipient { name, jurisdiction } in &self.streams {
+        for Recipient { name, jurisdiction, .. } in &self.streams {
             writeln!(out, "- The stream `{name}` in {jurisdiction} gets audit events")?;
         }
         self.archives.iter().try_for_each(|ArchiveEntry { name, jurisdiction, legal_basis }| {

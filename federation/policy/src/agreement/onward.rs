@@ -17,7 +17,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{Agreements, Awaited, Link, quoted};
 use crate::{
-    config::{ArchiveContent, Audit, AuditArchive, AuditStream, CompiledConfig, period_text},
+    config::{
+        ArchiveContent, ArchiveTarget, Audit, AuditArchive, AuditStream, CompiledConfig,
+        period_text,
+    },
     content::Fingerprint,
     keeping::{Keeping, Recipient},
     terms::Terms,
@@ -85,12 +88,19 @@ fn archive_recipient(archive: &AuditArchive) -> Option<Recipient> {
     (archive.content == ArchiveContent::Records).then(|| Recipient {
         name: archive.name.clone(),
         jurisdiction: archive.jurisdiction.to_string(),
+        // Credentials and encryption can change without a change of the place.
+        place: Some(match &archive.to {
+            ArchiveTarget::Folder(path) => Fingerprint::of_json(path),
+            ArchiveTarget::Bucket(bucket) => {
+                Fingerprint::of_json(&[&bucket.endpoint, &bucket.name, &bucket.prefix])
+            }
+        }),
     })
 }
 
 fn stream_recipient(stream: &AuditStream, compiled: &CompiledConfig) -> Recipient {
     let jurisdiction = stream.jurisdiction.as_ref().unwrap_or(&compiled.policy.jurisdiction);
-    Recipient { name: stream.name.clone(), jurisdiction: jurisdiction.to_string() }
+    Recipient { name: stream.name.clone(), jurisdiction: jurisdiction.to_string(), place: None }
 }
 
 impl Keeping {
@@ -134,8 +144,10 @@ impl Keeping {
     fn recipients(&self) -> impl Iterator<Item = String> {
         let archives = self.archives.iter().map(|archive| ("archive", archive));
         let streams = self.streams.iter().map(|stream| ("stream", stream));
-        archives.chain(streams).map(|(kind, Recipient { name, jurisdiction })| {
-            format!("the {kind} {} in {}", quoted([name]), quoted([jurisdiction]))
+        archives.chain(streams).map(|(kind, Recipient { name, jurisdiction, place })| {
+            let place = place.map(|digest| format!(" (place {:.8})", digest.to_string()));
+            let place = place.unwrap_or_default();
+            format!("the {kind} {} in {}{place}", quoted([name]), quoted([jurisdiction]))
         })
     }
 

@@ -86,7 +86,7 @@ fn wider_terms_of_a_stand_in_apply_to_users_only_after_their_region_has_approved
     wait_until("the earlier records", || archived(&world).contains(OF_HOME));
     wait_until("the terms in force", || {
         let text = register();
-        !text.contains("Proposed") && text.contains("the archive `far` in `BR` gets them")
+        !text.contains("Proposed") && text.contains("the archive `far` in `BR` (place ")
     });
     assert!(register().contains("it refuses an erasure for 2000d"));
     fs::write(world.lab.sites[HOME].path("person"), "grace").unwrap();

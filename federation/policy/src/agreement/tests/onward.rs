@@ -93,6 +93,21 @@ fn an_approval_counts_only_for_the_terms_that_were_shown() {
 }
 
 #[test]
+fn another_place_of_an_approved_archive_needs_an_approval() {
+    let mut world = widened();
+    world.approve(EU, US).unwrap();
+    world.regions[US].edit("file:planted", "file:elsewhere");
+    let is_withheld = |world: &World| applied(world).archives[0].withheld.contains("eu-central");
+    assert!(is_withheld(&world), "also before the agreements have followed the revision");
+    world.talk();
+    assert!(is_withheld(&world) && applied(&world).streams[0].withheld.is_empty());
+    let words = world.proposal(EU, US).unwrap().words.concat();
+    assert!(words.contains("not approved so far: the archive `far` in `BR` (place "), "{words}");
+    world.approve(EU, US).unwrap();
+    assert!(is_wide(&world));
+}
+
+#[test]
 fn narrower_terms_need_no_approval_but_the_way_back_does() {
     let mut world = widened();
     world.approve(EU, US).unwrap();
