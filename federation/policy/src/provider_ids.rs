@@ -150,6 +150,19 @@ impl RegionPolicy {
         })
     }
 
+    /// Returns the resources that get the provider's ids by this policy, and did not by `old`.
+    pub fn new_readers_of_ids<'p>(&'p self, old: &'p Self) -> impl Iterator<Item = &'p Resource> {
+        let readers = self.resources.values().filter(|resource| resource.provider_ids.is_some());
+        readers.filter(move |resource| old.provider_ids_of(resource).is_none())
+    }
+
+    /// Returns the ids that this policy gives to a resource of another revision.
+    fn provider_ids_of(&self, resource: &Resource) -> Option<&ProviderIds> {
+        // A service that gets another `id` is recognised by its short name.
+        let by_audience = || self.resource(resource.audience.as_deref()?);
+        self.resource_by_id(&resource.id).or_else(by_audience)?.provider_ids.as_ref()
+    }
+
     /// Checks what the compilation of one file cannot: that this policy may follow `old` at `now`.
     ///
     /// # Errors
@@ -158,10 +171,7 @@ impl RegionPolicy {
     pub fn check_provider_ids(&self, old: &Self, now: UnixTime) -> Result<(), String> {
         for resource in self.resources.values() {
             let Some(ids) = &resource.provider_ids else { continue };
-            // A service that gets another `id` is recognised by its short name.
-            let by_audience = || old.resource(resource.audience.as_deref()?);
-            let before = old.resource_by_id(&resource.id).or_else(by_audience);
-            let before = before.and_then(|before| before.provider_ids.as_ref());
+            let before = old.provider_ids_of(resource);
             if let Some(before) = before
                 && (before.issuer != ids.issuer || before.tenant != ids.tenant)
             {

@@ -154,6 +154,36 @@ impl IrreversibleChange {
         Some(Self::new(removed, effect, AffectedData::Named).with_advice(advice))
     }
 
+    /// Returns an entry for each service that begins to get the provider's ids in a region which has had
+    /// another provider. `former` are the issuers of all earlier revisions.
+    ///
+    /// The service may still have accounts under that provider's ids, also if no revision has given it
+    /// those for a long time. Only its operators know, so this needs their consent and is not refused.
+    #[must_use]
+    pub fn after_former_providers(
+        old: &RegionPolicy,
+        new: &RegionPolicy,
+        former: &BTreeSet<String>,
+    ) -> Vec<Self> {
+        // An issuer that has become an alias has the same users.
+        let removed = former.iter().filter(|issuer| !new.upstreams.contains_key(issuer.as_str()));
+        let removed: Vec<String> = removed.map(|issuer| format!("{issuer:?}")).collect();
+        if removed.is_empty() {
+            return Vec::new();
+        }
+        let effect = format!(
+            "the region has had users of {} before. If the service still has accounts under their ids, \
+             a user of the present provider with the same id opens another person's account",
+            removed.join(" and ")
+        );
+        let advice = "first remove those ids from the service's accounts, or give it pseudonyms";
+        let changes = new.new_readers_of_ids(old).map(|resource| {
+            Self::new(format!("resource[{:?}]", resource.id), effect.clone(), AffectedData::Named)
+                .with_advice(advice)
+        });
+        changes.collect()
+    }
+
     /// Returns the entry for a configuration that replaces one which cannot be read. Any of the
     /// changes may be among the differences.
     #[must_use]

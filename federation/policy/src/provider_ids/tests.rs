@@ -131,6 +131,25 @@ fn a_later_revision_cannot_replace_the_provider() {
 }
 
 #[test]
+fn ids_that_begin_after_the_provider_was_replaced_need_consent() {
+    const FORMER: &str = "https://former.example";
+    let between = |old: &str, new: &CompiledConfig, issuer: &str| {
+        let former = [ADA.issuer.to_owned(), issuer.to_owned()].into();
+        IrreversibleChange::after_former_providers(&compiled(old).policy, &new.policy, &former)
+    };
+    for key in [KEEP, MOVE] {
+        let found = between("", &compiled(key), FORMER);
+        assert!(found.len() == 1 && found[0].effect.contains(FORMER), "{found:?}");
+        assert!(between("", &compiled(key), ADA.issuer).is_empty());
+        assert!(between(KEEP, &compiled(key), FORMER).is_empty(), "it has the ids already");
+        let alias = format!("issuer_aliases = ['{FORMER}']\n[[resource]]");
+        let moved = read(FILE.replace("[[resource]]", &alias) + key).unwrap();
+        assert!(between("", &moved, FORMER).is_empty());
+    }
+    assert!(between("", &compiled(""), FORMER).is_empty());
+}
+
+#[test]
 fn a_new_last_day_is_at_most_two_years_ahead() {
     let [kept, moved] = [KEEP, MOVE].map(|key| compiled(key).policy);
     assert_eq!(moved.check_provider_ids(&kept, days_before_end(732)), Ok(()));

@@ -204,6 +204,21 @@ impl Revisions {
         changes
     }
 
+    /// See [`IrreversibleChange::after_former_providers`]. Few plans need the earlier revisions for it.
+    async fn after_former_providers(
+        &mut self,
+        old: &RegionPolicy,
+        new: &RegionPolicy,
+    ) -> Result<Vec<IrreversibleChange>, AdminError> {
+        if new.new_readers_of_ids(old).next().is_none() {
+            return Ok(Vec::new());
+        }
+        let periods = self.provider_periods().await?;
+        let providers = periods.into_iter().filter_map(|period| period.providers).flatten();
+        let former: BTreeSet<String> = providers.map(|provider| provider.issuer).collect();
+        Ok(IrreversibleChange::after_former_providers(old, new, &former))
+    }
+
     /// Returns what will not work as the file says: borders and claims that expire, and stand-ins that cannot
     /// take over.
     fn outlook_warnings(&self, policy: &RegionPolicy) -> Vec<String> {
@@ -316,6 +331,8 @@ impl Revisions {
         succession.check().map_err(|refusal| refusal_error(&refusal))?;
         let now = self.parts.seams.clock.now();
         new.policy.check_provider_ids(&old.compiled.policy, now).map_err(refused)?;
+        let after_former =
+            Box::pin(self.after_former_providers(&old.compiled.policy, &new.policy)).await?;
         let digest = encode(&content).1;
         let values = Fingerprint(new.policy.values.digest());
         let has_changes = self.state.fault.is_some()
@@ -347,6 +364,7 @@ impl Revisions {
             needs_admin: succession.admin_keys(),
             ..Plan::default()
         };
+        plan.irreversible.extend(after_former);
         let is_vouched_for = is_vouched_for(self.announced(), &[&old.compiled, new]);
         if (in_force.is_none() || self.is_behind_ledger) && !is_vouched_for {
             plan.irreversible.push(IrreversibleChange::unknown());

@@ -316,6 +316,21 @@ async fn the_providers_ids_wait_for_feature_level_2() {
 }
 
 #[tokio::test]
+async fn a_plan_names_the_former_provider_to_a_service_that_begins_to_get_ids() {
+    let [region, _] = Box::pin(Region::pair(2)).await;
+    let machine = region.start("").await;
+    let mut source = region.files(&format!("{}subject = 'provider'\n", service("legacy")));
+    let Source::Files { content, .. } = &mut source else { panic!("expected files") };
+    content.region = content.region.replace("login.example.com", "next.example.com");
+    let changes = machine.plan(source).await.unwrap().irreversible;
+    let of_service = changes.iter().find(|change| change.key.contains("legacy"));
+    assert!(
+        of_service.is_some_and(|change| change.effect.contains("login.example.com")),
+        "{changes:?}"
+    );
+}
+
+#[tokio::test]
 async fn the_providers_ids_cannot_stay_beside_pseudonyms_for_ever() {
     let [region, _] = Box::pin(Region::pair(2)).await;
     let keys = "sector = 'own'\nprovider_subject_until = 9999-12-31\n";
