@@ -52,6 +52,13 @@ pub struct Findings {
     pub next: Option<SearchCursor>,
 }
 
+/// What a search reads.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    Records,
+    RecordsAndEntries,
+}
+
 impl Custodian {
     /// Carries out one step of a search: about a second, with at most some hundred findings. Records come
     /// first, and stored entries last. `after` is `None` for the first step.
@@ -63,16 +70,43 @@ impl Custodian {
         person: &PersonDigest,
         after: Option<SearchCursor>,
     ) -> Result<Findings, RetentionError> {
+        self.search_step(person, after, Scope::RecordsAndEntries).await
+    }
+
+    /// Does the same, but ends after the last record. Stored entries have no index, so reading them takes
+    /// far longer in a region with many opaque tokens.
+    ///
+    /// # Errors
+    /// The database fails. The step can be repeated.
+    pub async fn search_records(
+        &self,
+        person: &PersonDigest,
+        after: Option<SearchCursor>,
+    ) -> Result<Findings, RetentionError> {
+        self.search_step(person, after, Scope::Records).await
+    }
+
+    async fn search_step(
+        &self,
+        person: &PersonDigest,
+        after: Option<SearchCursor>,
+        scope: Scope,
+    ) -> Result<Findings, RetentionError> {
+        let is_in_scope = |cursor: &SearchCursor| {
+            scope == Scope::RecordsAndEntries || !matches!(cursor, SearchCursor::StoredToken(_))
+        };
         let began = Instant::now();
-        let mut found =
-            Findings { next: after.or(Some(SearchCursor::START)), ..Findings::default() };
+        let mut found = Findings {
+            next: after.or(Some(SearchCursor::START)).filter(is_in_scope),
+            ..Findings::default()
+        };
         while let Some(after) = found.next {
             if let SearchCursor::StoredToken(id) = after {
                 self.find_entries(person, id, &mut found).await?;
             } else {
                 let step = self.store.retention().find_person(person, after, &self.persons).await?;
                 found.unreadable += step.unreadable;
-                found.next = Some(step.next);
+                found.next = Some(step.next).filter(is_in_scope);
                 for (log, stored) in step.records {
                     match self.open_found(person, log, stored) {
                         Some(record) => found.records.push(record),

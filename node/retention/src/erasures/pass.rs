@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use exequatur_audit::{PersonDigest, Retention, SearchCursor, TILE_WIDTH};
+use exequatur_audit::{PersonDigest, Retention, TILE_WIDTH};
 use exequatur_core::time::UnixTime;
 use exequatur_issuance::stored_tokens::{Stamp, split_stored};
 use exequatur_store::StoredToken;
@@ -121,7 +121,7 @@ impl Custodian {
         let mut outcome = Outcome::default();
         let mut after = None;
         loop {
-            let found = self.search(&job.person, after).await?;
+            let found = self.search_records(&job.person, after).await?;
             outcome.is_held_back |= found.unreadable > 0;
             let mut erasable = Vec::new();
             for record in &found.records {
@@ -137,8 +137,7 @@ impl Custodian {
             if let Some(writer) = &mut writer {
                 writer.renew().await?;
             }
-            // The stored entries are done already.
-            after = found.next.filter(|next| !matches!(next, SearchCursor::StoredToken(_)));
+            after = found.next;
             if after.is_none() {
                 return Ok(outcome);
             }

@@ -1,6 +1,6 @@
 //! Passes of ordered erasures over a real database.
 
-use exequatur_audit::{PersonDigest, PersonName};
+use exequatur_audit::{PersonDigest, PersonName, SearchCursor};
 use exequatur_core::region::RegionId;
 
 use super::{ISSUER, Lab, at, hold};
@@ -70,4 +70,16 @@ async fn another_region_erases_its_guest_but_no_user_of_this_one() {
         assert!(!pass(&lab, Job::guest(person, at(600), Home::Other(home.clone()))).await);
         assert_eq!(records(&lab, person).await.len(), after);
     }
+}
+
+#[tokio::test]
+async fn a_search_for_records_reads_no_stored_entry() {
+    let lab = Lab::new().await;
+    lab.1.execute("INSERT INTO stored_token VALUES (zeroblob(32), 1, x'00')").await;
+    let person = digest(&lab, "user-3");
+    let found = lab.0.search_records(&person, None).await.unwrap();
+    assert_eq!((found.records.len(), found.unreadable, found.next), (6, 0, None));
+    let entries = Some(SearchCursor::StoredToken(None));
+    assert_eq!(lab.0.search_records(&person, entries).await.unwrap().unreadable, 0);
+    assert_eq!(lab.0.search(&person, entries).await.unwrap().unreadable, 1);
 }

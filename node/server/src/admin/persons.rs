@@ -156,7 +156,8 @@ impl PseudonymSearch {
             None => None,
         };
         let digest = custodian.persons.digest(&PersonName::of_pseudonym(sub));
-        let found = custodian.search(&digest, self.after).await.map_err(retention_error)?;
+        // Stored entries have no `sub`.
+        let found = custodian.search_records(&digest, self.after).await.map_err(retention_error)?;
         self.unreadable = self.unreadable.saturating_add(found.unreadable);
         for record in found.records {
             let Some(person) = LinkedPerson::new(&record.stored.sealed.record, record.personal)
@@ -170,8 +171,7 @@ impl PseudonymSearch {
             known = Some((RecordLink { log: record.log.into(), seq: record.stored.seq }, person));
         }
         self.link = known.as_ref().map(|(link, _)| *link);
-        // Stored entries come last, and have no `sub`.
-        self.after = found.next.filter(|next| !matches!(next, SearchCursor::StoredToken(_)));
+        self.after = found.next;
         // A service may have millions of records, and the name that the region gives it is unique.
         let is_unique = known
             .as_ref()
