@@ -23,7 +23,7 @@ impl Custodian {
     }
 
     /// Erases what one step of a search has found, except the personal parts that `rules` retain. If it
-    /// has erased something, or the search has ended, it also truncates the log of SQLite and lets every
+    /// has deleted stored entries, or the search has ended, it also truncates the log of SQLite and lets every
     /// machine empty its caches.
     ///
     /// # Errors
@@ -38,8 +38,9 @@ impl Custodian {
         self.erase_records(&erasable, rules).await?;
         let ids: Vec<[u8; 32]> = found.stored.iter().map(|entry| entry.id).collect();
         self.store.retention().delete_stored(&ids).await?;
-        // An earlier attempt may have failed just here, and then this search finds nothing.
-        if !erasable.is_empty() || !ids.is_empty() || found.next.is_none() {
+        // No cache has personal parts, so the many steps of a busy person do not wait for the caches. The
+        // last step does even if it has found nothing, because an earlier attempt may have failed just here.
+        if !ids.is_empty() || found.next.is_none() {
             self.remove_traces().await?;
         }
         Ok(())

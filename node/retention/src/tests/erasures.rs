@@ -4,7 +4,10 @@ use exequatur_audit::{PersonDigest, PersonName, SearchCursor};
 use exequatur_core::region::RegionId;
 
 use super::{ISSUER, Lab, at, hold};
-use crate::erasures::plan::{Home, Job, LogEnds};
+use crate::{
+    Findings, announced_erasure,
+    erasures::plan::{Home, Job, LogEnds},
+};
 
 fn digest(lab: &Lab, user: &str) -> PersonDigest {
     lab.0.persons.digest(&PersonName::at_provider(ISSUER, user))
@@ -82,4 +85,18 @@ async fn a_search_for_records_reads_no_stored_entry() {
     let entries = Some(SearchCursor::StoredToken(None));
     assert_eq!(lab.0.search_records(&person, entries).await.unwrap().unreadable, 0);
     assert_eq!(lab.0.search(&person, entries).await.unwrap().unreadable, 1);
+}
+
+#[tokio::test]
+async fn a_step_that_erases_only_records_leaves_the_caches_to_the_last_one() {
+    let lab = Lab::new().await;
+    let person = digest(&lab, "user-3");
+    let rules = lab.0.subject_rules(true).await.unwrap();
+    let mut found = lab.0.search_records(&person, None).await.unwrap();
+    found.next = Some(SearchCursor::StoredToken(None));
+    lab.0.erase_found(&found, &rules).await.unwrap();
+    assert!(records(&lab, person).await.is_empty());
+    assert_eq!(announced_erasure(lab.0.store.as_ref()).await, Ok(0));
+    lab.0.erase_found(&Findings::default(), &rules).await.unwrap();
+    assert!(announced_erasure(lab.0.store.as_ref()).await.unwrap() > 0);
 }
