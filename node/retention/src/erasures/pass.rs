@@ -3,16 +3,19 @@
 use std::collections::BTreeMap;
 
 use exequatur_audit::{PersonDigest, Retention, TILE_WIDTH};
-use exequatur_core::time::UnixTime;
+use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_issuance::stored_tokens::{Stamp, split_stored};
-use exequatur_store::StoredToken;
+use exequatur_store::{StoreError, StoredToken};
 use serde_json::{Map, Value};
 
 use super::{
     notes::{MarkWriter, PassError},
     plan::{Job, LogEnds, Outcome},
 };
-use crate::{Custodian, erase::facts, prune};
+use crate::{Custodian, RetentionError, erase::facts, prune};
+
+/// The age that records which were saved again are taken to have, if their tile cannot be read.
+const SAVED_AGAIN_WITHIN: Ttl = Ttl::from_seconds(86_400);
 
 impl Custodian {
     /// Carries out `jobs`, and returns their outcomes in the same order. It also deletes the stored entries
@@ -59,7 +62,15 @@ impl Custodian {
             if stored.edge.size() <= from || *before == LogEnds::default() {
                 continue;
             }
-            let content = self.store.tile(stored.log, from / TILE_WIDTH).await?.content;
+            let content = match self.store.tile(stored.log, from / TILE_WIDTH).await {
+                Ok(tile) => tile.content,
+                // Only a pass moves the ends, so an error here would stop all erasures for good.
+                Err(StoreError::Altered { .. }) => {
+                    oldest = oldest.into_iter().chain([before.at.minus(SAVED_AGAIN_WITHIN)]).min();
+                    continue;
+                }
+                Err(error) => return Err(error.into()),
+            };
             let entries = (from - from % TILE_WIDTH..).zip(content.entries().unwrap_or_default());
             let times = entries
                 .filter(|(seq, _)| *seq >= from)
@@ -133,7 +144,14 @@ impl Custodian {
                     }
                 }
             }
-            self.erase_records(&erasable, rules).await?;
+            match self.erase_records(&erasable, rules).await {
+                Ok(()) => {}
+                // A damaged row keeps this erasure open, and must not stop those of other persons.
+                Err(RetentionError::Store(StoreError::Altered { .. })) => {
+                    outcome.is_held_back = true;
+                }
+                Err(error) => return Err(error.into()),
+            }
             if let Some(writer) = &mut writer {
                 writer.renew().await?;
             }

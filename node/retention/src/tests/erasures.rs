@@ -100,3 +100,26 @@ async fn a_step_that_erases_only_records_leaves_the_caches_to_the_last_one() {
     lab.0.erase_found(&Findings::default(), &rules).await.unwrap();
     assert!(announced_erasure(lab.0.store.as_ref()).await.unwrap() > 0);
 }
+
+#[tokio::test]
+async fn a_damaged_tile_at_the_end_of_a_log_counts_as_saved_again() {
+    let lab = Lab::new().await;
+    let (ends, _) = lab.0.find_late_records(&LogEnds::default(), at(90_000)).await.unwrap();
+    lab.0.audit.record_only(&super::token(90_001)).await.unwrap();
+    lab.1.execute("UPDATE audit_segment SET base = NULL").await;
+    let (_, late) = lab.0.find_late_records(&ends, at(90_002)).await.unwrap();
+    assert_eq!(late, Some(at(3_600)));
+}
+
+#[tokio::test]
+async fn a_damaged_row_holds_back_only_the_erasure_that_it_concerns() {
+    const FORGERY: &str = "INSERT INTO audit_segment (log, first_seq, records, tip, newest, times, \
+         entries) SELECT log, 3, 1, 0, 0, x'00', x'00' FROM audit_log";
+    let lab = Lab::new().await;
+    lab.1.execute(FORGERY).await;
+    let jobs = ["user-3", "user-4"].map(|user| Job::own(digest(&lab, user), at(600), false));
+    let rules = lab.0.subject_rules(true).await.unwrap();
+    let outcomes = lab.0.pass(&jobs, &[], &rules, None).await.unwrap();
+    assert!(outcomes[0].is_held_back && !outcomes[1].is_held_back);
+    assert!(records(&lab, digest(&lab, "user-4")).await.is_empty());
+}
