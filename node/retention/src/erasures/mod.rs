@@ -128,6 +128,8 @@ struct OrderState {
     released: BTreeSet<ErasureId>,
     /// Those that this machine has carried out since its database has last gone back.
     done: BTreeMap<ErasureId, Option<Revisit>>,
+    /// The number of times that this machine has proposed each of them in vain.
+    failures: BTreeMap<ErasureId, u64>,
     /// The reason why the last proposal of an order has failed.
     fault: Option<String>,
 }

@@ -1,9 +1,12 @@
 //! Proposes this region's orders to the ledger, and confirms its mark.
 
-use std::{collections::BTreeSet, convert::Infallible};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+};
 
 use exequatur_core::time::UnixTime;
-use exequatur_ledger::{Command, Feature, Ledger};
+use exequatur_ledger::{Command, ErasureId, Feature, Ledger};
 use exequatur_platform::{clock::within, sync::lock};
 use exequatur_store::{ErasureOrder, ErasureOrders, StoreError};
 
@@ -40,6 +43,7 @@ impl Eraser {
             state.unsent = orders.0.iter().filter(|order| !is_in(order)).cloned().collect();
             let ids: BTreeSet<_> = state.unsent.iter().map(ErasureOrder::id).collect();
             state.done.retain(|id, _| ids.contains(id));
+            state.failures.retain(|id, _| ids.contains(id));
             // An id that these notes lack may be that of a later order.
             state.released.retain(|id| ledger.erasure(id).is_none() || ids.contains(id));
             let released = state.unsent.iter().filter(|order| state.is_released(order, now));
@@ -59,12 +63,13 @@ impl Eraser {
     async fn propose_orders(&self, orders: &[ErasureOrder]) {
         let mut fault = None;
         let mut failures = 0;
-        // The latest ones, so that a new order does not wait for all that a recovery has found.
-        for order in orders.iter().skip(orders.len().saturating_sub(PROPOSED_AT_ONCE)) {
+        let chosen = in_turn(orders, &lock(&self.orders).failures);
+        for order in chosen {
             let command = Command::Erase(order.to_erasure());
             if let Err(reason) = self.parts.federation.propose(command).await {
                 fault = Some(reason);
                 failures += 1;
+                *lock(&self.orders).failures.entry(order.id()).or_default() += 1;
                 // One order that is refused must not hold up the others, but a missing quorum fails all.
                 if failures == 3 {
                     break;
@@ -96,6 +101,22 @@ impl Eraser {
     }
 }
 
+/// Returns the orders that are proposed next. Those that have failed least come first, because the ledger
+/// refuses some for good, such as one whose id a hostile leader has taken. Among equals the latest ones are
+/// chosen, so that a new order does not wait for all that a recovery has found.
+fn in_turn<'o>(
+    orders: &'o [ErasureOrder],
+    failures: &BTreeMap<ErasureId, u64>,
+) -> Vec<&'o ErasureOrder> {
+    let count = |order: &ErasureOrder| failures.get(&order.id()).copied().unwrap_or(0);
+    let mut chosen: Vec<&ErasureOrder> = orders.iter().rev().collect();
+    chosen.sort_by_key(|order| count(order));
+    chosen.truncate(PROPOSED_AT_ONCE);
+    chosen.reverse();
+    chosen.sort_by_key(|order| count(order));
+    chosen
+}
+
 /// Returns what the note should have. `known` are orders that this machine has read before: after a
 /// failover, two machines can save different notes under one revision, and only one of them lasts.
 fn tidy(
@@ -125,7 +146,7 @@ fn tidy(
 #[cfg(test)]
 mod tests {
     use exequatur_core::{fixed::FixedBytes, region::RegionNumber};
-    use exequatur_ledger::{Erasure, ErasureId};
+    use exequatur_ledger::Erasure;
 
     use super::{
         super::{to_recovered, with_order},
@@ -160,6 +181,17 @@ mod tests {
             "a new epoch lacks it"
         );
         assert!(tidy(sent, Vec::new(), |_| true, at(end)).0.is_empty());
+    }
+
+    #[test]
+    fn orders_that_the_ledger_refuses_do_not_hold_up_the_others() {
+        let orders = [1, 2, 3, 4, 5].map(order);
+        let failures = BTreeMap::from([1, 2, 3].map(|n| (order(n).id(), 1)));
+        assert_eq!(in_turn(&orders, &failures), [3, 4, 0, 1, 2].map(|place| &orders[place]));
+        let mut many = vec![order(6); PROPOSED_AT_ONCE];
+        many.push(order(7));
+        let chosen = in_turn(&many, &failures);
+        assert_eq!((chosen.len(), chosen.last().copied()), (PROPOSED_AT_ONCE, many.last()));
     }
 
     #[test]
