@@ -11,7 +11,7 @@ use exequatur_core::{
 use exequatur_exchange::stored_login::StoredLogin;
 use exequatur_issuance::stored_tokens::Stamp;
 use exequatur_ledger::{CLOCK_SECONDS_APART_MAX, ErasureProgress};
-use exequatur_policy::region_policy::TOKEN_LIFETIME_MAX;
+use exequatur_policy::{client::REFRESH_FOR_MAX, region_policy::TOKEN_LIFETIME_MAX};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -168,8 +168,11 @@ impl Outcome {
     /// Returns the next pass after one that began at `began`, if the erasure needs one.
     pub(super) fn revisit(self, job: &Job, is_first: bool, began: UnixTime) -> Option<Revisit> {
         let is_held_back = self.is_held_back;
-        // A token that was decided before the erasure may have been saved behind the search.
-        if is_first && began <= job.until.plus(IN_FLIGHT) {
+        // A token that was decided before the erasure may have been saved behind the search. So may a login
+        // that is refreshed during the pass, however late that is. Guests have no logins.
+        let refreshed_for =
+            if matches!(job.home, Home::Own) { REFRESH_FOR_MAX } else { Ttl::default() };
+        if is_first && began <= job.until.plus(refreshed_for).plus(IN_FLIGHT) {
             return Some(Revisit { due: began.plus(IN_FLIGHT), is_held_back });
         }
         let latest = began.plus(RETRY_MAX);
@@ -283,7 +286,7 @@ mod tests {
     fn mark() -> Mark {
         let mut mark = Mark::read(None, LEDGER);
         mark.through = 3;
-        mark.settle(2, HELD.revisit(&Job::own(PERSON, at(0), false), true, at(1_000)));
+        mark.settle(2, HELD.revisit(&Job::own(PERSON, at(0), false), false, at(1_000)));
         mark
     }
 
@@ -338,7 +341,12 @@ mod tests {
         };
         assert_eq!(due(Outcome::default(), true, 101), Some(111));
         assert_eq!(due(Outcome::default(), false, 101), None);
-        assert_eq!(due(Outcome::default(), true, 111), None);
+        // A login from before the order can be refreshed for a day.
+        assert_eq!(due(Outcome::default(), true, 86_510), Some(86_520));
+        assert_eq!(due(Outcome::default(), true, 86_511), None);
+        let guest = Job::guest(PERSON, at(100), Home::Other(region("us")));
+        assert!(Outcome::default().revisit(&guest, true, at(170)).is_some());
+        assert!(Outcome::default().revisit(&guest, true, at(171)).is_none());
         assert_eq!(due(HELD, false, 200), Some(86_600));
         for (until, expected) in [(190, 260), (900, 900), (900_000, 86_600)] {
             let mut young = Outcome::default();
