@@ -19,7 +19,7 @@ use serde_json::{Map, Value};
 const MACHINES_APART: Ttl = Ttl::from_seconds(5);
 /// The time after which a token that was in flight is saved or has failed: several deadlines of the writer.
 const IN_FLIGHT: Ttl = Ttl::from_seconds(10);
-/// The shortest and the longest pause before an erasure that is held back is tried again.
+/// The shortest and about the longest pause before an erasure that is held back is tried again.
 const RETRY_MIN: Ttl = Ttl::from_seconds(60);
 const RETRY_MAX: Ttl = Ttl::from_seconds(86_400);
 /// The age from which an order is carried out although its command has not released it.
@@ -175,8 +175,12 @@ impl Outcome {
         if is_first && began <= job.until.plus(refreshed_for).plus(IN_FLIGHT) {
             return Some(Revisit { due: began.plus(IN_FLIGHT), is_held_back });
         }
-        let latest = began.plus(RETRY_MAX);
-        let due = self.minimum_until.unwrap_or(latest).clamp(began.plus(RETRY_MIN), latest);
+        // All daily retries are due at midnight, so that they share passes. Each pass reads all stored
+        // entries, empties the caches and leaves two audit records.
+        let earliest = began.plus(RETRY_MIN);
+        let day = u64::from(RETRY_MAX.seconds());
+        let latest = UnixTime::from_seconds(earliest.seconds().div_ceil(day).saturating_mul(day));
+        let due = self.minimum_until.unwrap_or(latest).clamp(earliest, latest);
         is_held_back.then_some(Revisit { due, is_held_back })
     }
 }
@@ -347,8 +351,10 @@ mod tests {
         let guest = Job::guest(PERSON, at(100), Home::Other(region("us")));
         assert!(Outcome::default().revisit(&guest, true, at(170)).is_some());
         assert!(Outcome::default().revisit(&guest, true, at(171)).is_none());
-        assert_eq!(due(HELD, false, 200), Some(86_600));
-        for (until, expected) in [(190, 260), (900, 900), (900_000, 86_600)] {
+        for (began, expected) in [(200, 86_400), (50_000, 86_400), (86_399, 172_800)] {
+            assert_eq!(due(HELD, false, began), Some(expected));
+        }
+        for (until, expected) in [(190, 260), (900, 900), (900_000, 86_400)] {
             let mut young = Outcome::default();
             young.retain(&Retained::Minimum(at(until)));
             assert_eq!(due(young, false, 200), Some(expected));
@@ -369,7 +375,7 @@ mod tests {
         let mut mark = mark();
         mark.follow_rules((0, None), at(2_000));
         assert!(mark.due(at(2_000), 3).is_empty());
-        assert_eq!(mark.due(at(87_400), 3), [2]);
+        assert_eq!(mark.due(at(86_400), 3), [2]);
         mark.follow_rules((1, None), at(2_000));
         assert_eq!(mark.due(at(2_000), 3), [2]);
         mark.settle(2, None);
