@@ -105,6 +105,7 @@ fn json_output_has_stable_names() {
     let rest = json!({
         "borders": [], "signing_keys": [], "last_drill": null, "next": null, "next_step": null,
         "backup": null,
+        "provider_subjects_until": {},
         "erasures": {
             "unsent": 0, "unsent_since": null, "waits_for_level": false, "fault": null, "regions": [],
         },
