@@ -45,7 +45,7 @@ replicable! {
     /// Erases what all regions have of one user of the proposing region, at one issuer.
     #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
     pub struct Erasure {
-        /// The id. A second proposal with it changes nothing.
+        /// The id. A second proposal of the same region with it changes nothing.
         pub id: ErasureId,
         /// Data up to this time is erased.
         pub at: UnixTime,
@@ -173,10 +173,11 @@ impl Ledger {
         self.state.erasures.after(number)
     }
 
-    /// Returns the erasure with this id. Any region can choose any id, so compare its `home`.
+    /// Returns the erasure that `home` has proposed with this id. Each region has its own ids, so that a
+    /// leader cannot take one that it sees in a proposal.
     #[must_use]
-    pub fn erasure(&self, id: &ErasureId) -> Option<&ErasureRow> {
-        self.state.erasures.find(id)
+    pub fn erasure(&self, home: RegionNumber, id: &ErasureId) -> Option<&ErasureRow> {
+        self.state.erasures.find(home, id)
     }
 
     /// Returns the number of the last erasure, even if it is purged; 0 if there was none.

@@ -21,9 +21,8 @@ pub(super) fn erase(case: &Case<'_>, erasure: &Erasure) -> Judgement {
     check_level(case)?;
     let home = case.header.region;
     let table = &case.state.erasures;
-    if let Some(row) = table.find(&erasure.id) {
-        let is_same =
-            row.home == home && row.erasure.own == erasure.own && row.erasure.at == erasure.at;
+    if let Some(row) = table.find(home, &erasure.id) {
+        let is_same = row.erasure.own == erasure.own && row.erasure.at == erasure.at;
         return if is_same { Ok(Verdict::duplicate()) } else { Err(Objection::Conflict) };
     }
     // Replicated time can be far behind, and the leader has compared this time with its own clock.

@@ -59,7 +59,7 @@ impl Erasures {
             for (number, row) in &*page {
                 let is_in_place = *number == row.number && number / PAGE_ROWS == place;
                 let was_given = (1..=table.head.last).contains(number);
-                if !is_in_place || !was_given || table.find(&row.erasure.id).is_some() {
+                if !is_in_place || !was_given || table.find(row.home, &row.erasure.id).is_some() {
                     return None;
                 }
                 table.insert(Arc::clone(row));
@@ -78,8 +78,8 @@ impl Erasures {
         pages.flat_map(move |(_, page)| page.range(later)).map(|(_, row)| &**row)
     }
 
-    pub(crate) fn find(&self, id: &ErasureId) -> Option<&ErasureRow> {
-        let number = self.homes.values().find_map(|home| home.numbers.get(&id.0))?;
+    pub(crate) fn find(&self, home: RegionNumber, id: &ErasureId) -> Option<&ErasureRow> {
+        let number = self.homes.get(&home)?.numbers.get(&id.0)?;
         self.pages.get(&(number / PAGE_ROWS))?.get(number).map(|row| &**row)
     }
 
@@ -99,7 +99,7 @@ impl Erasures {
         room > 0 && self.homes.get(&home).is_none_or(|home| home.numbers.has_room(&erasure.id.0))
     }
 
-    /// Adds a row with the next number. No row may have the id.
+    /// Adds a row with the next number. No row of that region may have the id.
     pub(crate) fn push(&mut self, home: RegionNumber, erasure: Erasure) {
         self.head.last = self.head.last.saturating_add(1);
         self.insert(Arc::new(ErasureRow { number: self.head.last, home, erasure }));

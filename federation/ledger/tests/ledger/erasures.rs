@@ -74,16 +74,29 @@ fn erasures_are_numbered_once_and_belong_to_their_proposer() {
     erase(&mut world, 7, 1);
     erase(&mut world, 3, 2);
     assert_eq!(propose(&mut world, 1, Command::Erase(erasure(7, 1))), Outcome::Duplicate);
-    assert_eq!(propose(&mut world, 2, Command::Erase(erasure(7, 2))), refused(Objection::Conflict));
+    let other = Erasure { own: FixedBytes([1; 16]), ..erasure(7, 1) };
+    assert_eq!(propose(&mut world, 1, Command::Erase(other)), refused(Objection::Conflict));
     assert_eq!(numbers(&world, 0), [1, 2]);
     assert_eq!(numbers(&world, 1), [2]);
     assert!(numbers(&world, u64::MAX).is_empty());
-    let row = world.ledger.erasure(&erasure(3, 2).id).unwrap();
+    let row = world.ledger.erasure(region(2), &erasure(3, 2).id).unwrap();
     assert_eq!((row.number, row.home, &row.erasure), (2, region(2), &erasure(3, 2)));
     let shown = format!("{:?}", world.ledger);
     assert!(!shown.contains("abababab") && !shown.contains("cdcdcdcd"), "{shown}");
     let usage = world.ledger.table_usage().into_iter().filter(|usage| usage.table == "erasures");
     assert_eq!(usage.map(|usage| usage.rows).collect::<Vec<_>>(), [1, 1, 0]);
+}
+
+#[test]
+fn no_region_can_take_the_id_of_another() {
+    let mut world = World::at_level(3, 2);
+    let id = erasure(7, 1).id;
+    erase(&mut world, 7, 2);
+    assert_eq!(world.ledger.erasure(region(1), &id), None);
+    erase(&mut world, 7, 1);
+    let (_, restored) = Ledger::restore(&world.snapshot(), world.ledger.genesis()).unwrap();
+    let numbers = [1, 2].map(|home| restored.erasure(region(home), &id).unwrap().number);
+    assert_eq!(numbers, [2, 1]);
 }
 
 #[test]
@@ -112,7 +125,7 @@ fn a_region_cannot_erase_the_future_or_confirm_it() {
     assert_eq!(confirm(&mut world, 2, 1, &[]), refused(Objection::Invalid));
     let endless = Erasure { at: latest, expires_at: at(NOW + 100_000 * DAY), ..valid };
     assert_eq!(propose(&mut world, 1, Command::Erase(endless.clone())), Outcome::Applied);
-    let kept = &world.ledger.erasure(&endless.id).unwrap().erasure;
+    let kept = &world.ledger.erasure(region(1), &endless.id).unwrap().erasure;
     assert_eq!(kept.expires_at, at(NOW).plus(ERASURE_LIFETIME_MAX));
     assert_eq!(propose(&mut world, 1, Command::Erase(endless)), Outcome::Duplicate);
     assert_eq!(confirm(&mut world, 2, 1, &[2]), refused(Objection::Invalid));

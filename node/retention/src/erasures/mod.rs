@@ -255,9 +255,8 @@ impl Eraser {
         }
     }
 
-    /// Any region can choose any id, so the row must be this region's.
     fn is_in(&self, ledger: &Ledger, order: &ErasureOrder) -> bool {
-        ledger.erasure(&order.id()).is_some_and(|row| row.home == self.parts.region)
+        ledger.erasure(self.parts.region, &order.id()).is_some()
     }
 }
 

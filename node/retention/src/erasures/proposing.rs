@@ -45,7 +45,8 @@ impl Eraser {
             state.done.retain(|id, _| ids.contains(id));
             state.failures.retain(|id, _| ids.contains(id));
             // An id that these notes lack may be that of a later order.
-            state.released.retain(|id| ledger.erasure(id).is_none() || ids.contains(id));
+            let home = self.parts.region;
+            state.released.retain(|id| ledger.erasure(home, id).is_none() || ids.contains(id));
             let released = state.unsent.iter().filter(|order| state.is_released(order, now));
             (orders, released.cloned().collect::<Vec<_>>())
         };
@@ -102,7 +103,7 @@ impl Eraser {
 }
 
 /// Returns the orders that are proposed next. Those that have failed least come first, because the ledger
-/// refuses some for good, such as one whose id a hostile leader has taken. Among equals the latest ones are
+/// can refuse some for long, such as one whose part of the table is full. Among equals the latest ones are
 /// chosen, so that a new order does not wait for all that a recovery has found.
 fn in_turn<'o>(
     orders: &'o [ErasureOrder],

@@ -198,7 +198,7 @@ impl Erasures {
     fn state(&self, id: ErasureId) -> ErasureState {
         let ledger = self.consensus.ledger();
         let own = self.consensus.own().region;
-        let row = ledger.erasure(&id).filter(|row| row.home == own);
+        let row = ledger.erasure(own, &id);
         let stage = match row {
             Some(_) => ErasureStage::InLedger,
             None if ledger.has_feature(Feature::Erasures) => ErasureStage::WaitsForLedger,
