@@ -171,6 +171,9 @@ pub enum StoredKind {
 pub struct ErasureCounts {
     /// The number of records whose personal part was erased.
     pub records: u64,
+    /// The number of those records in which the person is the actor. A personal part is erased whole, so
+    /// they no longer name their subjects either.
+    pub as_actor: u64,
     /// The number of deleted refresh tokens, each with the claims of its login.
     pub refresh_tokens: u64,
     /// The number of other deleted entries with claims.
@@ -356,7 +359,7 @@ impl SubjectPage {
             log: String::new(),
             seq: 0,
             home: record.home,
-            role: PersonRole::Subject,
+            role: record.role,
             regional_subject: None,
             retained: record.retained.map(|retained| match retained {
                 Retained::Hold(_) | Retained::Crossing => Retained::Hold(None),
@@ -377,7 +380,9 @@ impl SubjectPage {
         };
         let mut records: Vec<_> = self.records.into_iter().map(blank).collect();
         // The order of the log would be a pattern to search for.
-        records.sort_by_cached_key(|record| (record.resource.clone(), record.retained.clone()));
+        records.sort_by_cached_key(|record| {
+            (record.resource.clone(), record.retained.clone(), record.role)
+        });
         Self { records, stored: Vec::new(), periods: None, ..self }
     }
 }
@@ -407,7 +412,10 @@ impl ErasureCounts {
         };
         for record in &page.records {
             match record.retained {
-                None => counts.records += 1,
+                None => {
+                    counts.records += 1;
+                    counts.as_actor += u64::from(record.role == PersonRole::Actor);
+                }
                 Some(Retained::Hold(_) | Retained::Crossing) => counts.kept_by_hold += 1,
                 Some(Retained::Minimum(_)) => counts.kept_by_minimum += 1,
             }
@@ -422,6 +430,7 @@ impl ErasureCounts {
     /// Adds the next step of the erasure.
     pub fn extend(&mut self, later: Self) {
         self.records = self.records.saturating_add(later.records);
+        self.as_actor = self.as_actor.saturating_add(later.as_actor);
         self.refresh_tokens = self.refresh_tokens.saturating_add(later.refresh_tokens);
         self.stored_claims = self.stored_claims.saturating_add(later.stored_claims);
         self.kept_by_hold = self.kept_by_hold.saturating_add(later.kept_by_hold);

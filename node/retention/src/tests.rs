@@ -384,8 +384,9 @@ async fn a_hold_and_the_minimum_period_win_over_an_erasure() {
     let erased = lab.serve(name, true).await.unwrap();
     let counts = ErasureCounts::of_page(&erased);
     assert_eq!((counts.records, counts.kept_by_hold, counts.kept_by_minimum), (5, 1, 1));
+    assert_eq!(counts.as_actor, 1);
     assert_eq!(Vec::from_iter(counts.services), ["orders"]);
-    // Nothing tells one erased record from another, or leads to it.
+    // Only the role tells one erased record from another, and nothing leads to it.
     let blank = serde_json::json!({
         "log": "", "seq": 0, "home": null, "role": "subject", "regional_subject": null,
         "retained": null, "at": 0, "token_id": "", "client": "", "resource": "orders", "scope": "",
@@ -393,7 +394,8 @@ async fn a_hold_and_the_minimum_period_win_over_an_erasure() {
     });
     for record in erased.records {
         assert_ne!(record.retained, Some(Retained::Minimum(at(657).plus(DAY))));
-        assert_eq!(serde_json::json!(SubjectRecord { retained: None, ..record }), blank);
+        let record = SubjectRecord { retained: None, role: PersonRole::Subject, ..record };
+        assert_eq!(serde_json::json!(record), blank);
     }
     let left = lab.serve(name, false).await.unwrap();
     let why = |page: SubjectPage| {

@@ -15,7 +15,7 @@ use serde::Serialize;
 use super::{
     Person,
     search::{REGIONS_AT_ONCE, Search},
-    wording::{UNREADABLE, amounts, degraded_by, list, with_names, write_lines},
+    wording::{UNREADABLE, amounts, as_actor, degraded_by, list, with_names, write_lines},
 };
 use crate::{CliError, Exit, Output, output::count_with_noun};
 
@@ -182,7 +182,8 @@ impl Receipt {
             let is_home = *name == self.home;
             let place = if is_home { " (this region)" } else { "" };
             lines.push(format!("{name}{place}: {}", region.summary(is_home)));
-            let mut open = region.obstacles();
+            let mut open = Vec::from_iter(as_actor(region.counts.as_actor));
+            open.extend(region.obstacles());
             if !region.is_done() {
                 let rest = if is_home || self.ledger == Keeping::Kept {
                     "continues by itself: the region erases the rest as soon as it can and may"
@@ -283,8 +284,9 @@ impl RegionReceipt {
     fn summary(&self, is_home: bool) -> String {
         let ErasureCounts { records, refresh_tokens, stored_claims, .. } = self.counts;
         if !self.counts.is_empty() {
+            // Another command may have found the same data, and have been the one to erase it.
             return format!(
-                "erased the personal part of {}",
+                "no longer has the personal part of {}",
                 amounts(records, refresh_tokens, stored_claims)
             );
         }
@@ -357,6 +359,18 @@ mod tests {
         for stage in [ErasureStage::WaitsForLedger, ErasureStage::WaitsForFeatureLevel] {
             assert!(done(stage).faults().concat().contains("not in the ledger yet"));
         }
+    }
+
+    #[test]
+    fn the_receipt_counts_the_records_that_other_persons_lose() {
+        let text = |as_actor| {
+            let counts = ErasureCounts { records: 3, as_actor, ..ErasureCounts::default() };
+            let us = RegionReceipt { counts, ..RegionReceipt::default() };
+            receipt(us, ErasureStage::InLedger, RegionErasure::CarriedOut).lines().join("\n")
+        };
+        assert!(text(2).contains("us: no longer has the personal part of 3 records"));
+        assert!(text(2).contains("\n  as an actor for others: 2 records, whose link"));
+        assert!(!text(0).contains("actor"));
     }
 
     #[test]

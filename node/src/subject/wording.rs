@@ -40,6 +40,17 @@ pub(super) fn amounts(records: u64, refresh_tokens: u64, stored_claims: u64) -> 
     )
 }
 
+/// Returns what an erasure does to the `records` in which the person is the actor, unless there are none.
+pub(super) fn as_actor(records: u64) -> Option<String> {
+    (records > 0).then(|| {
+        format!(
+            "as an actor for others: {}, whose link to those others ends with the erasure too, as do \
+             their opaque and wrapped tokens",
+            count_with_noun(records, "record")
+        )
+    })
+}
+
 /// Writes lines of which providers, clients and other regions have written parts. No part can begin a
 /// line of its own, or control the terminal.
 pub(super) fn write_lines(out: &mut dyn Write, lines: &[String]) -> io::Result<()> {

@@ -273,7 +273,7 @@ fn a_provider_that_moves_as_the_guide_says_keeps_blocks_pseudonyms_and_erasure()
     wait_until("a status without faults", || lab.run(&["status"]).code == Some(0));
 
     let erased = lab.about("ada", &["subject", "erase", "--upstream", "global"]).done();
-    assert!(erased.contains("erased the personal part of 3 records"), "{erased}");
+    assert!(erased.contains("no longer has the personal part of 3 records"), "{erased}");
 }
 
 #[test]

@@ -144,7 +144,8 @@ fn a_person_is_reported_and_erased_in_every_region_that_has_served_them() {
     hold(&world, &["add", "secret-case", "--from", "2020-01-01"]).done();
     world.lab.stop(VISITED);
     let away = world.subject(MARKER, "erase", &[]);
-    for part in ["(this region): erased the personal part of 2 records", "us-east: unknown"] {
+    for part in ["(this region): no longer has the personal part of 2 records", "us-east: unknown"]
+    {
         assert!(away.out.contains(part), "{part}: {}", away.out);
     }
     assert!(away.refused(4).contains("incomplete in: us-east."));

@@ -116,7 +116,7 @@ fn after_an_erasure_only_the_id_leads_to_a_block() {
     assert_eq!(run(&lab, &[&BLOCK, &BY_ID, &["--reason", "ticket 4711"]], &id).0, 0);
     let (code, said) = run(&lab, &[&["subject", "erase"], &BY_ID], &id);
     // The other region of this federation does not run.
-    assert!(code == 4 && said.contains("erased the personal part of 1 record"), "{said}");
+    assert!(code == 4 && said.contains("no longer has the personal part of 1 record"), "{said}");
 
     let (code, said) = run(&lab, &[&CHECK, &BY_PSEUDONYM], &pseudonym);
     assert!(code == 3 && said.contains("links this `sub`"), "{said}");
