@@ -29,6 +29,11 @@ pub struct PersonalData {
     /// The names by which another region asks, if that is the person's home.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub guest: Option<Guest>,
+    /// The earliest time, by the clock of the person's home region, at which the exchange can have been
+    /// from which the token derives. An erasure covers the record by this time, however late the token
+    /// is. `None` for that exchange itself at home, and in records of 0.2.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub began: Option<UnixTime>,
 }
 
 /// The party of an actor token.

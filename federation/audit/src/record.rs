@@ -410,6 +410,12 @@ impl AuditRecord {
         Some(&self.personal.as_ref()?.guest.as_ref()?.home)
     }
 
+    /// Returns [`PersonalData::began`], or else the time of the event.
+    #[must_use]
+    pub fn began(&self) -> UnixTime {
+        self.personal.as_ref().and_then(|personal| personal.began).unwrap_or(self.record.at)
+    }
+
     /// Returns the time of the event.
     #[must_use]
     pub const fn at(&self) -> UnixTime {

@@ -119,6 +119,8 @@ pub struct ExchangeOrigin {
     pub transfer: Option<(String, Destination)>,
     /// True if the client used a refresh token.
     pub refreshed: bool,
+    /// The time at which the login of that refresh token began.
+    pub(crate) login_began: Option<UnixTime>,
 }
 
 /// A token of this region that was exchanged for the next service.
@@ -128,6 +130,8 @@ pub struct CallOrigin {
     pub parent: String,
     /// The chain of calls. A border grant does not contain it.
     pub txn: TokenId,
+    /// The time of the exchange from which the chain derives.
+    pub(crate) began: Option<UnixTime>,
     /// The name of the provider at which the subject logged in, if this region is the home region.
     pub upstream: Option<String>,
     /// The tenant of that provider.
@@ -156,6 +160,8 @@ pub struct RedemptionOrigin {
     pub issuer: String,
     /// `sub` of the grant. It belongs to the personal part of the record.
     pub subject: String,
+    /// The earliest time of the exchange from which the grant derives, by the clock of its region.
+    pub(crate) began: UnixTime,
     /// The login that the grant describes.
     pub authentication: Authentication,
 }
@@ -240,6 +246,7 @@ impl Origin {
             effects,
             transfer: rule.map(|rule| (rule.id.clone(), rule.to.clone())),
             refreshed: false,
+            login_began: None,
         }))
     }
 }

@@ -2,6 +2,7 @@
 
 use exequatur_audit::{AuditRecord, AuthorizedToken, Border, Event, PersonalActor, PersonalData};
 use exequatur_core::{refusal::RefusalId, region::RegionId, time::UnixTime};
+use exequatur_ledger::CLOCK_SECONDS_APART_MAX;
 use exequatur_policy::{
     client::ClientId,
     provider_ids::PROVIDER_SUBJECT_CLAIM,
@@ -102,6 +103,23 @@ pub fn refusal_record(
     AuditRecord::new(at, Some(request_id.to_owned()), event)
 }
 
+/// Returns [`PersonalData::began`].
+fn began(authorization: &Authorization) -> Option<UnixTime> {
+    let began = match &authorization.origin {
+        Origin::Exchange(exchanged) => exchanged.login_began,
+        Origin::Call(called) => called.began,
+        Origin::Grant(redeemed) => Some(redeemed.began),
+        Origin::Own => None,
+    };
+    let token = &authorization.token;
+    if token.home.is_none() {
+        return began;
+    }
+    // The clock of a stand-in may be ahead of that of the home region.
+    let here = began.unwrap_or(token.issued).seconds();
+    Some(UnixTime::from_seconds(here.saturating_sub(CLOCK_SECONDS_APART_MAX)))
+}
+
 /// The origin of a token, for its record.
 #[derive(Default)]
 struct Source {
@@ -124,6 +142,7 @@ impl Source {
     fn new(policy: &RegionPolicy, authorization: &Authorization) -> Self {
         let token = &authorization.token;
         let (regional_subject, guest) = (token.subject.clone(), authorization.guest.clone());
+        let began = began(authorization);
         let exchanged = match &authorization.origin {
             Origin::Exchange(exchanged) => exchanged,
             Origin::Own => return Self::default(),
@@ -135,6 +154,7 @@ impl Source {
                     regional_subject,
                     actor: None,
                     guest,
+                    began,
                 });
                 return Self {
                     parent_token_id: Some(parent.clone()),
@@ -157,6 +177,7 @@ impl Source {
                         regional_subject,
                         actor: None,
                         guest,
+                        began,
                     }),
                     ..Self::default()
                 };
@@ -188,6 +209,7 @@ impl Source {
                     subject: party.value().to_owned(),
                 }),
                 guest,
+                began,
             }),
         }
     }

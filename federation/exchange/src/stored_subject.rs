@@ -55,6 +55,8 @@ pub struct StoredSubject {
     pub(crate) calls: u8,
     /// The chain of calls (`txn`).
     pub(crate) txn: TokenId,
+    /// The time of the exchange from which the token derives, unless that has issued the token itself.
+    pub(crate) began: Option<UnixTime>,
     /// The version of the rules that issued the token, if it was the new one of a roll-out.
     pub rolled_out: Option<RulesVersion>,
 }
@@ -76,6 +78,7 @@ impl StoredSubject {
             reach: Reach::default(),
             calls: 0,
             txn: token_id.chain(),
+            began: None,
             rolled_out: None,
         }
     }
@@ -142,6 +145,7 @@ impl StoredSubject {
             reach,
             calls,
             txn,
+            began,
             rolled_out,
         } = self;
         let mut members = json!({
@@ -160,6 +164,9 @@ impl StoredSubject {
             "txn": txn.as_str(),
         });
         let mut members = members.as_object_mut().map(std::mem::take).unwrap_or_default();
+        if let Some(began) = began {
+            members.insert("began".to_owned(), began.seconds().into());
+        }
         if let Some(version) = rolled_out {
             members.insert("rolled_out".to_owned(), version.as_str().into());
         }
@@ -198,6 +205,7 @@ impl StoredSubject {
             reach: Reach::from_stored(stored.get("reach"))?,
             calls: number("calls")?.try_into().ok()?,
             txn: TokenId::parse(&text("txn")?)?,
+            began: number("began").map(UnixTime::from_seconds),
             rolled_out: stored
                 .get("rolled_out")
                 .cloned()

@@ -40,7 +40,7 @@ pub struct StoredTokens {
     clients: Lookups,
 }
 
-/// Says when data was stored, and for a user of which region. An erasure needs both: it spares later data,
+/// Says when the login of stored data began, and of which region its user is. An erasure spares later logins,
 /// and another region may erase only its own users.
 ///
 /// A stamp has the form of a name, so that 0.2.0 takes it for one that nobody has:
@@ -50,7 +50,7 @@ pub struct StoredTokens {
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stamp {
-    /// The time of the audit record that was saved with the data.
+    /// [`AuditRecord::began`] of the record that was saved with the data.
     pub at: UnixTime,
     home: [u8; 8],
 }
@@ -176,7 +176,7 @@ impl StoredTokens {
         record: &AuditRecord,
     ) -> Result<StoredToken, StoredTokenError> {
         let mut persons = record.persons();
-        persons.push(Stamp::new(record.at(), record.guest_home()).to_name());
+        persons.push(Stamp::new(record.began(), record.guest_home()).to_name());
         let mut content =
             Zeroizing::new(vec![u8::try_from(persons.len()).map_err(|_| SealError::Failed)?]);
         content.extend(persons.iter().flat_map(|name| name.0));

@@ -181,6 +181,7 @@ mod tests {
                 issuer: "provider".to_owned(),
                 subject: "ada".to_owned(),
                 regional_subject: "sub".to_owned(),
+                began: None,
                 actor: has_actor.then(|| PersonalActor {
                     issuer: "provider".to_owned(),
                     subject: "bob".to_owned(),

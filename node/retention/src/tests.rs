@@ -242,6 +242,8 @@ fn token_of(n: u64, home: Option<RegionId>) -> AuditRecord {
         regional_subject: format!("pseudonym-{}", n % 100),
         actor: (n == 8).then(|| PersonalActor { issuer: text(ISSUER), subject: text("user-7") }),
         guest: (n == 9).then(|| Guest { home, subject: text("visitor"), actor: None }),
+        // This token derives from an early login.
+        began: (n == 650).then(|| at(50)),
     };
     AuditRecord::new(at(n), None, Event::TokenAuthorized(token.into()))
         .with_personal(Some(personal))

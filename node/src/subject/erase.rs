@@ -195,6 +195,7 @@ impl Receipt {
             lines.extend(open.iter().map(|line| format!("  {line}")));
         }
         lines.push(format!("The erasure {}.", self.ledger.describe()));
+        lines.push(self.ledger.describe_later().to_owned());
         lines.extend(with_names("Searched under", &self.issuers));
         lines.push("Not reached:".to_owned());
         lines.extend(self.not_reached.iter().map(|place| format!("  {place}")));
@@ -243,6 +244,22 @@ impl Receipt {
 }
 
 impl Keeping {
+    /// Says what becomes of the data that earlier tokens and border grants still lead to.
+    const fn describe_later(&self) -> &'static str {
+        match self {
+            Self::Kept => {
+                "A border grant from before the erasure can be redeemed for another minute. The regions \
+                 erase by themselves what earlier grants and tokens lead to: within minutes, and a last \
+                 time after about an hour. Data of a new login stays."
+            }
+            Self::WaitsForLedger | Self::WaitsForFeatureLevel | Self::Unknown(_) => {
+                "A border grant from before the erasure can be redeemed for another minute. Other regions \
+                 erase what it leads to only once the ledger has the erasure, or if you repeat the command \
+                 after that minute."
+            }
+        }
+    }
+
     /// Returns the rest of a sentence that begins with "the erasure".
     fn describe(&self) -> String {
         match self {
@@ -356,8 +373,10 @@ mod tests {
         let kept = done(ErasureStage::InLedger);
         assert_eq!(kept.faults(), Vec::<String>::new());
         assert!(kept.lines().contains(&"us: nothing found as a guest".to_owned()));
+        assert!(kept.lines().concat().contains("erase by themselves what earlier grants"));
         for stage in [ErasureStage::WaitsForLedger, ErasureStage::WaitsForFeatureLevel] {
             assert!(done(stage).faults().concat().contains("not in the ledger yet"));
+            assert!(!done(stage).lines().concat().contains("by themselves"));
         }
     }
 

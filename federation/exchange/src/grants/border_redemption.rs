@@ -7,7 +7,7 @@
 use exequatur_core::{
     refusal::{self, Refusal},
     region::{RegionId, RegionNumber},
-    time::UnixTime,
+    time::{Ttl, UnixTime},
 };
 use exequatur_ledger::{
     Ledger,
@@ -48,6 +48,10 @@ use crate::{
     verified::SUBJECT_BYTES_MAX,
 };
 
+/// The time by which a call that issues a grant can follow an erasure. By then the home region has deleted
+/// the stored subject that the call needs, even if the operator's command was interrupted.
+const CALLED_WITHIN: Ttl = Ttl::from_seconds(120);
+
 /// A border grant that this region accepts from this client.
 pub(crate) struct Grant<'policy> {
     /// What the import rule and the approved transfer let a token have.
@@ -60,6 +64,8 @@ pub(crate) struct Grant<'policy> {
     digest: [u8; 32],
     purpose: TransferPurpose,
     subject: String,
+    /// The time at which its region has issued it.
+    issued: UnixTime,
     replay: Replay,
 }
 
@@ -137,6 +143,7 @@ pub(crate) fn accept<'a>(
         trailer,
         purpose,
         subject,
+        issued: made_at.unwrap_or(issued),
         replay: Replay { key, made_at, expires, refusal: refusal::GRANT_REPLAYED },
     })
 }
@@ -178,6 +185,12 @@ impl Grant<'_> {
         calls.map_or(0, |calls| valid(calls).unwrap_or(u8::MAX))
     }
 
+    /// Returns the time by which an erasure covers the tokens for this grant. A grant does not say when its
+    /// chain of calls began, so one from a call counts as older than it is.
+    fn began(&self) -> UnixTime {
+        if self.calls() == 0 { self.issued } else { self.issued.minus(CALLED_WITHIN) }
+    }
+
     /// Returns the ancestor entry for tokens derived from this grant. Revoking the grant or its
     /// client revokes them too.
     const fn ancestor(&self) -> Ancestor {
@@ -199,6 +212,7 @@ impl Grant<'_> {
             region: self.region.clone(),
             issuer: self.issuer.to_owned(),
             subject: self.subject.clone(),
+            began: self.began(),
             authentication: Login::from_grant(self.payload(), CLOCK_SLACK).facts(),
         }
     }
@@ -241,6 +255,7 @@ pub(crate) fn redeem(
             authenticated: login.time,
             released: claims.clone(),
             calls: grant.calls(),
+            began: Some(grant.began()),
             ..chain
         })
     });

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use exequatur_core::{
     oauth::{TYP_BORDER_GRANT, TYPS_ACCESS_TOKEN, TokenType},
     refusal::{self, Refusal, RefusalCause},
+    time::UnixTime,
 };
 use exequatur_ledger::trailer::Trailer;
 use exequatur_policy::{
@@ -19,7 +20,7 @@ use exequatur_policy::{
     freshness::DataScope,
     region_policy::{RegionPolicy, Resource},
     residency::{TransferPurpose, TransferRule, requested_purpose},
-    trust::Upstream,
+    trust::{Upstream, issued_at},
 };
 use exequatur_verify::jose::JwsError;
 use serde_json::Value;
@@ -337,6 +338,11 @@ impl Parent<'_> {
         self.subject.login(slack)
     }
 
+    /// Returns the time of the exchange from which the token derives.
+    fn began(&self) -> Option<UnixTime> {
+        self.subject.began.or_else(|| issued_at(self.token.payload()))
+    }
+
     /// Returns the context classes of each provider at which the user may have logged in.
     fn orders<'p>(&self, policy: &'p RegionPolicy) -> impl Iterator<Item = &'p [String]> {
         let own = self.upstream;
@@ -372,6 +378,7 @@ impl Parent<'_> {
         Origin::Call(Box::new(CallOrigin {
             parent: self.token.token_id().to_owned(),
             txn: self.subject.txn,
+            began: self.began(),
             upstream: self.upstream.map(|upstream| upstream.name.clone()),
             tenant: self.upstream.and_then(|upstream| upstream.tenant.clone()),
             party: self.subject.party.clone(),
@@ -423,6 +430,7 @@ fn for_service(
         chain: Some(Box::new(StoredSubject {
             actors,
             calls: subject.calls + 1,
+            began: parent.began(),
             ..subject.clone()
         })),
         ..TokenContent::default()

@@ -131,6 +131,10 @@ pub(crate) fn refresh(
     let mut token = token_exchange::issue_without_actor(context, resource, subject, scopes)?;
     if let Origin::Exchange(exchanged) = &mut token.origin {
         exchanged.refreshed = true;
+        exchanged.login_began = Some(login.began);
+    }
+    if let Some(stored) = &mut token.stored {
+        stored.began = Some(login.began);
     }
     token.data_scope = DataScope::Border;
     let refresh_token = login.next.clone();

@@ -19,6 +19,12 @@ use serde_json::{Map, Value};
 const MACHINES_APART: Ttl = Ttl::from_seconds(5);
 /// The time after which a token that was in flight is saved or has failed: several deadlines of the writer.
 const IN_FLIGHT: Ttl = Ttl::from_seconds(10);
+/// The times after [`Job::until`] at which a guest's erasure has further passes. By the first, the border
+/// grants that it covers have expired, and by the second also those that calls have issued.
+const GRANT_PASSES: [Ttl; 2] = [Ttl::from_seconds(20), Ttl::from_seconds(140)];
+/// The same for the last pass of every erasure. By then the tokens for those grants have expired, and with
+/// them every chain of calls that has stayed ahead of the earlier passes.
+pub(super) const LAST_PASS: Ttl = Ttl::from_seconds(140 + TOKEN_LIFETIME_MAX.seconds());
 /// The shortest and about the longest pause before an erasure that is held back is tried again.
 const RETRY_MIN: Ttl = Ttl::from_seconds(60);
 const RETRY_MAX: Ttl = Ttl::from_seconds(86_400);
@@ -29,7 +35,8 @@ const LEFT_ALONE_SECONDS: u64 = 60;
 #[derive(Clone, Debug)]
 pub(crate) struct Job {
     pub(crate) person: PersonDigest,
-    /// The last second whose data is erased. Later data stays, because the person may return.
+    /// The last second whose data is erased, by this region's clock. Later data stays unless it derives from
+    /// an earlier login, because the person may return.
     pub(crate) until: UnixTime,
     pub(crate) home: Home,
 }
@@ -111,6 +118,21 @@ impl Job {
         Self { person, until, home }
     }
 
+    /// Returns the last [`PersonalData::began`] that is covered. Both are by the clock of the home region.
+    const fn began_until(&self) -> UnixTime {
+        if matches!(self.home, Home::Own) {
+            return self.until;
+        }
+        let ordered_at = self.until.seconds().saturating_sub(CLOCK_SECONDS_APART_MAX);
+        UnixTime::from_seconds(ordered_at).plus(MACHINES_APART)
+    }
+
+    /// Returns the first pass after `now` that looks for what earlier tokens and grants have led to.
+    fn next_pass(&self, now: UnixTime) -> Option<UnixTime> {
+        let for_grants = GRANT_PASSES.into_iter().filter(|_| !matches!(self.home, Home::Own));
+        for_grants.chain([LAST_PASS]).map(|after| self.until.plus(after)).find(|due| *due > now)
+    }
+
     /// Returns whether the erasure covers a personal part of the time `at` that has the person's name.
     pub(crate) fn covers_record(
         &self,
@@ -127,7 +149,9 @@ impl Job {
             let mut pseudonyms = std::iter::once(&guest.subject).chain(&guest.actor);
             pseudonyms.any(|name| digest(&PersonName::of_guest(&guest.home, name)) == self.person)
         });
-        at <= self.until && (matches!(self.home, Home::Own) || is_guest)
+        let is_earlier =
+            personal.began.map_or(at <= self.until, |began| began <= self.began_until());
+        is_earlier && (matches!(self.home, Home::Own) || is_guest)
     }
 
     /// Returns whether the erasure covers a stored entry that has the person's name at `position`.
@@ -142,7 +166,10 @@ impl Job {
         let began = StoredLogin::from_stored(members).and(members.get("began"));
         let began = began.and_then(Value::as_u64).map(UnixTime::from_seconds);
         // An entry of 0.2.0 has no stamp, and counts as made as early as it can have been.
-        let stored_at = stamp.map_or(expires_at.minus(TOKEN_LIFETIME_MAX), |stamp| stamp.at);
+        let is_earlier = match stamp {
+            Some(stamp) => stamp.at <= self.began_until(),
+            None => began.unwrap_or_else(|| expires_at.minus(TOKEN_LIFETIME_MAX)) <= self.until,
+        };
         let is_of_home = match (&self.home, stamp) {
             (Home::Own, _) => true,
             (Home::Other(home), Some(stamp)) => stamp.is_of(Some(home)),
@@ -152,7 +179,7 @@ impl Job {
             // Guests have no logins, and the first name is the one at the provider.
             (Home::Other(_) | Home::NoneOf(_), None) => began.is_none() && position > 0,
         };
-        is_of_home && began.unwrap_or(stored_at) <= self.until
+        is_of_home && is_earlier
     }
 }
 
@@ -175,13 +202,15 @@ impl Outcome {
         if is_first && began <= job.until.plus(refreshed_for).plus(IN_FLIGHT) {
             return Some(Revisit { due: began.plus(IN_FLIGHT), is_held_back });
         }
+        let next = job.next_pass(began);
         // All daily retries are due at midnight, so that they share passes. Each pass reads all stored
         // entries, empties the caches and leaves two audit records.
         let earliest = began.plus(RETRY_MIN);
         let day = u64::from(RETRY_MAX.seconds());
         let latest = UnixTime::from_seconds(earliest.seconds().div_ceil(day).saturating_mul(day));
         let due = self.minimum_until.unwrap_or(latest).clamp(earliest, latest);
-        is_held_back.then_some(Revisit { due, is_held_back })
+        let due = is_held_back.then_some(due).into_iter().chain(next).min()?;
+        Some(Revisit { due, is_held_back })
     }
 }
 
@@ -278,6 +307,7 @@ mod tests {
             subject: "ada".to_owned(),
             regional_subject: "sub".to_owned(),
             actor: None,
+            began: None,
             guest: home.map(|home| Guest {
                 home: region(home),
                 subject: "visitor".to_owned(),
@@ -290,7 +320,7 @@ mod tests {
     fn mark() -> Mark {
         let mut mark = Mark::read(None, LEDGER);
         mark.through = 3;
-        mark.settle(2, HELD.revisit(&Job::own(PERSON, at(0), false), false, at(1_000)));
+        mark.settle(2, HELD.revisit(&Job::own(PERSON, at(0), false), false, at(4_000)));
         mark
     }
 
@@ -304,6 +334,22 @@ mod tests {
         ] {
             assert!(job.covers_record(at(last), &personal(Some("us")), digest));
             assert!(!job.covers_record(at(last + 1), &personal(Some("us")), digest));
+        }
+    }
+
+    #[test]
+    fn later_data_is_covered_only_if_it_derives_from_an_earlier_login() {
+        let visitor = digest(&PersonName::of_guest(&region("us"), "visitor"));
+        for (job, last) in [
+            (Job::own(PERSON, at(100), false), 100),
+            (Job::guest(visitor, at(100), Home::Other(region("us"))), 105),
+        ] {
+            for (began, written, expected) in [(last, 3_000, true), (last + 1, last + 1, false)] {
+                let personal = PersonalData { began: Some(at(began)), ..personal(Some("us")) };
+                assert_eq!(job.covers_record(at(written), &personal, digest), expected);
+                let stamp = Some(Stamp::new(at(began), Some(&region("us"))));
+                assert_eq!(job.covers_entry(1, stamp, at(3_300), &Map::new()), expected);
+            }
         }
     }
 
@@ -344,17 +390,26 @@ mod tests {
             outcome.revisit(&job, is_first, at(began)).map(|revisit| revisit.due.seconds())
         };
         assert_eq!(due(Outcome::default(), true, 101), Some(111));
-        assert_eq!(due(Outcome::default(), false, 101), None);
+        assert_eq!(due(Outcome::default(), false, 101), Some(3_840));
+        assert_eq!(due(Outcome::default(), false, 3_840), None);
         // A login from before the order can be refreshed for a day.
         assert_eq!(due(Outcome::default(), true, 86_510), Some(86_520));
         assert_eq!(due(Outcome::default(), true, 86_511), None);
         let guest = Job::guest(PERSON, at(100), Home::Other(region("us")));
-        assert!(Outcome::default().revisit(&guest, true, at(170)).is_some());
-        assert!(Outcome::default().revisit(&guest, true, at(171)).is_none());
-        for (began, expected) in [(200, 86_400), (50_000, 86_400), (86_399, 172_800)] {
+        let mut passes = vec![101];
+        while let Some(next) =
+            Outcome::default().revisit(&guest, passes.len() == 1, at(*passes.last().unwrap()))
+        {
+            passes.push(next.due.seconds());
+        }
+        assert_eq!(passes, [101, 111, 180, 300, 3_900]);
+        assert!(Outcome::default().revisit(&guest, true, at(3_900)).is_none());
+        for (began, expected) in
+            [(200, 3_840), (4_000, 86_400), (50_000, 86_400), (86_399, 172_800)]
+        {
             assert_eq!(due(HELD, false, began), Some(expected));
         }
-        for (until, expected) in [(190, 260), (900, 900), (900_000, 86_400)] {
+        for (until, expected) in [(190, 260), (900, 900), (900_000, 3_840)] {
             let mut young = Outcome::default();
             young.retain(&Retained::Minimum(at(until)));
             assert_eq!(due(young, false, 200), Some(expected));

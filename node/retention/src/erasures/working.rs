@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::{
     Eraser, LOOK_INTERVAL, failed,
     notes::{LEASE, MarkWriter, Notes, PassError},
-    plan::{Home, Job, Mark, Outcome, RulesVersion},
+    plan::{Home, Job, LAST_PASS, Mark, Outcome, RulesVersion},
 };
 use crate::Custodian;
 
@@ -28,9 +28,9 @@ const PASS_MAX: usize = 32;
 /// The age of the erasures that a node on a shared database repeats at its start. Its last run may have
 /// saved stored claims again whose records are later than the order, and ended before it could reopen it.
 const REPEATED_AT_START: Ttl = Ttl::from_seconds(86_400);
-/// The time by which a refresh may follow an order and still precede its pass. It stores the claims of the
-/// earlier login again.
-const REFRESHED_WITHIN: Ttl = Ttl::from_seconds(3_600);
+/// The time by which a refresh, a call or a redemption may follow an order and still precede its last pass.
+/// It stores data of the earlier login again.
+const DERIVED_WITHIN: Ttl = LAST_PASS;
 /// The interval at which an idle machine looks for records that another one has saved again.
 const EXAMINE_INTERVAL: Duration = Duration::from_secs(60);
 /// The operator in the records of a pass.
@@ -72,7 +72,7 @@ impl Eraser {
         loop {
             wakes.mark_unchanged();
             let history = audit.history();
-            let saved_again = audit.take_saved_again().map(|since| since.minus(REFRESHED_WITHIN));
+            let saved_again = audit.take_saved_again().map(|since| since.minus(DERIVED_WITHIN));
             memory.repeats_orders |= history != memory.history || saved_again.is_some();
             memory.repeat_since = memory.repeat_since.into_iter().chain(saved_again).min();
             memory.history = history;
@@ -224,7 +224,7 @@ impl Eraser {
             // Whatever save has the new ends also has the erasures that the old ones have reopened.
             writer.mark.ends = ends;
             if let Some(since) = late {
-                reopen(&mut writer.mark, since);
+                reopen(&mut writer.mark, since.minus(DERIVED_WITHIN));
             }
         }
         let mut repeated = writer.mark.due(now, last);

@@ -64,6 +64,18 @@ async fn a_pass_spares_later_records_and_finishes_when_a_hold_has_ended() {
 }
 
 #[tokio::test]
+async fn a_pass_erases_a_later_record_that_derives_from_an_earlier_login() {
+    let lab = Lab::new().await;
+    for second in [650, 750] {
+        lab.0.audit.record_only(&super::token(second)).await.unwrap();
+    }
+    let person = digest(&lab, "user-50");
+    assert_eq!(records(&lab, person).await.len(), 7);
+    assert!(!pass(&lab, Job::own(person, at(600), false)).await);
+    assert_eq!(records(&lab, person).await.len(), 1);
+}
+
+#[tokio::test]
 async fn another_region_erases_its_guest_but_no_user_of_this_one() {
     let lab = Lab::new().await;
     let home = RegionId::new("us").unwrap();

@@ -265,6 +265,7 @@ pub(super) mod tests {
             regional_subject: id.to_owned(),
             actor: None,
             guest: None,
+            began: None,
         };
         LinkedPerson::new(record.to_string().as_bytes(), personal).unwrap()
     }

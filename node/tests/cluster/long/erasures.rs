@@ -28,6 +28,26 @@ pub(super) fn personal_parts(world: &World, node: usize) -> Option<Vec<String>> 
 }
 
 #[test]
+fn what_an_earlier_grant_leads_to_is_erased_and_a_new_login_stays() {
+    let world = World::form_after(open_the_border);
+    let grant = world.ask_for_grant("ada").json["access_token"].as_str().unwrap().to_owned();
+    erase(&world, HOME, "ada").done();
+    wait_until("the end of the second pass", || {
+        let show = ["audit", "show", "--event", "operator_acted", "--last", "99"];
+        world.lab.sites[VISITED].exequatur(&show).out.matches("ordered erasures").count() >= 2
+    });
+    assert_eq!(world.redeem(VISITED, &grant).status, 200);
+    world.cross("ada");
+    let parts = || personal_parts(&world, VISITED).map(|parts| parts.len());
+    assert_eq!(parts(), Some(2));
+    // The next pass follows the end of the grant, which alone takes most of one wait's patience.
+    let replayed = world.redeem(VISITED, &grant).error_id().to_owned();
+    wait_until("an expired grant", || world.redeem(VISITED, &grant).error_id() != replayed);
+    wait_until("only the record of the new login", || parts() == Some(1));
+    world.lab.finish();
+}
+
+#[test]
 fn a_region_that_was_away_erases_when_it_returns_and_when_its_hold_ends() {
     let mut world = World::form_after(open_the_border);
     world.cross("ada");

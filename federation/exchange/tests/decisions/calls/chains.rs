@@ -209,7 +209,9 @@ fn record_names_parent_token_and_chain() {
     assert!(public.get("parent_sha256").is_none() && public.get("border").is_none());
     assert_eq!((&personal["issuer"], &personal["subject"]), (&json!(GLOBAL), &json!("ada")));
     // A border grant does not contain the chain, but its record does.
-    let [public, _] = recorded("billing-api", &token, US_ISSUER);
+    let [public, later] = recorded("billing-api", &token, US_ISSUER);
+    // An erasure covers the whole chain by the time of its first token.
+    assert_eq!([&personal["began"], &later["began"]], [&read(&first)["iat"]; 2]);
     assert_eq!(public["txn"], read(&first)["txn"]);
     assert_eq!(public["border"]["to"], "us-east");
 }
