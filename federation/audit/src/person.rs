@@ -228,6 +228,9 @@ pub struct SubjectRecord {
     /// True if a stand-in has issued it. A region of 0.2.0 does not tell that.
     #[serde(default)]
     pub by_stand_in: Option<bool>,
+    /// True if somebody else has acted for the person. A region of 0.2.0 does not tell that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_actor: bool,
 }
 
 /// The part of a [`Border`](crate::Border) that concerns the person.
@@ -382,6 +385,7 @@ impl SubjectPage {
                 legal_basis: String::new(),
             }),
             by_stand_in: None,
+            has_actor: false,
         };
         let mut records: Vec<_> = self.records.into_iter().map(blank).collect();
         // The order of the log would be a pattern to search for.

@@ -163,6 +163,7 @@ fn describe(found: &FoundRecord, rules: &Retention) -> Option<SubjectRecord> {
         claims: if is_subject { claims } else { Vec::new() },
         border: border.filter(|_| is_subject),
         by_stand_in: Some(home.is_some()),
+        has_actor: is_subject && personal.actor.is_some(),
     })
 }
 

@@ -20,9 +20,8 @@ use crate::{
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 Run `report` and `erase` in the person's home region, and in each former one: another region finds
-the person only as a guest. `report` asks all stand-ins and the regions to which the records say that
-the person went, and `erase` asks all regions. They get a pseudonym, never the id. Each region records
-the request, without the person.
+the person only as a guest. Both ask all other regions, which get a pseudonym, never the id. Each
+region records the request, without the person.
 
 The file has the value of the claim that `subject` of the `[[upstream]]` names, as for `exequatur
 revoke subject`, or with `--pseudonym` the `sub` that a service got. An e-mail address or a name
@@ -35,7 +34,8 @@ database can hide or change records: run `exequatur audit verify` in each region
 Exit codes: 0 done in every region that was asked, 1 error here, 2 the node cannot be reached or
 cannot do it now, 3 refused, 4 nothing was found, a region has not answered or cannot tell everything,
 the person's data may be under an issuer or id that was not searched, a hold or `audit.minimum` has
-kept records, or the erasure is not in the ledger yet.
+kept records, or the erasure is not in the ledger yet. A report only notes a region that has not
+answered, if no agreement with it is known and nothing else points to it.
 
 Examples:
   exequatur subject report --upstream global --from person.txt
@@ -69,7 +69,8 @@ pub(super) struct Person {
     /// The file has the `sub` that a service got. A record must still link it to the person.
     #[arg(long, conflicts_with_all = ["upstream", "tenant"])]
     pseudonym: bool,
-    /// Also ask these regions for a report, such as a former stand-in. An erasure asks all regions.
+    /// Count a report as incomplete without the answer of these regions, even if no agreement with them
+    /// is known. All regions are asked in any case.
     #[arg(long, value_name = "REGION", value_delimiter = ',', value_parser = region)]
     also: Vec<RegionId>,
     #[command(flatten)]

@@ -2,19 +2,21 @@
 //!
 //! Standard output is for that person. Whatever the operator should do goes to standard error.
 
+mod stored;
 #[cfg(test)]
 mod tests;
 mod text;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use exequatur_audit::{SubjectPage, SubjectRecord};
+use exequatur_audit::{RecordPeriods, SubjectPage, SubjectRecord};
 use exequatur_core::region::RegionId;
 use exequatur_policy::agreement::{Keeping, OnwardTransfer};
 use exequatur_server::admin::{
     agreements::ListOnwardTransfers,
+    erasures::OpenErasure,
     persons::PersonBlock,
-    subjects::{Processing, ReportSubject, ServiceAccount},
+    subjects::{Processing, ReportSubject, ServiceAccount, approved_periods},
 };
 use futures_util::{StreamExt as _, stream};
 use serde::Serialize;
@@ -36,8 +38,18 @@ struct Report {
     /// The blocks in the home region, or `None` if they could not be read.
     blocks: Option<Vec<PersonBlock>>,
     regions: BTreeMap<RegionId, RegionReport>,
-    /// The members of the federation that were not asked.
+    /// The blocks in the person's home regions, if this region has stood in for them and can read them.
+    served_blocks: BTreeMap<RegionId, Vec<PersonBlock>>,
+    /// The person's erasures that some region has not confirmed.
+    open_erasures: Vec<OpenErasure>,
+    /// True if this region knows the person only as a user of another one.
+    is_guest: bool,
+    /// The periods of this region's records of the person as a guest, by home region.
+    guest_periods: BTreeMap<RegionId, RecordPeriods>,
+    /// The members of the federation that were left out: those that have not answered and to which nothing
+    /// points, and for a guest those that only the home region can ask.
     not_searched: BTreeSet<RegionId>,
+    /// For a guest, it has only what applies to them.
     processing: Processing,
     /// The terms on which other regions now keep and pass on records of the home region's users.
     terms_abroad: BTreeMap<RegionId, Keeping>,
@@ -50,8 +62,8 @@ struct Report {
 struct ServiceUse {
     service: String,
     sub: String,
-    /// The number of recorded tokens with this name. A service may know the person without any, because
-    /// records expire.
+    /// The number of recorded tokens with this name, also of stand-ins. A service may know the person
+    /// without any, because records expire.
     records: usize,
     /// True if the service now gets the person's id at the provider.
     gets_provider_id: bool,
@@ -71,14 +83,20 @@ struct RegionReport {
     fault: Option<String>,
 }
 
-/// The reason why a region is asked.
+/// The reason why a region may have data of the person.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Reason {
     Home,
     Visited,
     StandIn,
+    /// A border or a stand-in is agreed with it, or was.
+    Agreed,
     Named,
+    /// It has not confirmed an erasure of the person.
+    OpenErasure,
+    /// Nothing points to it.
+    Member,
 }
 
 /// What only the home region tells.
@@ -86,6 +104,8 @@ enum Reason {
 struct Accounts {
     services: Vec<ServiceAccount>,
     blocks: Option<Vec<PersonBlock>>,
+    served_blocks: BTreeMap<RegionId, Vec<PersonBlock>>,
+    erasures: Vec<OpenErasure>,
 }
 
 pub(super) fn run(person: &Person, output: &mut Output<'_>) -> Result<(), CliError> {
@@ -103,28 +123,50 @@ pub(super) fn run(person: &Person, output: &mut Output<'_>) -> Result<(), CliErr
     degraded_by(&faults)
 }
 
-/// Asks the home region where the person went, and then those regions.
+/// Asks this region, and then all others. So a report needs no trace of a visit or of a stand-in.
 async fn gather(search: &Search, also: &[RegionId]) -> Result<Report, CliError> {
     let processing = &search.processing;
     let mut home = RegionReport::new(Reason::Home);
     let accounts = ask(search, &processing.home, &mut home.found).await?;
     home.searched = true;
-    let mut others = BTreeMap::new();
-    others.extend(also.iter().map(|region| (region.clone(), Reason::Named)));
-    others.extend(processing.stand_ins.iter().map(|region| (region.clone(), Reason::StandIn)));
-    let visited = home.found.records.iter().filter_map(SubjectRecord::visited);
-    others.extend(visited.map(|region| (region, Reason::Visited)));
-    others.remove(&processing.home);
+    let transfers = search.send(&ListOnwardTransfers {}).await?;
+    let mut others = reasons(processing, &transfers, &accounts.erasures, also, &home.found.records);
+    if search.guest_of.is_some() {
+        // Other regions answer about a person only to that person's home.
+        others.clear();
+    }
     let asked = others.into_iter().map(|(region, reason)| ask_host(search, region, reason));
     let mut regions: BTreeMap<_, _> =
         stream::iter(asked).buffer_unordered(REGIONS_AT_ONCE).collect().await;
     regions.insert(processing.home.clone(), home);
     let id = search.id.expose().to_owned();
     let mut report = Report::new(id, search.issuers(), accounts, regions, processing.clone());
-    report.terms_abroad =
-        terms_abroad(search.send(&ListOnwardTransfers {}).await?, &processing.home);
+    report.apply_terms(transfers);
     report.complete &= search.scope.doubts.is_empty();
     Ok(report)
+}
+
+/// Returns all other members, and the former ones that may have data, each with the strongest reason.
+fn reasons(
+    processing: &Processing,
+    transfers: &[OnwardTransfer],
+    erasures: &[OpenErasure],
+    also: &[RegionId],
+    records: &[SubjectRecord],
+) -> BTreeMap<RegionId, Reason> {
+    let mut all = BTreeMap::new();
+    let mut add = |reason: Reason, regions: Vec<RegionId>| {
+        all.extend(regions.into_iter().map(|region| (region, reason)));
+    };
+    add(Reason::Member, processing.regions.keys().cloned().collect());
+    add(Reason::OpenErasure, erasures.iter().flat_map(|open| &open.regions).cloned().collect());
+    add(Reason::Named, also.to_vec());
+    let own = transfers.iter().filter(|transfer| transfer.home == processing.home);
+    add(Reason::Agreed, own.map(|transfer| transfer.host.clone()).collect());
+    add(Reason::StandIn, processing.stand_ins.iter().cloned().collect());
+    add(Reason::Visited, records.iter().filter_map(SubjectRecord::visited).collect());
+    all.remove(&processing.home);
+    all
 }
 
 /// Selects the terms for the users of `home`, by the region that keeps their records.
@@ -159,12 +201,21 @@ async fn ask(
         after = answer.next;
     }
     found.records.sort_by_key(|record| record.at);
-    Ok(Accounts { services: first.services, blocks: first.blocks })
+    Ok(Accounts {
+        services: first.services,
+        blocks: first.blocks,
+        served_blocks: first.served_blocks,
+        erasures: first.erasures,
+    })
 }
 
 /// Joins the names that the configuration gives a person with those in the records. Only the records have
-/// the names at services that were removed or got another sector.
-fn service_uses(accounts: Vec<ServiceAccount>, records: &[SubjectRecord]) -> Vec<ServiceUse> {
+/// the names at services that were removed or got another sector. `served` are the records of stand-ins.
+fn service_uses(
+    accounts: Vec<ServiceAccount>,
+    records: &[SubjectRecord],
+    served: &[&SubjectRecord],
+) -> Vec<ServiceUse> {
     let mut counts = BTreeMap::<(String, String), usize>::new();
     let with_id = accounts.iter().filter(|account| account.gets_provider_id);
     let with_id: BTreeSet<String> = with_id.map(|account| account.service.clone()).collect();
@@ -172,7 +223,8 @@ fn service_uses(accounts: Vec<ServiceAccount>, records: &[SubjectRecord]) -> Vec
     if records.is_empty() || records.iter().any(|record| record.by_stand_in != Some(true)) {
         counts.extend(accounts.into_iter().map(|account| ((account.service, account.sub), 0)));
     }
-    for record in records.iter().filter(|record| destination(record).is_none()) {
+    let recorded = records.iter().chain(served.iter().copied());
+    for record in recorded.filter(|record| destination(record).is_none()) {
         if let Some(sub) = &record.regional_subject {
             *counts.entry((record.resource.clone(), sub.clone())).or_default() += 1;
         }
@@ -197,30 +249,108 @@ impl Report {
         id: String,
         issuers: BTreeSet<String>,
         accounts: Accounts,
-        regions: BTreeMap<RegionId, RegionReport>,
+        mut regions: BTreeMap<RegionId, RegionReport>,
         processing: Processing,
     ) -> Self {
+        let is_guest = regions.get(&processing.home).is_some_and(|here| {
+            let records = &here.found.records;
+            !records.is_empty() && records.iter().all(|record| record.home.is_some())
+        });
+        regions.retain(|_, region| {
+            let is_unrelated = region.reason == Reason::Member && processing.knows_former_hosts;
+            let is_needless = is_guest || (is_unrelated && !region.searched);
+            region.reason == Reason::Home || !region.found.is_empty() || !is_needless
+        });
         let home = regions.get(&processing.home);
         let records = home.map(|home| home.found.records.as_slice()).unwrap_or_default();
-        let unasked = processing.regions.keys().filter(|region| !regions.contains_key(*region));
-        let not_searched = unasked.cloned().collect();
-        let services = service_uses(accounts.services, records);
+        let left_out = processing.regions.keys().filter(|region| !regions.contains_key(*region));
+        let not_searched = left_out.cloned().collect();
+        let hosts = regions.values().filter(|region| region.reason != Reason::Home);
+        let served: Vec<_> = hosts
+            .flat_map(|region| &region.found.records)
+            .filter(|record| record.by_stand_in == Some(true))
+            .collect();
+        let services = service_uses(accounts.services, records, &served);
         let complete = accounts.blocks.is_some()
             && records.iter().all(|record| record.home.is_none())
             && regions.values().all(|region| region.obstacles().is_empty());
-        let blocks = accounts.blocks;
-        let terms_abroad = BTreeMap::new();
+        // In another region than their home, the same id may be another person.
+        let mut served_blocks = accounts.served_blocks;
+        served_blocks.retain(|home, _| {
+            records.iter().any(|record| {
+                record.by_stand_in == Some(true) && record.home.as_ref() == Some(home)
+            })
+        });
         Self {
             id,
             issuers,
             services,
-            blocks,
+            blocks: accounts.blocks,
             regions,
+            served_blocks,
+            open_erasures: accounts.erasures,
+            is_guest,
+            guest_periods: BTreeMap::new(),
             not_searched,
             processing,
-            terms_abroad,
+            terms_abroad: BTreeMap::new(),
             complete,
         }
+    }
+
+    /// Takes over the terms that are in force. This region's own settings apply to a guest only as far as
+    /// the guest's home has approved them.
+    fn apply_terms(&mut self, transfers: Vec<OnwardTransfer>) {
+        let here = self.processing.home.clone();
+        // Without terms, as at feature level 1, the settings apply as they are.
+        let terms: BTreeMap<RegionId, Option<&Keeping>> = self
+            .guest_homes()
+            .into_iter()
+            .map(|home| {
+                let row = transfers.iter().find(|row| row.host == here && row.home == *home);
+                (home.clone(), row.and_then(|row| row.in_force.as_ref()))
+            })
+            .collect();
+        let own = self.processing.periods;
+        for (home, approved) in &terms {
+            let periods = approved.map_or(own, |approved| approved_periods(own, approved));
+            self.guest_periods.insert(home.clone(), periods);
+        }
+        if self.is_guest {
+            let approved: Option<Vec<&Keeping>> = terms.into_values().collect();
+            let widest = approved.into_iter().flatten().cloned().reduce(|all, one| all.union(&one));
+            self.narrow_to_guest(widest.as_ref());
+        }
+        self.terms_abroad = terms_abroad(transfers, &here);
+    }
+
+    /// Removes from `processing` what applies only to this region's own users.
+    fn narrow_to_guest(&mut self, terms: Option<&Keeping>) {
+        let Some(here) = self.regions.get_mut(&self.processing.home) else { return };
+        let processing = &mut self.processing;
+        processing.transfers.clear();
+        processing.stand_ins.clear();
+        // A stand-in issues tokens for the services of the home region.
+        if here.found.records.iter().all(|record| record.by_stand_in == Some(true)) {
+            processing.services.clear();
+        }
+        let Some(terms) = terms else { return };
+        processing.periods = approved_periods(processing.periods, terms);
+        here.found.periods = Some(processing.periods);
+        processing
+            .archives
+            .retain(|own| terms.archives.iter().any(|archive| archive.name == own.name));
+        processing.streams.retain(|own| terms.streams.iter().any(|stream| stream.name == *own));
+    }
+
+    /// Returns the regions as whose user this region has records of the person.
+    fn guest_homes(&self) -> BTreeSet<&RegionId> {
+        self.home_records().iter().filter_map(|record| record.home.as_ref()).collect()
+    }
+
+    /// Returns the regions that have not confirmed an erasure of the person.
+    fn erasing(&self) -> BTreeSet<&RegionId> {
+        self.open_erasures.iter().flat_map(|erasure| &erasure.regions).collect()
     }
 
     fn home_records(&self) -> &[SubjectRecord] {
@@ -233,9 +363,17 @@ impl Report {
         let others = self.processing.regions.keys().filter(|name| **name != self.processing.home);
         let notes = [
             with_names(
-                "not searched: former stand-ins, and visits whose records here are gone; `--also` asks \
-                 the other regions",
-                &self.not_searched,
+                "not searched: regions that have not answered, and with which no agreement is known since \
+                 feature level 2; if one had an earlier agreement, repeat the command when it answers",
+                self.not_searched.iter().filter(|_| !self.is_guest),
+            ),
+            with_names(
+                "not searched: regions that have left the federation; ask their operators",
+                self.regions.iter().filter(|(_, region)| region.has_left).map(|(name, _)| name),
+            ),
+            with_names(
+                "an erasure of the person is open, as `exequatur status` shows, in",
+                self.erasing(),
             ),
             with_names(
                 "not searched: former home regions; run the command there, if the person's home has \
@@ -293,6 +431,11 @@ impl RegionReport {
     fn new(reason: Reason) -> Self {
         let found = SubjectPage::default();
         Self { reason, found, searched: false, has_left: false, fault: None }
+    }
+
+    /// Returns whether the search has ended, and could read everything.
+    const fn is_whole(&self) -> bool {
+        self.searched && self.found.unreadable == 0
     }
 
     /// Returns the reasons why the region's part is incomplete, for the operator.

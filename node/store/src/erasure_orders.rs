@@ -67,6 +67,12 @@ impl ErasureOrders {
 }
 
 impl ErasureOrder {
+    /// Returns whether the order is for the person with this digest in the ordering region.
+    #[must_use]
+    pub fn is_for(&self, own: &FixedBytes<16>) -> bool {
+        self.own == *own
+    }
+
     /// Returns the id of the erasure.
     #[must_use]
     pub const fn id(&self) -> ErasureId {

@@ -26,7 +26,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_audit::PersonName;
+use exequatur_audit::{PersonDigest, PersonName};
 use exequatur_core::{
     fixed::FixedBytes,
     region::{RegionId, RegionNumber},
@@ -253,6 +253,24 @@ impl Eraser {
             since: state.unsent.iter().map(ErasureOrder::at).min(),
             fault: state.fault.clone(),
         }
+    }
+
+    /// Returns the times of this region's erasures of one person, in the ledger or on their way to it.
+    #[must_use]
+    pub fn erasures_of(&self, person: &PersonDigest) -> BTreeMap<ErasureId, UnixTime> {
+        let own = FixedBytes(person.0);
+        // An order leaves this list only after the ledger has it, so the list is read first.
+        let mut found: BTreeMap<_, _> = lock(&self.orders)
+            .unsent
+            .iter()
+            .filter(|order| order.is_for(&own))
+            .map(|order| (order.id(), order.at()))
+            .collect();
+        let ledger = self.parts.federation.ledger();
+        let rows = ledger.erasures_after(0);
+        let rows = rows.filter(|row| row.home == self.parts.region && row.erasure.own == own);
+        found.extend(rows.map(|row| (row.erasure.id, row.erasure.at)));
+        found
     }
 
     fn is_in(&self, ledger: &Ledger, order: &ErasureOrder) -> bool {

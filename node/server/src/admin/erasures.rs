@@ -1,10 +1,14 @@
 //! Requests about erasures that every region carries out by itself, also later and again.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
-use exequatur_audit::{Action, PersonName};
+use exequatur_audit::{Action, PersonDigest, PersonName};
 use exequatur_cluster::consensus::Consensus;
-use exequatur_core::{fixed::FixedBytes, region::RegionId};
+use exequatur_core::{fixed::FixedBytes, region::RegionId, time::UnixTime};
 use exequatur_exchange::guest;
 use exequatur_ledger::{ErasureId, Feature};
 use exequatur_operator::{
@@ -194,7 +198,26 @@ impl ErasureState {
     }
 }
 
+/// An erasure of a person that not every region has confirmed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct OpenErasure {
+    /// Data up to this time is erased.
+    pub at: UnixTime,
+    /// The regions that have not confirmed it, or may hold something of it back.
+    pub regions: BTreeSet<RegionId>,
+}
+
 impl Erasures {
+    /// Returns the open ones of the erasures that this region has ordered for a person.
+    pub(super) fn open_of(&self, person: &PersonDigest) -> Vec<OpenErasure> {
+        let all = self.eraser.erasures_of(person).into_iter().map(|(id, at)| {
+            let regions = self.state(id).regions.into_iter();
+            let open = regions.filter(|(_, done)| *done != RegionErasure::CarriedOut);
+            OpenErasure { at, regions: open.map(|(region, _)| region).collect() }
+        });
+        all.filter(|erasure| !erasure.regions.is_empty()).collect()
+    }
+
     fn state(&self, id: ErasureId) -> ErasureState {
         let ledger = self.consensus.ledger();
         let own = self.consensus.own().region;

@@ -15,13 +15,18 @@ use exequatur_cluster::consensus::{
     control::{ActionFuture, ControlError},
 };
 use exequatur_control::RegionControl;
-use exequatur_core::region::{Jurisdiction, RegionId, RegionNumber};
+use exequatur_core::{
+    region::{Jurisdiction, RegionId, RegionNumber},
+    time::Ttl,
+};
 use exequatur_exchange::guest;
+use exequatur_ledger::Feature;
 use exequatur_operator::{
     AdminError, AdminRequest, Api, Authorized, Intent, PersonalText, Recorded, RecordedAction,
     RecordedRequest, Recorder, Route,
 };
 use exequatur_policy::{
+    agreement::Keeping,
     config::ArchiveContent,
     operator::{Operator, Permission},
     revision::{Provider, ProviderHistory, ProviderPeriod, SearchedIssuer},
@@ -35,10 +40,11 @@ use serde_json::json;
 use tokio::{sync::Mutex, time::Instant};
 
 use super::{
+    erasures::{Erasures, OpenErasure},
     parts::{AdminParts, CustodianSource, retention_error},
     persons::{PersonBlock, PseudonymSearch, blocks_of},
 };
-use crate::facade::ActiveFacade;
+use crate::facade::{ActiveFacade, Facade};
 
 /// The time after which a request begins no further search. Each request has two audit records, so
 /// one request does as much as fits in a short wait.
@@ -49,8 +55,8 @@ const RECORDS_MAX: usize = 4_096;
 const CLAIM_SETS_MAX: usize = 256;
 
 pub(super) fn routes(api: &mut Api<AdminParts>) {
+    api.with(|parts| (Arc::clone(&parts.subjects), parts.erasures.clone())).record(report_subject);
     api.with(|parts| Arc::clone(&parts.subjects))
-        .record(report_subject)
         .record(erase_subject)
         .record(identify_subject)
         .read(get_processing);
@@ -96,6 +102,13 @@ pub struct SubjectAnswer {
     pub services: Vec<ServiceAccount>,
     /// The blocks of the user, likewise. It is also `null` while the node's view of revocations is stale.
     pub blocks: Option<Vec<PersonBlock>>,
+    /// The blocks of this id in each region that this one can stand in for, likewise. A region is missing
+    /// if they cannot be read.
+    #[serde(default)]
+    pub served_blocks: BTreeMap<RegionId, Vec<PersonBlock>>,
+    /// The user's open erasures, likewise.
+    #[serde(default)]
+    pub erasures: Vec<OpenErasure>,
     /// The place at which the search continues, unless it has ended.
     pub next: Option<SubjectCursor>,
 }
@@ -125,23 +138,38 @@ impl RecordedRequest for ReportSubject {
 }
 
 async fn report_subject(
-    subjects: Arc<SubjectService>,
+    (subjects, erasures): (Arc<SubjectService>, Erasures),
     request: Recorded<ReportSubject>,
 ) -> Result<SubjectAnswer, AdminError> {
     let (ReportSubject(step), action) = request.into_parts();
     let (page, next) = subjects.serve(&action, &step, false).await?;
-    let mut answer = SubjectAnswer { page, services: Vec::new(), blocks: None, next };
+    let mut answer = SubjectAnswer {
+        page,
+        services: Vec::new(),
+        blocks: None,
+        served_blocks: BTreeMap::new(),
+        erasures: Vec::new(),
+        next,
+    };
     if step.region.is_some() || step.after.is_some() {
         return Ok(answer);
     }
     let facade = subjects.facade.load();
-    let now = (subjects.custodian)()?.clock.now();
-    let blocks: Result<Vec<_>, _> =
-        step.issuers.iter().map(|issuer| blocks_of(&facade, &step.user(issuer))).collect();
+    let custodian = (subjects.custodian)()?;
+    let now = custodian.clock.now();
     // The rest of the report is of use without them.
-    answer.blocks = blocks.ok().map(|blocks| blocks.concat());
+    answer.blocks = step.blocks(&facade);
+    let policy = facade.policy();
+    for home in policy.region_numbers.keys().filter(|home| **home != policy.region) {
+        let served = facade.for_home(Some(home.as_str())).ok();
+        if let Some(blocks) = served.and_then(|served| step.blocks(served)) {
+            answer.served_blocks.insert(home.clone(), blocks);
+        }
+    }
     for issuer in &step.issuers {
         let user = step.user(issuer);
+        let name = PersonName::at_provider(user.issuer, user.value);
+        answer.erasures.extend(erasures.open_of(&custodian.persons.digest(&name)));
         let resources = facade.policy().resources.values();
         let open = resources
             .filter(|resource| resource.tenant.is_none() || resource.tenant == issuer.tenant);
@@ -280,6 +308,20 @@ pub struct Processing {
     pub archives: Vec<RecordArchive>,
     /// The names of its audit streams.
     pub streams: Vec<String>,
+    /// True if its onward transfers also list the regions whose agreement has ended. That needs feature
+    /// level 2.
+    #[serde(default)]
+    pub knows_former_hosts: bool,
+}
+
+/// Returns the periods of a region's records of guests, whose home region has approved `terms`.
+#[must_use]
+pub fn approved_periods(own: RecordPeriods, terms: &Keeping) -> RecordPeriods {
+    RecordPeriods {
+        personal: own.personal.min(Ttl::from_seconds(terms.keep)),
+        public: own.public.min(Ttl::from_seconds(terms.requests)),
+        minimum: own.minimum.min(terms.minimum.map(Ttl::from_seconds)),
+    }
 }
 
 /// A transfer that a region permits.
@@ -347,10 +389,18 @@ async fn get_processing(
         stand_ins: policy.stand_ins.clone(),
         archives: archives.collect(),
         streams: custodian.settings.streams.iter().map(|stream| stream.name.clone()).collect(),
+        knows_former_hosts: subjects.consensus.ledger().has_feature(Feature::OnwardTransfers),
     })
 }
 
 impl SubjectStep {
+    /// Returns the user's blocks in the region of `facade`, unless they cannot be read.
+    fn blocks(&self, facade: &Facade) -> Option<Vec<PersonBlock>> {
+        let blocks: Result<Vec<_>, _> =
+            self.issuers.iter().map(|issuer| blocks_of(facade, &self.user(issuer))).collect();
+        blocks.ok().map(|blocks| blocks.concat())
+    }
+
     fn user<'a>(&'a self, at: &'a SearchedIssuer) -> Subject<'a> {
         Subject { issuer: &at.issuer, tenant: at.tenant.as_deref(), value: self.value.expose() }
     }
@@ -541,10 +591,15 @@ impl SubjectResponder for SubjectService {
             let action = if query.erases { EraseSubject::ACTION } else { ReportSubject::ACTION };
             let query = &query;
             let search = |action| async move {
-                (self.custodian)()?
+                let custodian = (self.custodian)()?;
+                let mut page = custodian
                     .serve_subject(&action, &name, query)
                     .await
-                    .map_err(retention_error)
+                    .map_err(retention_error)?;
+                if let Some(terms) = custodian.settings.guests.get(home.as_str()) {
+                    page.periods = page.periods.map(|own| approved_periods(own, terms));
+                }
+                Ok::<_, AdminError>(page)
             };
             let operator = Operator::node(&format!("region:{home}"));
             let page = self.recorder.act(&operator, Intent::new(action, None), search).await;

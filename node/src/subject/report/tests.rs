@@ -4,6 +4,8 @@ use serde_json::{Value, json};
 
 use super::*;
 
+const DAY: u32 = 86_400;
+
 fn region(name: &str) -> RegionId {
     RegionId::new(name).unwrap()
 }
@@ -25,12 +27,22 @@ fn answered(reason: Reason, records: &[Value], stored_claims: u64) -> RegionRepo
     RegionReport { found, searched: true, ..RegionReport::new(reason) }
 }
 
-fn report(home: RegionReport, us: RegionReport) -> Report {
+fn processing() -> Processing {
     let processing = serde_json::from_value(json!({
         "home": "eu", "regions": { "eu": "EU", "us": "US", "ap": "SG" },
-        "periods": { "personal": 60, "public": 60, "minimum": null }, "services": {}, "transfers": [],
-        "stand_ins": ["us"], "archives": [], "streams": [],
+        "periods": { "personal": 2_000 * DAY, "public": 2_000 * DAY, "minimum": 2_000 * DAY },
+        "services": { "own": [] }, "transfers": [], "stand_ins": ["us"],
+        "archives": [{ "name": "far", "jurisdiction": "BR", "legal_basis": null }], "streams": ["siem"],
+        "knows_former_hosts": true,
     }));
+    processing.unwrap()
+}
+
+fn report(home: RegionReport, us: RegionReport) -> Report {
+    report_with(home, us, Accounts::default())
+}
+
+fn report_with(home: RegionReport, us: RegionReport, accounts: Accounts) -> Report {
     let account = |service: &str| ServiceAccount {
         service: service.to_owned(),
         sub: format!("at-{service}"),
@@ -39,9 +51,10 @@ fn report(home: RegionReport, us: RegionReport) -> Report {
     let accounts = Accounts {
         services: vec![account("orders"), account("billing")],
         blocks: Some(Vec::new()),
+        ..accounts
     };
     let regions = [(region("eu"), home), (region("us"), us)].into();
-    Report::new("ada".to_owned(), BTreeSet::new(), accounts, regions, processing.unwrap())
+    Report::new("ada".to_owned(), BTreeSet::new(), accounts, regions, processing())
 }
 
 fn written(report: &Report) -> String {
@@ -132,4 +145,157 @@ fn a_report_says_to_whom_a_visited_region_passes_its_records_on() {
         text.contains("us (US) gives its records, without your id, to the archive far (BR)."),
         "{text}"
     );
+}
+
+/// Returns a record of a user of `home`, as a stand-in or the receiver of a border has it.
+fn of_guest(home: &str, by_stand_in: bool) -> Value {
+    let arrival = json!({ "to": null, "purpose": "support", "legal_basis": "consent" });
+    let border = if by_stand_in { Value::Null } else { arrival };
+    let mut record = record("orders", Some("at-orders"), &border);
+    record["home"] = json!(home);
+    record["by_stand_in"] = json!(by_stand_in);
+    record
+}
+
+fn terms(home: &str, host: &str, in_force: Keeping) -> OnwardTransfer {
+    let in_force = Some(in_force);
+    OnwardTransfer {
+        home: region(home),
+        host: region(host),
+        in_force,
+        unapproved: None,
+        is_open: false,
+    }
+}
+
+fn away(reason: Reason) -> RegionReport {
+    RegionReport { fault: Some("away".to_owned()), ..RegionReport::new(reason) }
+}
+
+#[test]
+fn a_guest_is_told_only_the_terms_that_their_home_has_approved() {
+    let text = |approved: Keeping| {
+        let here = answered(Reason::Home, &[of_guest("ap", false)], 0);
+        let mut report = report(here, answered(Reason::StandIn, &[], 0));
+        report.apply_terms(vec![terms("ap", "eu", approved)]);
+        written(&report)
+    };
+    let recipient = |name: &str| {
+        serde_json::from_value(json!([{ "name": name, "jurisdiction": "BR" }])).unwrap()
+    };
+    let wide = text(Keeping {
+        keep: 2_000 * DAY,
+        minimum: Some(2_000 * DAY),
+        archives: recipient("far"),
+        streams: recipient("siem"),
+        ..Keeping::BASIC
+    });
+    let basic = text(Keeping::BASIC);
+    for part in ["names you for 2000 days", "not erased on request", "archive far (BR)", "siem"] {
+        assert!(wide.contains(part) && !basic.contains(part), "{part}: {wide} {basic}");
+    }
+    for part in
+        ["names you for 400 days", "To eu (EU), 1 time", "ap (SG): Only that region can tell"]
+    {
+        assert!(basic.contains(part), "{part}: {basic}");
+    }
+    assert!(!basic.contains("may stand in") && !basic.contains("None is in force"), "{basic}");
+}
+
+#[test]
+fn a_stand_in_reports_the_blocks_and_services_of_the_home_region() {
+    let block = |source: &str| {
+        serde_json::from_value(
+            json!([{ "source": source, "since": 1, "until": 9, "agreed": true }]),
+        )
+        .unwrap()
+    };
+    let served_blocks =
+        [(region("ap"), block("operator")), (region("us"), block("provider"))].into();
+    let here = answered(Reason::Home, &[of_guest("ap", true)], 0);
+    let accounts = Accounts { served_blocks, ..Accounts::default() };
+    let mut report = report_with(here, answered(Reason::StandIn, &[], 0), accounts);
+    report.apply_terms(Vec::new());
+    assert_eq!(report.served_blocks.len(), 1);
+    let text = written(&report);
+    for part in ["ap (SG): Blocked by an operator", "eu (EU) stood in for", "tokens for: orders"] {
+        assert!(text.contains(part), "{part}: {text}");
+    }
+    for part in ["None is in force", "no such place", "The service own"] {
+        assert!(!text.contains(part), "{part}: {text}");
+    }
+}
+
+#[test]
+fn a_former_stand_in_is_asked_and_its_tokens_count() {
+    let asked = |transfers: &[OnwardTransfer]| {
+        reasons(&processing(), transfers, &[], &[], &[]).get(&region("ap")).copied()
+    };
+    assert!(asked(&[]) == Some(Reason::Member));
+    assert!(asked(&[terms("eu", "ap", Keeping::BASIC)]) == Some(Reason::Agreed));
+    let mut served = of_guest("eu", true);
+    served["has_actor"] = json!(true);
+    let text =
+        written(&report(answered(Reason::Home, &[], 0), answered(Reason::Member, &[served], 0)));
+    for part in
+        ["at-orders (1 token on record)", "us (US) stood in for", "somebody else acted for you"]
+    {
+        assert!(text.contains(part), "{part}: {text}");
+    }
+}
+
+#[test]
+fn a_report_needs_the_answer_of_a_region_unless_it_is_known_to_be_unrelated() {
+    let home = || answered(Reason::Home, &[record("orders", Some("at-orders"), &Value::Null)], 0);
+    let unrelated = report(home(), away(Reason::Member));
+    assert_eq!(unrelated.faults(), Vec::<String>::new());
+    assert!(written(&unrelated).contains("These regions were not searched: ap, us"));
+    assert!(unrelated.notes().concat().contains("have not answered"));
+    assert_eq!(report(home(), away(Reason::Agreed)).faults().len(), 1);
+
+    let regions = [(region("eu"), home()), (region("us"), away(Reason::Member))].into();
+    let at_level_1 = Processing { knows_former_hosts: false, ..processing() };
+    let report =
+        Report::new(String::new(), BTreeSet::new(), Accounts::default(), regions, at_level_1);
+    assert!(report.faults().concat().contains("incomplete in us"));
+}
+
+#[test]
+fn an_open_erasure_is_told_and_needs_the_answer_of_its_regions() {
+    let erasures: Vec<OpenErasure> =
+        serde_json::from_value(json!([{ "at": 60, "regions": ["us"] }])).unwrap();
+    let processing = Processing { stand_ins: BTreeSet::new(), ..processing() };
+    let reason = reasons(&processing, &[], &erasures, &[], &[])[&region("us")];
+    let accounts = Accounts { erasures, ..Accounts::default() };
+    let report = report_with(answered(Reason::Home, &[], 0), away(reason), accounts);
+    let text = written(&report);
+    assert!(
+        text.contains("not confirmed yet in: us (US)") && !text.contains("no such place"),
+        "{text}"
+    );
+    assert_eq!(report.faults(), ["the report is incomplete in us: away"]);
+}
+
+#[test]
+fn thirty_logins_have_each_value_once_and_explained() {
+    let login = |number: u64| {
+        let login = json!({
+            "kind": "login", "role": "subject", "entries": 1, "until": 600,
+            "claims": { "azp": "shop", "auth_time": 60, "iat": 60 + number, "sid": format!("session-{number}") },
+        });
+        serde_json::from_value(login).unwrap()
+    };
+    let logins: Vec<exequatur_audit::StoredClaims> = (0..30).map(login).collect();
+    let lines = stored::lines(&logins);
+    let text = lines.join("\n");
+    assert!(lines.len() < 12, "{text}");
+    for part in [
+        "for 30 tokens",
+        "azp: \"shop\" (the application",
+        "auth_time: 60 = 1970-01-01T00:01:00Z (when you logged in)",
+        "to 89 = 1970-01-01T00:01:29Z",
+    ] {
+        assert_eq!(text.matches(part).count(), 1, "{part}: {text}");
+    }
+    assert!((0..30).all(|number| text.contains(&format!("\"session-{number}\""))), "{text}");
 }

@@ -2,16 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use exequatur_audit::{
-    PersonRole, RecordPeriods, Retained, StoredClaims, StoredKind, SubjectPage, SubjectRecord,
-};
+use exequatur_audit::{PersonRole, RecordPeriods, Retained, SubjectPage, SubjectRecord};
 use exequatur_core::{
     region::RegionId,
     time::{Ttl, UnixTime},
 };
-use exequatur_server::node::rfc3339;
+use exequatur_server::{admin::persons::PersonBlock, node::rfc3339};
 
-use super::{Reason, RegionReport, Report, destination};
+use super::{Reason, RegionReport, Report, destination, stored};
 use crate::{
     output::{count_with_noun, format_duration},
     subject::wording::{amounts, list, with_names},
@@ -44,10 +42,19 @@ pub(super) fn lines(report: &Report) -> Vec<String> {
     };
     section("The names by which services know you", services(report));
     section("Blocks of your account", blocks(report));
-    let mut regions: Vec<_> = report.regions.iter().collect();
+    if !report.open_erasures.is_empty() {
+        section("The erasure of your data", erasures(report));
+    }
+    let (empty, mut regions): (Vec<_>, Vec<_>) = report.regions.iter().partition(|(_, region)| {
+        region.reason == Reason::Member && region.is_whole() && region.found.is_empty()
+    });
     regions.sort_by_key(|(_, region)| region.reason);
     for (name, region) in regions {
-        section(&format!("Your data in {}", place(report, name)), holdings(region));
+        section(&format!("Your data in {}", place(report, name)), holdings(report, region));
+    }
+    let empty = empty.into_iter().map(|(name, _)| place(report, name));
+    if let Some(line) = with_names("Nothing was found of you as a guest in", empty) {
+        section("Other regions", vec![line]);
     }
     section("Where your data went outside your home region", abroad(report));
     section("Why your data is used, and who may get it", purposes(report));
@@ -84,26 +91,60 @@ fn services(report: &Report) -> Vec<String> {
         let id = if service.gets_provider_id { "; it gets your id" } else { "" };
         format!("{}: {} ({used}){id}", service.service, service.sub)
     });
-    or_else(lines.collect(), "No service of this region is open to you.")
+    let mut lines = or_else(lines.collect(), "No service of this region is open to you.");
+    let uncounted = report.regions.iter().filter(|(_, region)| {
+        let is_untold =
+            |record: &SubjectRecord| record.by_stand_in.is_none() && record.border.is_none();
+        region.reason != Reason::Home
+            && (!region.is_whole() || region.found.records.iter().any(is_untold))
+    });
+    lines.extend(with_names(
+        "The numbers may lack tokens that these regions gave you as a stand-in",
+        uncounted.map(|(name, _)| name),
+    ));
+    lines
 }
 
 fn blocks(report: &Report) -> Vec<String> {
-    let Some(blocks) = &report.blocks else {
-        return vec!["They could not be read.".to_owned()];
-    };
-    let lines = blocks.iter().map(|block| {
+    let describe = |block: &PersonBlock| {
         let by = if block.source == "operator" { "an operator" } else { "your identity provider" };
         format!("Blocked by {by} at {}, until {}.", rfc3339(block.since), rfc3339(block.until))
-    });
-    or_else(lines.collect(), "None is in force in this region.")
+    };
+    let mut lines: Vec<String> = report.blocks.iter().flatten().map(describe).collect();
+    if report.blocks.is_none() {
+        lines.push("They could not be read.".to_owned());
+    } else if lines.is_empty() && !report.is_guest {
+        lines.push("None is in force in this region.".to_owned());
+    }
+    for home in report.guest_homes() {
+        let own = match report.served_blocks.get(home) {
+            Some(blocks) => or_else(blocks.iter().map(describe).collect(), "None is in force."),
+            None => vec!["Only that region can tell.".to_owned()],
+        };
+        let place = place(report, home);
+        lines.extend(own.iter().map(|line| format!("As a user of {place}: {line}")));
+    }
+    lines
 }
 
-fn holdings(region: &RegionReport) -> Vec<String> {
+fn erasures(report: &Report) -> Vec<String> {
+    let lines = report.open_erasures.iter().map(|erasure| {
+        format!(
+            "The erasure of your data up to {} is not confirmed yet in: {}. Data may still be there.",
+            rfc3339(erasure.at),
+            list(erasure.regions.iter().map(|region| place(report, region)))
+        )
+    });
+    // Each issuer has an erasure of its own.
+    lines.collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+fn holdings(report: &Report, region: &RegionReport) -> Vec<String> {
     if region.has_left {
         return vec!["This region is no longer connected, and was not searched.".to_owned()];
     }
     let SubjectPage { records, refresh_tokens, stored_claims, .. } = &region.found;
-    let is_whole = region.searched && region.found.unreadable == 0;
+    let is_whole = region.is_whole();
     let mut lines = Vec::new();
     if !is_whole {
         lines.push("This region could not be searched completely.".to_owned());
@@ -125,7 +166,7 @@ fn holdings(region: &RegionReport) -> Vec<String> {
     if region.reason != Reason::Home {
         lines.extend(names_abroad(records));
     }
-    lines.extend(region.found.stored.iter().flat_map(stored));
+    lines.extend(stored::lines(&region.found.stored));
     let untold = region.found.entries_without_claims();
     if untold > 0 {
         let tokens = count_with_noun(untold, "token");
@@ -133,6 +174,14 @@ fn holdings(region: &RegionReport) -> Vec<String> {
             .push(format!("This region has not told the values of the stored claims of {tokens}."));
     }
     lines.extend(periods(region.found.periods));
+    if region.reason == Reason::Home {
+        let all = report.guest_periods.iter();
+        for (home, approved) in all.filter(|(_, approved)| Some(**approved) != region.found.periods)
+        {
+            lines.push(format!("For your records as a user of {}:", place(report, home)));
+            lines.extend(periods(Some(*approved)).iter().map(|line| format!("  {line}")));
+        }
+    }
     lines.extend(retained(records));
     lines
 }
@@ -141,12 +190,16 @@ fn holdings(region: &RegionReport) -> Vec<String> {
 fn tokens(records: &[SubjectRecord]) -> Vec<String> {
     let kinds = records.iter().map(|record| {
         let place = destination(record).unwrap_or(record.resource.as_str());
-        (record.at, (record.role, place, &record.client, &record.scope, &record.claims))
+        let roles = (record.role, record.has_actor);
+        (record.at, (roles, place, &record.client, &record.scope, &record.claims))
     });
-    let lines = tally(kinds).into_iter().map(|((role, place, client, scope, claims), tally)| {
+    let lines = tally(kinds).into_iter().map(|((roles, place, client, scope, claims), tally)| {
+        let (role, has_actor) = roles;
         let count = count_with_noun(tally.count, "token");
         let mut parts = vec![format!("{count} for {place}, requested by {client}"), tally.when()];
         parts.extend((role == PersonRole::Actor).then(|| "you acted for somebody else".to_owned()));
+        // Who that was is another person's data (GDPR Article 15(4)).
+        parts.extend(has_actor.then(|| "somebody else acted for you".to_owned()));
         parts.extend(with_names("permissions", scope.split_whitespace()));
         parts.extend(with_names("claims", claims));
         parts.join("; ")
@@ -164,21 +217,6 @@ fn names_abroad(records: &[SubjectRecord]) -> Vec<String> {
         None => format!("This region has not told your name at {service}."),
     });
     lines.collect()
-}
-
-fn stored(stored: &StoredClaims) -> Vec<String> {
-    let why = match stored.kind {
-        StoredKind::Login => "to keep you logged in",
-        StoredKind::Call => "so that a service can call another one for you",
-        StoredKind::Token => "for a service that asks about your token",
-    };
-    let head = format!("Stored {why}, until {}", rfc3339(stored.until));
-    if stored.role == PersonRole::Actor {
-        return vec![format!("{head}: that you acted for somebody else")];
-    }
-    // As JSON, a value shows where it begins and ends.
-    let claims = stored.claims.iter().map(|(name, value)| format!("  {name}: {value}"));
-    std::iter::once(format!("{head}:")).chain(claims).collect()
 }
 
 fn periods(periods: Option<RecordPeriods>) -> Vec<String> {
@@ -224,28 +262,57 @@ fn abroad(report: &Report) -> Vec<String> {
         lines.extend(sub.iter().map(|sub| format!("  your name there: {sub}")));
         lines.push(format!("  {}", claims_or_none(claims)));
     }
-    for (name, region) in report.regions.iter().filter(|(_, region)| region.reason != Reason::Home)
-    {
-        // A region of 0.2.0 does not say which tokens it has issued as a stand-in. Those that have crossed
-        // a border are not among them.
-        let kinds = region.found.records.iter().filter_map(|record| match record.by_stand_in {
-            Some(true) => Some((record.at, "stood in")),
-            None if record.border.is_none() => Some((record.at, "may have stood in")),
-            Some(false) | None => None,
+    for (name, region) in &report.regions {
+        lines.extend(stays(report, name, region));
+    }
+    let otherwise = if report.complete && report.erasing().is_empty() {
+        "The records that were found show no such place."
+    } else {
+        "This is not known: records may be missing from this copy, or were erased."
+    };
+    or_else(lines, otherwise)
+}
+
+/// Returns what a region's own records say about the person as its guest.
+fn stays(report: &Report, name: &RegionId, region: &RegionReport) -> Vec<String> {
+    let is_here = region.reason == Reason::Home;
+    let place = place(report, name);
+    let records = region.found.records.iter().filter(|record| !is_here || record.home.is_some());
+    let mut lines = Vec::new();
+    // A region of 0.2.0 does not say which tokens it has issued as a stand-in. Those that have crossed
+    // a border are not among them.
+    let kinds = records.clone().filter_map(|record| match record.by_stand_in {
+        Some(true) => Some((record.at, "stood in")),
+        None if record.border.is_none() => Some((record.at, "may have stood in")),
+        Some(false) | None => None,
+    });
+    for (verb, tally) in tally(kinds) {
+        lines.push(format!("{place} {verb} for your home region, {}:", tally.how_often()));
+        lines.push(
+            "  a stand-in gets the whole token of your identity provider, with your id and all its claims"
+                .to_owned(),
+        );
+    }
+    // Otherwise the records of the home region have told the crossings.
+    if region.reason != Reason::Visited {
+        let arrivals = records.filter_map(|record| {
+            let crossing = record.border.as_ref().filter(|crossing| crossing.to.is_none())?;
+            Some((record.at, (&crossing.purpose, &crossing.legal_basis)))
         });
-        for (verb, tally) in tally(kinds) {
-            let place = place(report, name);
-            lines.push(format!("{place} {verb} for your home region, {}:", tally.how_often()));
-            lines.push(
-                "  a stand-in gets the whole token of your identity provider, with your id and all its claims"
-                    .to_owned(),
-            );
+        for ((purpose, legal_basis), times) in tally(arrivals) {
+            lines.push(format!("To {place}, {}:", times.how_often()));
+            lines.push(format!("  purpose: {purpose}; legal basis: {}", basis(legal_basis)));
         }
-        if region.reason == Reason::Visited || !region.found.records.is_empty() {
-            lines.extend(passed_on(report, name));
+        let has_data =
+            if is_here { !report.guest_homes().is_empty() } else { !region.found.is_empty() };
+        if has_data && lines.is_empty() {
+            lines.push(format!("{place} has data of you as a guest."));
         }
     }
-    or_else(lines, "The records that were found show no such place.")
+    if !is_here && (region.reason == Reason::Visited || !region.found.records.is_empty()) {
+        lines.extend(passed_on(report, name));
+    }
+    lines
 }
 
 /// Returns who else gets the records that another region has written about the person.
@@ -271,6 +338,15 @@ fn purposes(report: &Report) -> Vec<String> {
         "Your data comes from your identity provider. It is used to give you access to services, and to".to_owned(),
         "prove later who got access. Fixed rules decide automatically whether you get a token.".to_owned(),
     ];
+    let served = report.home_records().iter().filter(|record| record.by_stand_in == Some(true));
+    lines.extend(with_names(
+        "As a stand-in, this region has given you tokens for",
+        served.map(|record| destination(record).unwrap_or(record.resource.as_str())),
+    ));
+    lines.extend(with_names(
+        "You are a guest here. Your home region can tell who else may get your data",
+        report.guest_homes(),
+    ));
     lines.extend(processing.services.iter().map(|(service, claims)| {
         format!("The service {service} may get your name there; {}", claims_or_none(claims))
     }));

@@ -81,9 +81,7 @@ impl World {
 
 fn check_report(world: &World) {
     let said = world.subject(MARKER, "report", &[]);
-    for note in ["`--also` asks the other regions: ap-southeast", "former home regions"] {
-        assert!(said.err.contains(note), "{}", said.err);
-    }
+    assert!(said.err.contains("former home regions"), "{}", said.err);
     let report = said.done();
     for part in [
         "It has 2 records, 1 refresh token, the stored claims of 0 tokens",
@@ -93,7 +91,7 @@ fn check_report(world: &World) {
         "Stored to keep you logged in",
         "Your name at ",
         ") stood in for your home region, 1 time",
-        "These regions were not searched: ap-southeast",
+        "Nothing was found of you as a guest in: ap-southeast",
     ] {
         assert!(report.contains(part), "{part}: {report}");
     }
@@ -111,7 +109,7 @@ fn check_report(world: &World) {
             .done()
             .contains("operator=region:eu-central  action=report_subject")
     );
-    assert!(!world.lab.sites[THIRD].exequatur(&asked).done().contains("_subject"));
+    assert!(world.lab.sites[THIRD].exequatur(&asked).done().contains("action=report_subject"));
     let nobody = world.subject("nobody", "erase", &[]);
     for part in ["us-east: nothing found as a guest", "former home regions", "kept in the ledger"] {
         assert!(nobody.out.contains(part), "{part}: {}", nobody.out);
@@ -149,6 +147,13 @@ fn a_person_is_reported_and_erased_in_every_region_that_has_served_them() {
         assert!(away.out.contains(part), "{part}: {}", away.out);
     }
     assert!(away.refused(4).contains("incomplete in: us-east."));
+    let open = world.subject(MARKER, "report", &[]);
+    assert!(
+        open.out.contains("is not confirmed yet in") && !open.out.contains("no such place"),
+        "{}",
+        open.out
+    );
+    assert!(open.refused(4).contains("incomplete in us-east"));
     world.lab.start(VISITED);
     let held = wait_for("an answer", || {
         let said = world.subject(MARKER, "erase", &[]);
@@ -162,7 +167,7 @@ fn a_person_is_reported_and_erased_in_every_region_that_has_served_them() {
     // The erasure continues without another command.
     hold(&world, &["end", "secret-case"]).done();
     wait_until("the erasure of what was held", || {
-        let said = world.subject(MARKER, "report", &["--also", "us-east,ap-southeast"]);
+        let said = world.subject(MARKER, "report", &[]);
         said.code == Some(4) && said.err.contains("nothing was found")
     });
     for node in [HOME, VISITED] {
