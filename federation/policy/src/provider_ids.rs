@@ -30,6 +30,9 @@ pub struct ProviderIds {
     pub issuer: String,
     /// The tenant, if the issuer's upstream has several.
     pub tenant: Option<String>,
+    /// The JSON Pointer of the id: the first of `profile.subject`. Only a preset may have further ones,
+    /// which hold the same id.
+    pub claim: String,
     /// The first second at which new tokens lack the id, if it is only beside the pseudonym. `None`
     /// if the id is `sub`.
     pub until: Option<UnixTime>,
@@ -166,14 +169,15 @@ impl RegionPolicy {
     /// Checks what the compilation of one file cannot: that this policy may follow `old` at `now`.
     ///
     /// # Errors
-    /// A service would get the ids of another issuer or tenant than before, whose users could open the
-    /// accounts of the earlier ones. Or a new `provider_subject_until` is too far ahead.
+    /// A service would get the ids of another issuer or claim than before, with which a user could open
+    /// another's account. Or a new `provider_subject_until` is too far ahead.
     pub fn check_provider_ids(&self, old: &Self, now: UnixTime) -> Result<(), String> {
         for resource in self.resources.values() {
             let Some(ids) = &resource.provider_ids else { continue };
             let before = old.provider_ids_of(resource);
+            // The issuer has the tenant filled in, so it alone says whose ids these are.
             if let Some(before) = before
-                && (before.issuer != ids.issuer || before.tenant != ids.tenant)
+                && before.issuer != ids.issuer
             {
                 return Err(format!(
                     "{} knows its users by their ids at {:?}, and would get those of {:?}, where the \
@@ -181,6 +185,16 @@ impl RegionPolicy {
                      `issuer`, and add the new name to `issuer_aliases`. Otherwise first move the \
                      service to pseudonyms",
                     resource.id, before.issuer, ids.issuer
+                ));
+            }
+            if let Some(before) = before
+                && before.claim != ids.claim
+            {
+                return Err(format!(
+                    "{} knows its users by the claim {:?}, and would get {:?}, where the same value \
+                     can be another person's. Keep `profile.subject` and `preset` of the \
+                     `[[upstream]]`, or first move the service to pseudonyms",
+                    resource.id, before.claim, ids.claim
                 ));
             }
             // A day that is in force already must not hold up an urgent change of something else.

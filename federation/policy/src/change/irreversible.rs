@@ -19,6 +19,7 @@ use crate::{
     config::{ArchiveContent, Audit, CompiledConfig, period_text},
     region_policy::{RegionPolicy, Resource},
     residency::{ClaimAction, ClaimRule, Destination},
+    revision::Provider,
     subject::SubjectForm,
     trust::{ServicesHome, Upstream},
 };
@@ -155,7 +156,7 @@ impl IrreversibleChange {
     }
 
     /// Returns an entry for each service that begins to get the provider's ids in a region which has had
-    /// another provider. `former` are the issuers of all earlier revisions.
+    /// another provider, or has read ids from another claim. `former` are the providers of all earlier revisions.
     ///
     /// The service may still have accounts under that provider's ids, also if no revision has given it
     /// those for a long time. Only its operators know, so this needs their consent and is not refused.
@@ -163,23 +164,34 @@ impl IrreversibleChange {
     pub fn after_former_providers(
         old: &RegionPolicy,
         new: &RegionPolicy,
-        former: &BTreeSet<String>,
+        former: &[Provider],
     ) -> Vec<Self> {
         // An issuer that has become an alias has the same users.
-        let removed = former.iter().filter(|issuer| !new.upstreams.contains_key(issuer.as_str()));
-        let removed: Vec<String> = removed.map(|issuer| format!("{issuer:?}")).collect();
-        if removed.is_empty() {
-            return Vec::new();
-        }
-        let effect = format!(
-            "the region has had users of {} before. If the service still has accounts under their ids, \
-             a user of the present provider with the same id opens another person's account",
-            removed.join(" and ")
-        );
+        let present = |provider: &Provider| new.upstreams.get(provider.issuer.as_str());
         let advice = "first remove those ids from the service's accounts, or give it pseudonyms";
-        let changes = new.new_readers_of_ids(old).map(|resource| {
-            Self::new(format!("resource[{:?}]", resource.id), effect.clone(), AffectedData::Named)
-                .with_advice(advice)
+        let changes = new.new_readers_of_ids(old).filter_map(|resource| {
+            let ids = resource.provider_ids.as_ref()?;
+            let others = former.iter().filter_map(|provider| {
+                let issuer = &provider.issuer;
+                let Some(upstream) = present(provider) else { return Some(format!("{issuer:?}")) };
+                let is_in_use = |claim: &&String| {
+                    upstream.profile.subject.iter().any(|at| at.as_str() == claim.as_str())
+                };
+                let first = provider.subject.first().filter(|claim| **claim != ids.claim);
+                let claim = first.or_else(|| provider.subject.iter().find(|at| !is_in_use(at)))?;
+                (upstream.issuer == ids.issuer).then(|| format!("{issuer:?} by the claim {claim:?}"))
+            });
+            let others: BTreeSet<String> = others.collect();
+            if others.is_empty() {
+                return None;
+            }
+            let effect = format!(
+                "the region has had users of {} before. If the service still has accounts under their \
+                 ids, a user who has the same id now opens another person's account",
+                Vec::from_iter(others).join(" and ")
+            );
+            let key = format!("resource[{:?}]", resource.id);
+            Some(Self::new(key, effect, AffectedData::Named).with_advice(advice))
         });
         changes.collect()
     }

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use super::{
     diagnostic::{Location, Report},
     key::At,
+    preset::preset,
     resource::ResourceTable,
     scalar::Day,
     tables::Tables,
@@ -27,8 +28,9 @@ pub(super) fn compile(tables: &mut Tables<'_>, report: &mut Report<'_>) {
             check_readers(table, resource, report);
             check_migration(table, resource, tables, report);
             let (issuer, tenant) = only_source(resource, tables, location, report)?;
+            let claim = only_claim(&issuer, tables, location, report)?;
             let until = table.provider_subject_until.get().map(Day::end);
-            Some(ProviderIds { issuer, tenant, until })
+            Some(ProviderIds { issuer, tenant, claim, until })
         }));
     }
     for ((_, resource), ids) in tables.resources.iter_mut().zip(found) {
@@ -81,6 +83,35 @@ fn only_source(
     sources.pop_first()
 }
 
+/// Returns the claim that has the ids of an issuer's users.
+///
+/// With several claims, one user's first could equal another's second. The lists of presets are exempt:
+/// Okta and Azure AD B2C put one id into different claims, depending on the kind of token.
+fn only_claim(
+    issuer: &str,
+    tables: &Tables<'_>,
+    location: &Location,
+    report: &mut Report<'_>,
+) -> Option<String> {
+    let (table, upstream) = tables.upstreams.iter().find_map(|(table, compiled)| {
+        Some((table, compiled.upstreams.iter().find(|upstream| upstream.issuer == issuer)?))
+    })?;
+    let claims = &upstream.profile.subject;
+    if claims.len() > 1 && *claims != preset(table.preset.cloned()).profile.subject {
+        let message = format!(
+            "`profile.subject` of the upstream `{}` has {} claims, so two users could have the same id, \
+             each in another claim",
+            upstream.name,
+            claims.len()
+        );
+        let hint = "list only the claim under which the service has its accounts, or give the service \
+                    pseudonyms";
+        report.error(location, message, Some(hint.to_owned()));
+        return None;
+    }
+    claims.first().map(|claim| claim.as_str().to_owned())
+}
+
 /// Checks that the id reaches only the service, and that nothing else can pose as the id.
 fn check_readers(table: &At<ResourceTable>, resource: &Resource, report: &mut Report<'_>) {
     let is_wrapped = resource.form == TokenForm::Wrapped;
@@ -105,7 +136,8 @@ fn check_readers(table: &At<ResourceTable>, resource: &Resource, report: &mut Re
 }
 
 /// Checks `provider_subject_until`. A service that has both names of a user can translate the
-/// pseudonyms of its whole sector, so no service there may rely on them.
+/// pseudonyms of its whole sector, so no service there may rely on them. One with an earlier last day
+/// would, from that day on.
 fn check_migration(
     table: &At<ResourceTable>,
     resource: &Resource,
@@ -121,7 +153,10 @@ fn check_migration(
         return;
     }
     let relying = tables.resources.iter().find(|(other_table, other)| {
-        other.sector == resource.sector && asking_key(other_table).is_none()
+        let until = other_table.provider_subject_until.get().map(Day::end);
+        other.sector == resource.sector
+            && other.subject != SubjectForm::Provider
+            && until.is_none_or(|until| until < day.value.end())
     });
     let message = match relying {
         Some((_, other)) => format!(
@@ -134,6 +169,7 @@ fn check_migration(
         }
         None => return,
     };
-    let hint = "write sector = \"NAME\", with a name that no other service has";
+    let hint = "write sector = \"NAME\", with a name that no other service has. Resources of one service \
+                may share it, with the same `provider_subject_until`";
     report.error(&day.location, message, Some(hint.to_owned()));
 }

@@ -4,6 +4,7 @@ use super::*;
 use crate::{
     change::{ActiveBlocks, IrreversibleChange, permits},
     config::{CompiledConfig, Diagnostic, SourceFile, compile},
+    revision::Provider,
 };
 
 const ORDERS: &str = "https://api.example/orders";
@@ -101,6 +102,7 @@ fn a_file_that_shows_the_id_to_others_is_refused() {
         (format!("{KEEP}{MOVE}"), "is that id already"),
         ("provider_subject_until = 2027-06-30".to_owned(), "needs a `sector`"),
         (format!("{MOVE}{neighbour}"), "who is behind the pseudonyms of"),
+        (format!("{MOVE}{neighbour}provider_subject_until = 2020-01-31"), "who is behind"),
     ] {
         assert_refused(&lines, expected);
     }
@@ -130,11 +132,55 @@ fn a_later_revision_cannot_replace_the_provider() {
     }
 }
 
+/// Returns [`FILE`] with a value of `profile.subject`, and further keys of its resource.
+fn with_claims(claims: &str, lines: &str) -> String {
+    FILE.replace("[[resource]]", &format!("profile.subject = {claims}\n[[resource]]")) + lines
+}
+
+#[test]
+fn only_a_preset_may_read_the_id_from_several_claims() {
+    for key in [KEEP, MOVE] {
+        for claims in ["['/preferred_username', '/sub']", "['/sub', '/email']", "['/uid', '/sub']"]
+        {
+            let findings = format!("{:?}", read(with_claims(claims, key)).err());
+            assert!(findings.contains("each in another claim"), "{findings}");
+            read(with_claims(claims, "")).unwrap();
+        }
+        read(FILE.replace("keycloak", "okta") + key).unwrap();
+    }
+}
+
+#[test]
+fn a_later_revision_cannot_replace_the_claim() {
+    let unread = compiled("").policy;
+    let former = Provider::of_policy(&unread);
+    for key in [KEEP, MOVE] {
+        let new = read(with_claims("['/preferred_username']", key)).unwrap().policy;
+        let error = new.check_provider_ids(&compiled(key).policy, days_before_end(1)).unwrap_err();
+        assert!(error.contains(r#""/sub", and would get "/preferred_username""#), "{error}");
+        // The key was off in between.
+        let found = IrreversibleChange::after_former_providers(&unread, &new, &former);
+        assert!(found.len() == 1 && found[0].effect.contains(r#"the claim "/sub""#), "{found:?}");
+    }
+}
+
+#[test]
+fn an_issuer_may_become_one_of_several_tenants() {
+    let now = days_before_end(1);
+    let template = FILE.replace("https://login.example", "https://login.example/realms/{tenant}");
+    let old = read(template.replace("{tenant}", "one") + KEEP).unwrap().policy;
+    let tenants = template.replace("[[resource]]", "tenants = ['one', 'two']\n[[resource]]");
+    let of_tenant = |name| read(format!("{tenants}{KEEP}tenant = '{name}'")).unwrap().policy;
+    assert_eq!(of_tenant("one").check_provider_ids(&old, now), Ok(()));
+    assert!(of_tenant("two").check_provider_ids(&old, now).unwrap_err().contains("realms/two"));
+}
+
 #[test]
 fn ids_that_begin_after_the_provider_was_replaced_need_consent() {
     const FORMER: &str = "https://former.example";
     let between = |old: &str, new: &CompiledConfig, issuer: &str| {
-        let former = [ADA.issuer.to_owned(), issuer.to_owned()].into();
+        let own = Provider::of_policy(&compiled("").policy).remove(0);
+        let former = [Provider { issuer: issuer.to_owned(), ..own.clone() }, own];
         IrreversibleChange::after_former_providers(&compiled(old).policy, &new.policy, &former)
     };
     for key in [KEEP, MOVE] {

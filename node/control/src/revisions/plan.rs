@@ -215,7 +215,7 @@ impl Revisions {
         }
         let periods = self.provider_periods().await?;
         let providers = periods.into_iter().filter_map(|period| period.providers).flatten();
-        let former: BTreeSet<String> = providers.map(|provider| provider.issuer).collect();
+        let former: Vec<_> = providers.collect();
         Ok(IrreversibleChange::after_former_providers(old, new, &former))
     }
 
