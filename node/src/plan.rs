@@ -10,6 +10,7 @@ use clap::Args;
 use exequatur_control::SavedRevision;
 use exequatur_membership::LoadedConfig;
 use exequatur_operator::model::{Plan as NodePlan, Source};
+use exequatur_platform::clock::{Clock as _, SystemClock};
 use exequatur_policy::{
     change::{ActiveBlocks, Difference, IrreversibleChange, Summary},
     config::{FileContent, KeyDoc, explain},
@@ -103,6 +104,9 @@ impl Plan {
             let old = Files::new(old.clone()).sources(read(old)?, new.federation.clone());
             let old = compile(old)?.compiled;
             let new = compile(new)?.compiled;
+            // `apply` refuses these changes, so a pipeline must not let them pass.
+            let checked = new.policy.check_provider_ids(&old.policy, SystemClock::start().now());
+            checked.map_err(|text| CliError::new(Exit::Refused, text))?;
             let comparison = Comparison {
                 difference: Summary::new(&old.policy).difference(&Summary::new(&new.policy)),
                 irreversible: IrreversibleChange::between(&old, &new, &ActiveBlocks::default()),

@@ -370,6 +370,15 @@ fn register_and_check_name_a_service_that_gets_the_providers_ids() {
 }
 
 #[test]
+fn a_comparison_of_files_refuses_other_ids_for_a_service() {
+    let keeping = REGION.replace("[[resource]]", "[[resource]]\nsubject = 'provider'");
+    let renamed = keeping.replace("[[upstream]]", "[[upstream]]\nprofile.subject = ['/email']");
+    let old = Region::with(&keeping);
+    let refused = Region::with(&renamed).run(&["plan", "--from", &old.config()]);
+    assert!(refused.code == Some(3) && refused.err.contains("another person's"), "{}", refused.err);
+}
+
+#[test]
 fn a_checkout_without_the_document_leaves_out_no_stand_in_silently() {
     let alone = Region::new().run(&["config", "export"]);
     assert!(alone.failed(0).contains("warning: the result has only this region"), "{}", alone.err);
