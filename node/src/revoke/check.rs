@@ -60,19 +60,13 @@ fn write(out: &mut dyn io::Write, found: &SubjectBlocks) -> io::Result<()> {
             writeln!(out, "not checked: other possible home regions ({})", elsewhere.join(", "))?;
         }
     }
-    for ExplainedBlock { block, record } in blocks {
+    for ExplainedBlock { block, record, record_until, longer_record } in blocks {
         writeln!(out, "blocked in {region} until {}", rfc3339(block.until))?;
         let since = rfc3339(block.since);
         match record {
-            Some(BlockRecord { receipt, operator, reason, upstream, signal }) => {
-                if let Some(operator) = operator {
-                    writeln!(out, "  by the operator {operator}, last at {since}")?;
-                    writeln!(out, "  reason: {}", reason.as_deref().unwrap_or("none was given"))?;
-                }
-                if let Some((upstream, signal)) = upstream.as_ref().zip(signal.as_ref()) {
-                    writeln!(out, "  by the provider `{upstream}`, with `{signal}` of {since}")?;
-                }
-                writeln!(out, "  receipt: {receipt}")?;
+            Some(record) => write_record(out, record, Some(&since))?,
+            None if longer_record.is_some() => {
+                writeln!(out, "  last at {since}, by a request whose record was not found here")?;
             }
             None => writeln!(
                 out,
@@ -81,9 +75,39 @@ fn write(out: &mut dyn io::Write, found: &SubjectBlocks) -> io::Result<()> {
                 block.source
             )?,
         }
+        if let Some(until) = record_until {
+            writeln!(out, "  that request blocks only until {}", rfc3339(*until))?;
+        }
+        if let Some(longer) = longer_record {
+            writeln!(out, "  the end is that of an earlier block:")?;
+            write_record(out, longer, None)?;
+        } else if record_until.is_some() {
+            writeln!(
+                out,
+                "  the end is that of an earlier block, whose record was not found here"
+            )?;
+        }
         if !block.agreed {
             writeln!(out, "  the other regions do not have this block yet")?;
         }
     }
     Ok(())
+}
+
+/// Writes who has made a block and why. `since` is the time of the request, if it is the latest.
+fn write_record(
+    out: &mut dyn io::Write,
+    record: &BlockRecord,
+    since: Option<&str>,
+) -> io::Result<()> {
+    let BlockRecord { receipt, operator, reason, upstream, signal } = record;
+    let time = |words: &str| since.map(|since| format!("{words} {since}")).unwrap_or_default();
+    if let Some(operator) = operator {
+        writeln!(out, "  by the operator {operator}{}", time(", last at"))?;
+        writeln!(out, "  reason: {}", reason.as_deref().unwrap_or("none was given"))?;
+    }
+    if let Some((upstream, signal)) = upstream.as_ref().zip(signal.as_ref()) {
+        writeln!(out, "  by the provider `{upstream}`, with `{signal}`{}", time(" of"))?;
+    }
+    writeln!(out, "  receipt: {receipt}")
 }

@@ -9,6 +9,7 @@ use std::{sync::Arc, time::Duration};
 use exequatur_audit::Action;
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_exchange::revocation::{self, BlockInForce, RevocationTarget};
+use exequatur_ledger::{Mode, REVOCATION_LIFETIME_MAX, Revoke};
 use exequatur_operator::{AdminError, AdminRequest, Api, Cause, Recorded, RecordedRequest, Route};
 use exequatur_platform::clock::within;
 use exequatur_policy::operator::Permission;
@@ -90,9 +91,13 @@ pub struct ExplainedBlock {
     /// The block.
     #[serde(flatten)]
     pub block: PersonBlock,
-    /// Its record, or `null` if that was not found: another region has made the block, a recovery has
+    /// The record of its latest request, or `null` if that was not found: another region has made the block, a recovery has
     /// lost the record, or the database has not answered in time.
     pub record: Option<BlockRecord>,
+    /// The end that the latest request has asked for, if an earlier block lasts longer.
+    pub record_until: Option<UnixTime>,
+    /// The record of an earlier block that has set `until`, if there is one and it was found.
+    pub longer_record: Option<BlockRecord>,
 }
 
 /// Members of the record `operator_revoked` or `provider_revoked`, as the database has them.
@@ -141,28 +146,57 @@ async fn check_block(
     let now = served.shared.clock.now();
     let mut blocks = Vec::new();
     for block in &in_force {
-        let search = Box::pin(find_record(revoker.store.as_ref(), block, now));
-        let record = match within(RECORD_SEARCH_MAX, search).await {
-            Ok(Ok(record)) => record,
-            Ok(Err(error)) => {
-                tracing::warn!(%error, "cannot read the record of a block");
-                None
-            }
-            Err(_late) => None,
+        let mut explained = ExplainedBlock {
+            block: block.into(),
+            record: None,
+            record_until: None,
+            longer_record: None,
         };
-        blocks.push(ExplainedBlock { block: block.into(), record });
+        let search = Box::pin(add_records(revoker.store.as_ref(), block, now, &mut explained));
+        if let Ok(Err(error)) = within(RECORD_SEARCH_MAX, search).await {
+            tracing::warn!(%error, "cannot read the record of a block");
+        }
+        blocks.push(explained);
     }
     Ok(SubjectBlocks { region: policy.region.to_string(), blocks, elsewhere })
 }
 
-/// Returns the record of the request that has made a block.
-async fn find_record(
+/// Adds the records of a block. Blocks of one target merge, so the latest request need not be the one
+/// that has set the end.
+async fn add_records(
     store: &dyn Store,
     block: &BlockInForce,
     now: UnixTime,
-) -> Result<Option<BlockRecord>, StoreError> {
+    explained: &mut ExplainedBlock,
+) -> Result<(), StoreError> {
+    let is_latest = |revoke: &Revoke| block.is_made_by(revoke);
+    if let Some((record, until)) = find_record(store, block.since(), now, is_latest).await? {
+        explained.record = Some(record);
+        if until >= block.until {
+            return Ok(());
+        }
+        explained.record_until = Some(until);
+    }
+    let sets_end = |revoke: &Revoke| {
+        revoke.target == block.target
+            && matches!(revoke.mode, Mode::Block(_))
+            && revoke.expires_at == block.until
+    };
+    let since = block.until.minus(REVOCATION_LIFETIME_MAX);
+    let longer = find_record(store, since, now, sets_end).await?;
+    explained.longer_record = longer.map(|(record, _)| record);
+    Ok(())
+}
+
+/// Returns the record and the end of the first wanted revocation, which was made at `since` or later.
+async fn find_record(
+    store: &dyn Store,
+    since: UnixTime,
+    now: UnixTime,
+    is_wanted: impl Fn(&Revoke) -> bool + Send + Sync,
+) -> Result<Option<(BlockRecord, UnixTime)>, StoreError> {
     // Keys begin with the time of their request, which is not much earlier than the block's.
-    let earliest = u128::from(block.since().minus(EVENT_AHEAD_MAX).seconds()) << 96;
+    let earliest = u128::from(since.minus(EVENT_AHEAD_MAX).seconds()) << 96;
     let mut after = OutboxKey { receipt: earliest.to_be_bytes(), position: 0 };
     loop {
         let rows = store.outbox(OutboxQuery { after: Some(after), beyond: Some(0), now }).await?;
@@ -170,10 +204,10 @@ async fn find_record(
         after = last.key;
         // A recovery may have copied the block to a further row, which has no record.
         for row in &rows {
-            if block.is_made_by(&row.revoke)
+            if is_wanted(&row.revoke)
                 && let Some(record) = read_record(store, row.key).await?
             {
-                return Ok(Some(record));
+                return Ok(Some((record, row.revoke.expires_at)));
             }
         }
     }

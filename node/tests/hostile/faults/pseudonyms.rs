@@ -75,6 +75,22 @@ fn a_person_is_blocked_checked_and_released_by_a_pseudonym() {
 }
 
 #[test]
+fn a_check_names_the_earlier_block_that_lasts_longer() {
+    let lab = Lab::start();
+    token_of(&lab, "ada");
+    for (length, reason) in [("1d", "ticket 1"), ("1h", "ticket 2")] {
+        let block = ["revoke", "subject", "--mode", "block", "--for", length, "--reason", reason];
+        let (_, said) = run(&lab, &[&block, &BY_ID], "ada");
+        assert!(said.contains("receipt: "), "{said}");
+    }
+    let (code, said) = run(&lab, &[&CHECK, &BY_ID], "ada");
+    assert_eq!(code, 4, "{said}");
+    let (latest, longer) = said.split_once("the end is that of an earlier block:").expect(&said);
+    assert!(latest.contains("ticket 2") && latest.contains("blocks only until"), "{said}");
+    assert!(longer.contains("reason: ticket 1"), "{said}");
+}
+
+#[test]
 fn the_commands_of_the_guide_work_in_their_order() {
     let page = include_str!("../../../docs/from-a-log-to-the-person.md");
     let lab = Lab::start();
