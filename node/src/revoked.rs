@@ -101,12 +101,18 @@ fn write(
     else {
         return Ok(());
     };
-    if let Some(RevocationEffect { elsewhere, .. }) = known
+    if let Some(RevocationEffect { elsewhere, served_here, .. }) = known
         && service
         && !elsewhere.is_empty()
     {
         let regions = format_list(elsewhere, "and");
         writeln!(out, "the service may have tokens of {regions} as well: revoke it there too")?;
+        for home in served_here {
+            writeln!(
+                out,
+                "this region serves `{home}` now: repeat the command with --home {home}"
+            )?;
+        }
     }
     // The next step is to find the subject, not to keep it from returning.
     if effect.is_some() && known.is_none() {
@@ -156,16 +162,24 @@ fn explain_no_match(revocation: &RequestedRevocation<'_>, effect: &RevocationEff
         "the revocation matched no known token"
     };
     let mut text = format!("{first}: this region has no valid token of this {whom}.");
-    if !effect.elsewhere.is_empty() {
-        let regions = format_list(&effect.elsewhere, "or");
-        let nothing = if is_block { "nothing is blocked" } else { "nothing has ended" };
-        let why = match effect.elsewhere.as_slice() {
-            [home] if !effect.is_home => {
+    let nothing = if is_block { "nothing is blocked" } else { "nothing has ended" };
+    let command = command(revocation, &party);
+    for home in &effect.served_here {
+        text.push_str(&format!(
+            " If the {whom} belongs to `{home}`, which this region serves now, {nothing}: run \
+             `{command} --home {home}` here."
+        ));
+    }
+    let mut elsewhere = effect.elsewhere.clone();
+    elsewhere.retain(|home| !effect.served_here.contains(home));
+    if !elsewhere.is_empty() {
+        let regions = format_list(&elsewhere, "or");
+        let why = match elsewhere.as_slice() {
+            [home] if !effect.is_home && effect.served_here.is_empty() => {
                 format!("The home region of the {whom} is `{home}`, and {nothing}")
             }
             _ => format!("If the {whom} belongs to {regions}, {nothing}"),
         };
-        let command = command(revocation, &party);
         text.push_str(&format!(
             " {why}: run `{command}` there, with that region's file (--config) or a node's address \
              (--address)."
@@ -230,7 +244,14 @@ mod tests {
     ) -> Option<RevocationEffect> {
         let (region, elsewhere) =
             ("us-east".to_owned(), elsewhere.iter().map(ToString::to_string).collect());
-        Some(RevocationEffect { region, ended: ended.into(), known, is_home: true, elsewhere })
+        Some(RevocationEffect {
+            region,
+            ended: ended.into(),
+            known,
+            is_home: true,
+            elsewhere,
+            served_here: Vec::new(),
+        })
     }
 
     fn render_output(
@@ -333,6 +354,17 @@ mod tests {
         let expected = "The home region of the session is `eu-central`, and nothing has ended: run \
                         `exequatur revoke session --upstream global --from FILE` there";
         assert!(message.contains(expected), "{message}");
+    }
+
+    #[test]
+    fn a_home_region_that_is_served_here_is_named_with_its_option() {
+        let effect = effect(0, false, &["eu-central"]).map(|effect| RevocationEffect {
+            served_here: vec!["eu-central".to_owned()],
+            ..effect
+        });
+        let (_, message) = render_output(Format::Text, person(false), BLOCK, effect, true, false);
+        assert!(message.contains("--for 3600s --from FILE --home eu-central` here"), "{message}");
+        assert!(!message.contains("` there"), "{message}");
     }
 
     #[test]

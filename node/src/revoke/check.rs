@@ -16,7 +16,10 @@ use crate::{CliError, Exit, Output, connection::Connection};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Ask in the home region. A block of an operator and one of the provider are shown each with its end, and
+Ask in the home region, or with --home at the stand-in that serves it. That stand-in needs --home for the
+ids of its own users too.
+
+A block of an operator and one of the provider are shown each with its end, and
 with the operator and the reason, or the provider's event. With the id at the provider, the command also
 answers after an erasure. A wrong id is not blocked, so copy it as for `exequatur revoke subject`.
 

@@ -229,6 +229,18 @@ mod long {
         world.lab.finish();
     }
 
+    /// An id does not show whose user it is. The home region has blocked `grace`.
+    fn check_commands_without_home(world: &World) {
+        let home = REGIONS[HOME].name;
+        let option = format!("--home {home}");
+        let check = ["check", "--upstream", "global", "--from", "value"];
+        assert!(world.operate(OTHER, "grace", &check).refused(3).contains(&option));
+        let of_home = [&check[..], &["--home", home]].concat();
+        wait_until("the block", || world.operate(OTHER, "grace", &of_home).code == Some(4));
+        let missed = world.operate(OTHER, "grace", &OF_PERSON);
+        assert!(missed.code == Some(4) && missed.err.contains(&option), "{}", missed.err);
+    }
+
     #[test]
     fn stand_in_serves_users_with_unchanged_pseudonyms() {
         let home = REGIONS[HOME].name;
@@ -263,6 +275,8 @@ mod long {
         );
         let blocked = world.ask_stand_in("grace", home);
         assert_eq!((blocked.status, blocked.error_id()), (400, "subject_blocked"), "{blocked:?}");
+
+        check_commands_without_home(&world);
 
         // Operators of the stand-in end logins and clients of the other region in its name.
         let in_its_name = |words: &[&'static str]| [words, &["--home", home]].concat();

@@ -47,7 +47,8 @@ pub(super) fn routes(api: &mut Api<AdminParts>) {
 pub struct CheckBlock {
     /// The user or service.
     pub subject: NamedSubject,
-    /// The home region, if this region stands in for it. For a pseudonym, its record decides.
+    /// The home region, if this region stands in for it. While it serves another region, an id needs
+    /// this for the region's own users too. For a pseudonym, its record decides.
     pub home: Option<String>,
 }
 
@@ -127,6 +128,19 @@ async fn check_block(
         }
     };
     let facade = revoker.facade.load();
+    // An id does not show its home region, and the answer for one region says nothing of another.
+    if home.is_none() && matches!(request.subject, NamedSubject::Id(_)) {
+        let homes = facade.served_homes(&RevocationTarget::Subject(subject.party()));
+        if !homes.is_empty() {
+            let text = format_args!(
+                "nothing was checked: this region also serves the users of another one now, so name the \
+                 home region. Add --home {}, or --home {} for this region's own",
+                homes.join(" or --home "),
+                facade.policy().region,
+            );
+            return Err(AdminError::new(Cause::Refused, text));
+        }
+    }
     let served = facade.for_home(home.as_deref())?;
     let policy = served.policy();
     let user = revocation::subject(policy, subject.party()).map_err(RevokeError::from)?;

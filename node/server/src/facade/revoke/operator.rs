@@ -13,7 +13,7 @@ use exequatur_issuance::{
     audit::{AuditItem, RecordError},
     stored_tokens::StoredTokenError,
 };
-use exequatur_ledger::{Objection, Revoke, Target};
+use exequatur_ledger::{Objection, RegionRow, Revoke, Target};
 use exequatur_operator::{AdminError, Cause, RecordedAction};
 use exequatur_platform::{clock::within, entropy::EntropyError};
 use exequatur_policy::{
@@ -83,6 +83,9 @@ pub struct RevocationEffect {
     pub is_home: bool,
     /// Other regions that may be the home region of the session or subject.
     pub elsewhere: Vec<String>,
+    /// The possible home regions that this region serves now. A request with `home` reaches their users.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub served_here: Vec<String>,
 }
 
 /// An error that prevented a revocation.
@@ -94,7 +97,7 @@ pub(crate) enum RevokeError {
     Committed(#[from] StoredTokenError),
     #[error(
         "the region has no such block. To lift a block of another region, run the \
-         command there with the same value. The block of a user has --origin operator or provider"
+         command there with the same value, or with --home at its stand-in. The block of a user has --origin operator or provider"
     )]
     NotBlocked,
     #[error("this region does not stand in for that region: see `[[stand_in]]` in the region file")]
@@ -104,6 +107,11 @@ pub(crate) enum RevokeError {
          `exequatur status`, or ask another node of the region"
     )]
     StaleView,
+    #[error(
+        "nothing was done: `{0}` is in service, so only that region may do this. Run the command there, \
+         without --home"
+    )]
+    HomeInService(String),
     #[error("the ledger rejected the command: {0}")]
     Refused(Objection),
     #[error("nothing was done, because the audit log cannot record the action: {0}")]
@@ -130,7 +138,7 @@ impl From<RevokeError> for AdminError {
             RevokeError::NoStandIn | RevokeError::NotBlocked | RevokeError::Order(_) => {
                 Cause::NotRevocable
             }
-            RevokeError::Refused(_) => Cause::Refused,
+            RevokeError::Refused(_) | RevokeError::HomeInService(_) => Cause::Refused,
             RevokeError::StaleView => Cause::NoQuorum,
             RevokeError::Record(_) | RevokeError::Unsaved | RevokeError::Json(_) => {
                 Cause::AuditUnavailable
@@ -152,6 +160,26 @@ impl Facade {
         };
         let mut others = self.stand_ins.iter();
         others.find(|other| other.policy.region.as_str() == home).ok_or(RevokeError::NoStandIn)
+    }
+
+    /// Returns whether this is the state for another region that is in service. Only that region may
+    /// then block its users and clients, or lift a block.
+    pub(crate) fn is_for_home_in_service(&self) -> bool {
+        let view = self.shared.revocations.ledger().load();
+        self.policy.home_elsewhere().is_some()
+            && view.ledger.region(self.policy.region_number).is_some_and(RegionRow::serves)
+    }
+
+    /// Returns the regions that this one serves now, and that may be the home of a subject or session.
+    pub(crate) fn served_homes(&self, named: &RevocationTarget<'_>) -> Vec<String> {
+        let by_own_file = revocation::homes(&self.policy, named);
+        let served = self.stand_ins.iter().filter(|other| {
+            let home = &other.policy.region;
+            !other.is_for_home_in_service()
+                && (by_own_file.contains(home)
+                    || revocation::homes(&other.policy, named).contains(home))
+        });
+        served.map(|other| other.policy.region.to_string()).collect()
     }
 
     /// Revokes anything except keys and regions on behalf of an operator. `store` is the region's
@@ -195,7 +223,13 @@ impl Facade {
         let wall = shared.clock.moment().wall;
         revocations.iter_mut().for_each(|revoke| *revoke = before.block(*revoke, wall));
         let draft = outbox.draft(revocations.clone())?;
-        outbox.check(&draft).map_err(RevokeError::Refused)?;
+        outbox.check(&draft).map_err(|objection| {
+            if objection == Objection::NotAuthorised && facade.is_for_home_in_service() {
+                RevokeError::HomeInService(facade.policy.region.to_string())
+            } else {
+                RevokeError::Refused(objection)
+            }
+        })?;
         let event = Event::OperatorRevoked {
             operator: action.operator().name().to_owned(),
             kind: named.kind(),
@@ -298,6 +332,7 @@ impl Facade {
                 || matches!(named, RevocationTarget::Client(_)),
             is_home,
             elsewhere: homes.iter().map(ToString::to_string).collect(),
+            served_here: self.served_homes(named),
         }
     }
 }
