@@ -345,7 +345,7 @@ impl Subject {
             || "subject".to_owned(),
             |length| format!("subject --mode block --for {length}"),
         );
-        match self.of.subject(output, self.change.connection(), &command)? {
+        match self.of.subject(output, self.change.connection(), &command, block.is_some())? {
             NamedSubject::Id(BlockedSubject { upstream, tenant, value, service }) => {
                 let home = self.home.home.clone();
                 let request =
@@ -416,7 +416,7 @@ impl Lift {
         };
         let account = self.origin == Origin::Provider;
         let command = if account { "lift --origin provider" } else { "lift" };
-        let subject = person::link(output, self.change.connection(), from, command)?;
+        let subject = person::link(output, self.change.connection(), from, command, true)?;
         let lifted = self.change.send(&LiftPseudonymBlock { subject, account, reason })?.reply;
         // The text of a lift names nothing of its party.
         let party = RevokedParty { upstream: "", tenant: None, value: "", service: false };

@@ -6,11 +6,18 @@
 
 use std::fmt;
 
-use aws_lc_rs::hmac;
+use aws_lc_rs::{
+    aead::{AES_256_GCM_SIV, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey},
+    hmac,
+};
 use exequatur_core::fixed::FixedBytes;
-use exequatur_verify::jose::base64url;
+use exequatur_verify::jose::{base64url, from_base64url};
 use schemars::JsonSchema;
 use serde::Deserialize;
+use zeroize::Zeroizing;
+
+/// The beginning of a [referral](PairwiseKey::seal_referral).
+const REFERRAL_PREFIX: &str = "referral.";
 
 /// The secret key for pseudonyms. Anyone who has it can test guesses about a user.
 #[derive(Clone)]
@@ -99,6 +106,34 @@ impl PairwiseKey {
         self.digest(&["rollout", version, subject.issuer, tenant, subject.value])
     }
 
+    /// Encrypts the name of a person, so that a stand-in can refer an operator to the home region, which
+    /// may have no record of them. Returns `None` if the cipher fails.
+    ///
+    /// The nonce is fixed. With AES-GCM-SIV that shows only whether two names are equal (RFC 8452
+    /// section 9), as every pseudonym does.
+    #[must_use]
+    pub fn seal_referral(&self, name: &[u8]) -> Option<String> {
+        let mut body = Zeroizing::new(name.to_vec());
+        let nonce = Nonce::assume_unique_for_key([0; NONCE_LEN]);
+        self.referral_key()?.seal_in_place_append_tag(nonce, Aad::empty(), &mut *body).ok()?;
+        Some(format!("{REFERRAL_PREFIX}{}", base64url(&body)))
+    }
+
+    /// Returns the name in a referral, or `None` if the text is no referral of this key.
+    #[must_use]
+    pub fn open_referral(&self, text: &str) -> Option<Zeroizing<Vec<u8>>> {
+        let mut body = Zeroizing::new(from_base64url(text.strip_prefix(REFERRAL_PREFIX)?)?);
+        let nonce = Nonce::assume_unique_for_key([0; NONCE_LEN]);
+        let length = self.referral_key()?.open_in_place(nonce, Aad::empty(), &mut body).ok()?.len();
+        body.truncate(length);
+        Some(body)
+    }
+
+    fn referral_key(&self) -> Option<LessSafeKey> {
+        let secret = Zeroizing::new(self.digest(&["referral"]));
+        UnboundKey::new(&AES_256_GCM_SIV, secret.as_slice()).ok().map(LessSafeKey::new)
+    }
+
     fn pseudonym(&self, parts: &[&str]) -> String {
         base64url(&self.digest(parts))
     }
@@ -138,8 +173,6 @@ impl fmt::Debug for Subject<'_> {
 
 #[cfg(test)]
 mod tests {
-    use exequatur_verify::jose::from_base64url;
-
     use super::*;
 
     const ADA: Subject<'_> =

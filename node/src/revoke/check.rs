@@ -43,7 +43,7 @@ pub(crate) struct Check {
 
 impl Check {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let subject = self.of.subject(output, &self.connection, "check")?;
+        let subject = self.of.subject(output, &self.connection, "check", false)?;
         let found = self.connection.send(&CheckBlock { subject, home: self.home.home.clone() })?;
         // The exit code is the answer, also if nobody reads the text.
         output.result(&found, |out| write(out, &found)).or_else(ignore_closed_output)?;

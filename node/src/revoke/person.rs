@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use exequatur_core::region::RegionId;
+use exequatur_operator::PersonalText;
 use exequatur_server::admin::{
     blocks::NamedSubject,
     pseudonyms::{FindPseudonym, LinkedPseudonym, PseudonymAnswer},
@@ -41,9 +43,11 @@ impl PersonArguments {
         output: &mut Output<'_>,
         node: &Connection,
         command: &str,
+        changes_block: bool,
     ) -> Result<NamedSubject, CliError> {
         let (Some(upstream), false) = (&self.upstream, self.pseudonym) else {
-            return link(output, node, &self.from, command).map(NamedSubject::Pseudonym);
+            return link(output, node, &self.from, command, changes_block)
+                .map(NamedSubject::Pseudonym);
         };
         Ok(NamedSubject::Id(BlockedSubject {
             upstream: upstream.clone(),
@@ -56,13 +60,16 @@ impl PersonArguments {
 
 /// Searches for a record that links the pseudonym in a file, however long that takes. `command` has the
 /// words after `exequatur revoke`, for the advice to a region that is not the person's home.
+/// `changes_block` is true for a block and a lift, which a former stand-in must leave to the home region.
 pub(super) fn link(
     output: &mut Output<'_>,
     node: &Connection,
     from: &Path,
     command: &str,
+    changes_block: bool,
 ) -> Result<LinkedPseudonym, CliError> {
-    let mut request = FindPseudonym { pseudonym: personal_value(from)?, search: None };
+    let mut request =
+        FindPseudonym { pseudonym: personal_value(from)?, search: None, changes_block };
     let progress = ProgressBar::new_spinner()
         .with_message("searching the audit log for the pseudonym")
         .with_finish(ProgressFinish::AndClear);
@@ -70,25 +77,45 @@ pub(super) fn link(
         match node.send(&request).map_err(with_way_out)? {
             PseudonymAnswer::Searching(search) => request.search = Some(search),
             PseudonymAnswer::Found(link) => {
-                return Ok(LinkedPseudonym { pseudonym: request.pseudonym, link });
+                return Ok(LinkedPseudonym { pseudonym: request.pseudonym, link: Some(link) });
+            }
+            PseudonymAnswer::Referred {} => {
+                return Ok(LinkedPseudonym { pseudonym: request.pseudonym, link: None });
+            }
+            PseudonymAnswer::Returned { home, pseudonym } => {
+                progress.finish_and_clear();
+                let why = "this region no longer serves the person";
+                return refer(output, why, &home, &pseudonym, command);
             }
             PseudonymAnswer::Visitor { home, pseudonym } => {
                 progress.finish_and_clear();
-                let pseudonym = pseudonym.expose();
-                let result = json!({ "home": home, "pseudonym": pseudonym });
-                let written = output.result(&result, |out| writeln!(out, "{pseudonym}"));
-                // A reader that has gone must not turn the refusal into the exit code 0.
-                written.or_else(ignore_closed_output)?;
-                let text = format_args!(
-                    "nothing was done: the person has come across a border, and their home region is \
-                     `{home}`. That region knows them by the pseudonym on standard output. Put it into \
-                     FILE, and run there: exequatur revoke {command} --pseudonym --from FILE"
-                );
-                return Err(CliError::new(Exit::Refused, text));
+                let why = "the person has come across a border";
+                return refer(output, why, &home, &pseudonym, command);
             }
         }
         progress.tick();
     }
+}
+
+/// Writes the pseudonym for the home region, and fails with the command to run there.
+fn refer<T>(
+    output: &mut Output<'_>,
+    why: &str,
+    home: &RegionId,
+    pseudonym: &PersonalText,
+    command: &str,
+) -> Result<T, CliError> {
+    let pseudonym = pseudonym.expose();
+    let result = json!({ "home": home, "pseudonym": pseudonym });
+    let written = output.result(&result, |out| writeln!(out, "{pseudonym}"));
+    // A reader that has gone must not turn the refusal into the exit code 0.
+    written.or_else(ignore_closed_output)?;
+    let text = format_args!(
+        "nothing was done: {why}, and their home region is `{home}`. That region knows them by the \
+         pseudonym on standard output. Put it into FILE, and run there: exequatur revoke {command} \
+         --pseudonym --from FILE"
+    );
+    Err(CliError::new(Exit::Refused, text))
 }
 
 /// Passes on every error but that of a standard output which its reader has closed.

@@ -241,6 +241,26 @@ mod long {
         assert!(missed.code == Some(4) && missed.err.contains(&option), "{}", missed.err);
     }
 
+    /// After its return, the home region blocks a user whom only the stand-in has seen.
+    fn check_referral(world: &World, id: &str, token: &str) {
+        let home = REGIONS[HOME].name;
+        let payload = payload_of(token);
+        let sub = payload["sub"].as_str().unwrap();
+        let length = ["--mode", "block", "--for", "1d"];
+        let block = [&["subject", "--pseudonym", "--from", "value"][..], &length].concat();
+        let referred = world.operate(OTHER, sub, &block);
+        let referral = referred.out.trim().to_owned();
+        assert!(referred.refused(3).contains(home) && !referral.contains(id));
+        wait_until("the block", || world.operate(HOME, &referral, &block).code == Some(0));
+        assert_eq!(world.try_exchange(HOME, id, 0).error_id(), "subject_blocked");
+
+        let lift = ["lift", "--pseudonym", "--from", "value"];
+        assert_eq!(world.operate(OTHER, sub, &lift).out.trim(), referral);
+        world.operate(HOME, &referral, &lift).lifted();
+        let by_id = [&OF_PERSON[..], &length, &["--home", home]].concat();
+        assert!(world.operate(OTHER, id, &by_id).refused(3).contains("is in service"));
+    }
+
     #[test]
     fn stand_in_serves_users_with_unchanged_pseudonyms() {
         let home = REGIONS[HOME].name;
@@ -322,6 +342,7 @@ mod long {
         wait_until("the end of the stand-in", || {
             world.ask_stand_in("edsger", home).error_id() == "stand_in_not_asked"
         });
+        check_referral(&world, "edsger", edsger);
         world.lab.finish();
     }
 

@@ -10,7 +10,10 @@ use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_exchange::revocation::BlockInForce;
 use exequatur_ledger::Target;
 use exequatur_operator::{AdminError, Cause};
-use exequatur_policy::{region_policy::RegionPolicy, subject::Subject};
+use exequatur_policy::{
+    region_policy::RegionPolicy,
+    subject::{PairwiseKey, Subject},
+};
 use exequatur_retention::Custodian;
 use exequatur_store::RecordId;
 use schemars::JsonSchema;
@@ -24,6 +27,8 @@ use crate::facade::Facade;
 /// The time after which a request begins no further step of a search. Each request leaves two records, so
 /// it should do more than one short step.
 const SEARCH_TIME: Duration = Duration::from_secs(1);
+/// The name in a referral is padded to a multiple of this, to hide the length of the id.
+const REFERRAL_BLOCK_BYTES: usize = 128;
 
 /// The person or service that a record names. It has no `Debug`, because it is personal data.
 pub(crate) struct LinkedPerson {
@@ -96,6 +101,23 @@ impl LinkedPerson {
             is_service: service,
             served_for: home,
         })
+    }
+
+    /// Returns a text by which the home region finds the person without a record. `key` is that region's.
+    pub(super) fn referral(&self, key: &PairwiseKey) -> Option<String> {
+        let name = (&self.issuer, &self.tenant, self.value.as_str(), self.is_service);
+        let mut json = Zeroizing::new(serde_json::to_vec(&name).ok()?);
+        let padded = json.len().next_multiple_of(REFERRAL_BLOCK_BYTES);
+        json.resize(padded, b' ');
+        key.seal_referral(&json)
+    }
+
+    /// Returns the person of a [referral](Self::referral), or `None` if the text is none under this key.
+    pub(super) fn from_referral(key: &PairwiseKey, text: &str) -> Option<Self> {
+        let (issuer, tenant, value, is_service): (String, Option<String>, String, bool) =
+            serde_json::from_slice(&key.open_referral(text)?).ok()?;
+        let value = Zeroizing::new(value);
+        Some(Self { issuer, tenant, value, guest: None, is_service, served_for: None })
     }
 
     /// Checks that another record with the same `sub` names the same person. Two persons can share a
@@ -268,6 +290,18 @@ pub(super) mod tests {
             began: None,
         };
         LinkedPerson::new(record.to_string().as_bytes(), personal).unwrap()
+    }
+
+    #[test]
+    fn a_referral_opens_only_unchanged_and_with_its_key() {
+        let key = PairwiseKey::new(&[7; 32]);
+        let of = |id| linked(&json!({"tenant": "t", "service": true}), "https://a.example", id);
+        let referral = of("marker").referral(&key).unwrap();
+        let opened = LinkedPerson::from_referral(&key, &referral).unwrap();
+        assert_eq!(opened.check_same(&of("marker")), Ok(()));
+        assert_eq!(of("a").referral(&key).unwrap().len(), referral.len());
+        assert!(LinkedPerson::from_referral(&PairwiseKey::new(&[8; 32]), &referral).is_none());
+        assert!(LinkedPerson::from_referral(&key, &referral.replace('.', ".AAAA")).is_none());
     }
 
     #[test]

@@ -21,7 +21,7 @@ use super::{
     persons::{LinkedPerson, PseudonymSearch, RecordLink, read_link},
     revocations::{BlockedSubject, RequestedRevocation, RevocationReceipt, Revoker, measure},
 };
-use crate::facade::ActiveFacade;
+use crate::facade::{ActiveFacade, Facade};
 
 pub(super) fn routes(api: &mut Api<AdminParts>) {
     api.with(|parts| (Arc::clone(&parts.custodian), parts.facade.clone())).record(find_pseudonym);
@@ -39,6 +39,9 @@ pub struct FindPseudonym {
     pub pseudonym: PersonalText,
     /// `searching` of the reply before, unchanged.
     pub search: Option<PseudonymSearch>,
+    /// True if the next request blocks or lifts a block, which a stand-in may do only while it serves.
+    #[serde(default)]
+    pub changes_block: bool,
 }
 
 impl AdminRequest for FindPseudonym {
@@ -61,6 +64,15 @@ pub enum PseudonymAnswer {
     Searching(PseudonymSearch),
     /// This record links the pseudonym to a user or service that this region can revoke.
     Found(RecordLink),
+    /// The pseudonym is a stand-in's referral, which needs no record.
+    Referred {},
+    /// This region has served the person as a stand-in, and their home region is in service again.
+    Returned {
+        /// The home region.
+        home: RegionId,
+        /// The referral by which the home region finds the person, even if it has no record of them.
+        pseudonym: PersonalText,
+    },
     /// The person has crossed a border, and only the home region can revoke them.
     Visitor {
         /// The home region.
@@ -74,14 +86,40 @@ async fn find_pseudonym(
     (custodian, facade): (CustodianSource, ActiveFacade),
     request: Recorded<FindPseudonym>,
 ) -> Result<PseudonymAnswer, AdminError> {
-    let custodian = custodian()?;
     let facade = facade.load();
-    let mut search = request.search.unwrap_or_default();
-    let found = search.advance(&custodian, facade.policy(), request.pseudonym.expose()).await?;
-    let Some((link, person)) = found else { return Ok(PseudonymAnswer::Searching(search)) };
-    let Some(guest) = visitor(&person) else { return Ok(PseudonymAnswer::Found(link)) };
+    let sub = request.pseudonym.expose();
+    let (answer, person) = if let Some(person) = referred(&facade, sub) {
+        (PseudonymAnswer::Referred {}, person)
+    } else {
+        let custodian = custodian()?;
+        let mut search = request.search.unwrap_or_default();
+        let found = search.advance(&custodian, facade.policy(), sub).await?;
+        let Some((link, person)) = found else { return Ok(PseudonymAnswer::Searching(search)) };
+        (PseudonymAnswer::Found(link), person)
+    };
+    if request.changes_block
+        && let Some(home) = &person.served_for
+        && let Ok(served) = facade.for_home(Some(home.as_str()))
+        && served.is_for_home_in_service()
+    {
+        let referral = person.referral(served.pairwise());
+        let referral = referral.ok_or_else(|| AdminError::local("cannot encrypt the referral"))?;
+        let pseudonym = PersonalText::try_from(referral).map_err(AdminError::local)?;
+        return Ok(PseudonymAnswer::Returned { home: home.clone(), pseudonym });
+    }
+    let Some(guest) = visitor(&person) else { return Ok(answer) };
     let pseudonym = PersonalText::try_from(guest.subject.clone()).map_err(AdminError::local)?;
     Ok(PseudonymAnswer::Visitor { home: guest.home.clone(), pseudonym })
+}
+
+/// Returns the person of a referral to this region, or to one that it stands in for.
+fn referred(facade: &Facade, text: &str) -> Option<LinkedPerson> {
+    LinkedPerson::from_referral(facade.pairwise(), text).or_else(|| {
+        facade.stand_ins().iter().find_map(|served| {
+            let person = LinkedPerson::from_referral(served.pairwise(), text)?;
+            Some(LinkedPerson { served_for: Some(served.policy().region.clone()), ..person })
+        })
+    })
 }
 
 /// Returns the guest that a person is, if they have crossed a border.
@@ -95,8 +133,8 @@ fn visitor(person: &LinkedPerson) -> Option<&Guest> {
 pub struct LinkedPseudonym {
     /// The `sub`. It is neither logged nor recorded.
     pub pseudonym: PersonalText,
-    /// `found` of the search.
-    pub link: RecordLink,
+    /// `found` of the search, or `null` if its answer was `referred`.
+    pub link: Option<RecordLink>,
 }
 
 /// The person behind a pseudonym, as a revocation by id names them.
@@ -115,8 +153,16 @@ impl LinkedPseudonym {
         custodian: &CustodianSource,
         facade: &ActiveFacade,
     ) -> Result<ResolvedSubject, AdminError> {
-        let custodian = custodian()?;
-        let person = read_link(&custodian, self.link, self.pseudonym.expose()).await?;
+        let sub = self.pseudonym.expose();
+        let person = if let Some(link) = self.link {
+            let custodian = custodian()?;
+            read_link(&custodian, link, sub).await?
+        } else {
+            let text =
+                "the pseudonym is no referral to this region, so it needs `link`: search for it";
+            referred(&facade.load(), sub)
+                .ok_or_else(|| AdminError::new(Cause::NotRevocable, text))?
+        };
         if let Some(Guest { home, .. }) = visitor(&person) {
             let text = format_args!(
                 "the person's home region is `{home}`: ask there, with the pseudonym that the search \
@@ -129,7 +175,8 @@ impl LinkedPseudonym {
         let served = facade.for_home(home.as_deref()).map_err(|_| {
             let text = format_args!(
                 "the `sub` belongs to {}, for which this region no longer stands in: run the command \
-                 in that region, with the same pseudonym",
+                 in that region, with the same pseudonym. If that region has no record of it, it needs \
+                 --upstream and the id at the provider",
                 person.describe()
             );
             AdminError::new(Cause::NotRevocable, text)
