@@ -18,7 +18,7 @@ use super::{
     ArrivedCopy, DepositedRevision, HeldCopy, SignedStatement, Statement,
     changes::ChangeDecision,
     invites::OpenInvite,
-    onward::{OnwardStatement, Permission},
+    onward::{Edition, OnwardStatement, Permission},
     renewal::KeyApproval,
 };
 use crate::{config::CompiledConfig, content::Fingerprint, keeping::Keeping, terms::Terms};
@@ -55,6 +55,9 @@ pub struct Agreements {
     /// hold can keep such a record for any time. Empty at feature level 1.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub hosted: BTreeMap<RegionId, Keeping>,
+    /// The edition of this region's terms for each region in `hosted`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) editions: BTreeMap<RegionId, Edition>,
     /// What this region has approved for each other one's records of its users. Empty at feature level 1.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) permissions: BTreeMap<RegionId, Permission>,
@@ -375,7 +378,7 @@ impl Agreements {
             link.rejected_changes = rejected.clone().collect();
         }
         if self.has_level_2() {
-            self.settle_onward(facts.compiled, was_level_1);
+            self.settle_onward(facts.compiled, was_level_1, facts.now);
         }
         // A region without agreements has nothing to write for each revision.
         let is_empty = self.links.is_empty()

@@ -11,7 +11,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use exequatur_core::{region::RegionId, time::Ttl};
+use exequatur_core::{
+    region::RegionId,
+    time::{Ttl, UnixTime},
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +39,8 @@ pub struct OnwardStatement {
     pub permits: Option<Keeping>,
     /// The id of the receiver's wanted terms, if the sender's operators have rejected them.
     pub rejects: Option<Fingerprint>,
+    /// The newest [edition](HostTerms::edition) of the receiver's terms that the sender has seen.
+    pub answers: u64,
 }
 
 /// What a host does with records of another region's users, and what it would do.
@@ -45,6 +50,18 @@ pub struct HostTerms {
     pub in_force: Keeping,
     /// What its revision has.
     pub wanted: Keeping,
+    /// A number that grows with each change of `wanted`. Home sees only the latest statement, and could
+    /// otherwise not tell terms that were removed and added again from those that it has approved.
+    #[serde(default)]
+    pub edition: u64,
+}
+
+/// The [edition](HostTerms::edition) of this region's terms for one home region.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Edition {
+    number: u64,
+    /// The id of the wanted terms that have this number.
+    wanted: Fingerprint,
 }
 
 /// What operators of this region have decided about the records of its users at a host.
@@ -53,6 +70,26 @@ pub(super) struct Permission {
     /// `None` for an approval from feature level 1, until the host has said what was in force then.
     permitted: Option<Keeping>,
     rejected: Option<Fingerprint>,
+    /// See [`OnwardStatement::answers`].
+    #[serde(default)]
+    edition: u64,
+}
+
+impl Permission {
+    const fn new(permitted: Option<Keeping>) -> Self {
+        Self { permitted, rejected: None, edition: 0 }
+    }
+
+    /// Drops what the host's latest statement no longer gives a reason for.
+    fn follow(&mut self, theirs: &HostTerms) {
+        // The host has announced that all beyond `in_force` waits. It may have been without that in between.
+        let is_new = theirs.edition > self.edition;
+        let limit = if is_new { &theirs.in_force } else { &theirs.wanted };
+        let permitted = self.permitted.as_ref().unwrap_or(&theirs.in_force);
+        self.permitted = Some(permitted.intersect(limit));
+        self.rejected = self.rejected.filter(|id| !is_new && *id == theirs.wanted.id());
+        self.edition = self.edition.max(theirs.edition);
+    }
 }
 
 /// A row of the register: the records that one region may have of the users of another one.
@@ -229,10 +266,15 @@ impl Link {
         self.theirs()?.onward.keeps.as_ref()
     }
 
+    /// Returns what the other region has decided, unless it has yet to see this edition of the terms.
+    fn answer_to(&self, edition: u64) -> Option<&OnwardStatement> {
+        self.theirs().map(|theirs| &theirs.onward).filter(|onward| onward.answers >= edition)
+    }
+
     /// Returns whether the other region has yet to approve what this one would do with records of its users.
     pub(super) fn awaited_keeping(&self) -> Option<Awaited> {
-        let HostTerms { in_force, wanted } = self.onward.keeps.as_ref()?;
-        let rejects = self.theirs().and_then(|theirs| theirs.onward.rejects);
+        let HostTerms { in_force, wanted, edition } = self.onward.keeps.as_ref()?;
+        let rejects = self.answer_to(*edition).and_then(|answer| answer.rejects);
         let is_rejected = rejects == Some(wanted.id());
         let awaited = if is_rejected { Awaited::Rejected } else { Awaited::Approval };
         (in_force != wanted).then_some(awaited)
@@ -242,44 +284,66 @@ impl Link {
 impl Agreements {
     /// Settles the terms in both directions, after the links. `is_raised` is true if the agreements were
     /// made at feature level 1. What is in force then counts as approved.
-    pub(super) fn settle_onward(&mut self, compiled: &CompiledConfig, is_raised: bool) {
+    pub(super) fn settle_onward(
+        &mut self,
+        compiled: &CompiledConfig,
+        is_raised: bool,
+        now: UnixTime,
+    ) {
         let wanted = Keeping::from_config(compiled);
-        for (other, link) in &mut self.links {
+        for (other, link) in &self.links {
             let (sends, receives) = link.own_approvals();
             if receives.makes_records() {
                 let first = if is_raised { wanted.clone() } else { Keeping::BASIC };
                 self.hosted.entry(other.clone()).or_insert(first);
             }
             if is_raised && sends.makes_records() {
-                self.permissions
-                    .insert(other.clone(), Permission { permitted: None, rejected: None });
+                self.permissions.insert(other.clone(), Permission::new(None));
             }
+        }
+        self.number_editions(wanted.id(), now);
+        for (other, link) in &mut self.links {
+            let edition = self.editions.get(other).map_or(0, |edition| edition.number);
             // Home's statement only adds. After a recovery it may have less than was approved, and an
             // archive must not lose records by that.
-            let permits = link.theirs().and_then(|theirs| theirs.onward.permits.as_ref());
+            let permits = link.answer_to(edition).and_then(|answer| answer.permits.as_ref());
             if let Some((approved, permits)) = self.hosted.get_mut(other).zip(permits) {
                 *approved = approved.union(permits);
             }
             if let Some(theirs) = link.their_keeping() {
-                let basic = Permission { permitted: Some(Keeping::BASIC), rejected: None };
-                let permission = self.permissions.entry(other.clone()).or_insert(basic);
-                let permitted = permission.permitted.as_ref().unwrap_or(&theirs.in_force);
-                permission.permitted = Some(permitted.intersect(&theirs.wanted));
-                permission.rejected = permission.rejected.filter(|id| *id == theirs.wanted.id());
+                let basic = Permission::new(Some(Keeping::BASIC));
+                self.permissions.entry(other.clone()).or_insert(basic).follow(theirs);
             }
             let keeps = self.hosted.get(other).map(|approved| HostTerms {
                 in_force: approved.intersect(&wanted),
                 wanted: wanted.clone(),
+                edition,
             });
             let permission = self.permissions.get(other);
             link.onward = OnwardStatement {
                 keeps,
                 permits: permission.and_then(|permission| permission.permitted.clone()),
                 rejects: permission.and_then(|permission| permission.rejected),
+                answers: permission.map_or(0, |permission| permission.edition),
             };
         }
         for approved in self.hosted.values_mut() {
             *approved = approved.intersect(&wanted);
+        }
+    }
+
+    /// Begins a new edition for each home region, also one without a link, if the `wanted` terms have changed.
+    fn number_editions(&mut self, wanted: Fingerprint, now: UnixTime) {
+        for home in self.hosted.keys() {
+            let edition =
+                self.editions.entry(home.clone()).or_insert(Edition { number: 0, wanted });
+            // After a recovery of this region, home knows a later number, or else the time is beyond it.
+            let theirs = self.links.get(home).and_then(Link::theirs);
+            edition.number = edition.number.max(theirs.map_or(0, |theirs| theirs.onward.answers));
+            if edition.wanted != wanted {
+                let number = edition.number.saturating_add(1).max(now.seconds());
+                *edition = Edition { number, wanted };
+            }
         }
     }
 
@@ -324,7 +388,8 @@ impl Agreements {
     pub(super) fn decide_keeping(&mut self, host: &RegionId, wanted: Keeping, approves: bool) {
         let Some(permission) = self.permissions.get_mut(host) else { return };
         if approves {
-            *permission = Permission { permitted: Some(wanted), rejected: None };
+            permission.permitted = Some(wanted);
+            permission.rejected = None;
         } else {
             permission.rejected = Some(wanted.id());
         }

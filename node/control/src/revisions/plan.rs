@@ -377,6 +377,11 @@ impl Revisions {
         plan.warnings.extend(self.outlook_warnings(&new.policy));
         let approvals = self.parts.installer.current_approvals();
         plan.warnings.extend(new.awaited_approvals(&approvals.hosted));
+        if approvals.is_unread {
+            let text = "this node has not read the agreements, so the plan does not say which settings of \
+                        `[audit]` wait for another region: see `exequatur status`";
+            plan.warnings.push(text.to_owned());
+        }
         if digests_differ {
             let text = "only some machines set keys of `[limits]`, so they need a new revision to agree on";
             plan.warnings.push(text.to_owned());

@@ -119,6 +119,65 @@ fn narrower_terms_need_no_approval_but_the_way_back_does() {
     assert!(!is_wide(&world));
 }
 
+/// Lets the host remove [`WIDER`] and add it again, while home hears nothing.
+fn remove_and_add_unheard(world: &mut World) {
+    world.regions[US].edit(WIDER, "");
+    world.statement(US, EU).unwrap();
+    world.regions[US].text += WIDER;
+    world.statement(US, EU).unwrap();
+}
+
+#[test]
+fn the_way_back_needs_an_approval_also_if_home_has_missed_the_narrower_terms() {
+    let mut world = widened();
+    world.approve(EU, US).unwrap();
+    remove_and_add_unheard(&mut world);
+    assert!(!is_wide(&world), "home's last statement is about the earlier terms");
+    world.talk();
+    assert!(!is_wide(&world) && world.proposal(EU, US).unwrap().keeping.is_some());
+    assert_eq!(awaited(&world), Some(Awaited::Approval));
+    world.approve(EU, US).unwrap();
+    assert!(is_wide(&world));
+}
+
+#[test]
+fn a_home_region_from_a_backup_does_not_bring_back_an_approval_that_has_ended() {
+    let mut world = widened();
+    world.approve(EU, US).unwrap();
+    let backup = world.regions[EU].agreements.clone();
+    world.regions[US].edit(WIDER, "");
+    world.talk();
+    world.regions[US].text += WIDER;
+    world.talk();
+    world.regions[EU].agreements = backup;
+    world.now = world.now.plus(crate::agreement::INVITE_TTL);
+    world.talk();
+    assert!(!is_wide(&world) && world.proposal(EU, US).unwrap().keeping.is_some());
+}
+
+#[test]
+fn a_rejection_ends_with_its_terms_also_if_home_has_missed_that() {
+    let mut world = widened();
+    world.decide(EU, US, &world.proposal(EU, US).unwrap(), false).unwrap();
+    remove_and_add_unheard(&mut world);
+    assert_eq!(awaited(&world), Some(Awaited::Approval));
+    world.talk();
+    assert!(!world.proposal(EU, US).unwrap().is_rejected);
+}
+
+#[test]
+fn a_host_from_a_backup_gets_a_later_approval_again() {
+    let mut world = widened();
+    let backup = world.regions[US].agreements.clone();
+    remove_and_add_unheard(&mut world);
+    world.talk();
+    world.approve(EU, US).unwrap();
+    world.regions[US].agreements = backup;
+    world.now = world.now.plus(crate::agreement::INVITE_TTL);
+    world.talk();
+    assert!(is_wide(&world) && world.proposal(EU, US).is_none());
+}
+
 #[test]
 fn the_terms_outlast_the_agreement() {
     let mut world = World::with_border();
