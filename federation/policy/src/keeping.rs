@@ -38,6 +38,9 @@ pub struct Recipient {
     /// recipient. A stream has none, because its `to` only says where a collector picks the events up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub place: Option<Fingerprint>,
+    /// The code of an archive's legal basis. Home approves the archive on that basis, and on no other.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub legal_basis: Option<String>,
 }
 
 impl Keeping {

@@ -132,12 +132,18 @@ fn archive_recipient(archive: &AuditArchive) -> Option<Recipient> {
                 Fingerprint::of_json(&[&bucket.endpoint, &bucket.name, &bucket.prefix])
             }
         }),
+        legal_basis: archive.legal_basis.map(|code| code.as_str().to_owned()),
     })
 }
 
 fn stream_recipient(stream: &AuditStream, compiled: &CompiledConfig) -> Recipient {
     let jurisdiction = stream.jurisdiction.as_ref().unwrap_or(&compiled.policy.jurisdiction);
-    Recipient { name: stream.name.clone(), jurisdiction: jurisdiction.to_string(), place: None }
+    Recipient {
+        name: stream.name.clone(),
+        jurisdiction: jurisdiction.to_string(),
+        place: None,
+        legal_basis: None,
+    }
 }
 
 impl Keeping {
@@ -181,11 +187,16 @@ impl Keeping {
     fn recipients(&self) -> impl Iterator<Item = String> {
         let archives = self.archives.iter().map(|archive| ("archive", archive));
         let streams = self.streams.iter().map(|stream| ("stream", stream));
-        archives.chain(streams).map(|(kind, Recipient { name, jurisdiction, place })| {
-            let place = place.map(|digest| format!(" (place {:.8})", digest.to_string()));
-            let place = place.unwrap_or_default();
-            format!("the {kind} {} in {}{place}", quoted([name]), quoted([jurisdiction]))
-        })
+        archives.chain(streams).map(
+            |(kind, Recipient { name, jurisdiction, place, legal_basis })| {
+                let place = place.map(|digest| format!(" (place {:.8})", digest.to_string()));
+                let place = place.unwrap_or_default();
+                let basis =
+                    legal_basis.as_ref().map(|code| format!(" (legal basis {})", quoted([code])));
+                let basis = basis.unwrap_or_default();
+                format!("the {kind} {} in {}{place}{basis}", quoted([name]), quoted([jurisdiction]))
+            },
+        )
     }
 
     /// Names each setting that is wider than the `approved` terms.

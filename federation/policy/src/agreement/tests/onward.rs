@@ -219,3 +219,17 @@ fn what_is_in_force_when_the_level_rises_stays_and_is_shown() {
         assert_eq!(rows[0].in_force.as_ref().unwrap().archives.len(), usize::from(is_old));
     }
 }
+
+#[test]
+fn home_sees_the_legal_basis_of_an_archive_and_approves_no_other() {
+    let mut world = widened();
+    let shown = "(legal basis `standard-clauses`)";
+    assert!(world.proposal(EU, US).unwrap().words.concat().contains(shown));
+    world.approve(EU, US).unwrap();
+    let rows = world.regions[EU].agreements.onward_transfers(&world.compiled(EU));
+    assert!(rows[0].in_force.as_ref().unwrap().describe().concat().contains(shown));
+    world.regions[US].edit("standard-clauses", "consent");
+    world.talk();
+    assert!(applied(&world).archives[0].withheld.contains("eu-central"));
+    assert!(world.proposal(EU, US).unwrap().words.concat().contains("(legal basis `consent`)"));
+}
