@@ -67,6 +67,9 @@ pub struct OpenAgreement {
     /// The regions whose users would get no more tokens, because it ends the stand-in that serves them.
     #[serde(default)]
     pub ends_service_of: BTreeSet<RegionId>,
+    /// True if `awaited` is only about what this region does with records of the other one's users.
+    #[serde(default)]
+    pub awaits_only_keeping: bool,
 }
 
 /// The subject of an agreement.

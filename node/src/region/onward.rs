@@ -32,7 +32,7 @@ pub(super) fn write_onward(
         out,
         "A legal hold of the region that keeps the records wins over these periods, and needs no approval."
     )?;
-    for OnwardTransfer { home, host, in_force, unapproved, is_open } in transfers {
+    for OnwardTransfer { home, host, in_force, unapproved, is_rejected, is_open } in transfers {
         writeln!(out, "\n### Users of {}, in {}\n", label(home), label(host))?;
         if !is_open {
             writeln!(out, "No border or stand-in is agreed now. Earlier records may remain.\n")?;
@@ -42,7 +42,8 @@ pub(super) fn write_onward(
             None => writeln!(out, "Unknown: {host} has not stated its terms at feature level 2.")?,
         }
         if let Some(terms) = unapproved {
-            write_terms(&format!("\nProposed, and not approved by {home}"), terms, out)?;
+            let state = if *is_rejected { "Rejected" } else { "Proposed, and not approved" };
+            write_terms(&format!("\n{state} by {home}"), terms, out)?;
         }
     }
     Ok(())

@@ -276,6 +276,13 @@ impl Link {
         (*offered != self.outgoing()).then_some(awaited).or_else(|| self.awaited_keeping())
     }
 
+    /// Returns whether [`Self::awaited`] is about this region's records of the other one's users, and about no
+    /// border or stand-in.
+    #[must_use]
+    pub fn awaits_only_keeping(&self) -> bool {
+        self.offered.0 == self.outgoing() && self.awaited_keeping().is_some()
+    }
+
     fn settle(&mut self, facts: &AgreementFacts<'_>, other: &RegionId, has_logins: bool) {
         let wanted = Terms::wanted(facts.compiled, other, has_logins);
         self.offered.0 = self.offers(&wanted);

@@ -104,6 +104,9 @@ pub struct OnwardTransfer {
     pub in_force: Option<Keeping>,
     /// The wider terms of the host's revision, if home's approval is missing.
     pub unapproved: Option<Keeping>,
+    /// True if operators of the home region have rejected `unapproved`.
+    #[serde(default)]
+    pub is_rejected: bool,
     /// False if no border or stand-in is agreed any longer. Earlier records may remain.
     pub is_open: bool,
 }
@@ -413,11 +416,13 @@ impl Agreements {
         let abroad = self.permissions.iter().map(|(host, permission)| {
             let link = self.link(compiled, host);
             let stated = link.and_then(Link::their_keeping).map(|theirs| &theirs.in_force);
+            let unapproved = self.unapproved_keeping(compiled, host);
             OnwardTransfer {
                 home: here.clone(),
                 host: host.clone(),
                 in_force: stated.or(permission.permitted.as_ref()).cloned(),
-                unapproved: self.unapproved_keeping(compiled, host).cloned(),
+                unapproved: unapproved.cloned(),
+                is_rejected: unapproved.is_some_and(|terms| self.has_rejected_keeping(host, terms)),
                 is_open: link.is_some_and(|link| link.outgoing().makes_records()),
             }
         });
@@ -429,6 +434,11 @@ impl Agreements {
                 host: here.clone(),
                 in_force: Some(approved.intersect(&wanted)),
                 unapproved: (!wanted.is_within(approved)).then(|| wanted.clone()),
+                // The link may not have followed the revision yet.
+                is_rejected: link.is_some_and(|link| {
+                    link.awaited_keeping() == Some(Awaited::Rejected)
+                        && link.onward.keeps.as_ref().is_some_and(|own| own.wanted == wanted)
+                }),
                 is_open: self.copies.contains_key(home)
                     || link.is_some_and(|link| link.own_approvals().1.makes_records()),
             }

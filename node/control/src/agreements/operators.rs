@@ -34,7 +34,16 @@ impl AgreementKeeper {
         let (agreements, view) = (self.agreements(), self.federation_view());
         let unproposed = |subject: Subject, region: RegionId| {
             let (proposal, awaited, waits_for, fault, ends_service_of) = Default::default();
-            OpenAgreement { region, subject, proposal, awaited, waits_for, fault, ends_service_of }
+            OpenAgreement {
+                region,
+                subject,
+                proposal,
+                awaited,
+                waits_for,
+                fault,
+                ends_service_of,
+                awaits_only_keeping: false,
+            }
         };
         let document = &view.configured.compiled.federation;
         let change = |OpenChange { region, mut proposal, waits_for, rejected_by, fault }| {
@@ -67,6 +76,7 @@ impl AgreementKeeper {
                 waits_for,
                 fault,
                 ends_service_of,
+                awaits_only_keeping: false,
             }
         };
         let facts = view.facts();
@@ -102,6 +112,7 @@ impl AgreementKeeper {
                 waits_for: BTreeSet::from_iter(awaited.map(|_| region.clone())),
                 fault,
                 ends_service_of: BTreeSet::new(),
+                awaits_only_keeping: link.is_some_and(Link::awaits_only_keeping),
             })
         };
         compiled.federation.regions.keys().filter_map(open).collect()

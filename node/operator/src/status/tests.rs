@@ -8,7 +8,7 @@ use exequatur_exchange::comparison::Comparison;
 use exequatur_ledger::{LossCause, RegionState, membership::NodeId};
 use exequatur_platform::telemetry::health::Fault;
 use exequatur_policy::{
-    agreement::{Awaited, Proposal},
+    agreement::{Awaited, Keeping, Proposal},
     drill::Drill,
     machine::{FigureGap, MachineName},
     revision::Fingerprint,
@@ -412,6 +412,7 @@ const CASES: &[Case] = &[
                 waits_for: [us].into(),
                 fault: None,
                 ends_service_of: BTreeSet::new(),
+                awaits_only_keeping: false,
             };
             scene.overview.agreements.extend((scene.status.region == "eu").then_some(open));
         },
@@ -485,6 +486,7 @@ const CASES: &[Case] = &[
                 waits_for: BTreeSet::new(),
                 fault: None,
                 ends_service_of: BTreeSet::new(),
+                awaits_only_keeping: false,
             });
         },
         steps: &[("us-1", "recover FILE --shares A B --invite INVITE  (in eu")],
@@ -665,6 +667,7 @@ fn no_approval_is_advised_that_ends_a_serving_stand_in() {
             waits_for: [RegionId::new("ap").unwrap()].into(),
             fault: None,
             ends_service_of: ends_service.then(|| eu.clone()).into_iter().collect(),
+            awaits_only_keeping: false,
         };
         let mut line = Vec::new();
         write_open(&open, &mut line).unwrap();
@@ -674,6 +677,45 @@ fn no_approval_is_advised_that_ends_a_serving_stand_in() {
         let approval = Action::Approve { region: "eu".to_owned() };
         let expected = if ends_service { Action::StartNodes } else { approval };
         assert_eq!(scene.verdict().next.unwrap().action, expected);
+    }
+}
+
+#[test]
+fn terms_for_records_are_not_called_a_border() {
+    let other = RegionId::new("us").unwrap();
+    for is_rejected in [false, true] {
+        let at_host = OpenAgreement {
+            region: other.clone(),
+            subject: Subject::Border,
+            proposal: None,
+            awaited: Some(if is_rejected { Awaited::Rejected } else { Awaited::Approval }),
+            waits_for: [other.clone()].into(),
+            fault: None,
+            ends_service_of: BTreeSet::new(),
+            awaits_only_keeping: true,
+        };
+        let proposal = Proposal {
+            id: Fingerprint([0; 32]),
+            outgoing: None,
+            incoming: None,
+            keeping: Some(Keeping::BASIC),
+            is_approved: false,
+            is_rejected,
+            words: Vec::new(),
+        };
+        let at_home = OpenAgreement {
+            proposal: Some(proposal),
+            awaited: None,
+            awaits_only_keeping: false,
+            ..at_host.clone()
+        };
+        for open in [at_host, at_home] {
+            let mut line = Vec::new();
+            write_open(&open, &mut line).unwrap();
+            let line = String::from_utf8(line).unwrap();
+            assert!(line.contains("wider terms") && !line.contains("border"), "{line}");
+            assert_eq!(line.contains("has rejected"), is_rejected, "{line}");
+        }
     }
 }
 

@@ -328,7 +328,15 @@ const fn claim(survives: bool, status: &ClusterStatus) -> &'static str {
 /// Writes who has to do what, in a line each.
 pub fn write_open(open: &OpenAgreement, out: &mut dyn Write) -> io::Result<()> {
     let OpenAgreement { region, subject, awaited, waits_for, fault, .. } = open;
+    let proposes_only_keeping = open.unapproved().is_some_and(|proposal| {
+        proposal.keeping.is_some() && proposal.incoming.is_none() && proposal.outgoing.is_none()
+    });
     let what = match subject {
+        Subject::Border if proposes_only_keeping => {
+            format!(
+                "a proposal of wider terms for the records that {region} has of this region's users"
+            )
+        }
         Subject::Border => format!("a border or a stand-in with {region}"),
         Subject::Document => format!("a change of {region} in the federation document"),
         Subject::Invite => {
@@ -379,7 +387,13 @@ pub fn write_open(open: &OpenAgreement, out: &mut dyn Write) -> io::Result<()> {
         None => {}
     }
     let others = waits_for.iter().map(RegionId::as_str).collect::<Vec<_>>().join(", ");
-    let what = if *subject == Subject::Border { "a border or a stand-in" } else { &what };
+    let what = if open.awaits_only_keeping {
+        "a proposal of wider terms for this region's records of that region's users"
+    } else if *subject == Subject::Border {
+        "a border or a stand-in"
+    } else {
+        &what
+    };
     match awaited {
         Some(Awaited::Approval) if *subject == Subject::Document => {
             writeln!(

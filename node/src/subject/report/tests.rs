@@ -136,6 +136,7 @@ fn a_report_says_to_whom_a_visited_region_passes_its_records_on() {
             ..Keeping::BASIC
         }),
         unapproved: None,
+        is_rejected: false,
         is_open: true,
     };
     report.terms_abroad =

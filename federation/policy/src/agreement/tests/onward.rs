@@ -233,3 +233,20 @@ fn home_sees_the_legal_basis_of_an_archive_and_approves_no_other() {
     assert!(applied(&world).archives[0].withheld.contains("eu-central"));
     assert!(world.proposal(EU, US).unwrap().words.concat().contains("(legal basis `consent`)"));
 }
+
+#[test]
+fn both_registers_show_a_rejection_which_concerns_no_border() {
+    let mut world = widened();
+    let rejections = |world: &World| {
+        [EU, US].map(|region| {
+            let rows = world.regions[region].agreements.onward_transfers(&world.compiled(region));
+            rows[0].is_rejected
+        })
+    };
+    assert_eq!(rejections(&world), [false; 2]);
+    world.decide(EU, US, &world.proposal(EU, US).unwrap(), false).unwrap();
+    assert_eq!(rejections(&world), [true; 2]);
+    assert!(world.regions[US].agreements.links[&world.name(EU)].awaits_only_keeping());
+    world.approve(EU, US).unwrap();
+    assert_eq!(rejections(&world), [false; 2]);
+}
