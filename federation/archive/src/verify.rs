@@ -151,7 +151,7 @@ pub struct LogFindings {
     pub deleted: Vec<Range<u64>>,
     /// The numbers of the other records.
     pub absent: Vec<Range<u64>>,
-    /// The numbers of the records that an archive says it has got, if nothing in it has expired. Each of
+    /// The numbers of the records that an archive is meant to have, if nothing in it has expired. Each of
     /// them that is absent is a gap.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub promised: Vec<Range<u64>>,

@@ -21,6 +21,13 @@ pub(super) const RESTORE: &str = "Look for earlier versions of the files, also b
                                   in the log of the bucket or the file server who has changed them. Another \
                                   archive or a bundle may have the records";
 
+/// The other cause of records that an archive lacks. Its writers could forge any note about that, so only the
+/// region can confirm it, and the verdict stays.
+const WITHHELD: &str = "The region withholds records of other regions' users until their home region approves \
+                        the archive, and the archive cannot show that. `exequatur region transfers` in the \
+                        region says whether the archive is in force for all of them. If it is not, verify a \
+                        bundle, or verify again after the approval and the next turn";
+
 /// The next step if an archive may only be late.
 const WAIT: &str = "Verify again after the archive's next turn. If that does not help, see whether \
                     `exequatur status` in the region reports `audit_archives`, and whether `content` is \
@@ -84,7 +91,7 @@ pub(super) fn describe_gaps(findings: &Findings) -> String {
     } else {
         format!(
             "the archive reports a loss, lacks records, or lacks a log. A new log appears with its first \
-             turn. {RESTORE}"
+             turn. {WITHHELD}. If that does not explain it, files may have been removed. {RESTORE}"
         )
     };
     let names: Vec<&str> = findings.missing_regions.iter().map(String::as_str).collect();
@@ -169,11 +176,11 @@ fn describe_in_archive(obstacle: &Obstacle) -> Option<String> {
     Some(match obstacle {
         Obstacle::NoRoster { known_at: None } => format!(
             "the archive has no heartbeat, so it does not show which logs the region has. An archive of \
-             hashes has none, and 0.2.0 writes none. {WAIT}."
+             hashes has none, and 0.2.0 writes none. {WAIT}. {WITHHELD}."
         ),
         Obstacle::NoRoster { known_at: Some(at) } => format!(
             "the latest heartbeat names the region's logs as of {}, and the period needs one from \
-             {margin} s after its end, for which the region must reach the ledger. {WAIT}.",
+             {margin} s after its end, for which the region must reach the ledger. {WAIT}. {WITHHELD}.",
             rfc3339(*at)
         ),
         Obstacle::MissingLog { log, .. } => format!(
@@ -186,12 +193,13 @@ fn describe_in_archive(obstacle: &Obstacle) -> Option<String> {
         }
         Obstacle::Gap { log, records } => format!(
             "the archive has a gap in log {log}: it lacks {}, and has no record that permits this. \
-             {RESTORE}.",
+             {WITHHELD}. If that does not explain it, files may have been removed. {RESTORE}.",
             name_records(records)
         ),
         Obstacle::Unfinished { log, last_at } => format!(
             "log {log} needs a record from {margin} s after the period, and the archive has {}. {WAIT}. If \
-             the log's machine is stopped, start it, or remove it with `exequatur node remove`.",
+             the log's machine is stopped, start it, or remove it with `exequatur node remove`. \
+             {WITHHELD}.",
             describe_last(*last_at)
         ),
         Obstacle::ExpiredLog { .. }
@@ -288,6 +296,24 @@ fn describe_period(Completeness { period, .. }: &Completeness) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn records_that_an_archive_lacks_may_be_withheld_or_removed() {
+        let gap = describe_in_archive(&Obstacle::Gap { log: "1".to_owned(), records: 3..9 });
+        let findings = Findings { archives: ["us".to_owned()].into(), ..Findings::default() };
+        for text in [gap.unwrap(), describe_gaps(&findings)] {
+            assert!(text.contains(WITHHELD) && text.contains(RESTORE), "{text}");
+        }
+        // A withheld record holds back the heartbeats of its partial tile.
+        let late = Obstacle::Unfinished { log: "1".to_owned(), last_at: None };
+        for obstacle in [late, Obstacle::NoRoster { known_at: None }] {
+            assert!(describe_in_archive(&obstacle).unwrap().contains(WITHHELD));
+        }
+        assert!(
+            !describe_gaps(&Findings::default()).contains(WITHHELD),
+            "a bundle has all records"
+        );
+    }
 
     fn say(obstacles: Vec<Obstacle>, findings: &Findings) -> String {
         let verdict = PeriodVerdict::NotProven;

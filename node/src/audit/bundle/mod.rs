@@ -296,7 +296,8 @@ impl Verdict {
             let removed = log.lacking_promised();
             if !removed.is_empty() {
                 lacking.push(format!(
-                    "{}: of these, the archive has got {}, and nothing in it has expired",
+                    "{}: of these, the archive is meant to have {}, and nothing in it has expired; they were \
+                     removed, or are withheld until another region approves the archive",
                     log.path,
                     name_ranges(&removed)
                 ));
