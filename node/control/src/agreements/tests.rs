@@ -5,9 +5,12 @@ use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::{IdentityKey, membership::fingerprint};
 use exequatur_operator::{AdminError, Cause, model::Decision};
 use exequatur_policy::{agreement::Proposal, revision::Fingerprint};
-use exequatur_store::{AGREEMENTS_NOTE, Note, NoteStore as _};
+use exequatur_store::{AGREEMENTS_NOTE, Note, NoteStore as _, StoreError};
 
-use super::{RenewalError, ServedRevision as _, note_id, renew_own_agreements};
+use super::{
+    AgreementKeeper, AgreementParts, RenewalError, ServedRevision as _, note_id,
+    renew_own_agreements,
+};
 use crate::bench::{CI, LEAD, Machine, ROLES, Region, service, socket, until};
 
 const TRANSFER: &str = r#"
@@ -194,4 +197,48 @@ async fn a_recovery_marks_the_stored_approvals_for_the_new_key_once() {
     let before = note.revision;
     assert!(eu.store.replace_note(Note { revision: before + 1, ..note }, before).await.unwrap());
     assert!(matches!(renew().await, Err(RenewalError::Unreadable)));
+}
+
+#[tokio::test]
+async fn an_approved_stream_holds_on_all_machines_and_after_a_start_whose_first_read_fails() {
+    let tables = format!("{IMPORT}[[audit.stream]]\nname = 'soc'\nto = 'stdout'\n");
+    let [eu, us] = Box::pin(Region::pair(2)).await;
+    let sender = eu.start(ROLES).await;
+    let receiver = us.start(&tables).await;
+    let border = Border { eu, us, sender, receiver };
+    Box::pin(border.open()).await;
+    let Border { eu, us, sender, receiver } = border;
+    let second = us.start(&tables).await;
+    let streams = |machine: &Machine| {
+        let approvals = Arc::clone(&machine.node.approvals().borrow());
+        approvals.hosted.get(&eu.name).map(|approved| approved.streams.len())
+    };
+    let both_have = |count| [&receiver, &second].map(streams) == [Some(count); 2];
+    until("the terms without the stream", || both_have(0)).await;
+    let id = proposal(&sender).await.id;
+    decide(&eu, &sender, &us, id).await.unwrap();
+    until("the approval on both machines", || both_have(1)).await;
+
+    // The lock stops the machine's keeper, whose place a new one takes.
+    let old = second.control.agreements();
+    let _stopped = old.revision.lock().await;
+    second.node.approvals().send_replace(Arc::default());
+    let restarted = AgreementKeeper::new(AgreementParts {
+        served: Arc::clone(&old.served),
+        federation: Arc::clone(&old.federation),
+        sealed: us.sealed(),
+        secrets: Arc::clone(&old.secrets),
+        audit: us.audit.clone(),
+        recorder: us.recorder(),
+        seams: old.seams.clone(),
+    });
+    us.store.fail_notes_once(StoreError::Unavailable { code: "timeout".to_owned() });
+    Box::pin(restarted.begin()).await;
+    assert!(restarted.is_unread() && restarted.onward_transfers().is_err());
+    tokio::select! {
+        never = Box::pin(Arc::clone(&restarted).run()) => match never {},
+        () = until("the second read", || !restarted.is_unread()) => {}
+    }
+    assert_eq!(streams(&second), Some(1));
+    assert_eq!(restarted.onward_transfers().unwrap()[0].unapproved, None);
 }

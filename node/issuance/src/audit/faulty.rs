@@ -73,6 +73,7 @@ pub struct FaultyStore {
     real: Arc<dyn Store>,
     log: LogId,
     faults: Mutex<VecDeque<Fault>>,
+    notes_fault: Mutex<Option<StoreError>>,
     appends: AtomicUsize,
     is_shared: AtomicBool,
     directory: Arc<TempDir>,
@@ -105,6 +106,7 @@ impl FaultyStore {
             real,
             log,
             faults: Mutex::default(),
+            notes_fault: Mutex::default(),
             appends: AtomicUsize::new(0),
             is_shared: AtomicBool::new(false),
             directory: Arc::new(directory),
@@ -118,6 +120,7 @@ impl FaultyStore {
             real: Arc::clone(&self.real),
             log,
             faults: Mutex::default(),
+            notes_fault: Mutex::default(),
             appends: AtomicUsize::new(0),
             is_shared: AtomicBool::new(true),
             directory: Arc::clone(&self.directory),
@@ -127,6 +130,11 @@ impl FaultyStore {
     /// Sets the faults of the next appends, in order. Later appends succeed.
     pub fn expect(&self, faults: impl IntoIterator<Item = Fault>) {
         self.faults.lock().unwrap().extend(faults);
+    }
+
+    /// Lets the next read of the notes fail.
+    pub fn fail_notes_once(&self, error: StoreError) {
+        *self.notes_fault.lock().unwrap() = Some(error);
     }
 
     /// Runs an SQL statement, as a writer of the database does.
@@ -271,6 +279,10 @@ impl NoteStore for FaultyStore {
     }
 
     fn notes(&self) -> BoxFuture<'_, Result<Vec<Note>, StoreError>> {
+        let fault = self.notes_fault.lock().unwrap().take();
+        if let Some(error) = fault {
+            return Box::pin(std::future::ready(Err(error)));
+        }
         self.real.notes()
     }
 
