@@ -23,7 +23,8 @@ const REVERSIBLE: &str = "
     audit.archive.s3.accept audit.archive.s3.encryption audit.archive.s3.kms_key_id
     audit.archive.s3.endpoint audit.archive.s3.region audit.archive.to audit.on_loss
     audit.heartbeat
-    audit.records audit.stream audit.stream.events audit.stream.format audit.stream.name
+    audit.records audit.stream audit.stream.events audit.stream.format audit.stream.jurisdiction
+    audit.stream.name
     audit.stream.to claim claim.action claim.action.coarsen claim.action.constant
     claim.action.countries claim.action.domains claim.action.map claim.action.prefixes
     claim.action.years claim.bytes_max claim.class claim.items_max claim.required claim.type
