@@ -9,7 +9,7 @@ mod text;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use exequatur_audit::{RecordPeriods, SubjectPage, SubjectRecord};
+use exequatur_audit::{PersonRole, RecordPeriods, SubjectPage, SubjectRecord};
 use exequatur_core::region::RegionId;
 use exequatur_policy::agreement::{Keeping, OnwardTransfer};
 use exequatur_server::admin::{
@@ -24,7 +24,7 @@ use serde::Serialize;
 use super::{
     Person,
     search::{REGIONS_AT_ONCE, Search},
-    wording::{UNREADABLE, degraded_by, with_names, write_lines},
+    wording::{UNREADABLE, as_actor, degraded_by, with_names, write_lines},
 };
 use crate::{CliError, Output, operator::note};
 
@@ -361,7 +361,10 @@ impl Report {
     /// Returns what the operator may have to search besides.
     fn notes(&self) -> Vec<String> {
         let others = self.processing.regions.keys().filter(|name| **name != self.processing.home);
+        let records = self.regions.values().flat_map(|region| &region.found.records);
+        let acted = records.filter(|record| record.role == PersonRole::Actor).count();
         let notes = [
+            as_actor(acted as u64),
             with_names(
                 "not searched: regions that have not answered, and with which no agreement is known since \
                  feature level 2; if one had an earlier agreement, repeat the command when it answers",

@@ -161,6 +161,7 @@ fn of_guest(home: &str, by_stand_in: bool) -> Value {
 fn terms(home: &str, host: &str, in_force: Keeping) -> OnwardTransfer {
     let in_force = Some(in_force);
     OnwardTransfer {
+        is_rejected: false,
         home: region(home),
         host: region(host),
         in_force,
