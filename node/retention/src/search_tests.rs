@@ -35,7 +35,8 @@ async fn the_index_has_every_name_and_an_erasure_removes_them_all() {
 
     lab.1.execute("CREATE TABLE before_erasure AS SELECT * FROM audit_tile").await;
     let rules = custodian.rules(custodian.clock.now()).await.unwrap();
-    let (rows, log) = (custodian.store.retention(), custodian.store.log());
+    let rows = custodian.store.retention();
+    let log = custodian.store.log();
     rows.erase_parts(log, &[8, 9].into(), &rules, &custodian.persons).await.unwrap();
     // With the parts back in their rows, any entry that is left would lead to them.
     lab.1.execute("REPLACE INTO audit_tile SELECT * FROM before_erasure").await;

@@ -37,7 +37,8 @@ fn user(id: &str) -> Value {
 
 #[test]
 fn only_the_service_that_asks_gets_the_id() {
-    let (plain, kept) = (world(""), world(KEEP));
+    let plain = world("");
+    let kept = world(KEEP);
     let token = kept.ask(&user(ID)).payload();
     assert_eq!([&token["sub"], &token["provider_sub"]], [ID, ID]);
     let for_bank = |world: &World| world.ask(&user(ID)).to(&[BANK], &[]).payload();
@@ -67,7 +68,8 @@ fn a_wrapped_token_keeps_the_id_from_its_holder() {
 
 #[test]
 fn no_user_gets_the_name_of_a_client_or_service() {
-    let (kept, moved) = (world(KEEP), world(MOVE));
+    let kept = world(KEEP);
+    let moved = world(MOVE);
     let service = kept.ask(&batch()).payload();
     assert_eq!(
         (&service["sub"], service.get("provider_sub")),

@@ -904,7 +904,8 @@ fn a_stand_in_gives_the_providers_ids_only_after_it_has_approved_that() {
     world.approve(US, EU).unwrap();
     let serve = |world: &mut World| {
         world.talk();
-        let (home, compiled) = (world.name(EU), world.compiled(US));
+        let home = world.name(EU);
+        let compiled = world.compiled(US);
         let link = world.regions[US].agreements.link(&compiled, &home);
         let terms = link.unwrap().approved().receives.stand_in.unwrap();
         compiled.serve_copy(&home, &copy(&world.regions[EU].text), &terms, &[]).unwrap()

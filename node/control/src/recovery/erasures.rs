@@ -123,7 +123,8 @@ impl KnownErasures {
 /// sentence for each thing that could not be read. This blocks.
 #[must_use]
 pub fn former_erasures(directory: &Path, home: RegionNumber) -> (Vec<Erasure>, Vec<String>) {
-    let (mut erasures, mut faults) = (Vec::new(), Vec::new());
+    let mut erasures = Vec::new();
+    let mut faults = Vec::new();
     let directories = with_former_directories(directory).unwrap_or_else(|error| {
         faults.push(format!("the folder around `{}`: {error}", directory.display()));
         Vec::new()

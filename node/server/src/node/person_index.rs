@@ -16,7 +16,8 @@ const REVIEW_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Follows the node's own log. That has a task of its own, because a review can last for days after an update.
 pub(super) async fn index_own_log(serving: TaskParts) -> Infallible {
-    let (mut look, mut pass) = (every(LOOK_INTERVAL), IndexPass::default());
+    let mut look = every(LOOK_INTERVAL);
+    let mut pass = IndexPass::default();
     loop {
         look.tick().await;
         let log = serving.store.log();
@@ -36,7 +37,8 @@ pub(super) async fn index_own_log(serving: TaskParts) -> Infallible {
 /// runs as often as personal parts expire.
 pub(super) async fn review_index(serving: TaskParts) -> Infallible {
     let clock = &serving.seams.clock;
-    let (mut pass, mut began) = (IndexPass::default(), clock.monotonic());
+    let mut pass = IndexPass::default();
+    let mut began = clock.monotonic();
     let mut pause = REVIEW_INTERVAL;
     loop {
         if let Ok(custodian) = serving.custodian() {

@@ -81,7 +81,8 @@ async fn index(store: &dyn Store, end: u64) {
 
 /// Returns the number of parts that a search for a person opens in its first step, which must be its last.
 async fn opened(store: &dyn Store, number: u8) -> u64 {
-    let (counting, wanted) = (Counting::default(), person(number));
+    let counting = Counting::default();
+    let wanted = person(number);
     let found = store.retention().find_person(&wanted, SearchCursor::START, &counting).await;
     assert_eq!(found.unwrap().next, SearchCursor::StoredToken(None));
     counting.0.into_inner()
@@ -105,7 +106,8 @@ async fn runs(fixture: &Fixture) -> Vec<String> {
 
 /// Erases a record once, just before the index is changed.
 fn erase_meanwhile(store: &Arc<dyn Store>, seq: u64) {
-    let (other, is_first) = (Arc::clone(store), AtomicBool::new(true));
+    let other = Arc::clone(store);
+    let is_first = AtomicBool::new(true);
     fail::cfg_callback(AUDIT_INDEX, move || {
         if is_first.swap(false, Ordering::SeqCst) {
             block_in_place(|| Handle::current().block_on(erase(&*other, seq)));
@@ -166,7 +168,8 @@ pub(super) async fn a_run_is_not_saved_after_an_erasure_of_what_it_has_read(fixt
 
 pub(super) async fn an_erasure_reaches_a_run_that_is_saved_meanwhile(fixture: &Fixture) {
     let (store, _) = packed(fixture).await;
-    let (other, is_first) = (Arc::clone(&store), AtomicBool::new(true));
+    let other = Arc::clone(&store);
+    let is_first = AtomicBool::new(true);
     fail::cfg_callback("audit-rewrite", move || {
         if is_first.swap(false, Ordering::SeqCst) {
             block_in_place(|| Handle::current().block_on(index(&*other, 1_030)));
@@ -201,7 +204,8 @@ pub(super) async fn a_reader_sees_neither_who_has_records_nor_who_was_erased(fix
 pub(super) async fn the_records_of_a_busy_person_come_in_steps(fixture: &Fixture) {
     let (store, _) = packed(fixture).await;
     index_with(&*store, 1_030, &RULES, &OnePerson).await;
-    let (mut found, mut after) = (Vec::new(), SearchCursor::START);
+    let mut found = Vec::new();
+    let mut after = SearchCursor::START;
     while after != SearchCursor::StoredToken(None) {
         let step = store.retention().find_person(&person(1), after, &OnePerson).await.unwrap();
         assert!(step.records.len() <= 512);

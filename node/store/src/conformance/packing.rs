@@ -153,7 +153,8 @@ pub(super) async fn packing_can_be_interrupted_at_each_step(fixture: &Fixture) {
     let store = fixture.created().await;
     fill(&*store, 0..256).await;
     for steps in 1.. {
-        let (mut packing, mut left) = (store.retention().pack(at(LATE)), steps);
+        let mut packing = store.retention().pack(at(LATE));
+        let mut left = steps;
         let interrupted = std::future::poll_fn(|cx| {
             left -= 1;
             let polled = packing.as_mut().poll(cx).map(|done| Some(done.unwrap()));

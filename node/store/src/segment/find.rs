@@ -205,7 +205,8 @@ async fn look_up<B: Backend>(
     tag: Tag,
 ) -> Result<Lookup, StoreError> {
     let heads = index.heads(from, HEADS_AT_ONCE).await?;
-    let (mut runs, mut wanted) = (Vec::new(), Vec::new());
+    let mut runs = Vec::new();
+    let mut wanted = Vec::new();
     let mut reach = from;
     for (_, head) in heads {
         let Some(run) = head else { continue };
@@ -223,7 +224,8 @@ async fn look_up<B: Backend>(
         return Ok(Lookup::Uncovered(u64::MAX));
     }
     let mut read = index.buckets(&wanted).await?;
-    let (mut hits, mut unindexed) = (Vec::new(), Vec::new());
+    let mut hits = Vec::new();
+    let mut unindexed = Vec::new();
     let mut end = from;
     for run in runs {
         let Some(found) = hits_in(index, &run, tag, &mut read) else {

@@ -114,7 +114,8 @@ impl Chain {
     /// Takes the heads that end after the record `from`.
     fn new(from: u64, heads: Vec<(u64, Option<Run>)>) -> Self {
         let rest = if heads.len() < HEADS_AT_ONCE { Rest::Gap(u64::MAX) } else { Rest::Unread };
-        let (mut runs, mut reach) = (Vec::new(), from);
+        let mut runs = Vec::new();
+        let mut reach = from;
         let mut heads = heads.into_iter();
         while let Some((end, head)) = heads.next() {
             match head {
@@ -211,7 +212,8 @@ async fn build<B: Backend>(
     persons: &dyn PersonIndex,
 ) -> Result<(Range<u64>, Vec<Change>), StoreError> {
     let rows = read_range(index.backend, index.log, &run.records).await?;
-    let (mut rest, mut entries) = (rows.as_slice(), Vec::new());
+    let mut rest = rows.as_slice();
+    let mut entries = Vec::new();
     for number in run.records.start / TILE_WIDTH..run.records.end / TILE_WIDTH {
         let tile = number * TILE_WIDTH..(number + 1) * TILE_WIDTH;
         let (of_tile, later) =
@@ -235,7 +237,8 @@ fn entries_of(
     start: u64,
     persons: &dyn PersonIndex,
 ) -> Option<Vec<Entry>> {
-    let (mut entries, mut next) = (Vec::new(), tile.start);
+    let mut entries = Vec::new();
+    let mut next = tile.start;
     let mut is_readable = true;
     for row in rows {
         let records = records_of(row);

@@ -41,7 +41,8 @@ async fn thin<B: Backend>(
     records: &[StoredRecord],
     persons: &dyn PersonIndex,
 ) -> Result<Option<Vec<Change>>, StoreError> {
-    let (mut wanted, mut offsets) = (BTreeSet::new(), BTreeSet::new());
+    let mut wanted = BTreeSet::new();
+    let mut offsets = BTreeSet::new();
     for StoredRecord { seq, sealed, .. } in records {
         let Some(part) = &sealed.personal else { continue };
         let Some(names) = persons.names(&sealed.salt, part) else { return Ok(None) };

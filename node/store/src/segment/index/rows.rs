@@ -299,7 +299,8 @@ impl<'a, B: Backend> Index<'a, B> {
         }];
         for count in INSERTED_AT_ONCE {
             while let Some((some, rest)) = buckets.split_at_checked(count) {
-                let (mut rows, mut values) = (Vec::new(), vec![log(self.log)]);
+                let mut rows = Vec::new();
+                let mut values = vec![log(self.log)];
                 for (bucket, entries) in some {
                     rows.push(format!("($1, 2, ${}, ${})", values.len() + 1, values.len() + 2));
                     let sealed = self.cipher.seal_bucket(run, *bucket, entries)?;
