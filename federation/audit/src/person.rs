@@ -171,7 +171,7 @@ pub enum StoredKind {
 }
 
 /// What an erasure has done in one region. It has no list of the records, which would tie them together
-/// for whoever keeps it.
+/// for any reader of the receipt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ErasureCounts {
     /// The number of records whose personal part was erased.
@@ -228,7 +228,7 @@ pub struct SubjectRecord {
     /// True if a stand-in has issued it. A region of 0.2.0 does not tell that.
     #[serde(default)]
     pub by_stand_in: Option<bool>,
-    /// True if somebody else has acted for the person. A region of 0.2.0 does not tell that.
+    /// True if another party has acted for the person. A region of 0.2.0 does not tell that.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_actor: bool,
 }

@@ -43,7 +43,7 @@ pub struct StoredTokens {
 /// Says when the login of stored data began, and of which region its user is. An erasure spares later logins,
 /// and another region may erase only its own users.
 ///
-/// A stamp has the form of a name, so that 0.2.0 takes it for one that nobody has:
+/// A stamp has the form of a name, so that 0.2.0 takes it for one that no person has:
 ///
 /// ```text
 /// 16 zero bytes | digest of the guest's home region or zeros, 8 bytes | seconds u64

@@ -45,7 +45,7 @@ impl Check {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let subject = self.of.subject(output, &self.connection, "check", false)?;
         let found = self.connection.send(&CheckBlock { subject, home: self.home.home.clone() })?;
-        // The exit code is the answer, also if nobody reads the text.
+        // The exit code is the answer, also if the text is not read.
         output.result(&found, |out| write(out, &found)).or_else(ignore_closed_output)?;
         if found.blocks.is_empty() {
             return Ok(());

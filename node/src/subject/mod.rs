@@ -25,7 +25,7 @@ region records the request, without the person.
 
 The file has the value of the claim that `subject` of the `[[upstream]]` names, as for `exequatur
 revoke subject`, or with `--pseudonym` the `sub` that a service got. An e-mail address or a name
-matches nobody.
+matches no person.
 
 The search covers every issuer that the upstream has had, also after its removal. It compares each
 personal part with the digest in its record, but no record with the log's anchor. So a writer of the

@@ -206,7 +206,7 @@ impl PseudonymSearch {
 }
 
 /// Returns the person of a record, if it is that of a token with this `sub`. So a link that a client has
-/// made up leads to nobody whose pseudonym the client does not have.
+/// made up leads to no person whose pseudonym the client does not have.
 pub(super) async fn read_link(
     custodian: &Custodian,
     link: RecordLink,

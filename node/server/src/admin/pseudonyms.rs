@@ -194,7 +194,7 @@ impl LinkedPseudonym {
 }
 
 /// Returns the upstream that accepts the tokens of a person now. The issuer decides, and not the name in
-/// the record: that name may belong to another provider by now, at which the id is somebody else's.
+/// the record: that name may belong to another provider by now, at which the id is another person's.
 fn upstream_of<'p>(
     policy: &'p RegionPolicy,
     person: &LinkedPerson,

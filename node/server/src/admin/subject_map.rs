@@ -178,13 +178,13 @@ async fn map_subjects(
 ) -> Result<MappedSubjects, AdminError> {
     // One state serves the whole request, also during an `apply`.
     let facade = facade.load();
-    let (resource, nobody) = request.select(facade.policy())?;
+    let (resource, blank) = request.select(facade.policy())?;
     // The request may have the short name, which a later revision can give to another service.
     request.action().set_target(request.target(&resource.id));
     let mut pseudonyms = Vec::with_capacity(request.ids.len());
     for ids in request.ids.chunks(IDS_PER_TURN) {
         for id in ids {
-            let user = Subject { value: id.expose(), ..nobody };
+            let user = Subject { value: id.expose(), ..blank };
             pseudonyms.push(resource.pseudonym(facade.pairwise(), &user));
         }
         yield_now().await;
@@ -193,9 +193,9 @@ async fn map_subjects(
         region: facade.policy().region.clone(),
         resource: resource.id.clone(),
         sector: resource.sector.clone(),
-        issuer: nobody.issuer.to_owned(),
-        tenant: nobody.tenant.map(str::to_owned),
-        sample: resource.pseudonym(facade.pairwise(), &nobody),
+        issuer: blank.issuer.to_owned(),
+        tenant: blank.tenant.map(str::to_owned),
+        sample: resource.pseudonym(facade.pairwise(), &blank),
     };
     let keeps_provider_ids = resource.subject == SubjectForm::Provider;
     Ok(MappedSubjects { basis, keeps_provider_ids, pseudonyms })

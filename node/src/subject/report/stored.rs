@@ -32,7 +32,7 @@ pub(super) fn lines(stored: &[StoredClaims]) -> Vec<String> {
         let tokens = count_with_noun(count, "token");
         let head = format!("Stored {why}, for {tokens}, until {} at the latest:", rfc3339(until));
         if role == PersonRole::Actor {
-            lines.push(format!("{head} that you acted for somebody else"));
+            lines.push(format!("{head} that you acted for another person"));
             continue;
         }
         lines.push(head);

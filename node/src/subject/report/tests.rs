@@ -240,7 +240,7 @@ fn a_former_stand_in_is_asked_and_its_tokens_count() {
     let text =
         written(&report(answered(Reason::Home, &[], 0), answered(Reason::Member, &[served], 0)));
     for part in
-        ["at-orders (1 token on record)", "us (US) stood in for", "somebody else acted for you"]
+        ["at-orders (1 token on record)", "us (US) stood in for", "another party acted for you"]
     {
         assert!(text.contains(part), "{part}: {text}");
     }

@@ -197,9 +197,10 @@ fn tokens(records: &[SubjectRecord]) -> Vec<String> {
         let (role, has_actor) = roles;
         let count = count_with_noun(tally.count, "token");
         let mut parts = vec![format!("{count} for {place}, requested by {client}"), tally.when()];
-        parts.extend((role == PersonRole::Actor).then(|| "you acted for somebody else".to_owned()));
+        parts
+            .extend((role == PersonRole::Actor).then(|| "you acted for another person".to_owned()));
         // Who that was is another person's data (GDPR Article 15(4)).
-        parts.extend(has_actor.then(|| "somebody else acted for you".to_owned()));
+        parts.extend(has_actor.then(|| "another party acted for you".to_owned()));
         parts.extend(with_names("permissions", scope.split_whitespace()));
         parts.extend(with_names("claims", claims));
         parts.join("; ")
@@ -235,7 +236,7 @@ fn periods(periods: Option<RecordPeriods>) -> Vec<String> {
     lines
 }
 
-/// The name of a hold is left out: it may be that of a case about somebody else.
+/// The name of a hold is left out: it may be that of a case about another person.
 fn retained(records: &[SubjectRecord]) -> Option<String> {
     let held = records.iter().filter(|record| matches!(record.retained, Some(Retained::Hold(_))));
     let held = held.count();

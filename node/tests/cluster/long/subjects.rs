@@ -110,11 +110,11 @@ fn check_report(world: &World) {
             .contains("operator=region:eu-central  action=report_subject")
     );
     assert!(world.lab.sites[THIRD].exequatur(&asked).done().contains("action=report_subject"));
-    let nobody = world.subject("nobody", "erase", &[]);
+    let unknown = world.subject("nobody", "erase", &[]);
     for part in ["us-east: nothing found as a guest", "former home regions", "kept in the ledger"] {
-        assert!(nobody.out.contains(part), "{part}: {}", nobody.out);
+        assert!(unknown.out.contains(part), "{part}: {}", unknown.out);
     }
-    assert!(nobody.refused(4).contains("nothing was found"));
+    assert!(unknown.refused(4).contains("nothing was found"));
 }
 
 #[test]

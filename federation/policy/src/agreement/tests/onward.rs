@@ -35,7 +35,7 @@ fn is_wide(world: &World) -> bool {
     assert_eq!(audit.streams[0].withheld.is_empty(), is_wide);
     assert_eq!(terms.minimum, is_wide.then_some(2_000 * DAY));
     assert_eq!(terms.keep, if is_wide { 2_000 * DAY } else { 400 * DAY });
-    assert_eq!(audit.keep.seconds(), 2_000 * DAY, "the host's own period waits for nobody");
+    assert_eq!(audit.keep.seconds(), 2_000 * DAY, "the host's own period needs no approval");
     is_wide
 }
 
