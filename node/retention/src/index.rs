@@ -38,22 +38,14 @@ impl IndexPass {
 struct Work {
     is_final: bool,
     reviews: bool,
-    is_background: bool,
 }
 
 impl Custodian {
-    /// Brings the index of all logs up to date, as fast as possible. The last records of a log, which fill no
-    /// tile, stay without it. `is_final` is true from feature level 2 on, when no node erases without the index.
+    /// Brings the index of all logs up to date from where `pass` has stopped, with pauses and in turns with
+    /// other nodes. The last records of a log, which fill no tile, stay without it. Only a new pass looks at
+    /// old runs, so only that removes what has expired.
     ///
-    /// # Errors
-    /// The database fails.
-    pub async fn update_index(&self, is_final: bool) -> Result<(), RetentionError> {
-        let work = Work { is_final, reviews: true, is_background: false };
-        self.index_logs(&mut IndexPass::default(), work).await
-    }
-
-    /// Does the same from where `pass` has stopped, with pauses and in turns with other nodes. Only a new pass
-    /// looks at old runs, so only that removes what has expired.
+    /// `is_final` is true from feature level 2 on, when no node erases without the index.
     ///
     /// # Errors
     /// The database fails. The pass can go on later.
@@ -62,7 +54,13 @@ impl Custodian {
         pass: &mut IndexPass,
         is_final: bool,
     ) -> Result<(), RetentionError> {
-        self.index_logs(pass, Work { is_final, reviews: true, is_background: true }).await
+        let work = Work { is_final, reviews: true };
+        for found in self.store.retention().indexed_logs().await? {
+            if !pass.has_finished(found.log, found.size) {
+                self.index_log(pass, found.log, found.size, work).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Indexes the first `size` records of one log in the background, and leaves existing runs to the review.
@@ -76,17 +74,7 @@ impl Custodian {
         size: u64,
         is_final: bool,
     ) -> Result<(), RetentionError> {
-        self.index_log(pass, log, size, Work { is_final, reviews: false, is_background: true })
-            .await
-    }
-
-    async fn index_logs(&self, pass: &mut IndexPass, work: Work) -> Result<(), RetentionError> {
-        for found in self.store.retention().indexed_logs().await? {
-            if !pass.has_finished(found.log, found.size) {
-                self.index_log(pass, found.log, found.size, work).await?;
-            }
-        }
-        Ok(())
+        self.index_log(pass, log, size, Work { is_final, reviews: false }).await
     }
 
     async fn index_log(
@@ -104,7 +92,7 @@ impl Custodian {
                 keep: self.settings.keep,
                 is_final: work.is_final,
                 review,
-                takes_turns: work.is_background,
+                takes_turns: true,
             };
             let from = RecordId { log, seq: pass.positions.get(&log).copied().unwrap_or_default() };
             let began = Instant::now();
@@ -117,15 +105,12 @@ impl Custodian {
                 IndexStep::Next(position) => {
                     pass.positions.insert(log, position);
                     prevented = 0;
-                    if work.is_background {
-                        sleep((began.elapsed() * 3).min(REST_MAX)).await;
-                    }
+                    sleep((began.elapsed() * 3).min(REST_MAX)).await;
                 }
-                IndexStep::Busy if work.is_background => {
+                IndexStep::Busy => {
                     prevented += 1;
                     sleep(BUSY_PAUSE).await;
                 }
-                IndexStep::Busy => {}
             }
         }
         Ok(())

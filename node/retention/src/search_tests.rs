@@ -46,7 +46,7 @@ async fn the_index_has_every_name_and_an_erasure_removes_them_all() {
     }
 
     lab.1.execute("DELETE FROM audit_index").await;
-    custodian.update_index(true).await.unwrap();
+    custodian.review_index(&mut IndexPass::default(), true).await.unwrap();
     assert_eq!(unindexed(custodian).await, 8);
     assert_eq!(records(custodian, &guest).await, [(9, PersonRole::Subject)]);
 }
