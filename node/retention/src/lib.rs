@@ -15,8 +15,6 @@ mod linked_part;
 mod persons;
 mod prune;
 mod search;
-#[cfg(test)]
-mod search_tests;
 mod subject;
 #[cfg(test)]
 mod tests;

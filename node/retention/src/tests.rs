@@ -1,6 +1,7 @@
 //! Tests with a real database and writer. The tests of the program have archives and several regions.
 
 mod erasures;
+mod search;
 
 use std::{collections::BTreeMap, sync::Mutex};
 
@@ -28,32 +29,18 @@ use tokio::task::JoinSet;
 use super::*;
 
 const DAY: Ttl = Ttl::from_seconds(86_400);
-pub(crate) const ISSUER: &str = "https://login.example";
+const ISSUER: &str = "https://login.example";
 
 const fn at(seconds: u64) -> UnixTime {
     UnixTime::from_seconds(seconds)
 }
 
-pub(crate) struct Lab(
-    pub(crate) Custodian,
-    pub(crate) Arc<FaultyStore>,
+struct Lab(
+    Custodian,
+    Arc<FaultyStore>,
     Arc<Anchors>,
     #[expect(dead_code, reason = "it ends the writer")] JoinSet<()>,
 );
-
-#[tokio::test]
-async fn each_announcement_of_an_erasure_has_a_new_number() {
-    let lab = Lab::new().await;
-    let store = lab.0.store.as_ref();
-    assert_eq!(announced_erasure(store).await, Ok(0));
-    // Two machines announce at once.
-    let both = tokio::join!(lab.0.announce_erasure(), lab.0.announce_erasure());
-    assert!(matches!(both, (Ok(()), Ok(()))), "{both:?}");
-    let first = announced_erasure(store).await.unwrap();
-    assert!(first > 2, "a database that has gone back would repeat a count");
-    lab.0.announce_erasure().await.unwrap();
-    assert!(announced_erasure(store).await.unwrap() > first);
-}
 
 /// Stands for the ledger.
 #[derive(Default)]
@@ -67,7 +54,7 @@ impl TrustedHeads for Anchors {
 
 impl Lab {
     /// Returns a log of two tiles and a bit. Record `n` is from the second `n`, and of the user `n % 100`.
-    pub(crate) async fn new() -> Self {
+    async fn new() -> Self {
         Self::with(token).await
     }
 

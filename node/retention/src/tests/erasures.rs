@@ -135,3 +135,17 @@ async fn a_damaged_row_holds_back_only_the_erasure_that_it_concerns() {
     assert!(outcomes[0].is_held_back && !outcomes[1].is_held_back);
     assert!(records(&lab, digest(&lab, "user-4")).await.is_empty());
 }
+
+#[tokio::test]
+async fn each_announcement_of_an_erasure_has_a_new_number() {
+    let lab = Lab::new().await;
+    let store = lab.0.store.as_ref();
+    assert_eq!(announced_erasure(store).await, Ok(0));
+    // Two machines announce at once.
+    let both = tokio::join!(lab.0.announce_erasure(), lab.0.announce_erasure());
+    assert!(matches!(both, (Ok(()), Ok(()))), "{both:?}");
+    let first = announced_erasure(store).await.unwrap();
+    assert!(first > 2, "a database that has gone back would repeat a count");
+    lab.0.announce_erasure().await.unwrap();
+    assert!(announced_erasure(store).await.unwrap() > first);
+}

@@ -3,10 +3,8 @@
 use exequatur_audit::{PersonName, PersonRole};
 use exequatur_core::region::RegionId;
 
-use crate::{
-    Custodian, IndexPass,
-    tests::{ISSUER, Lab},
-};
+use super::{ISSUER, Lab};
+use crate::{Custodian, IndexPass};
 
 /// Returns the records of a search that has one step.
 async fn records(custodian: &Custodian, name: &PersonName) -> Vec<(u64, PersonRole)> {
