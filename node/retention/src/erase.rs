@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use exequatur_audit::{RecordFacts, Retention};
+use exequatur_audit::Retention;
 use exequatur_store::LogId;
 
 use crate::{
@@ -33,8 +33,11 @@ impl Custodian {
         found: &Findings,
         rules: &Retention,
     ) -> Result<(), RetentionError> {
-        let erasable: Vec<&FoundRecord> =
-            found.records.iter().filter(|record| rules.retains(&facts(record)).is_none()).collect();
+        let erasable: Vec<&FoundRecord> = found
+            .records
+            .iter()
+            .filter(|record| rules.retains(&record.facts()).is_none())
+            .collect();
         self.erase_records(&erasable, rules).await?;
         let ids: Vec<[u8; 32]> = found.stored.iter().map(|entry| entry.id).collect();
         self.store.retention().delete_stored(&ids).await?;
@@ -66,8 +69,4 @@ impl Custodian {
         self.announce_erasure().await?;
         Ok(self.store.retention().purge_erased().await?)
     }
-}
-
-pub(crate) fn facts(record: &FoundRecord) -> RecordFacts {
-    RecordFacts::read(&record.stored.sealed.record, record.stored.recorded_at)
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use exequatur_audit::{PersonDigest, PersonRole, PersonalData, SearchCursor};
+use exequatur_audit::{PersonDigest, PersonRole, PersonalData, RecordFacts, SearchCursor};
 use exequatur_core::time::UnixTime;
 use exequatur_issuance::stored_tokens::split_stored;
 use exequatur_store::{LogId, StoredRecord};
@@ -27,6 +27,13 @@ pub struct FoundRecord {
     pub personal: PersonalData,
     /// The role of the person. The `sub` of a token is a name of its subject.
     pub role: PersonRole,
+}
+
+impl FoundRecord {
+    /// Returns what the rules of retention go by.
+    pub(crate) fn facts(&self) -> RecordFacts {
+        RecordFacts::read(&self.stored.sealed.record, self.stored.recorded_at)
+    }
 }
 
 /// A row of `stored_token` that names the person.

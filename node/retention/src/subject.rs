@@ -4,8 +4,8 @@
 mod claims;
 
 use exequatur_audit::{
-    Crossing, PersonName, PersonRole, RecordFacts, RecordPeriods, Retention, StoredClaims,
-    StoredKind, SubjectPage, SubjectQuery, SubjectRecord,
+    Crossing, PersonName, PersonRole, RecordPeriods, Retention, StoredClaims, StoredKind,
+    SubjectPage, SubjectQuery, SubjectRecord,
 };
 use exequatur_core::time::UnixTime;
 use exequatur_issuance::stored_tokens::split_stored;
@@ -154,7 +154,7 @@ fn describe(found: &FoundRecord, rules: &Retention) -> Option<SubjectRecord> {
         home: personal.guest.as_ref().map(|guest| guest.home.clone()),
         role: *role,
         regional_subject: is_subject.then(|| personal.regional_subject.clone()),
-        retained: rules.retains(&RecordFacts::read(&stored.sealed.record, stored.recorded_at)),
+        retained: rules.retains(&found.facts()),
         at,
         token_id,
         client,

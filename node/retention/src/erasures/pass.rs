@@ -12,7 +12,7 @@ use super::{
     notes::{MarkWriter, PassError},
     plan::{Job, LogEnds, Outcome},
 };
-use crate::{Custodian, RetentionError, erase::facts, prune};
+use crate::{Custodian, RetentionError, prune};
 
 /// The age that records which were saved again are taken to have, if their tile cannot be read.
 const SAVED_AGAIN_WITHIN: Ttl = Ttl::from_seconds(86_400);
@@ -136,7 +136,7 @@ impl Custodian {
             outcome.is_held_back |= found.unreadable > 0;
             let mut erasable = Vec::new();
             for record in &found.records {
-                let facts = facts(record);
+                let facts = record.facts();
                 if job.covers_record(facts.at, &record.personal, |name| self.persons.digest(name)) {
                     match rules.retains(&facts) {
                         Some(reason) => outcome.retain(&reason),
