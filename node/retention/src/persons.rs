@@ -12,20 +12,20 @@ use zeroize::Zeroizing;
 #[derive(Clone)]
 pub struct PersonalReader {
     pub(crate) keys: PersonalKeys,
-    tags: DigestKey,
+    person_key: DigestKey,
 }
 
 impl PersonalReader {
     /// Takes the region's own keys.
     #[must_use]
     pub fn new(keys: PersonalKeys) -> Self {
-        Self { tags: keys.tag_key(), keys }
+        Self { person_key: keys.person_key(), keys }
     }
 
     /// Returns the digest by which this region finds the data under a name.
     #[must_use]
     pub fn digest(&self, name: &PersonName) -> PersonDigest {
-        self.tags.person(name)
+        self.person_key.person(name)
     }
 
     pub(crate) fn open(&self, record: &SealedRecord) -> Option<PersonalData> {
@@ -50,6 +50,6 @@ impl PersonIndex for PersonalReader {
     }
 
     fn index_key(&self) -> Zeroizing<[u8; 32]> {
-        self.tags.index_key()
+        self.person_key.index_key()
     }
 }

@@ -83,6 +83,8 @@ impl DigestKey {
     }
 
     /// Returns the tag of a person in one tile of an audit log. Tags of different tiles are unrelated.
+    ///
+    /// Only 0.2.0 searches by these tags. The benchmark writes them to compare a build with that release.
     #[must_use]
     pub fn tile_tag(&self, person: &PersonName, log: u64, first_seq: u64) -> [u8; 4] {
         let [a, b, c, d, ..] =

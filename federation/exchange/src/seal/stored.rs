@@ -46,9 +46,10 @@ impl Versions<ReaderKey> {
         Ok(std::mem::take(&mut *sealed))
     }
 
-    /// Returns the key for the tags of persons. It comes from the first version, which every node has.
+    /// Returns the key for the digests of persons and for their index. It comes from the first version,
+    /// which every node has.
     #[must_use]
-    pub fn tag_key(&self) -> DigestKey {
+    pub fn person_key(&self) -> DigestKey {
         DigestKey::derive(&self.all().last().unwrap_or(self.newest().1).0, b"exequatur person tag")
     }
 

@@ -159,7 +159,7 @@ impl RowMaker {
             timeline,
             pattern: Pattern::new(str::from_utf8(&real.record)?)?,
             persons: persons.collect(),
-            tag_key: has_tags.then(|| keys.tag_key()),
+            tag_key: has_tags.then(|| keys.person_key()),
             keys,
         })
     }
