@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use exequatur_audit::RecordPeriods;
+use exequatur_core::time::Ttl;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -71,6 +73,17 @@ impl Keeping {
             changes: self.changes.min(other.changes),
             archives: &self.archives & &other.archives,
             streams: &self.streams & &other.streams,
+        }
+    }
+
+    /// Returns the periods of a host's records of guests, if their home region has approved these terms.
+    /// `own` are the periods for the host's own users.
+    #[must_use]
+    pub fn limit(&self, own: RecordPeriods) -> RecordPeriods {
+        RecordPeriods {
+            personal: own.personal.min(Ttl::from_seconds(self.keep)),
+            public: own.public.min(Ttl::from_seconds(self.requests)),
+            minimum: own.minimum.min(self.minimum.map(Ttl::from_seconds)),
         }
     }
 

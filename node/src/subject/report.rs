@@ -16,7 +16,7 @@ use exequatur_server::admin::{
     agreements::ListOnwardTransfers,
     erasures::OpenErasure,
     persons::PersonBlock,
-    subjects::{Processing, ReportSubject, ServiceAccount, approved_periods},
+    subjects::{Processing, ReportSubject, ServiceAccount},
 };
 use futures_util::{StreamExt as _, stream};
 use serde::Serialize;
@@ -313,7 +313,7 @@ impl Report {
             .collect();
         let own = self.processing.periods;
         for (home, approved) in &terms {
-            let periods = approved.map_or(own, |approved| approved_periods(own, approved));
+            let periods = approved.map_or(own, |approved| approved.limit(own));
             self.guest_periods.insert(home.clone(), periods);
         }
         if self.is_guest {
@@ -335,7 +335,7 @@ impl Report {
             processing.services.clear();
         }
         let Some(terms) = terms else { return };
-        processing.periods = approved_periods(processing.periods, terms);
+        processing.periods = terms.limit(processing.periods);
         here.found.periods = Some(processing.periods);
         processing
             .archives

@@ -15,10 +15,7 @@ use exequatur_cluster::consensus::{
     control::{ActionFuture, ControlError},
 };
 use exequatur_control::RegionControl;
-use exequatur_core::{
-    region::{Jurisdiction, RegionId, RegionNumber},
-    time::Ttl,
-};
+use exequatur_core::region::{Jurisdiction, RegionId, RegionNumber};
 use exequatur_exchange::guest;
 use exequatur_ledger::Feature;
 use exequatur_operator::{
@@ -26,7 +23,6 @@ use exequatur_operator::{
     RecordedRequest, Recorder, Route,
 };
 use exequatur_policy::{
-    agreement::Keeping,
     config::ArchiveContent,
     operator::{Operator, Permission},
     revision::{Provider, ProviderHistory, ProviderPeriod, SearchedIssuer},
@@ -314,16 +310,6 @@ pub struct Processing {
     pub knows_former_hosts: bool,
 }
 
-/// Returns the periods of a region's records of guests, whose home region has approved `terms`.
-#[must_use]
-pub fn approved_periods(own: RecordPeriods, terms: &Keeping) -> RecordPeriods {
-    RecordPeriods {
-        personal: own.personal.min(Ttl::from_seconds(terms.keep)),
-        public: own.public.min(Ttl::from_seconds(terms.requests)),
-        minimum: own.minimum.min(terms.minimum.map(Ttl::from_seconds)),
-    }
-}
-
 /// A transfer that a region permits.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PermittedTransfer {
@@ -597,7 +583,7 @@ impl SubjectResponder for SubjectService {
                     .await
                     .map_err(retention_error)?;
                 if let Some(terms) = custodian.settings.guests.get(home.as_str()) {
-                    page.periods = page.periods.map(|own| approved_periods(own, terms));
+                    page.periods = page.periods.map(|own| terms.limit(own));
                 }
                 Ok::<_, AdminError>(page)
             };
