@@ -27,7 +27,7 @@ struct Receipt {
     home: RegionId,
     /// The issuers under which the person was searched.
     issuers: BTreeSet<String>,
-    ledger: Keeping,
+    ledger: LedgerState,
     regions: BTreeMap<RegionId, RegionReceipt>,
     /// The reasons why data of the person may be under another issuer or id.
     doubts: BTreeSet<String>,
@@ -47,7 +47,7 @@ struct RegionReceipt {
 /// Whether the ledger has the erasure, from the best case to the worst.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-enum Keeping {
+enum LedgerState {
     Kept,
     WaitsForLedger,
     WaitsForFeatureLevel,
@@ -87,7 +87,7 @@ async fn erase(search: &Search) -> Result<Receipt, CliError> {
     let mut receipt = Receipt {
         home: search.processing.home.clone(),
         issuers: search.issuers(),
-        ledger: Keeping::Kept,
+        ledger: LedgerState::Kept,
         regions,
         doubts: search.scope.doubts.clone(),
         not_reached: Vec::new(),
@@ -159,13 +159,13 @@ fn not_reached(search: &Search, regions: &BTreeMap<RegionId, RegionReceipt>) -> 
 impl Receipt {
     /// Takes over how far the orders are. There is one for each issuer, and the slowest counts.
     fn add_states(&mut self, states: &[Result<ErasureState, CliError>]) {
-        let keeping = states.iter().map(|state| match state.as_ref().map(|state| &state.stage) {
-            Ok(ErasureStage::InLedger) => Keeping::Kept,
-            Ok(ErasureStage::WaitsForLedger) => Keeping::WaitsForLedger,
-            Ok(ErasureStage::WaitsForFeatureLevel) => Keeping::WaitsForFeatureLevel,
-            Err(error) => Keeping::Unknown(error.to_string()),
+        let ledger = states.iter().map(|state| match state.as_ref().map(|state| &state.stage) {
+            Ok(ErasureStage::InLedger) => LedgerState::Kept,
+            Ok(ErasureStage::WaitsForLedger) => LedgerState::WaitsForLedger,
+            Ok(ErasureStage::WaitsForFeatureLevel) => LedgerState::WaitsForFeatureLevel,
+            Err(error) => LedgerState::Unknown(error.to_string()),
         });
-        self.ledger = keeping.max().unwrap_or(Keeping::WaitsForLedger);
+        self.ledger = ledger.max().unwrap_or(LedgerState::WaitsForLedger);
         for (name, region) in &mut self.regions {
             region.confirmed = states.iter().all(|state| {
                 let state = state.as_ref().ok().and_then(|state| state.regions.get(name));
@@ -185,7 +185,7 @@ impl Receipt {
             let mut open = Vec::from_iter(as_actor(region.counts.as_actor));
             open.extend(region.obstacles());
             if !region.is_done() {
-                let rest = if is_home || self.ledger == Keeping::Kept {
+                let rest = if is_home || self.ledger == LedgerState::Kept {
                     "continues by itself: the region erases the rest as soon as it can and may"
                 } else {
                     "continues by itself only once the ledger has the erasure"
@@ -208,7 +208,7 @@ impl Receipt {
         let open =
             list(self.regions.iter().filter(|(_, region)| !region.is_done()).map(|(name, _)| name));
         if !open.is_empty() {
-            faults.push(if self.ledger == Keeping::Kept {
+            faults.push(if self.ledger == LedgerState::Kept {
                 format!(
                     "the erasure is incomplete in: {open}. It continues by itself, and `exequatur status` \
                      shows what is open"
@@ -220,7 +220,7 @@ impl Receipt {
                 )
             });
         }
-        if self.ledger != Keeping::Kept {
+        if self.ledger != LedgerState::Kept {
             faults.push(format!("the erasure {}", self.ledger.describe()));
         }
         let here = self.regions.get(&self.home);
@@ -243,7 +243,7 @@ impl Receipt {
     }
 }
 
-impl Keeping {
+impl LedgerState {
     /// Says what becomes of the data that earlier tokens and border grants still lead to.
     const fn describe_later(&self) -> &'static str {
         match self {
@@ -353,7 +353,7 @@ mod tests {
         let mut receipt = Receipt {
             home: region("eu"),
             issuers: BTreeSet::new(),
-            ledger: Keeping::Kept,
+            ledger: LedgerState::Kept,
             regions: [(region("eu"), eu), (region("us"), us)].into(),
             doubts: BTreeSet::new(),
             not_reached: Vec::new(),
