@@ -12,7 +12,7 @@ use exequatur_exchange::revocation::{self, BlockInForce, RevocationTarget};
 use exequatur_ledger::{Mode, REVOCATION_LIFETIME_MAX, Revoke};
 use exequatur_operator::{AdminError, AdminRequest, Api, Cause, Recorded, RecordedRequest, Route};
 use exequatur_platform::clock::within;
-use exequatur_policy::operator::Permission;
+use exequatur_policy::{operator::Permission, region_policy::RegionPolicy};
 use exequatur_store::{
     DatabaseLogs, LogReader as _, OutboxKey, OutboxQuery, PAGE_RECORDS_MAX, Store, StoreError,
     read_records,
@@ -27,7 +27,7 @@ use super::{
     pseudonyms::LinkedPseudonym,
     revocations::{BlockedSubject, Revoker},
 };
-use crate::facade::RevokeError;
+use crate::facade::{Facade, RevokeError};
 
 /// The longest time for which the record of a block is searched. The answer does not depend on it.
 const RECORD_SEARCH_MAX: Duration = Duration::from_secs(15);
@@ -128,35 +128,14 @@ async fn check_block(
         }
     };
     let facade = revoker.facade.load();
-    // An id does not show its home region, and the answer for one region says nothing of another.
     if home.is_none() && matches!(request.subject, NamedSubject::Id(_)) {
-        let homes = facade.served_homes(&RevocationTarget::Subject(subject.party()));
-        if !homes.is_empty() {
-            let text = format_args!(
-                "nothing was checked: this region also serves the users of another one now, so name the \
-                 home region. Add --home {}, or --home {} for this region's own",
-                homes.join(" or --home "),
-                facade.policy().region,
-            );
-            return Err(AdminError::new(Cause::Refused, text));
-        }
+        check_serves_one_home(&facade, &subject)?;
     }
     let served = facade.for_home(home.as_deref())?;
     let policy = served.policy();
     let user = revocation::subject(policy, subject.party()).map_err(RevokeError::from)?;
     let in_force = served.blocks(&user, subject.service)?;
-    let mut homes = revocation::homes(policy, &RevocationTarget::Subject(subject.party()));
-    let is_home = homes.remove(&policy.region);
-    let elsewhere: Vec<String> = homes.iter().map(ToString::to_string).collect();
-    // "Not blocked" would be true of this region, and a script would take it for true of the person.
-    if in_force.is_empty() && !is_home && !elsewhere.is_empty() {
-        let text = format_args!(
-            "`{}` is not the home region of this upstream's subjects, and only that can tell: ask {}",
-            policy.region,
-            elsewhere.join(" or "),
-        );
-        return Err(AdminError::new(Cause::Refused, text));
-    }
+    let elsewhere = unchecked_homes(policy, &subject, !in_force.is_empty())?;
     let now = served.shared.clock.now();
     let mut blocks = Vec::new();
     for block in &in_force {
@@ -173,6 +152,44 @@ async fn check_block(
         blocks.push(explained);
     }
     Ok(SubjectBlocks { region: policy.region.to_string(), blocks, elsewhere })
+}
+
+/// Refuses an id without a home region while this region also serves another one. An id does not show its
+/// home region, and the answer for one region says nothing of another.
+fn check_serves_one_home(facade: &Facade, subject: &BlockedSubject) -> Result<(), AdminError> {
+    let homes = facade.served_homes(&RevocationTarget::Subject(subject.party()));
+    if !homes.is_empty() {
+        let text = format_args!(
+            "nothing was checked: this region also serves the users of another one now, so name the \
+             home region. Add --home {}, or --home {} for this region's own",
+            homes.join(" or --home "),
+            facade.policy().region,
+        );
+        return Err(AdminError::new(Cause::Refused, text));
+    }
+    Ok(())
+}
+
+/// Returns the other regions that may be the subject's home. Refuses to call a subject not blocked if only
+/// they can tell.
+fn unchecked_homes(
+    policy: &RegionPolicy,
+    subject: &BlockedSubject,
+    is_blocked: bool,
+) -> Result<Vec<String>, AdminError> {
+    let mut homes = revocation::homes(policy, &RevocationTarget::Subject(subject.party()));
+    let is_home = homes.remove(&policy.region);
+    let elsewhere: Vec<String> = homes.iter().map(ToString::to_string).collect();
+    // "Not blocked" would be true of this region, and a script would take it for true of the person.
+    if !is_blocked && !is_home && !elsewhere.is_empty() {
+        let text = format_args!(
+            "`{}` is not the home region of this upstream's subjects, and only that can tell: ask {}",
+            policy.region,
+            elsewhere.join(" or "),
+        );
+        return Err(AdminError::new(Cause::Refused, text));
+    }
+    Ok(elsewhere)
 }
 
 /// Adds the records of a block. Blocks of one target merge, so the latest request need not be the one
