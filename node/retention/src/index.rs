@@ -92,7 +92,6 @@ impl Custodian {
                 keep: self.settings.keep,
                 is_final: work.is_final,
                 review,
-                takes_turns: true,
             };
             let from = RecordId { log, seq: pass.positions.get(&log).copied().unwrap_or_default() };
             let began = Instant::now();

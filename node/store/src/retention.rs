@@ -48,8 +48,6 @@ pub struct IndexRules {
     /// The revision of the holds, if existing runs are reviewed: they lose the entries of expired parts, and
     /// the traces of erasures.
     pub review: Option<u64>,
-    /// True if the step leaves a log alone on which another node works.
-    pub takes_turns: bool,
 }
 
 /// The outcome of a step of work on the index. A number is the record with which the next step begins.

@@ -27,7 +27,6 @@ const RULES: IndexRules = IndexRules {
     keep: Ttl::from_seconds(1_000_000),
     is_final: true,
     review: Some(0),
-    takes_turns: true,
 };
 
 /// Counts the personal parts that are opened.

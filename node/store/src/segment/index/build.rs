@@ -97,7 +97,7 @@ pub(crate) async fn index_step<B: Backend>(
             }
         }
     };
-    if rules.takes_turns && !index.lease(revision, rules.now).await? {
+    if !index.lease(revision, rules.now).await? {
         return Ok(IndexStep::Busy);
     }
     let (records, inserted) = match task {
