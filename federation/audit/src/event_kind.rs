@@ -122,6 +122,6 @@ impl EventKind {
     /// Returns false if a record is certainly of another event. That is much faster than parsing it.
     #[must_use]
     pub fn may_be(self, json: &[u8]) -> bool {
-        str::from_utf8(json).is_ok_and(|text| text.contains(self.as_str()))
+        memchr::memmem::find(json, self.as_str().as_bytes()).is_some()
     }
 }

@@ -78,11 +78,16 @@ pub(crate) async fn read_span(
     // In a task of its own, so that a caller with several spans under way uses several cores.
     let holds = holds.clone();
     let mut task = JoinSet::new();
-    task.spawn(async move { decode_span(end, heads, rows, &holds) });
+    task.spawn(async move { decode_span(end, heads, rows, &holds).await });
     task.join_next().await.and_then(Result::ok).ok_or_else(|| StoreError::unavailable(PANIC))
 }
 
-fn decode_span(end: u64, heads: Vec<SpanHead>, mut rows: Vec<Columns>, holds: &Holds) -> LogSpan {
+async fn decode_span(
+    end: u64,
+    heads: Vec<SpanHead>,
+    mut rows: Vec<Columns>,
+    holds: &Holds,
+) -> LogSpan {
     rows.sort_by_key(|(kind, first_seq, ..)| (*first_seq, *kind));
     let mut span = LogSpan { end, heads, ..LogSpan::default() };
     let has_log_row = rows.iter().any(|(kind, ..)| *kind == TAIL);
@@ -96,7 +101,15 @@ fn decode_span(end: u64, heads: Vec<SpanHead>, mut rows: Vec<Columns>, holds: &H
                 span.last_row = last_tile.max(last_segment).map(i64::cast_unsigned);
                 span.last_head = last_head.unwrap_or_default().cast_unsigned();
             }
-            row => span.rows.push(read_row(row, holds)),
+            row => {
+                let row = read_row(row, holds);
+                let ends_tile = row.records.end.is_multiple_of(TILE_WIDTH);
+                span.rows.push(row);
+                if ends_tile {
+                    // A thread that decodes does not see that the rows of the next span have arrived.
+                    tokio::task::yield_now().await;
+                }
+            }
         }
     }
     if has_log_row && span.tail.is_none() {
