@@ -271,13 +271,17 @@ mod long {
         (lab.region, saved)
     }
 
+    /// Searches all logs, because a recovered node begins a new one.
     fn personal_parts(region: &Region) -> String {
-        region.run(&["audit", "show", "--last", "1000", "--personal", "--output", "json"]).out
+        let show =
+            ["audit", "show", "--event", "token_authorized", "--personal", "--output", "json"];
+        region.run(&show).out
     }
 
     fn assert_erases_again(region: &Region, saved: &Saved, command: &[&str]) {
         let result = recovered(&saved.run(region, command));
         assert!(result["plan"]["steps"].to_string().contains("were found (1)"), "{result}");
+        assert!(personal_parts(region).contains(ERASED), "the backup lacks the person");
         let mut node = region.serve();
         wait_until("the repeated erasure", || {
             let parts = personal_parts(region);
