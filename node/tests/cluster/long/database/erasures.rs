@@ -2,6 +2,10 @@
 
 use std::process::Command;
 
+use exequatur_platform::clock::{Clock as _, SystemClock};
+use exequatur_testkit::wait::retry;
+use serde_json::Value;
+
 use super::{
     super::{
         super::lab::wait_until,
@@ -13,14 +17,27 @@ use super::{
 /// The id of the person, which no encoded text contains by chance.
 const ERASED: &str = "erased.person";
 
-/// Waits until the database says that the first erasure needs no further pass.
+/// Returns the note that says which erasures are carried out in the database, or null if there is none.
+fn mark(region: &ReplicatedRegion) -> Value {
+    let query = "SELECT encode(value, 'escape') FROM region_note WHERE name = 'erasure mark'";
+    let note = region.primary.query(query).unwrap();
+    // An HMAC follows the JSON.
+    let mut values = serde_json::Deserializer::from_str(&note).into_iter();
+    values.next().transpose().unwrap().unwrap_or_default()
+}
+
+/// Waits until the first erasure needs only its last pass, which is due long after the test has ended.
+/// So any further pass shows that the erasure was reopened.
 fn wait_for_mark(region: &ReplicatedRegion) {
-    let mark = "SELECT encode(value, 'escape') FROM region_note WHERE name = 'erasure mark'";
-    wait_until("a finished erasure", || {
-        let mark = region.primary.query(mark).unwrap();
-        [r#""through":1"#, r#""open":{}"#, r#""worker":null"#]
-            .iter()
-            .all(|part| mark.contains(part))
+    let after_test = SystemClock::start().now().seconds() + 3_000;
+    retry("an erasure that awaits only its last pass", || {
+        let mark = mark(region);
+        let next = &mark["open"]["1"];
+        let is_resting = mark["through"] == 1
+            && mark["worker"].is_null()
+            && next["is_held_back"] == false
+            && next["due"].as_u64().is_some_and(|due| due > after_test);
+        if is_resting { Ok(()) } else { Err(mark) }
     });
 }
 
@@ -52,6 +69,7 @@ fn an_erasure_is_repeated_after_a_failover_and_after_batches_are_saved_again() {
     // Two machines repeat the erasure before the third saves the person's data again.
     region.promote(standby);
     assert!(stored_entries(&region) > entries, "the standby lacks the erasure");
+    assert_eq!(mark(&region), Value::Null);
     for machine in [0, 2] {
         region.names[machine].move_to(region.primary.address());
     }
@@ -93,6 +111,7 @@ fn an_erasure_is_repeated_at_a_start_on_a_restored_database() {
     region.world.lab.stop(0);
     run("pg_restore", &["--clean", "--single-transaction"]);
     assert!(stored_entries(&region) > entries, "the dump has the person's login");
+    assert_eq!(mark(&region), Value::Null);
 
     region.world.lab.start(0);
     wait_for_mark(&region);
