@@ -33,8 +33,11 @@ class Guide:
             text, end, failure = line.partition(END)
             output += text
             if end:
-                require(not check or int(failure) == 0, f"`{commands.splitlines()[0]}` succeeds", tail(output))
-                return output
+                if not check or int(failure) == 0:
+                    return output
+                # The error has only the last lines, and warnings can follow the cause.
+                print(output, flush=True)
+                raise Failed(f"`{commands.splitlines()[0]}` succeeds; found {tail(output)}")
         raise Failed(f"the shell has ended: {tail(output)}")
 
     def expect(self, command, *lines):
