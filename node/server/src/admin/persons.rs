@@ -227,11 +227,13 @@ pub(super) async fn read_link(
 fn not_linked(policy: &RegionPolicy, unreadable: u64) -> AdminError {
     let region = &policy.region;
     if unreadable > 0 {
-        return AdminError::local(format_args!(
+        // A refusal, because repeating the request does not make the rows readable.
+        let text = format_args!(
             "no readable record of `{region}` links this `sub` to a person, but {unreadable} rows or \
              personal parts cannot be read: run `exequatur audit verify`, or name the person with \
              --upstream and the id at the provider"
-        ));
+        );
+        return AdminError::new(Cause::NotRevocable, text);
     }
     let stand_ins: String = policy.stand_ins.iter().map(|other| format!(" `{other}`")).collect();
     let stand_ins = if stand_ins.is_empty() {
