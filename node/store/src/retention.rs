@@ -35,7 +35,7 @@ pub trait PersonIndex: Send + Sync {
     fn index_key(&self) -> Zeroizing<[u8; 32]>;
 }
 
-/// What a step of work on the index of persons goes by.
+/// The settings for one step of building the index of persons.
 #[derive(Clone, Copy, Debug)]
 pub struct IndexRules {
     /// The node's time. A wrong one changes only when work is done.

@@ -141,7 +141,8 @@ pub fn former_erasures(directory: &Path, home: RegionNumber) -> (Vec<Erasure>, V
     (erasures, faults)
 }
 
-/// Returns a node's directory with each `NAME.before-…` beside it, which a recovery or a new epoch leaves.
+/// Returns a node's directory and its former versions. A recovery or a new epoch keeps each one as
+/// `NAME.before-…` in the same parent directory.
 fn with_former_directories(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let directory = std::path::absolute(directory)?;
     let prefix = directory.with_added_extension("before-").into_os_string();

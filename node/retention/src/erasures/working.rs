@@ -37,7 +37,7 @@ const EXAMINE_INTERVAL: Duration = Duration::from_secs(60);
 const OPERATOR: &str = "erasures";
 /// The longest pause after a failure. Each attempt may leave two audit records.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// The number of failures in a row that operators are told of. A failover causes fewer.
+/// The number of consecutive failures from which the node reports a fault. A failover causes fewer.
 const FAILURES_REPORTED: u32 = 4;
 
 /// What the task remembers between two steps.

@@ -16,7 +16,7 @@ const OF_TOKEN: [&str; 6] = ["cnf", "exp", "iat", "jti", "status", "txn"];
 const SECRET_NAMES: [&str; 7] =
     ["assertion", "jwt", "nonce", "password", "secret", "signature", "token"];
 
-/// Returns the kind of an entry. It goes by the members that are present, so that a login which this
+/// Returns the kind of an entry. The members that are present decide it, so that a login which this
 /// release cannot use is never copied whole, as a token is.
 pub(super) fn kind(members: &Map<String, Value>) -> StoredKind {
     let has = |names: [&str; 2]| names.iter().all(|name| members.contains_key(*name));

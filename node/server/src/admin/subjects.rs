@@ -116,7 +116,7 @@ pub struct ServiceAccount {
     pub service: String,
     /// `sub` of its tokens.
     pub sub: String,
-    /// True if its tokens have the user's id at the provider, as `sub` or beside it.
+    /// True if its tokens have the user's id at the provider, as `sub` or `provider_sub`.
     pub gets_provider_id: bool,
 }
 
