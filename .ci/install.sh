@@ -13,8 +13,9 @@
 # - python: .venv with the pinned packages of node/tests/third-party/python
 # - schemathesis: target/schemathesis with the tester of node/docs/openapi.yaml, for `make test-long`
 # - previous-release: the program of the previous release in target/previous, for `make test-long`
-# - vault, minio, envoy, go: Vault, MinIO and Go from conda-forge in target, and Envoy in .venv.
-#   Only `make interop` needs them
+# - vault, minio, envoy: Vault and MinIO from conda-forge in target, and Envoy in .venv. Only `make interop` needs them
+# - java: a JDK 17 or later, and Maven
+# - go: target/go, which is the machine's Go if that is new enough, and otherwise a pinned release
 # - javascript: node_modules with the locked packages of node/tests/third-party/js and of the TypeScript SDK,
 #   which is compiled
 set -euo pipefail
@@ -22,7 +23,12 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 readonly PYTHON_DIR=node/tests/third-party/python
 readonly JAVASCRIPT_DIRS=(node/tests/third-party/js node/sdk/typescript)
-readonly GO=1.26.3
+readonly JAVA_MIN=17
+readonly GO_MIN=1.26 GO=1.26.8
+declare -rA GO_SHA256=(
+    [amd64]=30c2b1bf7dcc88d3eb0a1364e47ddd9128edb3110a30e8a0ef61cd5856b31de7
+    [arm64]=02b36b6787b3ac767668f630e2998df45a3b1f9ffee08d1bf3ef6487cd658d99
+)
 readonly VAULT=2.0.1
 readonly MINIO=(minio-server==2025.01.20.14.49.07 minio-client==2025.08.13.08.35.41)
 # Ends the wait for an apt that hangs.
@@ -225,9 +231,66 @@ install_from_conda() {
     conda_create "$PWD/$folder" "$@"
 }
 
+install_java() {
+    local missing=()
+    [[ $(javac -version 2>&1) =~ javac\ ([0-9]+) ]] && ((BASH_REMATCH[1] >= JAVA_MIN)) || missing+=(default-jdk-headless)
+    command -v mvn >/dev/null || missing+=(maven)
+    apt_install "${missing[@]}"
+}
+
+# Succeeds if a program is a Go that can build the modules of this repository.
+is_current_go() {
+    local version
+    version=$(GOTOOLCHAIN=local "$1" env GOVERSION 2>/dev/null) &&
+        printf '%s\n' "go$GO_MIN" "$version" | sort --check=quiet --version-sort
+}
+
+# Debian's Go is too old. The Go project publishes each release as a module too, which comes through the same proxy as
+# the other modules.
+download_go() {
+    local architecture module proxy=${GOPROXY:-https://proxy.golang.org} download=target/go-download
+    case $(uname -sm) in
+        'Linux x86_64') architecture=amd64 ;;
+        'Linux aarch64') architecture=arm64 ;;
+        *)
+            say "found no Go $GO_MIN or later, and none is pinned for $(uname -sm): put one on PATH"
+            return 1
+            ;;
+    esac
+    local missing=()
+    command -v curl >/dev/null || missing+=(curl ca-certificates)
+    command -v unzip >/dev/null || missing+=(unzip)
+    apt_install "${missing[@]}"
+
+    say "Go $GO in target/go"
+    module=v0.0.1-go$GO.linux-$architecture
+    rm -rf "$download"
+    mkdir "$download"
+    curl --fail --silent --show-error --location --retry 3 --output "$download/go.zip" \
+        "${proxy%%[,|]*}/golang.org/toolchain/@v/$module.zip"
+    if ! sha256sum --check --status <<<"${GO_SHA256[$architecture]}  $download/go.zip"; then
+        say "$download/go.zip does not have the SHA-256 ${GO_SHA256[$architecture]}: check GOPROXY, or put Go on PATH"
+        return 1
+    fi
+    unzip -q "$download/go.zip" -d "$download"
+    # A module has no modes, and cannot contain the `go.mod` of another module under that name.
+    local root=$download/golang.org/toolchain@$module
+    chmod -R +x "$root/bin" "$root/pkg/tool"
+    find "$root" -name _go.mod -execdir cp _go.mod go.mod \;
+    # The folder gets its name last, so that an interrupted run does not look complete.
+    mv "$root" target/go
+    rm -rf "$download"
+}
+
 install_go() {
-    install_from_conda target/go "go-nocgo==$GO"
-    target/go/bin/go -C node/tests/third-party/go mod download
+    is_current_go target/go/bin/go && return
+    mkdir -p target
+    rm -rf target/go
+    if is_current_go go; then
+        ln -s "$(GOTOOLCHAIN=local go env GOROOT)" target/go
+    else
+        download_go
+    fi
 }
 
 install_envoy() {
@@ -271,6 +334,7 @@ for what in "$@"; do
         vault) install_from_conda target/conda "vault==$VAULT" ;;
         minio) install_from_conda target/minio "${MINIO[@]}" ;;
         envoy) install_envoy ;;
+        java) install_java ;;
         go) install_go ;;
         javascript) install_javascript ;;
         *)
