@@ -8,6 +8,8 @@ changes only with the cases. It needs the package `cryptography`.
 A case is a list of steps in the order in which they happen, at `at` (by default `now` of the file):
 
 - `keys`: this JWK set of the issuer is fetched. If it has no usable key, the library keeps the previous one.
+  With `list_keys`, that set is fetched with it from `status_list_jwks_uri`, and only its keys verify lists. If either
+  set has no usable key, the library keeps both previous ones. Without `list_keys`, the first set verifies lists too.
 - `list`: this status list is fetched. If it is not acceptable, the library keeps the previous one.
 - `event`: the feed of the first issuer sends this.
 - `in_service`: the first issuer answers at `/in-service` that it serves (true), or that it does not, or is silent.
@@ -191,6 +193,11 @@ KEYS = {
     "for encryption": [REGION.published() | {"use": "enc"}, LISTS.published()],
     "without an algorithm": [REGION.jwk | {"kid": REGION.kid}, LISTS.published()],
     "none": [],
+    "of tokens": [REGION.published(), EDWARDS.published()],
+    "of lists": [LISTS.published()],
+    "of lists, with an unreadable key": [{"kid": []}, 7, LISTS.published()],
+    "of lists, after a rotation": [STRANGER.published()],
+    "of lists, under the id of a token key": [LISTS.published() | {"kid": REGION.kid}],
 }
 
 STATUS_LISTS = {
@@ -222,6 +229,7 @@ STATUS_LISTS = {
     "without a ttl": status_list(ttl=None),
     "with more behind": status_list(lst=base64url(zlib.compress(bytes(8)) + b"\0")),
     "forged": status_list(),
+    "of a token key": status_list(marked=(), key=REGION),
 }
 forged = STATUS_LISTS["forged"]
 forged["text"] = forged["text"][: forged["text"].rindex(".")] + "." + base64url(bytes(64))
@@ -844,6 +852,61 @@ def other_libraries():
     case("claims without a status", state("malformed", changes={"status": None}))
 
 
+def key_sets():
+    """The keys of status lists have a set of their own."""
+    text, listed = token(), {"list": "list"}
+    separate = {"keys": "of tokens", "list_keys": "of lists"}
+    valid, away = ask("valid", text), ask("unavailable", text, due=EU + LIST)
+    revoked = ask("revoked", token(status=status(9)), said=REVOKED)
+
+    def separated(name, *steps, **config):
+        case(f"separate sets: {name}", *steps, known=(separate,), **config)
+
+    def unknown(key):
+        return ask("key_unknown", token(key), said=KEY_UNKNOWN, due=EU)
+
+    separated("each verifies what it is for", listed, valid, revoked)
+    separated("a token of a list key", listed, unknown(LISTS))
+    separated("a list of a token key", {"list": "of a token key"}, away)
+    separated("a list of a token key undoes no revocation", listed, {"list": "of a token key"}, revoked)
+    separated("a key that cannot be read", separate | {"list_keys": "of lists, with an unreadable key"}, listed, valid)
+    rotated = separate | {"list_keys": "of lists, after a rotation"}
+    separated("a list key is replaced", rotated, listed, away, {"list": "of an unknown key"}, valid)
+    same_id = separate | {"list_keys": "of lists, under the id of a token key"}
+    forged = ask("signature", token(LISTS, header={"kid": REGION.kid}), said=SIGNATURE)
+    separated("both have a key with one id", listed, valid, same_id, {"list": "of a token key"}, valid, revoked, forged)
+    no_list_keys = {"keys": "without the first key", "list_keys": "none"}
+    separated("an empty set for lists replaces neither", no_list_keys, listed, valid, unknown(LISTS))
+    separated("an empty set for tokens replaces neither", rotated | {"keys": "none"}, listed, valid)
+    long = token(exp=NOW + 172_800)
+    separated(
+        "both have one age",
+        {"list": "for two days"},
+        separate | {"list_keys": "none", "at": NOW + 299},
+        ask("unavailable", long, at=NOW + 300, due=EU),
+        separate | {"at": NOW + 300},
+        ask("valid", long, at=NOW + 300),
+    )
+    separated("a node with one set answers next", {"keys": "region"}, {"list": "of a token key"}, valid)
+    separated("the set for lists ends with a renewal without it", {"keys": "of tokens"}, listed, away)
+    both = {"keys": "region", "list_keys": "of lists"}
+    case("the first set still has the list keys", {"list": "of a token key"}, away, listed, valid, known=(both,))
+    case("a region separates its sets", ask("valid", token(LISTS)), separate, unknown(LISTS), valid)
+    served = {"iss": STAND_IN, "exq_home": "eu-central", "status": status(7, US + LIST)}
+    theirs = {"list": "of the stand-in", "issuer": STAND_IN}
+    separated(
+        "a stand-in has its own",
+        {"in_service": False},
+        rotated | {"issuer": STAND_IN},
+        theirs,
+        ask("unavailable", token(**served), due=US + LIST),
+        separate | {"issuer": STAND_IN},
+        theirs,
+        ask("valid", token(**served), home="eu-central"),
+        stand_ins=[STAND_IN],
+    )
+
+
 def main(path):
     for write in (
         requests_and_texts,
@@ -859,6 +922,7 @@ def main(path):
         stand_ins,
         feed,
         other_libraries,
+        key_sets,
     ):
         write()
     names = [case["name"] for case in CASES]
