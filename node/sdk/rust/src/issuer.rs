@@ -61,6 +61,9 @@ pub(crate) struct Issuer {
 #[derive(Default)]
 struct PublishedDocuments {
     keys: JwkSet,
+    /// Only these verify lists, so that whoever has stolen a key for tokens cannot undo
+    /// revocations. `None` for a node of 0.2.0, which has one set for both.
+    list_keys: Option<JwkSet>,
     keys_fetched: UnixTime,
     lists: HashMap<ListId, Arc<StatusList>>,
     /// The last version of each list that had `as_of`. A node that has just started omits it.
@@ -127,11 +130,15 @@ impl Issuer {
         now < fetched || now.since(fetched) >= KEYS_RENEWED_SECONDS
     }
 
-    /// Returns the key with a `kid`, and its algorithm.
+    /// Returns the key for tokens with a `kid`, and its algorithm.
     pub(crate) fn key(&self, kid: &str) -> Option<(PublicKey, VerifiableAlgorithm)> {
+        select(&self.read().keys, kid)
+    }
+
+    /// Returns the key for status lists with a `kid`, and its algorithm.
+    fn list_key(&self, kid: &str) -> Option<(PublicKey, VerifiableAlgorithm)> {
         let published = self.read();
-        let jwk = published.keys.select(Some(kid))?;
-        Some((jwk.key.clone(), jwk.declared?))
+        select(published.list_keys.as_ref().unwrap_or(&published.keys), kid)
     }
 
     /// Returns whether the issuer still publishes a key.
@@ -139,14 +146,22 @@ impl Issuer {
         self.read().keys.select(Some(kid)).is_some_and(|jwk| jwk.key == *key)
     }
 
-    /// Replaces the keys by those of a JWK set that was requested at `now`.
+    /// Replaces the keys by those of the JWK sets for tokens and for lists that were requested at
+    /// `now`. Without a set for lists, the first one serves both purposes.
     ///
     /// # Errors
-    /// The text is not a JWK set, or has no usable key. The issuer keeps its keys.
-    pub(crate) fn take_keys(&self, text: &[u8], now: UnixTime) -> Result<(), JwkSetError> {
+    /// A text is not a JWK set, or has no usable key. The issuer keeps both of its sets.
+    pub(crate) fn take_keys(
+        &self,
+        text: &[u8],
+        list_text: Option<&[u8]>,
+        now: UnixTime,
+    ) -> Result<(), JwkSetError> {
         let keys = JwkSet::parse(text)?;
+        let list_keys = list_text.map(JwkSet::parse).transpose()?;
         let mut published = self.write();
         published.keys = keys;
+        published.list_keys = list_keys;
         published.keys_fetched = now;
         Ok(())
     }
@@ -170,7 +185,7 @@ impl Issuer {
             return Err(ListError::Other);
         }
         let (key, algorithm) =
-            jws.kid().and_then(|kid| self.key(kid)).ok_or(ListError::KeyUnknown)?;
+            jws.kid().and_then(|kid| self.list_key(kid)).ok_or(ListError::KeyUnknown)?;
         jws.verify(&key, algorithm)?;
         let new = Arc::new(StatusList::read(jws.payload(), now)?);
         if new.expires <= now {
@@ -274,6 +289,11 @@ impl Issuer {
     fn write(&self) -> RwLockWriteGuard<'_, PublishedDocuments> {
         self.published.write().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn select(keys: &JwkSet, kid: &str) -> Option<(PublicKey, VerifiableAlgorithm)> {
+    let jwk = keys.select(Some(kid))?;
+    Some((jwk.key.clone(), jwk.declared?))
 }
 
 impl StatusList {

@@ -58,10 +58,16 @@ pub struct TestRegion {
 pub(crate) struct Documents {
     issuer: String,
     seed: String,
-    key: Ed25519KeyPair,
-    public: PublicKey,
+    token_key: Key,
+    list_key: Key,
     list: ListId,
     state: Mutex<State>,
+}
+
+/// A signing key.
+struct Key {
+    pair: Ed25519KeyPair,
+    public: PublicKey,
 }
 
 #[derive(Default)]
@@ -121,7 +127,7 @@ impl TestRegion {
             "status": status.to_claim(issuer),
         }));
         payload.extend(members(claims));
-        self.documents.sign(&self.config.typ, &payload.into())
+        self.documents.token_key.sign(&self.config.typ, &payload.into())
     }
 
     /// Revokes a token. The verifier learns of it at once.
@@ -161,32 +167,31 @@ impl TestRegion {
 impl Documents {
     fn new(issuer: &str, seed: u64) -> Self {
         let seed = format!("{issuer} {seed}");
-        let secret = sha256(seed.as_bytes());
-        let key = Ed25519KeyPair::from_seed_unchecked(&secret).unwrap();
-        let public = key.public_key().as_ref().try_into().unwrap();
         Self {
             issuer: issuer.to_owned(),
+            token_key: Key::new(&seed),
+            list_key: Key::new(&format!("{seed} lists")),
             seed,
-            public: PublicKey::ed25519(public).unwrap(),
-            key,
             list: ListId::new(1),
             state: Mutex::default(),
         }
     }
 
     pub(crate) fn get(&self, url: &str) -> Option<String> {
-        let Self { issuer, public, .. } = self;
+        let issuer = &self.issuer;
         match url.strip_prefix(issuer.as_str())? {
             "/.well-known/openid-configuration" => {
                 let at = |path: &str| format!("{issuer}/{path}");
                 let metadata = json!({
                     "issuer": issuer,
                     "jwks_uri": at("jwks"),
+                    "status_list_jwks_uri": at("jwks/status-lists"),
                     "revocation_feed_endpoint": at("revocations"),
                 });
                 Some(metadata.to_string())
             }
-            "/jwks" => Some(json!({ "keys": [public.to_jwk(Algorithm::EdDsa)] }).to_string()),
+            "/jwks" => Some(self.token_key.jwk_set()),
+            "/jwks/status-lists" => Some(self.list_key.jwk_set()),
             _ => (url == uri(issuer, self.list)).then(|| self.status_list()),
         }
     }
@@ -202,18 +207,30 @@ impl Documents {
             as_of: Some(state.cut_off.unwrap_or(now)),
         };
         let payload = publication.payload(&StatusArray::from_marks(&state.revoked)).unwrap();
-        self.sign(TYP_STATUS_LIST, &payload)
+        self.list_key.sign(TYP_STATUS_LIST, &payload)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Key {
+    fn new(seed: &str) -> Self {
+        let pair = Ed25519KeyPair::from_seed_unchecked(&sha256(seed.as_bytes())).unwrap();
+        let public = pair.public_key().as_ref().try_into().unwrap();
+        Self { public: PublicKey::ed25519(public).unwrap(), pair }
+    }
+
+    fn jwk_set(&self) -> String {
+        json!({ "keys": [self.public.to_jwk(Algorithm::EdDsa)] }).to_string()
     }
 
     fn sign(&self, typ: &str, payload: &Value) -> String {
         let kid = self.public.thumbprint();
         let input = SigningInput::new(Algorithm::EdDsa, typ, &kid, payload).unwrap();
-        let signature = self.key.sign(input.as_bytes());
+        let signature = self.pair.sign(input.as_bytes());
         input.with_signature(signature.as_ref()).as_str().to_owned()
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

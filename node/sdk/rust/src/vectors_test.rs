@@ -52,7 +52,9 @@ fn take(service: &Service, vectors: &Value, step: &Value, now: UnixTime) {
     let named = step["issuer"].as_str().unwrap_or(vectors["config"]["issuer"].as_str().unwrap());
     let issuer = service.issuers.iter().find(|issuer| issuer.issuer == named).unwrap();
     if let Some(name) = step["keys"].as_str() {
-        issuer.take_keys(vectors["keys"][name].to_string().as_bytes(), now).ok();
+        let set = |name: &str| vectors["keys"][name].to_string().into_bytes();
+        let list_keys = step["list_keys"].as_str().map(set);
+        issuer.take_keys(&set(name), list_keys.as_deref(), now).ok();
     } else if let Some(name) = step["list"].as_str() {
         let list = &vectors["lists"][name];
         let id = list["uri"].as_str().unwrap().rsplit('/').next().and_then(ListId::from_hex);

@@ -8,12 +8,13 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
+use bytes::Bytes;
 use exequatur_core::time::UnixTime;
 use exequatur_verify::{
     jose::{JwkSetError, parse_object},
     status_list::ListId,
 };
-use http::{HeaderMap, HeaderName, Method, Uri, header};
+use http::{HeaderMap, HeaderName, Method, StatusCode, Uri, header};
 use serde_json::{Map, Value};
 use tokio::{
     sync::watch,
@@ -31,6 +32,8 @@ use crate::{
 };
 
 const PROOF: HeaderName = HeaderName::from_static("dpop");
+/// The member of the metadata with the address of the keys of status lists.
+const LIST_KEYS: &str = "status_list_jwks_uri";
 const DOCUMENT_BYTES_MAX: usize = 256 * 1024;
 /// The maximum size of a status list: `ARRAY_BYTES_MAX`, encoded twice.
 const LIST_BYTES_MAX: usize = 2_500_000;
@@ -251,12 +254,33 @@ impl VerifierState {
         Ok(())
     }
 
+    /// Fetches the keys for tokens and those for lists.
     async fn fetch_keys(&self, issuer: &Issuer) -> Result<(), RenewError> {
-        let url = self.address(issuer, "jwks_uri").await?;
+        let metadata = self.metadata(issuer).await?;
         let requested = now();
-        let keys = self.fetcher.get(&url, DOCUMENT_BYTES_MAX).await?;
-        issuer.take_keys(&keys, requested)?;
+        let url = address(issuer, &metadata, "jwks_uri")?;
+        let keys = self.fetcher.get(url, DOCUMENT_BYTES_MAX).await?;
+        let list_keys = self.fetch_list_keys(issuer, &metadata).await?;
+        issuer.take_keys(&keys, list_keys.as_deref(), requested)?;
         Ok(())
+    }
+
+    /// Returns the JWK set for lists, or `None` for a node of 0.2.0, which has one set for tokens
+    /// and lists.
+    async fn fetch_list_keys(
+        &self,
+        issuer: &Issuer,
+        metadata: &Map<String, Value>,
+    ) -> Result<Option<Bytes>, RenewError> {
+        if !metadata.contains_key(LIST_KEYS) {
+            return Ok(None);
+        }
+        let url = address(issuer, metadata, LIST_KEYS)?;
+        match self.fetcher.get(url, DOCUMENT_BYTES_MAX).await {
+            // During an update, a node of 0.2.0 may answer for the node that has sent the metadata.
+            Err(FetchError::Status(StatusCode::NOT_FOUND)) => Ok(None),
+            fetched => Ok(Some(fetched?)),
+        }
     }
 
     async fn fetch_list(&self, issuer: &Issuer, list: ListId) -> Result<(), RenewError> {
@@ -282,20 +306,15 @@ impl VerifierState {
         }
     }
 
-    /// Returns an address from the metadata of an issuer (RFC 8414). It must begin with the issuer.
-    async fn address(&self, issuer: &Issuer, endpoint: &'static str) -> Result<String, RenewError> {
+    /// Fetches the metadata of an issuer (RFC 8414).
+    async fn metadata(&self, issuer: &Issuer) -> Result<Map<String, Value>, RenewError> {
         let url = format!("{}/.well-known/openid-configuration", issuer.issuer);
         let metadata = self.fetcher.get(&url, DOCUMENT_BYTES_MAX).await?;
         let metadata = parse_object(&metadata).map_err(|_| FetchError::Malformed)?;
-        let text = |name: &str| metadata.get(name).and_then(Value::as_str);
-        if text("issuer") != Some(issuer.issuer.as_str()) {
+        if metadata.get("issuer").and_then(Value::as_str) != Some(issuer.issuer.as_str()) {
             return Err(RenewError::Issuer);
         }
-        let is_below = |url: &&str| {
-            url.strip_prefix(issuer.issuer.as_str()).is_some_and(|path| path.starts_with('/'))
-        };
-        let url = text(endpoint).filter(is_below).ok_or(RenewError::Elsewhere(endpoint))?;
-        Ok(url.to_owned())
+        Ok(metadata)
     }
 
     /// Follows the feed of the first issuer, and connects again whenever it ends.
@@ -316,14 +335,28 @@ impl VerifierState {
         let (Some(issuer), Some(credentials)) = (self.service.issuers.first(), &self.feed) else {
             return Ok(());
         };
-        let url = self.address(issuer, "revocation_feed_endpoint").await?;
-        let mut events = self.fetcher.follow(&url, credentials, last.as_deref()).await?;
+        let metadata = self.metadata(issuer).await?;
+        let url = address(issuer, &metadata, "revocation_feed_endpoint")?;
+        let mut events = self.fetcher.follow(url, credentials, last.as_deref()).await?;
         while let Some(event) = events.next().await? {
             issuer.take_event(&event.name, &event.data, now());
             *last = Some(event.id);
         }
         Ok(())
     }
+}
+
+/// Returns an address from the metadata of an issuer. It must begin with the issuer.
+fn address<'a>(
+    issuer: &Issuer,
+    metadata: &'a Map<String, Value>,
+    endpoint: &'static str,
+) -> Result<&'a str, RenewError> {
+    let is_below = |url: &&str| {
+        url.strip_prefix(issuer.issuer.as_str()).is_some_and(|path| path.starts_with('/'))
+    };
+    let url = metadata.get(endpoint).and_then(Value::as_str);
+    url.filter(is_below).ok_or(RenewError::Elsewhere(endpoint))
 }
 
 /// Waits until a renewal is finished, but not after the deadline.

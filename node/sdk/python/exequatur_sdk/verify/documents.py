@@ -46,6 +46,22 @@ class PublishedKey(NamedTuple):
         return cls(string(jwk["kid"]), jwk, modern(string(jwk["alg"])), public_key(jwk))
 
 
+def _usable_keys(text: bytes, previous: dict[str, PublishedKey], signed: str) -> dict[str, PublishedKey]:
+    """Returns the keys of a JWK set by their ids. Raises ValueError if none is usable."""
+    keys = {}
+    for jwk in json.loads(text)["keys"]:
+        try:
+            known = previous.get(jwk["kid"])
+            # Tokens stay verified as long as their key is the same object.
+            key = known if known and known.jwk == jwk else PublishedKey.read(jwk)
+        except (AttributeError, KeyError, TypeError, ValueError):
+            continue  # RFC 7517 section 5
+        keys[key.kid] = key
+    if not keys:
+        raise ValueError(f"the issuer publishes no key that can verify {signed}")
+    return keys
+
+
 class StatusList:
     """One version of a status list."""
 
@@ -86,6 +102,8 @@ class Issuer:
             if not separator:
                 raise ValueError(f"`{issuer}` is not the issuer of a stand-in: it has no `/for/`")
         self.keys: dict[str, PublishedKey] = {}
+        # Only these verify lists, so that whoever has stolen a key for tokens cannot undo revocations.
+        self.list_keys: dict[str, PublishedKey] = {}
         self.keys_fetched = 0
         self.lists: dict[str, StatusList] = {}
         # The last version of each list that had `as_of`. A node that has just started omits it.
@@ -110,20 +128,15 @@ class Issuer:
         """Returns whether the keys should be fetched again."""
         return not 0 <= now - self.keys_fetched < KEYS_RENEWED_SECONDS
 
-    def take_keys(self, text: bytes, now: int) -> None:
-        """Replaces the keys by those of a JWK set that was requested at `now`. Raises ValueError if none is usable."""
-        keys = {}
-        for jwk in json.loads(text)["keys"]:
-            try:
-                known = self.keys.get(jwk["kid"])
-                # Tokens stay verified as long as their key is the same object.
-                key = known if known and known.jwk == jwk else PublishedKey.read(jwk)
-            except (AttributeError, KeyError, TypeError, ValueError):
-                continue  # RFC 7517 section 5
-            keys[key.kid] = key
-        if not keys:
-            raise ValueError("the issuer publishes no key that can verify a token")
-        self.keys, self.keys_fetched = keys, now
+    def take_keys(self, text: bytes, list_text: bytes | None, now: int) -> None:
+        """Replaces the keys by those of the JWK sets for tokens and for lists that were requested at `now`.
+
+        Without a set for lists, the first one serves both purposes. Raises ValueError, and replaces neither set, if
+        one has no usable key.
+        """
+        keys = _usable_keys(text, self.keys, "a token")
+        list_keys = keys if list_text is None else _usable_keys(list_text, self.list_keys, "a status list")
+        self.keys, self.list_keys, self.keys_fetched = keys, list_keys, now
 
     def take_list(self, uri: str, text: str, now: int) -> None:
         """Replaces a status list. Raises ValueError if the new version is not acceptable."""
@@ -131,7 +144,7 @@ class Issuer:
         claims = signed.claims
         if signed.typ != "statuslist+jwt" or claims.get("iss") != self.publisher or claims.get("sub") != uri:
             raise ValueError("not the status list of this address")
-        known = self.keys.get(signed.parameter("kid"))
+        known = self.list_keys.get(signed.parameter("kid"))
         if known is None:
             raise KeyUnknown("the status list is signed with an unknown key")
         if modern(signed.parameter("alg")) != known.algorithm or not signed.is_signed_with(known.key):

@@ -17,6 +17,21 @@ from .http import Event
 from .verifier import Verifier
 
 
+class _Key:
+    """A signing key, made from 32 bytes."""
+
+    def __init__(self, seed: bytes):
+        self._private = Ed25519PrivateKey.from_private_bytes(seed)
+        x = encode(self._private.public_key().public_bytes_raw())
+        self._kid = hash_sha256(f'{{"crv":"Ed25519","kty":"OKP","x":"{x}"}}'.encode())
+        self.jwk = {"kty": "OKP", "crv": "Ed25519", "x": x, "kid": self._kid, "alg": "EdDSA", "use": "sig"}
+
+    def sign(self, typ: str, claims: dict[str, Any]) -> str:
+        header = {"alg": "EdDSA", "kid": self._kid, "typ": typ}
+        signed = ".".join(encode(json.dumps(part).encode()) for part in (header, claims))
+        return f"{signed}.{encode(self._private.sign(signed.encode()))}"
+
+
 class TestRegion:
     """Issues tokens that only its own verifiers accept. The same seed gives the same keys, ids and indexes."""
 
@@ -25,10 +40,8 @@ class TestRegion:
     def __init__(self, issuer: str = "https://region.test", audience: str = "https://service.test", seed: int = 0):
         self.issuer, self.audience = issuer, audience
         self._seed = hashlib.sha256(f"{issuer} {seed}".encode()).digest()
-        self._key = Ed25519PrivateKey.from_private_bytes(self._seed)
-        x = encode(self._key.public_key().public_bytes_raw())
-        self._kid = hash_sha256(f'{{"crv":"Ed25519","kty":"OKP","x":"{x}"}}'.encode())
-        self._jwk = {"kty": "OKP", "crv": "Ed25519", "x": x, "kid": self._kid, "alg": "EdDSA", "use": "sig"}
+        self._key = _Key(self._seed)
+        self._list_key = _Key(hashlib.sha256(self._seed + b"lists").digest())
         self._list = f"{issuer}/statuslists/{self._seed[:8].hex()}"
         self._array = bytearray(LIST_SIZE // 8)
         self._issued = 0
@@ -58,7 +71,7 @@ class TestRegion:
             "scope": scope,
             "status": {"status_list": {"idx": index, "uri": self._list}},
         }
-        return self._sign("at+jwt", made | claims)
+        return self._key.sign("at+jwt", made | claims)
 
     def revoke(self, token: str) -> None:
         """Revokes a token. The verifiers of this region learn it at once."""
@@ -84,9 +97,11 @@ class TestRegion:
             f"{self.issuer}/.well-known/openid-configuration": {
                 "issuer": self.issuer,
                 "jwks_uri": f"{self.issuer}/jwks",
+                "status_list_jwks_uri": f"{self.issuer}/jwks/status-lists",
                 "revocation_feed_endpoint": f"{self.issuer}/revocations",
             },
-            f"{self.issuer}/jwks": {"keys": [self._jwk]},
+            f"{self.issuer}/jwks": {"keys": [self._key.jwk]},
+            f"{self.issuer}/jwks/status-lists": {"keys": [self._list_key.jwk]},
         }
         if url not in documents:
             raise OSError(f"{url} does not exist")
@@ -112,9 +127,4 @@ class TestRegion:
             "as_of": now if self._cut_off_since is None else self._cut_off_since,
             "status_list": {"bits": 1, "lst": lst},
         }
-        return self._sign("statuslist+jwt", claims)
-
-    def _sign(self, typ: str, claims: dict[str, Any]) -> str:
-        header = {"alg": "EdDSA", "kid": self._kid, "typ": typ}
-        signed = ".".join(encode(json.dumps(part).encode()) for part in (header, claims))
-        return f"{signed}.{encode(self._key.sign(signed.encode()))}"
+        return self._list_key.sign("statuslist+jwt", claims)

@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 from typing import Any
+from urllib.error import HTTPError
 
 from .._http import require_secure
 from .answers import Access, Refusal
@@ -157,8 +158,19 @@ class Verifier:
         renewal.done.set()
 
     def _fetch_keys(self, issuer: Issuer) -> None:
-        url, requested = self._address(issuer, "jwks_uri"), int(time.time())
-        issuer.take_keys(self._http.get(url), requested)
+        """Fetches the keys for tokens and those for lists. A node of 0.2.0 has one set for both."""
+        metadata, requested = self._metadata(issuer), int(time.time())
+        keys = self._http.get(_address(metadata, "jwks_uri"))
+        list_keys = None
+        if "status_list_jwks_uri" in metadata:
+            try:
+                list_keys = self._http.get(_address(metadata, "status_list_jwks_uri"))
+            except HTTPError as error:
+                # During an update, a node of 0.2.0 may answer for the node that has sent the metadata.
+                if error.code != 404:
+                    raise
+                error.close()
+        issuer.take_keys(keys, list_keys, requested)
 
     def _fetch_list(self, issuer: Issuer, uri: str) -> None:
         known = issuer.lists.get(uri)
@@ -174,15 +186,12 @@ class Verifier:
                 self._renewal(Due(issuer)).done.wait()
                 issuer.take_list(uri, text, int(time.time()))
 
-    def _address(self, issuer: Issuer, endpoint: str) -> str:
-        """Returns an address from the metadata of an issuer (RFC 8414). It must begin with the issuer."""
+    def _metadata(self, issuer: Issuer) -> dict[str, Any]:
+        """Fetches the metadata of an issuer (RFC 8414)."""
         metadata = json.loads(self._http.get(f"{issuer.issuer}/.well-known/openid-configuration"))
         if metadata["issuer"] != issuer.issuer:
             raise ValueError("its metadata names another issuer: configure the issuer exactly as it names itself")
-        url = metadata[endpoint]
-        if not url.startswith(f"{issuer.issuer}/"):
-            raise ValueError(f"`{endpoint}` of its metadata does not begin with the issuer")
-        return url
+        return metadata
 
     def _follow_feed(self, client: str, secret: str) -> None:
         """Follows the feed, if no thread does. After a fork, the child has none."""
@@ -197,7 +206,7 @@ class Verifier:
         last_id, pause = None, 1
         while True:
             try:
-                url = self._address(self._home, "revocation_feed_endpoint")
+                url = _address(self._metadata(self._home), "revocation_feed_endpoint")
                 for event in self._http.events(url, client, secret, last_id):
                     self._home.take_event(event.name, event.data, int(time.time()))
                     last_id, pause = event.id, 1
@@ -205,3 +214,11 @@ class Verifier:
                 _log.warning("the feed of %s is interrupted: %s", self._home.issuer, error)
             time.sleep(pause)
             pause = min(2 * pause, FEED_PAUSE_MAX_SECONDS)
+
+
+def _address(metadata: dict[str, Any], endpoint: str) -> str:
+    """Returns an address from the metadata of an issuer. It must begin with the issuer."""
+    url = metadata[endpoint]
+    if not isinstance(url, str) or not url.startswith(f"{metadata['issuer']}/"):
+        raise ValueError(f"`{endpoint}` of its metadata does not begin with the issuer")
+    return url

@@ -11,6 +11,9 @@ from exequatur_sdk.verify.http import Http, parse_events
 
 from tests.verify.server import FEED, Server
 
+METADATA = "/.well-known/openid-configuration"
+LIST_KEYS = "/jwks/status-lists"
+
 
 def event(name, number, **data):
     return f": a comment\nevent: {name}\nid: a-{number}\ndata: {json.dumps(data)}\n\n"
@@ -62,9 +65,10 @@ class Connections(unittest.TestCase):
         self.enterContext(mock.patch("time.time", return_value=1_782_000_000))
         home, other = Server(self), Server(self)
         stand_in = f"{other.url}/for/eu"
-        metadata = json.dumps({"issuer": stand_in, "jwks_uri": f"{stand_in}/jwks"}).encode()
+        metadata = other.region.get(other.url + METADATA).replace(other.url.encode(), stand_in.encode())
         other.answers["/for/eu/.well-known/openid-configuration"] = 200, {}, metadata
-        other.answers["/for/eu/jwks"] = 200, {}, other.region.get(f"{other.url}/jwks")
+        for path in "/jwks", LIST_KEYS:
+            other.answers[f"/for/eu{path}"] = 200, {}, other.region.get(other.url + path)
         token = other.region.token(iss=stand_in, exq_home="eu")
 
         def answer(issuer):
@@ -78,6 +82,28 @@ class Connections(unittest.TestCase):
             home.answers["/in-service"] = status, {}, b""
             self.assertEqual(answer(home.url), expected, status)
         self.assertEqual(answer("http://127.0.0.1:1"), "eu")
+
+    def test_only_a_node_without_a_set_for_lists_has_its_lists_verified_with_the_keys_of_tokens(self):
+        self.enterContext(mock.patch("exequatur_sdk.verify.verifier.WAIT_SECONDS", 60))
+        self.enterContext(mock.patch("exequatur_sdk.verify.verifier._log"))
+        server = Server(self)
+        region = server.region
+        keys = [key for path in ("/jwks", LIST_KEYS) for key in json.loads(region.get(server.url + path))["keys"]]
+        server.answers["/jwks"] = 200, {}, json.dumps({"keys": keys}).encode()
+
+        def answer():
+            request = Request("GET", "/", {"Authorization": f"Bearer {region.token()}"})
+            try:
+                return Verifier(region.issuer, region.audience).verify(request).subject
+            except Refusal as refused:
+                return refused.reason
+
+        for status, expected in {404: "alice", 403: "unavailable", 503: "unavailable", 200: "unavailable"}.items():
+            server.answers[LIST_KEYS] = status, {}, b""
+            self.assertEqual(answer(), expected, status)
+        earlier = {"issuer": server.url, "jwks_uri": f"{server.url}/jwks"}
+        server.answers[METADATA] = 200, {}, json.dumps(earlier).encode()
+        self.assertEqual(answer(), "alice")
 
     def test_redirects_and_documents_that_are_too_long_are_refused(self):
         server = Server(self)

@@ -46,9 +46,14 @@ def answer(service, step, now):
     }
 
 
+def key_set(name):
+    return json.dumps(VECTORS["keys"][name]).encode()
+
+
 def take(issuer, step, now):
     if "keys" in step:
-        issuer.take_keys(json.dumps(VECTORS["keys"][step["keys"]]).encode(), now)
+        list_keys = key_set(step["list_keys"]) if "list_keys" in step else None
+        issuer.take_keys(key_set(step["keys"]), list_keys, now)
     else:
         fetched = VECTORS["lists"][step["list"]]
         issuer.take_list(fetched["uri"], fetched["text"], now)

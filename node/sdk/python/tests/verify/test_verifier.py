@@ -9,7 +9,7 @@ from unittest import mock
 from exequatur_sdk.verify import Refusal, Request, Verifier, verifier
 from exequatur_sdk.verify.testing import TestRegion
 
-DOCUMENTS = ["/.well-known/openid-configuration", "/jwks"]
+DOCUMENTS = ["/.well-known/openid-configuration", "/jwks", "/jwks/status-lists"]
 
 
 def bearer(token):
@@ -52,8 +52,8 @@ class Verifying(unittest.TestCase):
         for _ in range(3):
             access = verifying.verify(bearer(region.token("orders:read")), "orders:read")
             self.assertEqual((access.subject, access.client, access.scopes), ("alice", "test-client", {"orders:read"}))
-        self.assertEqual(region.asked[:2], DOCUMENTS)
-        self.assertEqual(len(region.asked), 3)
+        self.assertEqual(region.asked[:3], DOCUMENTS)
+        self.assertEqual(len(region.asked), 4)
 
     def test_a_revoked_token_is_refused_and_a_region_that_is_cut_off_is_noticed(self):
         region = TestRegion(seed=7)
@@ -124,7 +124,7 @@ class Verifying(unittest.TestCase):
             stolen, following = TestRegion(), TestRegion(seed=1)
             verifying = stolen.verifier()
             verifying.verify(bearer(stolen.token()))
-            stolen._jwk = following._jwk
+            stolen._key.jwk = following._key.jwk
             for _ in range(gap, 300, gap):
                 clock.return_value += gap
                 with contextlib.suppress(Refusal):
@@ -173,6 +173,17 @@ class Verifying(unittest.TestCase):
             self.assert_refused("unavailable", region.verifier(), region.token())
         self.assertIn("`jwks_uri` of its metadata does not begin with the issuer", logs.output[0])
         self.assertEqual(region.asked, DOCUMENTS[:1])
+
+    def test_keys_of_lists_outside_of_the_issuer_are_never_fetched(self):
+        class Elsewhere(Network):
+            def get(self, url, bytes_max=0):
+                return super().get(url, bytes_max).replace(b"region.test/jwks/", b"evil.test/jwks/")
+
+        region = Elsewhere()
+        with self.assertLogs("exequatur_sdk.verify", "WARNING") as logs:
+            self.assert_refused("unavailable", region.verifier(), region.token())
+        self.assertIn("`status_list_jwks_uri` of its metadata does not begin with the issuer", logs.output[0])
+        self.assertEqual(region.asked, DOCUMENTS[:2])
 
     def test_one_verifier_serves_many_threads(self):
         region = Network()

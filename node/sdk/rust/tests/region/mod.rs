@@ -1,6 +1,7 @@
 //! A region on loopback: the documents of a [`TestRegion`], and a feed.
 
 use std::{
+    collections::HashMap,
     convert::Infallible,
     sync::{
         Arc, Mutex,
@@ -18,7 +19,7 @@ use axum::{
 use exequatur_sdk::{Config, testing::TestRegion};
 use exequatur_verify::jose::UnverifiedJws;
 use futures_util::stream::unfold;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::{
     net::TcpListener,
     sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
@@ -41,6 +42,8 @@ struct RegionDouble {
     region: TestRegion,
     keys_asked: AtomicU32,
     in_service: AtomicU16,
+    /// What paths are answered with, instead of the documents of `region`.
+    answers: Mutex<HashMap<&'static str, Result<String, StatusCode>>>,
     events: Mutex<Option<UnboundedReceiver<String>>>,
 }
 
@@ -54,6 +57,7 @@ impl Region {
             region: TestRegion::new(&Config::new(&issuer, AUDIENCE), 7).unwrap(),
             keys_asked: AtomicU32::new(0),
             in_service: AtomicU16::new(204),
+            answers: Mutex::default(),
             events: Mutex::new(Some(events)),
         });
         let routes = Router::new()
@@ -69,6 +73,17 @@ impl Region {
     /// Returns how often the keys were fetched.
     pub(crate) fn keys_asked(&self) -> u32 {
         self.state.keys_asked.load(Ordering::SeqCst)
+    }
+
+    /// Returns the JSON document that the region itself has at a path.
+    pub(crate) fn document(&self, path: &str) -> Value {
+        let text = self.state.region.document(&format!("{}{path}", self.issuer)).unwrap();
+        serde_json::from_str(&text).unwrap()
+    }
+
+    /// Sets the answer at a path.
+    pub(crate) fn answer(&self, path: &'static str, answer: Result<String, StatusCode>) {
+        self.state.answers.lock().unwrap().insert(path, answer);
     }
 
     /// Sets the status of `/in-service`.
@@ -99,6 +114,10 @@ pub(crate) fn revoked(token: &str) -> String {
 async fn document(State(state): State<Arc<RegionDouble>>, uri: Uri) -> Result<String, StatusCode> {
     if uri.path() == "/jwks" {
         state.keys_asked.fetch_add(1, Ordering::SeqCst);
+    }
+    let answer = state.answers.lock().unwrap().get(uri.path()).cloned();
+    if let Some(answer) = answer {
+        return answer;
     }
     let issuer = &state.issuer;
     let below = uri.path().strip_prefix(STAND_IN);

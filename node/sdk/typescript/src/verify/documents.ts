@@ -35,6 +35,29 @@ export interface PublishedKey {
   key: CryptoKey;
 }
 
+type Keys = Map<string, PublishedKey>;
+
+/** Returns the keys of a JWK set by their ids. Throws Unreadable if none is usable. */
+async function usableKeys(set: unknown, previous: Keys, signed: string): Promise<Keys> {
+  const jwks: unknown[] = isObject(set) && Array.isArray(set.keys) ? set.keys : [];
+  const read = await Promise.all(jwks.map((jwk) => readKey(jwk, previous).catch(() => undefined)));
+  const keys = read.filter((key) => key !== undefined);
+  if (keys.length === 0) throw new Unreadable(`the issuer publishes no key that can verify ${signed}`);
+  return new Map(keys.map((key) => [key.kid, key]));
+}
+
+async function readKey(jwk: unknown, previous: Keys): Promise<PublishedKey> {
+  const members = publicMembers(jwk);
+  const { kid, alg, use = 'sig' } = jwk as Claims;
+  const text = JSON.stringify(jwk);
+  const algorithm = older(string(alg));
+  if (use !== 'sig') throw new Unreadable('not a key for signatures');
+  // Tokens stay verified as long as their key is the same object.
+  const known = previous.get(string(kid));
+  if (known?.text === text) return known;
+  return { kid, text, algorithm, key: (await importJWK(members, algorithm)) as CryptoKey };
+}
+
 /** One version of a status list. */
 class StatusList {
   readonly fetched: number;
@@ -86,7 +109,9 @@ export class Issuer {
   readonly issuer: string;
   readonly publisher: string;
   readonly home?: string | undefined;
-  keys = new Map<string, PublishedKey>();
+  keys: Keys = new Map();
+  // Only these verify lists, so that whoever has stolen a key for tokens cannot undo revocations.
+  #listKeys: Keys = new Map();
   keysFetched = 0;
   lists = new Map<string, StatusList>();
   /** The last version of each list that had `as_of`. A node that has just started omits it. */
@@ -123,25 +148,17 @@ export class Issuer {
     return now < this.keysFetched || now - this.keysFetched >= KEYS_RENEWED_SECONDS;
   }
 
-  /** Replaces the keys by those of a JWK set that was requested at `now`. Throws Unreadable if none is usable. */
-  async takeKeys(set: unknown, now: number): Promise<void> {
-    const jwks: unknown[] = isObject(set) && Array.isArray(set.keys) ? set.keys : [];
-    const read = await Promise.all(jwks.map((jwk) => this.#readKey(jwk).catch(() => undefined)));
-    const keys = read.filter((key) => key !== undefined);
-    if (keys.length === 0) throw new Unreadable('the issuer publishes no key that can verify a token');
-    this.keys = new Map(keys.map((key) => [key.kid, key]));
+  /**
+   * Replaces the keys by those of the JWK sets for tokens and for lists that were requested at `now`.
+   *
+   * If `listSet` is undefined, the first set serves both purposes. Throws Unreadable, and replaces neither set, if one
+   * has no usable key.
+   */
+  async takeKeys(set: unknown, listSet: unknown, now: number): Promise<void> {
+    const keys = await usableKeys(set, this.keys, 'a token');
+    this.#listKeys = listSet === undefined ? keys : await usableKeys(listSet, this.#listKeys, 'a status list');
+    this.keys = keys;
     this.keysFetched = now;
-  }
-
-  async #readKey(jwk: unknown): Promise<PublishedKey> {
-    const members = publicMembers(jwk);
-    const { kid, alg, use = 'sig' } = jwk as Claims;
-    const [text, algorithm] = [JSON.stringify(jwk), older(string(alg))];
-    if (use !== 'sig') throw new Unreadable('not a key for signatures');
-    // Tokens stay verified as long as their key is the same object.
-    const known = this.keys.get(string(kid));
-    if (known?.text === text) return known;
-    return { kid, text, algorithm, key: (await importJWK(members, algorithm)) as CryptoKey };
   }
 
   /** Replaces a status list. Throws if the new version is not acceptable. */
@@ -151,7 +168,7 @@ export class Issuer {
     if (signed.typ !== 'statuslist+jwt' || iss !== this.publisher || sub !== uri) {
       throw new Unreadable('not the status list of this address');
     }
-    const key = this.keys.get(signed.parameter('kid'));
+    const key = this.#listKeys.get(signed.parameter('kid'));
     if (!key) throw new KeyUnknown('the status list is signed with an unknown key');
     if (signed.algorithm !== key.algorithm || !(await signed.isSignedWith(key.key))) {
       throw new Unreadable('the signature of the status list is invalid');

@@ -15,13 +15,32 @@ export interface TestRegionOptions {
   seed?: number;
 }
 
+/** A signing key, made from 32 bytes. */
+class Key {
+  readonly jwk: Claims;
+  readonly #private;
+
+  constructor(seed: Buffer) {
+    this.#private = createPrivateKey({ key: Buffer.concat([PKCS8_PREFIX, seed]), format: 'der', type: 'pkcs8' });
+    const { crv, kty, x } = createPublicKey(this.#private).export({ format: 'jwk' });
+    const kid = sha256(JSON.stringify({ crv, kty, x })).toString('base64url');
+    this.jwk = { crv, kty, x, kid, alg: 'EdDSA', use: 'sig' };
+  }
+
+  sign(typ: string, claims: Claims): string {
+    const parts = [{ alg: 'EdDSA', kid: this.jwk.kid, typ }, claims];
+    const signed = parts.map((part) => Buffer.from(JSON.stringify(part)).toString('base64url')).join('.');
+    return `${signed}.${sign(null, Buffer.from(signed), this.#private).toString('base64url')}`;
+  }
+}
+
 /** Issues tokens that only its own verifiers accept. The same seed gives the same keys, ids and indexes. */
 export class TestRegion {
   readonly issuer: string;
   readonly audience: string;
   readonly #seed: Buffer;
-  readonly #key;
-  readonly #jwk: Claims;
+  readonly #key: Key;
+  readonly #listKey: Key;
   readonly #list: string;
   readonly #marks = new Uint8Array(LIST_SIZE / 8);
   readonly #verifiers: Verifier[] = [];
@@ -32,10 +51,8 @@ export class TestRegion {
     this.issuer = issuer;
     this.audience = audience;
     this.#seed = sha256(`${issuer} ${seed}`);
-    this.#key = createPrivateKey({ key: Buffer.concat([PKCS8_PREFIX, this.#seed]), format: 'der', type: 'pkcs8' });
-    const { crv, kty, x } = createPublicKey(this.#key).export({ format: 'jwk' });
-    const kid = sha256(JSON.stringify({ crv, kty, x })).toString('base64url');
-    this.#jwk = { crv, kty, x, kid, alg: 'EdDSA', use: 'sig' };
+    this.#key = new Key(this.#seed);
+    this.#listKey = new Key(sha256(`${this.#seed.toString('hex')} lists`));
     this.#list = `${issuer}/statuslists/${this.#seed.toString('hex', 0, 8)}`;
   }
 
@@ -51,7 +68,7 @@ export class TestRegion {
     this.#issued += 1;
     const identity = sha256(`${this.#seed.toString('hex')} ${this.#issued}`);
     const iat = now();
-    return this.#sign('at+jwt', {
+    return this.#key.sign('at+jwt', {
       iss: this.issuer,
       sub: 'alice',
       aud: this.audience,
@@ -92,9 +109,11 @@ export class TestRegion {
       [`${this.issuer}/.well-known/openid-configuration`]: {
         issuer: this.issuer,
         jwks_uri: `${this.issuer}/jwks`,
+        status_list_jwks_uri: `${this.issuer}/jwks/status-lists`,
         revocation_feed_endpoint: `${this.issuer}/revocations`,
       },
-      [`${this.issuer}/jwks`]: { keys: [this.#jwk] },
+      [`${this.issuer}/jwks`]: { keys: [this.#key.jwk] },
+      [`${this.issuer}/jwks/status-lists`]: { keys: [this.#listKey.jwk] },
     };
     return documents[url] ? Response.json(documents[url]) : new Response(null, { status: 404 });
   };
@@ -105,7 +124,7 @@ export class TestRegion {
 
   #statusList(): string {
     const iat = now();
-    return this.#sign('statuslist+jwt', {
+    return this.#listKey.sign('statuslist+jwt', {
       iss: this.issuer,
       sub: this.#list,
       iat,
@@ -114,12 +133,6 @@ export class TestRegion {
       as_of: this.#cutOffSince ?? iat,
       status_list: { bits: 1, lst: deflateSync(this.#marks).toString('base64url') },
     });
-  }
-
-  #sign(typ: string, claims: Claims): string {
-    const parts = [{ alg: 'EdDSA', kid: this.#jwk.kid, typ }, claims];
-    const signed = parts.map((part) => Buffer.from(JSON.stringify(part)).toString('base64url')).join('.');
-    return `${signed}.${sign(null, Buffer.from(signed), this.#key).toString('base64url')}`;
   }
 }
 

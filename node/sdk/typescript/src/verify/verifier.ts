@@ -4,7 +4,7 @@ import type { Claims } from '../claims.js';
 import { type Fetch, requireSecure } from '../http.js';
 import { type Access, Refusal } from './answers.js';
 import { type Issuer, KeyUnknown, LIST_BYTES_MAX } from './documents.js';
-import { type Credentials, events, get, isInService } from './http.js';
+import { type Credentials, NotFound, events, get, isInService } from './http.js';
 import { type Due, type Options, type Request, Service, type Status, isAmong } from './service.js';
 
 // However many tokens name an unknown key, the keys are fetched once in this time.
@@ -134,10 +134,24 @@ export class Verifier {
     this.#service.home.takeAnswer(await isInService(this.#fetch, url), now());
   }
 
+  /** Fetches the keys for tokens and those for lists. */
   async #fetchKeys(issuer: Issuer): Promise<void> {
-    const url = await this.#address(issuer, 'jwks_uri');
+    const metadata = await this.#metadata(issuer);
     const requested = now();
-    await issuer.takeKeys(JSON.parse(await get(this.#fetch, url)), requested);
+    const keys = JSON.parse(await get(this.#fetch, address(metadata, 'jwks_uri')));
+    await issuer.takeKeys(keys, await this.#fetchListKeys(metadata), requested);
+  }
+
+  /** Returns the JWK set for lists, or undefined for a node of 0.2.0, which has one set for tokens and lists. */
+  async #fetchListKeys(metadata: Claims): Promise<unknown> {
+    if (metadata.status_list_jwks_uri === undefined) return undefined;
+    try {
+      return JSON.parse(await get(this.#fetch, address(metadata, 'status_list_jwks_uri')));
+    } catch (error) {
+      // During an update, a node of 0.2.0 may answer for the node that has sent the metadata.
+      if (error instanceof NotFound) return undefined;
+      throw error;
+    }
   }
 
   async #fetchList(issuer: Issuer, list: string): Promise<void> {
@@ -156,18 +170,14 @@ export class Verifier {
     }
   }
 
-  /** Returns an address from the metadata of an issuer (RFC 8414). It must begin with the issuer. */
-  async #address(issuer: Issuer, endpoint: string): Promise<string> {
+  /** Fetches the metadata of an issuer (RFC 8414). */
+  async #metadata(issuer: Issuer): Promise<Claims> {
     const text = await get(this.#fetch, `${issuer.issuer}/.well-known/openid-configuration`);
     const metadata: Claims = JSON.parse(text);
     if (metadata.issuer !== issuer.issuer) {
       throw new Error('its metadata names another issuer: configure the issuer exactly as it names itself');
     }
-    const url = String(metadata[endpoint]);
-    if (!url.startsWith(`${issuer.issuer}/`)) {
-      throw new Error(`\`${endpoint}\` of its metadata does not begin with the issuer`);
-    }
-    return url;
+    return metadata;
   }
 
   async #follow(feed: Credentials): Promise<void> {
@@ -177,7 +187,7 @@ export class Verifier {
     let pause = 1_000;
     while (!stop.aborted) {
       try {
-        const url = await this.#address(this.#home, 'revocation_feed_endpoint');
+        const url = address(await this.#metadata(this.#home), 'revocation_feed_endpoint');
         for await (const event of events(this.#fetch, url, feed, lastId, stop)) {
           this.#home.takeEvent(event.name, event.data, now());
           lastId = event.id;
@@ -191,6 +201,15 @@ export class Verifier {
       pause = Math.min(2 * pause, FEED_PAUSE_MAX_MS);
     }
   }
+}
+
+/** Returns an address from the metadata of an issuer. It must begin with the issuer. */
+function address(metadata: Claims, endpoint: string): string {
+  const url = String(metadata[endpoint]);
+  if (!url.startsWith(`${metadata.issuer}/`)) {
+    throw new Error(`\`${endpoint}\` of its metadata does not begin with the issuer`);
+  }
+  return url;
 }
 
 function now(): number {

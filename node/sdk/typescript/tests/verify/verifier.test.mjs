@@ -8,6 +8,8 @@ import { Refusal, Verifier } from '../../dist/verify/index.js';
 import { Service } from '../../dist/verify/service.js';
 import { TestRegion } from '../../dist/verify/testing.js';
 
+const DOCUMENTS = ['/.well-known/openid-configuration', '/jwks', '/jwks/status-lists'];
+
 const bearer = (token) => ({ method: 'GET', url: '/orders', headers: { authorization: `Bearer ${token}` } });
 const refusedAs = (reason) => (error) => error instanceof Refusal && error.reason === reason;
 const refuses = (verifier, token, reason) => assert.rejects(verifier.verify(bearer(token)), refusedAs(reason));
@@ -39,8 +41,8 @@ test('the first request fetches what is needed, and the next ones nothing', asyn
     const access = await verifying.verify(bearer(region.token('orders:read')), 'orders:read');
     assert.deepEqual([access.subject, access.client, [...access.scopes]], ['alice', 'test-client', ['orders:read']]);
   }
-  assert.deepEqual(asked.slice(0, 2), ['/.well-known/openid-configuration', '/jwks']);
-  assert.equal(asked.length, 3);
+  assert.deepEqual(asked.slice(0, 3), DOCUMENTS);
+  assert.equal(asked.length, 4);
 });
 
 test('a list is fetched once in its ttl', async (context) => {
@@ -103,7 +105,8 @@ test("the home region's answer decides about a stand-in's token", async () => {
     const fetch = async (url) => {
       // No response has the status 0, so this fails like a lost connection.
       if (url === `${home}/in-service`) return new Response(null, { status: Number(status) });
-      if (url.includes('.well-known')) return Response.json({ issuer: standIn, jwks_uri: `${standIn}/jwks` });
+      const sets = { jwks_uri: `${standIn}/jwks`, status_list_jwks_uri: `${standIn}/jwks/status-lists` };
+      if (url.includes('.well-known')) return Response.json({ issuer: standIn, ...sets });
       return other.fetch(url.replace('/for/eu', ''));
     };
     const verifying = new Verifier(home, other.audience, { standIns: [standIn], fetch, onFailure: () => {} });
@@ -119,7 +122,7 @@ test('a URL that a server has joined from `Host` does not choose the path of a p
   const verify = async (host, path) => {
     const service = new Service(vectors.config.issuer, vectors.config.audience);
     const issuer = service.issuers.get(vectors.config.issuer);
-    await issuer.takeKeys(vectors.keys.region, vectors.now);
+    await issuer.takeKeys(vectors.keys.region, undefined, vectors.now);
     await issuer.takeList(vectors.lists.list.uri, vectors.lists.list.text, vectors.now);
     const request = new Request(`http://${host}${path}`, { headers: { authorization, dpop: proof, host } });
     return service.verify(request, [], vectors.now);
@@ -138,7 +141,7 @@ test('many requests at once fetch each document once', async () => {
   const { region, asked, verifier } = network();
   const verifying = verifier();
   await Promise.all(Array.from({ length: 100 }, () => verifying.verify(bearer(region.token()))));
-  assert.equal(asked.length, 3);
+  assert.equal(asked.length, 4);
 });
 
 test('a revoked token is refused, and a region that is cut off is noticed', async () => {
@@ -168,7 +171,7 @@ test('any number of unknown key ids causes one request', async (context) => {
     const header = Buffer.from(JSON.stringify({ alg: 'EdDSA', typ: 'at+jwt', kid: `${number}` })).toString('base64url');
     await refuses(verifying, `${header}.${payload}.${signature}`, 'key_unknown');
   }
-  assert.deepEqual(asked, ['/.well-known/openid-configuration', '/jwks']);
+  assert.deepEqual(asked, DOCUMENTS);
 });
 
 test('a region that is away is asked rarely, and used again', async (context) => {
@@ -229,6 +232,30 @@ test('addresses outside of the issuer are never fetched', async () => {
   };
   await refuses(verifier({ fetch }), region.token(), 'unavailable');
   assert.deepEqual(asked, [`${region.issuer}/.well-known/openid-configuration`]);
+});
+
+test('only a node without a set for lists has its lists verified with the keys of tokens', async () => {
+  const region = new TestRegion();
+  const [metadata, tokenKeys, listKeys] = DOCUMENTS.map((path) => region.issuer + path);
+  const read = async (url) => (await region.fetch(url)).json();
+  const keys = [...(await read(tokenKeys)).keys, ...(await read(listKeys)).keys];
+  for (const [named, status, expected] of [
+    [undefined, 503, 'valid'],
+    [listKeys, 404, 'valid'],
+    [listKeys, 403, 'unavailable'],
+    [listKeys, 503, 'unavailable'],
+    [listKeys, 200, 'unavailable'],
+    ['https://evil.test/jwks', 404, 'unavailable'],
+  ]) {
+    const fetch = async (url) => {
+      if (url === metadata) return Response.json({ ...(await read(url)), status_list_jwks_uri: named });
+      if (url === tokenKeys) return Response.json({ keys });
+      return url === listKeys ? new Response('null', { status }) : region.fetch(url);
+    };
+    const verifying = region.verifier({ fetch, onFailure: () => {} });
+    const answer = await verifying.verify(bearer(region.token())).catch((refused) => refused);
+    assert.equal(answer.reason ?? 'valid', expected, `${named} ${status}`);
+  }
 });
 
 test('requests of the Fetch API are read, and all claims are there', async () => {
