@@ -338,8 +338,9 @@ paths:
         variables: {operations: {default: "http://127.0.0.1:9090"}}
     get:
       operationId: getKeys
-      summary: Get the region's public keys
-      responses:
+      summary: Get the keys of access tokens, signed introspection responses and identity assertions
+      description: Without `keys.separate_sets`, the set also has the keys of status lists and border grants.
+      responses: &keys
         "200":
           description: The JWK set (RFC 7517 section 5). On the public listener, any origin may read it.
           headers: {Cache-Control: {$ref: "#/components/headers/Public"}}
@@ -347,6 +348,18 @@ paths:
         "415": {$ref: "#/components/responses/Refused"}
         "421": {$ref: "#/components/responses/Refused"}
         "503": {$ref: "#/components/responses/Retry"}
+  /jwks/status-lists:
+    servers: [*issuer, *operations]
+    get:
+      operationId: getStatusListKeys
+      summary: Get the keys of status lists
+      responses: *keys
+  /jwks/border-grants:
+    servers: [*issuer, *operations]
+    get:
+      operationId: getBorderGrantKeys
+      summary: Get the keys of border grants
+      responses: *keys
   /challenge:
     post:
       operationId: getChallenge
@@ -610,11 +623,13 @@ components:
       type: object
       required: [issuer, authorization_endpoint, token_endpoint, introspection_endpoint, challenge_endpoint, jwks_uri,
         status_list_aggregation_endpoint, revocation_feed_endpoint, grant_types_supported, response_types_supported,
-        token_endpoint_auth_methods_supported, federation_issuers]
+        token_endpoint_auth_methods_supported, federation_issuers, status_list_jwks_uri, border_grant_jwks_uri]
       additionalProperties: false
       properties:
         issuer: {$ref: "#/components/schemas/Url"}
         jwks_uri: {$ref: "#/components/schemas/Url"}
+        status_list_jwks_uri: {$ref: "#/components/schemas/Url"}
+        border_grant_jwks_uri: {$ref: "#/components/schemas/Url"}
         federation_issuers: {$ref: "#/components/schemas/Strings"}
         stand_in_issuers: {$ref: "#/components/schemas/Strings"}
         mtls_endpoint_aliases: {type: object, additionalProperties: {$ref: "#/components/schemas/Url"}}

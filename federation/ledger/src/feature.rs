@@ -36,6 +36,8 @@ pub enum Feature {
     BucketSettings,
     /// A revision can have the table `[roles]`.
     RolesInRevision,
+    /// A revision can have `keys.separate_sets`.
+    SeparateKeySets,
     /// The federation document can have a tiebreaker, and a revision the key `region.tiebreaker`.
     Tiebreakers,
     /// A region's keys, nodes and waiting proposals end when a policy gives it another identity key.
@@ -77,6 +79,7 @@ impl Feature {
             | Self::MinimumRevision
             | Self::HeartbeatSettings
             | Self::DrillNotices
+            | Self::SeparateKeySets
             | Self::RolesInRevision => 2,
         }
     }

@@ -287,15 +287,18 @@ impl KeyRing {
         self.verifying_key_for(&KeyPurpose::OF_TOKENS, kid)
     }
 
-    /// Returns the keys for the region's JWK set: every key that verifies signatures now or will do
-    /// so. In a federation, this includes the keys of the region's other nodes. The key that
-    /// currently signs access tokens is the first, because some services use no other one.
+    /// Returns the keys for a JWK set of the region: every key that verifies signatures now or will
+    /// do so, if the set `has` its purpose. In a federation, this includes the keys of the region's
+    /// other nodes. The key that currently signs access tokens is the first, because some services
+    /// use no other one.
     #[must_use]
-    pub fn published(&self) -> Vec<(Algorithm, PublicKey)> {
+    pub fn published(&self, has: impl Fn(KeyPurpose) -> bool) -> Vec<(Algorithm, PublicKey)> {
         let (held, view) = (self.held.load(), self.ledger.load());
         let first = self.signs(&held, KeyPurpose::AccessToken).map(RingKey::public);
         let mut published = Vec::new();
-        for purpose in KeyPurpose::ALL.iter().filter(|purpose| !purpose.signs_heads()) {
+        for purpose in
+            KeyPurpose::ALL.iter().filter(|purpose| !purpose.signs_heads() && has(**purpose))
+        {
             published.extend(self.alive(&held, *purpose).map(RingKey::public));
             let rows = view.ledger.verifying_keys(self.region, self.clock.now());
             let elsewhere = rows.filter(|(kid, row)| {

@@ -22,8 +22,10 @@ use super::super::{
 /// The interval of the requests. The node reads its key store every five seconds.
 const ASK_EVERY: Duration = Duration::from_millis(500);
 const ASKED_MAX: u32 = 20;
-/// The path of the node's JWK set.
+/// The path of the node's JWK set for tokens.
 const KEYS: &str = "/jwks";
+/// The paths of the keys that `keys.separate_sets` removes from that set.
+const OTHER_KEYS: [&str; 2] = ["/jwks/status-lists", "/jwks/border-grants"];
 
 /// A change of a key, with its id.
 #[derive(Clone, Copy, Debug)]
@@ -76,15 +78,11 @@ impl<'a> KeySetSource<'a> {
         Ok(Self::Operations(node.files().load_or_copy()?.compiled.settings.listen.operations))
     }
 
-    /// Polls the node until its JWK set shows this change, for at most ten seconds.
+    /// Polls the node until its JWK sets show this change, for at most ten seconds.
     pub(super) fn observe(self, change: KeyChange<'_>) -> Result<Effect, CliError> {
         let mut asked = 1;
         loop {
-            let answer = match self.fetch() {
-                Ok(Some(response)) => read(&response),
-                Ok(None) => Answer::Refused,
-                Err(error) => Answer::Unusable(error.to_string()),
-            };
+            let answer = self.ask().unwrap_or_else(|error| Answer::Unusable(error.to_string()));
             let effect = judge(change, answer);
             let is_final = matches!(effect, Effect::UpToDate | Effect::NotRunning);
             if is_final || asked >= ASKED_MAX {
@@ -95,7 +93,32 @@ impl<'a> KeySetSource<'a> {
         }
     }
 
-    /// Returns the JWK set.
+    /// Asks the node for the keys of all its sets.
+    fn ask(self) -> Result<Answer, CliError> {
+        let address = match self {
+            Self::Operations(address) => address,
+            Self::Admin(node) => {
+                let sets = node.send(&GetPublishedKeys {})?;
+                let keys = [sets.keys, sets.status_list_keys, sets.border_grant_keys].concat();
+                return Ok(Answer::Keys(key_ids(&keys)));
+            }
+        };
+        let mut kids = Vec::new();
+        for path in std::iter::once(KEYS).chain(OTHER_KEYS) {
+            let Some(response) = get(address, path)? else { return Ok(Answer::Refused) };
+            // A node of 0.2.0 has all keys in the first set.
+            if path != KEYS && response.status == StatusCode::NOT_FOUND {
+                continue;
+            }
+            match read(&response) {
+                Answer::Keys(found) => kids.extend(found),
+                failed @ (Answer::Refused | Answer::Unusable(_)) => return Ok(failed),
+            }
+        }
+        Ok(Answer::Keys(kids))
+    }
+
+    /// Returns the JWK set for tokens.
     pub(super) fn key_set(self) -> Result<JwkSet, CliError> {
         let failed = |exit, why: &dyn fmt::Display| {
             CliError::new(exit, format_args!("{self} did not return its JWK set: {why}"))
@@ -121,13 +144,7 @@ impl<'a> KeySetSource<'a> {
     /// Returns `None` if no node runs on this machine.
     fn fetch(self) -> Result<Option<Response>, CliError> {
         match self {
-            Self::Operations(address) => {
-                match runtime()?.block_on(operations::get(address, KEYS)) {
-                    Ok(response) => Ok(Some(response)),
-                    Err(FetchError::ConnectionRefused) => Ok(None),
-                    Err(error) => Err(CliError::new(Exit::Remote, error)),
-                }
-            }
+            Self::Operations(address) => get(address, KEYS),
             Self::Admin(node) => {
                 let body = serde_json::to_vec(&node.send(&GetPublishedKeys {})?)?;
                 Ok(Some(Response { status: StatusCode::OK, body }))
@@ -165,6 +182,15 @@ impl Effect {
     }
 }
 
+/// Sends a request to the operations listener. Returns `None` if no node runs there.
+fn get(address: SocketAddr, path: &str) -> Result<Option<Response>, CliError> {
+    match runtime()?.block_on(operations::get(address, path)) {
+        Ok(response) => Ok(Some(response)),
+        Err(FetchError::ConnectionRefused) => Ok(None),
+        Err(error) => Err(CliError::new(Exit::Remote, error)),
+    }
+}
+
 /// Returns the effect that a response shows.
 fn judge(change: KeyChange<'_>, answer: Answer) -> Effect {
     match answer {
@@ -188,8 +214,11 @@ fn read(response: &Response) -> Answer {
     let Some(keys) = keys else {
         return Answer::Unusable(format!("it answered `{}` without a JWK set", response.status));
     };
-    let kids = keys.iter().filter_map(|key| key.get("kid")?.as_str());
-    Answer::Keys(kids.map(str::to_owned).collect())
+    Answer::Keys(key_ids(keys))
+}
+
+fn key_ids(keys: &[Value]) -> Vec<String> {
+    keys.iter().filter_map(|key| key.get("kid")?.as_str()).map(str::to_owned).collect()
 }
 
 #[cfg(test)]

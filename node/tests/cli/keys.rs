@@ -62,6 +62,23 @@ fn a_change_is_done_once_the_running_node_has_noticed_it() {
 }
 
 #[test]
+fn with_separate_sets_a_new_list_key_is_noticed_and_not_exported() {
+    let listens = format!("operations = \"{}\"", free_port().unwrap());
+    let text = REGION.replace("operations = \"127.0.0.1:0\"", &listens);
+    let region = Region::with(&text.replace("[keys]\n", "[keys]\nseparate_sets = true\n"));
+    region.run(&["init"]).done();
+    let _node = region.serve();
+    region.run(&["plan"]).done();
+    let message = region.run(&["keys", "rotate", "status_list"]).done();
+    let kid = message.lines().next().unwrap().rsplit(' ').next().unwrap();
+    let directory = region.path("public");
+    let to = directory.display().to_string();
+    region.run(&["keys", "export", "--format", "pem", "--directory", &to]).done();
+    assert!(directory.read_dir().unwrap().next().is_some());
+    assert!(!directory.join(format!("{kid}.pem")).exists());
+}
+
+#[test]
 fn without_a_running_node_no_key_is_listed_or_revoked() {
     let region = region(free_port().unwrap());
     let kid = "A".repeat(43);

@@ -177,7 +177,11 @@ mod long {
         let issuer = format!("https://us-east.id.example{PATH}");
         assert_eq!(metadata.json["stand_in_issuers"], json!([issuer]));
         let path = format!("{PATH}/.well-known/openid-configuration");
-        assert_eq!(world.get_public(OTHER, &path).unwrap().json["issuer"], issuer);
+        let theirs = world.get_public(OTHER, &path).unwrap().json;
+        assert_eq!(theirs["issuer"], issuer);
+        assert_eq!(theirs["status_list_jwks_uri"], format!("{issuer}/jwks/status-lists"));
+        let list_keys = world.get_public(OTHER, &format!("{PATH}/jwks/status-lists")).unwrap();
+        assert!(list_keys.json["keys"][0]["kid"].is_string(), "{list_keys:?}");
         issuer
     }
 

@@ -42,6 +42,7 @@ const REVERSIBLE: &str = "
     client.tenant client.upstream_ids condition condition.file condition.id condition.policies
     import import.claims import.from import.purposes import.scopes keys keys.access_token
     keys.access_token.algorithm keys.access_token.overlap keys.access_token.rotate_every
+    keys.separate_sets
     keys.certificates limits limits.access_token_ttl limits.rate limits.rate.burst
     limits.rate.per_second proxy proxy.credentials_file proxy.no_proxy proxy.url region
     region.failover region.failover.after

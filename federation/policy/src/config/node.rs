@@ -60,6 +60,12 @@ pub(super) struct KeysTable {
     /// only from certificates, such as Ceph. The certificates are unsigned (RFC 9925).
     #[schemars(extend("default" = false))]
     pub(super) certificates: Key<bool>,
+    /// Whether `/jwks` lacks the keys of status lists and border grants, so that no service takes
+    /// their signatures for those of access tokens. They are always at `/jwks/status-lists` and
+    /// `/jwks/border-grants`. Libraries of 0.2 refuse every token with this setting. Off if not
+    /// set. Needs feature level 2.
+    // A default in the schema would change the digest of every revision that 0.2.0 has stored.
+    pub(super) separate_sets: Key<bool>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
@@ -274,6 +280,7 @@ pub(super) fn keys(key: &Required<KeysTable>, report: &mut Report<'_>) -> Option
         of_resources: BTreeSet::new(),
         delegated: access_token.signing.get() == Some(&Signer::Delegated),
         certificates: table.certificates.is_true(),
+        separate_sets: table.separate_sets.is_true(),
         rotate_every: rotate_every.value,
         overlap: overlap.value,
     })

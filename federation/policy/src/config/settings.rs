@@ -179,6 +179,8 @@ pub struct Keys {
     pub delegated: bool,
     /// True if the JWK set contains a certificate of each key.
     pub certificates: bool,
+    /// True if the JWK set at `jwks_uri` lacks the keys of status lists and border grants.
+    pub separate_sets: bool,
     /// The age at which a key is replaced, whatever its purpose.
     pub rotate_every: Ttl,
     /// The time for which a replaced key stays published.

@@ -203,3 +203,11 @@ fn only_scopes_count_as_reordered() {
     assert!(!reorders("scopes", "['a', 'b']", "['a,b']"));
     assert!(!reorders("claims", "['a', 'b']", "['b', 'a']"));
 }
+
+#[test]
+fn a_file_without_separate_sets_has_no_such_value_and_so_keeps_its_digest() {
+    let values = |line: &str| ConfigValues::from_file(&format!("[keys]\n{line}"));
+    assert!(!values("").contains("keys.separate_sets"));
+    assert!(values("separate_sets = false").contains("keys.separate_sets"));
+    assert_ne!(values("").digest(), values("separate_sets = true").digest());
+}

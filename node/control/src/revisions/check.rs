@@ -79,6 +79,11 @@ impl Checker {
         // A region that has joined as a tiebreaker may not have the ledger yet.
         let has_key = compiled.policy.values.contains("region.tiebreaker")
             && !compiled.federation.is_tiebreaker(&compiled.policy.region);
+        // `config new` writes the key, also for a region that joins a federation at level 1. Such a
+        // region has never had a machine of 0.2.0, and the copy for a stand-in lacks `[keys]`.
+        let names_sets =
+            |config: &CompiledConfig| config.policy.values.contains("keys.separate_sets");
+        let adds_sets = names_sets(compiled) && !names_sets(&self.served.configured().compiled);
         let lacking = [
             (has_key.then_some("`region.tiebreaker`"), Feature::Tiebreakers),
             (failover, Feature::AutomaticFailover),
@@ -88,6 +93,7 @@ impl Checker {
             (of_bucket, Feature::BucketSettings),
             (is_placed.then_some("`audit.stream.jurisdiction`"), Feature::OnwardTransfers),
             (roles, Feature::RolesInRevision),
+            (adds_sets.then_some("`keys.separate_sets`"), Feature::SeparateKeySets),
         ]
         .into_iter()
         .find_map(|(setting, needed)| {

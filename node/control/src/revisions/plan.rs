@@ -45,6 +45,11 @@ use super::{
 const NOT_CHECKED: &str = "not checked: without the role `deployer`, a plan has the differences only. \
     The plan of a deployer also opens the files that they name, and asks the providers";
 
+/// What a plan says that turns `keys.separate_sets` on. The region cannot know what its services run.
+const SEPARATE_SETS: &str = "`keys.separate_sets` removes the keys of status lists from `/jwks`. A \
+    service that looks for them there, as the libraries of 0.2 do, then refuses every token. First \
+    update such services, also those of the regions that this region stands in for";
+
 /// A plan, with what a check and an apply need of it.
 pub(super) struct ComparedPlan {
     pub(super) plan: Plan,
@@ -388,6 +393,9 @@ impl Revisions {
         }
         if old.compiled.settings.roles.is_none() && new.settings.roles.is_some() {
             plan.warnings.push("from now on `admin.roles` has no effect on any machine".to_owned());
+        }
+        if new.settings.keys.separate_sets && !old.compiled.settings.keys.separate_sets {
+            plan.warnings.push(SEPARATE_SETS.to_owned());
         }
         if in_force.is_none() && new.settings.roles.is_some() {
             plan.warnings.push(

@@ -304,6 +304,41 @@ async fn the_interval_of_heartbeats_waits_for_feature_level_2() {
     assert!(error.message.contains("`audit.heartbeat` needs feature level 2"), "{error}");
 }
 
+/// Returns the region's files with a value of `keys.separate_sets`.
+fn with_separate_sets(region: &Region, value: bool) -> Source {
+    let mut source = region.files("");
+    let Source::Files { content, .. } = &mut source else { panic!("the source has no files") };
+    let keys = format!("[keys]\nseparate_sets = {value}\n");
+    content.region = content.region.replace("[keys]\n", &keys);
+    source
+}
+
+#[tokio::test]
+async fn separate_key_sets_wait_for_feature_level_2() {
+    let [region, _] = Box::pin(Region::pair(1)).await;
+    let machine = region.start("").await;
+    // A node of 0.2.0 refuses the key, whatever its value is.
+    for value in [true, false] {
+        let request = ApplyRequest::new(with_separate_sets(&region, value));
+        let error = machine.send(&socket(), request).await.unwrap_err();
+        assert!(error.message.contains("`keys.separate_sets` needs feature level 2"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_plan_that_separates_the_key_sets_warns_of_old_libraries() {
+    let [region, _] = Box::pin(Region::pair(2)).await;
+    let machine = region.start("").await;
+    let warns = async |value| {
+        let plan = machine.plan(with_separate_sets(&region, value)).await.unwrap();
+        plan.warnings.concat().contains("libraries of 0.2")
+    };
+    assert!(warns(true).await);
+    assert!(!warns(false).await);
+    machine.send(&socket(), ApplyRequest::new(with_separate_sets(&region, true))).await.unwrap();
+    assert!(!warns(true).await);
+}
+
 #[tokio::test]
 async fn the_providers_ids_wait_for_feature_level_2() {
     let [region, _] = Box::pin(Region::pair(1)).await;

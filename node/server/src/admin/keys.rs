@@ -36,7 +36,10 @@ use tokio::{
 };
 
 use super::parts::AdminParts;
-use crate::{facade::ActiveFacade, node::rfc3339};
+use crate::{
+    facade::{ActiveFacade, KeySet},
+    node::rfc3339,
+};
 
 /// The time for which a rotation waits until the ledger has a key. That takes about a second.
 const PUBLICATION_MAX: Duration = Duration::from_secs(4);
@@ -112,7 +115,7 @@ impl KeyStoreAccess {
     }
 }
 
-/// Returns the JWK set that this node publishes (RFC 7517, section 5).
+/// Returns the keys of the JWK sets that this node publishes (RFC 7517, section 5).
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct GetPublishedKeys {}
@@ -123,19 +126,27 @@ impl AdminRequest for GetPublishedKeys {
     const PERMISSION: Permission = Permission::View;
 }
 
-/// A JWK set.
+/// The JWK set at `jwks_uri`, with the keys of the other sets as further members.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PublishedKeys {
-    /// The public keys.
+    /// The public keys at `jwks_uri`.
     pub keys: Vec<Value>,
+    /// The public keys at `status_list_jwks_uri`.
+    pub status_list_keys: Vec<Value>,
+    /// The public keys at `border_grant_jwks_uri`.
+    pub border_grant_keys: Vec<Value>,
 }
 
 async fn get_published_keys(
     facade: ActiveFacade,
     _: Authorized<GetPublishedKeys>,
 ) -> Result<PublishedKeys, AdminError> {
-    let published = facade.load().issuer().keys().published().into_iter();
-    Ok(PublishedKeys { keys: published.map(|(algorithm, key)| key.to_jwk(algorithm)).collect() })
+    let facade = facade.load();
+    Ok(PublishedKeys {
+        keys: facade.jwks(KeySet::Tokens),
+        status_list_keys: facade.jwks(KeySet::StatusLists),
+        border_grant_keys: facade.jwks(KeySet::BorderGrants),
+    })
 }
 
 /// Returns the public key of a key in this node's key store, and how the key store keeps it.

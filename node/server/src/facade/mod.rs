@@ -41,4 +41,6 @@ pub use state::{
     Facade,
     documents::{Documents, DocumentsError},
 };
-pub(crate) use state::{ServedRegion, SharedState, forgetting::forget_personal_data};
+pub(crate) use state::{
+    ServedRegion, SharedState, documents::KeySet, forgetting::forget_personal_data,
+};

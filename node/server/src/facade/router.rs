@@ -24,11 +24,11 @@ use super::{
     message::{error_response::render, refused::internal_fault, request_id::RequestId},
     pipeline,
     public::{
-        authorize, challenge, error_text, in_service, in_service_redirect, jwks, metadata, refuse,
-        status_list,
+        authorize, challenge, error_text, in_service, in_service_redirect, jwk_set, metadata,
+        refuse, status_list,
     },
     stack::{Routes, StackRefusal, readable_from_any_origin},
-    state::{Facade, refusal_log::RefusedRequest},
+    state::{Facade, documents::KeySet, refusal_log::RefusedRequest},
 };
 
 /// The state of the revision in force, with its routes. All clones share it.
@@ -72,10 +72,16 @@ impl ActiveFacade {
         Arc::new(move || active.load().select().1.clone())
     }
 
-    /// Returns a router with only the JWK set, for the listener with health and metrics.
+    /// Returns a router with only the JWK sets, for the listener with health and metrics.
     pub(crate) fn keys_router(&self) -> Router {
-        let keys = |State(active): State<Self>| jwks(State(active.load()));
-        Router::new().route("/jwks", get(keys)).with_state(self.clone())
+        let keys = |set: KeySet| {
+            move |State(active): State<Self>| async move { jwk_set(&active.load(), set) }
+        };
+        Router::new()
+            .route("/jwks", get(keys(KeySet::Tokens)))
+            .route("/jwks/status-lists", get(keys(KeySet::StatusLists)))
+            .route("/jwks/border-grants", get(keys(KeySet::BorderGrants)))
+            .with_state(self.clone())
     }
 }
 
@@ -102,8 +108,12 @@ pub fn router(facade: Arc<Facade>) -> Router {
 fn endpoints(facade: &Arc<Facade>) -> Router<Arc<Facade>> {
     let base = facade.documents.issuer_path.clone();
     let at = |path: &str| format!("{base}{path}");
+    let keys =
+        |set: KeySet| move |State(facade): State<Arc<Facade>>| async move { jwk_set(&facade, set) };
     let documents = Router::new()
-        .route(&at("/jwks"), get(jwks))
+        .route(&at("/jwks"), get(keys(KeySet::Tokens)))
+        .route(&at("/jwks/status-lists"), get(keys(KeySet::StatusLists)))
+        .route(&at("/jwks/border-grants"), get(keys(KeySet::BorderGrants)))
         .route(&at("/statuslists/{id}"), get(status_list::answer))
         .route(&facade.documents.oauth_metadata_path(), get(metadata))
         .route(&facade.documents.openid_metadata_path(), get(metadata))

@@ -21,7 +21,7 @@ use serde_json::json;
 use super::{
     call::{PROOF_NONCE, fresh_nonce},
     message::{answer::JSON, error_response::render, request_id::RequestId},
-    state::{Facade, documents::jwk_set},
+    state::{Facade, documents::KeySet},
 };
 
 /// The maximum time for which clients may cache a document. New keys are published for longer than
@@ -68,9 +68,10 @@ pub(super) async fn in_service_redirect(
     ([(CACHE_CONTROL, "no-store")], Redirect::to(&target)).into_response()
 }
 
-pub(super) async fn jwks(State(facade): State<Arc<Facade>>) -> Response {
-    let set = jwk_set(facade.issuer.keys(), facade.documents.certificates);
-    document(set, "application/jwk-set+json")
+/// Returns a JWK set (RFC 7517 section 5).
+pub(super) fn jwk_set(facade: &Facade, set: KeySet) -> Response {
+    let body = json!({ "keys": facade.jwks(set) }).to_string();
+    document(body.into(), "application/jwk-set+json")
 }
 
 pub(super) async fn metadata(State(facade): State<Arc<Facade>>) -> Response {

@@ -1,4 +1,4 @@
-//! The public documents: metadata (RFC 8414, OpenID Connect Discovery) and the JWK set (RFC 7517).
+//! The public documents: metadata (RFC 8414, OpenID Connect Discovery) and the JWK sets (RFC 7517).
 //! Metadata changes only with the policy, so it is encoded once for each revision.
 
 use std::collections::BTreeSet;
@@ -12,6 +12,7 @@ use exequatur_core::{
     time::Ttl,
 };
 use exequatur_issuance::keyring::KeyRing;
+use exequatur_ledger::KeyPurpose;
 use exequatur_policy::{
     client::{ClientAuth, Grant, KnownCertificate},
     region_policy::RegionPolicy,
@@ -30,8 +31,47 @@ pub struct Documents {
     pub list_cache: HeaderValue,
     /// True if the JWK set contains a certificate of each key.
     pub certificates: bool,
+    /// True if the set at `jwks_uri` lacks the keys that have a set of their own.
+    pub separate_sets: bool,
     /// The path of the issuer, without a trailing slash. Every endpoint is below it.
     pub issuer_path: String,
+}
+
+/// A JWK set of the region. Most verifiers check neither `typ` nor the purpose of a key, so every
+/// key at `jwks_uri` can sign an access token for them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum KeySet {
+    /// The set at `jwks_uri`.
+    Tokens,
+    /// The set at `status_list_jwks_uri`.
+    StatusLists,
+    /// The set at `border_grant_jwks_uri`. Regions take these keys from the ledger instead.
+    BorderGrants,
+}
+
+impl KeySet {
+    /// Returns the set that always has the keys of a purpose, or `None` if only auditors get them.
+    const fn for_purpose(purpose: KeyPurpose) -> Option<Self> {
+        match purpose {
+            // Standards send the verifiers of two more things to `jwks_uri`: signed introspection
+            // responses (RFC 9701), and identity assertions for outside servers, which the key of
+            // access tokens signs.
+            KeyPurpose::AccessToken
+            | KeyPurpose::AccessTokenDelegated
+            | KeyPurpose::AccessTokenPs256
+            | KeyPurpose::AccessTokenRs256
+            | KeyPurpose::Response => Some(Self::Tokens),
+            KeyPurpose::StatusList => Some(Self::StatusLists),
+            KeyPurpose::BorderGrant => Some(Self::BorderGrants),
+            KeyPurpose::Audit | KeyPurpose::Witness => None,
+        }
+    }
+
+    /// Returns whether the set has the keys of a purpose.
+    fn has(self, purpose: KeyPurpose, separate_sets: bool) -> bool {
+        let has_all = self == Self::Tokens && !separate_sets;
+        Self::for_purpose(purpose).is_some_and(|own| own == self || has_all)
+    }
 }
 
 /// An error while encoding the documents.
@@ -77,6 +117,7 @@ impl Documents {
             ))
             .unwrap_or(HeaderValue::from_static("no-cache")),
             certificates: false,
+            separate_sets: false,
             issuer_path: uri.path().trim_end_matches('/').to_owned(),
         })
     }
@@ -92,22 +133,23 @@ impl Documents {
     pub(crate) fn openid_metadata_path(&self) -> String {
         format!("{}/.well-known/openid-configuration", self.issuer_path)
     }
-}
 
-/// Returns the region's public keys as a JWK set (RFC 7517 section 5), with their `certificates` if
-/// the region publishes them.
-pub(crate) fn jwk_set(keys: &KeyRing, certificates: bool) -> Bytes {
-    let jwk = |(algorithm, key): (Algorithm, PublicKey)| {
-        let mut jwk = key.to_jwk(algorithm);
-        if certificates
-            && let (Some(members), Ok(certificate)) = (jwk.as_object_mut(), key.to_certificate())
-        {
-            members.insert("x5c".to_owned(), json!([base64_padded(&certificate)]));
-        }
-        jwk
-    };
-    let keys = keys.published().into_iter().map(jwk);
-    json!({ "keys": keys.collect::<Vec<_>>() }).to_string().into()
+    /// Returns the public keys of a set (RFC 7517 section 4), with their certificates if the region
+    /// publishes them.
+    pub(crate) fn jwks(&self, keys: &KeyRing, set: KeySet) -> Vec<Value> {
+        let jwk = |(algorithm, key): (Algorithm, PublicKey)| {
+            let mut jwk = key.to_jwk(algorithm);
+            if self.certificates
+                && let (Some(members), Ok(certificate)) =
+                    (jwk.as_object_mut(), key.to_certificate())
+            {
+                members.insert("x5c".to_owned(), json!([base64_padded(&certificate)]));
+            }
+            jwk
+        };
+        let published = keys.published(|purpose| set.has(purpose, self.separate_sets));
+        published.into_iter().map(jwk).collect()
+    }
 }
 
 fn metadata(policy: &RegionPolicy, signing: &BTreeSet<Algorithm>, answers: Algorithm) -> Value {
@@ -126,6 +168,8 @@ fn metadata(policy: &RegionPolicy, signing: &BTreeSet<Algorithm>, answers: Algor
     put("status_list_aggregation_endpoint", json!(format!("{base}/statuslists")));
     put("revocation_feed_endpoint", json!(format!("{base}/revocations")));
     put("jwks_uri", json!(format!("{base}/jwks")));
+    put("status_list_jwks_uri", json!(format!("{base}/jwks/status-lists")));
+    put("border_grant_jwks_uri", json!(format!("{base}/jwks/border-grants")));
     put("grant_types_supported", json!(grants(policy)));
     if !policy.transfers.is_empty() {
         let to_region = |rule: &TransferRule| rule.to.region().is_some();
@@ -238,9 +282,8 @@ mod tests {
     async fn a_key_has_a_certificate_only_on_request() {
         let lab = Lab::start().await;
         let listed = |certificates| {
-            let set = jwk_set(lab.facade.issuer.keys(), certificates);
-            let set: Value = serde_json::from_slice(&set).unwrap();
-            set["keys"].as_array().unwrap().clone()
+            let documents = Documents { certificates, ..lab.facade.documents.clone() };
+            documents.jwks(lab.facade.issuer.keys(), KeySet::Tokens)
         };
         assert!(!listed(false).is_empty());
         assert!(listed(false).iter().all(|jwk| jwk["x5c"].is_null()));

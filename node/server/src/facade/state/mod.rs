@@ -56,12 +56,20 @@ use exequatur_revocation::{
     Feed, IssuedAt, Outbox, PublishedLists, SharedView, StatusIndexes, ViewAge,
 };
 use exequatur_store::Store;
+use serde_json::Value;
 
 use self::{
-    cache::TokenCache, counted_signals::CountedSignals, documents::Documents,
-    forwarded_logouts::ForwardedLogouts, logout_channels::LogoutChannels, outages::Outages,
-    refusal_log::RefusalLog, seen_logins::SeenLogins, stand_in::ServedClients,
-    swapped_tokens::SwappedTokens, used_proofs::UsedProofs,
+    cache::TokenCache,
+    counted_signals::CountedSignals,
+    documents::{Documents, KeySet},
+    forwarded_logouts::ForwardedLogouts,
+    logout_channels::LogoutChannels,
+    outages::Outages,
+    refusal_log::RefusalLog,
+    seen_logins::SeenLogins,
+    stand_in::ServedClients,
+    swapped_tokens::SwappedTokens,
+    used_proofs::UsedProofs,
 };
 use super::message::certificates::ClientAuthorities;
 
@@ -267,6 +275,11 @@ impl Facade {
     /// Returns the part that signs.
     pub(crate) fn issuer(&self) -> Arc<Issuer> {
         Arc::clone(&self.issuer)
+    }
+
+    /// Returns the public keys of one of the region's JWK sets.
+    pub(crate) fn jwks(&self, set: KeySet) -> Vec<Value> {
+        self.documents.jwks(self.issuer.keys(), set)
     }
 
     /// Returns the key for the pseudonyms of the region's users.

@@ -17,10 +17,12 @@ const NOT_FOUND: &str = "not_found";
 const NOT_ALLOWED: &str = "method_not_allowed";
 const WRONG_REGION: &str = "wrong_region";
 /// Addresses of documents that anyone may read.
-const DOCUMENTS: [&str; 3] = [
+const DOCUMENTS: [&str; 5] = [
     "/eu/jwks",
     "/eu/.well-known/openid-configuration",
     "/.well-known/oauth-authorization-server/eu",
+    "/eu/jwks/status-lists",
+    "/eu/jwks/border-grants",
 ];
 
 #[test]
@@ -197,8 +199,8 @@ fn public_documents_do_not_depend_on_the_request() {
             .header("Host", "zq.example")
             .send(lab.public())
     };
-    let [jwks, openid, oauth] = DOCUMENTS.map(|path| fetch("GET", path));
-    for (answer, path) in [&jwks, &openid, &oauth].into_iter().zip(DOCUMENTS) {
+    let [jwks, openid, oauth, lists, grants] = DOCUMENTS.map(|path| fetch("GET", path));
+    for (answer, path) in [&jwks, &openid, &oauth, &lists, &grants].into_iter().zip(DOCUMENTS) {
         assert_eq!((answer.status, answer.header("access-control-allow-origin")), (200, "*"));
         assert_eq!(answer.header("access-control-allow-credentials"), "");
         assert!(answer.header("cache-control").starts_with("public"), "{answer:?}");

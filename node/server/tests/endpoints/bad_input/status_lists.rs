@@ -7,7 +7,7 @@ use exequatur_testkit::{
     case::{Case, refused, stranger},
     feed::Follower,
     http::{Answer, HttpRequest},
-    jwt::payload_of,
+    jwt::{header_of, payload_of},
     lab::{FEED, LISTS},
     region::{ISSUER, SECRET, Variation},
     request::OAuthRequest,
@@ -108,6 +108,51 @@ pub(super) fn until_revoked(lab: &Lab, path: &str, index: u64) -> Answer {
         let answer = HttpRequest::new("GET", path).send(lab.public());
         (read(&answer).1.status(index) == Some(1)).then_some(answer)
     })
+}
+
+/// Returns the ids of the keys at the address that a member of the metadata names.
+fn key_ids(lab: &Lab, member: &str) -> Vec<Value> {
+    let fetch = |path: &str| HttpRequest::new("GET", path).send(lab.public()).json;
+    let metadata = fetch("/eu/.well-known/openid-configuration");
+    let path = metadata[member].as_str().unwrap().strip_prefix(ISSUER).unwrap();
+    let set = fetch(&format!("/eu{path}"));
+    set["keys"].as_array().unwrap().iter().map(|key| key["kid"].clone()).collect()
+}
+
+#[test]
+fn keys_of_lists_and_grants_have_their_own_sets_and_leave_the_first_on_request() {
+    for separate in [false, true] {
+        let keys = format!(
+            "provider = 'software'\nseparate_sets = {separate}\n\
+             software = {{ file = 'keys.sealed', passphrase_file = 'passphrase' }}"
+        );
+        let mut lab = Lab::prepare(Variation { keys: Some(keys), ..Variation::default() });
+        lab.initialise();
+        lab.run();
+        let [of_tokens, of_lists, of_grants] =
+            ["jwks_uri", "status_list_jwks_uri", "border_grant_jwks_uri"]
+                .map(|member| key_ids(&lab, member));
+        let kid = |signed: &str| header_of(signed)["kid"].clone();
+        let token = lab.issued();
+        let list = HttpRequest::new("GET", &reference(&token).0).send(lab.public());
+        assert_eq!(of_lists, [kid(&list.body)]);
+        assert_eq!(of_grants.len(), 1);
+        assert_ne!(of_grants, of_lists);
+        for other in of_lists.iter().chain(&of_grants) {
+            assert_eq!(of_tokens.contains(other), !separate, "{other}");
+        }
+        assert_eq!(of_tokens[0], kid(&token));
+
+        // Outside servers and the readers of signed responses know only `jwks_uri`.
+        let request = lab.exchange(&lab.subject_token()).remove("resource").remove("audience");
+        let request =
+            request.set("requested_token_type", "urn:ietf:params:oauth:token-type:id-jag");
+        let assertion = lab.issued_by(&request.set("audience", "https://login.travel.example"));
+        let asked = lab.introspect(&token).header("Accept", "application/token-introspection+jwt");
+        for signed in [assertion, lab.send(&asked).body] {
+            assert!(of_tokens.contains(&kid(&signed)), "{}", header_of(&signed));
+        }
+    }
 }
 
 #[test]
