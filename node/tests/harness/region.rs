@@ -132,6 +132,7 @@ impl Region {
             issuer: issuer.clone(),
             peer: None,
             tls: true,
+            separate_sets: true,
             tables,
             users: "eu",
             audience: AUDIENCE.to_owned(),

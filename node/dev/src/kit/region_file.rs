@@ -60,6 +60,8 @@ pub struct RegionFile {
     pub slot: Option<Slot>,
     /// The lines of `[keys]` from [`Vault::add_region`](super::Vault::add_region), in place of both.
     pub transit: Option<String>,
+    /// True for `keys.separate_sets`. 0.2.0 does not know the key.
+    pub separate_sets: bool,
     /// The URL of the database.
     pub store: String,
     /// `iss` of the global issuer, whose name is `global`.
@@ -96,6 +98,7 @@ impl RegionFile {
             tls: false,
             slot: None,
             transit: None,
+            separate_sets: false,
             store: "sqlite:region.db".to_owned(),
             upstream: upstream.to_owned(),
             audience: AUDIENCE.to_owned(),
@@ -127,16 +130,20 @@ impl RegionFile {
     }
 
     fn write_keys(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        writeln!(f, "\n[keys]")?;
+        if self.separate_sets {
+            writeln!(f, "separate_sets = true")?;
+        }
         if let Some(lines) = &self.transit {
-            return writeln!(f, "\n[keys]\n{lines}");
+            return writeln!(f, "{lines}");
         }
         let Some(Slot { module, label, pin_file, .. }) = &self.slot else {
             let files = r#"{ file = "keys.sealed", passphrase_file = "passphrase" }"#;
-            return writeln!(f, "\n[keys]\nprovider = \"software\"\nsoftware = {files}");
+            return writeln!(f, "provider = \"software\"\nsoftware = {files}");
         };
         let (module, pin) = (module.display(), pin_file.display());
         let slot = format!(r#"{{ module = "{module}", slot = "{label}", pin_file = "{pin}" }}"#);
-        writeln!(f, "\n[keys]\nprovider = \"pkcs11\"\npkcs11   = {slot}")
+        writeln!(f, "provider = \"pkcs11\"\npkcs11   = {slot}")
     }
 }
 
