@@ -71,9 +71,6 @@ catalogue! {
     CLIENT_AUTHENTICATION_SCHEME = "client_authentication_scheme", 401 InvalidClient,
         "The header that must contain the client's credentials has another scheme than `Basic`.",
         "Send no access token in `Authorization`: a request authenticates in one way only (RFC 6749 section 2.3). Some libraries add their expired token when they ask for a new one. At `/verify`, this is about `Proxy-Authorization`.";
-    CLIENT_SECRET_IN_BODY = "client_secret_in_body", 401 InvalidClient,
-        "This client must send its id and secret in the Authorization header.",
-        "Send them by HTTP Basic (`client_secret_basic`), or set `post = true` in `auth` of the client.";
     CLIENT_AUTHENTICATION_REPEATED = "client_authentication_repeated", 400 InvalidRequest,
         "The request uses more than one client authentication method.",
         "Send either the Authorization header, or a client assertion, or a secret in the body.";

@@ -148,8 +148,6 @@ pub enum ClientCredentials {
         client_id: String,
         /// `client_secret`
         secret: Zeroizing<String>,
-        /// True if the secret was in the body.
-        in_body: bool,
     },
     /// More than one kind of credentials.
     Several,
@@ -276,9 +274,7 @@ pub fn authenticate<'policy>(
         ClientCredentials::Certificate { client_id, certificate } => {
             by_certificate(policy, client_id, certificate)
         }
-        ClientCredentials::Secret { client_id, secret, in_body } => {
-            by_secret(policy, client_id, secret, *in_body)
-        }
+        ClientCredentials::Secret { client_id, secret } => by_secret(policy, client_id, secret),
         ClientCredentials::Attestation(brought) => attested::by_attestation(policy, brought, now),
         ClientCredentials::Assertion { kind, assertion, client_id, published } => {
             let jws = UnverifiedJws::parse(assertion)
@@ -347,31 +343,27 @@ fn by_secret<'policy>(
     policy: &'policy RegionPolicy,
     client_id: &str,
     secret: &str,
-    in_body: bool,
 ) -> Result<AuthenticatedClient<'policy>, Refusal> {
     let client = policy.clients.get(&ClientId::new(client_id));
-    let (hashes, post) = match client.map(|c| &c.auth) {
-        Some(ClientAuth::Secret { hashes, post }) => (hashes.as_slice(), Some(*post)),
+    let registered = match client.map(|client| &client.auth) {
+        Some(ClientAuth::Secret { hashes }) => Some(hashes.as_slice()),
         Some(
             ClientAuth::Attested { .. }
             | ClientAuth::Certificate(_)
             | ClientAuth::PrivateKeyJwt { .. }
             | ClientAuth::Workload(_),
         )
-        | None => ([NO_SECRET].as_slice(), None),
+        | None => None,
     };
+    let hashes = registered.unwrap_or(&[NO_SECRET]);
     let strong = secret.len() == SECRET_CHARS && secret.bytes().all(|b| b.is_ascii_alphanumeric());
     // Compare every hash, even after a match.
     let matches = hashes.iter().filter(|hash| hash.matches(secret)).count();
     let Some(client) = client else { return Err(authentication_failure(UNKNOWN_CLIENT)) };
-    let refusal = match post {
+    let refusal = match registered {
         None => authentication_failure("it sent a secret, but `auth` lists another method"),
         Some(_) if !strong || matches == 0 => {
             authentication_failure("the secret does not match a hash in `secret_sha256`")
-        }
-        // Only a client that has the secret learns this.
-        Some(false) if in_body => {
-            refusal::CLIENT_SECRET_IN_BODY.because("it sent the secret in the body")
         }
         Some(_) => {
             return Ok(AuthenticatedClient {

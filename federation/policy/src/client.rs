@@ -135,13 +135,15 @@ pub enum ClientAuth {
     },
     /// Mutual TLS (RFC 8705 section 2): the client proves possession of a certificate's key.
     Certificate(KnownCertificate),
-    /// `client_secret_basic`, and `client_secret_post` if enabled.
+    /// `client_secret_basic` or `client_secret_post` (RFC 6749 section 2.3.1).
+    ///
+    /// Both are always accepted. Go's x/oauth2 repeats every refused request with the secret in the
+    /// body, and reports only the second answer. A refusal of that place would hide the real one,
+    /// and would protect nothing, because the secret has been sent by then.
     Secret {
         /// The salted hashes of the valid secrets. There can be two, so that the client can rotate
         /// its secret.
         hashes: Vec<SecretHash>,
-        /// True if the client may also send the secret in the request body.
-        post: bool,
     },
     /// A token that a provider issued to the client, such as the token of a Kubernetes service
     /// account (RFC 7523 section 2.2, with the provider as issuer).

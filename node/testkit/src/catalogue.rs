@@ -52,7 +52,7 @@ const PROMISES: &[(u16, &str, &str)] = &[
         "invalid_client",
         "client_assertion_audience client_assertion_claims client_assertion_replayed \
          client_assertion_time client_authentication_failed client_authentication_missing \
-         client_authentication_scheme client_secret_in_body",
+         client_authentication_scheme",
     ),
     (404, "invalid_request", "not_found status_list_unknown"),
     (405, "invalid_request", "method_not_allowed"),

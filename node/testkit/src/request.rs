@@ -155,11 +155,8 @@ impl From<&Request> for OAuthRequest {
             ClientCredentials::Several => {
                 form.basic("gateway", SECRET).set("client_secret", SECRET)
             }
-            ClientCredentials::Secret { client_id, secret, in_body: false } => {
+            ClientCredentials::Secret { client_id, secret } => {
                 form.basic(&escape(client_id), &escape(secret))
-            }
-            ClientCredentials::Secret { client_id, secret, in_body: true } => {
-                form.set("client_id", client_id).set("client_secret", secret)
             }
             ClientCredentials::Assertion { kind, assertion, client_id, .. } => {
                 let form = client_id.iter().fold(form, |form, id| form.set("client_id", id));

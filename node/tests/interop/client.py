@@ -9,7 +9,7 @@ from imitation import Imitation
 from region import ISSUER, RESOURCE, SECRET_HASH, Region
 
 SERVICE = "http://127.0.0.1:8080"
-# A client that redeems identity assertions. It has the secret of the gateway, and may not send it in the body.
+# A client that redeems identity assertions. It has the secret of the gateway.
 AGENT = "agent"
 AGENT_TABLE = f"""[[client]]
 id        = "{AGENT}"

@@ -64,7 +64,7 @@ scopes = ["orders:read"]
 id        = "gateway"
 grants    = ["token-exchange"]
 resources = ["https://api.eu.example/orders", "https://api.eu.example/invoices"]
-auth      = {{ secret_sha256 = ["{secret_hash}"], post = true }}
+auth      = {{ secret_sha256 = ["{secret_hash}"] }}
 {gateway}
 
 {more}

@@ -25,7 +25,7 @@ fn assertion(client: &str, jti: &str, header: &Value, expires: u64) -> ClientCre
 
 fn secret(secret: &str) -> ClientCredentials {
     let secret = secret.to_owned().into();
-    ClientCredentials::Secret { client_id: "weak".to_owned(), secret, in_body: false }
+    ClientCredentials::Secret { client_id: "weak".to_owned(), secret }
 }
 
 #[test]

@@ -124,11 +124,7 @@ impl World {
                 published: None,
             }
         } else {
-            ClientCredentials::Secret {
-                client_id: id.to_owned(),
-                secret: SECRET.to_owned().into(),
-                in_body: false,
-            }
+            ClientCredentials::Secret { client_id: id.to_owned(), secret: SECRET.to_owned().into() }
         };
         authenticate(&self.policy, &credentials, self.now).unwrap()
     }

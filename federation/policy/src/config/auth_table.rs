@@ -46,7 +46,9 @@ pub(super) struct AuthTable {
     /// Conditions on other claims of its tokens from `upstream`. All must hold, in addition to
     /// those of the `[[upstream]]`.
     pub(super) required_claims: Key<List<MarkerTable>>,
-    /// Whether the client may also send its secret in the body (`client_secret_post`).
+    /// Has no effect: every client may send its secret in the body (`client_secret_post`). Nodes of
+    /// version 0.2.0 accept that only with `true`.
+    // The key and its default stay, because the digests of stored revisions include them.
     #[schemars(extend("default" = false))]
     pub(super) post: Key<bool>,
     /// Accepted `aud` values of its assertions. "issuer-or-token-endpoint" is for libraries that

@@ -251,5 +251,9 @@ fn secret(
             }
         }
     }
-    (hashes.len() == texts.len()).then(|| ClientAuth::Secret { hashes, post: table.post.is_true() })
+    if table.post.is_set && !table.post.is_true() {
+        let message = "`post = false` has no effect: every client may send its secret in the body";
+        report.warning(&table.post.location, message, Some("remove `post`".to_owned()));
+    }
+    (hashes.len() == texts.len()).then_some(ClientAuth::Secret { hashes })
 }

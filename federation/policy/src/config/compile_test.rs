@@ -112,6 +112,17 @@ fn complaints(tables: &str) -> Vec<String> {
 }
 
 #[test]
+fn forbidding_the_secret_in_the_body_is_a_warning() {
+    for (key, is_warned) in [("", false), (", post = true", false), (", post = false", true)] {
+        let found = complaints(&format!(
+            "[[client]]\nid = 'a'\ngrants = []\nauth = {{ secret_hash_file = 'hashes'{key} }}\n"
+        ));
+        let warning = found.iter().find(|message| message.contains("`post = false` has no effect"));
+        assert_eq!(warning.is_some(), is_warned, "{key}: {found:?}");
+    }
+}
+
+#[test]
 fn reference_to_an_invalid_table_adds_no_error() {
     let found = complaints(
         r#"
@@ -385,7 +396,7 @@ fn a_client_reads_its_secret_rate_and_names() {
     "#;
     let policy = compiled(tables).policy;
     let client = &policy.clients[&ClientId::new("batch")];
-    assert!(matches!(&client.auth, ClientAuth::Secret { hashes, post: true } if hashes.len() == 2));
+    assert!(matches!(&client.auth, ClientAuth::Secret { hashes } if hashes.len() == 2));
     assert_eq!(client.rate, Rate { per_second: 5, burst: 2000 });
     assert_eq!(client.upstream_ids, UpstreamIds::Listed(vec!["batch".to_owned()]));
     assert_eq!(client.acts_as, ActorMode::Subject);

@@ -96,7 +96,7 @@ pub(super) fn completed(services: &str) -> Option<String> {
     for id in listed(&table, "introspect_as").into_iter().chain([CLIENT]).collect::<BTreeSet<_>>() {
         let _written = write!(
             region,
-            "\n[[client]]\nid = {}\nauth = {{ secret_sha256 = [\"{hash}\"], post = true }}\n\
+            "\n[[client]]\nid = {}\nauth = {{ secret_sha256 = [\"{hash}\"] }}\n\
              grants = [\"token-exchange\"]\n",
             toml::Value::from(id)
         );

@@ -5,7 +5,7 @@ import unittest.mock
 
 from client import AGENT, AGENT_TABLE, SERVICE, Client
 from component import import_packages
-from process import Failed, require
+from process import require
 from region import ISSUER, RESOURCE, SECRET
 
 
@@ -29,13 +29,7 @@ class McpPython(Client):
     def try_redemption(self):
         """A provider's identity assertion redeemed at the region (`IdentityAssertionOAuthProvider`)."""
         import_packages()
-        from mcp.client.auth import OAuthTokenError
-
-        status = asyncio.run(self.call(token_endpoint_auth_method="client_secret_basic"))
-        require(status == 200, "the service accepts the token", status)
-        try:
-            asyncio.run(self.call())
-        except OAuthTokenError as error:
-            require("client_secret_in_body" in str(error), "the region names the cause", error)
-            return 'works with `identity_assertions = true` and `token_endpoint_auth_method="client_secret_basic"`'
-        raise Failed("by default, the secret is in the body and is refused")
+        for options in ({}, {"token_endpoint_auth_method": "client_secret_basic"}):
+            status = asyncio.run(self.call(**options))
+            require(status == 200, "the service accepts the token", status)
+        return "works with `identity_assertions = true`"

@@ -49,7 +49,7 @@ class McpTypescript(Client):
         require("jwtAuthGrant" in result, "the region issues an assertion", result)
         claims = decoded(result["jwtAuthGrant"])[1]
         require((claims["aud"], claims.get("resource")) == (PARTNER, SERVER), "it names both servers", claims)
-        return 'works with `resources` in the `[[transfer]]`, `post = true`, and `scopes = "policy"` in the upstream'
+        return 'works with `resources` in the `[[transfer]]`, and `scopes = "policy"` in the upstream'
 
     def try_other_resource(self):
         """An identity assertion for a `resource` that the `[[transfer]]` does not list."""

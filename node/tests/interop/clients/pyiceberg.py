@@ -11,7 +11,7 @@ class Pyiceberg(Client):
     pypi = ["pyiceberg==0.12.0"]
     tables = {
         "resource": 'scopes = ["orders:read"]\nttl = "10s"',
-        "more": job(f'secret_sha256 = ["{SECRET_HASH}"], post = true'),
+        "more": job(f'secret_sha256 = ["{SECRET_HASH}"]'),
     }
     # The catalog's configuration, and its list of namespaces.
     content = {"defaults": {}, "overrides": {}, "namespaces": [["orders"]]}
@@ -37,7 +37,7 @@ class Pyiceberg(Client):
         return "works if the client has only one resource"
 
     def try_credential(self):
-        """The same with `credential` and `post = true`."""
+        """The same with `credential`."""
         from pyiceberg.exceptions import OAuthError
 
         endpoint = {"oauth2-server-uri": f"{ISSUER}/token"}

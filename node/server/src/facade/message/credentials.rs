@@ -50,7 +50,7 @@ pub(crate) fn collect(headers: &HeaderMap, form: &Form) -> Result<ClientCredenti
                     "`client_id` is not the id in the Authorization header",
                 ));
             }
-            Ok(ClientCredentials::Secret { client_id: id, secret, in_body: false })
+            Ok(ClientCredentials::Secret { client_id: id, secret })
         }
         (None, Some(secret), None) => Ok(ClientCredentials::Secret {
             client_id: client_id
@@ -59,7 +59,6 @@ pub(crate) fn collect(headers: &HeaderMap, form: &Form) -> Result<ClientCredenti
                 })?
                 .to_owned(),
             secret: Zeroizing::new(secret.to_owned()),
-            in_body: true,
         }),
         (None, None, Some(assertion)) => Ok(ClientCredentials::Assertion {
             kind: kind.unwrap_or_default().to_owned(),
@@ -81,7 +80,6 @@ pub(crate) fn from_gateway_headers(headers: &HeaderMap) -> Result<ClientCredenti
     Ok(basic.map_or(ClientCredentials::Absent, |(client_id, secret)| ClientCredentials::Secret {
         client_id,
         secret,
-        in_body: false,
     }))
 }
 
@@ -180,7 +178,7 @@ mod tests {
     #[test]
     fn decodes_id_and_secret_of_a_basic_header() {
         let collected = collected(Some(&basic_header("a%3Ab:s%2B%20")), "").unwrap();
-        let ClientCredentials::Secret { client_id, secret, in_body: false } = collected else {
+        let ClientCredentials::Secret { client_id, secret } = collected else {
             panic!("{collected:?}")
         };
         assert_eq!((client_id.as_str(), secret.as_str()), ("a:b", "s+ "));
@@ -202,10 +200,7 @@ mod tests {
         headers.insert(ATTESTATION, "a.b.c".parse().unwrap());
         assert!(matches!(from_gateway_headers(&headers), Ok(ClientCredentials::Absent)));
         headers.insert(PROXY_AUTHORIZATION, basic_header("a:b").parse().unwrap());
-        assert!(matches!(
-            from_gateway_headers(&headers),
-            Ok(ClientCredentials::Secret { in_body: false, .. })
-        ));
+        assert!(matches!(from_gateway_headers(&headers), Ok(ClientCredentials::Secret { .. })));
         headers.insert(PROXY_AUTHORIZATION, "Bearer x".parse().unwrap());
         let refusal = from_gateway_headers(&headers).unwrap_err();
         assert_eq!(refusal.id, refusal::CLIENT_AUTHENTICATION_SCHEME);

@@ -253,10 +253,9 @@ fn detail_types(policy: &RegionPolicy) -> BTreeSet<&str> {
 const ATTESTED: &str = "attest_jwt_client_auth";
 
 fn auth_methods(policy: &RegionPolicy) -> Vec<&'static str> {
-    let post =
-        policy.clients.values().any(|c| matches!(c.auth, ClientAuth::Secret { post: true, .. }));
+    let has_secret = policy.clients.values().any(|c| matches!(c.auth, ClientAuth::Secret { .. }));
     let mut methods = vec!["private_key_jwt", "client_secret_basic"];
-    methods.extend(post.then_some("client_secret_post"));
+    methods.extend(has_secret.then_some("client_secret_post"));
     let others = policy.clients.values().filter_map(|client| match &client.auth {
         ClientAuth::Attested { .. } => Some(ATTESTED),
         ClientAuth::Certificate(KnownCertificate::Itself(_)) => Some("self_signed_tls_client_auth"),

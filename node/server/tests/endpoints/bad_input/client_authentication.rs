@@ -28,6 +28,27 @@ fn a_request_without_valid_credentials_is_refused() {
     lab.judge(&cases, 0);
 }
 
+/// Go's x/oauth2 repeats a refused request in this way, and reports only the second answer.
+#[test]
+fn a_repetition_with_the_secret_in_the_body_gets_the_same_answer() {
+    let lab = Lab::start();
+    let in_body = |request: OAuthRequest, secret: &str| {
+        lab.send(&request.anonymous().set("client_id", "gateway").set("client_secret", secret))
+    };
+    for (name, expected) in [
+        ("scope", "scope_unknown"),
+        ("subject_token", "subject_token_malformed"),
+        ("audience", "target_unknown"),
+    ] {
+        let wrong = || request(&lab).set(name, MARKER);
+        assert_eq!(lab.send(&wrong()).error_id(), expected);
+        assert_eq!(in_body(wrong(), SECRET).error_id(), expected);
+        assert_eq!(in_body(wrong(), MARKER).error_id(), FAILED);
+    }
+    // If the first request was refused for a passing reason, the second one gets the token.
+    assert_eq!(in_body(request(&lab), SECRET).status, 200);
+}
+
 #[test]
 fn client_rotates_its_published_keys() {
     let mut lab = Lab::prepare(Variation { publisher: true, ..Variation::default() });
