@@ -16,7 +16,7 @@ use serde_json::json;
 pub use self::clients::new_secret;
 use self::{
     check::Check,
-    clients::{AddClient, RotateSecret},
+    clients::{AddClient, HashSecret, RotateSecret},
     export::Export,
     new::New,
     revisions::{History, Rollback, Show},
@@ -56,6 +56,8 @@ code 3 if the exchange would be refused.")]
     Explain(Explain),
     /// Write a file for client libraries or for a service, or a revision to this machine's files.
     Export(Export),
+    /// Print the hash of a client's secret that another program has generated.
+    HashSecret(HashSecret),
     /// List the revisions, with their operators.
     History(History),
     /// Write a commented region file for an identity provider, and try it with its token.
@@ -126,6 +128,7 @@ impl Config {
             Self::Explain(explain) => explain.run(output),
             Self::AddClient(command) => command.run(output),
             Self::Export(command) => command.run(output),
+            Self::HashSecret(command) => command.run(output),
             Self::History(command) => command.run(output),
             Self::Rollback(command) => command.run(output),
             Self::RotateSecret(command) => command.run(output),

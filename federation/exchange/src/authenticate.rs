@@ -5,6 +5,7 @@
 //! the caller receives a replay entry, which it must save durably before it acts on the request.
 
 mod attested;
+mod secret;
 pub(crate) mod workload;
 
 use std::{fmt, sync::Arc};
@@ -35,10 +36,8 @@ use crate::{
 };
 
 pub use attested::{Attestation, challenged_until};
+pub use secret::{SECRET_CHARS, SecretFault, check_secret};
 
-/// Length of a client secret. Secrets are random letters and digits, 256 bits in total. A secret of
-/// another form never authenticates, so a weak secret cannot be registered by its hash.
-pub const SECRET_CHARS: usize = 43;
 /// Longest lifetime of a client assertion. Minutes would suffice, but Authlib sets an hour. Each
 /// assertion can be used only once, which limits the value of a stolen one.
 const ASSERTION_LIFETIME_MAX: Ttl = Ttl::from_seconds(3_600);
@@ -356,16 +355,21 @@ fn by_secret<'policy>(
         | None => None,
     };
     let hashes = registered.unwrap_or(&[NO_SECRET]);
-    let strong = secret.len() == SECRET_CHARS && secret.bytes().all(|b| b.is_ascii_alphanumeric());
+    let form = check_secret(secret);
     // Compare every hash, even after a match.
     let matches = hashes.iter().filter(|hash| hash.matches(secret)).count();
     let Some(client) = client else { return Err(authentication_failure(UNKNOWN_CLIENT)) };
-    let refusal = match registered {
-        None => authentication_failure("it sent a secret, but `auth` lists another method"),
-        Some(_) if !strong || matches == 0 => {
+    let refusal = match (registered, form) {
+        (None, _) => authentication_failure("it sent a secret, but `auth` lists another method"),
+        _ if matches == 0 => {
             authentication_failure("the secret does not match a hash in `secret_sha256`")
         }
-        Some(_) => {
+        // Only the operator learns this. An answer that differed would confirm a guessed password.
+        (_, Err(fault)) => authentication_failure(format!(
+            "the secret matches its hash, but is not accepted, because {fault}. \
+             `exequatur config rotate-secret` creates another one"
+        )),
+        (Some(_), Ok(())) => {
             return Ok(AuthenticatedClient {
                 client,
                 replay: None,

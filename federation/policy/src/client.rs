@@ -218,7 +218,7 @@ pub enum AssertionAudience {
     IssuerOrTokenEndpoint,
 }
 
-/// A SHA-256 hash of a salt and a secret. Secrets have 256 random bits, so a slow hash would add
+/// A SHA-256 hash of a salt and a secret. Secrets are long and random, so a slow hash would add
 /// nothing.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SecretHash {

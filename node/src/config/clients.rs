@@ -1,9 +1,11 @@
 //! `exequatur config add-client` and `config rotate-secret`: edit a client in the region's files, and
-//! apply the change, or print it for a repository.
+//! apply the change, or print it for a repository. `config hash-secret` hashes a secret that exists.
+
+use std::path::PathBuf;
 
 use clap::Args;
 use exequatur_core::time::Ttl;
-use exequatur_exchange::authenticate::SECRET_CHARS;
+use exequatur_exchange::authenticate::{SECRET_CHARS, check_secret};
 use exequatur_membership::LoadedConfig;
 use exequatur_operator::model::{ApplyOutcome, SecretUses};
 use exequatur_platform::entropy::{Entropy, EntropyError, draw};
@@ -23,6 +25,7 @@ use crate::{
     in_force::Rules,
     operator::{confirm, note},
     output::format_duration,
+    revoke,
     run::system_seams,
 };
 
@@ -93,6 +96,21 @@ pub(crate) struct RotateSecret {
     yes: bool,
     #[command(flatten)]
     edit: EditArguments,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+For a secret that another program has generated, such as a secret manager. Write the hash into
+`secret_sha256` of the client's `auth`, and apply the file. The secret must be random, and have 32 to
+128 visible ASCII characters. It is never an argument, because other users can read arguments.
+
+Examples:
+  exequatur config hash-secret --from billing.secret
+  exequatur config hash-secret --from - < billing.secret")]
+pub(crate) struct HashSecret {
+    /// The file with the secret, or `-` for standard input.
+    #[arg(long, value_name = "FILE")]
+    from: PathBuf,
 }
 
 #[derive(Default, Serialize)]
@@ -191,6 +209,22 @@ impl AddClient {
                 .map(|(key, it)| (key, value(it))),
         );
         format!("[[client]]\n{table}")
+    }
+}
+
+impl HashSecret {
+    pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+        let mut text = Zeroizing::default();
+        let secret = revoke::value(&self.from, &mut text)?;
+        if let Err(fault) = check_secret(secret) {
+            let text = format_args!(
+                "a region does not accept this secret, because {fault}: generate another one, such as with `openssl rand -hex 32`"
+            );
+            return Err(CliError::new(Exit::Local, text));
+        }
+        let hash = salted_hash(system_seams().entropy.as_ref(), secret)?;
+        let shown = EditOutput { secret_sha256: Some(&hash), ..EditOutput::default() };
+        output.result(&shown, |out| writeln!(out, "{hash}"))
     }
 }
 
@@ -367,9 +401,14 @@ impl NewSecret {
     fn draw() -> Result<Self, EntropyError> {
         let entropy = system_seams().entropy;
         let secret = new_secret(entropy.as_ref())?;
-        let hash = secret_hash_text(&SecretHash::compute(draw(entropy.as_ref())?, &secret));
+        let hash = salted_hash(entropy.as_ref(), &secret)?;
         Ok(Self(secret, hash))
     }
+}
+
+/// Returns the text of a secret's hash under a new salt.
+fn salted_hash(entropy: &dyn Entropy, secret: &str) -> Result<String, EntropyError> {
+    Ok(secret_hash_text(&SecretHash::compute(draw(entropy)?, secret)))
 }
 
 /// Creates a secret of 43 characters from an alphabet of 62, which has 256 bits.

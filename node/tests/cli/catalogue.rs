@@ -1,7 +1,9 @@
 //! `help ERROR_ID`, `config add-client --print`, and what wrong arguments get.
 
-use crate::exequatur;
+use exequatur_policy::config::parse_secret_hash;
+
 use crate::region::{REGION, Region};
+use crate::{exequatur, exequatur_reading};
 
 #[test]
 fn an_error_id_is_explained_also_as_a_whole_uri() {
@@ -39,6 +41,18 @@ fn new_secret_matches_its_printed_hash() {
     let text = exequatur(["config", "add-client", "gateway", "--print"]).done();
     assert!(text.starts_with("secret, shown once: "), "{text}");
     assert!(text.contains("auth = { secret_sha256 = [\"sha256:"), "{text}");
+}
+
+#[test]
+fn a_secret_of_another_generator_is_hashed_unless_it_is_weak() {
+    let hash = |input: &str| exequatur_reading(input, ["config", "hash-secret", "--from", "-"]);
+    let secret = "q3+Zr8/LmW0xTb5vNc7YhK2dPf9sGj4aUe6oRi1wXyA=";
+    let printed = hash(&format!("{secret}\n")).done();
+    assert!(parse_secret_hash(printed.trim_end()).unwrap().matches(secret), "{printed}");
+    assert_ne!(printed, hash(secret).done(), "each hash has its own salt");
+    let weak = hash("hunter2\n");
+    assert!(weak.failed(1).contains("32 to 128 characters"), "{}", weak.err);
+    assert!(!weak.err.contains("hunter2") && weak.out.is_empty());
 }
 
 #[test]

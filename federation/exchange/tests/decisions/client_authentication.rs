@@ -47,17 +47,48 @@ fn assertion_replay_key_covers_client_and_jti() {
     assert_eq!(again.key, of("signing", "a").key);
 }
 
+/// Returns a region in which the client `weak` has this secret.
+fn with_secret(text: &str) -> World {
+    let hash = secret_hash_text(&SecretHash::compute([5; 16], text));
+    World::with(&format!(
+        "[[client]]\nid = \"weak\"\ngrants = []\nauth = {{ secret_sha256 = [\"{hash}\"] }}"
+    ))
+}
+
+#[test]
+fn strong_secrets_of_other_generators_authenticate() {
+    for text in [
+        "q3-Zr8_LmW0xTb5vNc7YhK2dPf9sGj4aUe6oRi1wXyA",
+        "q3+Zr8/LmW0xTb5vNc7YhK2dPf9sGj4aUe6oRi1wXyA=",
+        "9f2c41d07be85a36c1f4e09d72ab5863",
+        "3f2b8c1e-7a94-4d05-b6e3-91c0a5d7f248",
+        "x".repeat(SECRET_CHARS).as_str(),
+    ] {
+        let world = with_secret(text);
+        assert!(authenticate(&world.policy, &secret(text), world.now).is_ok(), "{text}");
+    }
+}
+
 /// A hash says nothing about its secret, so the form of what is presented is checked.
 #[test]
 fn weak_secret_fails_even_with_registered_hash() {
-    let weak = ["hunter2".to_owned(), "x".repeat(SECRET_CHARS + 1), SECRET.replace('b', "!")];
-    for text in weak {
-        let hash = secret_hash_text(&SecretHash::compute([5; 16], &text));
-        let world = World::with(&format!(
-            "[[client]]\nid = \"weak\"\ngrants = []\nauth = {{ secret_sha256 = [\"{hash}\"] }}"
-        ));
-        let refused = authenticate(&world.policy, &secret(&text), world.now).unwrap_err();
+    for (text, cause) in [
+        ("hunter2", "32 to 128 characters"),
+        ("9f2c41d07be85a36c1f4e09d72ab586", "32 to 128 characters"),
+        (SECRET.repeat(3).as_str(), "32 to 128 characters"),
+        ("x".repeat(SECRET_CHARS + 1).as_str(), "fewer than 8 different"),
+        (SECRET.replace('b', " ").as_str(), "a space"),
+        (SECRET.replace('b', "\u{e4}").as_str(), "not visible ASCII"),
+        ("3f2b8c1e-7a94-1d05-b6e3-91c0a5d7f248", "not a random one"),
+    ] {
+        let world = with_secret(text);
+        let refuse =
+            |sent: &str| authenticate(&world.policy, &secret(sent), world.now).unwrap_err();
+        let refused = refuse(text);
         assert_eq!(refused.id, refusal::CLIENT_AUTHENTICATION_FAILED, "{text}");
+        assert_eq!(refused.hint, None, "the answer must not confirm a guess");
+        assert!(refused.cause.unwrap().to_string().contains(cause), "{text}");
+        assert!(refuse("other").cause.unwrap().to_string().contains("does not match"));
     }
 }
 

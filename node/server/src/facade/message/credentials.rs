@@ -149,7 +149,9 @@ fn read_basic(header: &[u8]) -> Option<(String, Zeroizing<String>)> {
     let joined = Zeroizing::new(joined.ok()?);
     let colon = joined.iter().position(|byte| *byte == b':')?;
     let (id, secret) = joined.split_at(colon);
-    let secret = decode(secret.strip_prefix(b":")?)?;
+    // curl and many libraries skip the form encoding. No secret has a space, so `+` is itself.
+    let parts: Vec<&[u8]> = secret.strip_prefix(b":")?.split(|byte| *byte == b'+').collect();
+    let secret = decode(&Zeroizing::new(parts.join(b"%2B".as_slice())))?;
     Some((decode(id)?, Zeroizing::new(secret)))
 }
 
@@ -182,6 +184,15 @@ mod tests {
             panic!("{collected:?}")
         };
         assert_eq!((client_id.as_str(), secret.as_str()), ("a:b", "s+ "));
+    }
+
+    #[test]
+    fn a_secret_in_base64_is_read_with_and_without_form_encoding() {
+        for joined in ["a:+b/c++d=", "a:%2Bb%2Fc%2B%2Bd%3D"] {
+            let collected = collected(Some(&basic_header(joined)), "").unwrap();
+            let ClientCredentials::Secret { secret, .. } = collected else { panic!("{joined}") };
+            assert_eq!(secret.as_str(), "+b/c++d=");
+        }
     }
 
     #[test]
