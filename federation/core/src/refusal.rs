@@ -67,7 +67,7 @@ catalogue! {
         "Authenticate the client, as RFC 9701 section 4 requires.";
     CLIENT_AUTHENTICATION_FAILED = "client_authentication_failed", 401 InvalidClient,
         "Client authentication failed.",
-        "Check the client id, the method it is registered for, and its secret, key or certificate.";
+        "Check the client id, the method it is registered for, and its secret, key or certificate. The node's log names the cause. If the signature of an assertion is valid, the answer names it too. An assertion needs `iss`, `sub`, `aud`, `exp` and `jti`: Kafka sends `jti` only with `sasl.oauthbearer.assertion.claim.jti.include=true`.";
     CLIENT_AUTHENTICATION_SCHEME = "client_authentication_scheme", 401 InvalidClient,
         "The header that must contain the client's credentials has another scheme than `Basic`.",
         "Send no access token in `Authorization`: a request authenticates in one way only (RFC 6749 section 2.3). Some libraries add their expired token when they ask for a new one. At `/verify`, this is about `Proxy-Authorization`.";
@@ -76,7 +76,7 @@ catalogue! {
         "Send either the Authorization header, or a client assertion, or a secret in the body.";
     CLIENT_ASSERTION_AUDIENCE = "client_assertion_audience", 401 InvalidClient,
         "The client assertion must have this region's issuer as its only audience.",
-        "Set `aud` to the `issuer` of the metadata, as a single value (RFC 10070). If a platform does not let its jobs choose `aud`, list its value in `client_assertion.audience` of the `[[upstream]]`.";
+        "Set `aud` to the `issuer` of the metadata, as a single value (RFC 10070). In Quarkus, set `credentials.jwt.audience`. In Spring Security, call `setJwtClientAssertionCustomizer` of `NimbusJwtClientAuthenticationParametersConverter`. In Kafka, set `sasl.oauthbearer.assertion.claim.aud`. Or accept the token endpoint, which Spring and Quarkus send by default, with `assertion_audience = \"issuer-or-token-endpoint\"` in `auth` of the client. If a platform does not let its jobs choose `aud`, list its value in `client_assertion.audience` of the `[[upstream]]`.";
     CLIENT_ASSERTION_CLAIMS = "client_assertion_claims", 401 InvalidClient,
         "The client's token does not meet the conditions on its claims.",
         "Compare the token's claims with `required_claims` of the client's `auth` and of its `[[upstream]]`.";

@@ -286,6 +286,9 @@ pub fn authenticate<'policy>(
                     by_assertion(policy, &jws, client_id, keys, now)
                 }
                 CLIENT_ASSERTION_JWT_BEARER | CLIENT_ASSERTION_JWT_SPIFFE => {
+                    if let Some(refusal) = wrong_subject(policy, &jws) {
+                        return Err(refusal);
+                    }
                     workload::by_token(policy, jws, client_id, keys, now)
                 }
                 _ => {
@@ -407,6 +410,23 @@ fn by_assertion<'policy>(
     Ok(AuthenticatedClient { client, replay, bound_to: None, instance: None })
 }
 
+/// Returns the refusal of an assertion that a client has signed for another `sub`, or for none.
+/// Published keys are fetched by `sub`, so only listed keys can show who has signed it.
+fn wrong_subject(policy: &RegionPolicy, jws: &UnverifiedJws) -> Option<Refusal> {
+    let client = policy.clients.get(&ClientId::new(jws.issuer()?))?;
+    let ClientAuth::PrivateKeyJwt { keys: ClientKeys::Listed(keys), algorithms, .. } = &client.auth
+    else {
+        return None;
+    };
+    let is_wrong = jws.payload().get("sub") != jws.payload().get("iss")
+        && workload::claimed_provider(policy, jws.payload()).is_none()
+        && keys.verify(jws, algorithms).is_ok();
+    is_wrong.then(|| {
+        let refusal = authentication_failure("`sub` of the assertion must be the client's id");
+        refusal.disclosed().with_party(client.id.as_str())
+    })
+}
+
 /// Checks an assertion that a client has signed, and returns its replay entry.
 fn check_assertion(
     policy: &RegionPolicy,
@@ -429,14 +449,31 @@ fn check_assertion(
     keys.verify(jws, algorithms).map_err(|fault| {
         authentication_failure(cause::for_signature(fault, jws, algorithms, keys))
     })?;
+    // The signature is the client's, so the client may learn what else is wrong.
+    check_signed(policy, client, *audience, jws, now).map_err(Refusal::disclosed)
+}
+
+/// Checks the type and the claims of an assertion whose signature is valid.
+fn check_signed(
+    policy: &RegionPolicy,
+    client: &Client,
+    audience: AssertionAudience,
+    jws: &UnverifiedJws,
+    now: UnixTime,
+) -> Result<Replay, Refusal> {
     if !typ_fits(jws) {
         let accepted = cause::format_names(ASSERTION_TYP);
         return Err(authentication_failure(format!(
             "`typ` of the assertion is none of {accepted}"
         )));
     }
-    if !audience_fits(jws, policy, *audience) {
-        return Err(wrong_audience(policy));
+    if !audience_fits(jws, policy, audience) {
+        let remedy = if audience_fits(jws, policy, AssertionAudience::IssuerOrTokenEndpoint) {
+            "It is the token endpoint, which needs `assertion_audience` in `auth` of the client"
+        } else {
+            ""
+        };
+        return Err(wrong_audience(policy).with_remedy(remedy));
     }
     let of_time = |fault| cause::for_time(fault, ASSERTION_SLACK, ASSERTION_LIFETIME_MAX);
     let expires = check_times(jws.payload(), now, ASSERTION_SLACK, ASSERTION_LIFETIME_MAX);
@@ -446,8 +483,9 @@ fn check_assertion(
         let text = format!("`exp` is more than {ASSERTION_LIFETIME_MAX} in the future");
         return Err(refusal::CLIENT_ASSERTION_TIME.because(text));
     }
-    let jti = jws.payload().get("jti").and_then(Value::as_str);
-    let jti = jti.filter(|jti| (1..=JTI_BYTES_MAX).contains(&jti.len()));
+    let jti = jws.payload().get("jti");
+    let jti = jti.ok_or_else(|| authentication_failure("`jti` of the assertion is missing"))?;
+    let jti = jti.as_str().filter(|jti| (1..=JTI_BYTES_MAX).contains(&jti.len()));
     let jti = jti.ok_or_else(|| {
         authentication_failure(format!(
             "`jti` of the assertion is not a text of 1 to {JTI_BYTES_MAX} bytes"

@@ -26,7 +26,8 @@ pub enum Hint {
         /// The maximum age of the authentication, in seconds.
         max_age: Option<u32>,
     },
-    /// The fault of a provider's request, in a fixed text. Its operators see only the answer.
+    /// The fault of a request, in a text without values of the request. The operators of a provider
+    /// or a client see only the answer.
     Fault(String),
     /// The issuer of the subject's home region. It is a name, not an endpoint.
     HomeIssuer(String),
@@ -36,7 +37,8 @@ pub enum Hint {
     Scope(String),
 }
 
-/// The specific cause of a refusal, for the node's log and `exequatur config try`. Clients never see it.
+/// The specific cause of a refusal, for the node's log and `exequatur config try`. Clients see it
+/// only after [`Refusal::disclosed`].
 ///
 /// The text consists of fixed words, names of members, and values of the configuration. It never
 /// contains a value of a request.
@@ -70,6 +72,12 @@ impl Refusal {
             cause.text = format!("{}. {remedy}", cause.text).into();
         }
         self
+    }
+
+    /// Tells the client the cause. Only for a client that has proved who it is.
+    #[must_use]
+    pub fn disclosed(self) -> Self {
+        Self { hint: self.cause.as_ref().map(|cause| Hint::Fault(cause.to_string())), ..self }
     }
 
     /// Puts the name of the configured party that the refusal concerns in front of the cause.

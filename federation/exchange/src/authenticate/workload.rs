@@ -123,7 +123,9 @@ fn admit<'policy>(
         let cause = unmet_condition(policy, upstream, subject, payload);
         refusal::CLIENT_ASSERTION_CLAIMS.because(cause)
     })?;
-    let about = |refusal: Refusal| refusal.with_party(client.id.as_str());
+    // The token is this client's, so the client may learn what else is wrong. Any customer of a
+    // platform can get a signed token, so the conditions above stay in the log.
+    let about = |refusal: Refusal| refusal.disclosed().with_party(client.id.as_str());
     if client_id.is_some_and(|id| id != client.id.as_str()) {
         return Err(about(authentication_failure("`client_id` names another client")));
     }

@@ -220,6 +220,29 @@ fn an_assertion_stays_used_over_a_restart_and_a_change_of_endpoint() {
 }
 
 #[test]
+fn only_a_valid_signature_reveals_what_an_assertion_lacks() {
+    let lab = Lab::start();
+    for (change, expected) in [
+        (json!({"jti": null}), "`jti` of the assertion is missing"),
+        (json!({"jti": 7}), "`jti` of the assertion is not a text"),
+        (json!({"exp": null}), "`exp` is missing"),
+        (json!({"exp": 1, "iat": null}), "`exp` has passed"),
+        (json!({"sub": null}), "`sub` of the assertion"),
+        (json!({"sub": "lenient"}), "`sub` of the assertion"),
+        (json!({"aud": OTHER_ISSUER}), ISSUER),
+        (json!({"aud": format!("{ISSUER}/token")}), "`assertion_audience`"),
+    ] {
+        let jwt = lab.assertion().header("kid", "signer-es").with(&change);
+        let send = |key: &Key| lab.send(&request(&lab).assertion(&jwt.sign(key)));
+        let signed = send(&lab.keys.signer_es);
+        assert_eq!(signed.status, 401, "{change}");
+        assert!(signed.member("error_description").contains(expected), "{change}: {signed:?}");
+        let forged = send(&lab.keys.unknown_es);
+        assert_eq!(forged.member("error_description"), "Client authentication failed.", "{change}");
+    }
+}
+
+#[test]
 fn failed_authentication_spends_no_assertion() {
     let mut lab = Lab::start();
     let jwt = lab.assertion().header("kid", "signer-es");
