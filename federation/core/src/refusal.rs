@@ -265,7 +265,7 @@ catalogue! {
         "Send at most 64 names of visible ASCII characters, separated by single spaces.";
     SCOPE_UNKNOWN = "scope_unknown", 400 InvalidScope,
         "The target has no scope with a requested name.",
-        "Ask for scopes that `scopes` of the resource lists. For a border grant, `scopes` of the `[[transfer]]` lists them.";
+        "Ask for scopes that `scopes` of the resource lists. For a border grant, `scopes` of the `[[transfer]]` lists them. `openid` and `offline_access` are left out, so a request needs another scope beside them.";
     SCOPE_NOT_ALLOWED = "scope_not_allowed", 400 InvalidScope,
         "The target has the requested scope, but the subject token or the client's policy does not allow it.",
         "Ask for scopes that the subject token carries: in Keycloak, each is a client scope that is assigned to the client. If the provider's tokens have other scopes, set `scopes` of its `[[upstream]]`. Over a border, `scopes` of the `[[transfer]]` there and of the `[[import]]` here must list them too. The node's log names the scope.";

@@ -8,6 +8,9 @@ use crate::{cause, verified::AdmittedToken};
 
 /// Maximum number of scopes in a request.
 const SCOPES_MAX: usize = 64;
+/// Scopes that many libraries add to every request (OpenID Connect Core sections 3.1.2.1 and 11).
+/// They ask for an ID token and a refresh token, and permit nothing at a service.
+pub(crate) const LOGIN_SCOPES: [&str; 2] = ["openid", "offline_access"];
 
 /// Checks that a scope parameter follows the grammar of RFC 6749.
 pub(crate) fn check_grammar(scope: Option<&str>) -> Result<(), RefusalId> {
@@ -22,13 +25,23 @@ pub(crate) fn check_grammar(scope: Option<&str>) -> Result<(), RefusalId> {
 /// Returns the granted scopes, in the target's order. `known` are the target's scopes, and
 /// `carried` those that the presented token allows. A requested scope that cannot be granted causes
 /// a refusal and is never omitted silently. A request without scopes is granted all carried ones.
+///
+/// The exception is [`LOGIN_SCOPES`], which are left out unless the target has such a scope. The
+/// answer names the granted scopes (RFC 6749 section 3.3).
 pub(crate) fn narrow(
     requested: Option<&str>,
     known: &[String],
     mut carried: Vec<&str>,
 ) -> Result<String, Refusal> {
     if let Some(requested) = requested {
-        if let Some(beyond) = requested.split(' ').find(|name| !carried.contains(name)) {
+        let is_left_out =
+            |name: &str| LOGIN_SCOPES.contains(&name) && !known.iter().any(|scope| scope == name);
+        // Such a request must not count as one without scopes, which gets all of them.
+        if requested.split(' ').all(is_left_out) {
+            return Err(not_granted(requested, known, &carried));
+        }
+        let mut names = requested.split(' ');
+        if let Some(beyond) = names.find(|name| !is_left_out(name) && !carried.contains(name)) {
             return Err(not_granted(beyond, known, &carried));
         }
         carried.retain(|name| is_named(name, requested));

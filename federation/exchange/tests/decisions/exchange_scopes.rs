@@ -22,6 +22,22 @@ fn granted_scopes_intersect_token_service_and_request() {
 }
 
 #[test]
+fn scopes_of_a_login_are_left_out_unless_the_service_has_them() {
+    let world = World::new();
+    let all = "openid offline_access orders:read orders:write";
+    let asked = Some("openid orders:read offline_access");
+    assert_eq!(granted(&world, all, asked).unwrap(), "orders:read");
+    assert_eq!(granted(&world, "orders:read", asked).unwrap(), "orders:read");
+    assert_eq!(granted(&world, all, Some("openid offline_access")), Err("scope_unknown"));
+    assert_eq!(world.ask(&ada()).to(&[BANK], &[]).scope("openid").refusal(), "scope_unknown");
+
+    let own = World::edited("\"orders:delete\"]", "\"openid\"]");
+    assert_eq!(granted(&own, all, asked).unwrap(), "orders:read openid");
+    assert_eq!(granted(&own, all, Some("openid")).unwrap(), "openid");
+    assert_eq!(granted(&own, "orders:read", asked), Err("scope_not_allowed"));
+}
+
+#[test]
 fn service_without_scopes_grants_none() {
     let world = World::new();
     let ask = world.ask(&ada()).to(&[BANK], &[]);

@@ -135,7 +135,10 @@ fn narrows(world: &World, case: &Case, authorization: &Authorization) {
     assert!(granted.is_subset(&words(case.claims["scope"].as_str().unwrap_or_default())));
     assert!(granted.iter().all(|name| resource.scopes.iter().any(|known| known == name)));
     if let Some(asked) = &case.scope {
-        assert_eq!(granted, words(asked));
+        let mut asked = words(asked);
+        asked.remove("openid");
+        assert!(!asked.is_empty(), "a request for `openid` alone gets no token");
+        assert_eq!(granted, asked);
     }
     assert!(token.expires.seconds() <= NOW + case.ends_in.min(300) && token.expires > world.now);
     assert_eq!(token.audience, resource.id);
