@@ -198,8 +198,8 @@ catalogue! {
         "The token does not meet the conditions that this region sets for tokens of its provider.",
         "Compare the token's claims with `required_claims` of the `[[upstream]]`. `exequatur config try TOKEN` names the condition.";
     TARGET_MISSING = "target_missing", 400 InvalidTarget,
-        "The request names no target, and the client does not have exactly one service.",
-        "Name one service by `resource` or `audience`. For a border grant, name the other region's issuer by `audience`. For an identity assertion whose rule has several `resources`, also name one by `resource`.";
+        "The request names no target, and the region cannot infer one.",
+        "Name one service by `resource` or `audience`, or ask for scopes that only one of the client's services has. For a border grant, name the other region's issuer by `audience`. For an identity assertion whose rule has several `resources`, also name one by `resource`.";
     TARGET_UNKNOWN = "target_unknown", 400 InvalidTarget,
         "The client may not get a token for this target.",
         "Check `resource` or `audience` against the client's `resources`. For a border grant, name the other region's issuer, not the service there. For an identity assertion, `resource` must be in `resources` of the `[[transfer]]`.";

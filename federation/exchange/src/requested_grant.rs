@@ -19,6 +19,7 @@ use crate::{
     checks::{Crossing, TokenTarget, scope, target},
     grants::{RegionalSubject, RequestedCall, call},
     request::ExchangeRequest,
+    stored_login::StoredLogin,
 };
 
 /// The token that a request asks for, by grant type.
@@ -161,6 +162,36 @@ pub fn precheck<'policy>(
     };
     scope::check_grammar(request.scope.as_deref())?;
     Ok(asked)
+}
+
+/// Returns whether a request is a refresh whose target only the stored login can tell. The caller
+/// then adds [`resource_of_login`] to the request, before [`precheck`].
+#[must_use]
+pub fn needs_resource_of_login(
+    client: &AuthenticatedClient<'_>,
+    request: &ExchangeRequest,
+) -> bool {
+    request.grant_type == GRANT_REFRESH_TOKEN
+        && request.resource.is_empty()
+        && request.audience.is_empty()
+        && client.client().refresh_for.is_some()
+        && client.client().resources.len() > 1
+}
+
+/// Returns the id of the resource for which a login began. A refresh without a target is for that
+/// one (RFC 6749 section 6).
+///
+/// # Errors
+/// No login is stored, or it is that of another client.
+pub fn resource_of_login(
+    client: &AuthenticatedClient<'_>,
+    login: Option<&StoredLogin>,
+) -> Result<String, Refusal> {
+    let own = login.filter(|login| login.client == client.client().id);
+    own.map(|login| login.granted.0.clone()).ok_or_else(|| {
+        refusal::REFRESH_TOKEN_UNACCEPTABLE
+            .because("no login of this client is stored for the token, or it has expired")
+    })
 }
 
 fn refresh<'policy>(

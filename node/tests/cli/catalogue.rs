@@ -9,9 +9,9 @@ use crate::{exequatur, exequatur_reading};
 fn an_error_id_is_explained_also_as_a_whole_uri() {
     let text = "target_missing\n  \
                 answer  HTTP 400, error `invalid_target`\n  \
-                means   The request names no target, and the client does not have exactly one \
-                service.\n  \
-                remedy  Name one service by `resource` or `audience`. For a border grant, name the \
+                means   The request names no target, and the region cannot infer one.\n  \
+                remedy  Name one service by `resource` or `audience`, or ask for scopes that only \
+                one of the client's services has. For a border grant, name the \
                 other region's issuer by `audience`. For an identity assertion whose rule has \
                 several `resources`, also name one by `resource`.\n";
     assert_eq!(exequatur(["help", "target_missing"]).done(), text);

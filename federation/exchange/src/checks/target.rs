@@ -1,8 +1,8 @@
 //! Determines the single target of a request (RFC 8693 section 2.1, RFC 8707 section 2).
 
 use exequatur_core::{
-    oauth::GRANT_TOKEN_EXCHANGE,
-    refusal::{self, Refusal},
+    oauth::{GRANT_REFRESH_TOKEN, GRANT_TOKEN_EXCHANGE},
+    refusal::{self, Hint, Refusal},
 };
 use exequatur_policy::{
     client::Client,
@@ -14,7 +14,10 @@ use exequatur_policy::{
 
 use crate::{
     cause,
-    checks::crossing::{Crossing, find_crossing},
+    checks::{
+        crossing::{Crossing, find_crossing},
+        scope::{self, LOGIN_SCOPES},
+    },
     request::ExchangeRequest,
 };
 
@@ -105,7 +108,7 @@ fn resource<'policy>(
     // Forbidden and unknown targets get the same answer, so clients cannot probe for services.
     let permitted = |r: Option<&'policy Resource>| r.filter(|r| client.resources.contains(&r.id));
     let mut found = by_id.chain(by_name).map(permitted);
-    let Some(first) = found.next() else { return only(policy, client) };
+    let Some(first) = found.next() else { return only(policy, client, request) };
     let unknown = || refusal::TARGET_UNKNOWN.because(choices(client));
     let first = first.ok_or_else(unknown)?;
     let is_one = found.try_fold(true, |is_one, other| Some(other?.id == first.id && is_one));
@@ -113,15 +116,59 @@ fn resource<'policy>(
     if is_one { Ok(first) } else { Err(refusal::TARGET_AMBIGUOUS.into()) }
 }
 
-/// Returns the client's only resource, for a request without a target.
+/// Returns the client's only resource, or its only one with the requested scopes, for a request
+/// without a target.
 fn only<'policy>(
     policy: &'policy RegionPolicy,
     client: &Client,
+    request: &ExchangeRequest,
 ) -> Result<&'policy Resource, Refusal> {
     match client.resources.as_slice() {
         [id] => Ok(policy.resources.get(id).ok_or(refusal::TARGET_UNKNOWN)?),
-        _ => Err(refusal::TARGET_MISSING.because(choices(client))),
+        // A scope must not lead a refresh beyond the original request (RFC 6749 section 6). The
+        // stored login names the resource: see `resource_of_login`.
+        _ if request.grant_type == GRANT_REFRESH_TOKEN => {
+            Err(refusal::TARGET_MISSING.because(choices(client)))
+        }
+        ids => {
+            let resources = ids.iter().filter_map(|id| policy.resources.get(id));
+            let has =
+                |resource: &Resource, name: &str| resource.scopes.iter().any(|own| own == name);
+            infer(request, resources, has, || choices(client))
+        }
     }
+}
+
+/// Returns the only service that has all requested scopes (RFC 9068 section 3). `services` must be
+/// of this region, because a user crosses a border only where a request says so. `choices` is the
+/// cause of a refusal.
+///
+/// Only the request and the policy decide, and never the user's token. So the same request leads to
+/// the same service for every user.
+pub(crate) fn infer<'policy, T>(
+    request: &ExchangeRequest,
+    services: impl Iterator<Item = &'policy T>,
+    has_scope: impl Fn(&T, &str) -> bool,
+    choices: impl FnOnce() -> String,
+) -> Result<&'policy T, Refusal> {
+    scope::check_grammar(request.scope.as_deref())?;
+    let requested = request.scope.iter().flat_map(|list| list.split(' '));
+    // Libraries add these scopes unasked, so they say nothing about the target.
+    let requested: Vec<&str> = requested.filter(|name| !LOGIN_SCOPES.contains(name)).collect();
+    let mut found =
+        services.filter(|&service| requested.iter().all(|name| has_scope(service, name)));
+    let fault = match (found.next(), found.next()) {
+        _ if requested.is_empty() => "send `resource`, or a `scope` that only one service has",
+        (Some(service), None) => return Ok(service),
+        (Some(_), Some(_)) => {
+            "several of the client's services have these scopes, so send `resource`"
+        }
+        (None, _) => {
+            "none of the client's services in this region has all these scopes, so correct `scope` or name the target"
+        }
+    };
+    let refusal = refusal::TARGET_MISSING.because(choices());
+    Err(Refusal { hint: Some(Hint::Fault(fault.to_owned())), ..refusal })
 }
 
 /// Names the services that the client may request tokens for.

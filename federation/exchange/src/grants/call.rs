@@ -34,7 +34,7 @@ use crate::{
         authentication::{Floor, Login},
         crossing::find_crossing,
         requester, revocation_check, scope,
-        target::is_external_issuer,
+        target::{infer, is_external_issuer},
     },
     context::IssueContext,
     foreign::CLOCK_SLACK,
@@ -192,8 +192,8 @@ fn not_received() -> Refusal {
     refusal::REQUESTER_NOT_ALLOWED.because(text)
 }
 
-/// Finds the call that a request names, or the only one. The client's own `resources` do not
-/// matter.
+/// Finds the call that a request names, or the only one, or the only one in this region that gives
+/// the requested scopes. The client's own `resources` do not matter.
 fn find_call<'policy>(
     policy: &RegionPolicy,
     caller: &'policy Resource,
@@ -211,7 +211,13 @@ fn find_call<'policy>(
     let Some((first, others)) = named.split_first() else {
         return match caller.calls.as_slice() {
             [only] => Ok(only),
-            _ => Err(refusal::TARGET_MISSING.because(choices())),
+            calls => {
+                let here = calls.iter().filter(|call| matches!(call.to, Callee::Resource(_)));
+                let gives = |call: &Call, name: &str| {
+                    call.scopes.values().flatten().any(|given| given == name)
+                };
+                infer(request, here, gives, choices)
+            }
         };
     };
     if others.iter().any(|other| other != first) {

@@ -70,7 +70,8 @@ pub(crate) struct Try {
     /// The client. The default is the only one that may exchange tokens.
     #[arg(long, value_name = "ID")]
     client: Option<String>,
-    /// Id or `audience` of the target. The default is the client's only one.
+    /// Id or `audience` of the target. The default is the client's only one, or its only one with the
+    /// scopes of --scope.
     #[arg(long, value_name = "RESOURCE")]
     resource: Option<String>,
     /// Client of a service through which the request reaches the target. Can be repeated, in the

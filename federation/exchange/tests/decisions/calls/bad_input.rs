@@ -54,6 +54,18 @@ const ROWS: &[Row] = &[
     ("8 no target of several", "target_missing", |r| {
         refused_by("orders-api", r, |ask| ask.request.resource.clear())
     }),
+    ("8 no target, and a scope of one service", "", |r| {
+        refused_by("orders-api", r, |ask| {
+            ask.request.resource.clear();
+            ask.request.scope = Some("invoices:read".to_owned());
+        })
+    }),
+    ("8 no target, and a scope beyond the border", "target_missing", |r| {
+        refused_by("orders-api", r, |ask| {
+            ask.request.resource.clear();
+            ask.request.scope = Some("stock:read".to_owned());
+        })
+    }),
     ("9 a scope that the token's own do not give", "scope_not_allowed", |r| {
         let reads = with(&person(), &json!({"scope": "orders:read"}));
         let token = r.first_of(&reads);

@@ -35,7 +35,7 @@ use self::{
     decision::{Decision, decide},
     facts::{gather, proved_key, random_opaque_token},
     grant_input::{SubjectToken, gather_tokens},
-    parameters::{parse, render},
+    parameters::{read_request, render},
 };
 use super::{
     call::{Call, audit_refusal, signing_refusal},
@@ -96,7 +96,7 @@ async fn issue(
     headers: Option<&HeaderMap>,
     form: &Form,
 ) -> Result<SignedAuthorization, RequestRefusal> {
-    let request = parse(form)?;
+    let request = read_request(call, client, form).await?;
     let subject = SubjectToken::read(call, client, form, &request.grant_type).await?;
     let regional = subject.as_ref().and_then(SubjectToken::regional);
     let grant = precheck(call.policy(), client, &request, regional)?;
@@ -123,7 +123,7 @@ pub(super) async fn count_unserved(
     client: &AuthenticatedClient<'_>,
     form: &Form,
 ) -> Result<(), RequestRefusal> {
-    let request = parse(form)?;
+    let request = read_request(call, client, form).await?;
     let subject = SubjectToken::read(call, client, form, &request.grant_type).await?;
     let regional = subject.as_ref().and_then(SubjectToken::regional);
     let grant = precheck(call.policy(), client, &request, regional)?;

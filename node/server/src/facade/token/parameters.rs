@@ -1,12 +1,20 @@
 //! The parameters of a token request, and the JSON response.
 
-use exequatur_exchange::{request::ExchangeRequest, verified::resources_of_assertion};
+use exequatur_core::refusal::Refusal;
+use exequatur_exchange::{
+    authenticate::AuthenticatedClient,
+    request::ExchangeRequest,
+    requested_grant::{needs_resource_of_login, resource_of_login},
+    verified::resources_of_assertion,
+};
 use exequatur_issuance::issuer::SignedAuthorization;
+use exequatur_ledger::KeyPurpose;
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::facade::{
     call::Call,
+    lookup::find_login,
     message::{
         answer::Answer,
         form::Form,
@@ -30,8 +38,26 @@ struct TokenAnswer<'a> {
     authorization_details: Option<Value>,
 }
 
+/// Reads the request. A refresh without a target gets that of its login.
+pub(super) async fn read_request(
+    call: &Call<'_>,
+    client: &AuthenticatedClient<'_>,
+    form: &Form,
+) -> Result<ExchangeRequest, RequestRefusal> {
+    let mut request = parse(form)?;
+    if needs_resource_of_login(client, &request) {
+        let login = find_login(call.facade, form.required("refresh_token")?).await?;
+        // A node that does not serve says so first, because `invalid_grant` makes the client drop a
+        // login that another region may still know.
+        let closed = call.facade.issuance_gate.refusal(KeyPurpose::AccessToken);
+        let resource = resource_of_login(client, login.as_ref());
+        request.resource.push(resource.map_err(|refusal| closed.map_or(refusal, Refusal::from))?);
+    }
+    Ok(request)
+}
+
 /// Reads all parameters of the request from the form.
-pub(super) fn parse(form: &Form) -> Result<ExchangeRequest, RequestRefusal> {
+fn parse(form: &Form) -> Result<ExchangeRequest, RequestRefusal> {
     let owned = |text: Option<&str>| text.map(str::to_owned);
     let mut resource: Vec<String> = form.all("resource").map(str::to_owned).collect();
     if let Some(assertion) = form.optional("assertion")?

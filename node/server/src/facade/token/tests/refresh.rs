@@ -10,7 +10,7 @@ use exequatur_store::Store as _;
 use exequatur_testkit::http::Answer;
 use futures_util::future::join;
 
-use crate::facade::tests::lab::{Lab, ORDERS, policy, seal_keys};
+use crate::facade::tests::lab::{BANK, Lab, ORDERS, policy, seal_keys};
 
 /// Returns a region that stores logins, and the first refresh token of one.
 async fn logged_in() -> (Lab, String) {
@@ -66,6 +66,29 @@ async fn withdrawal_restores_the_scopes_of_a_login() {
     lab.install(installed, None);
     let later = refresh(&lab, &refresh_token(&first)).await;
     assert_eq!(later.json["scope"], "openid profile");
+}
+
+#[tokio::test]
+async fn a_refresh_without_a_target_stays_at_the_resource_of_its_login() {
+    let mut lab = Lab::start().await;
+    lab.confirm();
+    let mut installed = policy();
+    let gateway = installed.clients.get_mut(&ClientId::new("gateway")).unwrap();
+    gateway.refresh_for = Some(Ttl::from_seconds(3_600));
+    gateway.resources = vec![BANK.to_owned(), ORDERS.to_owned()];
+    installed.resources.get_mut(ORDERS).unwrap().scopes = vec!["profile".to_owned()];
+    installed.resources.get_mut(BANK).unwrap().scopes = vec!["pay".to_owned()];
+    lab.install(installed, None);
+    let first = refresh_token(&lab.exchange(ORDERS).await);
+    let grant = ("grant_type", GRANT_REFRESH_TOKEN);
+
+    let wider = [grant, ("refresh_token", first.as_str()), ("scope", "pay")];
+    let wider = lab.post(Endpoint::Token, &wider, "*/*").await;
+    assert_eq!(wider.error(), (400, "scope_unknown".to_owned()));
+    let same = lab.post(Endpoint::Token, &[grant, ("refresh_token", first.as_str())], "*/*").await;
+    assert_eq!(same.json["scope"], "profile");
+    let unknown = lab.post(Endpoint::Token, &[grant, ("refresh_token", "other")], "*/*").await;
+    assert_eq!(unknown.error(), (400, "refresh_token_unacceptable".to_owned()));
 }
 
 #[tokio::test]
