@@ -405,8 +405,8 @@ catalogue! {
         "The federation has taken this region out of service.",
         "Ask a region that serves. Operators bring this one back with `exequatur region return`.";
     STAND_IN_NOT_ASKED = "stand_in_not_asked", 503 TemporarilyUnavailable,
-        "The client's home region is in service, so this stand-in does not serve the client.",
-        "Send the request to the home region. This region grants it only while it stands in for the home region.";
+        "This region does not stand in for the client's home region at present. That does not mean that the home region answers.",
+        "Send the request to the home region. If that is lost, a stand-in serves only after the federation has evacuated it: see `exequatur status` and `exequatur region evacuate`.";
     STAND_IN_OUTDATED = "stand_in_outdated", 503 TemporarilyUnavailable,
         "This region's copy of the home region's configuration is out of date.",
         "The home region sends the next copy by itself, as soon as one of its nodes reaches this region. If it is lost, an operator here can run `exequatur region evacuate REGION --older-copy`.";
