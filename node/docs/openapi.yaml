@@ -525,7 +525,7 @@ components:
       type: object
       properties:
         client_id: {type: string}
-        client_secret: {type: string}
+        client_secret: {type: string, description: Every client with a secret may send it here instead of by HTTP Basic}
         client_assertion: {type: string}
         client_assertion_type: {type: string}
     TokenForm:
@@ -557,9 +557,17 @@ components:
         requested_token_type: {type: string}
         assertion: {type: string, description: A border grant or an identity assertion}
         refresh_token: {type: string}
-        resource: {type: string, description: RFC 8707 section 2. Repetitions must name the same target.}
+        resource:
+          type: string
+          description: >-
+            RFC 8707 section 2. Repetitions must name the same target. Without `resource` and `audience`, the target
+            is the client's only resource, or its only one with all requested scopes. That of a refresh is the
+            resource for which the login began.
         audience: {type: string, description: Repetitions must name the same target}
-        scope: {type: string}
+        scope:
+          type: string
+          description: >-
+            `openid` and `offline_access` are left out, unless the target has such a scope. Another scope must remain.
         authorization_details: {type: string, description: A JSON array (RFC 9396 section 2)}
       oneOf:
         - properties: {grant_type: {const: "urn:ietf:params:oauth:grant-type:token-exchange"}}
