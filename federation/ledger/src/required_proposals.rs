@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{
     membership::{Build, LevelRange, NodeDescription, NodeId},
-    rotation::{PUBLISHED_AFTER_REVOCATION, PUBLISHED_BEFORE, Periods, signs_until},
+    rotation::{PUBLISHED_BEFORE, Periods, known_from, signs_until},
 };
 
 /// The time for which the old key may still sign after the new one has started. Nodes of the region
@@ -157,7 +157,7 @@ impl Ledger {
         let in_place = held.iter().any(|(_, by)| {
             (by.purpose == row.purpose || stands_in(by.purpose)) && by.state == KeyState::Active
         });
-        let mut alike = held.iter().filter(|(_, by)| by.purpose == row.purpose);
+        let alike = held.iter().filter(|(_, by)| by.purpose == row.purpose);
         if !in_place {
             // Caches are most likely to contain the key that was published first. The next one
             // remains the spare.
@@ -165,21 +165,12 @@ impl Ledger {
             let first = waiting.next().is_none_or(|(first, _)| *first == kid);
             return first || !row.purpose.has_spare();
         }
-        // Services that fetch only for an unknown key keep a revoked one until a later key signs. Of
-        // two events in the same second, either may be the first.
-        let revoked_at = self.key_revoked_at(own.bearer.region);
-        let revoked_at = revoked_at.filter(|at| *at <= row.published_at);
-        if let Some(at) = revoked_at.filter(|_| KeyPurpose::OF_TOKENS.contains(&row.purpose))
-            && alike.clone().all(|(_, by)| by.state != KeyState::Active || by.published_at <= at)
-            && row.published_at.plus(PUBLISHED_AFTER_REVOCATION) <= self.time()
-        {
-            return true;
-        }
         // Services that verify tokens offline cache the JWK set. While another key signs, a new key
-        // waits until those caches contain it. The newest key remains the spare.
-        let known = row.published_at.plus(PUBLISHED_BEFORE) <= self.time();
-        let is_newest = alike.next_back().is_some_and(|(newest, _)| *newest == kid);
-        known && !(row.purpose.has_spare() && is_newest)
+        // waits until those caches contain it. They must contain the next spare too, which signs at
+        // once if this key is revoked.
+        let is_known = |key: &KeyRow| known_from(key.published_at) <= self.time();
+        let mut newer = alike.skip_while(|(other, _)| *other != kid).skip(1);
+        is_known(row) && (!row.purpose.has_spare() || newer.any(|(_, spare)| is_known(spare)))
     }
 
     /// Returns the periods of a region's keys, given its settings.

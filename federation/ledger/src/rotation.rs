@@ -2,11 +2,14 @@
 //! The old key verifies until the last token that it signed has expired.
 //!
 //! Keys for access tokens take turns: the newest one is published as a spare
-//! ([`KeyPurpose::has_spare`]), and signs when a newer one follows it or when the signing key is
-//! revoked.
+//! ([`KeyPurpose::has_spare`]). The spare signs when the signing key is revoked, or when services have
+//! the next spare too. So a rotation leaves no moment in which a revocation finds only a young key.
 //!
 //! Some services, such as Kubernetes and Vault, fetch the JWK set only for a token of a key that they
-//! do not know. So after a revocation, a key that was published later soon signs access tokens.
+//! do not know. So a revocation starts a rotation, which ends when a later key signs access tokens.
+//!
+//! These rules decide what a node proposes. The ledger's own rules do not contain them, so nodes of
+//! different releases may disagree about them.
 
 use std::cmp::Ordering;
 
@@ -14,15 +17,16 @@ use exequatur_core::time::{Ttl, UnixTime};
 
 use crate::{KeyPurpose, KeyState, PURGE_MARGIN, rules::DELEGATED_PER_REGION_MAX};
 
-/// The time for which a key is published before it replaces another signing key. Services that
-/// verify offline refresh their copy of the JWK set more often. Most of them also refresh it when
-/// they find an unknown key.
-pub const PUBLISHED_BEFORE: Ttl = Ttl::from_seconds(15 * 60);
+/// The time for which a key is published before it replaces another signing key.
+///
+/// Services are promised 15 minutes. jwx caches the JWK set for that long whatever its `max-age` is, and
+/// does not fetch it for an unknown key. Its timer adds to that (922 s were measured with jwx 3.4), and
+/// every node must learn of the key first, so there is a margin of two minutes.
+pub const PUBLISHED_BEFORE: Ttl = Ttl::from_seconds(17 * 60);
 
-/// The time for which a key is published before it signs, if it makes services drop a revoked key:
-/// the `max-age` of the JWK set, and ten seconds in which every node learns of the key. Some services
-/// do not fetch the set again before, and would refuse its tokens.
-pub const PUBLISHED_AFTER_REVOCATION: Ttl = Ttl::from_seconds(300 + 10);
+/// The time after which the first key since a revocation gets a successor. Operators often revoke several
+/// keys in a row, and each revocation would otherwise cost two new keys.
+const REVOCATIONS_END_WITHIN: Ttl = Ttl::from_seconds(60);
 
 /// The age at which a delegated key is replaced in a region of up to three nodes. Such a key exists
 /// only in memory, and signs instead of the key store's key.
@@ -115,6 +119,26 @@ pub fn due_at(
     newest.plus(periods.replaced_after(purpose)).min(signs_until(purpose, signing, periods))
 }
 
+/// Returns the time from which services with default settings have a key that was published at `since`.
+#[must_use]
+pub const fn known_from(since: UnixTime) -> UnixTime {
+    since.plus(PUBLISHED_BEFORE)
+}
+
+/// Returns whether an active delegated key signs at `common`, in replicated time. `stored_made_at` is the
+/// creation time of the key store's key that would sign otherwise.
+///
+/// A ledger activates a delegated key at once if no other key is active, as after a recovery or when the
+/// region joins a federation. Services then have only the key store's key, unless that is new too.
+#[must_use]
+pub fn delegated_takes_over(
+    since: UnixTime,
+    stored_made_at: Option<UnixTime>,
+    common: UnixTime,
+) -> bool {
+    known_from(since) <= common || stored_made_at.is_none_or(|made_at| since < known_from(made_at))
+}
+
 /// The time that nodes with a shared key store need to find a key that one of them created.
 const SHARED_WITHIN: Ttl = Ttl::from_seconds(60);
 
@@ -127,15 +151,21 @@ pub fn signing_position(
     states: impl IntoIterator<Item = Option<KeyState>>,
 ) -> Option<usize> {
     let (mut active, mut newest, mut before) = (None, None, None);
+    let mut first_published = None;
     for (position, state) in states.into_iter().enumerate() {
         match state {
             Some(KeyState::Active) => active = Some(position),
             None | Some(KeyState::Published) => before = newest.replace(position),
             Some(KeyState::Retired(_) | KeyState::Revoked(_)) => {}
         }
+        if state == Some(KeyState::Published) {
+            first_published.get_or_insert(position);
+        }
     }
-    // The newest key remains the spare.
-    active.or(before.filter(|_| purpose.has_spare())).or(newest)
+    // Caches are most likely to contain the key that was published first. The newest key remains the
+    // spare.
+    let oldest = before.into_iter().chain(first_published).min();
+    active.or(oldest.filter(|_| purpose.has_spare())).or(newest)
 }
 
 /// The next steps for the keys of one purpose.
@@ -233,10 +263,24 @@ fn need_for_key(
 ) -> Option<Need> {
     let Schedule { periods, common, .. } = *schedule;
     let signs = keys.iter().rfind(|key| key.state == Some(KeyState::Active))?;
-    // Services may have fetched all keys of this purpose together with the revoked one.
-    let is_cached = schedule.revoked_at.is_some_and(|revoked_at| newest.since < revoked_at);
-    if is_cached && newest.state.is_some() && KeyPurpose::OF_TOKENS.contains(&purpose) {
-        return Some(Need::Urgent);
+    if let Some(revoked_at) = schedule.revoked_at
+        && newest.state.is_some()
+        && KeyPurpose::OF_TOKENS.contains(&purpose)
+    {
+        // Services may have fetched all keys of this purpose together with the revoked one.
+        let is_cached = newest.since < revoked_at;
+        // A later key makes them drop the revoked one when it signs, and for that it needs a spare. Of two
+        // events in the same second, either may be the first.
+        let later = keys
+            .iter()
+            .filter(|key| key.state == Some(KeyState::Published) && revoked_at <= key.since);
+        let lacks_spare = purpose.has_spare()
+            && signs.since <= revoked_at
+            && later.count() == 1
+            && newest.since.plus(REVOCATIONS_END_WITHIN) <= common;
+        if is_cached || lacks_spare {
+            return Some(Need::Urgent);
+        }
     }
     let current = keys.iter().rev().filter(|key| is_current(key.state));
     let waiting = current.take_while(|key| key.state != Some(KeyState::Active)).count();

@@ -33,6 +33,23 @@ fn newest_eligible_key_signs() {
     );
 }
 
+#[test]
+fn without_an_active_key_the_longest_published_one_signs() {
+    let waits = Some(KeyState::Published);
+    let revoked = Some(KeyState::Revoked(at(9)));
+    assert_eq!(signing_position(SPARED, [revoked, waits, waits, waits]), Some(1));
+    assert_eq!(signing_position(SPARED, [revoked, waits, waits, None]), Some(1));
+    assert_eq!(signing_position(SPARED, [None, waits, waits, waits]), Some(1), "it has ended");
+}
+
+#[test]
+fn a_young_delegated_key_does_not_displace_a_key_that_services_have() {
+    let signs = |made_at: Option<u64>, now| delegated_takes_over(at(DAY), made_at.map(at), at(now));
+    assert!(!signs(Some(0), DAY + 1_019) && signs(Some(0), DAY + 1_020));
+    assert!(signs(Some(DAY - 5), DAY), "the region is new");
+    assert!(signs(None, DAY), "there is no other key");
+}
+
 fn kept(state: Option<KeyState>, since: u64) -> KeyFacts {
     KeyFacts { state, made_at: at(since), since: at(since), outdated: false }
 }
@@ -107,15 +124,18 @@ fn algorithm_change_waits_while_replaced_key_verifies() {
     assert!(is_due_at(SPARED, &both, 3_600) && !is_due_at(SPARED, &both, 3_599));
     // The spare has the right algorithm, and signs when it has a successor.
     let half = [outdated(signs(0)), waits(3_600)];
-    assert!(is_due_at(SPARED, &half, 4_500) && !is_due_at(SPARED, &half, 4_499));
+    assert!(is_due_at(SPARED, &half, 4_620) && !is_due_at(SPARED, &half, 4_619));
 }
 
 #[test]
 fn node_replaces_a_key_of_another_node_once() {
     for (purpose, keys) in [(PLAIN, &[signs(0)][..]), (SPARED, &[signs(0), waits(0)])] {
         let due = |next, now| daily_rotation_steps(purpose, keys, &[at(next)], now).due;
-        assert!(due(901, 961) && !due(901, 960), "those who share a key store find it first");
-        assert!(!due(900, 2_000), "it was made at the same time");
+        assert!(
+            due(1_021, 1_081) && !due(1_021, 1_080),
+            "those who share a key store find it first"
+        );
+        assert!(!due(1_020, 2_000), "it was made at the same time");
     }
 }
 
@@ -131,8 +151,8 @@ fn ended_keys_are_destroyed_and_unknown_ones_wait() {
     for made_at in [at(0), at(1_000)] {
         let keys = [kept(None, 0), KeyFacts { made_at, ..next }];
         let unknown = |now| daily_rotation_steps(PLAIN, &keys, &[], now).over;
-        assert_eq!(unknown(1_000 + 900 + 3_600), [0; 0]);
-        assert_eq!(unknown(1_000 + 900 + 3_601), [0]);
+        assert_eq!(unknown(1_000 + 1_020 + 3_600), [0; 0]);
+        assert_eq!(unknown(1_000 + 1_020 + 3_601), [0]);
     }
 }
 
@@ -159,7 +179,12 @@ fn after_a_revocation_tokens_need_a_key_that_no_service_has_cached() {
     };
     assert!(is_due(SPARED, &[signs(0), waits(99)]));
     assert!(is_due(KeyPurpose::AccessTokenDelegated, &[signs(0)]));
-    assert!(!is_due(SPARED, &[signs(0), waits(100)]));
+    assert!(!is_due(SPARED, &[signs(0), waits(141)]), "further revocations may follow");
+    assert!(is_due(SPARED, &[signs(0), waits(140)]), "it signs only with a spare");
+    assert!(is_due(SPARED, &[signs(0), waits(99), waits(100)]));
+    assert!(!is_due(SPARED, &[signs(0), waits(100), waits(110)]));
+    assert!(!is_due(SPARED, &[signs(101), waits(110)]), "a later key signs");
+    assert!(!is_due(KeyPurpose::AccessTokenDelegated, &[signs(0), waits(100)]));
     assert!(!is_due(SPARED, &[signs(0), waits(99), kept(None, 99)]), "it is being published");
     assert!(!is_due(PLAIN, &[signs(0)]));
 }
@@ -185,7 +210,7 @@ fn evidence_keys_have_a_slower_schedule() {
 #[test]
 fn restart_of_another_node_replaces_no_delegated_key() {
     let purpose = KeyPurpose::AccessTokenDelegated;
-    assert!(!daily_rotation_steps(purpose, &[signs(0)], &[at(901)], 2_000).due);
+    assert!(!daily_rotation_steps(purpose, &[signs(0)], &[at(1_021)], 2_000).due);
 }
 
 #[test]
@@ -200,8 +225,8 @@ fn delegated_keys_that_the_ledger_has_forgotten_end() {
 /// Returns the number of keys of a purpose that exist at a time, if each stays for `kept` seconds
 /// after it was retired.
 fn keys_at_a_time(purpose: KeyPurpose, periods: &Periods, kept: u64) -> u64 {
-    // A key is retired 17 minutes after the next one was published.
-    let life = signs_until(purpose, at(0), periods).seconds() + 17 * 60 + kept;
+    // A key is retired at most 19 minutes after the next one was published.
+    let life = signs_until(purpose, at(0), periods).seconds() + 19 * 60 + kept;
     life.div_ceil(periods.replaced_after(purpose).seconds().into())
 }
 

@@ -250,7 +250,8 @@ impl KeyRotator {
         let keys = &self.keys;
         let row = consensus.ledger().key(consensus.own().region, ended).map(|row| row.purpose);
         let signs = |purpose: &KeyPurpose| {
-            let signing = keys.signing(*purpose);
+            // The key store's key signs some tokens even while a delegated key signs the others.
+            let signing = keys.signing_kept(*purpose);
             signing.is_some_and(|(kid, _)| thumbprint(kid.as_str()) == Some(ended))
         };
         // A key in memory needs no successor, because the key store signs in its place.

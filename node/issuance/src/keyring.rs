@@ -361,6 +361,35 @@ impl KeyRing {
         missing.map(|(_, kid, row)| (kid, (row.purpose, row.published_at))).collect()
     }
 
+    /// Returns the keys of these purposes that sign although services may not have them yet, each with the
+    /// time from which they do. Active keys in other key stores count too.
+    #[must_use]
+    pub fn young_signers(
+        &self,
+        purposes: &BTreeSet<KeyPurpose>,
+    ) -> BTreeMap<KeyThumbprint, (KeyPurpose, UnixTime)> {
+        let held = self.held.load();
+        let view = self.ledger.load();
+        let row = |kid: KeyThumbprint| view.ledger.key(self.region, kid);
+        let here = purposes.iter().filter_map(|purpose| {
+            let key = if *purpose == KeyPurpose::AccessTokenDelegated {
+                self.delegated(&held)
+            } else {
+                self.stored_signing_key(&held, *purpose)
+            }?;
+            // A key that the ledger lacks may have reached no other node's JWK set.
+            let since = row(key.kid).map_or_else(|| self.clock.now(), |row| row.published_at);
+            Some((key.kid, (*purpose, since)))
+        });
+        let elsewhere = self.missing().into_iter().filter(|(kid, (purpose, _))| {
+            purposes.contains(purpose) && row(*kid).is_some_and(|row| row.state == KeyState::Active)
+        });
+        here.chain(elsewhere)
+            .map(|(kid, (purpose, since))| (kid, (purpose, rotation::known_from(since))))
+            .filter(|(_, (_, known_from))| view.ledger.time() < *known_from)
+            .collect()
+    }
+
     /// Returns whether the ledger knows this node as the only one of its region.
     pub(crate) fn is_only_node(&self) -> bool {
         let view = self.ledger.load();
@@ -458,7 +487,17 @@ impl KeyRing {
         let purpose = KeyPurpose::AccessTokenDelegated;
         failpoint!("delegated-at-once", held.for_purpose(purpose).next_back());
         let signs = |kept: &KeyFacts| {
+            let takes_over = || {
+                let stored = self.stored_signing_key(held, KeyPurpose::AccessToken);
+                let common = self.ledger.load().ledger.time();
+                rotation::delegated_takes_over(
+                    kept.since,
+                    stored.map(|key| key.held.made_at),
+                    common,
+                )
+            };
             kept.state == Some(KeyState::Active)
+                && takes_over()
                 && self.clock.now() < kept.since.plus(rotation::DELEGATED_SIGNS)
         };
         self.kept(held, purpose).rfind(|(kept, _)| signs(kept)).map(|(_, key)| key)

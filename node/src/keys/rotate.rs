@@ -26,9 +26,10 @@ needs the role `admin`. If the node of this machine is stopped, the command crea
 A running node refuses the command if the ledger or the JWK set has no room for the key,
 while the region creates another key, and until the ledger has the last one of this purpose.
 
-A key signs only after it was published for 15 minutes, when every cached JWK set contains it, and
+A key signs only after it was published for 17 minutes, when every cached JWK set contains it, and
 all other nodes have acknowledged it. For access tokens there is always a spare key that was
-published in advance. It replaces the signing key, and the new key becomes the next spare.
+published in advance. The new key becomes the next spare, and after those 17 minutes the previous
+spare replaces the signing key.
 Signatures of the old key stay valid for `keys.access_token.overlap`. Then the node destroys the
 old key.
 
@@ -96,9 +97,9 @@ impl Rotate {
         let has_spare =
             Purpose::ALL.iter().any(|of| of.in_ledger() == Some(purpose) && of.has_spare());
         let next = match (has_spare, made.earlier_keys) {
-            (false, _) => "it signs 15 minutes later",
+            (false, _) => "it signs 17 minutes later",
             (true, 0 | 1) => "it is the spare key: run this command again to replace the other key",
-            (true, _) => "it is the next spare key, and the previous one signs within 15 minutes",
+            (true, _) => "it is the next spare key, and the previous one signs within 17 minutes",
         };
         let effect =
             (!purpose.signs_heads()).then(|| published.observe(KeyChange::Made(&made.kid)));

@@ -54,6 +54,7 @@ use std::{
 use exequatur_cluster::consensus::Consensus;
 use exequatur_policy::freshness::ViewCompleteness;
 use exequatur_server::node::Node;
+use exequatur_verify::jose::base64url;
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use turmoil::Sim;
 
@@ -63,7 +64,7 @@ use self::{
     faults::{Order, PlannedFault},
     formation::form,
     gateway::Gateway,
-    invariants::{final_heads::FINAL_WITHIN, one_federation},
+    invariants::{final_heads::FINAL_WITHIN, keys_awaited, one_federation},
     kind::Traits,
     loss::Loss,
     machine::SimulatedHost,
@@ -484,6 +485,14 @@ impl World {
             let until = known_until.get(region).and_then(|until| until());
             let trace = &self.shared.trace;
             self.watch.poll(*region, start, consensus, until, trace, now);
+            // The keys of a lost key store stay active beside the new ones.
+            if !self.shared.traits.recovers
+                && let Some(seen) = keys_awaited::check(&consensus.ledger(), |kid| {
+                    self.shared.tokens.is_key_stolen(&base64url(kid.bytes()))
+                })
+            {
+                trace.violated(&keys_awaited::IS, now, seen);
+            }
             if let Some(machine) = self.regions.get(*region) {
                 self.watch.check_disk(*region, start, machine, consensus, trace, now);
             }

@@ -339,6 +339,11 @@ impl Tokens {
         lock(&self.stolen).insert(kid.to_owned());
     }
 
+    /// Returns whether an operator has asked to revoke a key.
+    pub(crate) fn is_key_stolen(&self, kid: &str) -> bool {
+        lock(&self.stolen).contains(kid)
+    }
+
     fn is_stolen(&self, token: &str) -> bool {
         let stolen = lock(&self.stolen);
         !stolen.is_empty() && key_of(token).is_some_and(|kid| stolen.contains(&kid))

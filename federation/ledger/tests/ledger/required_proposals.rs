@@ -8,8 +8,7 @@ use exequatur_core::{
 use exequatur_ledger::{
     AnnounceConfig, Bearer, COSIGNATURES_MAX, Command, ConfigScope, Drift, HeadToCosign,
     KeyPurpose, KeyState, Ledger, LedgerKey, LogName, Outcome, OwnKey, OwnState, PolicyVersion,
-    RevokeKey,
-    rotation::{PUBLISHED_AFTER_REVOCATION, PUBLISHED_BEFORE},
+    RevokeKey, rotation::PUBLISHED_BEFORE,
 };
 
 use super::{
@@ -190,7 +189,7 @@ fn superseded_key_is_retired() {
 }
 
 #[test]
-fn spare_activates_once_a_successor_exists() {
+fn spare_activates_once_services_have_its_successor() {
     let mut world = World::new(1, 1);
     let purpose = KeyPurpose::AccessToken;
     let mut held = vec![activated(&mut world, "old", purpose), own_key(1, purpose)];
@@ -200,6 +199,12 @@ fn spare_activates_once_a_successor_exists() {
     settle(&mut world, &held);
     assert_eq!(state(&world, 1, purpose), Some(KeyState::Published));
     held.push(own_key(2, purpose));
+    settle(&mut world, &held);
+    // If it signed now and were revoked, only a key that no service has could take over.
+    world.pass(u64::from(PUBLISHED_BEFORE.seconds()) - 1, 1);
+    settle(&mut world, &held);
+    assert_eq!(state(&world, 1, purpose), Some(KeyState::Published));
+    world.pass(1, 1);
     settle(&mut world, &held);
     let states: Vec<_> =
         held.iter().map(|key| world.ledger.key(region(1), key.kid).unwrap().state).collect();
@@ -223,32 +228,38 @@ fn the_spare_signs_at_once_when_the_signing_key_was_revoked() {
     assert_eq!(state(&world, 1, purpose), Some(KeyState::Active));
     let next = world.ledger.key(region(1), held[2].kid).unwrap().state;
     assert_eq!(next, KeyState::Published);
-    // No service has it together with the revoked key, so it signs when their caches have expired.
-    for (seconds, expected) in
-        [(PUBLISHED_AFTER_REVOCATION.seconds() - 1, KeyState::Published), (1, KeyState::Active)]
-    {
-        world.pass(seconds.into(), 1);
-        settle(&mut world, &held);
-        assert_eq!(world.ledger.key(region(1), held[2].kid).unwrap().state, expected);
-    }
 }
 
+/// The time after which jwx 3.4 with its defaults has fetched a JWK set again, in seconds.
+const JWX_FETCHES_AFTER: u64 = 922;
+
 #[test]
-fn only_one_key_signs_early_after_a_revocation() {
-    let mut world = World::new(1, 1);
+fn no_revocation_lets_a_key_sign_before_services_have_it() {
     let purpose = KeyPurpose::AccessToken;
-    let stolen = activated(&mut world, "stolen", KeyPurpose::Response);
-    let mut held = vec![activated(&mut world, "old", purpose)];
-    let revoke = Command::RevokeKey(RevokeKey { region: region(1), kid: stolen.kid });
-    assert_eq!(world.propose(1, revoke), Outcome::Applied);
-    for (number, expected) in [(1, KeyState::Active), (2, KeyState::Published)] {
-        world.pass(5, 1);
-        let key = own_key(number, purpose);
-        held.push(key.clone());
+    // The key that signs, the spare, and a key of another purpose.
+    for stolen in 0..3 {
+        let mut world = World::new(1, 1);
+        let mut held = vec![
+            activated(&mut world, "old", purpose),
+            own_key(1, purpose),
+            activated(&mut world, "response", KeyPurpose::Response),
+        ];
         settle(&mut world, &held);
-        world.pass(PUBLISHED_AFTER_REVOCATION.seconds().into(), 1);
+        world.pass(DAY, 1);
+        let revoke = Command::RevokeKey(RevokeKey { region: region(1), kid: held[stolen].kid });
+        assert_eq!(world.propose(1, revoke), Outcome::Applied);
+        held.extend([2, 3].map(|number| own_key(number, purpose)));
+        let later = |world: &World| {
+            [3, 4].map(|place| world.ledger.key(region(1), held[place].kid).unwrap().state)
+        };
         settle(&mut world, &held);
-        assert_eq!(world.ledger.key(region(1), key.kid).unwrap().state, expected);
+        world.pass(JWX_FETCHES_AFTER, 1);
+        settle(&mut world, &held);
+        assert_eq!(later(&world), [KeyState::Published; 2], "{stolen}");
+        // Its tokens make services drop the revoked key.
+        world.pass(u64::from(PUBLISHED_BEFORE.seconds()) - JWX_FETCHES_AFTER, 1);
+        settle(&mut world, &held);
+        assert_eq!(later(&world), [KeyState::Active, KeyState::Published], "{stolen}");
     }
 }
 

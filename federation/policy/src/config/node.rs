@@ -30,7 +30,7 @@ use crate::client::Rate;
 const STATUS_LIST_TTL_SECONDS_MAX: u32 = ACCESS_TOKEN_SECONDS_MAX;
 const PUBLISH_SECONDS_MAX: u32 = 60;
 
-/// The range of `rotate_every`. A new key is published 15 minutes before it signs.
+/// The range of `rotate_every`. A new key is published 17 minutes before it signs.
 const ROTATE_EVERY_SECONDS_MIN: u32 = 3_600;
 const ROTATE_EVERY_SECONDS_MAX: u32 = 365 * 86_400;
 /// The range of `overlap`. The last token of a key must stay verifiable until it expires, even at

@@ -105,7 +105,7 @@ fn delegated_key_signs_for_a_slow_key_store() {
             (purpose == "access_token_delegated").then_some(token)
         })
     };
-    // It ends with its process. Others have fifteen minutes to fetch the next, in which the key store signs.
+    // It ends with its process. Others have 17 minutes to fetch the next, in which the key store signs.
     let before = world.exchange(HOME, "ada");
     wait_until("the key store's own key", || {
         let signs = |key: &(String, String, String)| key.0 == "access_token" && key.2 == "active";

@@ -14,6 +14,7 @@ pub(super) mod evacuated;
 pub(super) mod evidence_kept;
 pub(super) mod final_heads;
 pub(super) mod ids;
+pub(super) mod keys_awaited;
 pub(super) mod keys_known;
 pub(super) mod known_until;
 pub(super) mod later_epoch;
@@ -68,7 +69,7 @@ pub(crate) struct Invariant {
 /// one.
 type Check = fn(&TokenObservation<'_>) -> Option<String>;
 
-pub(crate) const ALL: [&Invariant; 47] = [
+pub(crate) const ALL: [&Invariant; 48] = [
     &revoked_at_home::IS,
     &refusal_is_final::IS,
     &revoked_everywhere::IS,
@@ -89,6 +90,7 @@ pub(crate) const ALL: [&Invariant; 47] = [
     &approved::IS,
     &not_early::IS,
     &keys_known::IS,
+    &keys_awaited::IS,
     &old_disk::IS,
     &same_ledger::IS,
     &advances::IS,

@@ -25,8 +25,7 @@ use super::{
 };
 
 /// The maximum time for which clients may cache a document. New keys are published for longer than
-/// this before they sign.
-/// `rotation::PUBLISHED_AFTER_REVOCATION` of the ledger must be longer.
+/// this before they sign: see `rotation::PUBLISHED_BEFORE` of the ledger.
 const DOCUMENT_CACHE: HeaderValue = HeaderValue::from_static("public, max-age=300");
 
 /// Returns a nonce for the next proof, so that clients can avoid a first refusal
