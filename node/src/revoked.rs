@@ -11,13 +11,15 @@ use serde::Serialize;
 use super::{CliError, Exit, Output, output::count_with_noun};
 
 #[derive(Serialize)]
-struct RevokeOutput<'a> {
+struct RevokeOutput<'a, T> {
     agreed: bool,
     #[serde(skip_serializing_if = "str::is_empty")]
     receipt: &'a str,
     may_return: bool,
     #[serde(flatten)]
     effect: Option<&'a RevocationEffect>,
+    #[serde(flatten)]
+    details: Option<&'a T>,
 }
 
 /// Writes the result. Returns an error if a region does not have the revocation yet, or if no known
@@ -27,9 +29,24 @@ pub(super) fn answer(
     revocation: &RequestedRevocation<'_>,
     revoked: &RevocationReceipt,
 ) -> Result<(), CliError> {
+    answer_with_details(output, revocation, revoked, None::<&()>)
+}
+
+/// Does the same as [`answer`]. The members of `details` join those of a result in JSON.
+pub(super) fn answer_with_details<T: Serialize>(
+    output: &mut Output<'_>,
+    revocation: &RequestedRevocation<'_>,
+    revoked: &RevocationReceipt,
+    details: Option<&T>,
+) -> Result<(), CliError> {
     let RevocationReceipt { receipt, agreed, may_return, effect } = revoked;
-    let said =
-        RevokeOutput { agreed: *agreed, receipt, may_return: *may_return, effect: effect.as_ref() };
+    let said = RevokeOutput {
+        agreed: *agreed,
+        receipt,
+        may_return: *may_return,
+        effect: effect.as_ref(),
+        details,
+    };
     output.result(&said, |out| write(out, revocation, revoked))?;
     let pending = (!agreed).then(|| {
         "the revocation is in force in this region, but the other regions do not have it yet: the node \

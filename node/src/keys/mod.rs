@@ -1,5 +1,6 @@
 //! `exequatur keys`: shows and replaces a region's keys and secrets. Secrets are never written to standard output, or unencrypted to a file.
 
+mod advice;
 pub(super) mod doctor;
 mod effect;
 mod export;
@@ -33,6 +34,8 @@ pub(super) enum Keys {
     Rotate(rotate::Rotate),
     /// Revoke a key that may have been stolen. A region replaces its own key first.
     Revoke(revoke::Revoke),
+    /// Show the keys that services may lack, and tokens that make them fetch keys.
+    Advice(advice::Advice),
     /// Write the region's public keys to files, one for each key.
     Export(export::Export),
     /// Check the key store, and measure how fast it signs. The node may be running.
@@ -48,6 +51,7 @@ impl Keys {
             Self::List(list) => list.run(output),
             Self::Rotate(rotate) => rotate.run(output),
             Self::Revoke(revoke) => revoke.run(output),
+            Self::Advice(advice) => advice.run(output),
             Self::Doctor(doctor) => doctor.run(output),
             Self::Probe(files) => doctor::probe(files, output),
             Self::Export(export) => export.run(output),

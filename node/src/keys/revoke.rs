@@ -3,15 +3,21 @@
 use clap::Args;
 use exequatur_core::region::RegionId;
 use exequatur_ledger::KeyThumbprint;
-use exequatur_server::admin::{revocations::RevokeKey, status::GetStatus};
+use exequatur_server::admin::{
+    keys::GetKeyAdvice,
+    revocations::{RevocationRequest as _, RevokeKey},
+    status::GetStatus,
+};
 use exequatur_verify::jose::base64url;
 
 use super::{
     super::{
-        CliError, Output,
+        CliError, Format, Output,
         connection::{Change, region},
-        revoke::{ReasonArguments, ask},
+        revoke::ReasonArguments,
+        revoked::answer_with_details,
     },
+    advice,
     effect::{KeyChange, KeySetSource},
     thumbprint,
 };
@@ -19,13 +25,14 @@ use super::{
 #[derive(Debug, Args)]
 #[command(after_help = "\
 If the key signs now, another one takes over within seconds. For access tokens this is the spare
-key, which services already know. Then every region rejects signatures of the revoked key at once.
-Clients must exchange their tokens again.
+key. Then every region rejects signatures of the revoked key at once. Clients must exchange their
+tokens again. Services already know the spare, unless the region is new or has lost another key in
+the last 17 minutes. The command then warns, and says until when they may refuse new tokens.
 
 Services that verify tokens offline reject the key when they fetch the JWK set again, by its HTTP
 headers within five minutes. Some, such as Kubernetes and Vault, fetch it only for a token of an
-unknown key. So a new key is published, and signs after about five minutes. Such a service rejects
-the revoked key once it has received a token of the new one.
+unknown key. The command prints a harmless token of that kind to send to them, as `exequatur keys
+advice` does. Without it they keep the revoked key until a new key signs, after about 18 minutes.
 
 The command asks the running node, which records the revocation in the ledger. For a key of the
 node's region, it then checks that the node no longer publishes the key, and exits with code 4 if it
@@ -61,11 +68,26 @@ impl Revoke {
         // With --region, no other request precedes the revocation, which may be urgent.
         let region = self.region.clone().map_or_else(own_region, Ok)?;
         let request = RevokeKey { region, kid: self.kid, reason: self.why.reason.clone() };
-        ask(output, &request, &self.change)?;
+        let receipt = self.change.send(&request)?.reply;
+        let kid = base64url(self.kid.bytes());
+        // Only keys of this region's JWK set concern its services. The key is revoked whether or not this
+        // request succeeds.
+        let asked = node.send(&GetKeyAdvice {});
+        let found = asked.as_ref().ok().filter(|advice| advice.revoked_keys.contains(&kid));
+        answer_with_details(output, &request.revocation(), &receipt, found)?;
+        if output.format() == Format::Text {
+            output.result(&(), |out| match &asked {
+                Ok(_) => found.map_or(Ok(()), |found| advice::write(found, out)),
+                Err(error) => writeln!(
+                    out,
+                    "warning: the effect on services is unknown ({error}): run `exequatur keys advice`"
+                ),
+            })?;
+        }
         if self.region.is_some() && request.region != own_region()? {
             return Ok(());
         }
         let published = KeySetSource::of(node)?;
-        published.observe(KeyChange::Revoked(&base64url(self.kid.bytes())))?.require(published)
+        published.observe(KeyChange::Revoked(&kid))?.require(published)
     }
 }

@@ -55,10 +55,16 @@ fn a_change_is_done_once_the_running_node_has_noticed_it() {
     let _node = region.serve();
     region.run(&["plan"]).done();
     let message = region.run(&["keys", "rotate", "access_token"]).done();
-    assert!(message.ends_with("the previous one signs within 15 minutes\n"), "{message}");
+    assert!(message.ends_with("the previous one signs within 17 minutes\n"), "{message}");
     let kid = message.lines().next().unwrap().rsplit(' ').next().unwrap();
     let message = region.run(&["keys", "revoke", kid]).done();
-    assert_eq!(message, "it is in force in every region that is not cut off\n");
+    assert!(
+        message.starts_with("it is in force in every region that is not cut off\n"),
+        "{message}"
+    );
+    let advice = region.run(&["keys", "advice", "--output", "json"]).json();
+    assert_eq!(advice["revoked_keys"], json!([kid]));
+    assert_eq!(advice["has_older_release"], false);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! The functions that use the key store are public, because a command runs them itself while the node is
 //! stopped. The states of all regions' keys are in the [status](super::status::GetStatus).
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use exequatur_audit::Action;
 use exequatur_cluster::consensus::Consensus;
@@ -11,10 +11,11 @@ use exequatur_core::time::UnixTime;
 use exequatur_issuance::{
     key_plan::key_plan,
     key_rotation::{KeyRotator, TurnError},
+    refetch,
     secrets::{DIGEST, TRAILER, VERSIONS_MAX, next_version},
 };
 use exequatur_keystore::{KeyStore, KeyStoreError, Purpose, Secret32};
-use exequatur_ledger::{KeyPurpose, KeyThumbprint};
+use exequatur_ledger::{Feature, KeyPurpose, KeyState, KeyThumbprint};
 use exequatur_membership::{LoadedConfig, SecretsError, StoredSecrets};
 use exequatur_operator::{
     AdminError, AdminRequest, Api, Authorized, Recorded, RecordedRequest, Route,
@@ -25,7 +26,7 @@ use exequatur_platform::{
     error_chain::with_causes,
     seams::Seams,
 };
-use exequatur_policy::{config::NodeSettings, operator::Permission};
+use exequatur_policy::{config::NodeSettings, operator::Permission, region_policy::TokenForm};
 use exequatur_verify::jose::base64url;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -47,6 +48,11 @@ const PUBLICATION_MAX: Duration = Duration::from_secs(4);
 pub(super) fn routes(api: &mut Api<AdminParts>) {
     api.with(|parts| parts.facade.clone()).read(get_published_keys);
     api.with(|parts| parts.key_store.for_readers()).read(describe_key);
+    api.with(|parts| {
+        let seams = parts.key_store.seams.clone();
+        (parts.facade.clone(), parts.configured.clone(), Arc::clone(&parts.consensus), seams)
+    })
+    .read(get_key_advice);
     api.with(|parts| {
         let rotator = Arc::clone(&parts.revoker.key_rotator);
         (parts.key_store.clone(), parts.configured.clone(), Arc::clone(&parts.consensus), rotator)
@@ -147,6 +153,95 @@ async fn get_published_keys(
         status_list_keys: facade.jwks(KeySet::StatusLists),
         border_grant_keys: facade.jwks(KeySet::BorderGrants),
     })
+}
+
+/// Returns what the operators of services that verify offline need to know after a key was revoked.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GetKeyAdvice {}
+
+impl AdminRequest for GetKeyAdvice {
+    type Reply = KeyAdvice;
+    const ROUTE: Route = Route::get("/v1/keys/advice");
+    const PERMISSION: Permission = Permission::View;
+}
+
+/// What services may lack, and how to make them fetch the JWK set.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct KeyAdvice {
+    /// The ids of the revoked keys that were in the region's JWK set.
+    pub revoked_keys: Vec<String>,
+    /// The keys that sign access tokens although services may not have fetched them yet.
+    pub young_keys: Vec<YoungKey>,
+    /// Whether a machine of the region runs release 0.2.0, which lets a new key sign 310 s after a
+    /// revocation.
+    pub has_older_release: bool,
+    /// Tokens with an unknown `kid`, for all resources whose tokens are JWTs.
+    pub refetch_tokens: Vec<RefetchToken>,
+}
+
+/// A key that signs before every cached JWK set contains it.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct YoungKey {
+    /// Its id in the JWK set.
+    pub kid: String,
+    /// What it signs.
+    pub purpose: KeyPurpose,
+    /// The time until which verifiers with default settings may refuse its tokens (RFC 3339).
+    pub refused_until: String,
+}
+
+/// A token that no key has signed. A service refuses it, and may fetch the JWK set to decide that.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct RefetchToken {
+    /// Its `iss`: the region's issuer, or one under which the region stands in for another.
+    pub issuer: String,
+    /// The ids of the resources that it suits.
+    pub resources: Vec<String>,
+    /// The token. It is no secret, and has its effect for a day.
+    pub token: String,
+}
+
+async fn get_key_advice(
+    (facade, configured, consensus, seams): (ActiveFacade, Configured, Arc<Consensus>, Seams),
+    _: Authorized<GetKeyAdvice>,
+) -> Result<KeyAdvice, AdminError> {
+    let facade = facade.load();
+    let ring = Arc::clone(facade.issuer().keys());
+    let ledger = consensus.ledger();
+    let region = consensus.own().region;
+    let keys = configured.borrow().compiled.settings.keys.clone();
+
+    let of_resources = keys.of_resources.iter().map(|asked| KeyPurpose::for_tokens(Some(*asked)));
+    let purposes: BTreeSet<_> =
+        of_resources.chain([KeyPurpose::AccessToken, KeyPurpose::AccessTokenDelegated]).collect();
+    let young = ring.young_signers(&purposes).into_iter().map(|(kid, (purpose, until))| YoungKey {
+        kid: base64url(kid.bytes()),
+        purpose,
+        refused_until: rfc3339(until),
+    });
+    // After a change of the algorithm, the previous keys still sign for a while.
+    let algorithm = ring.signing(KeyPurpose::AccessToken).map_or(keys.algorithm, |(_, used)| used);
+    let mut refetch_tokens = Vec::new();
+    for policy in facade.served_policies() {
+        let signed =
+            policy.resources.values().filter(|resource| resource.form != TokenForm::Opaque);
+        for (resources, token) in
+            refetch::tokens(&policy.issuer, signed, algorithm, seams.clock.now())
+        {
+            refetch_tokens.push(RefetchToken { issuer: policy.issuer.clone(), resources, token });
+        }
+    }
+    let revoked = ledger.keys().filter(|(of, _, row)| {
+        *of == region && matches!(row.state, KeyState::Revoked(_)) && !row.purpose.signs_heads()
+    });
+    // Only releases up to 0.2.0 lack feature level 2.
+    let has_older_release = ledger.members().any(|(_, row)| {
+        row.region == region && row.levels.highest < Feature::LargerKeyTable.level()
+    });
+    let revoked_keys = revoked.map(|(_, kid, _)| base64url(kid.bytes())).collect();
+    let young_keys = young.collect();
+    Ok(KeyAdvice { revoked_keys, young_keys, has_older_release, refetch_tokens })
 }
 
 /// Returns the public key of a key in this node's key store, and how the key store keeps it.

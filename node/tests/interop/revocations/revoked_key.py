@@ -1,12 +1,11 @@
 """Servers that keep the region's keys, after `keys revoke`. They share one region, because the wait is long."""
 
 import functools
+import json
 import time
 
-import requests
-
 from process import require, wait_for
-from region import ISSUER, decoded
+from region import decoded
 from service import Service
 from services.kube_apiserver import KubeApiserver
 from services.minio import Minio
@@ -20,10 +19,9 @@ CASES = [
     (Minio, "`MINIO_IDENTITY_OPENID_CONFIG_URL`", {}),
 ]
 SERVERS = list(dict.fromkeys(server for server, _, _ in CASES))
-# The new key signs after about five minutes.
-SECONDS_MAX = 900
-# The number of tokens of the new key after which a server counts as one that keeps the revoked key.
-ROUNDS_MAX = 20
+# Kubernetes fetches no keys while its copy is younger than five minutes. A new key signs only after 17 minutes, so
+# within this time the printed token is the only cause of a fetch.
+SECONDS_MAX = 600
 LIFETIME_SECONDS = 3600
 
 
@@ -35,14 +33,15 @@ class Watch:
         self.accepts = functools.partial(server.accepts, **options)
         self.refusal, self.new_tokens_refused = None, 0
 
-    def observe(self, revoked, new, signer_is_new):
+    def observe(self, revoked, new, refetch):
+        require(not self.accepts(refetch), "the token that `keys revoke` prints is refused")
         self.new_tokens_refused += not self.accepts(new)
         if self.accepts(revoked):
             self.refusal = None
         elif not self.refusal:
             age = time.time() - decoded(revoked)[1]["iat"]
             print(f"{self.server.title} with {self.setting} refuses the token after {age:.0f} s")
-            self.refusal = f"refused {'when' if signer_is_new else 'before'} the new key signs"
+            self.refusal = "refused after the token that `keys revoke` prints"
 
     def result(self):
         require(not self.new_tokens_refused, "every new token is accepted", f"{self.new_tokens_refused} refusals")
@@ -74,23 +73,23 @@ class RevokedKey(Service):
             minio.refusal = not minio.accepts(revoked) and "accepted until MinIO is restarted"
 
     def revoke(self):
-        """Revokes the key that signs, and sends tokens until a new key signs. Returns a token of the revoked key."""
+        """Revokes the key that signs, and sends the printed token. Returns a token of the revoked key."""
         revoked = self.token(exp=int(time.time()) + LIFETIME_SECONDS)
         header, claims = decoded(revoked)
         require(all(watch.accepts(revoked) for watch in self.watches), "every server accepts the key at first")
-        published = [key["kid"] for key in requests.get(f"{ISSUER}/jwks", timeout=30).json()["keys"]]
-        self.region.run("keys", "revoke", header["kid"])
-        rounds = []
+        said = json.loads(self.region.run("keys", "revoke", header["kid"], "--output", "json"))
+        audience = claims["aud"] if isinstance(claims["aud"], str) else claims["aud"][0]
+        refetch = next(found["token"] for found in said["refetch_tokens"] if audience in found["resources"])
+        spare = decoded(self.token())[0]["kid"]
 
         def observe():
             new = self.token()
-            signer_is_new = decoded(new)[0]["kid"] not in published
+            require(decoded(new)[0]["kid"] == spare, "the spare signs until services have the next key")
             for watch in self.watches:
-                watch.observe(revoked, new, signer_is_new)
-            rounds.append(signer_is_new)
-            return sum(rounds) >= ROUNDS_MAX or all(watch.refusal for watch in self.watches)
+                watch.observe(revoked, new, refetch)
+            return all(watch.refusal for watch in self.watches if not isinstance(watch.server, Minio))
 
-        wait_for("a token of a new key", observe, seconds_max=SECONDS_MAX, pause=2)
+        wait_for("the refusal of the revoked key", observe, seconds_max=SECONDS_MAX, pause=2)
         require(time.time() < claims["exp"], "the token of the revoked key has not expired")
         return revoked
 

@@ -292,6 +292,11 @@ impl Facade {
         &self.policy
     }
 
+    /// Returns the region's policy, and then those of the regions that it stands in for.
+    pub(crate) fn served_policies(&self) -> impl Iterator<Item = &RegionPolicy> {
+        std::iter::once(self.policy()).chain(self.stand_ins.iter().map(|other| other.policy()))
+    }
+
     /// Returns the region's policy, to keep it.
     pub(crate) fn shared_policy(&self) -> Arc<RegionPolicy> {
         Arc::clone(&self.policy)
