@@ -213,6 +213,12 @@ impl Init {
             if keys.is_empty() {
                 writeln!(out, "nothing was missing")
             } else {
+                if keys.iter().any(|key| key.starts_with(Purpose::AccessToken.as_str())) {
+                    writeln!(
+                        out,
+                        "services need time to fetch new keys: see `exequatur plan` first"
+                    )?;
+                }
                 writeln!(out, "the node runs: `exequatur apply` puts the files in force")
             }
         })

@@ -12,7 +12,7 @@ use exequatur_membership::LoadedConfig;
 use exequatur_operator::model::{Plan as NodePlan, Source};
 use exequatur_platform::clock::{Clock as _, SystemClock};
 use exequatur_policy::{
-    change::{ActiveBlocks, Difference, IrreversibleChange, Summary},
+    change::{ActiveBlocks, AlgorithmChange, Difference, IrreversibleChange, Summary},
     config::{FileContent, KeyDoc, explain},
     revision::setting_of,
 };
@@ -35,6 +35,7 @@ secrets and the contents of public files appear as SHA-256 fingerprints. Comment
 order of tables with `id` or `name` are no change, and files with secrets are not compared.
 
 Changes that a rollback would not undo are listed last, with the amounts of data that they affect.
+For another `algorithm`, a warning names the resources whose services may fail, and a safe order.
 
 The node builds the files with the code of its start, and changes nothing. It opens the files that
 they name, asks new providers for their keys, and records that in the audit log. For the role
@@ -93,6 +94,8 @@ struct Comparison {
     #[serde(flatten)]
     difference: Difference,
     irreversible: Vec<IrreversibleChange>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 impl Plan {
@@ -110,9 +113,14 @@ impl Plan {
             let comparison = Comparison {
                 difference: Summary::new(&old.policy).difference(&Summary::new(&new.policy)),
                 irreversible: IrreversibleChange::between(&old, &new, &ActiveBlocks::default()),
+                warnings: AlgorithmChange::between(&old, &new)
+                    .iter()
+                    .map(AlgorithmChange::warning)
+                    .collect(),
             };
             output.result(&comparison, |out| {
                 write_text(&comparison.difference, out)?;
+                comparison.warnings.iter().try_for_each(|text| writeln!(out, "warning: {text}"))?;
                 write_irreversible(&comparison.irreversible, out)
             })?;
             !comparison.difference.is_empty() && !comparison.difference.only_reorders_scopes()

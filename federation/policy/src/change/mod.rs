@@ -3,6 +3,7 @@
 //! Every key whose value differs is named, with both values. Changes of access also get a sentence
 //! in plain words.
 
+mod algorithm;
 mod irreversible;
 mod sentences;
 
@@ -18,6 +19,7 @@ use crate::{
 use sentences::restrictions;
 
 pub use crate::permit::{Permit, Topic};
+pub use algorithm::AlgorithmChange;
 pub use irreversible::{ActiveBlocks, AffectedData, Count, IrreversibleChange};
 pub(crate) use sentences::{node_permits, permits};
 

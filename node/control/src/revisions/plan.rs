@@ -10,7 +10,7 @@ use exequatur_core::{
     region::{RegionId, RegionNumber},
     time::UnixTime,
 };
-use exequatur_ledger::{CutRow, Feature, Ledger, PolicyVersion};
+use exequatur_ledger::{CutRow, Feature, KeyPurpose, Ledger, PolicyVersion, rotation::known_from};
 use exequatur_membership::LoadedConfig;
 use exequatur_operator::{
     AdminError, RecordedAction,
@@ -19,7 +19,7 @@ use exequatur_operator::{
 use exequatur_platform::error_chain::with_causes;
 use exequatur_policy::{
     agreement::Terms,
-    change::{ActiveBlocks, AffectedData, IrreversibleChange, Summary},
+    change::{ActiveBlocks, AffectedData, AlgorithmChange, IrreversibleChange, Summary},
     client::{ClientAuth, ClientId},
     config::{
         CompiledConfig, ConfigPart, ConfigValues, StandInCopy, keep_longer_periods, keep_roles,
@@ -239,6 +239,31 @@ impl Revisions {
         expiring.chain(ending).chain(unready).collect()
     }
 
+    /// Returns a warning if services may lack the key of resources that name an algorithm. That key signs as
+    /// soon as the revision is in force, whereas a new default algorithm comes with a rotation.
+    fn young_key_warning(&self, change: &AlgorithmChange) -> Option<String> {
+        if change.is_default {
+            return None;
+        }
+        let ledger = self.parts.ledger.ledger();
+        let own = self.parts.ledger.own().region;
+        let purpose = KeyPurpose::for_tokens(Some(change.algorithm));
+        let keys = ledger.keys().filter(|(region, _, row)| {
+            *region == own && row.purpose == purpose && row.is_current()
+        });
+        let first = keys.map(|(_, _, row)| row.published_at).min();
+        let name = change.algorithm.as_str();
+        let Some(since) = first else {
+            return Some(format!("do not apply yet: the ledger has no key for {name}"));
+        };
+        let seconds = known_from(since).since(ledger.time());
+        (seconds > 0).then(|| {
+            format!(
+                "do not apply yet: services may lack the key for {name} for another {seconds} s"
+            )
+        })
+    }
+
     /// Returns a warning if a withdrawal for this `cause` concerns a stand-in that serves now.
     fn outage_warning(&self, new: &CompiledConfig, cause: &str) -> Option<String> {
         let reader = &self.parts.ledger;
@@ -380,6 +405,10 @@ impl Revisions {
         plan.undoes_lost = lost.and_then(|lost| undone_lost(lost, minimum, &revisions, new));
         plan.warnings.extend(gap.as_deref().map(gap_warning));
         plan.warnings.extend(self.outlook_warnings(&new.policy));
+        for change in AlgorithmChange::between(&old.compiled, new) {
+            plan.warnings.push(change.warning());
+            plan.warnings.extend(self.young_key_warning(&change));
+        }
         let approvals = self.parts.installer.current_approvals();
         plan.warnings.extend(new.awaited_approvals(&approvals.hosted));
         if approvals.is_unread {
