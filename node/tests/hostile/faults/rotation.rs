@@ -3,14 +3,21 @@
 
 use std::collections::BTreeSet;
 
+use exequatur_core::time::UnixTime;
+use exequatur_ledger::{KeyPurpose, KeyState, rotation::PUBLISHED_BEFORE};
+use exequatur_server::node::rfc3339;
 use exequatur_testkit::{
     Lab,
     http::HttpRequest,
     jwt::{header_of, payload_of},
-    region::{MAIL, Variation},
+    region::{MAIL, ORDERS, Variation},
 };
+use serde_json::{Value, json};
 
-use super::{program::ask, wait_for, wait_until};
+use super::{
+    program::{ask, succeed},
+    wait_for, wait_until,
+};
 
 /// `keys.access_token.rotate_every` and `overlap`, unless the region's file says otherwise.
 const ROTATE_EVERY: u64 = 30 * 86_400;
@@ -37,6 +44,37 @@ fn published(lab: &Lab) -> BTreeSet<String> {
     key_set(lab).into_iter().collect()
 }
 
+/// Waits until the ledger has this number of keys of a purpose that sign or may sign, and one is active.
+fn await_keys(lab: &Lab, purpose: KeyPurpose, count: usize) {
+    wait_until("keys in the ledger", || {
+        let ledger = lab.consensus().ledger();
+        let rows = ledger.keys().filter(|(_, _, row)| row.purpose == purpose && row.is_current());
+        let states: Vec<_> = rows.map(|(_, _, row)| row.state).collect();
+        states.len() == count && states.contains(&KeyState::Active)
+    });
+}
+
+/// Advances the clock, and waits for replicated time.
+fn pass(lab: &Lab, seconds: u64) {
+    let until = lab.clock.seconds() + seconds;
+    lab.clock.advance(seconds);
+    wait_until("replicated time", || lab.consensus().ledger().time().seconds() >= until);
+}
+
+/// The time for which a key is published before it signs, in seconds.
+const WAIT: u64 = PUBLISHED_BEFORE.seconds() as u64;
+
+fn json_of(lab: &Lab, words: &[&str]) -> Value {
+    let (command, rest) = words.split_at(2);
+    let words = [command, &["--output", "json"][..], rest].concat();
+    serde_json::from_str(&succeed(lab, &words)).unwrap()
+}
+
+fn for_mail(lab: &Lab) -> String {
+    let request = lab.exchange(&lab.subject_token()).remove("audience").set("resource", MAIL);
+    lab.issued_by(&request)
+}
+
 #[test]
 fn an_old_key_is_replaced_without_an_interruption() {
     let mut lab = Lab::start();
@@ -48,8 +86,13 @@ fn an_old_key_is_replaced_without_an_interruption() {
     assert_eq!((kid(&before), &key_set(&lab)[0]), (first.clone(), &first));
     lab.clock.advance(61);
     wait_until("the next keys", || published(&lab).len() == 2 * PURPOSES + SPARE);
-    // Services that verify tokens offline have long had the spare key, so it signs at once. Some of
-    // them use only the first key.
+    // The spare signs when services have the next spare too.
+    await_keys(&lab, KeyPurpose::AccessToken, 2 + SPARE);
+    pass(&lab, WAIT - 100);
+    let before = lab.issued();
+    assert_eq!(kid(&before), first);
+    pass(&lab, 100);
+    // Some services use only the first key.
     wait_until("the spare key", || key_set(&lab)[0] != first);
     let after = lab.issued();
     assert!(kid(&after) != first && known.contains(&kid(&after)));
@@ -81,10 +124,6 @@ fn service_requiring_rsa_gets_rsa_tokens() {
     let mut lab = Lab::prepare(Variation { rsa: true, ..Variation::default() });
     lab.initialise();
     lab.run();
-    let for_mail = |lab: &Lab| {
-        let request = lab.exchange(&lab.subject_token()).remove("audience").set("resource", MAIL);
-        lab.issued_by(&request)
-    };
     let algorithm = |lab: &Lab, token: &str| {
         let set = HttpRequest::new("GET", "/eu/jwks").send(lab.public()).json;
         let mut keys = set["keys"].as_array().unwrap().iter();
@@ -100,6 +139,8 @@ fn service_requiring_rsa_gets_rsa_tokens() {
     // Its key is replaced as all others are.
     lab.clock.advance(ROTATE_EVERY + 1);
     wait_until("the next keys", || published(&lab).len() == 2 * (PURPOSES + 1) + 2 * SPARE);
+    await_keys(&lab, KeyPurpose::AccessTokenRs256, 2 + SPARE);
+    pass(&lab, WAIT);
     let next = wait_for("the next key for mail", || {
         Some(for_mail(&lab)).filter(|next| kid(next) != kid(&mail))
     });
@@ -114,10 +155,14 @@ fn revoking_a_stolen_key_ends_its_tokens_only() {
     assert!(lab.is_active(&token));
     let known = published(&lab);
     let (code, message, _) = ask(&lab, &["keys", "revoke", "--", &kid(&token)]);
-    assert_eq!(
-        (code, message.as_str()),
-        (Some(0), "it is in force in every region that is not cut off\n")
+    assert_eq!(code, Some(0));
+    assert!(
+        message.starts_with("it is in force in every region that is not cut off\n"),
+        "{message}"
     );
+    // The region is new, and so is its spare.
+    assert!(message.contains("such as jwx, may refuse new tokens until 20"), "{message}");
+    assert!(message.contains(ORDERS) && message.contains("\neyJ"), "{message}");
     assert!(!lab.is_active(&token));
     let next = lab.issued();
     assert!(kid(&next) != kid(&token) && lab.is_active(&next));
@@ -146,14 +191,50 @@ fn revoking_a_stolen_key_ends_its_tokens_only() {
     assert!(message.starts_with("made audit "), "{message}");
 }
 
+#[test]
+fn only_a_second_revocation_lets_a_young_key_sign_and_the_command_says_so() {
+    let lab = Lab::start();
+    await_keys(&lab, KeyPurpose::AccessToken, 1 + SPARE);
+    pass(&lab, WAIT);
+    let cached = published(&lab);
+    let first = json_of(&lab, &["keys", "revoke", "--", &kid(&lab.issued())]);
+    let token = lab.issued();
+    assert!(cached.contains(&kid(&token)));
+    assert_eq!((&first["agreed"], &first["young_keys"]), (&json!(true), &json!([])));
+
+    // Verifiers examine all this before they look for the key.
+    let tokens = first["refetch_tokens"].as_array().unwrap();
+    let suits = |found: &&Value| found["resources"].as_array().unwrap().contains(&json!(ORDERS));
+    let refetch = tokens.iter().find(suits).unwrap()["token"].as_str().unwrap();
+    for name in ["alg", "typ"] {
+        assert_eq!(header_of(refetch)[name], header_of(&token)[name], "{name}");
+    }
+    let claims = payload_of(refetch);
+    assert_eq!(claims["iss"], payload_of(&token)["iss"]);
+    assert!(claims["aud"].as_array().unwrap().contains(&json!(ORDERS)));
+    assert!(claims["exp"].as_u64().unwrap() > lab.clock.seconds());
+    assert!(!published(&lab).contains(&kid(refetch)) && claims.get("sub").is_none());
+
+    let second = json_of(&lab, &["keys", "revoke", "--", &kid(&token)]);
+    let young = kid(&lab.issued());
+    assert!(!cached.contains(&young));
+    let until = UnixTime::from_seconds(lab.clock.seconds() + WAIT);
+    let expected =
+        json!([{"kid": young, "purpose": "access_token", "refused_until": rfc3339(until)}]);
+    assert_eq!(second["young_keys"], expected);
+    assert_eq!(json_of(&lab, &["keys", "advice"])["young_keys"], expected);
+}
+
 mod long {
+    use std::fs;
+
     use exequatur_core::fixed::FixedBytes;
     use exequatur_issuance::keyring::thumbprint;
-    use exequatur_ledger::{Command, KeyPurpose, LedgerKey, PublishKey};
+    use exequatur_ledger::{Command, LedgerKey, PublishKey};
     use exequatur_testkit::node::runtime;
     use exequatur_verify::jose::sha256;
 
-    use super::*;
+    use super::{super::program::exequatur, *};
 
     /// Publishes keys for audit logs, as other machines would, until only the reserve is left.
     fn fill_table_of_keys(lab: &Lab) {
@@ -204,6 +285,92 @@ mod long {
         let log = lab.stop();
         let made = log.with_event("key_made");
         assert!(made.len() >= 2 && made.iter().all(|record| record["purpose"] == "access_token"));
+    }
+
+    #[test]
+    fn after_a_revocation_a_later_key_signs_when_services_have_it() {
+        let lab = Lab::start();
+        await_keys(&lab, KeyPurpose::AccessToken, 1 + SPARE);
+        pass(&lab, WAIT);
+        let cached = published(&lab);
+        succeed(&lab, &["keys", "revoke", "--", &kid(&lab.issued())]);
+        await_keys(&lab, KeyPurpose::AccessToken, 1 + SPARE);
+        pass(&lab, 60);
+        await_keys(&lab, KeyPurpose::AccessToken, 2 + SPARE);
+        pass(&lab, 900);
+        assert!(cached.contains(&kid(&lab.issued())));
+        pass(&lab, WAIT - 900);
+        wait_until("a later key", || !cached.contains(&kid(&lab.issued())));
+        assert_eq!(json_of(&lab, &["keys", "advice"])["young_keys"], json!([]));
+    }
+
+    /// Runs a command of one word, which [`succeed`] cannot.
+    fn run(lab: &Lab, verb: &str, options: &[&str]) -> String {
+        let output = exequatur(lab, verb).args(options).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    fn edit(lab: &Lab, from: &str, to: &str) {
+        let path = lab.directory().join("region.toml");
+        let text = fs::read_to_string(&path).unwrap();
+        assert!(text.contains(from), "{from}");
+        fs::write(path, text.replacen(from, to, 1)).unwrap();
+    }
+
+    const WRAPPED: &str = "token         = \"wrapped\"";
+    const WITH_RS256: &str = "token = \"wrapped\"\nalgorithm = \"RS256\"";
+
+    /// Starts a region, and does the first step of each order for RS256: `init` with a resource that names it.
+    fn with_published_rsa_keys() -> Lab {
+        let lab = Lab::start();
+        edit(&lab, WRAPPED, WITH_RS256);
+        run(&lab, "init", &[]);
+        await_keys(&lab, KeyPurpose::AccessTokenRs256, 1 + SPARE);
+        lab
+    }
+
+    /// The algorithms that Spring accepts if it is started now.
+    fn algorithms(lab: &Lab) -> Vec<Value> {
+        let set = HttpRequest::new("GET", "/eu/jwks").send(lab.public()).json;
+        set["keys"].as_array().unwrap().iter().map(|key| key["alg"].clone()).collect()
+    }
+
+    #[test]
+    fn the_order_for_the_algorithm_of_a_resource_stops_no_verifier() {
+        let lab = with_published_rsa_keys();
+        let cached = published(&lab);
+        let early = run(&lab, "plan", &[]);
+        assert!(early.contains(&format!("the tokens for {MAIL} get keys for RS256")), "{early}");
+        assert!(early.contains("may lack the key for RS256 for another 1020 s"), "{early}");
+        pass(&lab, WAIT);
+        let accepted = algorithms(&lab);
+        assert_eq!(header_of(&for_mail(&lab))["alg"], "ES256");
+        let applied = run(&lab, "apply", &["--yes"]);
+        assert!(applied.contains("Spring") && !applied.contains("do not apply yet"), "{applied}");
+        let token = for_mail(&lab);
+        assert_eq!(header_of(&token)["alg"], "RS256");
+        assert!(accepted.contains(&json!("RS256")) && cached.contains(&kid(&token)));
+    }
+
+    #[test]
+    fn the_order_for_the_default_algorithm_stops_no_verifier() {
+        let lab = with_published_rsa_keys();
+        assert!(algorithms(&lab).contains(&json!("RS256")));
+        edit(&lab, WITH_RS256, WRAPPED);
+        let provider = "provider = \"software\"";
+        edit(&lab, provider, &format!("{provider}\naccess_token = {{ algorithm = \"RS256\" }}"));
+        let applied = run(&lab, "apply", &["--yes"]);
+        assert!(applied.contains(ORDERS) && applied.contains("give one resource"), "{applied}");
+        // Each key is in the ledger before the time passes after which it may sign.
+        pass(&lab, OVERLAP);
+        await_keys(&lab, KeyPurpose::AccessToken, 2 + SPARE);
+        let cached = published(&lab);
+        let token = wait_for("a token of the new algorithm", || {
+            lab.clock.advance(WAIT / 10);
+            Some(lab.issued()).filter(|token| header_of(token)["alg"] == "RS256")
+        });
+        assert!(cached.contains(&kid(&token)));
     }
 
     #[test]
