@@ -28,7 +28,7 @@ pub(super) fn write(arguments: &RulesArguments, output: &mut Output<'_>) -> Resu
 
 /// Refuses a region file that names stand-ins, whose issuers only the federation document has. Clients
 /// would work with the result until the day on which they need one.
-fn check_without_document(region_file: &str) -> Result<(), CliError> {
+pub(super) fn check_without_document(region_file: &str) -> Result<(), CliError> {
     const WAY_OUT: &str =
         "add --address, or --federation with the output of `exequatur config show --federation`";
     let file: DocumentMut = region_file.parse()?;
@@ -48,7 +48,7 @@ fn check_without_document(region_file: &str) -> Result<(), CliError> {
 
 /// Removes the stand-ins that the document has only until every region has agreed to the next one. Clients
 /// must send them no tokens. The region's file shows its own, and a running node knows those of others.
-fn remove_withdrawn_stand_ins(
+pub(super) fn remove_withdrawn_stand_ins(
     compiled: &mut CompiledConfig,
     arguments: &RulesArguments,
 ) -> Result<(), CliError> {

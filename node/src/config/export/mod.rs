@@ -1,6 +1,7 @@
 //! `exequatur config export`: writes files that follow from the configuration.
 
 mod clients;
+mod nginx;
 mod resource;
 mod revision;
 
@@ -35,6 +36,8 @@ pub(crate) struct Export {
 
 #[derive(Debug, Subcommand)]
 enum OtherFile {
+    /// Write a file for nginx: one address that follows the region to its stand-in.
+    Nginx(nginx::FailoverProxy),
     /// Write the metadata of a service, or compare it with what the service publishes.
     Resource(resource::Metadata),
     /// Replace this machine's region file, and the public files that it names, by a revision.
@@ -45,6 +48,7 @@ impl Export {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         match &self.other {
             None => clients::write(&self.rules, output),
+            Some(OtherFile::Nginx(proxy)) => proxy.run(output),
             Some(OtherFile::Resource(metadata)) => metadata.run(output),
             Some(OtherFile::Revision(revision)) => revision.run(output),
         }

@@ -4,7 +4,7 @@ use std::{net::SocketAddr, path::PathBuf, process::Command};
 
 use super::{
     super::{KitError, node::write_private},
-    lacks, part, replaced,
+    lacks, nginx_including, part, replaced,
 };
 
 /// The file of certificate authorities on the page.
@@ -124,16 +124,6 @@ impl GatewayFiles {
             ("include conf.d/", "include ".to_owned()),
         ];
         let server = self.write("orders.conf", &replaced(&self.block("orders.conf")?, &own)?)?;
-        let here = self.directory.display();
-        let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
-        let temporary = temporary.map(|name| format!("{name}_temp_path {here}/{name};")).concat();
-        // A worker would outlive a master that is killed.
-        let text = format!(
-            "daemon off; master_process off; pid {here}/nginx.pid; error_log stderr; events {{}}\n\
-             http {{ access_log off; {temporary} include {upstreams}; include {server}; }}\n"
-        );
-        let mut command = Command::new("/usr/sbin/nginx");
-        command.args(["-c", &self.write("nginx.conf", &text)?]);
-        Ok(command)
+        nginx_including(&self.directory, &[upstreams.into(), server.into()])
     }
 }

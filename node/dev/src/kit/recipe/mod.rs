@@ -3,12 +3,14 @@
 //! Tests and drills run what an operator would copy, so a recipe that no longer works fails them.
 
 mod balancer;
+mod failover_proxy;
 mod gateway;
 
 use std::{fs, path::Path};
 
 pub use self::{
     balancer::{BALANCED_HOST, BALANCED_MACHINES, balancer},
+    failover_proxy::{FailoverProxy, nginx_including},
     gateway::{GatewayFiles, Issuer, SYSTEM_AUTHORITIES},
 };
 use super::KitError;
