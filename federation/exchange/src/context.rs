@@ -18,7 +18,7 @@ use crate::{
     binding::ProvedKey,
     revocation::RevocationView,
     seal::SealKeys,
-    token::{OpaqueToken, TokenId},
+    token::{OpaqueToken, STAND_IN_TTL_MAX, TokenId},
 };
 
 /// The facts with which a request is decided, apart from the presented tokens. They are borrowed
@@ -95,6 +95,9 @@ impl IssueContext<'_> {
     /// is stale.
     pub(crate) fn expiry(&self, resource: &Resource, freshness: Freshness) -> UnixTime {
         let ttl = resource.ttl.unwrap_or(self.policy.access_token_ttl);
+        // The policy keeps the longer lifetime: a stand-in's revocations cover the home region's tokens.
+        let is_stand_in = self.policy.home_elsewhere().is_some();
+        let ttl = if is_stand_in { ttl.min(STAND_IN_TTL_MAX) } else { ttl };
         self.now.plus(freshness.ttl_max().map_or(ttl, |ttl_max| ttl.min(ttl_max)))
     }
 }

@@ -157,6 +157,10 @@ pub fn introspect(
     }
     let mut members = token.payload().clone();
     members.retain(|name, _| is_answered(name));
+    if token.accepted_until() < token.expires() {
+        // Callers keep a response until this time.
+        members.insert("exp".to_owned(), json!(token.accepted_until()));
+    }
     members.insert("active".to_owned(), Value::Bool(true));
     members
         .insert("token_type".to_owned(), json!(token_type(KeyBinding::from_claims(&members).to())));
@@ -247,7 +251,7 @@ fn inactive_cause(
         // This comes before the expiry, because a node with a wrong clock can still say it.
         Some(REVOKED)
     } else {
-        (token.expires() <= now).then_some(EXPIRED)
+        (token.accepted_until() <= now).then_some(EXPIRED)
     }
 }
 

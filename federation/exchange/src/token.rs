@@ -9,12 +9,12 @@ use std::{fmt, sync::Arc};
 use exequatur_core::{
     oauth::{TYP_ACCESS_TOKEN, TYP_BORDER_GRANT, TYP_IDENTITY_ASSERTION, TYPS_ACCESS_TOKEN},
     region::{RegionId, RegionNumber},
-    time::UnixTime,
+    time::{Ttl, UnixTime},
 };
 use exequatur_ledger::trailer::Trailer;
 use exequatur_policy::{
     claims::RegionalClaims, client::ClientId, details::Detail, region_policy::TokenForm,
-    residency::TransferPurpose,
+    residency::TransferPurpose, trust::issued_at,
 };
 use exequatur_verify::{
     jose::{
@@ -39,6 +39,10 @@ const STORED_CLAIM: &str = "exq_stored";
 
 /// The subject's home region, if a stand-in issued the token.
 pub(crate) const HOME_CLAIM: &str = "exq_home";
+
+/// The longest lifetime of a stand-in's token. A service that verifies offline never learns that the
+/// home region has returned, so only `exp` ends such a token there.
+pub(crate) const STAND_IN_TTL_MAX: Ttl = Ttl::from_seconds(300);
 
 /// The number of calls between services that have led to the token for a border grant.
 pub(crate) const CALLS_CLAIM: &str = "exq_calls";
@@ -404,6 +408,16 @@ impl RegionalToken {
     #[must_use]
     pub const fn expires(&self) -> UnixTime {
         self.expires
+    }
+
+    /// Returns the time from which regions no longer accept the token. That is before
+    /// [`Self::expires`] for a longer token that a stand-in of 0.2.0 has issued. A revocation must
+    /// still last until the expiry, because other verifiers know only `exp`.
+    pub(crate) fn accepted_until(&self) -> UnixTime {
+        if !self.payload.contains_key(HOME_CLAIM) {
+            return self.expires;
+        }
+        self.expires.min(issued_at(&self.payload).unwrap_or_default().plus(STAND_IN_TTL_MAX))
     }
 
     /// Returns the token's status list index.

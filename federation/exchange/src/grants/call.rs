@@ -275,7 +275,7 @@ pub(crate) fn issue(
     subject: Option<Box<StoredSubject>>,
 ) -> Result<Authorization, Refusal> {
     let IssueContext { policy, client, now, .. } = *context;
-    if token.expires() <= now {
+    if token.accepted_until() <= now {
         let cause = RefusalCause::from("`exp` has passed").at(["/exp"]);
         return Err(refusal::SUBJECT_TOKEN_EXPIRED.because(cause));
     }
@@ -423,7 +423,7 @@ fn for_service(
     let content = TokenContent {
         subject: pseudonyms.known(&subject.party),
         provider_subject,
-        expires: context.expiry(resource, freshness).min(token.expires()),
+        expires: context.expiry(resource, freshness).min(token.accepted_until()),
         scope,
         actor: actors.claim(&pseudonyms),
         authentication: floor.disclosed(&login),

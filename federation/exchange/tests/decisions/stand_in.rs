@@ -1,13 +1,13 @@
 //! Tests a region that stands in for another, and serves its users by that region's policy.
 
-use exequatur_core::time::Ttl;
-use exequatur_exchange::token::RegionalToken;
+use exequatur_core::time::{Ttl, UnixTime};
+use exequatur_exchange::{introspection::introspect, token::RegionalToken};
 use exequatur_policy::{client::ClientId, region_policy::RegionPolicy};
 use exequatur_verify::{jose::UnverifiedJws, status_list::StatusReference};
 use serde_json::json;
 
 use super::world::{
-    ISSUER, ORDERS, TestRequest, US_ISSUER, World, ada, exchanged, jwks, seal_keys,
+    ISSUER, NOW, ORDERS, TestRequest, US_ISSUER, World, ada, exchanged, jwks, seal_keys,
     signed_as_issued, with,
 };
 
@@ -41,6 +41,33 @@ fn stand_in_tokens_differ_only_in_issuer() {
     assert_eq!(reference, StatusReference::from_claim(&theirs["status"], THERE));
     assert_eq!(reference, StatusReference::from_claim(&ours["status"], ISSUER));
     assert!(reference.is_some());
+}
+
+#[test]
+fn stand_in_tokens_live_five_minutes_at_most() {
+    for (configured, there) in [(60, 60), (3_000, 300)] {
+        let (home, away) = both();
+        for (mut world, expected) in [(home, configured), (away, there)] {
+            world.policy.resources.get_mut(ORDERS).unwrap().ttl =
+                Some(Ttl::from_seconds(configured));
+            assert_eq!(world.ask(&ada()).payload()["exp"], NOW + u64::from(expected));
+        }
+    }
+}
+
+#[test]
+fn longer_token_of_an_earlier_stand_in_ends_after_five_minutes() {
+    let (_, away) = both();
+    let payload = with(&away.ask(&ada()).payload(), &json!({"exp": NOW + 3_600}));
+    let token = RegionalToken::from_stored(payload.as_object().unwrap(), THERE).unwrap();
+    let token = token.open(&seal_keys(&away.policy));
+    let after = |seconds| {
+        let now = UnixTime::from_seconds(NOW + seconds);
+        introspect(&away.policy, &away.client("orders-api"), Some(&token), &away.revocations, now)
+    };
+    assert_eq!(after(299).members()["exp"], NOW + 300);
+    assert!(!after(300).is_active());
+    assert_eq!(token.expires().seconds(), NOW + 3_600, "a revocation lasts until then");
 }
 
 #[test]
