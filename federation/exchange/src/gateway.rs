@@ -228,6 +228,15 @@ pub fn claims_regional_issuer(policy: &RegionPolicy, text: &str) -> bool {
     jws.issuer().is_some_and(|issuer| known.any(|known| is_of(known, issuer)))
 }
 
+/// Returns whether a text that is no token of this region may be one of its stand-ins. Nothing is
+/// verified.
+#[must_use]
+pub fn may_be_of_stand_in(policy: &RegionPolicy, text: &str, read: Option<&UnverifiedJws>) -> bool {
+    let claimed = read.and_then(UnverifiedJws::issuer);
+    let is_opaque = OpaqueToken::is_well_formed(OpaqueUse::Access, text);
+    policy.stand_in_issuers.iter().any(|issuer| is_opaque || claimed == Some(issuer.as_str()))
+}
+
 /// Checks that an issuer may call a token invalid that it does not know. A region and its stand-in
 /// each know only their own tokens, so one that may not be the serving one leaves the decision to the
 /// other. `out_of_service` is the refusal that a token request would get.

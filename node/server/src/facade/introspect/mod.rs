@@ -11,6 +11,7 @@ use exequatur_core::{
 use exequatur_exchange::{
     authenticate::AuthenticatedClient,
     foreign::{ForeignToken, ForeignTokenError},
+    gateway::{check_unknown_token, may_be_of_stand_in},
     introspection::{
         Introspection, introspect, introspect_foreign, introspect_unknown, judge_view,
     },
@@ -48,6 +49,10 @@ pub(super) async fn answer(
     let text = form.required("token")?;
     call.save_replay(client).await?;
     let found = TokenLookup::find(call.facade, text).await?;
+    // A failover proxy takes "inactive" as final, and would never ask the stand-in that serves.
+    if found.token.is_none() && may_be_of_stand_in(call.policy(), text, found.read.as_ref()) {
+        check_unknown_token(call.policy(), call.facade.out_of_service(), &call.view())?;
+    }
     let (answer, as_of) = found.judge(call, client, text)?;
     if let Some(refusal) = answer.refusal() {
         call.log(Some(&client.client().id), &refusal);

@@ -175,6 +175,23 @@ async fn a_silent_region_refuses_every_endpoint_and_uses_no_error_budget() {
 }
 
 #[tokio::test]
+async fn a_region_out_of_service_does_not_call_a_stand_ins_token_inactive() {
+    let issuer = format!("{US_EAST}/for/eu-central");
+    let parts = [json!({"alg": "ES256", "kid": "key", "typ": "at+jwt"}), json!({"iss": issuer})];
+    let [header, payload] = parts.map(|part| base64url(part.to_string().as_bytes()));
+    let token = format!("{header}.{payload}.{}", base64url(&[1; 64]));
+    let policy = || RegionPolicy { stand_in_issuers: vec![issuer.clone()], ..region() };
+    let (evacuated, ..) = in_drill(policy()).await;
+    assert_eq!(evacuated.introspect(&token).await.status, 503);
+    assert_eq!(evacuated.introspect("junk").await.status, 200);
+
+    let mut serving = Lab::start().await;
+    serving.install(policy(), None);
+    serving.confirm();
+    assert_eq!(serving.introspect(&token).await.status, 200);
+}
+
+#[tokio::test]
 async fn drill_ignores_clients_of_another_region() {
     let here = RegionPolicy { issuer: US_EAST.to_owned(), ..region() };
     let (lab, drills, received) = in_drill(region().served_by(&here)).await;
