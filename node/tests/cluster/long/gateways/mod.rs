@@ -2,6 +2,7 @@
 //! service that knows nothing of tokens. They ask the region over TLS.
 
 mod failover;
+mod failover_proxy;
 mod page;
 mod setup;
 
