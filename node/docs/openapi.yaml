@@ -53,6 +53,8 @@ paths:
       summary: Ask whether a token is active
       description: RFC 7662 section 2. A request without credentials gets 400 (RFC 9701 section 4).
       security: *client
+      parameters:
+        - {name: resource, in: query, description: A token for another resource is not active, schema: {$ref: "#/components/schemas/Text"}}
       requestBody:
         required: true
         content: {application/x-www-form-urlencoded: {schema: {$ref: "#/components/schemas/TokenForm"}}}

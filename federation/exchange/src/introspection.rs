@@ -117,6 +117,18 @@ impl Introspection {
         Self { members, cause: Some(cause) }
     }
 
+    /// Returns the response for a caller that has named its resource, by identifier or short name: a
+    /// token for any other resource is not active. Some frameworks never read `aud` of a response.
+    #[must_use]
+    pub fn restricted_to(self, policy: &RegionPolicy, resource: &str) -> Self {
+        match policy.resource(resource) {
+            _ if !self.is_active() => self,
+            Some(resource) if self.text("aud") == resource.id => self,
+            Some(_) => Self::inactive("`aud` is not the `resource` that the request's URL names"),
+            None => Self::inactive("`resource` in the request's URL is not a `[[resource]]`"),
+        }
+    }
+
     /// Returns the refusal of a token that is not active. Its cause is for the log, and the caller
     /// must not learn it (RFC 7662 section 2.2).
     #[must_use]
@@ -310,7 +322,8 @@ pub fn may_follow(
 
 /// Returns whether a caller may introspect tokens for a resource. A caller of one tenant may not if
 /// the resource also serves others.
-pub(crate) fn may_ask(caller: &Client, resource: &Resource) -> bool {
+#[must_use]
+pub fn may_ask(caller: &Client, resource: &Resource) -> bool {
     resource.introspect_as.contains(&caller.id)
         && (caller.tenant.is_none() || caller.tenant == resource.tenant)
 }

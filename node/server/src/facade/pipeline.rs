@@ -116,6 +116,11 @@ fn whole_body(parts: &Parts, body: Result<Bytes, BodyError>) -> Result<Bytes, Re
     if parts.uri.query().is_some() {
         return Err(refusal::PARAMETER_IN_QUERY.into());
     }
+    received_body(body)
+}
+
+/// Returns the body, or the refusal for one that did not arrive completely.
+fn received_body(body: Result<Bytes, BodyError>) -> Result<Bytes, RequestRefusal> {
     Ok(body.map_err(|error| match error {
         BodyError::TooLong { .. } => refusal::BODY_TOO_LARGE,
         BodyError::TooSlow { .. } => refusal::BODY_TOO_SLOW,
@@ -168,7 +173,7 @@ impl<'f> Call<'f> {
         }
         let outcome = match self.endpoint {
             Endpoint::Token => token::answer(self, &client, &parts.headers, &form).await,
-            Endpoint::Introspect => introspect::answer(self, &client, &parts.headers, &form).await,
+            Endpoint::Introspect => introspect::answer(self, &client, parts, &form).await,
             Endpoint::Verify => {
                 let outcome = gateway::answer(self, &client, parts, &form).await;
                 let refused = outcome.as_ref().err().map(|refused| refused.refusal.id);
@@ -214,7 +219,9 @@ impl<'f> Call<'f> {
         if self.is_asked_by_url(parts) {
             return Ok(Form::read(parts.uri.query().unwrap_or_default().as_bytes())?);
         }
-        let body = whole_body(parts, body)?;
+        let names_resource = self.endpoint == Endpoint::Introspect
+            && introspect::resource_in_url(&parts.uri).is_some();
+        let body = if names_resource { received_body(body)? } else { whole_body(parts, body)? };
         // GET requests have no form; their credentials are in the headers.
         match parts.method {
             Method::POST => Ok(Form::parse(&parts.headers, &body)?),

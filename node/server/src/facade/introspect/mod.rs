@@ -22,7 +22,7 @@ use exequatur_ledger::Ledger;
 use exequatur_platform::net::is_media_type;
 use exequatur_policy::freshness::ViewFacts;
 use exequatur_verify::jose::{UnverifiedJws, sha256};
-use http::{HeaderMap, header::ACCEPT};
+use http::{HeaderMap, Uri, header::ACCEPT, request::Parts};
 
 use super::{
     call::{Call, signing_refusal},
@@ -41,7 +41,7 @@ const SIGNED: &str = "application/token-introspection+jwt";
 pub(super) async fn answer(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
-    headers: &HeaderMap,
+    parts: &Parts,
     form: &Form,
 ) -> Result<Answer, RequestRefusal> {
     // The parameter `token_type_hint` is ignored, because a wrong hint must not change the result
@@ -54,10 +54,14 @@ pub(super) async fn answer(
         check_unknown_token(call.policy(), call.facade.out_of_service(), &call.view())?;
     }
     let (answer, as_of) = found.judge(call, client, text)?;
+    let answer = match resource_in_url(&parts.uri) {
+        Some(resource) => answer.restricted_to(call.policy(), &resource),
+        None => answer,
+    };
     if let Some(refusal) = answer.refusal() {
         call.log(Some(&client.client().id), &refusal);
     }
-    let (media, body) = if wants_signed(headers) {
+    let (media, body) = if wants_signed(&parts.headers) {
         (SIGNED, sign_response(call, client, &answer, as_of).await?)
     } else {
         let body =
@@ -67,6 +71,17 @@ pub(super) async fn answer(
     // Check the view again, because signing may have taken long.
     found.permit(call, &call.view())?;
     Ok(Answer::Introspection { media, body, as_of })
+}
+
+/// Returns the resource that the URL names, if its query is one `resource` with a value and nothing
+/// else. Any other query is refused, so that a mistake in it cannot turn the check off.
+///
+/// The parameter is in the URL because the address is all that Spring lets a service configure. It is no
+/// secret, and it can only make the response stricter.
+pub(super) fn resource_in_url(uri: &Uri) -> Option<String> {
+    let query = Form::read(uri.query()?.as_bytes()).ok()?;
+    let resource = query.required("resource").ok()?;
+    query.has_only(&["resource"]).then(|| resource.to_owned())
 }
 
 /// What a text is that should be a token.

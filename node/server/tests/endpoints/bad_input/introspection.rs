@@ -44,6 +44,32 @@ fn a_living_token_is_active_until_it_is_revoked_or_expires() {
 }
 
 #[test]
+fn a_resource_in_the_url_makes_tokens_for_other_resources_inactive() {
+    let lab = Lab::start();
+    let token = lab.issued();
+    let ask =
+        |query: &str| lab.send(&lab.introspect(&token).target(&format!("{INTROSPECT}?{query}")));
+    for name in ["orders", ORDERS, "https%3A%2F%2Fapi.example%2Forders"] {
+        assert_eq!(ask(&format!("resource={name}")).json["active"], json!(true), "{name}");
+    }
+    // The client may introspect tokens of the first one too.
+    for name in ["https://api.example/mail", "unknown"] {
+        assert_eq!(ask(&format!("resource={name}")).body, r#"{"active":false}"#, "{name}");
+    }
+    for query in [
+        "resource=",
+        "resources=orders",
+        "resource=%zz",
+        "resource=orders&resource=orders",
+        "resource=orders&token=x",
+    ] {
+        let answer = ask(query);
+        assert_eq!(answer.status, 400, "{query}");
+        assert!(answer.body.contains("parameter_in_query"), "{query}: {}", answer.body);
+    }
+}
+
+#[test]
 fn signed_response_targets_the_caller_with_distinct_type() {
     let lab = Lab::start();
     let token = lab.issued();
