@@ -3,9 +3,11 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use exequatur_exchange::introspection::may_ask;
 use exequatur_membership::LoadedConfig;
 use exequatur_policy::agreement::Terms;
 use exequatur_policy::config::{CompiledConfig, Diagnostic, Severity, ValueFinding, locate};
+use exequatur_policy::{client::Grant, region_policy::RegionPolicy};
 use exequatur_server::node::{
     FileFault, FileFaultKind, check_file_access, check_files, check_machine,
 };
@@ -59,6 +61,8 @@ impl Check {
             Ok(configured) => {
                 let mut findings = configured.compiled.warnings.clone();
                 let missing = check_named_files(&sources, &configured, false, &mut findings)?;
+                let shared = shared_introspectors(&configured.compiled.policy);
+                findings.extend(locate(&sources.region, shared));
                 self.check_other_regions(&sources, &configured.compiled, &mut findings)?;
                 (findings, missing, Some(configured.compiled))
             }
@@ -185,6 +189,36 @@ fn check_named_files(
     findings.extend(locate(&sources.region, migrating.collect()));
     let absent = missing.into_iter().filter(|fault| fault.kind == FileFaultKind::Absent);
     Ok(absent.map(|fault| fault.value).collect())
+}
+
+/// Warns of clients that may introspect the tokens of several resources, because a service that does not
+/// read `aud` then accepts tokens of the others.
+///
+/// A client that exchanges tokens for all of these resources is their gateway, and not one of the
+/// services. A gateway names the resource in each request to `/verify`.
+fn shared_introspectors(policy: &RegionPolicy) -> Vec<ValueFinding<'_>> {
+    let warnings = policy.clients.values().filter_map(|client| {
+        let resources = policy.resources.values().filter(|resource| may_ask(client, resource));
+        let ids: Vec<String> = resources.map(|resource| resource.id.clone()).collect();
+        let is_gateway = client.grants.contains(&Grant::TokenExchange)
+            && ids.iter().all(|id| client.resources.contains(id));
+        if ids.len() < 2 || is_gateway {
+            return None;
+        }
+        let message = format!(
+            "the client may introspect the tokens of `{}`: a service that uses it and does not check \
+             `aud`, as Spring and Quarkus do not by default, accepts the tokens of all of them",
+            ids.join("`, `")
+        );
+        let hint = "give each resource a client of its own in `introspect_as`. Until then, let each \
+                    service ask `/introspect?resource=ID`, or `/verify`";
+        Some(ValueFinding {
+            severity: Severity::Warning,
+            hint: Some(hint.to_owned()),
+            ..error("id", client.id.as_str(), message)
+        })
+    });
+    warnings.collect()
 }
 
 const fn error<'v>(key: &'v str, value: &'v str, message: String) -> ValueFinding<'v> {
