@@ -14,7 +14,7 @@ use exequatur_cli::Cli;
 use exequatur_policy::config::{KeyDoc, keys};
 
 /// Guides to commands: the command, and the address of the guide from `node/docs`.
-const GUIDES: [(&str, &str); 24] = [
+const GUIDES: [(&str, &str); 27] = [
     ("exequatur backup", "backup.md#back-up"),
     ("exequatur apply", "changes.md#change-the-configuration"),
     ("exequatur plan", "changes.md#change-the-configuration"),
@@ -31,6 +31,9 @@ const GUIDES: [(&str, &str); 24] = [
     ("exequatur region", "federation-setup.md#add-a-region"),
     ("exequatur region move-votes", "federation-setup.md#choose-which-of-two-regions-decides"),
     ("exequatur config export resource", "resource-servers.md#how-clients-find-the-region"),
+    ("exequatur config export spring", "java.md#settings-from-the-region"),
+    ("exequatur config export quarkus", "java.md#settings-from-the-region"),
+    ("exequatur config export kafka", "java.md#settings-from-the-region"),
     ("exequatur revoke", "../../federation/docs/revocation.md#what-is-revoked-everywhere"),
     ("exequatur revoke check", "from-a-log-to-the-person.md#ask-whether-a-person-is-blocked"),
     ("exequatur run", "one-region.md#one-region"),

@@ -38,6 +38,7 @@ mod releases;
 mod resource;
 mod retention;
 mod revisions;
+mod service_settings;
 mod stand_in;
 mod status;
 mod subject_map;

@@ -46,7 +46,7 @@ pub(super) struct ResourceTable {
     #[schemars(extend("default" = "jwt"))]
     pub(super) token: Key<TokenForm>,
     /// `typ` in the header of its tokens. "JWT" is for services that refuse the type of RFC 9068,
-    /// such as those that use libjwt.
+    /// such as those that use libjwt, or Spring Security with its defaults.
     #[schemars(extend("default" = "at+jwt"))]
     pub(super) typ: Key<Typ>,
     /// Signature algorithm of its tokens, for a service that cannot verify

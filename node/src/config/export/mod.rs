@@ -4,6 +4,7 @@ mod clients;
 mod nginx;
 mod resource;
 mod revision;
+mod service;
 
 use clap::{Args, Subcommand};
 
@@ -42,6 +43,12 @@ enum OtherFile {
     Resource(resource::Metadata),
     /// Replace this machine's region file, and the public files that it names, by a revision.
     Revision(revision::Revision),
+    /// Write the properties with which a Spring Boot service accepts the region's tokens.
+    Spring(service::Spring),
+    /// Write the properties with which a Quarkus service accepts the region's tokens.
+    Quarkus(service::Quarkus),
+    /// Write the properties of a Kafka broker's listener, or those of its client.
+    Kafka(service::Kafka),
 }
 
 impl Export {
@@ -51,6 +58,9 @@ impl Export {
             Some(OtherFile::Nginx(proxy)) => proxy.run(output),
             Some(OtherFile::Resource(metadata)) => metadata.run(output),
             Some(OtherFile::Revision(revision)) => revision.run(output),
+            Some(OtherFile::Spring(spring)) => spring.run(output),
+            Some(OtherFile::Quarkus(quarkus)) => quarkus.run(output),
+            Some(OtherFile::Kafka(kafka)) => kafka.run(output),
         }
     }
 }
