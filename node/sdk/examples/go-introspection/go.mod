@@ -1,0 +1,3 @@
+module example/go-introspection
+
+go 1.24.0
