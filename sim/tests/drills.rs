@@ -222,6 +222,20 @@ mod long {
         require_with_api(&["routine", "--lasts", "10"], &hold);
     }
 
+    #[test]
+    fn spring_and_go_services_follow_a_lost_region_and_keep_a_revoked_user_out() {
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../.ci/examples.sh");
+        assert!(Command::new(script).status().unwrap().success());
+        let mut hold = Vec::new();
+        for service in ["spring_introspection", "spring_library", "go_introspection", "go_library"]
+        {
+            let criteria = ["failed_requests", "revoked_user_served", "early_tokens_accepted"];
+            hold.extend(criteria.map(|criterion| format!("{service}_{criterion}")));
+        }
+        let hold: Vec<_> = hold.iter().map(String::as_str).collect();
+        require_with_api(&["services"], &hold);
+    }
+
     /// Runs one variant of `region-recovery`. `commands` is the criterion with its count.
     fn require_recovery(key_store: &str, commands: &str) {
         let hold = [

@@ -19,6 +19,9 @@ pub(crate) enum Name {
     /// A region loses its three machines and its database, with and without its HSM. It is recovered
     /// from an old backup, by the commands of the documentation.
     RegionRecovery,
+    /// Spring and Go services serve users while their region is lost, a user is revoked, they are
+    /// restarted, and the region returns.
+    Services,
     /// All regions but one are lost permanently, and the last one is recovered.
     QuorumLoss,
     /// The network is partitioned: one region alone, one direction of a link, and the link between
@@ -84,7 +87,11 @@ impl Name {
     pub(super) const fn watches_api(self) -> bool {
         matches!(
             self,
-            Self::RegionLoss | Self::EvacuatedApply | Self::Routine | Self::RegionRecovery
+            Self::RegionLoss
+                | Self::EvacuatedApply
+                | Self::Routine
+                | Self::RegionRecovery
+                | Self::Services
         )
     }
 
@@ -98,6 +105,7 @@ impl Name {
             | Self::EvacuatedApply
             | Self::Routine
             | Self::RegionRecovery
+            | Self::Services
             | Self::QuorumLoss
             | Self::NetworkSplit
             | Self::BackupRestore
@@ -134,6 +142,11 @@ impl Name {
                 "A destroyed region is recovered from a backup that is two revisions old, with at most 4 commands \
                  if its HSM survives and 7 if not. No call of an API fails after the switch to the stand-in, users \
                  keep their `sub`, nothing that was withdrawn returns, and old audit bundles verify."
+            }
+            Self::Services => {
+                "Spring and Go services follow a lost region to its stand-in and back, by introspection and with the \
+                 libraries. Apart from the switches no valid request fails, a revoked user stays out, and the \
+                 stand-in's tokens are refused before the loss."
             }
             Self::QuorumLoss => {
                 "Without a majority no revocation is acknowledged. After `recover`, with all others declared \

@@ -51,6 +51,16 @@ const LIMITS_OF_RECOVERY: &str = "Three regions, PostgreSQL, HAProxy, nginx and 
                                   has their output, and the nodes' logs. Calls of the API are listed as \
                                   introspections, under the region that issued the token.";
 
+/// The limits of `services`.
+const LIMITS_OF_SERVICES: &str = "Three regions, PostgreSQL, HAProxy, the failover proxy, four services and their users \
+                                  run on one machine, with emulated delay and loss between the regions. All but the \
+                                  home region's nodes survive its loss. A lost machine refuses connections: it is \
+                                  never silent. Keys are in software. Status lists have a `ttl` of 10 s, and only \
+                                  Spring's starter follows the feed. Users wait for the port of a service that is restarted. \
+                                  The calls of valid users are listed as introspections, under the region that \
+                                  issued the token, and their failed exchanges under the home region. The folder \
+                                  `evidence` has the replies to all callers, and the logs of the services.";
+
 /// What the other drills with an API do not test.
 const NO_REVOCATIONS: &str = "No token is revoked, so no revocation could be lost.";
 
@@ -178,8 +188,10 @@ pub(super) fn report(
         what: event.what.clone(),
     };
     let is_recovery = name == Name::RegionRecovery;
+    let is_services = name == Name::Services;
     let limits = match name.regions() {
         _ if is_recovery => LIMITS_OF_RECOVERY,
+        _ if is_services => LIMITS_OF_SERVICES,
         _ if is_api => LIMITS_OF_API,
         1 => LIMITS_OF_REGION,
         _ => LIMITS,
@@ -205,7 +217,7 @@ pub(super) fn report(
         visible_ms: (!is_api).then(|| Percentiles::from_durations(&seen.visible)),
         objective: Objective::MONTHLY,
         timeline: observed.events.iter().map(line).collect(),
-        not_tested: (is_api && !is_recovery)
+        not_tested: (is_api && !is_recovery && !is_services)
             .then(|| NO_REVOCATIONS.to_owned())
             .into_iter()
             .collect(),

@@ -61,7 +61,11 @@ impl Stage<'_> {
             Name::Failover => self.failover().await?,
             Name::Clock => self.clock().await?,
             Name::RollingUpgrade => self.rolling_upgrade().await?,
-            Name::RegionLoss | Name::EvacuatedApply | Name::Routine | Name::RegionRecovery => {
+            Name::RegionLoss
+            | Name::EvacuatedApply
+            | Name::Routine
+            | Name::RegionRecovery
+            | Name::Services => {
                 return Err(format!("`{}` needs an API", name.text()).into());
             }
         }

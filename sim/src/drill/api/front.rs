@@ -76,7 +76,7 @@ impl Front {
 }
 
 /// Starts a proxy that cannot outlive the drill, and waits until it listens.
-fn start(proxy: &Command, log: &Path, address: SocketAddr) -> Result<Process, LabError> {
+pub(super) fn start(proxy: &Command, log: &Path, address: SocketAddr) -> Result<Process, LabError> {
     let mut command = confined_command(&Network::default(), None, proxy.get_program().as_ref());
     let mut process = Process::start(command.args(proxy.get_args()), log)?;
     process.wait_until_listening(address)?;

@@ -11,7 +11,7 @@ use super::{ApiStage, AuditEvent, HOME, MACHINES, OTHER, THIRD, calls::Side};
 use crate::lab::LabError;
 
 /// Maximum time from the fault until the API answers again.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(25);
+pub(super) const ANSWERS_WITHIN: Duration = Duration::from_secs(25);
 /// The API answers again only if every call succeeds for this time.
 const LASTING: Duration = Duration::from_secs(10);
 /// A run ends after this time, and counts with it, if the API does not answer again.

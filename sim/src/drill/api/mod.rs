@@ -16,6 +16,7 @@ mod front;
 mod loss;
 mod recovery;
 mod routine;
+mod services;
 mod users;
 
 use std::{ops::Range, sync::Arc, time::Duration};
@@ -112,6 +113,10 @@ impl ApiStage {
             // A period is proven only by a later heartbeat.
             setup.heartbeat = Some("5s");
         }
+        if name == Name::Services {
+            setup.separate_sets = true;
+            setup.tables.get_or_insert_default().push_str(&services::status_list_table());
+        }
         let mut lab = Lab::form(&how.program()?, &setup, &parties)?;
         lab.start_all().await?;
         lab.add_machines().await?;
@@ -120,13 +125,20 @@ impl ApiStage {
         wait_until_healthy(&lab, &[HOME, OTHER, THIRD]).await?;
         let began = Instant::now();
         let users = Users::new(&lab, &front, &authority, began)?;
-        // A task of their own keeps the users on time while the script waits for a command.
-        tasks.spawn(users.clone().run());
+        // The drill `services` has other users.
+        if name != Name::Services {
+            // A task of their own keeps the users on time while the script waits for a command.
+            tasks.spawn(users.clone().run());
+        }
         let observed = DrillObservations::default();
         Ok(Self { tasks, users, front, lab, servers, authority, began, observed, changes: 0 })
     }
 
     pub(super) async fn play(&mut self, name: Name, how: &DrillOptions) -> Result<(), LabError> {
+        if name == Name::Services {
+            Box::pin(self.services()).await?;
+            return self.front.check_running();
+        }
         self.wait_until_served_by(Side::Home).await?;
         let pace: Pace = how.pace();
         if name == Name::RegionLoss {
@@ -192,11 +204,16 @@ impl ApiStage {
 
     /// Returns the home region to service with the one command that this needs.
     async fn return_home(&self) -> Result<(), LabError> {
-        let words = ["region", "return", self.lab.name(HOME)];
-        let command = || self.lab.node(OTHER).run(&words).map_err(|error| error.to_string());
-        until("the return of the home region", command).await?;
+        self.run_return().await?;
         wait_until_healthy(&self.lab, &[HOME, OTHER]).await?;
         self.wait_until_served_by(Side::Home).await
+    }
+
+    /// Repeats `region return` until it succeeds.
+    async fn run_return(&self) -> Result<(), LabError> {
+        let words = ["region", "return", self.lab.name(HOME)];
+        let command = || self.lab.node(OTHER).run(&words).map_err(|error| error.to_string());
+        until("the return of the home region", command).await.map(drop)
     }
 
     /// Lets a machine of a node's region lead, and returns that machine.

@@ -94,9 +94,9 @@ struct Token {
 }
 
 #[derive(Deserialize)]
-struct TokenResponse {
-    access_token: String,
-    expires_in: u64,
+pub(super) struct TokenResponse {
+    pub(super) access_token: String,
+    pub(super) expires_in: u64,
 }
 
 /// The status and the body of a response.
@@ -279,7 +279,8 @@ impl Users {
         self.0.http.request(method, format!("https://{address}{below}{path}")).header(HOST, host)
     }
 
-    fn count(&self, side: Side, class: Class, sent: Instant, response: &Response) {
+    /// Adds a request to those of the report.
+    pub(super) fn count(&self, side: Side, class: Class, sent: Instant, response: &Response) {
         let outcome = match response {
             Ok((StatusCode::OK, _)) => Outcome::Served,
             Ok(_) => Outcome::Refused,

@@ -470,7 +470,7 @@ async fn wait_for_answer(
 }
 
 /// Returns a claim of a token, without verifying it.
-fn claim(token: &str, name: &str) -> Result<Value, LabError> {
+pub(super) fn claim(token: &str, name: &str) -> Result<Value, LabError> {
     let jws = UnverifiedJws::parse(token).map_err(|_| "a token is no JWS")?;
     Ok(jws.payload().get(name).cloned().ok_or_else(|| format!("a token has no `{name}`"))?)
 }
