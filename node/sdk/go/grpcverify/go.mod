@@ -1,0 +1,20 @@
+module exequatur.example/sdk/grpcverify
+
+go 1.24.0
+
+require (
+	exequatur.example/sdk v0.2.0
+	github.com/go-jose/go-jose/v4 v4.1.9
+	google.golang.org/grpc v1.80.0
+)
+
+require (
+	golang.org/x/net v0.49.0 // indirect
+	golang.org/x/sys v0.40.0 // indirect
+	golang.org/x/text v0.33.0 // indirect
+	google.golang.org/genproto/googleapis/rpc v0.0.0-20260120221211-b8f7ae30c516 // indirect
+	google.golang.org/protobuf v1.36.11 // indirect
+)
+
+// Go ignores this line in a dependency, so users name both folders in their own go.mod.
+replace exequatur.example/sdk => ../
