@@ -23,9 +23,9 @@ type Config struct {
 	// accepted only while the home region is out of service.
 	StandIns []string
 
-	// LearnStandIns also accepts the stand-ins that the home region's metadata names. They are read whenever its keys
+	// DiscoverStandIns also accepts the stand-ins that the home region's metadata names. They are read whenever its keys
 	// are renewed. A process that starts during an outage cannot learn them, and knows only StandIns.
-	LearnStandIns bool
+	DiscoverStandIns bool
 
 	// Feed lets the service learn of a revocation within milliseconds, while [Verifier.Run] runs. Without it, the
 	// service learns from status lists, by default within 70 s.

@@ -21,7 +21,7 @@ const eventBytesMax = 4096
 // goroutine of its own.
 //
 // With [Config.Feed], it follows the feed of revocations, and connects again after every failure. With
-// [Config.LearnStandIns], it keeps the stand-ins known while no requests arrive. A verifier with neither does not need
+// [Config.DiscoverStandIns], it keeps the stand-ins known while no requests arrive. A verifier with neither does not need
 // Run.
 func (v *Verifier) Run(ctx context.Context) error {
 	if !v.isRunning.CompareAndSwap(false, true) {
@@ -29,7 +29,7 @@ func (v *Verifier) Run(ctx context.Context) error {
 	}
 	defer v.isRunning.Store(false)
 	var tasks sync.WaitGroup
-	if v.service.learnsStandIns {
+	if v.service.discoversStandIns {
 		tasks.Add(1)
 		go func() {
 			defer tasks.Done()

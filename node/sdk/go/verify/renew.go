@@ -89,7 +89,7 @@ func (v *Verifier) fetchKeys(ctx context.Context, from *issuer) error {
 		return err
 	}
 	if from == v.service.home {
-		v.learnStandIns(metadata)
+		v.discoverStandIns(metadata)
 		if v.feed != nil && !v.isRunning.Load() {
 			v.warn("Config.Feed is set, but the feed is not followed: call Verifier.Run in a goroutine")
 		}
@@ -113,8 +113,8 @@ func (v *Verifier) fetchKeys(ctx context.Context, from *issuer) error {
 	return from.takeKeys(ofTokens, ofLists, requested)
 }
 
-func (v *Verifier) learnStandIns(metadata object) {
-	if !v.service.learnsStandIns {
+func (v *Verifier) discoverStandIns(metadata object) {
+	if !v.service.discoversStandIns {
 		return
 	}
 	named := map[string]*issuer{}

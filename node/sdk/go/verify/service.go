@@ -45,8 +45,8 @@ type service struct {
 	inService  document
 	configured map[string]*issuer
 	// learned has the stand-ins of the home region's metadata. It is nil until that was read.
-	learned        atomic.Pointer[map[string]*issuer]
-	learnsStandIns bool
+	learned           atomic.Pointer[map[string]*issuer]
+	discoversStandIns bool
 
 	audience, typ, baseURL string
 	maxStaleness           time.Duration
@@ -59,17 +59,17 @@ type service struct {
 func newService(config Config) (*service, error) {
 	home := newIssuer(config.Issuer)
 	s := &service{
-		home:           home,
-		inService:      document{home, kindInService, home.url + "/in-service"},
-		configured:     map[string]*issuer{},
-		learnsStandIns: config.LearnStandIns,
-		audience:       config.Audience,
-		typ:            normalType(cmp.Or(config.Type, "at+jwt")),
-		baseURL:        strings.TrimRight(cmp.Or(config.BaseURL, origin(config.Audience)), "/"),
-		maxStaleness:   config.MaxStaleness,
-		acceptUnknown:  config.AcceptUnknown,
-		tokens:         tokenCache{kept: cmp.Or(config.TokensKept, defaultTokensKept), tokens: map[digest]*token{}},
-		proofs:         newUsedProofs(proofsKept),
+		home:              home,
+		inService:         document{home, kindInService, home.url + "/in-service"},
+		configured:        map[string]*issuer{},
+		discoversStandIns: config.DiscoverStandIns,
+		audience:          config.Audience,
+		typ:               normalType(cmp.Or(config.Type, "at+jwt")),
+		baseURL:           strings.TrimRight(cmp.Or(config.BaseURL, origin(config.Audience)), "/"),
+		maxStaleness:      config.MaxStaleness,
+		acceptUnknown:     config.AcceptUnknown,
+		tokens:            tokenCache{kept: cmp.Or(config.TokensKept, defaultTokensKept), tokens: map[digest]*token{}},
+		proofs:            newUsedProofs(proofsKept),
 	}
 	for _, name := range config.StandIns {
 		standIn, err := newStandIn(name)
@@ -112,7 +112,7 @@ func (s *service) takeStandIns(named map[string]*issuer) {
 // refuseIssuer refuses a token whose issuer is not known. The home region's metadata may yet name it as a stand-in.
 func (s *service) refuseIssuer(name string) *Refusal {
 	switch {
-	case !s.learnsStandIns || !strings.Contains(name, "/for/"):
+	case !s.discoversStandIns || !strings.Contains(name, "/for/"):
 		return refuse(ReasonIssuer)
 	case s.learned.Load() == nil:
 		return unavailable(keysOf(s.home))

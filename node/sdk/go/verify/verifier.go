@@ -88,6 +88,9 @@ func New(config Config) (*Verifier, error) {
 	return v, nil
 }
 
+// Format implements [fmt.Formatter], and does not print the feed's secret.
+func (v *Verifier) Format(f fmt.State, _ rune) { fmt.Fprintf(f, "Verifier(%s)", v.service.home.url) }
+
 // Credentials are what a request shows. They are for protocols and frameworks without an [http.Request].
 type Credentials struct {
 	// Authorization and Proof are the headers Authorization and DPoP, such as "Bearer eyJ…". Join several of one name
