@@ -48,6 +48,7 @@ func FuzzDocument(f *testing.F) {
 		f.Add([]byte(keys))
 	}
 	f.Add([]byte(`{"exp":9e9,"ttl":60,"status_list":{"bits":1,"lst":"eNrbuRgAAhcBXQ"},"x":"\ud83d\ude00"}`))
+	f.Add([]byte(` {"a" : [true, false, null, -1.5e+3, [], {}], "\\\"": "\n", "": ""} `))
 	f.Add([]byte("event: revoked\ndata: {\"list\":\"https://eu.example/statuslists/00000000000000ab\",\"index\":7}\n\n"))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		from := newIssuer("https://eu.example")

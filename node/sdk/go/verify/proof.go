@@ -74,7 +74,8 @@ func checkProof(text string, target proofTarget, now int64) (*proof, *Refusal) {
 	case id == "" || len(id) > jtiBytesMax:
 		return nil, invalidProofBy("`jti`")
 	}
-	return &proof{key: target.thumbprint, id: sha256.Sum256([]byte(id)), issued: issued}, nil
+	// The token's own text of the thumbprint would keep all its claims in memory.
+	return &proof{key: encode(thumbprint), id: sha256.Sum256([]byte(id)), issued: issued}, nil
 }
 
 func encode(data []byte) string { return base64.RawURLEncoding.EncodeToString(data) }

@@ -1,21 +1,14 @@
 package verify
 
 import (
-	"bytes"
 	"crypto/ecdsa"
 	"crypto/ed25519"
 	"crypto/rsa"
 	"errors"
-	"math"
 	"slices"
-	"strconv"
 	"strings"
-	"unicode"
-	"unicode/utf16"
-	"unicode/utf8"
 
 	"github.com/go-jose/go-jose/v4"
-	"github.com/go-jose/go-jose/v4/json"
 )
 
 const (
@@ -36,116 +29,9 @@ var (
 		asymmetricAlgorithms, []jose.SignatureAlgorithm{"none", jose.HS256, jose.HS384, jose.HS512},
 	)
 
-	// The parsers' own errors can quote their input.
-	errNotJWS    = errors.New("not a compact JWS of a JSON object")
-	errNotObject = errors.New("not a JSON object with unique names")
+	// go-jose's own errors can quote their input.
+	errNotJWS = errors.New("not a compact JWS of a JSON object")
 )
-
-// An object is a JSON object. Its methods return zero values for members that are missing or have another type.
-type object map[string]any
-
-// parseObject reads JSON that all programs read alike (RFC 7493 section 2).
-//
-// It does not use encoding/json, which takes "EXP" for "exp" in a struct, and lets the last of two members win.
-func parseObject(text []byte) (object, error) {
-	var value any
-	if !utf8.Valid(text) || json.Unmarshal(text, &value) != nil || hasLoneSurrogate(text) {
-		return nil, errNotObject
-	}
-	members, ok := value.(map[string]any)
-	if !ok {
-		return nil, errNotObject
-	}
-	return members, nil
-}
-
-// hasLoneSurrogate reports whether JSON has an escape that is no character. The decoder turns each into U+FFFD, so
-// different subjects would become one.
-func hasLoneSurrogate(text []byte) bool {
-	for {
-		at := bytes.IndexByte(text, '\\')
-		if at < 0 || at+2 > len(text) {
-			return false
-		}
-		text = text[at:]
-		switch first := escapedUnit(text); {
-		case !utf16.IsSurrogate(first):
-			text = text[2:]
-		case utf16.DecodeRune(first, escapedUnit(text[6:])) == unicode.ReplacementChar:
-			return true
-		default:
-			text = text[12:]
-		}
-	}
-}
-
-// escapedUnit returns the code unit of \uXXXX at the start of the text, or 0.
-func escapedUnit(text []byte) rune {
-	if len(text) < 6 || text[0] != '\\' || text[1] != 'u' {
-		return 0
-	}
-	unit, _ := strconv.ParseUint(string(text[2:6]), 16, 16) // It is 0 for other characters.
-	return rune(unit)
-}
-
-func (o object) has(name string) bool {
-	_, ok := o[name]
-	return ok
-}
-
-func (o object) text(name string) string {
-	text, _ := o[name].(string)
-	return text
-}
-
-func (o object) object(name string) object {
-	members, _ := o[name].(map[string]any)
-	return members
-}
-
-// texts returns the strings of an array.
-func (o object) texts(name string) []string {
-	var texts []string
-	elements, _ := o[name].([]any)
-	for _, element := range elements {
-		if text, ok := element.(string); ok {
-			texts = append(texts, text)
-		}
-	}
-	return texts
-}
-
-// number also knows the types in which other libraries hand claims to [Verifier.Status].
-func (o object) number(name string) (float64, bool) {
-	switch number := o[name].(type) {
-	case float64:
-		return number, !math.IsNaN(number)
-	case int:
-		return float64(number), true
-	case int64:
-		return float64(number), true
-	case interface{ Float64() (float64, error) }:
-		value, err := number.Float64()
-		return value, err == nil && !math.IsNaN(value)
-	}
-	return 0, false
-}
-
-// seconds returns a time or a duration, limited so that sums of a few cannot overflow.
-func (o object) seconds(name string) (int64, bool) {
-	const limit = 1 << 53
-	number, ok := o.number(name)
-	return int64(max(-limit, min(number, limit))), ok
-}
-
-// index returns a whole number below size that is not negative.
-func (o object) index(name string, size int) (int, bool) {
-	number, ok := o.number(name)
-	if !ok || number < 0 || number >= float64(size) || number != math.Trunc(number) {
-		return 0, false
-	}
-	return int(number), true
-}
 
 // signedText is a compact JWS. Its content is not verified until isSignedWith returns true.
 type signedText struct {

@@ -174,6 +174,7 @@ func TestVectors(t *testing.T) {
 	all := loadVectors(t)
 	for _, c := range all.Cases {
 		t.Run(c.Name, func(t *testing.T) {
+			t.Parallel()
 			s := all.newService(c)
 			for number, step := range c.Steps {
 				now := cmp.Or(step.At, all.Now)
