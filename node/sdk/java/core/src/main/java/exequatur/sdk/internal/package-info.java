@@ -1,0 +1,2 @@
+/** What clients and services share. This package is not part of the library's interface. */
+package exequatur.sdk.internal;
