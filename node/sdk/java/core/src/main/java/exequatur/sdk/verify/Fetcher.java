@@ -1,0 +1,253 @@
+package exequatur.sdk.verify;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import exequatur.sdk.internal.Http;
+import exequatur.sdk.internal.Json;
+import java.io.IOException;
+import java.lang.System.Logger.Level;
+import java.time.Duration;
+import java.time.InstantSource;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.RejectedExecutionException;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.LongSupplier;
+
+/**
+ * Fetches the documents of a {@link Service} in the background. Each has its own thread, so a slow
+ * issuer delays no other.
+ */
+final class Fetcher implements AutoCloseable {
+  private static final System.Logger LOG = System.getLogger(Verifier.class.getName());
+  private static final int DOCUMENT_BYTES_MAX = 256 * 1024;
+  // However many tokens name an unknown key, the keys are fetched once in this time.
+  private static final Duration KEYS_PAUSE = Duration.ofSeconds(10);
+  private static final Duration FAILURE_PAUSE = Duration.ofSeconds(2);
+  private static final long FEED_PAUSE_MAX_SECONDS = 30;
+
+  private final Service service;
+  private final Transport transport;
+  private final InstantSource clock;
+  private final LongSupplier nanoTime;
+  private final String feedAuthorization;
+  private final ExecutorService threads = Executors.newCachedThreadPool(Fetcher::daemon);
+  private final Map<Due, Attempt> attempts = new ConcurrentHashMap<>();
+  private final AtomicBoolean followsFeed = new AtomicBoolean();
+  // Only the feed's thread uses these two.
+  private String lastEventId = "";
+  private long feedPauseSeconds = 1;
+
+  /** An attempt to fetch a document. It stands for further ones until its pause has passed. */
+  private static final class Attempt {
+    final CompletableFuture<Void> done = new CompletableFuture<>();
+    volatile long pauseEnds;
+
+    boolean isOver(long nanos) {
+      return done.isDone() && nanos - pauseEnds >= 0;
+    }
+  }
+
+  Fetcher(Service service, Transport transport, Verifier.Builder options) {
+    this.service = service;
+    this.transport = transport;
+    clock = options.clock;
+    nanoTime = options.nanoTime;
+    feedAuthorization = options.feedAuthorization;
+  }
+
+  static Thread daemon(Runnable task) {
+    Thread thread = new Thread(task, "exequatur-verifier");
+    thread.setDaemon(true);
+    return thread;
+  }
+
+  long now() {
+    return clock.instant().getEpochSecond();
+  }
+
+  /**
+   * Fetches a document, unless that is in progress or was tried a moment ago. The result completes
+   * when the attempt ends, also if it fails. Callers share it, and must not complete it.
+   */
+  CompletableFuture<Void> renew(Due due) {
+    long nanos = nanoTime.getAsLong();
+    Attempt fresh = new Attempt();
+    Attempt attempt =
+        attempts.compute(due, (unused, last) -> last == null || last.isOver(nanos) ? fresh : last);
+    if (attempt == fresh) {
+      // Lists come and go, so their entries would pile up.
+      attempts.values().removeIf(other -> other.isOver(nanos));
+      if (!start(() -> run(due, fresh))) {
+        end(fresh, FAILURE_PAUSE);
+      }
+    }
+    return attempt.done;
+  }
+
+  /** Begins to follow the feed, if one is configured and that has not happened yet. */
+  void followFeed() {
+    if (feedAuthorization != null && !followsFeed.get() && followsFeed.compareAndSet(false, true)) {
+      start(this::follow);
+    }
+  }
+
+  @Override
+  public void close() {
+    threads.shutdownNow();
+  }
+
+  private boolean start(Runnable task) {
+    try {
+      threads.execute(task);
+      return true;
+    } catch (RejectedExecutionException closed) {
+      return false;
+    }
+  }
+
+  private void run(Due due, Attempt attempt) {
+    Duration pause = FAILURE_PAUSE;
+    try {
+      switch (due.kind()) {
+        case KEYS -> fetchKeys(due.issuer());
+        case LIST -> fetchList(due.issuer(), due.url());
+        case IN_SERVICE -> service.takeHomeAnswer(transport.isInService(due.url()), now());
+      }
+      pause = due.kind() == Due.Kind.KEYS ? KEYS_PAUSE : Duration.ZERO;
+    } catch (InterruptedException e) {
+      Thread.currentThread().interrupt();
+    } catch (IOException | RuntimeException e) {
+      warn("cannot renew " + (due.kind() == Due.Kind.KEYS ? "the keys of " : "") + due.url(), e);
+    } finally {
+      end(attempt, pause);
+    }
+  }
+
+  private void end(Attempt attempt, Duration pause) {
+    attempt.pauseEnds = nanoTime.getAsLong() + pause.toNanos();
+    attempt.done.complete(null);
+  }
+
+  private void fetchKeys(Issuer issuer) throws IOException {
+    Map<String, Object> metadata = metadata(issuer);
+    if (service.discoversStandIns && issuer.home == null) {
+      discoverStandIns(metadata);
+    }
+    long requested = now();
+    byte[] tokenSet = get(address(issuer, metadata, "jwks_uri"), DOCUMENT_BYTES_MAX);
+    byte[] listSet = null;
+    if (metadata.containsKey("status_list_jwks_uri")) {
+      // During an update, a node of 0.2.0 may answer. It has no such address, and one set for both
+      // purposes.
+      listSet =
+          transport
+              .get(address(issuer, metadata, "status_list_jwks_uri"), DOCUMENT_BYTES_MAX)
+              .orElse(null);
+    }
+    issuer.takeKeys(tokenSet, listSet, requested);
+  }
+
+  private void discoverStandIns(Map<String, Object> metadata) {
+    List<String> standIns = new ArrayList<>();
+    for (String url : Claims.strings(metadata.get("stand_in_issuers"))) {
+      try {
+        Http.requireSecure(url);
+        standIns.add(Issuer.standIn(url).url);
+      } catch (IllegalArgumentException e) {
+        // One bad entry must not stop the renewal of the home region's keys.
+        warn("a stand-in in the metadata of " + service.home.url + " is ignored", e);
+      }
+    }
+    if (service.takeStandIns(standIns)) {
+      LOG.log(Level.INFO, service.home.url + " names these stand-ins: " + standIns);
+    }
+  }
+
+  private void fetchList(Issuer issuer, String uri) throws IOException, InterruptedException {
+    StatusList known = issuer.revocations().lists().get(uri);
+    if (known != null && known.fetched == now()) {
+      return; // It was renewed after the request that needs it had begun.
+    }
+    boolean isTaken = false;
+    while (!isTaken) {
+      long resets = issuer.revocations().resets();
+      String text = new String(get(uri, StatusList.TEXT_BYTES_MAX), UTF_8);
+      try {
+        isTaken = issuer.takeList(uri, text, resets, now());
+      } catch (Issuer.UnknownKeyException e) {
+        try {
+          renew(Due.keys(issuer)).get();
+        } catch (ExecutionException impossible) {
+          throw new IllegalStateException("an attempt never completes exceptionally", impossible);
+        }
+        isTaken = issuer.takeList(uri, text, resets, now());
+      }
+    }
+  }
+
+  private void follow() {
+    try {
+      while (!threads.isShutdown()) {
+        try {
+          String url = address(service.home, metadata(service.home), "revocation_feed_endpoint");
+          transport.follow(url, feedAuthorization, lastEventId, this::takeEvent);
+        } catch (IOException | RuntimeException e) {
+          warn("the feed of " + service.home.url + " is interrupted", e);
+        }
+        TimeUnit.SECONDS.sleep(feedPauseSeconds);
+        feedPauseSeconds = Math.min(2 * feedPauseSeconds, FEED_PAUSE_MAX_SECONDS);
+      }
+    } catch (InterruptedException e) {
+      Thread.currentThread().interrupt();
+    }
+  }
+
+  private void takeEvent(String name, String id, Map<String, Object> data) {
+    service.home.takeEvent(name, data, now());
+    if (!id.isEmpty()) {
+      lastEventId = id;
+    }
+    feedPauseSeconds = 1;
+  }
+
+  /** Returns the metadata of an issuer (RFC 8414). */
+  private Map<String, Object> metadata(Issuer issuer) throws IOException {
+    Map<String, Object> metadata =
+        Json.parseObject(get(issuer.url + "/.well-known/openid-configuration", DOCUMENT_BYTES_MAX));
+    if (!issuer.url.equals(metadata.get("issuer"))) {
+      throw new IOException(
+          "its metadata names another issuer: configure the issuer exactly as it names itself");
+    }
+    return metadata;
+  }
+
+  private static String address(Issuer issuer, Map<String, Object> metadata, String member)
+      throws IOException {
+    if (metadata.get(member) instanceof String url && url.startsWith(issuer.url + "/")) {
+      return url;
+    }
+    throw new IOException(
+        "`" + member + "` of its metadata is missing, or does not begin with the issuer");
+  }
+
+  private byte[] get(String url, int bytesMax) throws IOException {
+    return transport
+        .get(url, bytesMax)
+        .orElseThrow(() -> new IOException(url + " answers with the status 404, not 200"));
+  }
+
+  private void warn(String what, Exception cause) {
+    // Closing interrupts the requests that are in progress.
+    if (!threads.isShutdown()) {
+      LOG.log(Level.WARNING, what + ": " + cause);
+    }
+  }
+}

@@ -1,0 +1,34 @@
+package exequatur.sdk.verify;
+
+/**
+ * What the home region has answered at {@code /in-service}. A stand-in can issue a token for any
+ * user, so its tokens count only while the home region is away.
+ *
+ * @param answered when it last answered, in seconds since 1970, or null
+ * @param away when it was last found out of service, or null
+ */
+record HomeStatus(Long answered, Long away) {
+  static final HomeStatus NOT_ASKED = new HomeStatus(null, null);
+  // An answer is used for this long.
+  private static final long ANSWER_SECONDS = 2;
+  // A token may be issued this long after the region was last found out of service.
+  private static final long ISSUED_SECONDS = 5;
+  // Such a token is accepted for this long, also if the region has returned: the default lifetime
+  // of a token.
+  private static final long RETURN_SECONDS = 300;
+
+  HomeStatus after(boolean isInService, long now) {
+    return new HomeStatus(now, isInService ? away : Long.valueOf(now));
+  }
+
+  boolean isOld(long now) {
+    return answered == null || Math.abs(now - answered) >= ANSWER_SECONDS;
+  }
+
+  /** Returns whether the region was out of service when a token began, and that is not long ago. */
+  boolean admits(long begins, long now) {
+    return away != null
+        && Math.min(begins, now) <= away + ISSUED_SECONDS
+        && Math.abs(now - away) < RETURN_SECONDS;
+  }
+}

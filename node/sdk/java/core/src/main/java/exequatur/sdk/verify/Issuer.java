@@ -1,0 +1,232 @@
+package exequatur.sdk.verify;
+
+import exequatur.sdk.internal.Json;
+import java.util.BitSet;
+import java.util.HashMap;
+import java.util.Map;
+import java.util.regex.Pattern;
+
+/**
+ * What an issuer has published, as far as it is known. Times are seconds since 1970.
+ *
+ * <p>Requests read without a lock: each change replaces an immutable snapshot.
+ */
+final class Issuer {
+  // Keys are fetched again at the first age, and not used from the second. A revoked key thus ends
+  // within five minutes.
+  private static final long KEYS_RENEWED_SECONDS = 120;
+  private static final long KEYS_MAX_SECONDS = 300;
+  // A token lives for an hour at most. By then the list contains its revocation.
+  private static final long EVENTS_KEPT_SECONDS = 2 * 3600;
+  private static final Pattern LIST_PATH = Pattern.compile("/statuslists/[0-9a-f]{16}");
+  static final String STAND_IN_SEPARATOR = "/for/";
+
+  final String url;
+
+  /** The region for which this issuer stands in, or null. */
+  final String home;
+
+  private final String publisher;
+  private volatile Keys keys = new Keys(Map.of(), Map.of(), 0);
+  private volatile Revocations revocations = new Revocations(Map.of(), Map.of(), Map.of(), 0, 0);
+
+  /**
+   * Only {@code ofLists} verify lists, so that whoever has stolen a key for tokens cannot undo
+   * revocations.
+   */
+  record Keys(Map<String, PublishedKey> ofTokens, Map<String, PublishedKey> ofLists, long fetched) {
+    /** Returns whether the keys may be used. They may not after the clock was set back. */
+    boolean areCurrent(long now) {
+      return !ofTokens.isEmpty()
+          && now - fetched >= -Proof.CLOCKS_APART_SECONDS
+          && now - fetched < KEYS_MAX_SECONDS;
+    }
+
+    boolean areOld(long now) {
+      return now < fetched || now - fetched >= KEYS_RENEWED_SECONDS;
+    }
+  }
+
+  /**
+   * What lists and feed have said.
+   *
+   * @param dated the last version of each list that had {@code as_of}
+   * @param asOf the time up to which the feed has reported everything, or 0
+   */
+  record Revocations(
+      Map<String, StatusList> lists,
+      Map<String, StatusList> dated,
+      Map<String, Marks> reported,
+      long asOf,
+      long resets) {
+    /** Keeps the dated lists, since a node that has just started may send the next one. */
+Revocations reset() { return new Revocations(Map.of(), dated, Map.of(), 0, resets + 1); }
+
+    boolean wasReported(String uri, int index) {
+      Marks marks = reported.get(uri);
+      return marks != null && marks.has(index);
+    }
+  }
+
+  /**
+   * The indexes of one list that the feed has reported. Snapshots share it, since it only grows.
+   */
+  static final class Marks {
+    private final BitSet indexes = new BitSet();
+    private long changed;
+
+    synchronized void add(int index, long now) {
+      indexes.set(index);
+      changed = now;
+    }
+
+    synchronized boolean has(int index) {
+      return indexes.get(index);
+    }
+
+    synchronized boolean isOld(long now) {
+      return changed <= now - EVENTS_KEPT_SECONDS;
+    }
+  }
+
+  /** A list is signed with a key that is not known yet. */
+  static final class UnknownKeyException extends IllegalArgumentException {
+    private static final long serialVersionUID = 1L;
+
+    UnknownKeyException() {
+      super("the status list is signed with an unknown key");
+    }
+  }
+
+  private Issuer(String url, String publisher, String home) {
+    this.url = url;
+    this.publisher = publisher;
+    this.home = home;
+  }
+
+  static Issuer region(String url) {
+    return new Issuer(url, url, null);
+  }
+
+  /** The lists of {@code https://us.example/for/eu} are those of {@code https://us.example}. */
+  static Issuer standIn(String url) {
+    int separator = url.lastIndexOf(STAND_IN_SEPARATOR);
+    if (separator < 0) {
+      throw new IllegalArgumentException(
+          "`"
+              + url
+              + "` has no `/for/`, so it is not the issuer of a stand-in: take one from `stand_in_issuers` of the region's metadata");
+    }
+    return new Issuer(
+        url, url.substring(0, separator), url.substring(separator + STAND_IN_SEPARATOR.length()));
+  }
+
+  Keys keys() {
+    return keys;
+  }
+
+  Revocations revocations() {
+    return revocations;
+  }
+
+  /**
+   * Returns whether the text, which may be null, is the address of a status list of this issuer.
+   */
+  boolean publishes(String uri) {
+    return uri != null
+        && uri.startsWith(publisher)
+        && LIST_PATH.matcher(uri).region(publisher.length(), uri.length()).matches();
+  }
+
+  /**
+   * Replaces the keys by the JWK sets that were requested at {@code now}.
+   *
+   * @param listSet null if the first set serves both purposes
+   * @throws IllegalArgumentException if a set has no usable key; then neither is replaced
+   */
+  synchronized void takeKeys(byte[] tokenSet, byte[] listSet, long now) {
+    Map<String, PublishedKey> ofTokens = PublishedKey.readSet(tokenSet, keys.ofTokens, "a token");
+    Map<String, PublishedKey> ofLists =
+        listSet == null ? ofTokens : PublishedKey.readSet(listSet, keys.ofLists, "a status list");
+    keys = new Keys(ofTokens, ofLists, now);
+  }
+
+  /**
+   * Replaces a status list.
+   *
+   * @param resets the number of resets when the list was requested
+   * @return false if the feed has reset since, so that this version is too old
+   * @throws IllegalArgumentException if the version is not acceptable
+   */
+  boolean takeList(String uri, String text, long resets, long now) {
+    StatusList list = readList(uri, text, now);
+    synchronized (this) {
+      Revocations known = revocations;
+      if (known.resets != resets) {
+        return false;
+      }
+      Map<String, StatusList> lists = unexpired(known.lists, now);
+      Map<String, StatusList> dated = unexpired(known.dated, now);
+      lists.put(uri, list);
+      if (list.asOf != null) {
+        dated.put(uri, list);
+      }
+      revocations = new Revocations(lists, dated, known.reported, known.asOf, resets);
+      return true;
+    }
+  }
+
+  /** Acts on an event of the feed. */
+  synchronized void takeEvent(String name, Map<String, Object> data, long now) {
+    Revocations known = revocations;
+    switch (name) {
+      case "reset" -> revocations = known.reset();
+      case "as_of" -> {
+        long asOf = data.get("as_of") instanceof Long time ? Claims.seconds(time) : 0;
+        revocations = new Revocations(known.lists, known.dated, known.reported, asOf, known.resets);
+      }
+      case "revoked" -> {
+        String uri = Json.string(data, "list");
+        int index = Claims.index(data.get("index"), StatusList.SIZE);
+        if (publishes(uri) && index >= 0) {
+          Map<String, Marks> reported = new HashMap<>(known.reported);
+          reported.computeIfAbsent(uri, unused -> new Marks()).add(index, now);
+          reported.values().removeIf(marks -> marks.isOld(now));
+          revocations =
+              new Revocations(known.lists, known.dated, reported, known.asOf, known.resets);
+        }
+      }
+      default -> {
+        // Later versions may add events.
+      }
+    }
+  }
+
+  private StatusList readList(String uri, String text, long now) {
+    Jws signed = new Jws(text, StatusList.TEXT_BYTES_MAX);
+    Map<String, Object> claims = signed.claims();
+    if (!signed.type().equals("statuslist+jwt")
+        || !publisher.equals(claims.get("iss"))
+        || !uri.equals(claims.get("sub"))) {
+      throw new IllegalArgumentException("the document is not the status list of this address");
+    }
+    PublishedKey key = keys.ofLists.get(signed.keyId());
+    if (key == null) {
+      throw new UnknownKeyException();
+    }
+    if (!key.hasSigned(signed)) {
+      throw new IllegalArgumentException("the signature of the status list is invalid");
+    }
+    StatusList list = new StatusList(claims, now);
+    if (list.expires <= now) {
+      throw new IllegalArgumentException("the status list has expired");
+    }
+    return list;
+  }
+
+  private static Map<String, StatusList> unexpired(Map<String, StatusList> lists, long now) {
+    Map<String, StatusList> kept = new HashMap<>(lists);
+    kept.values().removeIf(list -> list.expires <= now);
+    return kept;
+  }
+}

@@ -1,0 +1,5 @@
+/**
+ * Verifies the access tokens of a region in a service. Start with {@link
+ * exequatur.sdk.verify.Verifier}.
+ */
+package exequatur.sdk.verify;

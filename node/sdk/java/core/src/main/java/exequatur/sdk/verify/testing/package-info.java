@@ -1,0 +1,2 @@
+/** A region for the tests of a service. */
+package exequatur.sdk.verify.testing;
