@@ -60,7 +60,9 @@ final class Issuer {
       long asOf,
       long resets) {
     /** Keeps the dated lists, since a node that has just started may send the next one. */
-Revocations reset() { return new Revocations(Map.of(), dated, Map.of(), 0, resets + 1); }
+    Revocations reset() {
+      return new Revocations(Map.of(), dated, Map.of(), 0, resets + 1);
+    }
 
     boolean wasReported(String uri, int index) {
       Marks marks = reported.get(uri);

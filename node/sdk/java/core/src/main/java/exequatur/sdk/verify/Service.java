@@ -30,7 +30,7 @@ final class Service {
   private final String type;
   private final String baseUrl;
   private final Duration maxStaleness;
-  private final boolean acceptsUnknown;
+  final boolean acceptsUnknown;
   private final int tokensKept;
 
   /** Verified tokens by their hashes, the oldest first. */

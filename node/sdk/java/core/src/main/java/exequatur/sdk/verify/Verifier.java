@@ -116,6 +116,24 @@ public final class Verifier implements AutoCloseable {
     return inquiry(claims).begin();
   }
 
+  /**
+   * Does what {@link #status} does, and refuses a token as {@link #verify} would for that status.
+   *
+   * @throws RefusalException also if the token is revoked, or its status is unknown and {@link
+   *     Builder#acceptUnknown} is not set
+   */
+  public void requireValid(Map<String, ?> claims) throws RefusalException {
+    Status status = status(claims);
+    if (status.answer() == Status.Answer.REVOKED) {
+      throw new RefusalException(Reason.REVOKED);
+    }
+    if (status.answer() == Status.Answer.UNKNOWN && !service.acceptsUnknown) {
+      RefusalException refusal = new RefusalException(Reason.UNKNOWN);
+      refusal.since = status.since().orElse(null);
+      throw refusal;
+    }
+  }
+
   /** Returns the time up to which every revocation of the home region's lists in use is known. */
   public Optional<Instant> asOf() {
     Issuer.Revocations known = service.home.revocations();

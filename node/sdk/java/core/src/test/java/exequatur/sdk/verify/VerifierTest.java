@@ -1,0 +1,471 @@
+package exequatur.sdk.verify;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.sun.net.httpserver.HttpExchange;
+import com.sun.net.httpserver.HttpHandler;
+import com.sun.net.httpserver.HttpServer;
+import exequatur.sdk.internal.Http;
+import exequatur.sdk.internal.Jose;
+import exequatur.sdk.internal.Json;
+import exequatur.sdk.verify.testing.TestRegion;
+import java.io.IOException;
+import java.net.InetAddress;
+import java.net.InetSocketAddress;
+import java.net.URI;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpTimeoutException;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.Base64;
+import java.util.Collections;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.BooleanSupplier;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/** Fetches from a server on loopback. The tests move the verifier's clocks themselves. */
+@Timeout(120)
+class VerifierTest {
+  private static final String AUDIENCE = "https://service.test";
+  private static final String METADATA = "/.well-known/openid-configuration";
+
+  private final ExecutorService threads = Executors.newCachedThreadPool();
+  private final Map<String, HttpHandler> handlers = new ConcurrentHashMap<>();
+  private final List<String> requests = new CopyOnWriteArrayList<>();
+  private final Map<String, Object> metadata = new ConcurrentHashMap<>();
+  private final AtomicLong secondsPassed = new AtomicLong();
+  private final CompletableFuture<Void> gate = new CompletableFuture<>();
+  private final HttpServer server =
+      HttpServer.create(new InetSocketAddress(InetAddress.getByName("localhost"), 0), 0);
+  private final String base = "http://localhost:" + server.getAddress().getPort();
+  private final String standIn = base + "/us/for/eu";
+  private final TestRegion home = new TestRegion(base + "/eu", AUDIENCE, 1);
+  private final TestRegion other = new TestRegion(base + "/us", AUDIENCE, 2);
+  private Verifier verifier;
+
+  VerifierTest() throws IOException {
+    metadata.putAll(
+        Map.of(
+            "issuer",
+            home.issuer(),
+            "jwks_uri",
+            home.issuer() + "/jwks",
+            "revocation_feed_endpoint",
+            home.issuer() + "/feed"));
+    handlers.put("/eu" + METADATA, exchange -> answer(exchange, 200, Json.write(metadata)));
+    handlers.put(
+        "/us/for/eu" + METADATA,
+        exchange ->
+            answer(
+                exchange,
+                200,
+                Json.write(Map.of("issuer", standIn, "jwks_uri", standIn + "/jwks"))));
+    setStatus("/eu/in-service", 204);
+    server.createContext(
+        "/",
+        exchange -> {
+          String path = exchange.getRequestURI().getPath();
+          requests.add(path);
+          try (exchange) {
+            handlers.getOrDefault(path, this::publish).handle(exchange);
+          }
+        });
+    server.setExecutor(threads);
+    server.start();
+  }
+
+  @AfterEach
+  void stop() {
+    gate.complete(null);
+    if (verifier != null) {
+      verifier.close();
+    }
+    server.stop(0);
+    threads.shutdownNow();
+  }
+
+  @Test
+  void concurrentRequestsShareTheFirstFetch() throws Exception {
+    verifier = builder().build();
+    assertEquals(List.of(), requests);
+    hold("/eu/jwks");
+    List<CompletableFuture<Access>> answers =
+        Stream.generate(() -> verifier.verifyAsync(Request.bearer(home.token("read")), "read"))
+            .limit(20)
+            .toList();
+    assertFalse(answers.stream().anyMatch(CompletableFuture::isDone));
+    gate.complete(null);
+    for (CompletableFuture<Access> answer : answers) {
+      assertEquals("alice", answer.get().subject());
+    }
+    assertEquals(3, requests.size(), requests::toString);
+    assertTrue(verifier.asOf().isPresent());
+  }
+
+  @Test
+  void unknownKeysCauseOneFetchInTenSeconds() {
+    verifier = builder().build();
+    assertEquals("valid", outcome(home.token("")));
+    String forged = other.token("", Map.of("iss", home.issuer()));
+    assertEquals("key_unknown", outcome(forged));
+    assertEquals(1, Collections.frequency(requests, "/eu/jwks"));
+    secondsPassed.set(10);
+    assertEquals("key_unknown", outcome(forged));
+    assertEquals("key_unknown", outcome(forged));
+    assertEquals(2, Collections.frequency(requests, "/eu/jwks"));
+  }
+
+  @Test
+  void aRevocationArrivesWithTheNextListInTheBackground() throws Exception {
+    verifier = builder().build();
+    String token = home.token("");
+    assertEquals("valid", outcome(token));
+    home.revoke(token);
+    secondsPassed.set(60);
+    assertEquals("valid", outcome(token));
+    await(() -> outcome(token).equals("revoked"));
+  }
+
+  @ParameterizedTest
+  @ValueSource(
+      strings = {
+        "redirect",
+        "long",
+        "error",
+        "issuer",
+        "foreign keys",
+        "foreign list keys",
+        "list keys fail"
+      })
+  void aBadDocumentGives503(String fault) throws IOException {
+    String keys = document(home, "/eu/jwks");
+    handlers.put("/elsewhere", exchange -> answer(exchange, 200, keys));
+    switch (fault) {
+      case "redirect" ->
+          handlers.put(
+              "/eu/jwks",
+              exchange -> {
+                exchange.getResponseHeaders().set("Location", base + "/elsewhere");
+                answer(exchange, 302, keys);
+              });
+      case "long" ->
+          handlers.put(
+              "/eu/jwks", exchange -> answer(exchange, 200, keys + " ".repeat(256 * 1024)));
+      case "error" -> handlers.put("/eu/jwks", exchange -> answer(exchange, 500, keys));
+      case "issuer" -> metadata.put("issuer", other.issuer());
+      case "foreign keys" -> metadata.put("jwks_uri", base + "/elsewhere");
+      case "foreign list keys" -> metadata.put("status_list_jwks_uri", base + "/elsewhere");
+      default -> {
+        metadata.put("status_list_jwks_uri", home.issuer() + "/list-keys");
+        setStatus("/eu/list-keys", 500);
+      }
+    }
+    verifier = builder().build();
+    assertEquals("unavailable", outcome(home.token("")));
+    assertFalse(requests.contains("/elsewhere"));
+  }
+
+  @Test
+  void listsNeedTheirOwnKeysUnlessTheNodeHasNone() throws IOException {
+    metadata.put("status_list_jwks_uri", home.issuer() + "/list-keys");
+    String foreignKeys = document(other, "/us/jwks");
+    handlers.put("/eu/list-keys", exchange -> answer(exchange, 200, foreignKeys));
+    verifier = builder().build();
+    assertEquals("unavailable", outcome(home.token("")));
+    setStatus("/eu/list-keys", 404);
+    secondsPassed.set(10);
+    assertEquals("valid", outcome(home.token("")));
+  }
+
+  @Test
+  void aRequestStopsWaitingForARegionThatHangs() {
+    hold("/eu/jwks");
+    verifier = builder().maxWait(Duration.ofMillis(10)).build();
+    assertEquals("unavailable", outcome(home.token("")));
+    ExecutionException failure =
+        assertThrows(
+            ExecutionException.class, verifier.verifyAsync(Request.bearer(home.token("")))::get);
+    assertEquals(Reason.UNAVAILABLE, ((RefusalException) failure.getCause()).reason());
+  }
+
+  @Test
+  void aBodyThatNeverEndsHasADeadline() {
+    handlers.put(
+        "/slow",
+        exchange -> {
+          exchange.sendResponseHeaders(200, 0);
+          write(exchange, "{");
+          gate.join();
+        });
+    assertThrows(
+        HttpTimeoutException.class,
+        () ->
+            new Http()
+                .send(
+                    HttpRequest.newBuilder(URI.create(base + "/slow")),
+                    Duration.ofMillis(300),
+                    100));
+  }
+
+  @Test
+  void aSlowStandInDelaysNoTokenOfTheHomeRegion() {
+    hold("/us/for/eu/jwks");
+    verifier = builder().standIns(List.of(standIn)).build();
+    CompletableFuture<Access> waiting = verifier.verifyAsync(Request.bearer(standInToken()));
+    assertEquals("valid", outcome(home.token("")));
+    assertFalse(waiting.isDone());
+  }
+
+  @Test
+  void theHomeRegionDecidesAboutAStandIn() {
+    verifier = builder().standIns(List.of(standIn)).build();
+    assertEquals("home_serves", outcome(standInToken()));
+    setStatus("/eu/in-service", 404);
+    secondsPassed.addAndGet(2);
+    assertEquals("unavailable", outcome(standInToken()));
+    setStatus("/eu/in-service", 502);
+    secondsPassed.addAndGet(2);
+    assertEquals("valid", outcome(standInToken()));
+  }
+
+  @Test
+  void aHomeRegionThatDoesNotAnswerIsOutOfService() {
+    hold("/eu/in-service");
+    verifier = builder().standIns(List.of(standIn)).build();
+    assertEquals("valid", outcome(standInToken()));
+  }
+
+  @Test
+  void standInsAreNotDiscoveredByDefault() {
+    metadata.put("stand_in_issuers", List.of(standIn));
+    setStatus("/eu/in-service", 503);
+    verifier = builder().build();
+    assertEquals("valid", outcome(home.token("")));
+    assertEquals("issuer", outcome(standInToken()));
+  }
+
+  @Test
+  void discoveredStandInsOutlastAnOutageAndEndWithTheMetadata() throws Exception {
+    String insecure = "http://us.example/for/eu";
+    metadata.put("stand_in_issuers", List.of(insecure, "no URL", standIn));
+    verifier = builder().discoverStandIns().build();
+    assertEquals("valid", outcome(home.token("")));
+    assertEquals("issuer", outcome(other.token("", Map.of("iss", insecure, "exq_home", "eu"))));
+
+    HttpHandler working = handlers.get("/eu" + METADATA);
+    setStatus("/eu" + METADATA, 503);
+    setStatus("/eu/in-service", 503);
+    secondsPassed.set(120);
+    assertEquals(
+        "issuer",
+        outcome(other.token("", Map.of("iss", base + "/unnamed/for/eu", "exq_home", "eu"))));
+    assertFalse(requests.stream().anyMatch(path -> path.startsWith("/unnamed")));
+    String token = standInToken();
+    assertEquals("valid", outcome(token));
+
+    metadata.remove("stand_in_issuers");
+    handlers.put("/eu" + METADATA, working);
+    secondsPassed.addAndGet(2);
+    outcome(home.token(""));
+    await(() -> outcome(token).equals("issuer"));
+  }
+
+  @Test
+  void theFeedRevokesAndResumesAtItsLastEvent() throws Exception {
+    String token = home.token("");
+    Map<String, Object> entry =
+        Json.object(
+            Json.object(Jose.unverifiedClaims(token).orElseThrow().get("status"))
+                .get("status_list"));
+    BlockingQueue<String> connections = new LinkedBlockingQueue<>();
+    handlers.put(
+        "/eu/feed",
+        exchange -> {
+          connections.add(
+              exchange.getRequestHeaders().getFirst("Authorization")
+                  + " "
+                  + exchange.getRequestHeaders().getFirst("Last-Event-ID"));
+          exchange.sendResponseHeaders(200, 0);
+          write(exchange, ": a comment\r\n\r\n");
+          gate.join();
+          write(
+              exchange,
+              "event: revoked\r\nid: 7\r\ndata: "
+                  + Json.write(Map.of("list", entry.get("uri"), "index", entry.get("idx")))
+                  + "\r\n\r\n");
+        });
+    verifier = builder().feed("a b", "c:d").build();
+    assertEquals("valid", outcome(token));
+    gate.complete(null);
+    await(() -> outcome(token).equals("revoked"));
+    String authorization =
+        "Basic " + Base64.getEncoder().encodeToString("a+b:c%3Ad".getBytes(UTF_8));
+    assertEquals(authorization + " null", connections.take());
+    assertEquals(authorization + " 7", connections.take());
+  }
+
+  @ParameterizedTest
+  @ValueSource(booleans = {true, false})
+  void aFeedEndsAfterSilenceOrALongLine(boolean isSilent) {
+    handlers.put(
+        "/feed",
+        exchange -> {
+          exchange.sendResponseHeaders(200, 0);
+          write(exchange, "x".repeat(isSilent ? 1 : 5000));
+          gate.join();
+        });
+    Transport transport =
+        new HttpTransport(new Http(), isSilent ? Duration.ofMillis(50) : Duration.ofHours(1));
+    IOException failure =
+        assertThrows(
+            IOException.class,
+            () -> transport.follow(base + "/feed", "Basic x", "", (name, id, data) -> {}));
+    assertTrue(
+        failure.getMessage().contains(isSilent ? "sent nothing" : "4096 bytes"), failure::toString);
+  }
+
+  @Test
+  void aListThatWasRequestedBeforeAResetIsNotUsed() throws IOException {
+    String uri =
+        (String)
+            Json.object(
+                    Json.object(Jose.unverifiedClaims(home.token("")).orElseThrow().get("status"))
+                        .get("status_list"))
+                .get("uri");
+    String list = document(home, uri.substring(base.length()));
+    long now = Instant.now().getEpochSecond();
+    Issuer issuer = Issuer.region(home.issuer());
+    issuer.takeKeys(document(home, "/eu/jwks").getBytes(UTF_8), null, now);
+    issuer.takeEvent("reset", Map.of(), now);
+    assertFalse(issuer.takeList(uri, list, 0, now));
+    assertEquals(Map.of(), issuer.revocations().lists());
+    assertTrue(issuer.takeList(uri, list, 1, now));
+  }
+
+  @Test
+  void theTestRegionRevokesAndIsCutOff() throws Exception {
+    verifier = home.verifier().maxWait(Duration.ofMinutes(1)).build();
+    String token = home.token("read");
+    Access access = verifier.verify(Request.bearer(token));
+    assertFalse(access.toString().contains("alice"));
+    home.cutOff(Duration.ofHours(1));
+    assertEquals("unknown", outcome(token));
+    assertEquals(Status.Answer.UNKNOWN, verifier.statusAsync(access.claims()).get().answer());
+    try (Verifier lenient =
+        home.verifier().maxWait(Duration.ofMinutes(1)).acceptUnknown(true).build()) {
+      assertTrue(lenient.verify(Request.bearer(token)).since().isPresent());
+      lenient.requireValid(access.claims());
+    }
+    home.reconnect();
+    assertEquals("valid", outcome(token));
+    home.revoke(token);
+    assertEquals(Status.Answer.REVOKED, verifier.status(access.claims()).answer());
+    assertEquals(
+        document(home, "/eu/jwks"),
+        document(new TestRegion(home.issuer(), AUDIENCE, 1), "/eu/jwks"));
+  }
+
+  @Test
+  void unsafeOptionsAreRefused() {
+    assertThrows(
+        IllegalArgumentException.class, () -> Verifier.builder("http://eu.example", AUDIENCE));
+    assertThrows(IllegalArgumentException.class, () -> Verifier.builder("https://eu.example", " "));
+    assertThrows(
+        IllegalArgumentException.class,
+        () -> builder().standIns(List.of("http://us.example/for/eu")));
+    assertThrows(
+        IllegalArgumentException.class, () -> builder().standIns(List.of("https://us.example")));
+    assertThrows(
+        IllegalArgumentException.class,
+        () ->
+            builder()
+                .httpClient(
+                    HttpClient.newBuilder().followRedirects(HttpClient.Redirect.NORMAL).build()));
+  }
+
+  private Verifier.Builder builder() {
+    Instant start = Instant.now();
+    Verifier.Builder builder =
+        Verifier.builder(home.issuer(), AUDIENCE)
+            .maxWait(Duration.ofMinutes(1))
+            .clock(() -> start.plusSeconds(secondsPassed.get()));
+    builder.nanoTime = () -> TimeUnit.SECONDS.toNanos(secondsPassed.get());
+    return builder;
+  }
+
+  private String outcome(String token) {
+    try {
+      verifier.verify(Request.bearer(token));
+      return "valid";
+    } catch (RefusalException refusal) {
+      return refusal.reason().id();
+    }
+  }
+
+  private String standInToken() {
+    return other.token("", Map.of("iss", standIn, "exq_home", "eu"));
+  }
+
+  private void setStatus(String path, int status) {
+    handlers.put(path, exchange -> exchange.sendResponseHeaders(status, -1));
+  }
+
+  /** Delays the answers for a path until the gate opens. */
+  private void hold(String path) {
+    handlers.put(
+        path,
+        exchange -> {
+          gate.join();
+          publish(exchange);
+        });
+  }
+
+  private void publish(HttpExchange exchange) throws IOException {
+    String path = exchange.getRequestURI().getPath();
+    answer(
+        exchange,
+        200,
+        document(path.startsWith("/eu/") ? home : other, path.replace("/for/eu", "")));
+  }
+
+  private String document(TestRegion region, String path) throws IOException {
+    return new String(region.transport().get(base + path, Integer.MAX_VALUE).orElseThrow(), UTF_8);
+  }
+
+  private static void answer(HttpExchange exchange, int status, String body) throws IOException {
+    exchange.sendResponseHeaders(status, 0);
+    write(exchange, body);
+  }
+
+  private static void write(HttpExchange exchange, String text) throws IOException {
+    exchange.getResponseBody().write(text.getBytes(UTF_8));
+    exchange.getResponseBody().flush();
+  }
+
+  private static void await(BooleanSupplier condition) throws InterruptedException {
+    while (!condition.getAsBoolean()) {
+      Thread.sleep(5);
+    }
+  }
+}
