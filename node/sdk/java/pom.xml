@@ -50,7 +50,14 @@
           <artifactId>maven-compiler-plugin</artifactId>
           <version>3.14.0</version>
           <configuration>
-            <proc>none</proc>
+            <!-- It describes the starter's properties to IDEs, and does nothing in the core. -->
+            <annotationProcessorPaths combine.children="append">
+              <path>
+                <groupId>org.springframework.boot</groupId>
+                <artifactId>spring-boot-configuration-processor</artifactId>
+                <version>${spring-boot.version}</version>
+              </path>
+            </annotationProcessorPaths>
           </configuration>
         </plugin>
         <plugin>
@@ -133,8 +140,8 @@
             <configuration>
               <showWarnings>true</showWarnings>
               <compilerArgs>
-                <!-- `classfile` reports annotations that Spring's jars name and do not bring. -->
-                <arg>-Xlint:all,-classfile</arg>
+                <!-- The two exceptions report annotations that Spring's jars do not bring, or no processor claims. -->
+                <arg>-Xlint:all,-classfile,-processing</arg>
                 <arg>-Xdoclint:all,-missing</arg>
                 <arg>-Werror</arg>
                 <!-- Error Prone needs these three, and .mvn/jvm.config. -->
@@ -142,7 +149,7 @@
                 <arg>--should-stop=ifError=FLOW</arg>
                 <arg>-Xplugin:ErrorProne</arg>
               </compilerArgs>
-              <annotationProcessorPaths>
+              <annotationProcessorPaths combine.children="append">
                 <path>
                   <groupId>com.google.errorprone</groupId>
                   <artifactId>error_prone_core</artifactId>

@@ -1,0 +1,66 @@
+package exequatur.spring.service;
+
+import exequatur.sdk.verify.Access;
+import exequatur.sdk.verify.RefusalException;
+import exequatur.sdk.verify.Request;
+import exequatur.sdk.verify.Verifier;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import org.springframework.http.server.reactive.ServerHttpRequest;
+import org.springframework.http.server.reactive.SslInfo;
+import org.springframework.security.oauth2.core.OAuth2TokenValidator;
+import org.springframework.security.oauth2.jwt.Jwt;
+import org.springframework.security.oauth2.jwt.ReactiveJwtDecoder;
+import org.springframework.web.server.ServerWebExchange;
+import reactor.core.publisher.Mono;
+import reactor.core.scheduler.Schedulers;
+
+/**
+ * Does for WebFlux what {@link ExequaturJwtDecoder} does. It never blocks.
+ *
+ * <p>It reads the current request from Reactor's context, where Spring Security puts it. Without
+ * one, it refuses bound tokens.
+ */
+public final class ExequaturReactiveJwtDecoder implements ReactiveJwtDecoder {
+  private final Verifier verifier;
+  private final Jwts jwts;
+
+  /** Creates a decoder that applies the validators after the verifier has accepted a token. */
+  public ExequaturReactiveJwtDecoder(
+      Verifier verifier, List<OAuth2TokenValidator<Jwt>> validators) {
+    this.verifier = verifier;
+    jwts = new Jwts(validators);
+  }
+
+  @Override
+  public Mono<Jwt> decode(String token) {
+    return Mono.deferContextual(
+            context -> verify(request(token, context.getOrDefault(ServerWebExchange.class, null))))
+        .onErrorMap(RefusalException.class, Jwts::exception)
+        .map(access -> jwts.accept(token, access));
+  }
+
+  private Mono<Access> verify(Request request) {
+    CompletableFuture<Access> access = verifier.verifyAsync(request);
+    // After a wait, the application's code must not run on the verifier's threads.
+    return access.isDone()
+        ? Mono.fromFuture(access)
+        : Mono.fromFuture(access).publishOn(Schedulers.parallel());
+  }
+
+  private static Request request(String token, ServerWebExchange exchange) {
+    if (exchange == null) {
+      return Request.bearer(token);
+    }
+    exchange.getAttributes().put(Jwts.CHECKED, true);
+    ServerHttpRequest request = exchange.getRequest();
+    SslInfo tls = request.getSslInfo();
+    // `HttpHeaders` is a map in Spring 6 only. Both lines have this method with one signature.
+    return Jwts.request(
+        token,
+        request.getMethod().name(),
+        request.getURI().getRawPath(),
+        request.getHeaders()::getOrEmpty,
+        tls == null ? null : tls.getPeerCertificates());
+  }
+}

@@ -1,0 +1,124 @@
+package exequatur.spring.service;
+
+import exequatur.sdk.verify.RefusalException;
+import exequatur.sdk.verify.Verifier;
+import jakarta.servlet.Filter;
+import jakarta.servlet.FilterChain;
+import jakarta.servlet.ServletException;
+import jakarta.servlet.ServletRequest;
+import jakarta.servlet.ServletResponse;
+import jakarta.servlet.http.HttpServletRequest;
+import jakarta.servlet.http.HttpServletResponse;
+import java.io.IOException;
+import java.util.Optional;
+import org.springframework.beans.factory.ListableBeanFactory;
+import org.springframework.beans.factory.ObjectProvider;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Conditional;
+import org.springframework.context.annotation.Configuration;
+import org.springframework.core.Ordered;
+import org.springframework.core.env.Environment;
+import org.springframework.security.oauth2.core.OAuth2TokenValidator;
+import org.springframework.security.oauth2.jwt.Jwt;
+import org.springframework.security.oauth2.jwt.JwtDecoder;
+import org.springframework.security.oauth2.server.resource.authentication.JwtAuthenticationConverter;
+
+/** The beans of a servlet application. */
+@Configuration(proxyBeanMethods = false)
+@ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.SERVLET)
+class ServletConfiguration {
+  @Bean
+  @ConditionalOnMissingBean(JwtDecoder.class)
+  JwtDecoder exequaturJwtDecoder(
+      Verifier verifier, ObjectProvider<OAuth2TokenValidator<Jwt>> validators) {
+    return new ExequaturJwtDecoder(
+        verifier,
+        validators
+            .orderedStream()
+            .filter(validator -> !(validator instanceof RevocationValidator))
+            .toList());
+  }
+
+  @Bean
+  RevocationValidator exequaturRevocationValidator(Verifier verifier, Environment environment) {
+    return new RevocationValidator(verifier, JwtSettings.read(environment).audience());
+  }
+
+  @Bean
+  @ConditionalOnMissingBean
+  @Conditional(JwtSettings.HasDefaultAuthorities.class)
+  JwtAuthenticationConverter exequaturJwtAuthenticationConverter(Environment environment) {
+    JwtAuthenticationConverter converter = new JwtAuthenticationConverter();
+    converter.setJwtGrantedAuthoritiesConverter(new ScopesAndRolesConverter());
+    converter.setPrincipalClaimName(JwtSettings.read(environment).principalClaim());
+    return converter;
+  }
+
+  @Bean
+  UnavailableFilter exequaturUnavailableFilter(Environment environment) {
+    return new UnavailableFilter(securityOrder(environment) - 1);
+  }
+
+  @Bean
+  GuardFilter exequaturGuardFilter(
+      DecoderGuard guard, ListableBeanFactory beans, Environment environment) {
+    guard.checkBeans(beans, JwtDecoder.class, "exequaturJwtDecoder");
+    return new GuardFilter(guard, securityOrder(environment) + 1);
+  }
+
+  private static int securityOrder(Environment environment) {
+    return environment.getProperty(
+        "spring.security.filter.order",
+        Integer.class,
+        ExequaturServiceAutoConfiguration.SECURITY_ORDER);
+  }
+
+  /**
+   * Answers 503. It surrounds Spring Security's filter, and so serves every chain that the
+   * application declares.
+   */
+  record UnavailableFilter(int order) implements Filter, Ordered {
+    @Override
+    public void doFilter(ServletRequest request, ServletResponse response, FilterChain chain)
+        throws IOException, ServletException {
+      try {
+        chain.doFilter(request, response);
+      } catch (RuntimeException | ServletException e) {
+        Optional<RefusalException> refusal = RegionUnavailableException.find(e);
+        if (refusal.isEmpty()
+            || response.isCommitted()
+            || !(response instanceof HttpServletResponse answer)) {
+          throw e;
+        }
+        // `sendError` would dispatch to the error page, for which Spring Security answers 401.
+        answer.setStatus(refusal.get().status());
+        refusal.get().headers().forEach(answer::setHeader);
+      }
+    }
+
+    @Override
+    public int getOrder() {
+      return order;
+    }
+  }
+
+  /** Follows Spring Security's filter, and so sees whom that has let in. */
+  record GuardFilter(DecoderGuard guard, int order) implements Filter, Ordered {
+    @Override
+    public void doFilter(ServletRequest request, ServletResponse response, FilterChain chain)
+        throws IOException, ServletException {
+      if (request.getAttribute(Jwts.CHECKED) == null
+          && request instanceof HttpServletRequest http) {
+        guard.checkUnseen(http.getUserPrincipal());
+      }
+      chain.doFilter(request, response);
+    }
+
+    @Override
+    public int getOrder() {
+      return order;
+    }
+  }
+}
