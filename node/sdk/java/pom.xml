@@ -33,9 +33,11 @@
     <spring-boot.version>4.2.0</spring-boot.version>
     <nimbus.version>10.9</nimbus.version>
     <junit.version>5.12.2</junit.version>
+    <test-classes.name>test-classes</test-classes.name>
   </properties>
 
   <build>
+    <testOutputDirectory>${project.build.directory}/${test-classes.name}</testOutputDirectory>
     <pluginManagement>
       <plugins>
         <plugin>
@@ -121,12 +123,14 @@
   </build>
 
   <profiles>
-    <!-- The older line of Spring Boot, with its version of Nimbus. -->
+    <!-- The older line of Spring Boot, with its version of Nimbus. After a build without this profile,
+         `-Dmaven.main.skip` tests the classes of that build, which are the ones that users get. -->
     <profile>
       <id>boot3</id>
       <properties>
         <spring-boot.version>3.5.16</spring-boot.version>
         <nimbus.version>9.37.4</nimbus.version>
+        <test-classes.name>boot3-test-classes</test-classes.name>
       </properties>
     </profile>
     <profile>

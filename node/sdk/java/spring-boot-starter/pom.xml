@@ -34,6 +34,13 @@
       <groupId>exequatur</groupId>
       <artifactId>exequatur-sdk</artifactId>
       <version>${project.version}</version>
+      <exclusions>
+        <!-- Spring Security brings the version that it is tested with. -->
+        <exclusion>
+          <groupId>com.nimbusds</groupId>
+          <artifactId>nimbus-jose-jwt</artifactId>
+        </exclusion>
+      </exclusions>
     </dependency>
     <!-- Both lines of Spring Boot have this name. The application's own version of Boot decides its version. -->
     <dependency>

@@ -55,12 +55,19 @@ public final class ExequaturReactiveJwtDecoder implements ReactiveJwtDecoder {
     exchange.getAttributes().put(Jwts.CHECKED, true);
     ServerHttpRequest request = exchange.getRequest();
     SslInfo tls = request.getSslInfo();
-    // `HttpHeaders` is a map in Spring 6 only. Both lines have this method with one signature.
     return Jwts.request(
         token,
         request.getMethod().name(),
         request.getURI().getRawPath(),
-        request.getHeaders()::getOrEmpty,
+        name -> values(request, name),
         tls == null ? null : tls.getPeerCertificates());
+  }
+
+  // `get` and `getOrEmpty` of `HttpHeaders` have other signatures in Spring 6 than in 7.
+  private static List<String> values(ServerHttpRequest request, String name) {
+    return request.getHeaders().headerSet().stream()
+        .filter(header -> header.getKey().equalsIgnoreCase(name))
+        .flatMap(header -> header.getValue().stream())
+        .toList();
   }
 }
