@@ -224,8 +224,9 @@ class ServiceTest {
               return chain;
             }
           };
-      ServerWebExchange exchange =
-          MockServerWebExchange.from(MockServerHttpRequest.get("/").sslInfo(tls));
+      var secured = MockServerHttpRequest.get("/");
+      secured.sslInfo(tls);
+      ServerWebExchange exchange = MockServerWebExchange.from(secured);
       Mono<Jwt> decoded = new ExequaturReactiveJwtDecoder(verifier, List.of()).decode(token);
       assertThat(
               decoded
