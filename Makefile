@@ -32,11 +32,13 @@ check: ## the read-only gate: format, lints, tidy, documentation, dependencies, 
 	@# Advisories are not judged here: their database cannot be reached from every machine.
 	cargo deny --locked check bans licenses sources
 	shellcheck .ci/run .ci/*.sh findings/*.sh
+	.ci/lint-sdk.sh
 
 fix: ## format, and what clippy can repair by itself
 	cargo fmt --all
 	cargo fmt --manifest-path sim/fuzz/Cargo.toml
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
+	.ci/lint-sdk.sh --fix
 
 interop: ## real providers, gateways and HSMs with the built program; ARGS=nginx tries one (needs root and micromamba)
 	$(if $(filter-out --write,$(ARGS)),,.ci/test.sh --interop)
@@ -51,7 +53,7 @@ cluster-campaign: ## the tests of faults on three processes, ROUNDS times each (
 release: ## packages for this machine's architecture in target/packages, with checksums and a bill of materials
 	.ci/release.sh
 
-sdk: ## only the SDK, as a wheel and an npm archive in target/packages
+sdk: ## only the SDK, for Python, TypeScript, Java and Go, in target/packages
 	.ci/sdk.sh
 
 test-release: ## builds a release twice, and runs the commands of node/docs/install.md in a new system (needs root and micromamba)

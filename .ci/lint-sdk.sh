@@ -1,0 +1,35 @@
+#!/usr/bin/env bash
+# Checks format and lints of the libraries and examples in Java and Go: .ci/lint-sdk.sh [--fix]. With --fix, it formats
+# them instead. Missing tools are installed first.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+# `go run` keeps the linter out of go.mod, and so out of the module graphs of users.
+readonly STATICCHECK=honnef.co/go/tools/cmd/staticcheck@v0.8.2
+
+.ci/install.sh java go
+export PATH=$PWD/target/go/bin:$PATH GOTOOLCHAIN=local GOWORK=off
+unset GOROOT
+# These runs are too short for the optimising compiler to pay off.
+export MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC ${MAVEN_OPTS:-}"
+
+if [[ ${1:-} == --fix ]]; then
+    gofmt -w node/sdk
+    (cd node/sdk/java && mvn --batch-mode --quiet spotless:apply)
+    exit
+fi
+
+unformatted=$(gofmt -l node/sdk)
+if [[ -n $unformatted ]]; then
+    printf '%s\n' "lint-sdk: these files are not formatted; run \`make fix\`:" "$unformatted" >&2
+    exit 1
+fi
+# The examples use other people's libraries, and are built by `make interop`.
+for module in node/sdk/go node/sdk/go/grpcverify; do
+    go -C "$module" mod tidy -diff
+    go -C "$module" vet ./...
+    go -C "$module" run "$STATICCHECK" ./...
+done
+
+cd node/sdk/java
+mvn --batch-mode --quiet --activate-profiles lint spotless:check test-compile
