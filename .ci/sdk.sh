@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
-# Packs the SDK as a wheel and as an npm archive: .ci/sdk.sh [DIRECTORY], by default in target/packages.
+# Packs the SDK as a wheel, an npm archive, jars and an archive of Go modules: .ci/sdk.sh [DIRECTORY], by default in
+# target/packages.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-.ci/install.sh interpreters
+.ci/install.sh interpreters java
 mkdir -p "${1:-target/packages}"
 directory=$(realpath "${1:-target/packages}")
 work=$(mktemp -d)
@@ -11,10 +12,24 @@ trap 'rm -rf -- "$work"' EXIT
 umask 022
 
 # A copy has nothing of earlier builds, and can get the licences.
-tar --create --directory node/sdk --exclude={node_modules,dist,__pycache__} python typescript |
+tar --create --directory node/sdk --exclude={node_modules,dist,__pycache__,target} python typescript java go |
     tar --extract --no-same-permissions --directory "$work"
 cp LICENSE-* "$work/python"
 cp LICENSE-* "$work/typescript"
+cp LICENSE-* "$work/go"
+for module in core spring-boot-starter; do
+    install -D --mode 644 --target-directory "$work/java/$module/src/main/resources/META-INF" LICENSE-*
+done
+version=$(sed -n 's|^  <version>\(.*\)</version>$|\1|p' node/sdk/java/pom.xml)
+
+# The shared cases are outside the modules, so their tests run only in a clone.
+tar --create --directory "$work" --exclude={vectors_test.go,cmd} --transform "s|^go|exequatur-sdk-go-$version|" \
+    --sort=name --mtime "@${SOURCE_DATE_EPOCH:-0}" --owner 0 --group 0 --numeric-owner go |
+    gzip --no-name >"$directory/exequatur-sdk-go-$version.tar.gz"
+
+(cd "$work/java" && mvn --batch-mode --quiet --activate-profiles release -Dmaven.test.skip=true package)
+cp "$work"/java/*/target/exequatur-*.jar "$directory"
+cp "$work/java/pom.xml" "$directory/exequatur-parent-$version.pom"
 
 python3 -m venv "$work/venv"
 "$work/venv/bin/pip" wheel --quiet --disable-pip-version-check --no-deps --wheel-dir "$directory" "$work/python"

@@ -57,17 +57,28 @@ YAML
 # Installs each package of the SDK in an empty project, by the first command of its page, and imports it.
 install_sdk() (
     first_block() { awk '/^```sh$/ { found = 1; next } found && /^```$/ { exit } found' "$1"; }
-    local python typescript
+    local python typescript java go
     python=$(first_block node/sdk/python/README.md)
     typescript=$(first_block node/sdk/typescript/README.md)
+    java=$(first_block node/sdk/java/README.md)
+    go=$(first_block node/sdk/go/README.md)
+    .ci/install.sh java go
+    PATH=$PWD/target/go/bin:$PATH
     say 'the SDK'
     python3 -m venv "$work/project"
     cd "$work/project"
-    cp "$PACKAGES"/exequatur[-_]sdk-* .
+    cp "$PACKAGES"/exequatur{[-_]sdk,-parent,-spring-boot-starter}-* .
     echo '{}' >package.json
     PATH=$PWD/bin:$PATH bash -ec "$python; $typescript" >/dev/null
     bin/python -c 'import exequatur_sdk.audit, exequatur_sdk.client, exequatur_sdk.verify'
     node --input-type=module --eval "import 'exequatur-sdk/client'; import 'exequatur-sdk/verify/testing'"
+    MAVEN_OPTS=-Dmaven.repo.local=$PWD/maven bash -ec "$java" >/dev/null
+    compgen -G 'maven/exequatur/exequatur-spring-boot-starter/*/*.jar' >/dev/null
+    go mod init project.example
+    bash -ec "$go"
+    echo 'package project; import (_ "exequatur.example/sdk/client"; _ "exequatur.example/sdk/verify")' >project.go
+    go mod tidy
+    go build .
 )
 
 # Writes the Debian package again under the next version, for the update.
