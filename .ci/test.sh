@@ -14,11 +14,11 @@ if [[ ${1:-} == --long ]]; then
     export PROPTEST_RNG_SEED=$RANDOM
     shift
 elif [[ ${1:-} == --interop ]]; then
-    profile=interop packages=(vault minio long-packages envoy go)
+    profile=interop packages=(vault minio long-packages envoy)
     shift
 fi
 
-.ci/install.sh "${packages[@]}" nextest python javascript
+.ci/install.sh "${packages[@]}" nextest python javascript java go
 # The servers of tests are on this machine, also behind a company's proxy.
 export NO_PROXY="localhost,127.0.0.0/8,::1,${NO_PROXY:-${no_proxy:-}}"
 [[ $profile == long || $profile == interop ]] || cargo test --quiet --workspace --doc

@@ -70,7 +70,7 @@ impl World {
     }
 
     /// The issuers of the tokens that each client library gets for a person of the home region.
-    fn visit(&self, person: &str, federation: &Value) -> [Value; 2] {
+    fn visit(&self, person: &str, federation: &Value) -> [Value; 3] {
         let home = REGIONS[HOME].name;
         let resource = format!("https://api.{home}.example/orders");
         let nodes = REGIONS.iter().zip(&self.lab.sites).map(|(region, site)| {
@@ -563,7 +563,7 @@ mod long {
         let file = world.lab.sites[HOME].exequatur(&["config", "export"]).done();
         let federation: Value = serde_json::from_str(&file).unwrap();
         let home = json!("https://eu-central.id.example");
-        assert_eq!(world.visit("ada", &federation), [home.clone(), home]);
+        assert_eq!(world.visit("ada", &federation), [home.clone(), home.clone(), home]);
 
         let evacuate = ["region", "evacuate", REGIONS[HOME].name, "--stand-in", "us-east"];
         world.lab.sites[HOME].exequatur(&evacuate).done();

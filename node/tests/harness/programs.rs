@@ -73,9 +73,25 @@ pub(crate) fn bundle_verifier(folder: &Path) -> Command {
 
 /// A Go program, with the modules that its `go.mod` pins. It runs in the folder of that file.
 pub(crate) fn go(program: &str) -> Command {
-    let mut command = Command::new(find_interop_program("target/go/bin/go"));
-    command.current_dir(program_path("go", "")).env("CGO_ENABLED", "0").env_remove("GOROOT");
+    let mut command = go_tool();
+    command.current_dir(program_path("go", "")).env("CGO_ENABLED", "0");
     command.args(["run", program]);
+    command
+}
+
+/// The command `go`, which uses neither another toolchain nor a workspace of the user.
+pub(crate) fn go_tool() -> Command {
+    let program = super::repository::root().join("target/go/bin/go");
+    require_installed(&program);
+    let mut command = Command::new(program);
+    command.env_remove("GOROOT").env("GOTOOLCHAIN", "local").env("GOWORK", "off");
+    command
+}
+
+/// Maven in the folder of the Java libraries. It prints only what fails.
+pub(crate) fn maven() -> Command {
+    let mut command = Command::new("mvn");
+    command.current_dir(sdk("java")).args(["--batch-mode", "--quiet"]);
     command
 }
 
@@ -128,14 +144,22 @@ pub(crate) fn sdk(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("sdk").join(path)
 }
 
-/// The programs in which people use services, one with each client library. `plan` is their file.
-pub(crate) fn visits(plan: &Path) -> [Command; 2] {
-    let (mut python, mut javascript) = (interpreter(), nodejs());
+/// The programs in which people use services, with the client libraries for Python, TypeScript and
+/// Go. `plan` is their file.
+pub(crate) fn visits(plan: &Path) -> [Command; 3] {
+    let mut python = interpreter();
+    let mut javascript = nodejs();
     let compiled = sdk("typescript");
     require_installed(&compiled.join("dist/client/index.js"));
     python.arg(sdk("python").join("tests/client/visit.py")).arg(plan);
     javascript.arg(compiled.join("tests/client/visit.mjs")).arg(plan);
-    [python, javascript]
+    let built = plan.with_file_name("visit-go");
+    let mut build = go_tool();
+    build.current_dir(sdk("go")).args(["build", "-buildvcs=false", "-o"]).arg(&built);
+    process::run_to_end(build.arg("./internal/cmd/visit"));
+    let mut go = Command::new(built);
+    go.arg(plan);
+    [python, javascript, go]
 }
 
 /// Runs a program to its end; the last line of its output, if it is JSON, is its summary.
