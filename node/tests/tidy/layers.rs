@@ -7,7 +7,7 @@ const HOMES: [(&str, &[&str]); 11] = [
     ("cryptoki", &["node/keystore/pkcs11-calls", "node/keystore/src/pkcs11"]),
     ("cryptoki_sys", &["node/keystore/pkcs11-calls", "sim/faulty-hsm"]),
     // The mock issuer must not become a part of the program `exequatur`.
-    ("exequatur_dev", &["node/dev", "node/tests", "sim"]),
+    ("exequatur_dev", &["node/dev", "node/tests", "node/src/config/export/nginx/long", "sim"]),
     ("exequatur_sim", &["sim"]),
     ("object_store", &["node/archiver/src"]),
     ("openraft", &["node/cluster/src/consensus"]),
