@@ -12,11 +12,13 @@ A case is a list of steps in the order in which they happen, at `at` (by default
   set has no usable key, the library keeps both previous ones. Without `list_keys`, the first set verifies lists too.
 - `list`: this status list is fetched. If it is not acceptable, the library keeps the previous one.
 - `event`: the feed of the first issuer sends this.
-- `in_service`: the first issuer answers at `/in-service` that it serves (true), or that it does not, or is silent.
+- `in_service`: the issuer answers at `/in-service` that it serves (true), or that it does not, or is silent.
 - `request`: a request arrives that needs `scopes`. With `claims`, another library has verified the token already.
+  With `began`, it has arrived at that time, and is decided again.
 
 `expect` has the answer: `valid`, `revoked`, `unknown` with `since`, or the reason of a refusal. `due` lists the
 documents that should be fetched: the address of a status list or of `/in-service`, or the issuer whose keys are meant.
+A refused request waits only for the first one. After `stand_in_serves`, it waits for none.
 `proofs_kept` in `config` is the number of used proofs that the library remembers.
 """
 
@@ -784,6 +786,79 @@ def event(name, at=NOW, **data):
     return {"event": name, "data": data, "at": at}
 
 
+def lost_regions():
+    """Tokens of the home region that would get 503. Clients replace a token only after 401."""
+    description = "the home region is out of service: get a token from its stand-in"
+    second = "https://ap.id.example/for/eu-central"
+    asks = [IN_SERVICE, f"{STAND_IN}/in-service"]
+    long = token(exp=NOW + 3000)
+    late = NOW + 145
+
+    def answers(home, stand_in, at=NOW):
+        return {"in_service": home, "at": at}, {"in_service": stand_in, "issuer": STAND_IN, "at": at}
+
+    def referred(text=long, **more):
+        return ask("stand_in_serves", text, said=invalid(description, more.get("scheme", "Bearer")), **more)
+
+    def unavailable(*due, at=None):
+        return ask("unavailable", long, at=at, due=list(due))
+
+    def lost(name, *steps, known=(), stand_ins=(STAND_IN,), **config):
+        case(f"a lost region: {name}", *steps, known=known, stand_ins=list(stand_ins), **config)
+
+    serves, serves_late = answers(False, True), answers(False, True, late)
+    lost("both sides are asked beside the keys", unavailable(EU, *asks))
+    lost("nobody is asked without stand-ins", {"in_service": False}, unavailable(EU), stand_ins=())
+    lost("after a restart", *serves, referred(due=EU), referred(scheme="DPoP", due=EU))
+    lost("without a list", *serves, referred(due=EU + LIST), known=({"keys": "region"},))
+    lost("with keys that are too old", *answers(False, True, NOW + 300), referred(at=NOW + 300, due=EU), known=KNOWN)
+    stale = ask("unknown", long, at=late, since=NOW - 6, due=[EU + LIST, *asks])
+    lost("revocations are unknown", stale, *serves_late, referred(at=late, due=EU + LIST), known=KNOWN)
+    cut_off = {"keys": "region"}, {"list": "as_of of long ago"}
+    stale = ask("unknown", long, since=NOW - 1000, due=asks)
+    lost("no list is due", stale, *serves, referred(), known=cut_off)
+    accepted = ask("valid", long, since=NOW - 1000)
+    lost("what is unknown stays accepted", *serves, accepted, known=cut_off, accept_unknown=True)
+    waits = ask("unknown", long, at=late, since=NOW - 6, due=EU + LIST)
+    lost("what is unknown is accepted after an attempt", *serves_late, waits, known=KNOWN, accept_unknown=True)
+    lost("what is unavailable is never accepted", *serves, referred(due=EU), accept_unknown=True)
+    revoked = ask("revoked", token(status=status(9)), said=invalid("the token is revoked"))
+    lost("other answers stay", *serves, ask("valid", long), revoked, known=KNOWN)
+    lost("the stand-in does not serve", *answers(False, False), unavailable(EU))
+    lost("the stand-in has not answered", serves[0], unavailable(EU, asks[1]))
+    returned = {"in_service": True}, unavailable(EU)
+    lost("the stand-in's word is not enough", serves[1], unavailable(EU, asks[0]), *returned)
+    lost("no stand-in is asked while it serves", *returned)
+    lost("it returns within a second", *serves, *returned)
+    lost(
+        "answers are used for two seconds, and then awaited before the keys",
+        *serves,
+        referred(at=NOW + 1, due=EU),
+        unavailable(*asks, EU, at=NOW + 2),
+        {"in_service": False, "at": NOW + 2},
+        unavailable(asks[1], EU, at=NOW + 2),
+    )
+    lost("the clock is set back", *serves, unavailable(*asks, EU, at=NOW - 2))
+    lost(
+        "answers do not age while a request waits",
+        *serves,
+        referred(at=NOW + 3, due=EU) | {"began": NOW + 1},
+        unavailable(*asks, EU, at=NOW + 3) | {"began": NOW + 2},
+    )
+    lost(
+        "the second stand-in serves",
+        unavailable(EU, *asks, f"{second}/in-service"),
+        serves[0],
+        {"in_service": True, "issuer": second},
+        referred(due=EU),
+        stand_ins=(STAND_IN, second),
+    )
+    theirs = token(iss=STAND_IN, exq_home="eu-central", status=status(7, US + LIST))
+    lost("a stand-in's token keeps its 503", *serves, ask("unavailable", theirs, due=STAND_IN))
+    inquiry = {"claims": claims(), "expect": {"answer": "stand_in_serves", "due": [EU]}}
+    lost("the status of claims", *serves, inquiry)
+
+
 def feed():
     text = token()
     revoked = event("revoked", list=EU + LIST, index=7)
@@ -920,6 +995,7 @@ def main(path):
         key_ages,
         restarts,
         stand_ins,
+        lost_regions,
         feed,
         other_libraries,
         key_sets,

@@ -32,6 +32,8 @@ type issuer struct {
 	// home is the name of the region for which a stand-in serves. It is empty for the home region itself.
 	home string
 
+	inService inServiceAnswers
+
 	// mu is never held during a request, a signature check or a decompression.
 	mu    sync.RWMutex
 	keys  issuerKeys

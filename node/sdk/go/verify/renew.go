@@ -77,7 +77,7 @@ func (v *Verifier) fetchDocument(ctx context.Context, due document) (time.Durati
 	case kindKeys:
 		return keysPause, v.fetchKeys(ctx, due.issuer)
 	case kindInService:
-		return 0, v.askHome(ctx, due.url)
+		return 0, v.askInService(ctx, due.issuer, due.url)
 	default:
 		return 0, v.fetchList(ctx, due.issuer, due.url)
 	}
@@ -151,8 +151,8 @@ func (v *Verifier) fetchList(ctx context.Context, from *issuer, uri string) erro
 	return errListOvertaken
 }
 
-// askHome takes a server error or silence for an outage. Any status but those and 204 tells nothing.
-func (v *Verifier) askHome(ctx context.Context, url string) error {
+// askInService takes a server error or silence for an outage. Any status but those and 204 tells nothing.
+func (v *Verifier) askInService(ctx context.Context, from *issuer, url string) error {
 	ctx, cancel := context.WithTimeout(ctx, v.limits.inService)
 	defer cancel()
 	request, err := newRequest(ctx, url)
@@ -167,7 +167,7 @@ func (v *Verifier) askHome(ctx context.Context, url string) error {
 			return fmt.Errorf("the answer has the status %d, not 204 or 503: let the proxy pass this path", response.StatusCode)
 		}
 	}
-	v.service.homeStatus.takeAnswer(isInService, v.now().Unix())
+	from.inService.takeAnswer(isInService, v.now().Unix())
 	return nil
 }
 

@@ -228,6 +228,64 @@ func TestTheHomeRegionDecidesAboutAStandIn(t *testing.T) {
 	}
 }
 
+// evacuate returns a region that is out of service, its stand-in that serves, and a configuration that names it.
+func evacuate(t *testing.T) (home, other *region, config Config) {
+	home = newRegion(t, &clock{})
+	other = newRegion(t, home.clock)
+	home.handle("/in-service", answerWith(503))
+	other.handle(standInPath+"/in-service", answerWith(204))
+	return home, other, Config{StandIns: []string{other.url + standInPath}}
+}
+
+func TestATokenOfALostRegionGets401IfItsStandInServes(t *testing.T) {
+	home, other, config := evacuate(t)
+	v, _ := home.verifier(config)
+	wantReason(t, v, home.token(nil), accepted) // An evacuated region still publishes.
+	settle(t, v)
+
+	home.handle(metadataPath, answerWith(502))
+	asked := home.count("/in-service")
+	v, _ = home.verifier(Config{})
+	wantReason(t, v, home.token(nil), ReasonUnavailable)
+	home.wantCount(t, "/in-service", asked)
+	for status, want := range map[int]Reason{204: ReasonStandInServes, 503: ReasonUnavailable, 404: ReasonUnavailable} {
+		other.handle(standInPath+"/in-service", answerWith(status))
+		v, _ = home.verifier(config)
+		wantReason(t, v, home.token(nil), want)
+	}
+}
+
+func TestRequestsDoNotWaitForASilentRegionWhileItsStandInServes(t *testing.T) {
+	home, other, config := evacuate(t)
+	home.hold(t, metadataPath)
+	v, _ := home.verifier(config)
+	token := home.token(nil)
+	v.limits.request = time.Millisecond
+	eventually(t, "the token gets 401", func() bool { return ask(t.Context(), v, token) == ReasonStandInServes })
+
+	v.limits.request = time.Hour
+	<-v.renew(inServiceOf(v.service.home))
+	<-v.renew(inServiceOf(v.service.standIns()[0]))
+	asked := other.count(standInPath + "/in-service")
+	home.clock.seconds.Add(1)
+	wantReason(t, v, token, ReasonStandInServes)
+	other.wantCount(t, standInPath+"/in-service", asked)
+	home.clock.seconds.Add(1)
+	wantReason(t, v, token, ReasonStandInServes)
+}
+
+func TestALearnedStandInEndsThe503Too(t *testing.T) {
+	home, _, config := evacuate(t)
+	home.publish(map[string]any{"stand_in_issuers": config.StandIns})
+	v, _ := home.verifier(Config{DiscoverStandIns: true})
+	token := home.token(nil)
+	wantReason(t, v, token, accepted)
+	settle(t, v)
+	home.handle(metadataPath, answerWith(502))
+	home.clock.seconds.Add(300)
+	wantReason(t, v, token, ReasonStandInServes)
+}
+
 func TestASlowIssuerDoesNotBlockAnother(t *testing.T) {
 	for _, isHomeSlow := range []bool{true, false} {
 		home := newRegion(t, &clock{})

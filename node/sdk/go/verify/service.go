@@ -29,21 +29,26 @@ const (
 
 func keysOf(from *issuer) document { return document{from, kindKeys, from.url} }
 
+func inServiceOf(from *issuer) document {
+	return document{from, kindInService, from.url + "/in-service"}
+}
+
 func (r reference) document() document { return document{r.issuer, kindList, r.list} }
 
 // A moment is the time of a decision in seconds since 1970, with the documents that its request has waited for.
 type moment struct {
-	now   int64
+	now int64
+	// began is the time at which the request arrived.
+	began int64
 	tried []document
 }
 
 // A service decides about requests. It reads no clock and no socket: it is given documents, and names those that are
 // due.
 type service struct {
-	home       *issuer
-	homeStatus homeStatus
-	inService  document
-	configured map[string]*issuer
+	home               *issuer
+	configured         map[string]*issuer
+	configuredStandIns []*issuer
 	// learned has the stand-ins of the home region's metadata. It is nil until that was read.
 	learned           atomic.Pointer[map[string]*issuer]
 	discoversStandIns bool
@@ -60,7 +65,6 @@ func newService(config Config) (*service, error) {
 	home := newIssuer(config.Issuer)
 	s := &service{
 		home:              home,
-		inService:         document{home, kindInService, home.url + "/in-service"},
 		configured:        map[string]*issuer{},
 		discoversStandIns: config.DiscoverStandIns,
 		audience:          config.Audience,
@@ -76,7 +80,10 @@ func newService(config Config) (*service, error) {
 		if err != nil {
 			return nil, err
 		}
-		s.configured[name] = standIn
+		if s.configured[name] == nil {
+			s.configured[name] = standIn
+			s.configuredStandIns = append(s.configuredStandIns, standIn)
+		}
 	}
 	s.configured[home.url] = home
 	return s, nil
@@ -98,6 +105,19 @@ func (s *service) issuerNamed(name string) *issuer {
 		return (*learned)[name]
 	}
 	return nil
+}
+
+// standIns returns the configured stand-ins in their order, and then the learned ones.
+func (s *service) standIns() []*issuer {
+	all := slices.Clone(s.configuredStandIns)
+	if learned := s.learned.Load(); learned != nil {
+		for _, name := range slices.Sorted(maps.Keys(*learned)) {
+			if s.configured[name] == nil {
+				all = append(all, (*learned)[name])
+			}
+		}
+	}
+	return all
 }
 
 // takeStandIns replaces the learned stand-ins. Those that remain keep their documents.
@@ -131,6 +151,56 @@ func (s *service) verify(shown *Credentials, scopes []string, at moment) (*Acces
 		refusal.scheme = scheme
 	}
 	return access, due, refusal
+}
+
+// referToStandIn turns the 503 for a token of the home region into 401 if that is out of service and a stand-in serves.
+//
+// Clients replace a token only after 401. The answers of /in-service count as of the arrival of the request, because
+// they would be too old after its wait for a silent region.
+func (s *service) referToStandIn(refusal *Refusal, at moment) *Refusal {
+	if refusal.issuer != s.home {
+		return refusal
+	}
+	standIns := s.standIns()
+	home := s.home.inService.last(at)
+	if len(standIns) == 0 || home.isRecent && home.serves {
+		return refusal
+	}
+	var questions []document
+	if !home.isRecent {
+		questions = append(questions, inServiceOf(s.home))
+	}
+	var wasLost, isLost bool
+	for _, standIn := range standIns {
+		other := standIn.inService.last(at)
+		if !other.isRecent {
+			questions = append(questions, inServiceOf(standIn))
+		}
+		if home.isAway && other.serves {
+			wasLost = true
+			isLost = isLost || home.isRecent && other.isRecent
+		}
+	}
+	// An evacuated region still publishes, so a request that has begun to fetch from it continues.
+	isFetching := slices.ContainsFunc(at.tried, func(due document) bool { return due.kind != kindInService })
+	wanted := []document{refusal.due}
+	switch {
+	case isLost:
+		refusal = &Refusal{Reason: ReasonStandInServes, scheme: refusal.scheme}
+	case wasLost && !isFetching:
+		wanted = slices.Concat(questions, wanted)
+	default:
+		wanted = slices.Concat(wanted, questions)
+	}
+	wanted = slices.DeleteFunc(wanted, func(due document) bool {
+		return due == document{} || slices.Contains(at.tried, due)
+	})
+	if len(wanted) > 0 && (!isLost || isFetching) {
+		refusal.due = wanted[0]
+		wanted = wanted[1:]
+	}
+	refusal.background = wanted
+	return refusal
 }
 
 func splitAuthorization(header string) (scheme, text string) {
@@ -228,7 +298,7 @@ func (s *service) read(text string, now int64) (*token, *Refusal) {
 	case key == nil && keys.areCurrent(now):
 		return nil, &Refusal{Reason: ReasonKeyUnknown, due: keysOf(from)}
 	case key == nil:
-		return nil, unavailable(keysOf(from))
+		return nil, lacking(keysOf(from))
 	case !key.signs(signed):
 		return nil, refuse(ReasonSignature)
 	case claims.text("aud") != s.audience && !slices.Contains(claims.texts("aud"), s.audience):
@@ -292,6 +362,9 @@ func (s *service) admit(ref reference, at moment) (Status, []document, *Refusal)
 		return status, nil, refuse(ReasonRevoked)
 	}
 	refusal = &Refusal{Reason: ReasonUnknown, Since: status.Since}
+	if !s.acceptUnknown {
+		refusal.issuer = ref.issuer
+	}
 	list := ref.document()
 	if slices.Contains(due, list) {
 		refusal.due = list
@@ -330,23 +403,23 @@ func (s *service) status(ref reference, now int64) (Status, []document, *Refusal
 	var due []document
 	if facts.keys.areOld(now) {
 		if !facts.keys.areCurrent(now) {
-			return Status{}, nil, unavailable(keysOf(ref.issuer))
+			return Status{}, nil, lacking(keysOf(ref.issuer))
 		}
 		due = append(due, keysOf(ref.issuer))
 	}
 	if ref.issuer != s.home {
-		switch admits, isOld := s.homeStatus.judge(ref.begins, now); {
+		switch admits, isOld := s.home.inService.judge(ref.begins, now); {
 		case !admits && isOld:
-			return Status{}, nil, unavailable(s.inService)
+			return Status{}, nil, unavailable(inServiceOf(s.home))
 		case !admits:
 			return Status{}, nil, refuse(ReasonHomeServes)
 		case isOld:
-			due = append(due, s.inService)
+			due = append(due, inServiceOf(s.home))
 		}
 	}
 	list := facts.list
 	if list == nil || list.expires <= now {
-		return Status{}, nil, unavailable(ref.document())
+		return Status{}, nil, lacking(ref.document())
 	}
 	if !list.covers(ref.index) {
 		return Status{}, nil, refuse(ReasonMalformed)

@@ -39,7 +39,7 @@ type vectorCase struct {
 }
 
 type vectorStep struct {
-	At                        int64
+	At, Began                 int64
 	Issuer, Keys, List, Event string
 	ListKeys                  string `json:"list_keys"`
 	InService                 *bool  `json:"in_service"`
@@ -90,7 +90,7 @@ func (all *vectors) take(t testing.TB, s *service, step vectorStep, now int64) {
 		list := all.Lists[step.List]
 		_ = from.takeList(list.URI, list.Text, from.resetCount(), now)
 	case step.InService != nil:
-		s.homeStatus.takeAnswer(*step.InService, now)
+		from.inService.takeAnswer(*step.InService, now)
 	case step.Event != "":
 		from.takeEvent(step.Event, step.Data, now)
 	default:
@@ -118,17 +118,20 @@ func answer(s *service, step vectorStep, now int64) map[string]any {
 		if access, due, refusal = s.verify(&shown, step.Scopes, moment{now: now}); refusal == nil {
 			given = describeAccess(access)
 			since = access.Since
-		} else {
-			given["status"] = refusal.StatusCode()
-			given["headers"] = describeHeader(refusal.Header())
 		}
 	}
 	if refusal != nil {
+		refusal = s.referToStandIn(refusal, moment{now: now, began: cmp.Or(step.Began, now)})
+		if step.Request != nil {
+			given["status"] = refusal.StatusCode()
+			given["headers"] = describeHeader(refusal.Header())
+		}
 		given["answer"] = refusal.Reason
 		since = refusal.Since
 		if refusal.due != (document{}) {
 			due = append(due, refusal.due)
 		}
+		due = append(due, refusal.background...)
 	}
 	if !since.IsZero() {
 		given["since"] = since.Unix()

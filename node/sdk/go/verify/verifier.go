@@ -175,14 +175,20 @@ func (v *Verifier) AsOf() time.Time { return timeOrZero(v.service.home.knownUnti
 func (v *Verifier) decide(ctx context.Context, decision func(moment) ([]document, *Refusal)) error {
 	var tried []document
 	var patience context.Context
+	began := v.now().Unix()
 	for {
 		resets := v.service.home.resetCount()
-		due, refusal := decision(moment{now: v.now().Unix(), tried: tried})
+		at := moment{now: v.now().Unix(), began: began, tried: tried}
+		due, refusal := decision(at)
 		if refusal == nil {
 			for _, old := range due {
 				v.renew(old)
 			}
 			return nil
+		}
+		refusal = v.service.referToStandIn(refusal, at)
+		for _, wanted := range refusal.background {
+			v.renew(wanted)
 		}
 		if refusal.due == (document{}) || slices.Contains(tried, refusal.due) {
 			return refusal

@@ -95,6 +95,10 @@ impl Fetcher {
     /// # Errors
     /// The answer has another status, which tells nothing.
     pub(crate) async fn is_in_service(&self, url: &str) -> Result<bool, FetchError> {
+        // A region for tests always serves, so its stand-ins never matter.
+        if self.test.is_some() {
+            return Ok(true);
+        }
         let request = Request::get(url).header(header::CACHE_CONTROL, "no-cache");
         match timeout(IN_SERVICE_DEADLINE, self.send(request)).await {
             Ok(Err(FetchError::Status(StatusCode::NO_CONTENT))) => Ok(true),

@@ -27,7 +27,7 @@
 
 mod access;
 mod fetch;
-mod home_status;
+mod in_service;
 mod issuer;
 mod layer;
 mod refusal;

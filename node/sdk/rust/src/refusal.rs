@@ -50,6 +50,8 @@ pub enum Reason {
     Scope,
     /// The signature is invalid.
     Signature,
+    /// The token cannot be verified because the home region is lost, and a stand-in serves.
+    StandInServes,
     /// The issuer's keys or its status list are not available.
     Unavailable,
     /// Revocations are not known up to now.
@@ -67,6 +69,11 @@ pub struct Refusal {
     scopes: Vec<String>,
     since: Option<u64>,
     due: Option<DueDocument>,
+    /// Documents to fetch while the request waits for `due`, or for later requests.
+    background: Vec<DueDocument>,
+    /// Whether the token is of the home region, and only the lack of its documents prevents an
+    /// answer.
+    lacks_home: bool,
     scheme: Scheme,
 }
 
@@ -79,7 +86,7 @@ pub(crate) enum Scheme {
 
 impl Reason {
     /// All reasons.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::Audience,
         Self::Binding,
         Self::Certificate,
@@ -97,6 +104,7 @@ impl Reason {
         Self::Revoked,
         Self::Scope,
         Self::Signature,
+        Self::StandInServes,
         Self::Unavailable,
         Self::Unknown,
         Self::WrongType,
@@ -132,6 +140,10 @@ impl Reason {
             Self::Revoked => ("revoked", "the token is revoked"),
             Self::Scope => ("scope", "the token lacks a scope"),
             Self::Signature => ("signature", "the signature is invalid"),
+            Self::StandInServes => (
+                "stand_in_serves",
+                "the home region is out of service: get a token from its stand-in",
+            ),
             Self::Unavailable => {
                 ("unavailable", "the issuer's keys or its status list are not available")
             }
@@ -163,6 +175,7 @@ impl Reason {
             | Self::Opaque
             | Self::Revoked
             | Self::Signature
+            | Self::StandInServes
             | Self::WrongType => (StatusCode::UNAUTHORIZED, Some("invalid_token")),
         }
     }
@@ -176,8 +189,16 @@ impl fmt::Display for Reason {
 
 impl From<Reason> for Refusal {
     fn from(reason: Reason) -> Self {
-        let (scopes, scheme) = (Vec::new(), Scheme::Bearer);
-        Self { reason, detail: "", scopes, since: None, due: None, scheme }
+        Self {
+            reason,
+            detail: "",
+            scopes: Vec::new(),
+            since: None,
+            due: None,
+            background: Vec::new(),
+            lacks_home: false,
+            scheme: Scheme::Bearer,
+        }
     }
 }
 
@@ -204,6 +225,19 @@ impl Refusal {
         Self { due, ..self }
     }
 
+    pub(crate) fn with_background(self, background: Vec<DueDocument>) -> Self {
+        Self { background, ..self }
+    }
+
+    pub(crate) fn lacking_home(self, lacks_home: bool) -> Self {
+        Self { lacks_home, ..self }
+    }
+
+    /// Replaces the reason, and keeps only the scheme of the request.
+    pub(crate) fn replaced_by(&self, reason: Reason) -> Self {
+        Self::from(reason).with_scheme(self.scheme)
+    }
+
     pub(crate) fn with_since(self, since: Option<u64>) -> Self {
         Self { since, ..self }
     }
@@ -214,6 +248,14 @@ impl Refusal {
 
     pub(crate) const fn due(&self) -> Option<DueDocument> {
         self.due
+    }
+
+    pub(crate) fn background(&self) -> &[DueDocument] {
+        &self.background
+    }
+
+    pub(crate) const fn lacks_home(&self) -> bool {
+        self.lacks_home
     }
 
     /// Returns the reason.

@@ -16,7 +16,7 @@ use serde_json::{Map, Value};
 use crate::{
     Config, ConfigError,
     access::Access,
-    home_status::HomeStatus,
+    in_service::InServiceAnswers,
     issuer::{Issuer, Status},
     refusal::{Reason, Refusal, Scheme},
     used_proofs::{ProofUse, UsedProofs},
@@ -26,8 +26,10 @@ use crate::{
 pub(crate) const CLOCKS_APART: Ttl = Ttl::from_seconds(60);
 /// The prefix of opaque tokens.
 const OPAQUE: &str = "exq_";
-/// The question whether the home region serves. It is the first issuer.
-const IN_SERVICE: DueDocument = DueDocument { issuer: 0, document: Document::InService };
+/// The position of the home region among the issuers.
+const HOME: usize = 0;
+/// The question whether the home region serves.
+const IN_SERVICE: DueDocument = DueDocument { issuer: HOME, document: Document::InService };
 
 /// What a request presents.
 #[derive(Clone, Copy, Default)]
@@ -66,7 +68,8 @@ pub(crate) struct Service {
     accept_unknown: bool,
     tokens: Mutex<LruCache<[u8; 32], Arc<Token>>>,
     proofs: Mutex<UsedProofs>,
-    home: Mutex<HomeStatus>,
+    /// In the order of `issuers`.
+    answers: Mutex<Vec<InServiceAnswers>>,
 }
 
 /// A token whose signature, issuer and audience are verified.
@@ -90,6 +93,7 @@ impl Service {
             let uri = config.audience.parse::<Uri>().ok()?;
             Some(format!("{}://{}", uri.scheme_str()?, uri.authority()?))
         });
+        let answers = Mutex::new(vec![InServiceAnswers::default(); issuers.len()]);
         Ok(Self {
             issuers,
             audience: config.audience.clone(),
@@ -99,13 +103,15 @@ impl Service {
             accept_unknown: config.accept_unknown,
             tokens: Mutex::new(LruCache::new(config.tokens_kept)),
             proofs: Mutex::new(UsedProofs::new(proofs_kept)),
-            home: Mutex::default(),
+            answers,
         })
     }
 
-    /// Records whether the home region serves its users.
-    pub(crate) fn take_answer(&self, is_in_service: bool, now: UnixTime) {
-        lock(&self.home).take_answer(is_in_service, now);
+    /// Records whether the issuer at a position serves the home region's users.
+    pub(crate) fn take_answer(&self, issuer: usize, is_in_service: bool, now: UnixTime) {
+        if let Some(answers) = lock(&self.answers).get_mut(issuer) {
+            answers.take_answer(is_in_service, now);
+        }
     }
 
     /// Returns who sends a request, and the documents that should be renewed.
@@ -144,6 +150,58 @@ impl Service {
             Ok((access, due))
         });
         verified.map_err(|refused| refused.with_scheme(scheme))
+    }
+
+    /// Turns the 503 for a token of the home region into 401 if that is out of service and a
+    /// stand-in serves.
+    ///
+    /// Clients replace a token only after 401. The answers of `/in-service` count as of `began`,
+    /// the arrival of the request, because they would be too old after its wait for a silent
+    /// region.
+    pub(crate) fn refer_to_stand_in(
+        &self,
+        refused: Refusal,
+        began: UnixTime,
+        now: UnixTime,
+        tried: &[DueDocument],
+    ) -> Refusal {
+        if !refused.lacks_home() {
+            return refused;
+        }
+        let answers = lock(&self.answers).clone();
+        let Some((home, stand_ins)) = answers.split_first() else { return refused };
+        let recent = |issuer: &InServiceAnswers| issuer.recent(began, now);
+        if stand_ins.is_empty() || recent(home) == Some(true) {
+            return refused;
+        }
+        let document = refused.due().filter(|due| !tried.contains(due));
+        // An evacuated region still publishes, so a request that has begun to fetch from it
+        // continues.
+        let is_fetching = tried.iter().any(|due| due.document != Document::InService);
+        if recent(home) == Some(false) && stand_ins.iter().any(|other| recent(other) == Some(true))
+        {
+            let referred = refused.replaced_by(Reason::StandInServes);
+            return if is_fetching {
+                referred.until(document)
+            } else {
+                referred.with_background(document.into_iter().collect())
+            };
+        }
+        let questions = answers
+            .iter()
+            .enumerate()
+            .filter(|(_, issuer)| recent(issuer).is_none())
+            .map(|(issuer, _)| DueDocument { issuer, document: Document::InService })
+            .filter(|due| !tried.contains(due));
+        let was_lost =
+            home.last == Some(false) && stand_ins.iter().any(|other| other.last == Some(true));
+        let mut wanted: Vec<DueDocument> = if was_lost && !is_fetching {
+            questions.chain(document).collect()
+        } else {
+            document.into_iter().chain(questions).collect()
+        };
+        let first = (!wanted.is_empty()).then(|| wanted.remove(0));
+        refused.until(first).with_background(wanted)
     }
 
     /// Returns a verified token. One that was seen before is not verified again.
@@ -194,6 +252,7 @@ impl Service {
             let reason = if is_known { Reason::KeyUnknown } else { Reason::Unavailable };
             Refusal::from(reason)
                 .until(Some(DueDocument { issuer: position, document: Document::Keys }))
+                .lacking_home(!is_known && position == HOME)
         })?;
         jws.verify(&key, algorithm).map_err(|_| Reason::Signature)?;
         if !jws.payload().get("aud").is_some_and(|aud| self.is_named_in(aud)) {
@@ -285,7 +344,8 @@ impl Service {
                 };
                 let needed = due.contains(&list).then_some(list);
                 if !self.accept_unknown || needed.is_some_and(|list| !tried.contains(&list)) {
-                    return Err(Refusal::from(Reason::Unknown).with_since(since).until(needed));
+                    let refused = Refusal::from(Reason::Unknown).with_since(since).until(needed);
+                    return Err(refused.lacking_home(!self.accept_unknown && token.issuer == HOME));
                 }
                 token.access.clone().with_since(since.unwrap_or_default())
             }
@@ -320,13 +380,16 @@ impl Service {
     ) -> Result<(Status, Vec<DueDocument>), Refusal> {
         let due = |document| Some(DueDocument { issuer: position, document });
         let (list, keys) = (due(Document::List(token.list)), due(Document::Keys));
+        let lacking = |document| {
+            Refusal::from(Reason::Unavailable).until(document).lacking_home(position == HOME)
+        };
         let issuer = self.issuers.get(position).ok_or(Reason::Issuer)?;
         if issuer.has_reported(token) {
             return Ok((Status::Revoked, Vec::new()));
         }
         let keys = keys.filter(|_| issuer.has_old_keys(now));
         if keys.is_some() && !issuer.has_current_keys(now) {
-            return Err(Refusal::from(Reason::Unavailable).until(keys));
+            return Err(lacking(keys));
         }
         let home = if issuer.home.is_some() { self.check_stand_in(begins, now)? } else { None };
         match issuer.status(token, self.max_staleness, now) {
@@ -334,7 +397,7 @@ impl Service {
             Ok((status, is_old)) => {
                 Ok((status, [list.filter(|_| is_old), keys, home].into_iter().flatten().collect()))
             }
-            Err(Reason::Unavailable) => Err(Refusal::from(Reason::Unavailable).until(list)),
+            Err(Reason::Unavailable) => Err(lacking(list)),
             Err(reason) => Err(reason.into()),
         }
     }
@@ -345,7 +408,7 @@ impl Service {
         begins: UnixTime,
         now: UnixTime,
     ) -> Result<Option<DueDocument>, Refusal> {
-        let home = *lock(&self.home);
+        let home = lock(&self.answers).first().copied().unwrap_or_default();
         let due = home.is_old(now).then_some(IN_SERVICE);
         if home.admits(begins, now) {
             return Ok(due);

@@ -50,7 +50,8 @@ fn config(vectors: &Value, changes: &Value) -> Config {
 /// which the next request shows.
 fn take(service: &Service, vectors: &Value, step: &Value, now: UnixTime) {
     let named = step["issuer"].as_str().unwrap_or(vectors["config"]["issuer"].as_str().unwrap());
-    let issuer = service.issuers.iter().find(|issuer| issuer.issuer == named).unwrap();
+    let position = service.issuers.iter().position(|issuer| issuer.issuer == named).unwrap();
+    let issuer = &service.issuers[position];
     if let Some(name) = step["keys"].as_str() {
         let set = |name: &str| vectors["keys"][name].to_string().into_bytes();
         let list_keys = step["list_keys"].as_str().map(set);
@@ -60,7 +61,7 @@ fn take(service: &Service, vectors: &Value, step: &Value, now: UnixTime) {
         let id = list["uri"].as_str().unwrap().rsplit('/').next().and_then(ListId::from_hex);
         issuer.take_list(id.unwrap(), list["text"].as_str().unwrap(), now).ok();
     } else if let Some(is_in_service) = step["in_service"].as_bool() {
-        service.take_answer(is_in_service, now);
+        service.take_answer(position, is_in_service, now);
     } else {
         let name = step["event"].as_str().unwrap();
         issuer.take_event(name, step["data"].as_object().unwrap(), now);
@@ -68,14 +69,16 @@ fn take(service: &Service, vectors: &Value, step: &Value, now: UnixTime) {
 }
 
 fn ask(service: &Service, step: &Value, now: UnixTime) -> Map<String, Value> {
+    let began = step["began"].as_u64().map_or(now, UnixTime::from_seconds);
+    let referred = |refused| service.refer_to_stand_in(refused, began, now, &[]);
     let mut given = match step["claims"].as_object() {
         Some(claims) => match service.status(claims, now) {
             Ok((status, due)) => describe_status(service, status, &due),
-            Err(refused) => describe_rejection(service, &refused, false),
+            Err(refused) => describe_rejection(service, &referred(refused), false),
         },
         None => match verify(service, step, now) {
             Ok((access, due)) => describe_access(service, &access, &due),
-            Err(refused) => describe_rejection(service, &refused, true),
+            Err(refused) => describe_rejection(service, &referred(refused), true),
         },
     };
     given.retain(|_, value| !value.is_null());
@@ -133,10 +136,11 @@ fn describe_rejection(
     refused: &Refusal,
     is_request: bool,
 ) -> Map<String, Value> {
+    let due = [refused.due().as_slice(), refused.background()].concat();
     let mut given = object(json!({
         "answer": refused.reason().as_str(),
         "since": refused.since(),
-        "due": named(service, refused.due().as_slice()),
+        "due": named(service, &due),
     }));
     if is_request {
         given.insert("status".to_owned(), refused.status().as_u16().into());

@@ -181,12 +181,16 @@ impl Verifier {
     ) -> Result<T, Refusal> {
         self.follow_feed();
         let deadline = Instant::now() + WAIT;
+        let began = now();
         let mut tried = Vec::new();
         loop {
             let refused = match decide(now(), &tried) {
                 Ok(decided) => return Ok(decided),
-                Err(refused) => refused,
+                Err(refused) => self.known.service.refer_to_stand_in(refused, began, now(), &tried),
             };
+            for &due in refused.background() {
+                drop(self.renew(due));
+            }
             let Some(due) = refused.due().filter(|due| !tried.contains(due)) else {
                 return Err(refused);
             };
@@ -237,7 +241,7 @@ impl VerifierState {
     async fn renew(&self, due: DueDocument) -> Duration {
         let Some(issuer) = self.service.issuers.get(due.issuer) else { return FAILURE_PAUSE };
         let (renewed, pause) = match due.document {
-            Document::InService => (self.ask_home(issuer).await, Duration::ZERO),
+            Document::InService => (self.ask_in_service(due.issuer, issuer).await, Duration::ZERO),
             Document::Keys => (self.fetch_keys(issuer).await, KEYS_PAUSE),
             Document::List(list) => (self.fetch_list(issuer, list).await, Duration::ZERO),
         };
@@ -247,10 +251,10 @@ impl VerifierState {
         FAILURE_PAUSE
     }
 
-    async fn ask_home(&self, home: &Issuer) -> Result<(), RenewError> {
-        let url = format!("{}/in-service", home.issuer);
+    async fn ask_in_service(&self, position: usize, issuer: &Issuer) -> Result<(), RenewError> {
+        let url = format!("{}/in-service", issuer.issuer);
         let is_in_service = self.fetcher.is_in_service(&url).await?;
-        self.service.take_answer(is_in_service, now());
+        self.service.take_answer(position, is_in_service, now());
         Ok(())
     }
 

@@ -15,6 +15,7 @@ use exequatur_verify::jose::base64url;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
 use region::{AUDIENCE, Region, revoked};
 use serde_json::json;
+use tokio::net::TcpListener;
 use tower::ServiceExt as _;
 
 const PAGE: &str = include_str!("../../../docs/resource-servers.md");
@@ -174,4 +175,38 @@ async fn home_region_decides_about_stand_in_tokens() {
         }
     }
     assert_eq!(refused(&verifier("http://127.0.0.1:1"), &token).await, None);
+}
+
+#[tokio::test]
+async fn token_of_a_lost_region_gets_401_if_its_stand_in_serves() {
+    let home = Region::start().await;
+    let other = Region::start().await;
+    let token = home.token("");
+    let verifier = || {
+        let stand_ins = vec![other.stand_in().0];
+        Verifier::new(&Config { stand_ins, ..Config::new(&home.issuer, AUDIENCE) }).unwrap()
+    };
+    home.answer_in_service(503);
+    home.answer("/.well-known/openid-configuration", Err(StatusCode::BAD_GATEWAY));
+    assert_eq!(refused(&verifier(), &token).await, Some(Reason::StandInServes));
+    for status in [404, 503] {
+        other.answer_in_service(status);
+        assert_eq!(current_refusal(&verifier(), &token).await, Some(Reason::Unavailable));
+    }
+}
+
+#[tokio::test]
+async fn token_of_a_silent_region_gets_401_if_its_stand_in_serves() {
+    // The kernel accepts connections, and nothing answers them.
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let issuer = format!("http://{}", silent.local_addr().unwrap());
+    let other = Region::start().await;
+    let config = Config { stand_ins: vec![other.stand_in().0], ..Config::new(&issuer, AUDIENCE) };
+    let token = TestRegion::new(&Config::new(&issuer, AUDIENCE), 7).unwrap().token("");
+    // Each attempt is the first request of a verifier. On a machine that pauses, one may fail.
+    let mut answers = Vec::new();
+    while answers.last() != Some(&Some(Reason::StandInServes)) {
+        assert!(answers.len() < 10, "{answers:?}");
+        answers.push(current_refusal(&Verifier::new(&config).unwrap(), &token).await);
+    }
 }

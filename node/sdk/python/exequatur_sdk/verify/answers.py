@@ -28,6 +28,7 @@ _REFUSALS = {
     "scope": (403, "insufficient_scope", "the token lacks a scope"),
     "revoked": (401, "invalid_token", "the token is revoked"),
     "home_serves": (401, "invalid_token", "the token is from a stand-in, but the home region serves"),
+    "stand_in_serves": (401, "invalid_token", "the home region is out of service: get a token from its stand-in"),
     "unknown": (503, None, "revocations are not known up to now"),
     "unavailable": (503, None, "the issuer's keys or its status list are not available"),
 }
@@ -48,8 +49,13 @@ class Refusal(Exception):
         scopes: tuple[str, ...] = (),
         since: int | None = None,
         due: Any = None,
+        issuer: Any = None,
     ):
         self.reason, self.since, self.due = reason, since, due
+        # The token's issuer, if only the lack of its documents prevents an answer.
+        self.issuer = issuer
+        # Documents that should be fetched while the request waits for `due`, or for later requests.
+        self.background: tuple[Any, ...] = ()
         self.status, self.error, description = _REFUSALS[reason]
         self.description = description.format(detail)
         self.scheme = "Bearer"

@@ -101,6 +101,7 @@ class Issuer:
             self.publisher, separator, self.home = issuer.rpartition("/for/")
             if not separator:
                 raise ValueError(f"`{issuer}` is not the issuer of a stand-in: it has no `/for/`")
+        self.in_service = InServiceAnswers()
         self.keys: dict[str, PublishedKey] = {}
         # Only these verify lists, so that whoever has stolen a key for tokens cannot undo revocations.
         self.list_keys: dict[str, PublishedKey] = {}
@@ -184,8 +185,8 @@ class Issuer:
         return marks is not None and marks[0][index // 8] >> index % 8 & 1 == 1
 
 
-class HomeStatus:
-    """What the home region has answered at `/in-service`. It decides whether a stand-in's tokens are accepted."""
+class InServiceAnswers:
+    """What an issuer has answered at `/in-service`. The home region's answers admit the tokens of stand-ins."""
 
     # An answer is used for this long.
     ANSWER_SECONDS = 2
@@ -197,15 +198,23 @@ class HomeStatus:
     def __init__(self):
         self._answered: int | None = None
         self._away: int | None = None
+        self.last: bool | None = None
 
     def take_answer(self, is_in_service: bool, now: int) -> None:
         if not is_in_service:
             self._away = now
+        self.last = is_in_service
         self._answered = now
 
     def is_old(self, now: int) -> bool:
         """Returns whether the region should be asked again."""
         return self._answered is None or abs(now - self._answered) >= self.ANSWER_SECONDS
+
+    def recent(self, began: int, now: int) -> bool | None:
+        """Returns the last answer, unless it was already old when a request began."""
+        if self._answered is None or not began - self.ANSWER_SECONDS < self._answered < now + self.ANSWER_SECONDS:
+            return None
+        return self.last
 
     def admits(self, begins: int, now: int) -> bool:
         """Returns whether the region was out of service when a token began, and that is not long ago."""

@@ -11,7 +11,7 @@ from urllib.parse import quote, unquote_to_bytes, urlsplit
 
 from .._jose import hash_sha256
 from .answers import Access, Refusal
-from .documents import LIST_SIZE, HomeStatus, Issuer, PublishedKey
+from .documents import LIST_SIZE, Issuer, PublishedKey
 from .proof import CLOCKS_APART_SECONDS, PROOFS_KEPT, Proof, UsedProofs, check_proof
 from .signed import Jws, is_index, modern, seconds, string
 
@@ -39,6 +39,14 @@ class Due(NamedTuple):
 
     issuer: Issuer
     url: str | None = None
+
+    @classmethod
+    def in_service(cls, issuer: Issuer) -> Due:
+        return cls(issuer, f"{issuer.issuer}/in-service")
+
+    @property
+    def is_question(self) -> bool:
+        return self == self.in_service(self.issuer)
 
 
 class Token(NamedTuple):
@@ -81,8 +89,7 @@ class Service:
         proofs_kept: int = PROOFS_KEPT,
     ):
         self.issuers = {issuer: Issuer(issuer)} | {other: Issuer(other, True) for other in stand_ins}
-        self.home = HomeStatus()
-        self.in_service = Due(self.issuers[issuer], f"{issuer}/in-service")
+        self._home = self.issuers[issuer]
         self._audience, self._typ = audience, typ.lower()
         self._base_url = (base_url or "{0.scheme}://{0.netloc}".format(urlsplit(audience))).rstrip("/")
         self._max_staleness, self._accept_unknown = max_staleness, accept_unknown
@@ -124,7 +131,8 @@ class Service:
                 listed = Due(token.issuer, token.list)
                 needed = listed if listed in due else None
                 if answer == "revoked" or not self._accept_unknown or (needed and needed not in tried):
-                    raise Refusal(answer, since=since, due=needed)
+                    is_lacking = answer == "unknown" and not self._accept_unknown
+                    raise Refusal(answer, since=since, due=needed, issuer=token.issuer if is_lacking else None)
                 access = access._replace(since=since or 0)
             if proof is not None:
                 self._proofs.use(proof, now)
@@ -132,6 +140,36 @@ class Service:
             refused.scheme = scheme
             raise
         return access, due
+
+    def refer_to_stand_in(self, refused: Refusal, began: int, now: int, tried: Collection[Due] = ()) -> Refusal:
+        """Turns the 503 for a token of the home region into 401 if that is out of service and a stand-in serves.
+
+        Clients replace a token only after 401. The answers of `/in-service` count as of `began`, the arrival of the
+        request, because they would be too old after its wait for a silent region.
+        """
+        stand_ins = [issuer for issuer in self.issuers.values() if issuer is not self._home]
+        home = self._home.in_service
+        if refused.issuer is not self._home or not stand_ins or home.recent(began, now):
+            return refused
+        documents = [refused.due] if refused.due else []
+        # An evacuated region still publishes, so a request that has begun to fetch from it continues.
+        is_fetching = any(not due.is_question for due in tried)
+        if home.recent(began, now) is False and any(other.in_service.recent(began, now) for other in stand_ins):
+            scheme = refused.scheme
+            refused = Refusal("stand_in_serves")
+            refused.scheme = scheme
+            wanted = documents
+            may_wait = is_fetching
+        else:
+            unasked = [issuer for issuer in (self._home, *stand_ins) if issuer.in_service.recent(began, now) is None]
+            questions = [Due.in_service(issuer) for issuer in unasked]
+            was_lost = home.last is False and any(other.in_service.last for other in stand_ins)
+            wanted = questions + documents if was_lost and not is_fetching else documents + questions
+            may_wait = True
+        wanted = [due for due in wanted if due not in tried]
+        refused.due = wanted.pop(0) if wanted and may_wait else None
+        refused.background = tuple(wanted)
+        return refused
 
     def _keep(self, digest: bytes, token: Token) -> None:
         with self._lock:
@@ -155,7 +193,9 @@ class Service:
             raise Refusal("issuer")
         key = issuer.keys.get(signed.parameter("kid"))
         if key is None:
-            raise Refusal("key_unknown" if issuer.has_current_keys(now) else "unavailable", due=Due(issuer))
+            if issuer.has_current_keys(now):
+                raise Refusal("key_unknown", due=Due(issuer))
+            raise Refusal("unavailable", due=Due(issuer), issuer=issuer)
         if modern(signed.parameter("alg")) != key.algorithm or not signed.is_signed_with(key.key):
             raise Refusal("signature")
         audience = claims.get("aud")
@@ -202,13 +242,13 @@ class Service:
         due: tuple[Due, ...] = ()
         if issuer.has_old_keys(now):
             if not issuer.has_current_keys(now):
-                raise Refusal("unavailable", due=Due(issuer))
+                raise Refusal("unavailable", due=Due(issuer), issuer=issuer)
             due = (Due(issuer),)
         if issuer.home is not None:
             due += self._check_stand_in(begins, now)
         known = issuer.lists.get(uri)
         if known is None or known.expires <= now:
-            raise Refusal("unavailable", due=Due(issuer, uri))
+            raise Refusal("unavailable", due=Due(issuer, uri), issuer=issuer)
         status = known.status(index)
         if status is None:
             raise Refusal("malformed")
@@ -227,10 +267,11 @@ class Service:
 
     def _check_stand_in(self, begins: int, now: int) -> tuple[Due, ...]:
         """Refuses the token of a stand-in unless the home region was found out of service."""
-        is_old = self.home.is_old(now)
-        if self.home.admits(begins, now):
-            return (self.in_service,) if is_old else ()
-        raise Refusal("unavailable", due=self.in_service) if is_old else Refusal("home_serves")
+        question = Due.in_service(self._home)
+        is_old = self._home.in_service.is_old(now)
+        if self._home.in_service.admits(begins, now):
+            return (question,) if is_old else ()
+        raise Refusal("unavailable", due=question) if is_old else Refusal("home_serves")
 
 
 def _path(request: Any) -> str:

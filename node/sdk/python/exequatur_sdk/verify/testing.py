@@ -107,6 +107,10 @@ class TestRegion:
             raise OSError(f"{url} does not exist")
         return json.dumps(documents[url]).encode()
 
+    def is_in_service(self, url: str) -> bool:
+        """Returns True for this region, and False for its stand-ins."""
+        return url == f"{self.issuer}/in-service"
+
     def events(self, url: str, client: str, secret: str, last_id: str | None) -> Iterator[Event]:
         """Returns no events: `revoke` reaches the verifiers directly."""
         return iter(())

@@ -119,13 +119,18 @@ class Verifier:
             self._follow_feed(*self._feed)
         tried: list[Due] = []
         deadline = 0.0
+        began = int(time.time())
         while True:
+            now = int(time.time())
             try:
-                return decide(int(time.time()), tried)
-            except Refusal as refused:
-                if refused.due is None or refused.due in tried:
-                    raise
-                tried.append(refused.due)
+                return decide(now, tried)
+            except Refusal as first:
+                refused = self._service.refer_to_stand_in(first, began, now, tried)
+            for document in refused.background:
+                self._renewal(document)
+            if refused.due is None or refused.due in tried:
+                raise refused
+            tried.append(refused.due)
             deadline = deadline or time.monotonic() + WAIT_SECONDS
             self._renewal(tried[-1]).done.wait(deadline - time.monotonic())
 
@@ -145,9 +150,9 @@ class Verifier:
             if due.url is None:
                 self._fetch_keys(due.issuer)
                 pause = KEYS_PAUSE_SECONDS
-            elif due == self._service.in_service:
+            elif due.is_question:
                 is_in_service = self._http.is_in_service(due.url)
-                self._service.home.take_answer(is_in_service, int(time.time()))
+                due.issuer.in_service.take_answer(is_in_service, int(time.time()))
                 pause = 0
             else:
                 self._fetch_list(due.issuer, due.url)

@@ -2,6 +2,7 @@
 
 import base64
 import json
+import threading
 import time
 import unittest
 from unittest import mock
@@ -82,6 +83,52 @@ class Connections(unittest.TestCase):
             home.answers["/in-service"] = status, {}, b""
             self.assertEqual(answer(home.url), expected, status)
         self.assertEqual(answer("http://127.0.0.1:1"), "eu")
+
+    def lose_home(self):
+        """Returns a region, its stand-in that serves, and a function that verifies a token of the region."""
+        for name in "verifier.WAIT_SECONDS", "http.IN_SERVICE_TIMEOUT_SECONDS", "http.TIMEOUT_SECONDS":
+            self.enterContext(mock.patch(f"exequatur_sdk.verify.{name}", 600))
+        self.enterContext(mock.patch("exequatur_sdk.verify.verifier._log"))
+        home, other = Server(self), Server(self)
+        home.answers["/in-service"] = 503, {}, b""
+        other.answers["/for/eu/in-service"] = 204, {}, b""
+
+        def answer(verifying=None):
+            verifying = verifying or Verifier(home.url, home.region.audience, stand_ins=[f"{other.url}/for/eu"])
+            try:
+                return verifying.verify(Request("GET", "/", {"Authorization": f"Bearer {home.region.token()}"})).subject
+            except Refusal as refused:
+                return refused.reason
+
+        return home, other, answer
+
+    def test_a_token_of_a_lost_region_gets_401_if_its_stand_in_serves(self):
+        home, other, answer = self.lose_home()
+        self.assertEqual(answer(), "alice", "an evacuated region still publishes")
+        home.answers[METADATA] = 502, {}, b""
+        for status, expected in {204: "stand_in_serves", 503: "unavailable", 404: "unavailable"}.items():
+            other.answers["/for/eu/in-service"] = status, {}, b""
+            self.assertEqual(answer(), expected, status)
+        home.asked.clear()
+        self.assertEqual(answer(Verifier(home.url, home.region.audience)), "unavailable")
+        self.assertEqual([path for path, _ in home.asked], [METADATA])
+
+    def test_requests_do_not_wait_for_a_silent_region_while_its_stand_in_serves(self):
+        home, other, answer = self.lose_home()
+        clock = self.enterContext(mock.patch("time.time", return_value=1_782_000_000))
+        http, ended = Http(), threading.Event()
+        self.addCleanup(ended.set)
+        verifying = Verifier(home.url, home.region.audience, stand_ins=[f"{other.url}/for/eu"], http=http)
+        http.get = lambda *_: ended.wait()
+        with mock.patch("exequatur_sdk.verify.verifier.WAIT_SECONDS", 0.01):
+            wait_until(lambda: answer(verifying) == "stand_in_serves")
+        for seconds, questions in (1, 0), (1, 1):
+            other.asked.clear()
+            clock.return_value += seconds
+            answers = []
+            threading.Thread(target=lambda into=answers: into.append(answer(verifying)), daemon=True).start()
+            wait_until(answers.__len__)
+            self.assertEqual((answers, len(other.asked)), (["stand_in_serves"], questions))
 
     def test_only_a_node_without_a_set_for_lists_has_its_lists_verified_with_the_keys_of_tokens(self):
         self.enterContext(mock.patch("exequatur_sdk.verify.verifier.WAIT_SECONDS", 60))

@@ -31,8 +31,9 @@ def answer(service, step, now):
         certificate = base64.b64decode(given["certificate"]) if "certificate" in given else None
         request = Request(given["method"], given["path"], headers, certificate)
         access, due = service.verify(request, tuple(step.get("scopes", ())), now)
-    except Refusal as refused:
-        made = {"answer": refused.reason, "since": refused.since, "due": named(refused.due)}
+    except Refusal as first:
+        refused = service.refer_to_stand_in(first, step.get("began", now), now)
+        made = {"answer": refused.reason, "since": refused.since, "due": named(refused.due, *refused.background)}
         return made if "claims" in step else made | {"status": refused.status, "headers": refused.headers}
     return {
         "answer": "valid",
@@ -69,7 +70,7 @@ def check(case):
             with contextlib.suppress(ValueError):
                 take(issuer, step, now)
         elif "in_service" in step:
-            service.home.take_answer(step["in_service"], now)
+            issuer.in_service.take_answer(step["in_service"], now)
         elif "event" in step:
             issuer.take_event(step["event"], step["data"], now)
         else:

@@ -63,6 +63,7 @@ impl Region {
         let routes = Router::new()
             .route("/revocations", get(revocations))
             .route("/in-service", get(in_service))
+            .route("/for/eu/in-service", get(in_service))
             .fallback(document)
             .with_state(Arc::clone(&state));
         let mut server = JoinSet::new();
@@ -86,7 +87,7 @@ impl Region {
         self.state.answers.lock().unwrap().insert(path, answer);
     }
 
-    /// Sets the status of `/in-service`.
+    /// Sets the status of `/in-service`, also for the issuer that stands in for `eu`.
     pub(crate) fn answer_in_service(&self, status: u16) {
         self.state.in_service.store(status, Ordering::SeqCst);
     }

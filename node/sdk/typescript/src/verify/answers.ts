@@ -1,5 +1,6 @@
 // The answers to a request: who the caller is, or why it is refused, with the HTTP answer.
 
+import type { Issuer } from './documents.js';
 import type { Due } from './service.js';
 
 const RETRY_AFTER_SECONDS = 5;
@@ -25,6 +26,7 @@ const REFUSALS = {
   scope: [403, 'insufficient_scope', 'the token lacks a scope'],
   revoked: [401, 'invalid_token', 'the token is revoked'],
   home_serves: [401, 'invalid_token', 'the token is from a stand-in, but the home region serves'],
+  stand_in_serves: [401, 'invalid_token', 'the home region is out of service: get a token from its stand-in'],
   unknown: [503, '', 'revocations are not known up to now'],
   unavailable: [503, '', "the issuer's keys or its status list are not available"],
 } as const;
@@ -40,7 +42,11 @@ export class Refusal extends Error {
   /** For `unknown`: the time since which revocations are not known, in seconds since 1970. */
   readonly since?: number | undefined;
   /** @internal A document that could change the answer. */
-  readonly due?: Due | undefined;
+  due?: Due | undefined;
+  /** @internal Documents that should be fetched while the request waits for `due`, or for later requests. */
+  background: readonly Due[] = [];
+  /** @internal The token's issuer, if only the lack of its documents prevents an answer. */
+  readonly issuer?: Issuer | undefined;
   /** @internal */
   scheme: 'Bearer' | 'DPoP' = 'Bearer';
   readonly #error: string;
@@ -48,7 +54,13 @@ export class Refusal extends Error {
 
   constructor(
     reason: Reason,
-    more: { detail?: string; scopes?: readonly string[]; since?: number | undefined; due?: Due | undefined } = {},
+    more: {
+      detail?: string;
+      scopes?: readonly string[];
+      since?: number | undefined;
+      due?: Due | undefined;
+      issuer?: Issuer | undefined;
+    } = {},
   ) {
     const [status, error, description] = REFUSALS[reason];
     super(description + (more.detail ?? ''));
@@ -56,6 +68,7 @@ export class Refusal extends Error {
     this.status = status;
     this.since = more.since;
     this.due = more.due;
+    this.issuer = more.issuer;
     this.#error = error;
     this.#scopes = more.scopes ?? [];
   }

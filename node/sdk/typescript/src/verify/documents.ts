@@ -106,6 +106,7 @@ function unpack(lst: string): Uint8Array {
 
 /** What an issuer has published, as far as it is known. */
 export class Issuer {
+  readonly inService = new InServiceAnswers();
   readonly issuer: string;
   readonly publisher: string;
   readonly home?: string | undefined;
@@ -206,14 +207,21 @@ export class Issuer {
   }
 }
 
-/** What the home region has answered at `/in-service`. It decides whether a stand-in's tokens are accepted. */
-export class HomeStatus {
+/** What an issuer has answered at `/in-service`. The home region's answers admit the tokens of stand-ins. */
+export class InServiceAnswers {
   #answered = -Infinity;
   #away = -Infinity;
+  last: boolean | undefined;
 
   takeAnswer(isInService: boolean, now: number): void {
     if (!isInService) this.#away = now;
+    this.last = isInService;
     this.#answered = now;
+  }
+
+  /** Returns the last answer, unless it was already old when a request began. */
+  recent(began: number, now: number): boolean | undefined {
+    return began - ANSWER_SECONDS < this.#answered && this.#answered < now + ANSWER_SECONDS ? this.last : undefined;
   }
 
   /** Returns whether the region should be asked again. */

@@ -3,7 +3,7 @@
 import { hash } from 'node:crypto';
 import { type Claims, isObject } from '../claims.js';
 import { Access, Refusal } from './answers.js';
-import { HomeStatus, Issuer, LIST_SIZE, type PublishedKey } from './documents.js';
+import { Issuer, LIST_SIZE, type PublishedKey } from './documents.js';
 import { CLOCKS_APART_SECONDS, PROOFS_KEPT, type Proof, UsedProofs, checkProof } from './proof.js';
 import { Jws, isIndex, seconds, string } from './signed.js';
 
@@ -55,6 +55,15 @@ export interface Due {
   url?: string;
 }
 
+function question(issuer: Issuer): Due {
+  return { issuer, url: `${issuer.issuer}/in-service` };
+}
+
+/** Returns whether a document is the answer of `/in-service`. */
+export function isQuestion({ issuer, url }: Due): boolean {
+  return url === question(issuer).url;
+}
+
 /** Returns whether a document is one of these. */
 export function isAmong(due: Due, others: readonly Due[]): boolean {
   return others.some(({ issuer, url }) => issuer === due.issuer && url === due.url);
@@ -81,8 +90,7 @@ interface Token {
 /** What a service accepts, and what it knows of its issuers. */
 export class Service {
   readonly issuers = new Map<string, Issuer>();
-  readonly home = new HomeStatus();
-  readonly inService: Due;
+  readonly #home: Issuer;
   readonly #audience: string;
   readonly #baseUrl: string;
   readonly #typ: string;
@@ -91,8 +99,8 @@ export class Service {
   readonly #proofs: UsedProofs;
 
   constructor(issuer: string, audience: string, options: Options = {}, proofsKept = PROOFS_KEPT) {
-    this.inService = { issuer: new Issuer(issuer), url: `${issuer}/in-service` };
-    this.issuers.set(issuer, this.inService.issuer);
+    this.#home = new Issuer(issuer);
+    this.issuers.set(issuer, this.#home);
     for (const other of options.standIns ?? []) this.issuers.set(other, new Issuer(other, true));
     this.#audience = audience;
     this.#baseUrl = (options.baseUrl ?? (URL.canParse(audience) ? new URL(audience).origin : '')).replace(/\/$/, '');
@@ -148,11 +156,42 @@ export class Service {
     if (answer !== 'valid') {
       const needed = due.find(({ url }) => url === token.list);
       const isAccepted = answer === 'unknown' && this.#options.acceptUnknown && (!needed || isAmong(needed, tried));
-      if (!isAccepted) throw new Refusal(answer, { since, due: needed });
+      const issuer = answer === 'unknown' && !this.#options.acceptUnknown ? token.issuer : undefined;
+      if (!isAccepted) throw new Refusal(answer, { since, due: needed, issuer });
       access = access.withSince(since ?? 0);
     }
     if (proof) this.#proofs.use(proof, now);
     return [access, due];
+  }
+
+  /**
+   * Turns the 503 for a token of the home region into 401 if that is out of service and a stand-in serves.
+   *
+   * Clients replace a token only after 401. The answers of `/in-service` count as of `began`, the arrival of the
+   * request, because they would be too old after its wait for a silent region.
+   */
+  referToStandIn(refused: Refusal, began: number, now: number, tried: readonly Due[] = []): Refusal {
+    const home = this.#home;
+    const standIns = [...this.issuers.values()].filter((issuer) => issuer !== home);
+    const recent = (issuer: Issuer) => issuer.inService.recent(began, now);
+    if (refused.issuer !== home || standIns.length === 0 || recent(home)) return refused;
+    const isUntried = (due: Due) => !isAmong(due, tried);
+    const documents = (refused.due ? [refused.due] : []).filter(isUntried);
+    // An evacuated region still publishes, so a request that has begun to fetch from it continues.
+    const isFetching = !tried.every(isQuestion);
+    if (recent(home) === false && standIns.some(recent)) {
+      const referred = new Refusal('stand_in_serves', { due: isFetching ? documents.shift() : undefined });
+      referred.scheme = refused.scheme;
+      referred.background = documents;
+      return referred;
+    }
+    const unasked = [home, ...standIns].filter((issuer) => recent(issuer) === undefined);
+    const questions = unasked.map(question).filter(isUntried);
+    const wasLost = home.inService.last === false && standIns.some((other) => other.inService.last);
+    const wanted = wasLost && !isFetching ? [...questions, ...documents] : [...documents, ...questions];
+    refused.due = wanted.shift();
+    refused.background = wanted;
+    return refused;
   }
 
   /** Checks what depends neither on the request nor on the times of the token. */
@@ -164,7 +203,8 @@ export class Service {
     const issuer = this.issuers.get(iss);
     if (!issuer || exq_home !== issuer.home) throw new Refusal('issuer');
     const key = issuer.keys.get(signed.parameter('kid'));
-    if (!key) throw new Refusal(issuer.hasCurrentKeys(now) ? 'key_unknown' : 'unavailable', { due: { issuer } });
+    if (!key && issuer.hasCurrentKeys(now)) throw new Refusal('key_unknown', { due: { issuer } });
+    if (!key) throw new Refusal('unavailable', { due: { issuer }, issuer });
     if (signed.algorithm !== key.algorithm || !(await signed.isSignedWith(key.key))) throw new Refusal('signature');
     if (aud !== this.#audience && !(Array.isArray(aud) && aud.includes(this.#audience))) throw new Refusal('audience');
     return orMalformed(() => readToken(signed, issuer, key));
@@ -208,11 +248,11 @@ export class Service {
   /** Checks what depends on the age of documents. */
   #status(issuer: Issuer, begins: number, uri: string, index: number, now: number): [Status, Due[]] {
     if (issuer.hasReported(uri, index)) return [{ answer: 'revoked' }, []];
-    if (!issuer.hasCurrentKeys(now)) throw new Refusal('unavailable', { due: { issuer } });
+    if (!issuer.hasCurrentKeys(now)) throw new Refusal('unavailable', { due: { issuer }, issuer });
     const due: Due[] = issuer.hasOldKeys(now) ? [{ issuer }] : [];
     if (issuer.home !== undefined) due.push(...this.#checkStandIn(begins, now));
     const known = issuer.lists.get(uri);
-    if (!known || known.expires <= now) throw new Refusal('unavailable', { due: { issuer, url: uri } });
+    if (!known || known.expires <= now) throw new Refusal('unavailable', { due: { issuer, url: uri }, issuer });
     const status = known.status(index);
     if (status === undefined) throw new Refusal('malformed');
     const dated = known.asOf === undefined ? (issuer.dated.get(uri) ?? known) : known;
@@ -229,9 +269,9 @@ export class Service {
 
   /** Refuses the token of a stand-in unless the home region was found out of service. */
   #checkStandIn(begins: number, now: number): Due[] {
-    const isOld = this.home.isOld(now);
-    if (this.home.admits(begins, now)) return isOld ? [this.inService] : [];
-    throw isOld ? new Refusal('unavailable', { due: this.inService }) : new Refusal('home_serves');
+    const isOld = this.#home.inService.isOld(now);
+    if (this.#home.inService.admits(begins, now)) return isOld ? [question(this.#home)] : [];
+    throw isOld ? new Refusal('unavailable', { due: question(this.#home) }) : new Refusal('home_serves');
   }
 }
 

@@ -105,6 +105,7 @@ export class TestRegion {
   readonly fetch = async (input: string | URL | Request): Promise<Response> => {
     const url = input instanceof Request ? input.url : String(input);
     if (url === this.#list) return new Response(this.#statusList());
+    if (url === `${this.issuer}/in-service`) return new Response(null, { status: 204 });
     const documents: Record<string, Claims> = {
       [`${this.issuer}/.well-known/openid-configuration`]: {
         issuer: this.issuer,

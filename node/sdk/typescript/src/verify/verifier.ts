@@ -5,7 +5,7 @@ import { type Fetch, requireSecure } from '../http.js';
 import { type Access, Refusal } from './answers.js';
 import { type Issuer, KeyUnknown, LIST_BYTES_MAX } from './documents.js';
 import { type Credentials, NotFound, events, get, isInService } from './http.js';
-import { type Due, type Options, type Request, Service, type Status, isAmong } from './service.js';
+import { type Due, type Options, type Request, Service, type Status, isAmong, isQuestion } from './service.js';
 
 // However many tokens name an unknown key, the keys are fetched once in this time.
 const KEYS_PAUSE_MS = 10_000;
@@ -94,13 +94,16 @@ export class Verifier {
     if (this.#feed && !this.#isFollowing) void this.#follow(this.#feed);
     const tried: Due[] = [];
     let deadline = 0;
+    const began = now();
     for (;;) {
       try {
         return await decide(now(), tried);
       } catch (error) {
-        const due = error instanceof Refusal ? error.due : undefined;
-        if (!due || isAmong(due, tried)) throw error;
-        tried.push(due);
+        if (!(error instanceof Refusal)) throw error;
+        const refused = this.#service.referToStandIn(error, began, now(), tried);
+        for (const document of refused.background) this.#renew(document);
+        if (!refused.due || isAmong(refused.due, tried)) throw refused;
+        tried.push(refused.due);
       }
       deadline ||= performance.now() + WAIT_MS;
       await within(deadline - performance.now(), this.#renew(tried.at(-1)!).done);
@@ -130,8 +133,8 @@ export class Verifier {
 
   async #fetchDue({ issuer, url }: Due): Promise<void> {
     if (url === undefined) return this.#fetchKeys(issuer);
-    if (url !== this.#service.inService.url) return this.#fetchList(issuer, url);
-    this.#service.home.takeAnswer(await isInService(this.#fetch, url), now());
+    if (!isQuestion({ issuer, url })) return this.#fetchList(issuer, url);
+    issuer.inService.takeAnswer(await isInService(this.#fetch, url), now());
   }
 
   /** Fetches the keys for tokens and those for lists. */

@@ -49,14 +49,15 @@ async function answer(service, step, now) {
     };
   } catch (error) {
     if (!(error instanceof Refusal)) throw error;
-    const { reason, since, due, status, headers } = error;
-    return { answer: reason, since, due: named(due), ...(step.claims ? {} : { status, headers }) };
+    const { reason, since, due, background, status, headers } = service.referToStandIn(error, step.began ?? now, now);
+    const wanted = named(due ? [due, ...background] : background);
+    return { answer: reason, since, due: wanted, ...(step.claims ? {} : { status, headers }) };
   }
 }
 
 async function take(service, step, now) {
   const issuer = service.issuers.get(step.issuer ?? vectors.config.issuer);
-  if ('in_service' in step) return service.home.takeAnswer(step.in_service, now);
+  if ('in_service' in step) return issuer.inService.takeAnswer(step.in_service, now);
   if (step.event) return issuer.takeEvent(step.event, step.data, now);
   // The next request shows whether a document is used.
   if (step.keys) return issuer.takeKeys(vectors.keys[step.keys], vectors.keys[step.list_keys], now).catch(() => {});

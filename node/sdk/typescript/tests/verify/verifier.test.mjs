@@ -115,6 +115,45 @@ test("the home region's answer decides about a stand-in's token", async () => {
   }
 });
 
+/** A region that is out of service, and its stand-in. `publish` answers the requests for the region's documents. */
+function outage(publish, status = 204) {
+  const region = new TestRegion();
+  const standIn = 'https://us.test/for/eu';
+  const questions = [];
+  const fetch = async (url) => {
+    if (!url.endsWith('/in-service')) return publish(region, url);
+    questions.push(url);
+    return new Response(null, { status: url.startsWith(standIn) ? status : 503 });
+  };
+  const verifier = (standIns = [standIn]) => region.verifier({ standIns, fetch, onFailure: () => {} });
+  return { token: region.token(), questions, verifier };
+}
+
+test('a token of a lost region gets 401 if its stand-in serves', async () => {
+  const evacuated = outage((region, url) => region.fetch(url));
+  await evacuated.verifier().verify(bearer(evacuated.token));
+  for (const [status, reason] of Object.entries({ 204: 'stand_in_serves', 503: 'unavailable', 404: 'unavailable' })) {
+    const { token, questions, verifier } = outage(() => new Response(null, { status: 502 }), Number(status));
+    await refuses(verifier([]), token, 'unavailable');
+    assert.deepEqual(questions, []);
+    await refuses(verifier(), token, reason);
+  }
+});
+
+test('requests do not wait for a silent region while its stand-in serves', { timeout: 60_000 }, async (context) => {
+  context.mock.timers.enable({ apis: ['setTimeout', 'Date'], now: 1_782_000_000_000 });
+  const { token, questions, verifier } = outage(() => new Promise(() => {}));
+  const verifying = verifier();
+  const first = refuses(verifying, token, 'stand_in_serves');
+  while (questions.length < 2) await new Promise(setImmediate);
+  await new Promise(setImmediate);
+  // The wait ends, and the answers are too old for any other request.
+  context.mock.timers.tick(2_000);
+  await first;
+  for (let request = 0; request < 2; request += 1) await refuses(verifying, token, 'stand_in_serves');
+  assert.equal(questions.length, 4);
+});
+
 test('a URL that a server has joined from `Host` does not choose the path of a proof', async () => {
   const vectors = JSON.parse(readFileSync(new URL('../../../vectors/verify.json', import.meta.url)));
   const { steps } = vectors.cases.find(({ name }) => name === "a proof of the token's key");

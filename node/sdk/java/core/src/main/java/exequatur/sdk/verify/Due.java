@@ -16,7 +16,7 @@ record Due(Kind kind, Issuer issuer, String url) {
     return new Due(Kind.LIST, issuer, uri);
   }
 
-  static Due inService(Issuer home) {
-    return new Due(Kind.IN_SERVICE, home, home.url + "/in-service");
+  static Due inService(Issuer issuer) {
+    return new Due(Kind.IN_SERVICE, issuer, issuer.url + "/in-service");
   }
 }

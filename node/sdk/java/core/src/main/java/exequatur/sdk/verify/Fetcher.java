@@ -119,7 +119,7 @@ final class Fetcher implements AutoCloseable {
       switch (due.kind()) {
         case KEYS -> fetchKeys(due.issuer());
         case LIST -> fetchList(due.issuer(), due.url());
-        case IN_SERVICE -> service.takeHomeAnswer(transport.isInService(due.url()), now());
+        case IN_SERVICE -> due.issuer().takeAnswer(transport.isInService(due.url()), now());
       }
       pause = due.kind() == Due.Kind.KEYS ? KEYS_PAUSE : Duration.ZERO;
     } catch (InterruptedException e) {

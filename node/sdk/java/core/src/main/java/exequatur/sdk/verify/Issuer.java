@@ -4,6 +4,7 @@ import exequatur.sdk.internal.Json;
 import java.util.BitSet;
 import java.util.HashMap;
 import java.util.Map;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.regex.Pattern;
 
 /**
@@ -27,6 +28,8 @@ final class Issuer {
   final String home;
 
   private final String publisher;
+  private final AtomicReference<InServiceAnswers> inService =
+      new AtomicReference<>(InServiceAnswers.NOT_ASKED);
   private volatile Keys keys = new Keys(Map.of(), Map.of(), 0);
   private volatile Revocations revocations = new Revocations(Map.of(), Map.of(), Map.of(), 0, 0);
 
@@ -121,6 +124,14 @@ final class Issuer {
     }
     return new Issuer(
         url, url.substring(0, separator), url.substring(separator + STAND_IN_SEPARATOR.length()));
+  }
+
+  InServiceAnswers inService() {
+    return inService.get();
+  }
+
+  void takeAnswer(boolean isInService, long now) {
+    inService.updateAndGet(answers -> answers.after(isInService, now));
   }
 
   Keys keys() {

@@ -40,6 +40,8 @@ public enum Reason {
   REVOKED("the token is revoked"),
   /** The token is from a stand-in, although the home region serves. */
   HOME_SERVES("the token is from a stand-in, but the home region serves"),
+  /** The token cannot be verified because the home region is lost, and a stand-in serves. */
+  STAND_IN_SERVES("the home region is out of service: get a token from its stand-in"),
   /** The token was not revoked until a certain time, which is too long ago. */
   UNKNOWN(503, null, "revocations are not known up to now"),
   /** The decision needs a document that could not be fetched. */

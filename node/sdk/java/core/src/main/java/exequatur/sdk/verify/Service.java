@@ -8,14 +8,12 @@ import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayList;
 import java.util.Collection;
-import java.util.HashMap;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
-import java.util.concurrent.atomic.AtomicReference;
 
 /**
  * Decides about requests to one service. Nothing here reads a clock or a socket. Times are seconds
@@ -30,15 +28,13 @@ final class Service {
   private final String type;
   private final String baseUrl;
   private final Duration maxStaleness;
-  final boolean acceptsUnknown;
+  private final boolean acceptsUnknown;
   private final int tokensKept;
 
   /** Verified tokens by their hashes, the oldest first. */
   private final Map<String, Token> tokens = new LinkedHashMap<>();
 
   private final UsedProofs proofs;
-  private final AtomicReference<HomeStatus> homeStatus =
-      new AtomicReference<>(HomeStatus.NOT_ASKED);
 
   /** Null while they are to be discovered, and the home region's metadata has never been read. */
   private volatile Map<String, Issuer> standIns;
@@ -86,7 +82,7 @@ final class Service {
    */
   synchronized boolean takeStandIns(List<String> urls) {
     Map<String, Issuer> previous = standIns;
-    Map<String, Issuer> next = new HashMap<>();
+    Map<String, Issuer> next = new LinkedHashMap<>();
     for (String url : urls) {
       next.put(
           url,
@@ -94,10 +90,6 @@ final class Service {
     }
     standIns = next;
     return !next.equals(previous);
-  }
-
-  void takeHomeAnswer(boolean isInService, long now) {
-    homeStatus.updateAndGet(status -> status.after(isInService, now));
   }
 
   /**
@@ -130,12 +122,16 @@ final class Service {
         refusal.scope = String.join(" ", scopes);
         throw refusal;
       }
-      Decision<Access> decision = checkStatus(token, now, tried);
+      Decision<Status> status = checkStatus(token.entry, now, tried);
       // Last, because a request that waits for a document is decided again.
       if (proof.isPresent()) {
         proofs.use(proof.get(), now);
       }
-      return decision;
+      Access access =
+          status.answer.answer() == Status.Answer.VALID
+              ? token.access
+              : new Access(token.access, status.answer.since().orElse(Instant.EPOCH));
+      return new Decision<>(access, status.due);
     } catch (RefusalException refusal) {
       refusal.hasProofScheme = hasProofScheme;
       throw refusal;
@@ -144,16 +140,75 @@ final class Service {
 
   /** Returns the status of a token that another library has verified. */
   Decision<Status> status(Map<String, ?> claims, long now) throws RefusalException {
+    return statusOf(entryOf(claims, now), now);
+  }
+
+  /** Does what {@link #status} does, and refuses a token as {@link #verify} would. */
+  Decision<Status> requireValid(Map<String, ?> claims, long now, Collection<Due> tried)
+      throws RefusalException {
+    return checkStatus(entryOf(claims, now), now, tried);
+  }
+
+  /**
+   * Turns the 503 for a token of the home region into 401 if that is out of service and a stand-in
+   * serves, because clients replace a token only after 401.
+   *
+   * @param began the arrival of the request. The answers of {@code /in-service} count as of then,
+   *     because they would be too old after its wait for a silent region.
+   */
+  RefusalException referToStandIn(
+      RefusalException refusal, long began, long now, Collection<Due> tried) {
+    Map<String, Issuer> others = standIns;
+    InServiceAnswers ofHome = home.inService();
+    boolean isHomeRecent = ofHome.isRecent(began, now);
+    if (!home.equals(refusal.issuer)
+        || others == null
+        || others.isEmpty()
+        || (isHomeRecent && ofHome.serves())) {
+      return refusal;
+    }
+    List<Due> wanted = new ArrayList<>();
+    if (!isHomeRecent) {
+      wanted.add(Due.inService(home));
+    }
+    boolean wasLost = false;
+    boolean isLost = false;
+    for (Issuer standIn : others.values()) {
+      InServiceAnswers answers = standIn.inService();
+      boolean isRecent = answers.isRecent(began, now);
+      if (!isRecent) {
+        wanted.add(Due.inService(standIn));
+      }
+      if (ofHome.isAway() && answers.serves()) {
+        wasLost = true;
+        isLost |= isHomeRecent && isRecent;
+      }
+    }
+    // An evacuated region still publishes, so a request that has begun to fetch from it continues.
+    boolean isFetching = tried.stream().anyMatch(due -> due.kind() != Due.Kind.IN_SERVICE);
+    RefusalException answer = refusal;
+    if (isLost) {
+      answer = new RefusalException(Reason.STAND_IN_SERVES);
+      answer.hasProofScheme = refusal.hasProofScheme;
+      wanted.clear();
+    }
+    if (refusal.due != null) {
+      wanted.add(wasLost && !isFetching ? wanted.size() : 0, refusal.due);
+    }
+    wanted.removeAll(tried);
+    answer.due = !wanted.isEmpty() && (!isLost || isFetching) ? wanted.remove(0) : null;
+    answer.background = wanted;
+    return answer;
+  }
+
+  private Entry entryOf(Map<String, ?> claims, long now) throws RefusalException {
     Issuer issuer = requireIssuer(claims, now);
-    Entry entry;
     try {
-      entry =
-          entry(
-              claims, issuer, claims.containsKey("iat") ? Claims.seconds(claims.get("iat")) : now);
+      return entry(
+          claims, issuer, claims.containsKey("iat") ? Claims.seconds(claims.get("iat")) : now);
     } catch (IllegalArgumentException e) {
       throw new RefusalException(Reason.MALFORMED);
     }
-    return statusOf(entry, now);
   }
 
   private Token recallOrRead(String text, String hash, long now) throws RefusalException {
@@ -202,8 +257,9 @@ final class Service {
       Issuer.Keys keys = issuer.keys();
       PublishedKey key = keys.ofTokens().get(signed.keyId());
       if (key == null) {
-        throw new RefusalException(
-            keys.areCurrent(now) ? Reason.KEY_UNKNOWN : Reason.UNAVAILABLE, Due.keys(issuer));
+        throw keys.areCurrent(now)
+            ? new RefusalException(Reason.KEY_UNKNOWN, Due.keys(issuer))
+            : RefusalException.lacking(Due.keys(issuer));
       }
       if (!key.hasSigned(signed)) {
         throw new RefusalException(Reason.SIGNATURE);
@@ -281,21 +337,21 @@ final class Service {
     throw new RefusalException(Reason.BINDING);
   }
 
-  private Decision<Access> checkStatus(Token token, long now, Collection<Due> tried)
+  private Decision<Status> checkStatus(Entry entry, long now, Collection<Due> tried)
       throws RefusalException {
-    Decision<Status> status = statusOf(token.entry, now);
+    Decision<Status> status = statusOf(entry, now);
     return switch (status.answer.answer()) {
-      case VALID -> new Decision<>(token.access, status.due);
+      case VALID -> status;
       case REVOKED -> throw new RefusalException(Reason.REVOKED);
       case UNKNOWN -> {
-        Due list = Due.list(token.entry.issuer, token.entry.list);
+        Due list = Due.list(entry.issuer, entry.list);
         boolean isDue = status.due.contains(list);
-        Optional<Instant> since = status.answer.since();
         if (acceptsUnknown && (!isDue || tried.contains(list))) {
-          yield new Decision<>(new Access(token.access, since.orElse(Instant.EPOCH)), status.due);
+          yield status;
         }
         RefusalException refusal = new RefusalException(Reason.UNKNOWN, isDue ? list : null);
-        refusal.since = since.orElse(null);
+        refusal.since = status.answer.since().orElse(null);
+        refusal.issuer = acceptsUnknown ? null : entry.issuer;
         throw refusal;
       }
     };
@@ -311,7 +367,7 @@ final class Service {
     List<Due> due = new ArrayList<>();
     Issuer.Keys keys = issuer.keys();
     if (!keys.areCurrent(now)) {
-      throw new RefusalException(Reason.UNAVAILABLE, Due.keys(issuer));
+      throw RefusalException.lacking(Due.keys(issuer));
     }
     if (keys.areOld(now)) {
       due.add(Due.keys(issuer));
@@ -321,7 +377,7 @@ final class Service {
     }
     StatusList list = known.lists().get(entry.list);
     if (list == null || list.expires <= now) {
-      throw new RefusalException(Reason.UNAVAILABLE, Due.list(issuer, entry.list));
+      throw RefusalException.lacking(Due.list(issuer, entry.list));
     }
     if (list.status(entry.index) < 0) {
       throw new RefusalException(Reason.MALFORMED);
@@ -350,7 +406,7 @@ final class Service {
 
   /** Refuses the token of a stand-in unless the home region was found out of service. */
   private Optional<Due> checkHomeIsAway(long begins, long now) throws RefusalException {
-    HomeStatus status = homeStatus.get();
+    InServiceAnswers status = home.inService();
     boolean isOld = status.isOld(now);
     if (status.admits(begins, now)) {
       return isOld ? Optional.of(Due.inService(home)) : Optional.empty();

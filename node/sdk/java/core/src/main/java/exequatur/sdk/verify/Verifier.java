@@ -54,6 +54,9 @@ public final class Verifier implements AutoCloseable {
         options.transport != null
             ? options.transport
             : new HttpTransport(new Http(), HttpTransport.SILENCE);
+    if (transport instanceof HttpTransport) {
+      WarmUp.once();
+    }
     fetcher = new Fetcher(service, transport, options);
     maxWait = options.maxWait;
     int processors = Runtime.getRuntime().availableProcessors();
@@ -123,15 +126,7 @@ public final class Verifier implements AutoCloseable {
    *     Builder#acceptUnknown} is not set
    */
   public void requireValid(Map<String, ?> claims) throws RefusalException {
-    Status status = status(claims);
-    if (status.answer() == Status.Answer.REVOKED) {
-      throw new RefusalException(Reason.REVOKED);
-    }
-    if (status.answer() == Status.Answer.UNKNOWN && !service.acceptsUnknown) {
-      RefusalException refusal = new RefusalException(Reason.UNKNOWN);
-      refusal.since = status.since().orElse(null);
-      throw refusal;
-    }
+    new Call<Status>((now, tried) -> service.requireValid(claims, now, tried)).await();
   }
 
   /** Returns the time up to which every revocation of the home region's lists in use is known. */
@@ -180,6 +175,7 @@ public final class Verifier implements AutoCloseable {
   private final class Call<T> {
     private final Rule<T> rule;
     private final List<Due> tried = new ArrayList<>();
+    private final long began = fetcher.now();
     private long deadline;
 
     Call(Rule<T> rule) {
@@ -216,7 +212,17 @@ public final class Verifier implements AutoCloseable {
     @SuppressWarnings("FutureReturnValueIgnored") // These renewals are for later requests.
     private T decide() throws RefusalException {
       fetcher.followFeed();
-      Service.Decision<T> decision = rule.decide(fetcher.now(), tried);
+      long now = fetcher.now();
+      Service.Decision<T> decision;
+      try {
+        decision = rule.decide(now, tried);
+      } catch (RefusalException first) {
+        RefusalException refusal = service.referToStandIn(first, began, now, tried);
+        for (Due due : refusal.background) {
+          fetcher.renew(due);
+        }
+        throw refusal;
+      }
       for (Due due : decision.due()) {
         fetcher.renew(due);
       }
@@ -394,7 +400,8 @@ public final class Verifier implements AutoCloseable {
     }
 
     /**
-     * Returns the verifier. This sends no request, so a service starts while its region is down.
+     * Returns the verifier. This asks no region, so a service starts while its region is down. The
+     * first call in a JVM loads the classes that fetch and verify, which takes a moment.
      */
     public Verifier build() {
       return new Verifier(this);

@@ -29,6 +29,7 @@ class VectorsTest {
   private static final Set<String> STEP_MEMBERS =
       Set.of(
           "at",
+          "began",
           "issuer",
           "keys",
           "list_keys",
@@ -79,7 +80,7 @@ class VectorsTest {
       if (step.containsKey("keys") || step.containsKey("list")) {
         takeDocument(issuer, step, now);
       } else if (step.get("in_service") instanceof Boolean isInService) {
-        service.takeHomeAnswer(isInService, now);
+        issuer.takeAnswer(isInService, now);
       } else if (step.get("event") instanceof String name) {
         issuer.takeEvent(name, Json.object(step.get("data")), now);
       } else {
@@ -163,14 +164,16 @@ class VectorsTest {
         since = access.since();
         due = decision.due();
       }
-    } catch (RefusalException refusal) {
+    } catch (RefusalException first) {
+      RefusalException refusal =
+          service.referToStandIn(first, (Long) step.getOrDefault("began", now), now, List.of());
       answer.put("answer", refusal.reason().id());
       if (!step.containsKey("claims")) {
         answer.put("status", (long) refusal.status());
         answer.put("headers", refusal.headers());
       }
       since = refusal.since();
-      due = Stream.ofNullable(refusal.due).toList();
+      due = Stream.concat(Stream.ofNullable(refusal.due), refusal.background.stream()).toList();
     }
     since.ifPresent(time -> answer.put("since", time.getEpochSecond()));
     if (!due.isEmpty()) {

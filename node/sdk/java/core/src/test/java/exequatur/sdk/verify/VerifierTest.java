@@ -14,12 +14,14 @@ import exequatur.sdk.internal.Jose;
 import exequatur.sdk.internal.Json;
 import exequatur.sdk.verify.testing.TestRegion;
 import java.io.IOException;
+import java.lang.management.ManagementFactory;
 import java.net.InetAddress;
 import java.net.InetSocketAddress;
 import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpTimeoutException;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.Base64;
@@ -254,6 +256,88 @@ class VerifierTest {
     hold("/eu/in-service");
     verifier = builder().standIns(List.of(standIn)).build();
     assertEquals("valid", outcome(standInToken()));
+  }
+
+  @ParameterizedTest
+  @ValueSource(ints = {204, 404, 503})
+  void aTokenOfALostRegionGets401IfItsStandInServes(int ofStandIn) throws Exception {
+    setStatus("/eu" + METADATA, 502);
+    setStatus("/eu/in-service", 502);
+    setStatus("/us/for/eu/in-service", ofStandIn);
+    try (Verifier alone = builder().build()) {
+      assertThrows(RefusalException.class, () -> alone.verify(Request.bearer(home.token(""))));
+    }
+    assertEquals(List.of("/eu" + METADATA), requests);
+    verifier = builder().standIns(List.of(standIn)).build();
+    awaitOutcome(home.token(""), ofStandIn == 204 ? "stand_in_serves" : "unavailable");
+  }
+
+  @Test
+  void requestsDoNotWaitForASilentRegionWhileItsStandInServes() throws Exception {
+    hold("/eu" + METADATA);
+    hold("/eu/in-service");
+    setStatus("/us/for/eu/in-service", 204);
+    verifier = builder().maxWait(Duration.ofMillis(10)).standIns(List.of(standIn)).build();
+    String token = home.token("");
+    awaitOutcome(token, "stand_in_serves");
+    assertTrue(verifier.verifyAsync(Request.bearer(token)).isCompletedExceptionally());
+  }
+
+  @Test
+  void claimsOfAnEvacuatedRegionAreValidUntilRevocationsAreUnknown() throws Exception {
+    setStatus("/eu/in-service", 503);
+    setStatus("/us/for/eu/in-service", 204);
+    verifier = builder().maxStaleness(Duration.ofSeconds(100)).standIns(List.of(standIn)).build();
+    Map<String, Object> claims = Jose.unverifiedClaims(home.token("")).orElseThrow();
+    verifier.requireValid(claims);
+    home.cutOff(Duration.ofHours(1));
+    secondsPassed.set(110);
+    await(
+        () -> {
+          secondsPassed.incrementAndGet();
+          return assertThrows(RefusalException.class, () -> verifier.requireValid(claims)).reason()
+              == Reason.STAND_IN_SERVES;
+        });
+  }
+
+  /** A busy machine may take an answer of {@code /in-service} for silence, until it is old. */
+  private void awaitOutcome(String token, String expected) throws Exception {
+    await(
+        () ->
+            outcome(token).equals(expected)
+                || (secondsPassed.incrementAndGet() > 0 && outcome(token).equals(expected)));
+  }
+
+  /** Prints how many classes the first request of a JVM loads. */
+  static final class FirstRequest {
+    private FirstRequest() {}
+
+    public static void main(String[] arguments) throws RefusalException {
+      var classes = ManagementFactory.getClassLoadingMXBean();
+      try (Verifier verifier =
+          Verifier.builder(arguments[0], AUDIENCE).maxWait(Duration.ofMinutes(1)).build()) {
+        long before = classes.getTotalLoadedClassCount();
+        verifier.verify(Request.bearer(arguments[1]));
+        System.out.print(classes.getTotalLoadedClassCount() - before);
+      }
+    }
+  }
+
+  @Test
+  void theFirstRequestOfAJvmLoadsFewClasses() throws Exception {
+    Process jvm =
+        new ProcessBuilder(
+                Path.of(System.getProperty("java.home"), "bin", "java").toString(),
+                "-XX:TieredStopAtLevel=1",
+                "-cp",
+                System.getProperty("java.class.path"),
+                FirstRequest.class.getName(),
+                home.issuer(),
+                home.token(""))
+            .start();
+    String count = new String(jvm.getInputStream().readAllBytes(), UTF_8);
+    assertEquals(0, jvm.waitFor(), new String(jvm.getErrorStream().readAllBytes(), UTF_8));
+    assertTrue(Integer.parseInt(count) < 300, count);
   }
 
   @Test

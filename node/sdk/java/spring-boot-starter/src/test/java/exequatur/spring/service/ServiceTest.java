@@ -137,6 +137,12 @@ class ServiceTest {
     assertUnavailable(get("/", home.token("")));
 
     network.isHomeDown = true;
+    // The 503 has made the service ask the region, whose 204 counts for two seconds.
+    for (int attempt = 0;
+        attempt < 600 && get("/", standInToken()).statusCode() == 401;
+        attempt++) {
+      Thread.sleep(100);
+    }
     assertThat(get("/", standInToken()).statusCode()).isEqualTo(200);
   }
 
@@ -247,6 +253,14 @@ class ServiceTest {
     context.close();
     start(Stack.SERVLET, List.of(), "exequatur.stand-ins=" + STAND_IN);
     assertThat(get("/", standInToken()).statusCode()).isEqualTo(200);
+  }
+
+  @ParameterizedTest
+  @EnumSource
+  void aTokenOfALostRegionGets401IfItsStandInServes(Stack stack) throws Exception {
+    network.isHomeDown = true;
+    start(stack, List.of(), "exequatur.stand-ins=" + STAND_IN);
+    assertRefused(get("/", home.token("")), "get a token from its stand-in");
   }
 
   @Test
@@ -488,7 +502,7 @@ class ServiceTest {
 
     @Override
     public boolean isInService(String url) {
-      return !isHomeDown;
+      return url.startsWith(HOME) ? !isHomeDown : isHomeDown;
     }
 
     @Override

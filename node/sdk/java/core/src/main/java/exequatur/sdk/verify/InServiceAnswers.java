@@ -1,14 +1,15 @@
 package exequatur.sdk.verify;
 
 /**
- * What the home region has answered at {@code /in-service}. A stand-in can issue a token for any
- * user, so its tokens count only while the home region is away.
+ * What an issuer has answered at {@code /in-service}. A stand-in can issue a token for any user, so
+ * its tokens count only while the home region is away.
  *
  * @param answered when it last answered, in seconds since 1970, or null
  * @param away when it was last found out of service, or null
+ * @param last the last answer, or null
  */
-record HomeStatus(Long answered, Long away) {
-  static final HomeStatus NOT_ASKED = new HomeStatus(null, null);
+record InServiceAnswers(Long answered, Long away, Boolean last) {
+  static final InServiceAnswers NOT_ASKED = new InServiceAnswers(null, null, null);
   // An answer is used for this long.
   private static final long ANSWER_SECONDS = 2;
   // A token may be issued this long after the region was last found out of service.
@@ -17,8 +18,21 @@ record HomeStatus(Long answered, Long away) {
   // of a token.
   private static final long RETURN_SECONDS = 300;
 
-  HomeStatus after(boolean isInService, long now) {
-    return new HomeStatus(now, isInService ? away : Long.valueOf(now));
+  InServiceAnswers after(boolean isInService, long now) {
+    return new InServiceAnswers(now, isInService ? away : Long.valueOf(now), isInService);
+  }
+
+  boolean serves() {
+    return last != null && last;
+  }
+
+  boolean isAway() {
+    return last != null && !last;
+  }
+
+  /** Returns whether there is an answer that was not yet old when a request began. */
+  boolean isRecent(long began, long now) {
+    return answered != null && began - ANSWER_SECONDS < answered && answered < now + ANSWER_SECONDS;
   }
 
   boolean isOld(long now) {

@@ -1,5 +1,5 @@
-//! What the home region has answered at `/in-service`. It decides whether the tokens of a stand-in
-//! are accepted.
+//! What an issuer has answered at `/in-service`. The home region's answers decide whether the
+//! tokens of a stand-in are accepted.
 
 use exequatur_core::time::{Ttl, UnixTime};
 
@@ -11,19 +11,29 @@ const ISSUED: Ttl = Ttl::from_seconds(5);
 /// lifetime of a token.
 const RETURN_SECONDS: u64 = 300;
 
-/// The times of the last answer, and of the last one that found the region out of service.
+/// The last answer, its time, and the time of the last one that found the region out of service.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct HomeStatus {
+pub(crate) struct InServiceAnswers {
+    pub(crate) last: Option<bool>,
     answered: Option<UnixTime>,
     away: Option<UnixTime>,
 }
 
-impl HomeStatus {
+impl InServiceAnswers {
     pub(crate) const fn take_answer(&mut self, is_in_service: bool, now: UnixTime) {
         if !is_in_service {
             self.away = Some(now);
         }
+        self.last = Some(is_in_service);
         self.answered = Some(now);
+    }
+
+    /// Returns the last answer, unless it was already old when a request began.
+    pub(crate) fn recent(self, began: UnixTime, now: UnixTime) -> Option<bool> {
+        let at = self.answered?.seconds();
+        let is_recent = began.seconds().saturating_sub(at) < ANSWER_SECONDS
+            && at.saturating_sub(now.seconds()) < ANSWER_SECONDS;
+        self.last.filter(|_| is_recent)
     }
 
     /// Returns whether the region should be asked again.
