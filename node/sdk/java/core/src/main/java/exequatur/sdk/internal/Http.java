@@ -82,6 +82,21 @@ public final class Http {
   }
 
   /**
+   * Does what {@link #send} does, without blocking a thread. After the timeout, the future fails
+   * with a {@link TimeoutException} or an {@link HttpTimeoutException}.
+   */
+  public CompletableFuture<HttpResponse<byte[]>> sendAsync(
+      HttpRequest.Builder request, Duration timeout, int bytesMax) {
+    CompletableFuture<HttpResponse<byte[]>> answer =
+        client.sendAsync(request.timeout(timeout).build(), info -> new BoundedBody(bytesMax));
+    // Only a cancellation closes the connection, so the timeout is that of a copy.
+    return answer
+        .copy()
+        .orTimeout(timeout.toNanos(), TimeUnit.NANOSECONDS)
+        .whenComplete((response, failure) -> answer.cancel(true));
+  }
+
+  /**
    * Checks that an issuer is an HTTPS URL, or an HTTP URL on loopback.
    *
    * @throws IllegalArgumentException if it is not
