@@ -70,8 +70,8 @@ final class KeptToken {
 
   private CompletableFuture<Token> renew(
       Supplier<CompletableFuture<Token>> issue, Executor start, long waitedSeconds) {
-    return CompletableFuture.supplyAsync(issue, start)
-        .thenCompose(issued -> issued)
+    return completedFuture(issue)
+        .thenComposeAsync(Supplier::get, start)
         .thenApply(this::keep)
         .exceptionallyCompose(failure -> recover(Futures.cause(failure), issue, waitedSeconds));
   }
