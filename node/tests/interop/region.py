@@ -28,10 +28,12 @@ REGION = """[region]
 name         = "eu"
 jurisdiction = "EU"
 issuer       = "https://eu.id.example"
+{region}
 
 [listen]
 public = "127.0.0.1:443"
 tls    = {{ certificate = "tls.pem", private_key = "tls.key" }}
+{listen}
 
 [keys]
 {keys}
@@ -70,6 +72,8 @@ auth      = {{ secret_sha256 = ["{secret_hash}"] }}
 {more}
 """
 TABLES = {
+    "region": "",
+    "listen": "",
     "keys": 'provider = "software"\nsoftware = { file = "keys.sealed", passphrase_file = "passphrase" }',
     "resource": 'scopes = ["orders:read"]',
     "gateway": "",
@@ -78,8 +82,8 @@ TABLES = {
 
 
 class Region:
-    """A region. `upstream`, `resource`, `keys` and `gateway` are lines of these tables in its file, and `more` are
-    further tables.
+    """A region. `region`, `listen`, `upstream`, `resource`, `keys` and `gateway` are lines of these tables in its file,
+    and `more` are further tables.
 
     Without an `upstream`, its users log in at an `Imitation`.
     """
