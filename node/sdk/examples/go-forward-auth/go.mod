@@ -1,0 +1,3 @@
+module example/go-forward-auth
+
+go 1.24.0
