@@ -37,7 +37,7 @@ class Service(Component):
         start, signature = valid.rsplit(".", 1)
         forged = f"{start}.{'B' if signature[0] == 'A' else 'A'}{signature[1:]}"
         require(not accepts(forged), "a token with another signature is refused")
-        foreign = self.region.token(resource=OTHER_RESOURCE)
+        foreign = self.token(resource=OTHER_RESOURCE, scope="orders:read")
         require(not accepts(foreign), "a token for another service is refused")
         wait_for("the refusal of an expired token", lambda: not accepts(expiring))
 

@@ -1,0 +1,113 @@
+"""golang.org/x/oauth2 with its defaults, which leave `AuthStyle` unset."""
+
+import json
+import os
+import subprocess
+
+from federation import PROXY, PROXY_PACKAGES, STAND_IN_ISSUER, Federation
+from golang import GoPrograms
+from process import require, run, wait_for
+from region import CLIENT, ISSUER, RESOURCE, SECRET, job
+
+# 32 random bytes in base64url, as other generators than `config add-client` make them.
+JOB_SECRET = "q3-Vx_8LkT0mZr7uWc1Hn_Ye5Ja-Gd9sBf2Pi6oNtK4"
+BOTH_SCOPES = "orders:read orders:write"
+
+
+class XOauth2(GoPrograms):
+    title = "golang.org/x/oauth2"
+    library = "golang.org/x/oauth2"
+    debian = PROXY_PACKAGES
+    modules = ["go-oauth2", "go-client", "go-forward-auth"]
+
+    def start(self):
+        super().start()
+        self.build()
+        said = run(self.program, "config", "hash-secret", "--from", self.write("job.secret", JOB_SECRET))
+        digest = next(word for word in said.split() if word.startswith("sha256:"))
+        tables = {"resource": f"scopes = {json.dumps(BOTH_SCOPES.split())}"}
+        self.federation = Federation(self.directory, self.program, more=job(f'secret_sha256 = ["{digest}"]'), **tables)
+        self.federation.start()
+        self.federation.start_proxy()
+        self.service = self.serve("go-forward-auth", "-client-id", CLIENT)
+
+    def call(self, program, *flags, **environment):
+        """Returns what a client prints: the service's answer, or an error."""
+        command = [self.directory / "bin" / program, "-url", self.service.url, *flags]
+        done = subprocess.run(command, env=os.environ | environment, capture_output=True, text=True)
+        return done.stdout + done.stderr
+
+    def as_job(self, *flags, issuer=ISSUER, secret=JOB_SECRET):
+        flags = ["-endpoint", f"{issuer}/token", "-client-id", "job", *flags]
+        return self.call("go-oauth2", *flags, EXEQUATUR_CLIENT_SECRET=secret)
+
+    def as_person(self, program, *flags):
+        person = self.federation.provider.mint(scope=BOTH_SCOPES)
+        return self.call(program, "-client-id", CLIENT, *flags, EXEQUATUR_CLIENT_SECRET=SECRET, GLOBAL_TOKEN=person)
+
+    def exchange(self, *flags, issuer=ISSUER):
+        return self.as_person("go-oauth2", "-endpoint", f"{issuer}/token", *flags)
+
+    def try_client_credentials(self):
+        """[Client credentials](go.md#with-xoauth2) without `resource`, with a base64url secret that has `-` and `_`."""
+        expect(self.as_job(), '"subject":"client:job"')
+        expect(self.as_job(secret=SECRET), "no token: 401 invalid_client")
+
+    def try_openid(self):
+        """`openid` and `offline_access` among the scopes."""
+        expect(self.as_job("-scope", "openid offline_access orders:read"), '"subject":"client:job"')
+        expect(self.as_job("-scope", "openid"), "no token: 400 invalid_scope")
+
+    def try_exchange(self):
+        """An exchange through `EndpointParams`, by a client with two resources."""
+        expect(self.exchange("-resource", RESOURCE), '"subject"')
+        expect(self.exchange("-scope", BOTH_SCOPES), '"subject"')
+        expect(self.exchange("-scope", "orders:read"), "target_missing")
+        return "works with `resource`, or with scopes that only one of them has"
+
+    def try_refusals(self):
+        """A scope that the client lacks, and an evacuated region, without `AuthStyle`."""
+        expect(self.as_job("-scope", "orders:write"), "no token: 400 invalid_scope")
+        self.federation.evacuate()
+        try:
+            expect(self.as_job(), "no token: 503 temporarily_unavailable region_out_of_service")
+        finally:
+            self.federation.bring_back()
+        return "refused with the real causes: `invalid_scope`, and 503 `region_out_of_service`"
+
+    def try_failover(self):
+        """Both grants at a stand-in's issuer, and through the failover proxy before, during and after an outage."""
+
+        def require_grants(issuer):
+            wait_for(f"a call with a token of {issuer}", lambda: '"subject"' in self.as_job(issuer=issuer), pause=0.5)
+            expect(self.exchange("-resource", RESOURCE, issuer=issuer), '"subject"')
+            expect(self.as_job("-scope", "orders:write", issuer=issuer), "no token: 400 invalid_scope")
+
+        require_grants(PROXY)
+        self.federation.lose_home()
+        try:
+            require_grants(PROXY)
+            require_grants(STAND_IN_ISSUER)
+        finally:
+            self.federation.bring_back()
+        require_grants(PROXY)
+
+    def try_token_source(self):
+        """[Exequatur's `TokenSource`](go.md#with-the-librarys-client), at home and during an outage."""
+        file = self.directory / "federation.json"
+        with file.open("w") as output:
+            export = self.federation.home.command("config", "export")
+            subprocess.run(export, cwd=self.directory, stdout=output, check=True)
+        flags = ["go-client", "-federation", file, "-region", "eu", "-resource", RESOURCE]
+        expect(self.as_person(*flags), '"subject"')
+        self.federation.lose_home()
+        try:
+            wait_for("the switch", lambda: '"subject"' in self.as_person(*flags, "-secret-to-stand-ins"), pause=0.5)
+            require('"subject"' not in self.as_person(*flags), "a stand-in gets no secret by default")
+        finally:
+            self.federation.bring_back()
+        return "works with `SecretToStandIns`"
+
+
+def expect(output, text):
+    require(text in output, f"the client prints {text}", output)

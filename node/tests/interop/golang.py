@@ -1,0 +1,210 @@
+"""The programs of node/docs/go.md, which are in node/sdk/examples."""
+
+import base64
+import contextlib
+import hashlib
+import itertools
+import os
+import re
+import time
+import uuid
+
+import requests
+from joserfc import jwt
+from joserfc.jwk import ECKey
+
+from component import TOP, Component
+from federation import STAND_IN_ISSUER, Federation
+from process import answers, require, run, wait_for
+from region import CLIENT, ISSUER, RESOURCE, SECRET, SECRET_HASH, TOKEN_EXCHANGE, TOKEN_TYPE
+from service import Service
+
+EXAMPLES = TOP / "node/sdk/examples"
+PAGE = TOP / "node/docs/go.md"
+# All components share these, so that Go compiles its standard library once.
+CACHES = {"GOCACHE": TOP / "target/interop/go/build", "GOMODCACHE": TOP / "target/interop/go/modules"}
+PORTS = itertools.count(8100)
+# A resource whose tokens have another `typ`, and a client that gets them.
+UNTYPED = "https://api.eu.example/untyped"
+UNTYPED_TABLES = f"""[[resource]]
+id     = "{UNTYPED}"
+scopes = ["orders:read"]
+typ    = "JWT"
+
+[[client]]
+id        = "untyped"
+auth      = {{ secret_sha256 = ["{SECRET_HASH}"] }}
+grants    = ["client-credentials"]
+resources = ["{UNTYPED}"]
+scopes    = ["orders:read"]
+"""
+
+
+def go(module, *words, **environment):
+    settings = CACHES | {"GOTOOLCHAIN": "local", "GOFLAGS": "-modcacherw -buildvcs=false", "GOWORK": "off"}
+    settings = {name: str(value) for name, value in (settings | environment).items()}
+    return run(TOP / "target/go/bin/go", "-C", EXAMPLES / module, *words, env=os.environ | settings)
+
+
+def require_quotes():
+    """Requires that each Go block of the page is the file that its first line names."""
+    for block in re.findall(r"^```go\n(.*?)^```", PAGE.read_text(encoding="utf-8"), re.MULTILINE | re.DOTALL):
+        name, text = block.removeprefix("// ").split("\n\n", 1)
+        require((EXAMPLES / name).read_text(encoding="utf-8") == text, f"{PAGE.name} quotes {name} as it is")
+
+
+class GoPrograms(Component):
+    """A subclass calls `build` at each start, so that a trial never runs an older text."""
+
+    # The folders of the examples' modules.
+    modules = ()
+    # The module whose version is shown, as the first example pins it. Without one, that of Go is shown.
+    library = ""
+
+    def install(self):
+        super().install()
+        run(TOP / ".ci/install.sh", "go", cwd=TOP)
+        for module in self.modules:
+            go(module, "mod", "download")
+
+    @classmethod
+    def recipe(cls):
+        return super().recipe() + "".join((EXAMPLES / module / "go.mod").read_text() for module in cls.modules)
+
+    def version(self):
+        if not self.library:
+            return go(self.modules[0], "env", "GOVERSION").strip().removeprefix("go")
+        return re.search(rf"{re.escape(self.library)} v(\S+)", (EXAMPLES / self.modules[0] / "go.mod").read_text())[1]
+
+    def build(self):
+        require_quotes()
+        for module in self.modules:
+            go(module, "build", "-o", f"{self.directory}/bin/", "./...", GOPROXY="off")
+
+    def launch(self, program, *flags, audience=RESOURCE):
+        """Starts a service on a port of its own, and does not wait for it."""
+        address = f"127.0.0.1:{next(PORTS)}"
+        command = [self.directory / "bin" / program, "-listen", address, "-audience", audience, *flags]
+        return Orders(f"http://{address}/orders", self.spawn(*command, EXEQUATUR_CLIENT_SECRET=SECRET))
+
+    def serve(self, program, *flags, **options):
+        """Starts a service, and returns it when it answers."""
+        service = self.launch(program, *flags, **options)
+        wait_for(program, lambda: answers(service.url), service.process)
+        return service
+
+
+class Orders:
+    """An example service that runs."""
+
+    def __init__(self, url, process):
+        self.url, self.process = url, process
+
+    def get(self, token, scheme="Bearer", **headers):
+        authorization = {"Authorization": f"{scheme} {token}"} if token else {}
+        # keyfunc lets a request with an unknown key wait for up to a minute.
+        return requests.get(self.url, headers=authorization | headers, timeout=90)
+
+    def accepts(self, token):
+        status = self.get(token).status_code
+        require(status in (200, 401), "the service decides about a token", status)
+        return status == 200
+
+
+class GoService(GoPrograms, Service):
+    """Services of a region that has a stand-in. Each trial leaves the home region in service."""
+
+    def start(self):
+        # `Service.start` would start a region without a stand-in.
+        Component.start(self)
+        self.build()
+        resource = 'scopes = ["orders:read", "orders:write"]'
+        self.federation = Federation(self.directory, self.program, resource=resource, more=UNTYPED_TABLES)
+        self.federation.start()
+        self.region, self.issuer = self.federation.home, ISSUER
+        self.key = ECKey.generate_key("P-256")
+
+    def token(self, **options):
+        return self.federation.token(self.issuer, **options)
+
+    @contextlib.contextmanager
+    def outage(self):
+        """Kills the home region's node. Until its return, tokens are those of the stand-in."""
+        self.federation.lose_home()
+        self.issuer = STAND_IN_ISSUER
+        try:
+            yield
+        finally:
+            self.federation.bring_back()
+            self.issuer = ISSUER
+
+    def proof(self, method, url, **claims):
+        """Returns a proof of possession (RFC 9449)."""
+        header = {"alg": "ES256", "typ": "dpop+jwt", "jwk": self.key.as_dict(private=False)}
+        claims |= {"jti": str(uuid.uuid4()), "iat": int(time.time()), "htm": method, "htu": url}
+        return jwt.encode(header, claims, self.key)
+
+    def bound_token(self):
+        subject = {"subject_token": self.federation.provider.mint(), "subject_token_type": TOKEN_TYPE + "access_token"}
+        form = subject | {"grant_type": TOKEN_EXCHANGE, "resource": RESOURCE, "scope": "orders:read"}
+        url, nonce = f"{self.issuer}/token", {}
+        for _ in range(2):
+            headers = {"DPoP": self.proof("POST", url, **nonce)}
+            answer = requests.post(url, data=form, auth=(CLIENT, SECRET), headers=headers, timeout=30)
+            if answer.json().get("error") != "use_dpop_nonce":
+                break
+            nonce = {"nonce": answer.headers["DPoP-Nonce"]}
+        require(answer.json().get("token_type") == "DPoP", "the region binds a token", answer.text)
+        return answer.json()["access_token"]
+
+    def require_proofs(self, service):
+        token = self.bound_token()
+        digest = base64.urlsafe_b64encode(hashlib.sha256(token.encode()).digest()).rstrip(b"=").decode()
+        proof = self.proof("GET", RESOURCE, ath=digest)
+        statuses = [service.get(token, "DPoP", DPoP=proof).status_code for _ in range(2)]
+        require(statuses == [200, 401], "a proof is accepted once", statuses)
+
+    def require_checks(self, service):
+        """Requires the checks of each level: signature, audience, expiry, scope and `cnf`."""
+        self.require_offline(service.accepts)
+        require(service.get(None).status_code == 401, "a request without a token is answered with 401")
+        other = self.token(scope="orders:write")
+        require(service.get(other).status_code == 403, "a token without the scope is answered with 403")
+        require(not service.accepts(self.bound_token()), "a bound token is refused without its proof")
+
+
+class OfflineService(GoService):
+    """A program of `go-offline`, with its library's defaults."""
+
+    modules = ["go-offline"]
+    # The name of the program.
+    example = ""
+
+    def try_home(self):
+        """[Tokens of the home region](go.md#offline), with checks of `aud`, `typ` and `cnf`."""
+        self.require_checks(self.serve(self.example, "-issuer", ISSUER))
+        answer = self.region.post("token", auth=("untyped", SECRET), grant_type="client_credentials")
+        require(answer.ok, "the region issues a token with another `typ`", answer.text)
+        service = self.serve(self.example, "-issuer", ISSUER, audience=UNTYPED)
+        challenge = service.get(answer.json()["access_token"]).headers.get("WWW-Authenticate", "")
+        require("no access token" in challenge, "the library passes another `typ`, and the example refuses it")
+
+    def try_stand_in(self):
+        """Tokens of a stand-in, with its issuer."""
+        at_home = self.serve(self.example, "-issuer", ISSUER)
+        with self.outage():
+            service = self.serve(self.example, "-issuer", STAND_IN_ISSUER)
+            self.require_checks(service)
+            token = self.token()
+            require(not at_home.accepts(token), "a service with the home region's issuer refuses the token")
+        require(not service.accepts(self.token()), "a service with the stand-in's issuer refuses the home region's")
+        require(service.accepts(token), "the stand-in's token is accepted after the return")
+        return "works, also after the home region's return"
+
+    def try_start(self):
+        """A start while the home region is lost."""
+        with self.outage():
+            service = self.launch(self.example, "-issuer", ISSUER)
+            wait_for("the end of the program", lambda: service.process.poll() is not None)
+        require("cannot " in service.process.log.read_text(), "the program says what it cannot fetch")
+        return "does not start"
