@@ -8,7 +8,7 @@ import time
 import requests
 
 from component import Component
-from process import answers, require, wait_for
+from process import Failed, answers, require, wait_for
 from region import OTHER_RESOURCE, Region
 
 
@@ -29,9 +29,16 @@ class Service(Component):
     def token(self, **options):
         return self.region.token(**{"scope": self.scopes[0]} | options)
 
+    def expiring_token(self):
+        """Returns a token that expires soon. On a loaded machine, the first global token may expire on its way."""
+        try:
+            return self.token(exp=int(time.time()) + 5)
+        except Failed:
+            return self.token(exp=int(time.time()) + 60)
+
     def require_offline(self, accepts):
         """Requires that a valid token is accepted, and that forged, foreign and expired ones are refused."""
-        expiring = self.token(exp=int(time.time()) + 5)
+        expiring = self.expiring_token()
         valid = self.token()
         require(accepts(valid), "a valid token is accepted")
         start, signature = valid.rsplit(".", 1)
