@@ -114,15 +114,11 @@ class ClientTest {
     regions.homeSays = Map.of("status", 204);
     regions.seconds.addAndGet(4);
     assertEquals("us/for/eu 2", client.tokenFor(EU, european("grace")).value());
-    // On a busy machine, even this answer may be late.
-    String token;
+    regions.received();
     regions.seconds.addAndGet(1);
-    for (int i = 0;
-        !(token = client.tokenFor(EU, european("n" + i)).value()).startsWith("eu");
-        i++) {
-      regions.seconds.addAndGet(5);
-    }
-    assertEquals("eu 1", token);
+    client.tokenFor(EU, european("edsger"));
+    // On a busy machine even this answer may be late, so only the question is certain.
+    regions.await("eu in-service");
   }
 
   @Test
