@@ -21,7 +21,7 @@ use exequatur_policy::{
         KnownCertificate, SecretHash,
     },
     region_policy::RegionPolicy,
-    trust::{TimeFault, check_times},
+    trust::{TimeFault, Upstream, check_times},
 };
 use exequatur_verify::jose::{
     JwkSet, KeyId, UnverifiedJws, VerifiableAlgorithm, VerificationError,
@@ -62,6 +62,30 @@ pub enum KeySource<'policy> {
     Provider(&'policy str),
 }
 
+/// How a request presents a signed credential. Its claims must not decide this, because whoever
+/// signs it chooses them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CredentialKind {
+    /// `client_assertion`, which the client or its platform has signed.
+    Assertion,
+    /// `OAuth-Client-Attestation`, which only the client's attester may sign.
+    Attestation,
+}
+
+impl CredentialKind {
+    /// Returns the provider whose keys verify the credential, if it is the token of a platform.
+    fn provider<'policy>(
+        self,
+        policy: &'policy RegionPolicy,
+        jws: &UnverifiedJws,
+    ) -> Option<&'policy Upstream> {
+        match self {
+            Self::Assertion => workload::claimed_provider(policy, jws.payload()),
+            Self::Attestation => None,
+        }
+    }
+}
+
 /// The key that an assertion or attestation claims. Nothing is verified.
 #[derive(Clone, Debug)]
 pub struct ClaimedKey<'policy> {
@@ -74,16 +98,17 @@ pub struct ClaimedKey<'policy> {
 impl<'policy> ClaimedKey<'policy> {
     /// Reads an assertion or attestation. Returns `None` if no keys need to be fetched for it.
     #[must_use]
-    pub fn from_assertion(policy: &'policy RegionPolicy, assertion: &str) -> Option<Self> {
-        let jws = UnverifiedJws::parse(assertion).ok()?;
-        let source = match workload::claimed_provider(policy, jws.payload()) {
+    pub fn read(policy: &'policy RegionPolicy, kind: CredentialKind, text: &str) -> Option<Self> {
+        let jws = UnverifiedJws::parse(text).ok()?;
+        let source = match kind.provider(policy, &jws) {
             Some(upstream) => KeySource::Provider(&upstream.iss),
             None => {
                 let client = ClientId::new(jws.payload().get("sub")?.as_str()?);
                 KeySource::Client(policy.published_keys(&client)?)
             }
         };
-        let is_accepted = accepted_algorithms(policy, &jws).contains(&jws.claimed_algorithm());
+        let is_accepted =
+            accepted_algorithms(policy, kind, &jws).contains(&jws.claimed_algorithm());
         Some(Self { source, kid: jws.kid().filter(|_| is_accepted).map(str::to_owned) })
     }
 }
@@ -91,18 +116,24 @@ impl<'policy> ClaimedKey<'policy> {
 /// Returns whether newer keys than these may verify an assertion or attestation. No key does if the
 /// algorithm is not accepted.
 #[must_use]
-pub fn needs_newer_keys(policy: &RegionPolicy, assertion: &str, keys: &JwkSet) -> bool {
-    let Ok(jws) = UnverifiedJws::parse(assertion) else { return false };
-    let verified = keys.verify(&jws, accepted_algorithms(policy, &jws));
+pub fn needs_newer_keys(
+    policy: &RegionPolicy,
+    kind: CredentialKind,
+    text: &str,
+    keys: &JwkSet,
+) -> bool {
+    let Ok(jws) = UnverifiedJws::parse(text) else { return false };
+    let verified = keys.verify(&jws, accepted_algorithms(policy, kind, &jws));
     !matches!(verified, Ok(_) | Err(VerificationError::Algorithm))
 }
 
 /// Returns the algorithms of the party that an assertion or attestation names.
 fn accepted_algorithms<'policy>(
     policy: &'policy RegionPolicy,
+    kind: CredentialKind,
     jws: &UnverifiedJws,
 ) -> &'policy [VerifiableAlgorithm] {
-    if let Some(upstream) = workload::claimed_provider(policy, jws.payload()) {
+    if let Some(upstream) = kind.provider(policy, jws) {
         return &upstream.algorithms;
     }
     let id = jws.payload().get("sub").and_then(Value::as_str).unwrap_or_default();

@@ -10,7 +10,9 @@ use exequatur_core::{
     time::{Moment, UnixTime},
 };
 use exequatur_exchange::{
-    authenticate::{AuthenticatedClient, ClaimedKey, ClientCredentials, KeySource, authenticate},
+    authenticate::{
+        AuthenticatedClient, ClaimedKey, ClientCredentials, CredentialKind, KeySource, authenticate,
+    },
     authorization::{Authorization, ExchangeOrigin, Origin},
     binding::ProvedKey,
     context::{IssueContext, LoginIds, SealingContext},
@@ -162,7 +164,8 @@ impl World {
     pub(crate) fn decide(&self, request: &Request) -> Result<Authorization, Refusal> {
         let mut credentials = request.credentials.clone();
         if let ClientCredentials::Assertion { assertion, published, .. } = &mut credentials
-            && let Some(claimed) = ClaimedKey::from_assertion(&self.policy, assertion)
+            && let Some(claimed) =
+                ClaimedKey::read(&self.policy, CredentialKind::Assertion, assertion)
             && let KeySource::Provider(issuer) = claimed.source
         {
             *published = self.keys.get(issuer).cloned().map(Into::into);

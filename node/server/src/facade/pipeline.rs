@@ -7,8 +7,8 @@ use axum::{extract::Request, response::Response};
 use bytes::Bytes;
 use exequatur_core::refusal::{self, Refusal, RefusalId};
 use exequatur_exchange::authenticate::{
-    Attestation, AuthenticatedClient, ClaimedKey, ClientCredentials, KeySource, authenticate,
-    challenged_until, needs_newer_keys,
+    Attestation, AuthenticatedClient, ClaimedKey, ClientCredentials, CredentialKind, KeySource,
+    authenticate, challenged_until, needs_newer_keys,
 };
 use exequatur_issuance::audit::CounterKey;
 use exequatur_platform::{
@@ -252,10 +252,13 @@ impl<'f> Call<'f> {
         }
         match &mut credentials {
             ClientCredentials::Assertion { assertion, published, .. } => {
-                *published = self.published_keys(assertion, None).await?;
+                *published =
+                    self.published_keys(CredentialKind::Assertion, assertion, None).await?;
             }
             ClientCredentials::Attestation(brought) => {
-                brought.published = self.published_keys(&brought.attestation, None).await?;
+                brought.published = self
+                    .published_keys(CredentialKind::Attestation, &brought.attestation, None)
+                    .await?;
                 let nonces = &self.facade.seal.digest;
                 brought.challenged_until = challenged_until(&brought.proof, nonces, self.now);
             }
@@ -281,12 +284,12 @@ impl<'f> Call<'f> {
         &self,
         credentials: &mut ClientCredentials,
     ) -> Result<bool, RequestRefusal> {
-        let (assertion, published) = match credentials {
+        let (kind, assertion, published) = match credentials {
             ClientCredentials::Assertion { assertion, published, .. } => {
-                (assertion.as_str(), published)
+                (CredentialKind::Assertion, assertion.as_str(), published)
             }
             ClientCredentials::Attestation(Attestation { attestation, published, .. }) => {
-                (attestation.as_str(), published)
+                (CredentialKind::Attestation, attestation.as_str(), published)
             }
             ClientCredentials::Absent
             | ClientCredentials::Certificate { .. }
@@ -294,10 +297,10 @@ impl<'f> Call<'f> {
             | ClientCredentials::Several => return Ok(false),
         };
         let Some(failed) = published.clone() else { return Ok(false) };
-        if !needs_newer_keys(self.policy(), assertion, &failed) {
+        if !needs_newer_keys(self.policy(), kind, assertion, &failed) {
             return Ok(false);
         }
-        *published = self.published_keys(assertion, Some(&failed)).await?;
+        *published = self.published_keys(kind, assertion, Some(&failed)).await?;
         Ok(published.as_ref().is_some_and(|newer| !Arc::ptr_eq(newer, &failed)))
     }
 
@@ -306,6 +309,7 @@ impl<'f> Call<'f> {
     /// newer set is needed.
     async fn published_keys(
         &self,
+        kind: CredentialKind,
         assertion: &str,
         failed: Option<&Arc<JwkSet>>,
     ) -> Result<Option<Arc<JwkSet>>, RequestRefusal> {
@@ -313,7 +317,7 @@ impl<'f> Call<'f> {
         if facade.client_keys.is_empty() && !policy.authenticates_workloads() {
             return Ok(None);
         }
-        let Some(claimed) = ClaimedKey::from_assertion(policy, assertion) else { return Ok(None) };
+        let Some(claimed) = ClaimedKey::read(policy, kind, assertion) else { return Ok(None) };
         let (issuers, address, unavailable) = match claimed.source {
             KeySource::Client(url) => (&facade.client_keys, url, refusal::CLIENT_KEYS_UNAVAILABLE),
             KeySource::Provider(iss) => (&facade.keys, iss, refusal::ISSUER_KEYS_UNAVAILABLE),

@@ -6,7 +6,7 @@ use exequatur_testkit::{
     http::{Answer, HttpRequest},
     jwt::{Jwt, payload_of},
     keys::Key,
-    region::ISSUER,
+    region::{ISSUER, Variation},
 };
 use serde_json::{Value, json};
 
@@ -85,6 +85,50 @@ fn attested_instance_answers_a_challenge_once() {
     let old = exchange(&lab, &attestation, &phone.proof(&lab, next));
     assert_eq!((old.status, old.member("error")), (400, "use_fresh_attestation"));
     assert_eq!(old.error_id(), "attestation_not_fresh");
+}
+
+/// A client whose attester publishes its keys, and a workload whose `sub` is that client's id.
+const NAMESAKES: &str = r#"
+[[client]]
+id           = "app"
+auth         = { attester = "PROVIDERS/attester/jwks" }
+grants       = ["token-exchange"]
+resources    = ["https://api.example/orders"]
+upstream_ids = ["gateway-upstream"]
+
+[[client]]
+id           = "app-job"
+auth         = { upstream = "spiffe", subject = "app" }
+grants       = ["token-exchange"]
+resources    = ["https://api.example/orders"]
+upstream_ids = ["gateway-upstream"]
+"#;
+
+#[test]
+fn the_provider_of_a_workload_cannot_attest_a_client() {
+    let mut lab = Lab::prepare(Variation { tables: NAMESAKES.to_owned(), ..Variation::default() });
+    let attester = Key::ec();
+    lab.pages.put("/attester/jwks", &json!({"keys": [attester.published("k1", "ES256")]}));
+    lab.initialise();
+    lab.run();
+    let phone = Instance(Key::ec());
+    let attested_by = |key: &Key| {
+        let now = lab.clock.seconds();
+        let attestation = Jwt {
+            header: json!({"alg": "ES256", "typ": "oauth-client-attestation+jwt", "kid": "k1"}),
+            payload: json!({
+                "iss": lab.provider("/spiffe"), "sub": "app", "iat": now, "exp": now + 600,
+                "cnf": {"jwk": phone.0.jwk()},
+            }),
+        };
+        let proof = phone.proof(&lab, challenge(&lab).member("attestation_challenge"));
+        exchange(&lab, &attestation.sign(key), &proof)
+    };
+    let forged = attested_by(&lab.keys.partner_es);
+    assert_eq!(forged.status, 401, "{forged:?}");
+    assert_eq!(forged.error_id(), "client_authentication_failed");
+    let genuine = attested_by(&attester);
+    assert_eq!(genuine.status, 200, "{genuine:?}");
 }
 
 #[test]
