@@ -8,7 +8,7 @@ use exequatur_core::{
 };
 use exequatur_ledger::Ledger;
 use exequatur_policy::{
-    client::Client,
+    client::{Client, Grant},
     freshness::{self, DataScope, Freshness, ViewFacts},
     region_policy::{RegionPolicy, Resource},
     residency::PRIVATE_PREFIX,
@@ -318,6 +318,20 @@ pub fn may_follow(
     let mut resources = policy.resources.values();
     let named = resources.any(|resource| may_ask(caller.client(), resource));
     if named { Ok(()) } else { Err(refusal::FEED_NOT_ALLOWED) }
+}
+
+/// Returns the ids of the resources whose services appear to share a client for introspection, or none.
+/// A service that does not read `aud` then accepts the tokens of all of them.
+///
+/// A client that lists all of them in its `resources` is their gateway, if it exchanges tokens or has no
+/// grant. A gateway names the resource in each request to `/verify`.
+#[must_use]
+pub fn resources_sharing(policy: &RegionPolicy, client: &Client) -> Vec<String> {
+    let resources = policy.resources.values().filter(|resource| may_ask(client, resource));
+    let ids: Vec<String> = resources.map(|resource| resource.id.clone()).collect();
+    let is_gateway = (client.grants.is_empty() || client.grants.contains(&Grant::TokenExchange))
+        && ids.iter().all(|id| client.resources.contains(id));
+    if ids.len() < 2 || is_gateway { Vec::new() } else { ids }
 }
 
 /// Returns whether a caller may introspect tokens for a resource. A caller of one tenant may not if

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use exequatur_exchange::introspection::may_ask;
+use exequatur_exchange::introspection::resources_sharing;
 use exequatur_membership::LoadedConfig;
 use exequatur_policy::agreement::Terms;
 use exequatur_policy::config::{CompiledConfig, Diagnostic, Severity, ValueFinding, locate};
-use exequatur_policy::{client::Grant, region_policy::RegionPolicy};
+use exequatur_policy::region_policy::RegionPolicy;
 use exequatur_server::node::{
     FileFault, FileFaultKind, check_file_access, check_files, check_machine,
 };
@@ -193,16 +193,10 @@ fn check_named_files(
 
 /// Warns of clients that may introspect the tokens of several resources, because a service that does not
 /// read `aud` then accepts tokens of the others.
-///
-/// A client that exchanges tokens for all of these resources is their gateway, and not one of the
-/// services. A gateway names the resource in each request to `/verify`.
 fn shared_introspectors(policy: &RegionPolicy) -> Vec<ValueFinding<'_>> {
     let warnings = policy.clients.values().filter_map(|client| {
-        let resources = policy.resources.values().filter(|resource| may_ask(client, resource));
-        let ids: Vec<String> = resources.map(|resource| resource.id.clone()).collect();
-        let is_gateway = client.grants.contains(&Grant::TokenExchange)
-            && ids.iter().all(|id| client.resources.contains(id));
-        if ids.len() < 2 || is_gateway {
+        let ids = resources_sharing(policy, client);
+        if ids.is_empty() {
             return None;
         }
         let message = format!(
@@ -211,7 +205,8 @@ fn shared_introspectors(policy: &RegionPolicy) -> Vec<ValueFinding<'_>> {
             ids.join("`, `")
         );
         let hint = "give each resource a client of its own in `introspect_as`. Until then, let each \
-                    service ask `/introspect?resource=ID`, or `/verify`";
+                    service ask `/introspect?resource=ID`, or `/verify`. If the client is their gateway, \
+                    list them in its `resources`: with grants = [], it gets no token";
         Some(ValueFinding {
             severity: Severity::Warning,
             hint: Some(hint.to_owned()),

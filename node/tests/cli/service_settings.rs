@@ -47,3 +47,22 @@ fn a_client_that_introspects_for_several_resources_is_a_warning_unless_it_is_the
     let checked = Region::with(&gateway).run(&["config", "check"]).done();
     assert!(checked.starts_with("ok: "), "{checked}");
 }
+
+#[test]
+fn a_gateway_without_grants_names_the_resources_that_it_verifies() {
+    let checked = |resources: &str| {
+        let hash = format!("sha256:{}:{}", "A".repeat(22), "A".repeat(43));
+        let file = format!(
+            "{REGION}\n[[resource]]\nid = 'urn:example:a'\nintrospect_as = ['edge']\n\
+             [[resource]]\nid = 'urn:example:b'\nintrospect_as = ['edge']\n\
+             [[client]]\nid = 'edge'\nauth = {{ secret_sha256 = ['{hash}'] }}\ngrants = []\n\
+             resources = [{resources}]\n"
+        );
+        Region::with(&file).run(&["config", "check"]).done()
+    };
+    let both = "'urn:example:a', 'urn:example:b'";
+    let gateway = checked(both);
+    assert!(gateway.starts_with("ok: "), "{gateway}");
+    assert!(checked("").contains("list them in its `resources`"));
+    assert!(checked(&format!("{both}, '{ORDERS}'")).contains("no grant, so it gets no token"));
+}

@@ -298,7 +298,12 @@ fn warn_of_idle_clients(tables: &Tables<'_>, report: &mut Report<'_>) {
         let targets = !client.resources.is_empty() || !client.transfers.is_empty();
         let represents = tables.resources.iter().any(|(_, r)| r.exchange_as.contains(&client.id));
         let location = &table.id.location;
-        if client.grants.is_empty() && targets {
+        // A gateway that only verifies tokens lists its services, unlike a client that they share.
+        let verifies = |id: &String| tables.resources.iter().any(|(_, r)| r.id == *id && asks(r));
+        let is_gateway = client.resources.len() > 1
+            && client.transfers.is_empty()
+            && client.resources.iter().all(verifies);
+        if client.grants.is_empty() && targets && !is_gateway {
             let message = "the client has resources or transfers but no grant, so it gets no token";
             report.warning(
                 location,

@@ -70,6 +70,11 @@ impl Tables<'_> {
             _ => String::new(),
         };
         let Visits { grants, resources, tables } = self.visits();
+        let introspected = match self.site.name {
+            REGION => format!("\nresources = [\"{RESOURCE}\", \"{BILLING}\"]"),
+            OTHER_REGION => format!("\nresources = [\"{RESOURCE}\", \"{VISITED}\", \"{STOCK}\"]"),
+            _ => String::new(),
+        };
         let Calls { of_orders, tables: others } = Calls::for_region(&self);
         format!(
             r#"
@@ -86,10 +91,10 @@ grants       = [{grants}]
 resources    = [{resources}]
 upstream_ids = ["{PARTY}"]                          # its name in global tokens
 
-[[client]]                                          # introspects tokens for the services
-id     = "{INTROSPECTOR}"
-auth   = {{ secret_sha256 = ["{introspector}"] }}
-grants = []
+[[client]]                                          # checks tokens for the services, as a gateway does
+id        = "{INTROSPECTOR}"
+auth      = {{ secret_sha256 = ["{introspector}"] }}
+grants    = []{introspected}
 {tables}{others}"#
         )
     }

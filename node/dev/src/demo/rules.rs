@@ -85,6 +85,7 @@ fn format_findings(findings: &[Diagnostic]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use exequatur_exchange::introspection::resources_sharing;
     use serde_json::json;
 
     use super::*;
@@ -109,6 +110,10 @@ mod tests {
                 let compiled = compile_files(&layout).unwrap();
                 assert_eq!(compiled.policy.issuer, layout.issuer);
                 assert!(compiled.warnings.is_empty(), "{}", format_findings(&compiled.warnings));
+                for client in compiled.policy.clients.values() {
+                    let sharing = resources_sharing(&compiled.policy, client);
+                    assert!(sharing.is_empty(), "{}: {sharing:?}", client.id);
+                }
             }
         }
     }
