@@ -44,9 +44,12 @@ fn the_scripts_on_the_page_start_a_test_issuer_that_ends_with_them() {
     assert!(said.contains("\"access_token\":\"eyJ"), "{said}");
     wait_until("the end of the test issuer", || TcpStream::connect(address).is_err());
 
-    let ask = "curl --silent \"$ISSUER/.well-known/openid-configuration\"";
+    // The first request must get a token, without a repetition.
+    let ask = "curl --silent --fail --data user=ann \"$ISSUER/test/token\" && \
+               curl --silent \"$ISSUER/.well-known/openid-configuration\"";
     let script = ["sh", "with-issuer.sh", "sh", "-c", ask];
     let said = run_to_end(command(scratch.path()).args(script));
+    assert!(said.contains("\"access_token\":\"eyJ"), "{said}");
     assert!(said.contains(&format!("\"issuer\":\"http://{address}\"")), "{said}");
     wait_until("the end of the test issuer", || TcpStream::connect(address).is_err());
 }
