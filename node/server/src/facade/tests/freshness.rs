@@ -5,14 +5,41 @@ use std::{sync::Arc, time::Duration};
 
 use exequatur_audit::ORDER_MARGIN;
 use exequatur_cluster::consensus::SharedLedger;
-use exequatur_core::time::Ttl;
+use exequatur_core::{
+    oauth::{GRANT_TOKEN_EXCHANGE, TokenType},
+    time::Ttl,
+};
 use exequatur_issuance::audit::faulty::Fault;
-use exequatur_platform::clock::{Clock as _, testing::HandClock};
-use exequatur_testkit::jwt::payload_of;
+use exequatur_platform::{
+    clock::{Clock as _, testing::HandClock},
+    telemetry::metrics::Endpoint,
+};
+use exequatur_testkit::{jwt::payload_of, region::SECRET};
+use http::Request;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 
 use super::lab::{BANK, Lab, ORDERS};
+
+/// Go's x/oauth2 repeats a refused request in this way, and reports only the second answer.
+#[tokio::test]
+async fn a_secret_in_the_body_does_not_hide_an_outage() {
+    let lab = Lab::start().await;
+    let subject_token = lab.provider_token("1");
+    let form = [
+        ("grant_type", GRANT_TOKEN_EXCHANGE),
+        ("subject_token", subject_token.as_str()),
+        ("subject_token_type", TokenType::AccessToken.urn()),
+        ("resource", ORDERS),
+        ("client_id", "gateway"),
+        ("client_secret", SECRET),
+    ];
+    let said = lab.send(Endpoint::Token, &form, Request::post("/")).await;
+    assert_eq!(said.error(), (503, "view_stale".to_owned()));
+    assert!(!said.header("retry-after").is_empty());
+    lab.confirm();
+    assert_eq!(lab.send(Endpoint::Token, &form, Request::post("/")).await.status, 200);
+}
 
 #[tokio::test]
 async fn a_node_that_was_never_confirmed_neither_issues_nor_introspects_tokens() {

@@ -49,6 +49,21 @@ fn rate_limit_applies_per_client() {
     assert_eq!(limited.filter_map(|record| record["count"].as_u64()).sum::<u64>(), 3);
 }
 
+/// Go's x/oauth2 repeats a refused request in this way, and reports only the second answer.
+#[test]
+fn a_secret_in_the_body_counts_towards_the_rate_and_learns_when_to_retry() {
+    let lab = Lab::start();
+    let in_body = |secret: &str| {
+        lab.send(&request(&lab).anonymous().set("client_id", "slow").set("client_secret", secret))
+    };
+    assert_eq!(lab.send(&request(&lab).basic("slow", SECRET)).status, 200);
+    assert_eq!(in_body(SECRET).status, 200);
+    let answer = in_body(SECRET);
+    assert_eq!((answer.status, answer.error_id()), (429, "rate_limited"));
+    assert!(answer.header("retry-after").parse::<u32>().unwrap() >= 1, "{answer:?}");
+    assert_eq!(in_body(MARKER).status, 401, "a stranger learns nothing about the client's rate");
+}
+
 fn request(lab: &Lab) -> OAuthRequest {
     lab.exchange(&lab.subject_token())
 }
