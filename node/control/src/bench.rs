@@ -339,6 +339,12 @@ impl Region {
         })
     }
 
+    /// Adds a line to `[keys]` of the region's file. No machine must have started.
+    pub(crate) fn add_to_keys(self: &mut Arc<Self>, line: &str) {
+        let region = Arc::get_mut(self).unwrap();
+        region.text = region.text.replace("[keys]\n", &format!("[keys]\n{line}\n"));
+    }
+
     pub(crate) fn identity_key(&self) -> IdentityKey {
         IdentityKey::from_public(self.identity.public_key()).unwrap()
     }

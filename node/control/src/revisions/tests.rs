@@ -325,6 +325,17 @@ async fn separate_key_sets_wait_for_feature_level_2() {
     }
 }
 
+/// `config new --invite` writes the key, whatever the level of the federation is.
+#[tokio::test]
+async fn a_region_that_began_with_separate_key_sets_can_apply_at_feature_level_1() {
+    let [mut region, _] = Box::pin(Region::pair(1)).await;
+    region.add_to_keys("separate_sets = true");
+    let machine = region.start("").await;
+    assert_eq!(machine.apply(&socket(), &service("new")).await.unwrap().revision, 2);
+    let shown = machine.revisions().show(None).await.unwrap();
+    assert!(shown.content.region.contains("separate_sets = true"));
+}
+
 #[tokio::test]
 async fn a_plan_that_separates_the_key_sets_warns_of_old_libraries() {
     let [region, _] = Box::pin(Region::pair(2)).await;
