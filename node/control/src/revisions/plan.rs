@@ -45,10 +45,19 @@ use super::{
 const NOT_CHECKED: &str = "not checked: without the role `deployer`, a plan has the differences only. \
     The plan of a deployer also opens the files that they name, and asks the providers";
 
-/// What a plan says that turns `keys.separate_sets` on. The region cannot know what its services run.
+/// What a plan says that applies `keys.separate_sets` to further services. The region cannot know
+/// what they run.
 const SEPARATE_SETS: &str = "`keys.separate_sets` removes the keys of status lists from `/jwks`. A \
     service that looks for them there, as the libraries of 0.2 do, then refuses every token. First \
     update such services, also those of the regions that this region stands in for";
+
+/// Returns a warning if a revision turns `keys.separate_sets` on, or stands in with it for a further
+/// region. That region's services would notice the setting only in a failover.
+fn separate_sets_warning(old: &CompiledConfig, new: &CompiledConfig) -> Option<String> {
+    let adds_home = new.homes.keys().any(|home| !old.homes.contains_key(home));
+    let is_new = adds_home || !old.settings.keys.separate_sets;
+    (new.settings.keys.separate_sets && is_new).then(|| SEPARATE_SETS.to_owned())
+}
 
 /// A plan, with what a check and an apply need of it.
 pub(super) struct ComparedPlan {
@@ -423,9 +432,7 @@ impl Revisions {
         if old.compiled.settings.roles.is_none() && new.settings.roles.is_some() {
             plan.warnings.push("from now on `admin.roles` has no effect on any machine".to_owned());
         }
-        if new.settings.keys.separate_sets && !old.compiled.settings.keys.separate_sets {
-            plan.warnings.push(SEPARATE_SETS.to_owned());
-        }
+        plan.warnings.extend(separate_sets_warning(&old.compiled, new));
         if in_force.is_none() && new.settings.roles.is_some() {
             plan.warnings.push(
                 "the roles in force are unknown, so check that `[roles]` names no removed operator"

@@ -351,6 +351,17 @@ async fn a_plan_that_separates_the_key_sets_warns_of_old_libraries() {
 }
 
 #[tokio::test]
+async fn a_plan_that_stands_in_with_separate_key_sets_warns_of_old_libraries() {
+    let [_, mut region] = Box::pin(Region::with_stand_in::<2>(2)).await;
+    region.add_to_keys("separate_sets = true");
+    let machine = region.start("").await;
+    for (tables, is_warned) in [("", false), ("[[stand_in]]\nregion = 'eu-central'\n", true)] {
+        let plan = machine.plan(region.files(tables)).await.unwrap();
+        assert_eq!(plan.warnings.concat().contains("libraries of 0.2"), is_warned, "{tables}");
+    }
+}
+
+#[tokio::test]
 async fn the_providers_ids_wait_for_feature_level_2() {
     let [region, _] = Box::pin(Region::pair(1)).await;
     let machine = region.start("").await;
