@@ -7,6 +7,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -48,7 +49,8 @@ func invalidProofBy(detail string) *Refusal {
 // checkProof checks a proof as RFC 9449 section 4.3 requires, except that it is new.
 func checkProof(text string, target proofTarget, now int64) (*proof, *Refusal) {
 	signed, err := parseSigned(text, proofBytesMax)
-	if err != nil || signed.header.JSONWebKey == nil || !isAcceptablePublicKey(signed.header.JSONWebKey.Key) {
+	if err != nil || signed.header.JSONWebKey == nil || !isAcceptablePublicKey(signed.header.JSONWebKey.Key) ||
+		slices.ContainsFunc(privateMembers, signed.parameters.object("jwk").has) {
 		return nil, invalidProofBy("it is not a JWS with a public key")
 	}
 	claims := signed.claims

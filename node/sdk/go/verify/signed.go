@@ -4,6 +4,7 @@ import (
 	"crypto/ecdsa"
 	"crypto/ed25519"
 	"crypto/rsa"
+	"encoding/base64"
 	"errors"
 	"slices"
 	"strings"
@@ -12,7 +13,9 @@ import (
 )
 
 const (
-	rsaBitsMin = 2048
+	// headerBytesMax bounds the encoded header. go-jose parses its keys and certificates before anything is verified.
+	headerBytesMax = 2048
+	rsaBitsMin     = 2048
 	// The sender of a proof chooses its key, and with it the cost of the verification.
 	rsaBitsMax = 8192
 	// algorithmEd25519 is the fully specified name of EdDSA (RFC 9864).
@@ -29,42 +32,65 @@ var (
 		asymmetricAlgorithms, []jose.SignatureAlgorithm{"none", jose.HS256, jose.HS384, jose.HS512},
 	)
 
+	strictBase64 = base64.RawURLEncoding.Strict()
+
 	// go-jose's own errors can quote their input.
 	errNotJWS = errors.New("not a compact JWS of a JSON object")
 )
 
 // signedText is a compact JWS. Its content is not verified until isSignedWith returns true.
 type signedText struct {
-	jws     *jose.JSONWebSignature
-	header  *jose.Header
-	payload []byte
-	claims  object
+	jws    *jose.JSONWebSignature
+	header *jose.Header
+	// parameters is the header as it is written. go-jose omits members that are null.
+	parameters object
+	payload    []byte
+	claims     object
 }
 
 func parseSigned(text string, bytesMax int) (*signedText, error) {
-	if len(text) > bytesMax {
+	encodedHeader, _, _ := strings.Cut(text, ".")
+	if len(text) > bytesMax || len(encodedHeader) > headerBytesMax {
+		return nil, errNotJWS
+	}
+	parts, ok := decodeParts(text)
+	if !ok {
+		return nil, errNotJWS
+	}
+	parameters, err := parseObject(parts[0])
+	// No critical extension is supported. go-jose would honour b64 (RFC 7797).
+	if err != nil || parameters.has("crit") || parameters.has("b64") {
 		return nil, errNotJWS
 	}
 	jws, err := jose.ParseSignedCompact(text, readableAlgorithms)
 	if err != nil {
 		return nil, errNotJWS
 	}
-	signed := &signedText{jws: jws, header: &jws.Signatures[0].Protected, payload: jws.UnsafePayloadWithoutVerification()}
-	// No critical extension is supported. go-jose would honour b64 (RFC 7797).
-	if signed.header.ExtraHeaders["crit"] != nil || signed.header.ExtraHeaders["b64"] != nil {
-		return nil, errNotJWS
-	}
+	signed := &signedText{jws: jws, header: &jws.Signatures[0].Protected, parameters: parameters, payload: parts[1]}
 	if signed.claims, err = parseObject(signed.payload); err != nil {
 		return nil, errNotJWS
 	}
 	return signed, nil
 }
 
-// typ returns the type in the form that RFC 7515 section 4.1.9 compares.
-func (s *signedText) typ() string {
-	typ, _ := s.header.ExtraHeaders[jose.HeaderType].(string)
-	return normalType(typ)
+// decodeParts accepts only the one spelling of each part. go-jose skips line breaks and unused bits, and verifies what
+// it has encoded again. So a text that nobody has signed would pass, and miss a list that a service keeps of texts.
+func decodeParts(text string) (parts [3][]byte, ok bool) {
+	encoded := strings.SplitN(text, ".", len(parts))
+	if len(encoded) != len(parts) || strings.ContainsAny(text, "\r\n") {
+		return parts, false
+	}
+	for index := range parts {
+		var err error
+		if parts[index], err = strictBase64.DecodeString(encoded[index]); err != nil {
+			return parts, false
+		}
+	}
+	return parts, true
 }
+
+// typ returns the type in the form that RFC 7515 section 4.1.9 compares.
+func (s *signedText) typ() string { return normalType(s.parameters.text("typ")) }
 
 func normalType(typ string) string { return strings.TrimPrefix(strings.ToLower(typ), "application/") }
 
