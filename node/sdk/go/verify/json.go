@@ -11,6 +11,9 @@ import (
 	"unicode/utf8"
 )
 
+// jsonDepthMax bounds the stack that an unverified token takes. encoding/json allows 10,000 levels, which fit in one.
+const jsonDepthMax = 128
+
 var errNotObject = errors.New("not a JSON object with unique names")
 
 // An object is a JSON object. Its methods return zero values for members that are missing or have another type.
@@ -26,14 +29,14 @@ func parseObject(text []byte) (object, error) {
 		return nil, errNotObject
 	}
 	reader := jsonReader{rest: string(text)}
-	members, ok := reader.value().(map[string]any)
+	members, ok := reader.value(1).(map[string]any)
 	if !ok || reader.isAmbiguous {
 		return nil, errNotObject
 	}
 	return members, nil
 }
 
-// A jsonReader reads a text that [json.Valid] has accepted, which also bounds its depth.
+// A jsonReader reads a text that [json.Valid] has accepted.
 type jsonReader struct {
 	rest        string
 	isAmbiguous bool
@@ -57,24 +60,37 @@ func (r *jsonReader) take(length int) string {
 	return taken
 }
 
-func (r *jsonReader) value() any {
-	switch r.peek() {
+// close takes a closing bracket, unless reading has stopped before it.
+func (r *jsonReader) close() {
+	if !r.isAmbiguous {
+		r.take(1)
+	}
+}
+
+// value reads the next value. After an ambiguity it reads no further, and the result has no meaning.
+func (r *jsonReader) value(depth int) any {
+	first := r.peek()
+	if depth > jsonDepthMax && (first == '{' || first == '[') {
+		r.isAmbiguous = true
+		return nil
+	}
+	switch first {
 	case '{':
 		members := map[string]any{}
-		for r.take(1); r.peek() != '}'; {
+		for r.take(1); !r.isAmbiguous && r.peek() != '}'; {
 			name := r.text()
 			count := len(members)
-			members[name] = r.value()
+			members[name] = r.value(depth + 1)
 			r.isAmbiguous = r.isAmbiguous || len(members) == count
 		}
-		r.take(1)
+		r.close()
 		return members
 	case '[':
 		elements := []any{}
-		for r.take(1); r.peek() != ']'; {
-			elements = append(elements, r.value())
+		for r.take(1); !r.isAmbiguous && r.peek() != ']'; {
+			elements = append(elements, r.value(depth+1))
 		}
-		r.take(1)
+		r.close()
 		return elements
 	case '"':
 		return r.text()
