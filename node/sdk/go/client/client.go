@@ -47,7 +47,8 @@ type Config struct {
 	Observe func(Attempt)
 
 	// HTTPClient supplies the Transport and the Timeout of requests to regions, for example for a private
-	// certificate authority. Redirects are never followed. By default, [http.DefaultTransport] is used.
+	// certificate authority. Redirects are never followed. The default is a copy of [http.DefaultTransport]
+	// with HTTP2.SendPingTimeout. Set that in another transport too, or a dead connection hides a region's return.
 	HTTPClient *http.Client
 
 	// CacheSize is the number of tokens that are kept. The one that was not used for the longest time is dropped

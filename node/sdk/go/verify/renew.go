@@ -28,21 +28,6 @@ type renewal struct {
 	next time.Time
 }
 
-func transportOf(client *http.Client) http.RoundTripper {
-	if client != nil && client.Transport != nil {
-		return client.Transport
-	}
-	standard, ok := http.DefaultTransport.(*http.Transport)
-	if !ok {
-		return http.DefaultTransport
-	}
-	// HTTP/2 keeps a connection on which requests time out. Without pings, a region whose machine was lost would seem
-	// to be away for minutes after its return.
-	transport := standard.Clone()
-	transport.HTTP2 = &http.HTTP2Config{SendPingTimeout: 10 * time.Second, PingTimeout: 5 * time.Second}
-	return transport
-}
-
 // renew fetches a document in the background, unless that is in progress or was tried a moment ago. The channel is
 // closed when the attempt has ended.
 func (v *Verifier) renew(due document) <-chan struct{} {

@@ -71,7 +71,7 @@ func New(config Config) (*Verifier, error) {
 	}
 	v := &Verifier{
 		service:           decider,
-		client:            fetch.New(&http.Client{Transport: transportOf(config.HTTPClient)}),
+		client:            fetch.New(&http.Client{Transport: fetch.TransportOf(config.HTTPClient)}),
 		clientCertificate: config.ClientCertificate,
 		logger:            config.Logger,
 		now:               time.Now,

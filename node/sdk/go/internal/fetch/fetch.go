@@ -44,13 +44,29 @@ type Client struct {
 
 // New returns a client with the transport and the timeout of base, which may be nil and is not changed.
 func New(base *http.Client) *Client {
-	client := &Client{}
+	client := &Client{http: http.Client{Transport: TransportOf(base)}}
 	if base != nil {
-		client.http.Transport = base.Transport
 		client.http.Timeout = base.Timeout
 	}
 	client.http.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	return client
+}
+
+// TransportOf returns the transport of a client. If the client or its transport is nil, it returns a copy of
+// [http.DefaultTransport] that notices dead connections.
+func TransportOf(client *http.Client) http.RoundTripper {
+	if client != nil && client.Transport != nil {
+		return client.Transport
+	}
+	standard, ok := http.DefaultTransport.(*http.Transport)
+	if !ok {
+		return http.DefaultTransport
+	}
+	// HTTP/2 keeps a connection on which requests time out. Without pings, a region whose machine was lost would seem
+	// to be away for minutes after its return.
+	transport := standard.Clone()
+	transport.HTTP2 = &http.HTTP2Config{SendPingTimeout: 10 * time.Second, PingTimeout: 5 * time.Second}
+	return transport
 }
 
 // A Response is an answer with its whole body.

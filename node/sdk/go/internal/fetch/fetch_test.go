@@ -48,3 +48,12 @@ func TestDoFollowsNoRedirectAndBoundsTheBody(t *testing.T) {
 		t.Errorf("got %v, want ErrTooLarge", err)
 	}
 }
+
+func TestTheDefaultTransportSendsPings(t *testing.T) {
+	for _, base := range []*http.Client{nil, {Timeout: time.Hour}} {
+		transport, ok := New(base).http.Transport.(*http.Transport)
+		if !ok || transport == http.DefaultTransport || transport.HTTP2 == nil || transport.HTTP2.SendPingTimeout == 0 {
+			t.Errorf("the transport for %v is not a copy that sends pings", base)
+		}
+	}
+}
