@@ -56,6 +56,11 @@ type Config struct {
 	CacheSize int
 }
 
+// Format prints only the names of the regions, whatever the verb is.
+func (c Config) Format(out fmt.State, _ rune) {
+	fmt.Fprintf(out, "configuration for %q", slices.Sorted(maps.Keys(c.Credentials)))
+}
+
 // LogValue keeps secrets and keys out of structured logs.
 func (c Config) LogValue() slog.Value {
 	return slog.GroupValue(slog.Any("regions", slices.Sorted(maps.Keys(c.Credentials))))

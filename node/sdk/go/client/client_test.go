@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/ecdsa"
+	"crypto/ed25519"
 	"crypto/elliptic"
 	"crypto/rand"
 	"encoding/json"
@@ -473,6 +474,16 @@ func TestPrintedValuesHaveNoSecretAndNoToken(t *testing.T) {
 	for _, hidden := range []string{"a secret", global, "eu 1"} {
 		if strings.Contains(out.String(), hidden) {
 			t.Errorf("the output has %q", hidden)
+		}
+	}
+}
+
+func TestAPrintedConfigHasNoProofKey(t *testing.T) {
+	private := ed25519.NewKeyFromSeed(bytes.Repeat([]byte{7}, ed25519.SeedSize))
+	config := Config{ProofKey: &jose.JSONWebKey{Key: private, Algorithm: "EdDSA"}}
+	for _, verb := range []string{"%v", "%+v", "%s", "%q"} {
+		if printed := fmt.Sprintf(verb, config); strings.Contains(printed, "7 7 7") {
+			t.Errorf("%s prints the key", verb)
 		}
 	}
 }

@@ -18,7 +18,8 @@ var ErrTooLarge = errors.New("the answer is too large")
 // RequireSecure returns an error unless the issuer is an HTTPS URL, or an HTTP URL on loopback.
 func RequireSecure(issuer string) error {
 	address, err := url.Parse(issuer)
-	if err == nil && address.User != nil {
+	// A password can be what makes the text no URL.
+	if err == nil && address.User != nil || err != nil && strings.Contains(issuer, "@") {
 		return errors.New("the issuer has a user name or a password: expected only a scheme, a host and a path")
 	}
 	if err == nil && address.Hostname() != "" {

@@ -11,16 +11,17 @@ import (
 
 func TestRequireSecure(t *testing.T) {
 	for issuer, want := range map[string]bool{
-		"https://eu.example/path":     true,
-		"http://localhost:8500":       true,
-		"http://127.0.0.1":            true,
-		"http://[::1]:8500":           true,
-		"http://eu.example":           false,
-		"http://localhost.example":    false,
-		"http://localhost@eu.example": false,
-		"https://a:secret@eu.example": false,
-		"https://":                    false,
-		"eu.example":                  false,
+		"https://eu.example/path":      true,
+		"http://localhost:8500":        true,
+		"http://127.0.0.1":             true,
+		"http://[::1]:8500":            true,
+		"http://eu.example":            false,
+		"http://localhost.example":     false,
+		"http://localhost@eu.example":  false,
+		"https://a:secret@eu.example":  false,
+		"https://a:secret/@eu.example": false,
+		"https://":                     false,
+		"eu.example":                   false,
 	} {
 		err := RequireSecure(issuer)
 		if (err == nil) != want || err != nil && strings.Contains(err.Error(), "secret") {
