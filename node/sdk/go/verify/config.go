@@ -24,7 +24,8 @@ type Config struct {
 	StandIns []string
 
 	// DiscoverStandIns also accepts the stand-ins that the home region's metadata names. They are read whenever its keys
-	// are renewed. A process that starts during an outage cannot learn them, and knows only StandIns.
+	// are renewed, so call [Verifier.Run]: otherwise a service without requests keeps a stand-in that was removed. A
+	// process that starts during an outage cannot learn them, and knows only StandIns. At most 16 are learned.
 	DiscoverStandIns bool
 
 	// Feed lets the service learn of a revocation within milliseconds, while [Verifier.Run] runs. Without it, the

@@ -93,6 +93,19 @@ func newStandIn(url string) (*issuer, error) {
 	return standIn, nil
 }
 
+// newLearnedStandIn takes an issuer from the metadata of the home region.
+func newLearnedStandIn(url string, home *issuer) (*issuer, error) {
+	if err := checkIssuer(url); err != nil {
+		return nil, err
+	}
+	// The loopback of a region elsewhere is not that of this machine, where any process could answer with its keys.
+	isPlain := func(url string) bool { return strings.HasPrefix(strings.ToLower(url), "http:") }
+	if isPlain(url) && !isPlain(home.url) {
+		return nil, fmt.Errorf("the stand-in %q does not use HTTPS, although its home region does", url)
+	}
+	return newStandIn(url)
+}
+
 // publishes reports whether the text is the address of a status list of this issuer.
 func (i *issuer) publishes(uri string) bool {
 	path, isBelow := strings.CutPrefix(uri, i.publisher)

@@ -17,6 +17,8 @@ const (
 	failurePause = 2 * time.Second
 	// listAttempts bounds how often resets of the feed make one renewal begin again.
 	listAttempts = 3
+	// learnedStandInsMax bounds the hosts that metadata can make a service ask, and the documents that it keeps.
+	learnedStandInsMax = 16
 )
 
 var errNotFound = errors.New("the status 404")
@@ -102,10 +104,18 @@ func (v *Verifier) discoverStandIns(metadata object) {
 	if !v.service.discoversStandIns {
 		return
 	}
+	if !v.isRunning.Load() {
+		v.warn("Config.DiscoverStandIns is set, but an idle service would keep removed stand-ins: call Verifier.Run in a goroutine")
+	}
 	named := map[string]*issuer{}
 	for _, name := range metadata.texts("stand_in_issuers") {
-		standIn, err := newStandIn(name)
-		if err = errors.Join(err, checkIssuer(name)); err != nil {
+		if len(named) == learnedStandInsMax {
+			v.warn("further stand-ins of the metadata are ignored: name them in Config.StandIns",
+				"issuer", v.service.home.url, "limit", learnedStandInsMax)
+			break
+		}
+		standIn, err := newLearnedStandIn(name, v.service.home)
+		if err != nil {
 			v.warn("a stand-in of the metadata is ignored", "issuer", v.service.home.url, "error", err)
 			continue
 		}
