@@ -20,12 +20,17 @@
 // A stream can last longer than its token. So the token is checked again for each message in either direction, and the
 // stream ends with a refusal once the token has expired or is revoked. The client then opens another one with a new
 // token. [Rule.OnlyAtStart] turns that off for a method.
+//
+// A refusal ends the stream's context, but only the handler's return ends the stream. So a handler that sends in one
+// goroutine and receives in another must return when the context ends, and not wait in Recv. Otherwise its client gets
+// no more messages, and no error.
 package grpcverify
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"net/http"
 	"regexp"
@@ -216,15 +221,20 @@ func (s *guardedStream) SendMsg(message any) error {
 	return s.ServerStream.SendMsg(message)
 }
 
-// RecvMsg checks after the message has arrived, because it can wait for any time.
+// RecvMsg checks after the message has arrived, because it can wait for any time. The end of the client's messages
+// is checked too, because a handler commits an upload then.
 func (s *guardedStream) RecvMsg(message any) error {
 	if refusal := s.refusal.Load(); refusal != nil {
 		return statusOf(*refusal)
 	}
-	if err := s.ServerStream.RecvMsg(message); err != nil {
+	err := s.ServerStream.RecvMsg(message)
+	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
-	return s.check()
+	if refused := s.check(); refused != nil {
+		return refused
+	}
+	return err
 }
 
 func (s *guardedStream) check() error {

@@ -11,6 +11,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"errors"
+	"io"
 	"net"
 	"strings"
 	"testing"
@@ -94,7 +95,10 @@ func (l *lab) Watch(_ *pb.HealthCheckRequest, stream pb.Health_WatchServer) erro
 
 func (l *lab) upload(_ any, stream grpc.ServerStream) error {
 	for {
-		if err := stream.RecvMsg(&pb.HealthCheckRequest{}); err != nil {
+		if err := stream.RecvMsg(&pb.HealthCheckRequest{}); err == io.EOF {
+			l.seen <- "the end"
+			return stream.SendMsg(&pb.HealthCheckResponse{})
+		} else if err != nil {
 			return err
 		}
 		l.see(stream.Context())
@@ -221,6 +225,25 @@ func TestARevocationEndsAStreamThatReceives(t *testing.T) {
 	wantCode(t, stream.RecvMsg(&pb.HealthCheckResponse{}), codes.Unauthenticated, "revoked")
 	if len(l.seen) > 0 {
 		t.Error("the handler has received a message after the revocation")
+	}
+}
+
+func TestAnUploadIsNotCompletedAfterARevocation(t *testing.T) {
+	for _, want := range []codes.Code{codes.OK, codes.Unauthenticated} {
+		l := newLab(t, grpcverify.Rules{upload: grpcverify.Require()})
+		token := l.region.Issue(verifytest.Token{})
+		ctx := metadata.AppendToOutgoingContext(t.Context(), "authorization", "Bearer "+token)
+		stream := must(l.connect(t).NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, upload))
+		must(0, stream.SendMsg(&pb.HealthCheckRequest{}))
+		<-l.seen
+		if want != codes.OK {
+			must(0, l.region.Revoke(token))
+		}
+		must(0, stream.CloseSend())
+		wantCode(t, stream.RecvMsg(&pb.HealthCheckResponse{}), want, "")
+		if isCompleted := len(l.seen) > 0; isCompleted != (want == codes.OK) {
+			t.Errorf("the client got %v, and the handler has seen the end: %v", want, isCompleted)
+		}
 	}
 }
 
