@@ -111,3 +111,34 @@ func ExampleError() {
 	}
 	// Output: log in again with acr_values mfa
 }
+
+// An application that is registered in two regions, so that people of one can use a service of the other.
+func ExampleNew() {
+	ctx := context.Background()
+	euSecret := os.Getenv("EU_CLIENT_SECRET")
+	usSecret := os.Getenv("US_CLIENT_SECRET")
+	federation, err := os.ReadFile("federation.json")
+	if err != nil {
+		log.Fatal(err)
+	}
+	regions, err := client.New(client.Config{
+		Federation: federation, // the content of the file
+		Credentials: map[string]client.Credentials{ // in each region where the client is registered
+			"eu-central": {ID: "support-gateway-us", Secret: euSecret},
+			"us-east":    {ID: "support-gateway", Secret: usSecret},
+		},
+		// Other services belong to the person's home region.
+		Services: map[string]string{"https://api.us.example/catalogue": "us-east"},
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	source := regions.TokenSource(ctx, "https://api.us.example/catalogue", globalToken)
+	response, err := source.HTTPClient().Get("https://api.us.example/catalogue/7")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer response.Body.Close()
+	fmt.Println(response.Status)
+}

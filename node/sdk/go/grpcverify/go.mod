@@ -5,10 +5,12 @@ go 1.24.0
 require (
 	exequatur.example/sdk v0.2.0
 	github.com/go-jose/go-jose/v4 v4.1.9
+	golang.org/x/oauth2 v0.35.0
 	google.golang.org/grpc v1.80.0
 )
 
 require (
+	cloud.google.com/go/compute/metadata v0.9.0 // indirect
 	golang.org/x/net v0.49.0 // indirect
 	golang.org/x/sys v0.40.0 // indirect
 	golang.org/x/text v0.33.0 // indirect

@@ -15,16 +15,18 @@ import (
 
 // A whole service, which follows revocations and survives the loss of its region.
 func Example() {
+	ctx := context.Background()
 	verifier, err := verify.New(verify.Config{
 		Issuer:   "https://eu.id.example",
 		Audience: "https://api.eu.example/orders",
+		// The rest is optional.
 		StandIns: []string{"https://us.id.example/for/eu-central"},
 		Feed:     &verify.Feed{ClientID: "orders-api", ClientSecret: os.Getenv("CLIENT_SECRET")},
 	})
 	if err != nil {
 		log.Fatal(err)
 	}
-	go verifier.Run(context.Background())
+	go verifier.Run(ctx) // follows the feed
 
 	orders := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		caller, _ := verify.FromContext(r.Context())

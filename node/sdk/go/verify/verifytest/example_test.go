@@ -48,3 +48,18 @@ func Example() {
 	// the token has expired
 	// the issuer does not publish the token's key
 }
+
+func ExampleRegion_Revoke() {
+	region := verifytest.NewRegion(verifytest.Config{Seed: 7})
+	verifier, err := region.Verifier(verify.Config{}) // instead of the service's own
+	if err != nil {
+		log.Fatal(err)
+	}
+	token := region.Issue(verifytest.Token{Subject: "alice", Scopes: []string{"orders:read"}})
+	if err := region.Revoke(token); err != nil {
+		log.Fatal(err)
+	}
+	_, err = verifier.VerifyCredentials(context.Background(), verify.Credentials{Authorization: "Bearer " + token})
+	fmt.Println(err)
+	// Output: the token is revoked
+}
