@@ -164,10 +164,21 @@ func (c *condition) holds(claims claims) (bool, error) {
 		return isText && otherIsText && text == otherText+c.Ending, nil
 	case "at beginning same_as":
 		rest, begins := strings.CutPrefix(text, c.Beginning)
-		return isText && otherIsText && begins && strings.EqualFold(rest, otherText), nil
+		return isText && otherIsText && begins && lowerASCII(rest) == lowerASCII(otherText), nil
 	}
 	return false, errorf(nil, "the global token is not sent, because `home_regions` has an unknown rule, with the "+
 		"members %q: update the library", c.form)
+}
+
+// lowerASCII ignores case as a region does. With [strings.EqualFold], a person whose name has "ſ" for "s" would count as
+// a service, and the token would go to the region of services.
+func lowerASCII(text string) string {
+	return strings.Map(func(letter rune) rune {
+		if 'A' <= letter && letter <= 'Z' {
+			return letter - 'A' + 'a'
+		}
+		return letter
+	}, text)
 }
 
 // asWritten returns a string, a Boolean or a number as a region's configuration writes it.

@@ -487,3 +487,13 @@ func TestAPrintedConfigHasNoProofKey(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyTheCaseOfASCIIIsIgnoredInTheNameOfAService(t *testing.T) {
+	var when condition
+	decodeStrictly(t, []byte(`{"at": "/name", "beginning": "service-", "same_as": "/azp"}`), &when)
+	for name, want := range map[string]bool{"service-KIOSK": true, "service-kio\u017fk": false, "service-\u212aiosk": false} {
+		if got, err := when.holds(claims{"name": name, "azp": "kiosk"}); got != want || err != nil {
+			t.Errorf("%+q: got %v and %v, want %v", name, got, err, want)
+		}
+	}
+}
