@@ -14,12 +14,12 @@ unset GOROOT
 export MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC ${MAVEN_OPTS:-}"
 
 if [[ ${1:-} == --fix ]]; then
-    gofmt -w node/sdk
+    gofmt -w node/sdk sim/verifiers
     (cd node/sdk/java && mvn --batch-mode --quiet spotless:apply)
     exit
 fi
 
-unformatted=$(gofmt -l node/sdk)
+unformatted=$(gofmt -l node/sdk sim/verifiers)
 if [[ -n $unformatted ]]; then
     printf '%s\n' "lint-sdk: these files are not formatted; run \`make fix\`:" "$unformatted" >&2
     exit 1
