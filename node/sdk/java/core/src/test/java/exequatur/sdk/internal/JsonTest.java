@@ -2,10 +2,11 @@ package exequatur.sdk.internal;
 
 import static java.nio.charset.StandardCharsets.ISO_8859_1;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
-import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.util.Arrays;
+import java.util.List;
 import java.util.Map;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -36,6 +37,8 @@ class JsonTest {
       strings = {
         "",
         "[]",
+        "[[\"a\",1]]",
+        "{\"\\ud800\":1}",
         "null",
         "{",
         "{}x",
@@ -75,11 +78,24 @@ class JsonTest {
     Exception failure =
         assertThrows(
             IllegalArgumentException.class, () -> Json.parseObject("{\"a\":" + value + "}"));
-    assertTrue(failure.getMessage().matches("the text is not a JSON object, at character \\d+"));
+    assertEquals("the text is not a JSON object", failure.getMessage());
+    assertNull(failure.getCause());
+  }
+
+  @Test
+  void valuesCannotBeChanged() {
+    Map<String, Object> object = Json.parseObject("{\"a\":[{\"b\":1}]}");
+    List<?> list = (List<?>) object.get("a");
+    assertThrows(UnsupportedOperationException.class, object::clear);
+    assertThrows(UnsupportedOperationException.class, list::clear);
+    assertThrows(UnsupportedOperationException.class, Json.object(list.get(0))::clear);
   }
 
   @Test
   void refusesDeepNestingAndOtherEncodings() {
+    assertThrows(
+        IllegalArgumentException.class,
+        () -> Json.parseObject("{\"a\":" + "[".repeat(200) + "]".repeat(200) + "}"));
     assertThrows(
         IllegalArgumentException.class, () -> Json.parseObject("{\"a\":" + "[".repeat(100_000)));
     assertThrows(
