@@ -23,19 +23,28 @@ final class Jws {
   Jws(String text, int lengthMax) {
     int first = text.indexOf('.');
     int last = text.lastIndexOf('.');
-    if (text.length() > lengthMax
-        || first == last
-        || first > HEADER_LENGTH_MAX
-        || text.indexOf('=') >= 0) {
+    if (text.length() > lengthMax || first == last || first > HEADER_LENGTH_MAX) {
       throw new IllegalArgumentException("the text is not a compact JWS of acceptable length");
     }
-    header = Json.parseObject(Jose.decode(text.substring(0, first)));
-    claims = Json.parseObject(Jose.decode(text.substring(first + 1, last)));
-    signature = Jose.decode(text.substring(last + 1));
+    header = Json.parseObject(decode(text.substring(0, first)));
+    claims = Json.parseObject(decode(text.substring(first + 1, last)));
+    signature = decode(text.substring(last + 1));
     signed = text.substring(0, last);
     if (!header.containsKey("alg") || header.containsKey("crit") || header.containsKey("b64")) {
       throw new IllegalArgumentException("the header lacks `alg`, or has a critical extension");
     }
+  }
+
+  /**
+   * The JDK ignores padding and the spare bits of the last character. One signature would then have
+   * several spellings, which get past a list of tokens that a service has used or blocked.
+   */
+  private static byte[] decode(String part) {
+    byte[] bytes = Jose.decode(part);
+    if (!Jose.encode(bytes).equals(part)) {
+      throw new IllegalArgumentException("a part of the JWS is not canonical base64url");
+    }
+    return bytes;
   }
 
   /** Returns the fully specified name of an algorithm (RFC 9864). */

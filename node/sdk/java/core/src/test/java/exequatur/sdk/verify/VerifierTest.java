@@ -126,6 +126,17 @@ class VerifierTest {
   }
 
   @Test
+  void aSignatureHasOneSpelling() {
+    verifier = builder().build();
+    String token = home.token("");
+    assertEquals("valid", outcome(token));
+    assertEquals("malformed", outcome(token + "=="));
+    // The last character of 64 bytes has four spare bits.
+    int last = token.length() - 1;
+    assertEquals("malformed", outcome(token.substring(0, last) + (char) (token.charAt(last) + 1)));
+  }
+
+  @Test
   void unknownKeysCauseOneFetchInTenSeconds() {
     verifier = builder().build();
     assertEquals("valid", outcome(home.token("")));
