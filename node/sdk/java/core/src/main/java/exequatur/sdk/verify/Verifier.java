@@ -54,7 +54,7 @@ public final class Verifier implements AutoCloseable {
         options.transport != null
             ? options.transport
             : new HttpTransport(new Http(), HttpTransport.SILENCE);
-    if (transport instanceof HttpTransport) {
+    if (options.warmUp && transport instanceof HttpTransport) {
       WarmUp.once();
     }
     fetcher = new Fetcher(service, transport, options);
@@ -265,6 +265,7 @@ public final class Verifier implements AutoCloseable {
     Duration maxWait = Duration.ofSeconds(2);
     int tokensKept = 4096;
     int proofsKept = 65_536;
+    boolean warmUp = true;
     Transport transport;
     InstantSource clock = InstantSource.system();
     LongSupplier nanoTime = System::nanoTime;
@@ -387,6 +388,19 @@ public final class Verifier implements AutoCloseable {
       return transport(new HttpTransport(new Http(client), HttpTransport.SILENCE));
     }
 
+    /**
+     * Sets whether the first {@link #build} of a JVM loads the classes that fetch and verify, as it
+     * does by default. For that it sends one request to a socket of its own on loopback. If that
+     * fails, the verifier works all the same.
+     *
+     * <p>Switch it off where a process must not listen. On a busy machine, the first requests may
+     * then get 503.
+     */
+    public Builder warmUp(boolean warmUp) {
+      this.warmUp = warmUp;
+      return this;
+    }
+
     /** Reads documents by other means than HTTP, as tests do. */
     public Builder transport(Transport transport) {
       this.transport = Objects.requireNonNull(transport, "transport");
@@ -401,7 +415,7 @@ public final class Verifier implements AutoCloseable {
 
     /**
      * Returns the verifier. This asks no region, so a service starts while its region is down. The
-     * first call in a JVM loads the classes that fetch and verify, which takes a moment.
+     * first call in a JVM takes a moment: see {@link #warmUp}.
      */
     public Verifier build() {
       return new Verifier(this);

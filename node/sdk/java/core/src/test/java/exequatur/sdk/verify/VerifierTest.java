@@ -326,7 +326,10 @@ class VerifierTest {
     public static void main(String[] arguments) throws RefusalException {
       var classes = ManagementFactory.getClassLoadingMXBean();
       try (Verifier verifier =
-          Verifier.builder(arguments[0], AUDIENCE).maxWait(Duration.ofMinutes(1)).build()) {
+          Verifier.builder(arguments[0], AUDIENCE)
+              .warmUp(Boolean.parseBoolean(arguments[2]))
+              .maxWait(Duration.ofMinutes(1))
+              .build()) {
         long before = classes.getTotalLoadedClassCount();
         verifier.verify(Request.bearer(arguments[1]));
         System.out.print(classes.getTotalLoadedClassCount() - before);
@@ -334,8 +337,9 @@ class VerifierTest {
     }
   }
 
-  @Test
-  void theFirstRequestOfAJvmLoadsFewClasses() throws Exception {
+  @ParameterizedTest
+  @ValueSource(booleans = {true, false})
+  void theFirstRequestOfAJvmLoadsFewClassesAfterTheWarmUp(boolean warmUp) throws Exception {
     Process jvm =
         new ProcessBuilder(
                 Path.of(System.getProperty("java.home"), "bin", "java").toString(),
@@ -344,11 +348,12 @@ class VerifierTest {
                 System.getProperty("java.class.path"),
                 FirstRequest.class.getName(),
                 home.issuer(),
-                home.token(""))
+                home.token(""),
+                Boolean.toString(warmUp))
             .start();
     String count = new String(jvm.getInputStream().readAllBytes(), UTF_8);
     assertEquals(0, jvm.waitFor(), new String(jvm.getErrorStream().readAllBytes(), UTF_8));
-    assertTrue(Integer.parseInt(count) < 300, count);
+    assertEquals(warmUp, Integer.parseInt(count) < 300, count);
   }
 
   @Test
