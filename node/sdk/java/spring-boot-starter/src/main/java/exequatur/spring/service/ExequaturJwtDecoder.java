@@ -50,15 +50,7 @@ public final class ExequaturJwtDecoder implements JwtDecoder {
         instanceof ServletRequestAttributes attributes)) {
       return Request.bearer(token);
     }
-    HttpServletRequest request = attributes.getRequest();
-    request.setAttribute(Jwts.CHECKED, true);
-    X509Certificate[] chain =
-        (X509Certificate[]) request.getAttribute("jakarta.servlet.request.X509Certificate");
-    return Jwts.request(
-        token,
-        request.getMethod(),
-        request.getRequestURI(),
-        name -> Collections.list(request.getHeaders(name)),
-        chain);
+    attributes.getRequest().setAttribute(Jwts.CHECKED, token);
+    return ServletRequests.describe(token, attributes.getRequest());
   }
 }

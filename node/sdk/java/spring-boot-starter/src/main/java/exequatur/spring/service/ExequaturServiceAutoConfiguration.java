@@ -38,7 +38,7 @@ import org.springframework.util.StringUtils;
 @Conditional(JwtSettings.HasIssuer.class)
 @ConditionalOnProperty(name = "exequatur.service.enabled", matchIfMissing = true)
 @EnableConfigurationProperties(ExequaturServiceProperties.class)
-@Import({ServletConfiguration.class, ReactiveConfiguration.class})
+@Import({DecoderConfiguration.class, ServletConfiguration.class, ReactiveConfiguration.class})
 public final class ExequaturServiceAutoConfiguration {
   /** The order that Boot gives to Spring Security's filter. */
   static final int SECURITY_ORDER = -100;

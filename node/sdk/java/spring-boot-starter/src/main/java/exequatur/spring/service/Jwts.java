@@ -32,7 +32,10 @@ final class Jwts {
    * them.
    */
   Jwts(List<OAuth2TokenValidator<Jwt>> validators) {
-    validator = new DelegatingOAuth2TokenValidator<>(validators);
+    // The verifier has done that bean's checks. It would block, and refuse bound tokens.
+    validator =
+        new DelegatingOAuth2TokenValidator<>(
+            validators.stream().filter(other -> !(other instanceof RevocationValidator)).toList());
   }
 
   /**

@@ -29,32 +29,12 @@ import reactor.core.publisher.Mono;
 @ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.REACTIVE)
 class ReactiveConfiguration {
   @Bean
-  @ConditionalOnMissingBean(ReactiveJwtDecoder.class)
-  ReactiveJwtDecoder exequaturReactiveJwtDecoder(
-      Verifier verifier, ObjectProvider<OAuth2TokenValidator<Jwt>> validators) {
-    return new ExequaturReactiveJwtDecoder(verifier, validators.orderedStream().toList());
-  }
-
-  @Bean
-  @ConditionalOnMissingBean
-  @Conditional(JwtSettings.HasDefaultAuthorities.class)
-  ReactiveJwtAuthenticationConverter exequaturReactiveJwtAuthenticationConverter(
-      Environment environment) {
-    ReactiveJwtAuthenticationConverter converter = new ReactiveJwtAuthenticationConverter();
-    converter.setJwtGrantedAuthoritiesConverter(
-        new ReactiveJwtGrantedAuthoritiesConverterAdapter(new ScopesAndRolesConverter()));
-    converter.setPrincipalClaimName(JwtSettings.read(environment).principalClaim());
-    return converter;
-  }
-
-  @Bean
   UnavailableFilter exequaturUnavailableWebFilter() {
     return new UnavailableFilter();
   }
 
   @Bean
-  GuardFilter exequaturGuardWebFilter(DecoderGuard guard, ListableBeanFactory beans) {
-    guard.checkBeans(beans, ReactiveJwtDecoder.class, "exequaturReactiveJwtDecoder");
+  GuardFilter exequaturGuardWebFilter(DecoderGuard guard) {
     return new GuardFilter(guard);
   }
 

@@ -30,30 +30,8 @@ import org.springframework.security.oauth2.server.resource.authentication.JwtAut
 @ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.SERVLET)
 class ServletConfiguration {
   @Bean
-  @ConditionalOnMissingBean(JwtDecoder.class)
-  JwtDecoder exequaturJwtDecoder(
-      Verifier verifier, ObjectProvider<OAuth2TokenValidator<Jwt>> validators) {
-    return new ExequaturJwtDecoder(
-        verifier,
-        validators
-            .orderedStream()
-            .filter(validator -> !(validator instanceof RevocationValidator))
-            .toList());
-  }
-
-  @Bean
   RevocationValidator exequaturRevocationValidator(Verifier verifier, Environment environment) {
     return new RevocationValidator(verifier, JwtSettings.read(environment).audience());
-  }
-
-  @Bean
-  @ConditionalOnMissingBean
-  @Conditional(JwtSettings.HasDefaultAuthorities.class)
-  JwtAuthenticationConverter exequaturJwtAuthenticationConverter(Environment environment) {
-    JwtAuthenticationConverter converter = new JwtAuthenticationConverter();
-    converter.setJwtGrantedAuthoritiesConverter(new ScopesAndRolesConverter());
-    converter.setPrincipalClaimName(JwtSettings.read(environment).principalClaim());
-    return converter;
   }
 
   @Bean
@@ -62,9 +40,7 @@ class ServletConfiguration {
   }
 
   @Bean
-  GuardFilter exequaturGuardFilter(
-      DecoderGuard guard, ListableBeanFactory beans, Environment environment) {
-    guard.checkBeans(beans, JwtDecoder.class, "exequaturJwtDecoder");
+  GuardFilter exequaturGuardFilter(DecoderGuard guard, Environment environment) {
     return new GuardFilter(guard, securityOrder(environment) + 1);
   }
 

@@ -1,5 +1,10 @@
 package exequatur.spring.service;
 
+import java.io.File;
+import java.net.URL;
+import java.net.URLClassLoader;
+import java.nio.file.Path;
+import java.util.ArrayList;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
@@ -307,6 +312,47 @@ class ServiceTest {
         .hasMessageContaining("must name one audience");
   }
 
+  @ParameterizedTest
+  @EnumSource
+  void everyKindOfApplicationHasBothDecoders(WebApplicationType type) {
+    start(type, List.of());
+    JwtDecoder blocking = context.getBean(JwtDecoder.class);
+    ReactiveJwtDecoder reactive = context.getBean(ReactiveJwtDecoder.class);
+    String token = home.token("");
+    assertThat(blocking.decode(token).getSubject()).isEqualTo("alice");
+    assertThat(reactive.decode(token).block().getSubject()).isEqualTo("alice");
+    home.revoke(token);
+    assertThatThrownBy(() -> blocking.decode(token)).hasMessageContaining("revoked");
+    assertThatThrownBy(reactive.decode(token)::block).hasMessageContaining("revoked");
+  }
+
+  @Test
+  void theBlockingDecoderNeedsNoServlets() throws Exception {
+    List<URL> jars = new ArrayList<>();
+    for (String jar : System.getProperty("java.class.path").split(File.pathSeparator, -1)) {
+      if (!jar.contains("tomcat-embed") && !jar.contains("jakarta.servlet-api")) {
+        jars.add(Path.of(jar).toUri().toURL());
+      }
+    }
+    try (URLClassLoader loader =
+        new URLClassLoader(jars.toArray(URL[]::new), ClassLoader.getPlatformClassLoader())) {
+      assertThatThrownBy(() -> loader.loadClass("jakarta.servlet.Filter"))
+          .isInstanceOf(ClassNotFoundException.class);
+      Class<?> decoder = Class.forName(ExequaturJwtDecoder.class.getName(), true, loader);
+      assertThat(decoder.getDeclaredMethods()).isNotEmpty();
+    }
+  }
+
+  @ParameterizedTest
+  @EnumSource
+  void lazyInitialisationHidesNoDecoderOfTheApplication(WebApplicationType type) {
+    Class<?> own =
+        type == WebApplicationType.REACTIVE ? OwnReactiveDecoder.class : TrustingDecoder.class;
+    assertThatThrownBy(() -> start(type, List.of(own), "spring.main.lazy-initialization=true"))
+        .rootCause()
+        .hasMessageContaining("[ownDecoder] replaces");
+  }
+
   @Test
   void itCanBeSwitchedOff() {
     start(Stack.WEBFLUX, List.of(), JWT + "audiences=", "exequatur.service.enabled=false");
@@ -360,11 +406,15 @@ class ServiceTest {
   }
 
   private void start(Stack stack, List<Class<?>> sources, String... properties) {
+    start(stack.type, sources, properties);
+  }
+
+  private void start(WebApplicationType type, List<Class<?>> sources, String... properties) {
     VerifierCustomizer customizer = builder -> builder.transport(network);
     context =
         new SpringApplicationBuilder(Application.class)
             .sources(sources.toArray(Class<?>[]::new))
-            .web(stack.type)
+            .web(type)
             .properties(
                 "server.port=0",
                 "server.address=127.0.0.1",
@@ -611,6 +661,13 @@ class ServiceTest {
         }
         return jwt;
       };
+    }
+  }
+
+  static class TrustingDecoder {
+    @Bean
+    JwtDecoder ownDecoder() {
+      return ServiceTest::trust;
     }
   }
 
